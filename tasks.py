@@ -14,7 +14,7 @@ if running_program("invoke.main"):
 import fabfile
 from lab.cli import demo_task
 from lab.cli import ns as lab
-from pvefleet.app.parser_hooks import prepare_stock
+from pvefleet.app.parser_hooks import hook_stock_program
 
 _TREE = Path(__file__).resolve().parent
 demo = demo_task([str(Path(sys.executable).with_name("fab"))], lambda: _TREE / ".lab")
@@ -52,4 +52,4 @@ def bench(_, only="", quick=False):
 
 ns = Collection(*fabfile.ns.collections.values(), *fabfile.ns.tasks.values(), bench, demo, docs, lab=lab)
 ns.configure({"pvefleet_local": True})
-prepare_stock("invoke.main", ns)
+hook_stock_program("invoke.main", ns)

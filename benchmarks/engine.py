@@ -19,11 +19,11 @@ from pvefleet.cluster.run import RunState
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.node import CommandResult, Node, Outcome
-from pvefleet.engine import copies, journal, planning, runs
-from pvefleet.engine.drive import Phase
+from pvefleet.engine import journal, journal_copies, planning, runs
 from pvefleet.engine.journal import Entry, Header
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.engine.run_context import RunContext
+from pvefleet.engine.state_machine import Phase
 from pvefleet.facts.cluster import assemble
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.corosync import COROSYNC
@@ -80,13 +80,13 @@ def _to_resume(count: int) -> float:
         cluster.acted = steps - 1
         header, entries = _nearly_done(cluster, steps)
         cluster.kept = f"{header.line}\n", "".join(f"{entry.line}\n" for entry in entries)
-        copies.keep_header(cluster.folder, header)
-        copies.keep(cluster.folder, _RUN, entries)
+        journal_copies.write_header(cluster.folder, header)
+        journal_copies.append_entries(cluster.folder, _RUN, entries)
         # The round before has read the same lines; a process that resumes has not.
-        journal.forget()
+        journal.clear_cache()
         site = cluster.site()
         began = time.perf_counter()
-        (known,) = copies.look(site, _RUN).runs
+        (known,) = journal_copies.read_runs(site, _RUN).runs
         report = runs.resume(known, _Steps(steps), site, 2, tuple(site.nodes.values()))
         seconds = time.perf_counter() - began
     if report.state is not RunState.DONE or len(known.entries) != _ENTRIES:
@@ -151,9 +151,9 @@ class _Cluster:
             observe=observe,
             on_nodes=on_nodes,
             time=_Time(),
-            folder=self.folder,
+            runs_dir=self.folder,
             owner="somebody@somewhere",
-            tell=lambda _event: None,
+            on_event=lambda _event: None,
         )
 
 

@@ -12,8 +12,8 @@ from benchmarks.plan import Plan
 from benchmarks.report import Findings, Row, Table, at_most
 from benchmarks.sampling import Sample
 from lab.client import Lab
-from pvefleet.evidence.probe import SILENCE
-from pvefleet.failover.start_steps import HOLD
+from pvefleet.evidence.probe import PROBE_TIMEOUT
+from pvefleet.failover.start_steps import STABLE_SECONDS
 
 _GUESTS = 50
 _FIRST = 2000
@@ -68,7 +68,7 @@ def measure(lab: Lab, _folder: Path, plan: Plan) -> Findings:
     if len(report["guests"]) != _GUESTS:
         raise BenchError(f"{len(report['guests'])} of {_GUESTS} guests were taken over")
     busy = native.seconds(lab, targets, began, ended)
-    own = done.seconds - busy - HOLD
+    own = done.seconds - busy - STABLE_SECONDS
     rows = [
         Row(
             "fab guest.failover --plan",
@@ -81,9 +81,9 @@ def measure(lab: Lab, _folder: Path, plan: Plan) -> Findings:
             f"fab guest.failover --lost {_LOST} --guests {_SPAN} --confirm TEXT",
         ),
         Row("of which: native commands", Sample((busy,)), ", ".join(_NATIVE)),
-        Row("of which: verifying that the guests keep running", Sample((HOLD,)), ""),
+        Row("of which: verifying that the guests keep running", Sample((STABLE_SECONDS,)), ""),
         Row("of which: pvefleet", Sample((own,)), ""),
-        Row("included in pvefleet's time: waiting for a sign of life", Sample((SILENCE,)), ""),
+        Row("included in pvefleet's time: waiting for a sign of life", Sample((PROBE_TIMEOUT,)), ""),
     ]
     remark = "All nodes and pvefleet share the host's cores."
     text = f"failover of {_GUESTS} guests: the tool's own time within {_MOST:g} s"

@@ -14,8 +14,8 @@ from benchmarks.report import Findings, Row, Table, at_most, ratio
 from benchmarks.sampling import Sample
 from pvefleet.drain.drain_node import Drain
 from pvefleet.engine import planning
-from pvefleet.failover.checks import Wish, decide
-from pvefleet.findings.catalogue import kind_of
+from pvefleet.failover.decide import FailoverOptions, decide_failover
+from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.runbooks import drill
 from pvefleet.views.console import console
 from pvefleet.views.findings import print_findings
@@ -36,14 +36,14 @@ def drain_plan(nodes: int, guests: int) -> Work:
 
 def ha_drill(nodes: int, guests: int) -> Work:
     """Prepare ``runbook.drill`` for HA guests on shared storage."""
-    facts = worlds.shared_ha_guests(nodes, guests).facts(*drill.READS)
-    return lambda: len(drill.drill(replace(facts), "", drill.Objectives(), {}).guests)
+    facts = worlds.shared_ha_guests(nodes, guests).facts(*drill.DRILL_SECTIONS)
+    return lambda: len(drill.predict_recovery(replace(facts), "", drill.Objectives(), {}).guests)
 
 
 def replica_drill(nodes: int, guests: int) -> Work:
     """Prepare ``runbook.drill`` for replicated guests outside HA."""
-    facts = worlds.replicated_guests(nodes, guests).facts(*drill.READS)
-    return lambda: len(drill.drill(replace(facts), "", drill.Objectives(), {}).guests)
+    facts = worlds.replicated_guests(nodes, guests).facts(*drill.DRILL_SECTIONS)
+    return lambda: len(drill.predict_recovery(replace(facts), "", drill.Objectives(), {}).guests)
 
 
 def failover_decision(nodes: int, guests: int) -> Work:
@@ -56,7 +56,7 @@ def failover_decision(nodes: int, guests: int) -> Work:
     facts = world.failover()
 
     def work() -> int:
-        decision = decide(replace(facts), Wish("pve02"))
+        decision = decide_failover(replace(facts), FailoverOptions("pve02"))
         return len(decision.going) + len(decision.staying)
 
     return work
@@ -64,10 +64,10 @@ def failover_decision(nodes: int, guests: int) -> Work:
 
 def printed_findings(_nodes: int, guests: int) -> Work:
     """Prepare printing one finding for each guest."""
-    findings = [kind_of("GST-W-0004").finding(str(vmid), f"VM {vmid} is locked") for vmid in range(guests)]
+    findings = [kind_by_code("GST-W-0004").finding(str(vmid), f"VM {vmid} is locked") for vmid in range(guests)]
 
     def work() -> int:
-        print_findings(findings, console(io.StringIO(), 80), well="")
+        print_findings(findings, console(io.StringIO(), 80), if_none="")
         return len(findings)
 
     return work

@@ -12,8 +12,8 @@ from benchmarks.report import Findings, Row, Table, at_most
 from benchmarks.sampling import Sample
 from lab.client import Lab
 from parsers import corosync_conf
-from pvefleet.cluster.timers import configured, timers
-from pvefleet.corosync.restart_corosync import Premise, RestartCorosync
+from pvefleet.cluster.timers import configured_timers, derive_timeouts
+from pvefleet.corosync.restart_corosync import RestartCorosync, RestartPremise
 
 _MOST = 1.3
 _TASK = "cluster.restart-corosync"
@@ -94,7 +94,9 @@ def _links(lab: Lab) -> int:
 
 
 def _settling(lab: Lab) -> float:
-    premise = Premise(lab.names, dict.fromkeys(lab.names, ""), (), timers(configured(_conf(lab))))
+    premise = RestartPremise(
+        lab.names, dict.fromkeys(lab.names, ""), (), derive_timeouts(configured_timers(_conf(lab)))
+    )
     return sum(step.stable_for for lane in RestartCorosync().lanes(premise) for step in lane.steps)
 
 

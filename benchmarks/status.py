@@ -56,12 +56,12 @@ def measure(lab: Lab, folder: Path, plan: Plan) -> Findings:
 
 
 def _script() -> bytes:
-    from pvefleet.facts.cluster import question
+    from pvefleet.facts.cluster import script_for_sections
     from pvefleet.facts.guests import GUESTS
     from pvefleet.facts.ha import HA
     from pvefleet.facts.replication import REPLICATION
 
-    return question(GUESTS, HA, REPLICATION).script.encode()
+    return script_for_sections(GUESTS, HA, REPLICATION).script.encode()
 
 
 def _fab(lab: Lab, *words: str) -> Command:

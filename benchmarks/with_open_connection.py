@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from pvefleet.core.node import Node
-from pvefleet.fleet.inventory import load, select
+from pvefleet.fleet.inventory import load_inventory, select_nodes
 from pvefleet.fleet.ssh.connect import ssh_nodes
-from pvefleet.fleet.ssh.wire import request
+from pvefleet.fleet.ssh.remote_command import prepare_command
 
 _BYTES = 100_000_000
 _LIMIT = 60.0
@@ -22,8 +22,8 @@ _LIMIT = 60.0
 def main() -> None:
     """Do what the order in the first argument says."""
     order = json.loads(sys.argv[1])
-    inventory = load(Path(order["hosts"]))
-    (node,) = ssh_nodes(select(inventory, [order["node"]]), inventory, passphrase=lambda _path: None)
+    inventory = load_inventory(Path(order["hosts"]))
+    (node,) = ssh_nodes(select_nodes(inventory, [order["node"]]), inventory, passphrase=lambda _path: None)
     subprocess.run(order["master"], check=True, timeout=_LIMIT, stdin=subprocess.DEVNULL)
     try:
         print(json.dumps(_times(node, order)))
@@ -33,7 +33,7 @@ def main() -> None:
 
 
 def _times(node: Node, order: dict[str, Any]) -> dict[str, list[float]]:
-    line = request(("true",), _LIMIT).line
+    line = prepare_command(("true",), _LIMIT).line
     output = ("head", "-c", str(_BYTES), "/dev/zero")
     through = order["through"]
     trips: dict[str, Callable[[], int]] = {

@@ -15,9 +15,9 @@ from pvefleet.facts.ha import HA, HA_HISTORY
 from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.room import ROOM
 from pvefleet.facts.zfs import SNAPSHOT_SIZES
-from pvefleet.logs import log_recording
-from pvefleet.logs.command import query
-from pvefleet.logs.journals import LogAnswer, LogLook
+from pvefleet.logs import recording as log_recording
+from pvefleet.logs.command import parse_query
+from pvefleet.logs.journals import LogAnswer, LogPoll
 from tests.support.drain_stage import DrainWorld, with_storages
 from tests.support.guest_world import GuestWorld
 from tests.support.ha_world import HaWorld
@@ -136,7 +136,7 @@ def journals(folder: Path, *, nodes: int, messages: int) -> None:
         text = f"{_SNAPPED}.000000 \n" + "".join(_message(node, at / messages) for at in range(messages))
         answer = LogAnswer(0, io.BytesIO(text.encode()), b"", sent=_SNAPPED, received=_SNAPPED)
         outcomes.append(Outcome(f"pve{node:02}", answer, None, 1.0))
-    log_recording.save(query(unit="", since="1h", grep="", lines=str(messages)), LogLook(outcomes), folder)
+    log_recording.save(parse_query(unit="", since="1h", grep="", lines=str(messages)), LogPoll(outcomes), folder)
 
 
 def _message(node: int, part: float) -> str:

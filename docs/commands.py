@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from invoke.parser.argument import Argument
 
 from fabfile import ns
-from pvefleet.app.task_definition import usage
+from pvefleet.app.task_definition import usage_line
 
 _HEAD = """\
 # Commands
@@ -50,7 +50,7 @@ def _help(name: str) -> list[str]:
 
 def _described(name: str) -> Iterator[str]:
     """Yield the help as Markdown: its examples are indented, and lines of text belong together."""
-    yield f"`pvefleet {usage(ns[name])}`: "
+    yield f"`pvefleet {usage_line(ns[name])}`: "
     first, *rest = re.split(r"\n\n+", "\n".join(_help(name)))
     yield f"{first}\n"
     for block in rest:

@@ -26,23 +26,23 @@ from pvefleet.agent.report import AgentReport
 from pvefleet.app.completion_scripts import CompletionReport
 from pvefleet.backup.report import BackupReport
 from pvefleet.certificates.report import AcmeReport, CertificatesReport
-from pvefleet.cluster.ha_status import HaGroupsReport, HaReport, HaRulesReport
-from pvefleet.cluster.preflight import PreflightReport
-from pvefleet.cluster.replication import (
+from pvefleet.cluster.ha_report import HaGroupsReport, HaReport, HaRulesReport
+from pvefleet.cluster.preflight_report import PreflightReport
+from pvefleet.cluster.replication_report import (
     ReplicationListReport,
     ReplicationLogReport,
     ReplicationReport,
     ScheduleReport,
 )
 from pvefleet.cluster.run import PlanReport, RunListReport, RunNoteReport, RunReport, ShownRun
-from pvefleet.cluster.status import LinksReport, NodesReport, StatusReport
+from pvefleet.cluster.status_report import LinksReport, NodesReport, StatusReport
 from pvefleet.cluster.timeline import TimelineReport
 from pvefleet.cluster.totem import Applies
 from pvefleet.core.evidence import EvidenceReport
 from pvefleet.core.program import NAME, PROGRAM
 from pvefleet.core.stored_names import kind_name
 from pvefleet.corosync.report import CorosyncReport
-from pvefleet.corosync.totem_keys import INTERFACE_KEYS, KEYS
+from pvefleet.corosync.totem_keys import INTERFACE_KEYS, TOTEM_KEYS
 from pvefleet.discovery.report import DiscoveryReport
 from pvefleet.evidence.power import PowerReport
 from pvefleet.execution.report import ExecReport
@@ -54,18 +54,18 @@ from pvefleet.guests.report import GuestListReport
 from pvefleet.ha.recover_report import RecoverReport
 from pvefleet.ha.what_if_report import WhatIfReport
 from pvefleet.help.emergency_and_explain import EmergencyReport, ExplainReport
-from pvefleet.joining.qdevice_checks import QdeviceReport
+from pvefleet.joining.qdevice_status import QdeviceReport
 from pvefleet.logs.report import LogsReport
 from pvefleet.prepare.report import PrepareReport
 from pvefleet.runbooks.drill_report import DrillReport
 from pvefleet.runbooks.report import LintReport, PaperReport, RehearsalReport, RunbookListReport, RunbookReport
 from pvefleet.snapshots.report import OrphansReport, SnapshotConfigReport, SnapshotListReport
 from pvefleet.status.check_report import CheckReport
-from pvefleet.status.checks import status_report
 from pvefleet.status.clusters_report import ClustersReport
 from pvefleet.status.compare import CompareReport
+from pvefleet.status.reports import status_report
 from pvefleet.trust.report import TrustReport
-from pvefleet.views.plain import VERSION
+from pvefleet.views.json_output import VERSION
 from pvefleet.views.translation import LOCALE
 from pvefleet.wizards.cluster_report import WizardReport
 from pvefleet.wizards.ha_report import HaWizardReport
@@ -205,8 +205,10 @@ def picture(recording: str, width: int) -> str:
 def totem_settings() -> str:
     """Return the table of the settings that ``cluster.set-totem`` accepts."""
     effect = {Applies.LIVE: "live", Applies.RESTART: "after a restart"}
-    keys = {**KEYS, **{f"interface.N.{name}": key for name, key in INTERFACE_KEYS.items()}}
-    rows = [f"| `{name}` | {key.meaning} | {key.takes} | {effect[key.applies]} |\n" for name, key in keys.items()]
+    keys = {**TOTEM_KEYS, **{f"interface.N.{name}": key for name, key in INTERFACE_KEYS.items()}}
+    rows = [
+        f"| `{name}` | {key.meaning} | {key.valid_values} | {effect[key.applies]} |\n" for name, key in keys.items()
+    ]
     return "".join(["| Setting | Meaning | Values | Applies |\n|---|---|---|---|\n", *rows])
 
 

@@ -14,7 +14,7 @@ if _LOADED_BY_FABRIC:
 
 from invoke import Collection
 
-from pvefleet.app.parser_hooks import prepare_stock
+from pvefleet.app.parser_hooks import hook_stock_program
 from pvefleet.app.scope import Targets
 from pvefleet.app.task import fleet
 from pvefleet.app.task_list import merged_collection
@@ -55,9 +55,9 @@ def explain(_, code):
       pvefleet explain NOD-E-0001
       pvefleet explain QUO
     """
-    from pvefleet.help.emergency_and_explain import explained
+    from pvefleet.help.emergency_and_explain import explain_code
 
-    return explained(code)
+    return explain_code(code)
 
 
 @fleet(targets=Targets.NONE, local=True, positional=("shell",), help={"shell": "bash, zsh or fish."})
@@ -69,9 +69,9 @@ def completion(_, shell):
 
       source <(pvefleet completion bash)
     """
-    from pvefleet.app.completion_scripts import completion_for
+    from pvefleet.app.completion_scripts import completion_script_for
 
-    return completion_for(shell)
+    return completion_script_for(shell)
 
 
 @fleet(
@@ -90,9 +90,9 @@ def parse(_, parser):
       pvefleet parse guest_conf </etc/pve/qemu-server/100.conf
       corosync-quorumtool -s | pvefleet parse corosync_quorumtool
     """
-    from pvefleet.execution.parse_command import parsed
+    from pvefleet.execution.parse_command import parse_stdin
 
-    return parsed(parser)
+    return parse_stdin(parser)
 
 
 ns = Collection(
@@ -110,4 +110,4 @@ ns = Collection(
 )
 ns.add_task(emergency, default=True)
 if _LOADED_BY_FABRIC:
-    prepare_stock("fabric.main", ns)
+    hook_stock_program("fabric.main", ns)

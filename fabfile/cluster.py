@@ -69,7 +69,7 @@ def nodes(c):
     Exit codes: as for cluster.status, ignoring corosync links.
     """
     from pvefleet.facts.guests import GUESTS
-    from pvefleet.status.checks import nodes_report
+    from pvefleet.status.reports import nodes_report
 
     return nodes_report(c.fleet.facts(GUESTS))
 
@@ -82,7 +82,7 @@ def links(c):
     Exit codes: as for cluster.status, for links and membership only.
     """
     from pvefleet.facts.corosync import REACH
-    from pvefleet.status.checks import links_report
+    from pvefleet.status.reports import links_report
 
     return links_report(c.fleet.facts(REACH))
 
@@ -137,8 +137,8 @@ def logs(c, unit="", since="", grep="", lines="", follow=False):
     """
     from pvefleet.logs import command as journals
 
-    query = journals.query(unit=unit, since=since, grep=grep, lines=lines)
-    return journals.follow(c.fleet, query) if follow else journals.look(c.fleet, query)
+    query = journals.parse_query(unit=unit, since=since, grep=grep, lines=lines)
+    return journals.follow_logs(c.fleet, query) if follow else journals.read_logs(c.fleet, query)
 
 
 @fleet(
@@ -186,7 +186,7 @@ def expected(c, off, votes="", restore=False, hold=False):
       pvefleet cluster.expected 1 --off pve02=unplugged --off pve03=burnt --plan
       pvefleet cluster.expected --restore
     """
-    from pvefleet.expected_votes.command import expected as build_procedure
+    from pvefleet.expected_votes.command import build_expected_votes as build_procedure
 
     return build_procedure(c.fleet, votes, off=tuple(off), restore=restore, hold=hold)
 
@@ -324,7 +324,7 @@ def shutdown(c, stop_rest=False):
 
       pvefleet cluster.shutdown --plan
     """
-    from pvefleet.drain.site_command import shutdown as build_procedure
+    from pvefleet.drain.cluster_command import shutdown as build_procedure
 
     return build_procedure(c.fleet, stop_rest=stop_rest)
 
@@ -350,6 +350,6 @@ def start(c, accept, wait="30", plan=False, yes=False):
       pvefleet cluster.start
     """
     from pvefleet.app.change import ChangeOptions
-    from pvefleet.drain.site_command import start as start_cluster
+    from pvefleet.drain.cluster_command import start as start_cluster
 
     return start_cluster(c.fleet, wait, ChangeOptions(plan=plan, yes=yes, accept=tuple(accept), as_json=c.as_json))

@@ -40,9 +40,9 @@ def renew_certs(c, authority=False):
       pvefleet cluster.renew-certs pve02
       pvefleet cluster.renew-certs --authority --plan
     """
-    from pvefleet.certificates.command import renew
+    from pvefleet.certificates.command import renew_certificates
 
-    return renew(c.fleet, authority=authority)
+    return renew_certificates(c.fleet, authority=authority)
 
 
 @fleet(
@@ -120,9 +120,9 @@ def acme_register(_c, contact, directory="staging", account="", eab=""):
       pvefleet cluster.acme-register admin@example.com
       pvefleet cluster.acme-register admin@example.com --directory production
     """
-    from pvefleet.certificates.command import register
+    from pvefleet.certificates.command import register_acme_account
 
-    return register(contact, directory=directory, account=account, eab=eab)
+    return register_acme_account(contact, directory=directory, account=account, eab=eab)
 
 
 @fleet(
@@ -144,7 +144,7 @@ def acme_plugin(_c, plugin, api, data, delay="30"):
 
       pvefleet cluster.acme-plugin cloudflare --api cf --data cf.env
     """
-    from pvefleet.certificates.command import plugin as build_procedure
+    from pvefleet.certificates.command import add_acme_plugin as build_procedure
 
     return build_procedure(plugin, api=api, data=data, delay=delay)
 
@@ -170,6 +170,6 @@ def acme_order(c, domain, account=""):
       pvefleet cluster.acme-order pve01 --account staging --domain pve.example.com
       pvefleet cluster.acme-order pve01 --account default
     """
-    from pvefleet.certificates.command import order
+    from pvefleet.certificates.command import order_certificate
 
-    return order(c.fleet, domain, account)
+    return order_certificate(c.fleet, domain, account)

@@ -91,7 +91,7 @@ def add_link(c, link, address, disarm_ha=False):
       pvefleet cluster.add-link --link 2 --address pve01=10.79.0.1 \\
         --address pve02=10.79.0.2 --address pve03=10.79.0.3
     """
-    from pvefleet.corosync import link_probe_command as link_probe
+    from pvefleet.corosync import links_command as link_probe
 
     return link_probe.add_link(c.fleet, link, address, disarm_ha=disarm_ha)
 
@@ -106,7 +106,7 @@ def remove_link(c, link, disarm_ha=False):
 
       pvefleet cluster.remove-link --link 1 --plan
     """
-    from pvefleet.corosync import link_probe_command as link_probe
+    from pvefleet.corosync import links_command as link_probe
 
     return link_probe.remove_link(c.fleet, link, disarm_ha=disarm_ha)
 
@@ -134,7 +134,7 @@ def change_link(c, link, address, over_address, over="", disarm_ha=False):
       pvefleet cluster.change-link --link 1 --address pve02=10.78.0.12
       pvefleet cluster.change-link --link 0 --address pve02=10.7.0.12 --over 1
     """
-    from pvefleet.corosync import link_probe_command as link_probe
+    from pvefleet.corosync import links_command as link_probe
 
     return link_probe.change_link(c.fleet, link, address, over, over_address, disarm_ha=disarm_ha)
 
@@ -177,8 +177,8 @@ def test_link(c, link, node="", disarm_ha=False):  # noqa: PT028 - a task, not a
 
       pvefleet cluster.test-link pve02 --link 0
     """
-    from pvefleet.core.inventory import key_of
+    from pvefleet.core.inventory import node_key
     from pvefleet.corosync.link_findings import parse_link
     from pvefleet.corosync.test_link import TestLink
 
-    return TestLink(link=parse_link(link), node=key_of(node, c.fleet.entries), disarm_ha=disarm_ha)
+    return TestLink(link=parse_link(link), node=node_key(node, c.fleet.entries), disarm_ha=disarm_ha)

@@ -51,10 +51,10 @@ def add(c, guests, state="", failback=None, max_restart=None, max_relocate=None,
       pvefleet ha.add 100,105 --plan
       pvefleet ha.add @tag-prod --max-restart 2
     """
-    from pvefleet.ha import guests_command
+    from pvefleet.ha import resources_command
 
     options = {"failback": failback, "max_restart": max_restart, "max_relocate": max_relocate, "comment": comment}
-    return guests_command.add(guests, state=state, **options)
+    return resources_command.add_resources(guests, state=state, **options)
 
 
 @fleet(name="set", positional=("guests",), changes=True, help={"guests": _GUESTS, "state": _STATE, **_OPTIONS})
@@ -69,10 +69,10 @@ def set_(c, guests, state="", failback=None, max_restart=None, max_relocate=None
       pvefleet ha.set 100 --failback no
       pvefleet ha.set 100 --state stopped
     """
-    from pvefleet.ha import guests_command
+    from pvefleet.ha import resources_command
 
     options = {"failback": failback, "max_restart": max_restart, "max_relocate": max_relocate, "comment": comment}
-    return guests_command.change(guests, state=state, **options)
+    return resources_command.set_resources(guests, state=state, **options)
 
 
 @fleet(positional=("guests",), changes=True, help={"guests": _GUESTS})
@@ -85,7 +85,7 @@ def disable(c, guests):  # noqa: ARG001
 
       pvefleet ha.disable 100
     """
-    from pvefleet.ha.manage_guests import DisableGuests
+    from pvefleet.ha.manage_resources import DisableGuests
 
     return DisableGuests(guests)
 
@@ -99,7 +99,7 @@ def enable(c, guests):  # noqa: ARG001
 
       pvefleet ha.enable 100
     """
-    from pvefleet.ha.manage_guests import EnableGuests
+    from pvefleet.ha.manage_resources import EnableGuests
 
     return EnableGuests(guests)
 
@@ -114,7 +114,7 @@ def remove(c, guests):  # noqa: ARG001
 
       pvefleet ha.remove 100
     """
-    from pvefleet.ha.manage_guests import RemoveGuests
+    from pvefleet.ha.manage_resources import RemoveGuests
 
     return RemoveGuests(guests)
 
@@ -150,10 +150,10 @@ def arm(c, off):
       pvefleet ha.arm
       pvefleet ha.arm --off pve03='power cables unplugged'
     """
-    from pvefleet.expected_votes.command import stated_off
+    from pvefleet.expected_votes.command import parse_off_statements
     from pvefleet.ha.disarm import ArmHa
 
-    return ArmHa(stated_off(c.fleet, off))
+    return ArmHa(parse_off_statements(c.fleet, off))
 
 
 @fleet(
@@ -240,7 +240,7 @@ def recover(c, guest, accept, way="", plan=False, yes=False):
       pvefleet ha.recover 100 --way keep --plan
     """
     from pvefleet.app.change import ChangeOptions
-    from pvefleet.ha.recover_command import recover as recover_resource
+    from pvefleet.ha.recover_command import recover_resource
 
     options = ChangeOptions(plan=plan, yes=yes, accept=tuple(accept), as_json=c.as_json)
     return recover_resource(c.fleet, guest, way=way, options=options)
@@ -271,10 +271,10 @@ def what_if(
       pvefleet ha.what-if --add-rule db --guests 104,105 --apart --lost pve02
     """
     from pvefleet.ha import rules_command
-    from pvefleet.ha.what_if_command import suppose
+    from pvefleet.ha.what_if_command import run_what_if
 
     rule = {"guests": guests, "prefer": prefer, "avoid": avoid, "together": together, "apart": apart, "strict": strict}
-    return suppose(c.fleet, lost=lost, drain=drain, rule=add_rule, wish=rules_command.wish(**rule))
+    return run_what_if(c.fleet, lost=lost, drain=drain, rule=add_rule, request=rules_command.parse_rule_options(**rule))
 
 
 @fleet(

@@ -52,7 +52,7 @@ def add_rule(
     from pvefleet.ha import rules_command
 
     rule = {"guests": guests, "prefer": prefer, "avoid": avoid, "together": together, "apart": apart, "strict": strict}
-    return rules_command.add(name, rules_command.wish(**rule, comment=comment, off=off))
+    return rules_command.add_rule(name, rules_command.parse_rule_options(**rule, comment=comment, off=off))
 
 
 _CHANGES = {
@@ -97,7 +97,7 @@ def set_rule(
 
     rule = {"guests": guests, "prefer": prefer, "avoid": avoid, "together": together, "apart": apart, "strict": strict}
     rule |= {"add_guests": add_guests, "drop_guests": drop_guests, "no_strict": no_strict, "off": off, "on": on}
-    return rules_command.change(name, rules_command.wish(**rule, comment=comment))
+    return rules_command.set_rule(name, rules_command.parse_rule_options(**rule, comment=comment))
 
 
 @fleet(positional=("name",), changes=True, help={"name": HA_RULE_HELP["name"]})
@@ -138,7 +138,7 @@ def add_group(_c, name, guests="", prefer="", avoid="", strict=False, failback="
     from pvefleet.ha import rules_command
 
     group = {"guests": guests, "prefer": prefer, "avoid": avoid, "strict": strict, "failback": failback}
-    return rules_command.add_group(name, rules_command.wish(**group, comment=comment))
+    return rules_command.add_group(name, rules_command.parse_rule_options(**group, comment=comment))
 
 
 @fleet(
@@ -171,7 +171,7 @@ def set_group(
 
     group = {"guests": guests, "prefer": prefer, "avoid": avoid, "strict": strict, "failback": failback}
     group |= {"add_guests": add_guests, "drop_guests": drop_guests, "no_strict": no_strict}
-    return rules_command.change_group(name, rules_command.wish(**group, comment=comment))
+    return rules_command.set_group(name, rules_command.parse_rule_options(**group, comment=comment))
 
 
 @fleet(positional=("name",), changes=True, help={"name": _GROUP["name"]})

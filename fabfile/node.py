@@ -50,7 +50,7 @@ def install(c, file="", plan=False, yes=False):
       pvefleet node.install --plan
       pvefleet node.install pve01 pve02
     """
-    from pvefleet.agent.command import install as install_agent
+    from pvefleet.agent.install_command import install as install_agent
 
     return install_agent(c.fleet, file=file, plan=plan, yes=yes)
 
@@ -65,7 +65,7 @@ def uninstall(c, plan=False, yes=False):
 
       pvefleet node.uninstall pve01
     """
-    from pvefleet.agent.command import uninstall as uninstall_agent
+    from pvefleet.agent.install_command import uninstall as uninstall_agent
 
     return uninstall_agent(c.fleet, plan=plan, yes=yes)
 
@@ -79,7 +79,7 @@ def record(c):
     Exit codes: 0 done, 3 the agent is not installed on any node, 11 no node
     reachable, 20 failed on some nodes.
     """
-    from pvefleet.agent.record_command import record as write_recording
+    from pvefleet.agent.record_command import record_black_boxes as write_recording
 
     return write_recording(c.fleet)
 
@@ -136,7 +136,7 @@ def power(c, action, accept, confirm="", plan=False):
       pvefleet node.power pve02 off --plan
       pvefleet node.power pve02 on
     """
-    from pvefleet.power.power_on_command import power as run_power_action
+    from pvefleet.power.on_cycle_command import node_power as run_power_action
 
     return run_power_action(c.fleet, action, confirm=confirm, plan=plan, accept=accept)
 

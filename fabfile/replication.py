@@ -30,9 +30,9 @@ def status(c, guests="@all", problems=False):
       pvefleet replication.status 100,web*
       pvefleet -H pve01 replication.status
     """
-    from pvefleet.replication.status_command import list_copies
+    from pvefleet.replication.status_command import replication_status
 
-    return list_copies(c.fleet, guests, problems=problems)
+    return replication_status(c.fleet, guests, problems=problems)
 
 
 @fleet(lists=True, reads=True, local=True, name="list")
@@ -59,7 +59,7 @@ def log(c, job=""):
 
       pvefleet replication.log --job 100-0
     """
-    from pvefleet.replication.replication_log_command import read_log
+    from pvefleet.replication.log_command import read_log
 
     return read_log(c.fleet, job)
 
@@ -84,7 +84,7 @@ def explain_schedule(c, schedule, zone="", count="5"):
 
       pvefleet replication.explain-schedule 'mon..fri 22' --zone Europe/Paris
     """
-    from pvefleet.replication.schedule_command import explain
+    from pvefleet.replication.explain_schedule_command import explain
 
     return explain(c.fleet.environment, schedule, zone, count)
 
@@ -113,7 +113,7 @@ def create(c, guest, target, schedule="", rate="", comment=""):
       pvefleet replication.create 100 pve02 --plan
       pvefleet replication.create 100 pve02 --schedule 'mon..fri 8:0/5' --rate 50
     """
-    from pvefleet.replication import replication_jobs_command as replication_jobs
+    from pvefleet.replication import jobs_command as replication_jobs
 
     return replication_jobs.create(c.fleet, guest, target, schedule=schedule, rate=rate, comment=comment)
 
@@ -137,7 +137,7 @@ def update(c, job, schedule="", rate="", comment=None):
 
       pvefleet replication.update 100-0 --rate none
     """
-    from pvefleet.replication import replication_jobs_command as replication_jobs
+    from pvefleet.replication import jobs_command as replication_jobs
 
     return replication_jobs.update(c.fleet, job, schedule=schedule, rate=rate, comment=comment)
 
@@ -155,7 +155,7 @@ def schedule(c, job, text):
 
       pvefleet replication.schedule 100-0 '*/5'
     """
-    from pvefleet.replication import replication_jobs_command as replication_jobs
+    from pvefleet.replication import jobs_command as replication_jobs
 
     return replication_jobs.update(c.fleet, job, schedule=text, rate="", comment=None)
 
@@ -171,7 +171,7 @@ def enable(_c, job):
 
       pvefleet replication.enable 100-0 --plan
     """
-    from pvefleet.replication.replication_change import EnableJob
+    from pvefleet.replication.update import EnableJob
 
     return EnableJob(job)
 
@@ -186,7 +186,7 @@ def disable(_c, job):
 
       pvefleet replication.disable 100-0
     """
-    from pvefleet.replication.replication_change import DisableJob
+    from pvefleet.replication.update import DisableJob
 
     return DisableJob(job)
 
@@ -212,7 +212,7 @@ def delete(_c, job, keep=False, forget=False):
       pvefleet replication.delete 100-0 --plan
       pvefleet replication.delete 100-0 --keep
     """
-    from pvefleet.replication import replication_jobs_command as replication_jobs
+    from pvefleet.replication import jobs_command as replication_jobs
 
     return replication_jobs.delete(job, keep=keep, forget=forget)
 
@@ -228,7 +228,7 @@ def run(_c, job):
 
       pvefleet replication.run 100-0
     """
-    from pvefleet.replication.replication_run import RunJob
+    from pvefleet.replication.run import RunJob
 
     return RunJob(job)
 
@@ -254,6 +254,6 @@ def apply(c, file, prune=False):
 
       pvefleet replication.apply copies.toml --plan
     """
-    from pvefleet.replication import replication_jobs_command as replication_jobs
+    from pvefleet.replication import jobs_command as replication_jobs
 
     return replication_jobs.apply(c.fleet, file, prune=prune)

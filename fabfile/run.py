@@ -44,7 +44,7 @@ def report(c, run=""):
 
       pvefleet run.report 20261125-0213 --html > run.html
     """
-    from pvefleet.app.timeline import report_run
+    from pvefleet.app.run_timeline import report_run
 
     return report_run(c.fleet, run)
 

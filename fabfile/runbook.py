@@ -18,7 +18,7 @@ def list_(c, language=""):
 
       pvefleet runbook.list
     """
-    from pvefleet.runbooks.command import list_runbooks
+    from pvefleet.runbooks.list_show_print_command import list_runbooks
 
     return list_runbooks(c.fleet, language)
 
@@ -32,7 +32,7 @@ def show(c, name, set, accept, language=""):
 
       pvefleet runbook.show lost-node --set node=pve02
     """
-    from pvefleet.runbooks.command import show as filled
+    from pvefleet.runbooks.list_show_print_command import show_runbook as filled
 
     return filled(c.fleet, name, settings=set, language=language, accept=accept)
 
@@ -64,7 +64,7 @@ def run(c, name, set, accept, language="", plan=False, yes=False):
       pvefleet runbook.run guest-from-backup --set guest=100 --plan
     """
     from pvefleet.app.change import ChangeOptions
-    from pvefleet.runbooks.run_command import run as follow
+    from pvefleet.runbooks.run_command import run_runbook as follow
 
     options = ChangeOptions(plan=plan, yes=yes, accept=tuple(accept), as_json=c.as_json)
     return follow(c.fleet, c.commands, name, settings=set, language=language, options=options)
@@ -89,9 +89,9 @@ def print_(c, name, set, accept, language=""):
       pvefleet runbook.print lost-node --html > lost-node.html
       pvefleet runbook.print split-brain --language fr
     """
-    from pvefleet.runbooks.command import paper
+    from pvefleet.runbooks.list_show_print_command import printable_runbook
 
-    return paper(c.fleet, name, settings=set, language=language, accept=accept)
+    return printable_runbook(c.fleet, name, settings=set, language=language, accept=accept)
 
 
 @fleet(positional=("name",), connects=False, help=dict(_NAME))
@@ -111,7 +111,7 @@ def lint(c, name=""):
 
       pvefleet runbook.lint
     """
-    from pvefleet.runbooks.lint_command import lint as look
+    from pvefleet.runbooks.lint_command import lint_runbooks as look
 
     return look(c.fleet, c.commands, name)
 
@@ -129,7 +129,7 @@ def rehearse(c, name, set):
 
       pvefleet runbook.rehearse lost-node --set node=pve02
     """
-    from pvefleet.runbooks.rehearse_command import rehearse as on_a_lab
+    from pvefleet.runbooks.rehearse_command import rehearse_runbook as on_a_lab
 
     return on_a_lab(c.fleet, c.commands, name, set)
 
@@ -148,6 +148,6 @@ def drill(c, lost=""):
       pvefleet runbook.drill --lost pve02
       pvefleet runbook.drill --html > drill.html
     """
-    from pvefleet.runbooks.drill_command import drill as judge
+    from pvefleet.runbooks.drill_command import run_drill as judge
 
     return judge(c.fleet, lost)

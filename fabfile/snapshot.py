@@ -27,7 +27,7 @@ def list_(c, guests="@all"):
       pvefleet snapshot.list @tag-prod
       pvefleet snapshot.list @all,-900-999 --json
     """
-    from pvefleet.snapshots.lists_command import list_snapshots
+    from pvefleet.snapshots.list_command import list_snapshots
 
     return list_snapshots(c.fleet, guests)
 
@@ -146,7 +146,7 @@ def prune(
       pvefleet snapshot.prune @all --older-than 30d --match 'before-*' --apply
     """
     from pvefleet.snapshots import command as snapshots
-    from pvefleet.snapshots.snapshot_removal import Series
+    from pvefleet.snapshots.delete_checks import Series
 
     numbers = {
         "last": keep_last,
@@ -246,7 +246,7 @@ def config(c, guest, name, diff=False):
       pvefleet snapshot.config 100 before-upgrade --diff
     """
     from pvefleet.facts.guest_configs import GUEST_CONFIGS
-    from pvefleet.snapshots.snapshot_config import snapshot_config
+    from pvefleet.snapshots.config import snapshot_config
 
     return snapshot_config(c.fleet.facts(GUEST_CONFIGS), guest, name, diff=diff)
 
@@ -265,6 +265,6 @@ def orphans(c, guests="@all"):
 
       pvefleet snapshot.orphans
     """
-    from pvefleet.snapshots.lists_command import list_orphans
+    from pvefleet.snapshots.list_command import list_orphans
 
     return list_orphans(c.fleet, guests)

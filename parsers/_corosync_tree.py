@@ -11,7 +11,7 @@ from typing import Any
 
 from parsers._source import Source
 
-LONGEST_LINE = 511
+MAX_LINE_BYTES = 511
 """corosync reads lines into a buffer of 512 bytes."""
 
 _OPENING = re.compile(r"\s*([A-Za-z_][A-Za-z0-9_]*)\s*:?\s*\{\s*")
@@ -167,8 +167,8 @@ def objections(items: tuple[Item, ...]) -> list[tuple[int, str]]:
         if isinstance(item, Comment):
             continue
         raw = item.raw if isinstance(item, Setting) else item.opening
-        if len(raw.encode()) > LONGEST_LINE:
-            found.append((item.line, f"corosync truncates lines after {LONGEST_LINE} bytes"))
+        if len(raw.encode()) > MAX_LINE_BYTES:
+            found.append((item.line, f"corosync truncates lines after {MAX_LINE_BYTES} bytes"))
         name = item.key if isinstance(item, Setting) else item.name
         if name in keys and name not in _REPEATED:
             found.append((item.line, f"{name!r} occurs twice in the same section"))

@@ -7,7 +7,7 @@ import re
 from parsers._source import Source
 
 _PAIR = re.compile(r"([A-Z][^:\t]*):(?:\t+(.*))?")
-_WHOLE = re.compile(r"[0-9]{1,10}")
+_INTEGER = re.compile(r"[0-9]{1,10}")
 
 
 class Values:
@@ -65,7 +65,7 @@ class Values:
         ids: list[int] = []
         for entry in value.split("\n" if "=" in value else ","):
             number = re.sub(r"^[0-9]+\tNode ID = ([0-9]+)(?:, .*)?$", r"\1", entry.strip())
-            if not _WHOLE.fullmatch(number) and value:
+            if not _INTEGER.fullmatch(number) and value:
                 raise self._source.error(f"{key} is not a list of node IDs", line)
             if number:
                 ids.append(int(number))

@@ -12,7 +12,7 @@ from parsers.errors import ParseError
 _DECIMAL = re.compile(r"[0-9]{1,20}")
 _HEXADECIMAL = re.compile(r"0x[0-9a-fA-F]{1,16}")
 _FRACTION = re.compile(r"[0-9]{1,20}(?:\.[0-9]{1,20})?(?:e[-+]?[0-9]{1,2})?")
-_COMPLAINT = re.compile(
+_ERROR_MESSAGE = re.compile(
     r"(?:\S*/)?(?:awk|bash|cat|dash|env|error|find|grep|head|ls|perl|sed|sh|ssh|stat|sudo|tail|test|timeout|warning): "
     r"|.*: (?:No such file or directory|Permission denied|Is a directory|Input/output error|command not found"
     r"|Transport endpoint is not connected|Connection refused|Software caused connection abort)$"
@@ -57,7 +57,7 @@ class Source:
 
     def refuse_complaint(self) -> None:
         """Raise ParseError if the first line is the error message of a command and not the contents of a file."""
-        if self.lines and _COMPLAINT.match(self.lines[0]):
+        if self.lines and _ERROR_MESSAGE.match(self.lines[0]):
             raise self.error("got an error message instead of the file contents", 1)
 
     def integer(self, word: str, what: str, line: int = 0) -> int:

@@ -23,7 +23,7 @@ _COUNTS = re.compile(
     r"([0-9]+) upgraded, ([0-9]+) newly installed, (?:[0-9]+ reinstalled, )?(?:[0-9]+ downgraded, )?"
     r"([0-9]+) to remove and ([0-9]+) not upgraded\."
 )
-_HALF = re.compile(r"[0-9]+ not fully installed or removed\.")
+_PARTLY_INSTALLED = re.compile(r"[0-9]+ not fully installed or removed\.")
 _INSTALL = re.compile(r"Inst (\S+)(?: \[([^\]\s]+)\])? \(([^\s()]+)(?: [^()]*)?\)(?: \[[^\]]*\])*")
 _REMOVAL = re.compile(r"(?:Remv|Purg) (\S+)(?: \[([^\]\s]+)\])?(?: \[[^\]]*\])*")
 _CONFIGURE = re.compile(r"Conf \S+ \(.*\)(?: \[[^\]]*\])*")
@@ -83,7 +83,7 @@ def read(text: str) -> Upgrade:
             removals.pop(match[1], None)
         elif match := _REMOVAL.fullmatch(line):
             removals[match[1]] = PackageChange(match[1], match[2], None)
-        elif not (_CONFIGURE.fullmatch(line) or _HALF.fullmatch(line)):
+        elif not (_CONFIGURE.fullmatch(line) or _PARTLY_INSTALLED.fullmatch(line)):
             raise source.error("unrecognized action in the apt-get output", number)
     if len(installs) < upgraded + new or len(removals) < removed:
         raise source.error("fewer packages are listed than apt's summary line reports", summary_index + 1)

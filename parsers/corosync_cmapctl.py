@@ -24,9 +24,9 @@ NAME = "corosync_cmapctl"
 info = Info("`corosync-cmapctl` command parser", magic_commands=("corosync-cmapctl",))
 
 _ENTRY = re.compile(r"(\S+) \(([a-z][a-z0-9]*)\) = (.*)")
-_WHOLE = re.compile(r"-?[0-9]{1,20}")
+_INTEGER = re.compile(r"-?[0-9]{1,20}")
 _KNET_LINK = re.compile(r"stats\.knet\.node([0-9]{1,10})\.link([0-9]{1,2})\.")
-_WHOLE_TYPES = frozenset({"i8", "u8", "i16", "u16", "i32", "u32", "i64", "u64"})
+_INTEGER_TYPES = frozenset({"i8", "u8", "i16", "u16", "i32", "u32", "i64", "u64"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +68,7 @@ class CmapDump:
         entry = self._index.get(key)
         if entry is None:
             return None
-        if not _WHOLE.fullmatch(entry.value):
+        if not _INTEGER.fullmatch(entry.value):
             raise ParseError(NAME, f"{key} is not an integer", entry.value)
         return int(entry.value)
 
@@ -115,7 +115,7 @@ def read(text: str) -> CmapDump:
         match = _ENTRY.fullmatch(line)
         if match is None:
             raise source.error("expected a line of the form 'key (type) = value'", number)
-        if match[2] in _WHOLE_TYPES and not _WHOLE.fullmatch(match[3]):
+        if match[2] in _INTEGER_TYPES and not _INTEGER.fullmatch(match[3]):
             raise source.error(f"expected a number of type {match[2]}", number)
         entries.append(CmapEntry(match[1], match[2], match[3]))
     dump = CmapDump(tuple(entries))

@@ -46,7 +46,7 @@ NAME = "corosync_conf"
 info = Info("`corosync.conf` file parser", ("file",), ("cat /etc/pve/corosync.conf",))
 
 _RING = re.compile(r"ring([0-7])_addr")
-_WHOLE = re.compile(r"[0-9]{1,18}")
+_INTEGER = re.compile(r"[0-9]{1,18}")
 _FLAGS = {"1": True, "0": False}
 
 
@@ -276,7 +276,7 @@ def _optional_integer(section: Section, key: str) -> int | None:
     setting = section.setting(key)
     if setting is None:
         return None
-    if not _WHOLE.fullmatch(setting.value):
+    if not _INTEGER.fullmatch(setting.value):
         raise ParseError(NAME, f"{key} is not an integer", setting.raw or setting.value, setting.line)
     return int(setting.value)
 

@@ -23,7 +23,7 @@ info = Info("`corosync-qdevice-tool -s` command parser", magic_commands=("corosy
 
 CONNECTED = "Connected"
 
-_OWN = "Qdevice information"
+_GENERAL = "Qdevice information"
 _NET = "Qdevice-net information"
 
 
@@ -85,10 +85,10 @@ def read(text: str) -> QdeviceStatus:
             current.add_below(line, number)
         else:
             current.add(line, number)
-    for name in (_OWN, _NET):
+    for name in (_GENERAL, _NET):
         if name not in blocks:
             raise source.error(f"section {name!r} is missing")
-    general, net = blocks[_OWN], blocks[_NET]
+    general, net = blocks[_GENERAL], blocks[_NET]
     nodeid = source.integer(general.required("Node ID"), "Node ID")
     return QdeviceStatus(
         model=general.required("Model"),

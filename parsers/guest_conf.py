@@ -37,7 +37,7 @@ _LXC = re.compile(r"(lxc\.[a-z0-9_.-]+)(?::|\s*=)(.*)")
 _MAY_BE_EMPTY = frozenset({"boot", "description", "running-nets-host-mtu"})
 """A VM without a boot device has a blank ``boot``. A snapshot with RAM lists its VirtIO NICs, and may have none."""
 _PENDING = frozenset({"PENDING", "pve:pending"})
-_REFUSAL = re.compile(r"[45][0-9]{2} ")
+_API_ERROR = re.compile(r"[45][0-9]{2} ")
 """The start of an API error that a command prints instead of a configuration."""
 
 
@@ -162,7 +162,7 @@ def read(text: str) -> GuestConf:
                 current.options.append(option)
                 if key == "snaptime" and _seconds(value) is None:
                     odd.append(number)
-    if odd and (_REFUSAL.match(source.lines[0]) or not (understood or main.comments)):
+    if odd and (_API_ERROR.match(source.lines[0]) or not (understood or main.comments)):
         raise source.error("expected an option, a section or a comment", odd[0])
     rest = [section for section in sections.values() if section.name not in _PENDING]
     pending = [section for section in sections.values() if section.name in _PENDING]

@@ -29,7 +29,7 @@ GET = ("name", "property", "value", "source")
 """Columns of ``zfs get -Hp`` without ``-o``."""
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.: -]*(?:/[A-Za-z0-9_.: %-]+)*(?:[@#][A-Za-z0-9_.: -]+)?")
-_WHOLE = re.compile(r"[0-9]{1,20}")
+_INTEGER = re.compile(r"[0-9]{1,20}")
 _NUMBERS = frozenset(
     {"used", "available", "referenced", "guid", "creation", "createtxg", "written", "volsize", "usedbysnapshots"}
 )
@@ -71,7 +71,7 @@ class ZfsEntry:
         value = self.get(column)
         if value is None:
             return None
-        if not _WHOLE.fullmatch(value):
+        if not _INTEGER.fullmatch(value):
             raise ParseError(NAME, f"{column} is not an integer", value)
         return int(value)
 
@@ -94,7 +94,7 @@ def read(text: str, columns: tuple[str, ...] = DEFAULT) -> tuple[ZfsEntry, ...]:
         if len(values) != len(columns) or not _NAME.fullmatch(values[0]):
             raise source.error(f"expected {len(columns)} columns: {','.join(columns)}", number)
         for column, value in zip(columns, values, strict=True):
-            if column in _NUMBERS and value != "-" and not _WHOLE.fullmatch(value):
+            if column in _NUMBERS and value != "-" and not _INTEGER.fullmatch(value):
                 raise source.error(f"{column} is not an integer", number)
         entries.append(ZfsEntry(values[0], tuple(zip(columns[1:], values[1:], strict=True))))
     if "property" not in columns and len({entry.name for entry in entries}) != len(entries):

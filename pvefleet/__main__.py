@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from pvefleet.app.process import set_up_process
 from pvefleet.core.errors import ExitCode
-from pvefleet.fleet.places import project_root
+from pvefleet.fleet.paths import project_root
 
 if TYPE_CHECKING:
     from invoke import Collection
@@ -19,12 +19,12 @@ if TYPE_CHECKING:
 def main() -> None:
     """Run the command line. Our ``parsers``, ``fabfile`` and ``lab`` take precedence over modules of the same name."""
     sys.path.insert(0, str(project_root()))
-    _run(_over_ssh)
+    _run(_ssh_program)
 
 
 def main_on_node() -> None:
     """Run the command line from the single file, whose entry point has already set ``sys.path``."""
-    _run(_on_node)
+    _run(_node_program)
 
 
 def _run(program: Callable[[], Program]) -> None:
@@ -35,23 +35,23 @@ def _run(program: Callable[[], Program]) -> None:
         sys.exit(ExitCode.INTERRUPTED)
 
 
-def _over_ssh() -> Program:
+def _ssh_program() -> Program:
     from pvefleet.app.ssh_program import SshProgram
 
-    return SshProgram(_tasks)
+    return SshProgram(_all_tasks)
 
 
-def _on_node() -> Program:
+def _node_program() -> Program:
     from pvefleet.app.program import NodeProgram
 
-    return NodeProgram(_operators_tasks)
+    return NodeProgram(_operator_tasks)
 
 
-def _tasks() -> Collection:
+def _all_tasks() -> Collection:
     """Return the operator's tasks. Add the lab's tasks, which load slowly, unless only operator tasks are named."""
     from pvefleet.app.command_line import SHORT_NAMES
 
-    tasks, tokens = _operators_tasks(), sys.argv[1:]
+    tasks, tokens = _operator_tasks(), sys.argv[1:]
     nouns = {*tasks.collections, *tasks.tasks, *SHORT_NAMES}
     names_task = any(token.partition(".")[0] in nouns for token in tokens)
     if not names_task or any(token.startswith("lab") for token in tokens):
@@ -60,14 +60,14 @@ def _tasks() -> Collection:
         tasks.add_collection(ns)
     if not names_task:
         from lab.cli import demo_task
-        from pvefleet.fleet.environment import current
+        from pvefleet.fleet.environment import current_environment
 
         launch_command = sys.orig_argv[: len(sys.orig_argv) - len(sys.argv) + 1]
-        tasks.add_task(demo_task(launch_command, current().state_folder))
+        tasks.add_task(demo_task(launch_command, current_environment().state_directory))
     return tasks
 
 
-def _operators_tasks() -> Collection:
+def _operator_tasks() -> Collection:
     import fabfile
 
     return fabfile.ns

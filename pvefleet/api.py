@@ -16,22 +16,22 @@ from invoke import Collection, Task
 import pvefleet.parsers  # noqa: F401 - must come first: the other modules import the package that it loads
 from pvefleet.app.change import ChangeOptions
 from pvefleet.app.library import call_task, find_task
-from pvefleet.app.on_node import without_nodes
+from pvefleet.app.on_node import empty_fleet
 from pvefleet.app.operator_task import OperatorTask, mount_tasks
-from pvefleet.app.scope import CLUSTER, default_cluster, with_default
+from pvefleet.app.scope import CLUSTER_VARIABLE, default_cluster, with_default_cluster
 from pvefleet.cluster.run import PlanReport, RunListReport, RunReport
 from pvefleet.core.errors import ExitCode, PvefleetError, Refused, UsageError
 from pvefleet.execution.report import ExecReport
 from pvefleet.fleet.bundled import import_bundled
-from pvefleet.fleet.environment import current
+from pvefleet.fleet.environment import current_environment
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.inventory import load
-from pvefleet.fleet.places import hosts_toml
+from pvefleet.fleet.inventory import load_inventory
+from pvefleet.fleet.paths import require_hosts_toml
 
 if TYPE_CHECKING:
-    from pvefleet.cluster.ha_status import HaReport
-    from pvefleet.cluster.replication import ReplicationReport
-    from pvefleet.cluster.status import StatusReport
+    from pvefleet.cluster.ha_report import HaReport
+    from pvefleet.cluster.replication_report import ReplicationReport
+    from pvefleet.cluster.status_report import StatusReport
     from pvefleet.guests.report import GuestListReport
     from pvefleet.snapshots.report import SnapshotListReport
     from pvefleet.status.check_report import CheckReport
@@ -132,13 +132,13 @@ def open_inventory(
         cluster: the cluster's name; by default ``PVEFLEET_CLUSTER``, or else the inventory's default cluster.
         passphrase: the passphrase of the SSH private key, if the key is not in ssh-agent.
     """
-    environment = replace(current(), interactive=False)
-    inventory = load(hosts_toml(environment) if path is None else Path(path).absolute())
+    environment = replace(current_environment(), interactive=False)
+    inventory = load_inventory(require_hosts_toml(environment) if path is None else Path(path).absolute())
     if cluster and cluster not in (names := [entry.name for entry in inventory.clusters]):
         raise UsageError(f"no cluster named {cluster} in {inventory.path}", hint=f"known clusters: {', '.join(names)}")
-    inventory = with_default(inventory, cluster or environment.variables.get(CLUSTER, ""))
+    inventory = with_default_cluster(inventory, cluster or environment.variables.get(CLUSTER_VARIABLE, ""))
     selected = default_cluster(inventory)
-    fleet = replace(without_nodes(environment), inventory=inventory, passphrase=lambda _key: passphrase)
+    fleet = replace(empty_fleet(environment), inventory=inventory, passphrase=lambda _key: passphrase)
     return Cluster(replace(fleet, cluster=selected.name, targets=selected.nodes))
 
 

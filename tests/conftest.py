@@ -76,7 +76,7 @@ def pytest_cmdline_main() -> Generator[None, int, int]:
         if "pvefleet.views.ending" in sys.modules:
             from pvefleet.views import ending
 
-            ending.earn(int(code))
+            ending.set_exit_code(int(code))
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -13,48 +13,48 @@ import json
 import os
 from pathlib import Path
 
-MOST_BYTES = 20_000_000
+MAX_BYTES = 20_000_000
 
 
-def keep(folder: Path, parcel: bytes) -> None:
-    """Store *parcel*: a line of JSON metadata followed by the recording. Raise ValueError or OSError on failure."""
-    header, _, recording = parcel.partition(b"\n")
+def keep(directory: Path, payload: bytes) -> None:
+    """Store *payload*: a line of JSON metadata followed by the recording. Raise ValueError or OSError on failure."""
+    header, _, recording = payload.partition(b"\n")
     metadata = json.loads(header)
     if hashlib.sha256(recording).hexdigest() != metadata["sha256"]:
         raise ValueError("the data was corrupted in transfer (checksum mismatch)")
-    if 2 * len(parcel) > MOST_BYTES:
-        size, limit = len(parcel) / 1e6, MOST_BYTES / 1e6
+    if 2 * len(payload) > MAX_BYTES:
+        size, limit = len(payload) / 1e6, MAX_BYTES / 1e6
         raise ValueError(f"the recording is {size:.0f} MB, but two recordings must fit into {limit:.0f} MB")
-    newest, last_seen, temporary = folder / "blackbox.zip", folder / "last-seen", folder / "half"
-    with (folder / "version").open() as lock:
+    newest, last_seen, temporary = directory / "blackbox.zip", directory / "last-seen", directory / "half"
+    with (directory / "version").open() as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         temporary.unlink(missing_ok=True)
         last_seen.mkdir(mode=0o700, exist_ok=True)
-        _make_room(folder, len(parcel))
+        _free_space(directory, len(payload))
         try:
-            _put(temporary, newest, recording)
+            _write_atomically(temporary, newest, recording)
             for node, summary in metadata["last_seen"].items():
                 temporary.hardlink_to(newest)
                 temporary.replace(last_seen / f"{node}.zip")
-                _put(temporary, last_seen / f"{node}.json", summary.encode())
+                _write_atomically(temporary, last_seen / f"{node}.json", summary.encode())
             for name, text in metadata["files"].items():
-                _put(temporary, folder / name, text.encode())
+                _write_atomically(temporary, directory / name, text.encode())
         finally:
             temporary.unlink(missing_ok=True)
 
 
-def _put(half: Path, file: Path, data: bytes) -> None:
-    with os.fdopen(os.open(half, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as stream:
+def _write_atomically(temporary: Path, file: Path, data: bytes) -> None:
+    with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as stream:
         stream.write(data)
         stream.flush()
         os.fsync(stream.fileno())
-    half.replace(file)
+    temporary.replace(file)
 
 
-def _make_room(folder: Path, wanted: int) -> None:
-    """Delete the oldest recordings until *wanted* more bytes fit. Their JSON summaries are kept."""
-    for recording in sorted(folder.glob("last-seen/*.zip"), key=lambda path: path.stat().st_mtime):
-        sizes = {stat.st_ino: stat.st_size for stat in map(Path.stat, folder.rglob("*"))}
-        if sum(sizes.values()) + wanted <= MOST_BYTES:
+def _free_space(directory: Path, needed: int) -> None:
+    """Delete the oldest recordings until *needed* more bytes fit. Their JSON summaries are kept."""
+    for recording in sorted(directory.glob("last-seen/*.zip"), key=lambda path: path.stat().st_mtime):
+        sizes = {stat.st_ino: stat.st_size for stat in map(Path.stat, directory.rglob("*"))}
+        if sum(sizes.values()) + needed <= MAX_BYTES:
             return
         recording.unlink()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 
 from pvefleet.engine.guard import BASE
-from pvefleet.facts.black_box import FOLDER, KEY_MARK, UNIT
+from pvefleet.facts.black_box import FOLDER, KEY_COMMENT_PREFIX, UNIT
 from pvefleet.prepare.local_key import DROP_IN, KEYS_DIR
 
 PROGRAM = "/usr/local/sbin/pvefleet"
@@ -47,7 +47,7 @@ only_members() {{
   own=$(uname -n)
   listed=" ${{own%%.*}} $(sed -n 's/^[[:space:]]*name: *\\([^. ]*\\).*/\\1/p' {_CONF} 2>/dev/null | xargs) "
   while IFS= read -r line || [ -n "$line" ]; do
-    case $line in *" {KEY_MARK}"*) case $listed in *" ${{line##*:}} "*) ;; *) continue ;; esac ;; esac
+    case $line in *" {KEY_COMMENT_PREFIX}"*) case $listed in *" ${{line##*:}} "*) ;; *) continue ;; esac ;; esac
     printf '%s\\n' "$line" || return
   done
 }}
@@ -74,7 +74,7 @@ touch begun || exit
 said=$({PROGRAM} node.record 2>&1) || echo "$said"
 """
 
-LOOK = f"""\
+INSPECT = f"""\
 command -v pvecm >/dev/null || {{ echo "refused this host is not a Proxmox VE node (pvecm was not found)"; exit; }}
 [ "$(id -u)" = 0 ] || {{ echo "refused the SSH user does not have root privileges"; exit; }}
 [ ! -x /usr/bin/python3 ] || echo "python $(/usr/bin/python3 -IS -c 'import sys; print(*sys.version_info[:2])')"
@@ -85,7 +85,7 @@ if [ -e {FOLDER} ] || [ -e {PROGRAM} ] || [ -e {_UNITS}/{UNIT}.timer ]; then ech
 
 _FILES = {f"{_UNITS}/{UNIT}.service": _SERVICE, f"{_UNITS}/{UNIT}.timer": _TIMER, f"{FOLDER}/if-due": IF_DUE}
 _ALL = " ".join((PROGRAM, *_FILES, f"{FOLDER}/version"))
-_WRITTEN = "\n".join(f"printf %s {shlex.quote(text)} | cat >{path}.new" for path, text in _FILES.items())
+_WRITE_FILES = "\n".join(f"printf %s {shlex.quote(text)} | cat >{path}.new" for path, text in _FILES.items())
 
 DISCARD = f"""\
 for file in {_ALL} {_KEYS}; do rm -f "$file.new"; done
@@ -106,7 +106,7 @@ chmod 755 {PROGRAM}.new
 said=$({PROGRAM}.new --version)
 set -- $said
 echo "$2" | cat >{FOLDER}/version.new
-{_WRITTEN}
+{_WRITE_FILES}
 for file in {_ALL}; do sync "$file.new"; done
 trap - EXIT
 echo "$2"
@@ -118,7 +118,7 @@ set -eu
 umask 077
 {_ONLY_MEMBERS}\
 # Keep the newest key of each node. An offline node keeps its existing key.
-{{ printf '%s\\n' "$@"; cat {_KEYS}; }} | awk '$NF !~ /^{KEY_MARK}/ || !had[$NF]++' | only_members >{_KEYS}.new
+{{ printf '%s\\n' "$@"; cat {_KEYS}; }} | awk '$NF !~ /^{KEY_COMMENT_PREFIX}/ || !had[$NF]++' | only_members >{_KEYS}.new
 sync {_KEYS}.new
 for file in {_KEYS} {_ALL}; do mv -T "$file.new" "$file"; done
 systemctl daemon-reload
@@ -133,8 +133,8 @@ umask 077
 systemctl disable --now {UNIT}.timer >/dev/null 2>&1 || true
 systemctl stop {UNIT}.service >/dev/null 2>&1 || true
 systemctl reset-failed {UNIT}.service >/dev/null 2>&1 || true
-if grep -qs ' {KEY_MARK}' {_KEYS}; then
-  sed -i '/ {KEY_MARK}/d' {_KEYS}
+if grep -qs ' {KEY_COMMENT_PREFIX}' {_KEYS}; then
+  sed -i '/ {KEY_COMMENT_PREFIX}/d' {_KEYS}
   [ -s {_KEYS} ] || rm {_KEYS}
   rm -f {_KEYS}.new {_KEYS}.due
   # Keep any keys that node.prepare installed, and the sshd setting that enables them.

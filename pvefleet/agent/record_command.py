@@ -7,9 +7,9 @@ import json
 from collections.abc import Callable, Sequence
 from inspect import getsource
 
-from pvefleet.agent import black_box_on_node, checks
+from pvefleet.agent import black_box_content, black_box_on_node
 from pvefleet.agent.report import AgentReport, AgentRow, AgentState
-from pvefleet.cluster.overload import is_starved
+from pvefleet.cluster.overload import is_unread_due_to_load
 from pvefleet.core.errors import Refused
 from pvefleet.core.formatting import size
 from pvefleet.core.node import CommandResult, Node
@@ -29,40 +29,40 @@ except (OSError, ValueError) as error:
 """
 
 
-def record(fleet: Fleet) -> AgentReport:
+def record_black_boxes(fleet: Fleet) -> AgentReport:
     """Poll the cluster and send the recording to the nodes that keep a black box."""
-    raw, facts = fleet.look(*checks.SECTIONS)
+    raw, facts = fleet.poll(*black_box_content.SECTIONS)
     if not facts.responding_nodes and (error := facts.nodes[0].error):
         raise error
-    keepers = checks.keepers(facts)
-    unread = _unread(facts)
+    keepers = black_box_content.black_box_nodes(facts)
+    unread = _nodes_with_unknown_agent(facts)
     if not keepers and unread:
         message = f"no black box was written: {', '.join(unread)} could not be read ({next(iter(unread.values()))})"
         raise Refused(message, hint=f"check the nodes: {PROGRAM} cluster.nodes")
     if not keepers:
         raise Refused("the agent is not installed on any reachable node", hint=f"install it: {PROGRAM} node.install")
-    packed = recording.packed(raw, rpo_seconds=fleet.policy.rpo_seconds)
-    summaries = {summary.node: summary.line for summary in checks.well_read(facts)}
+    packed = recording.as_zip(raw, rpo_seconds=fleet.policy.rpo_seconds)
+    summaries = {summary.node: summary.line for summary in black_box_content.node_summaries(facts)}
     metadata, shared_files = (
         {"sha256": hashlib.sha256(packed).hexdigest(), "last_seen": summaries},
         _contacts(fleet, facts),
     )
-    turns = checks.turns(keepers, fleet.stands_on)
+    turns = black_box_content.writing_order(keepers, fleet.origin_node)
     argv = ("python3", "-ISB", "-c", getsource(black_box_on_node) + _CALL, FOLDER)
 
     def hand_over(node: Node) -> AgentRow:
         files = {**shared_files, "turn": f"{turns[node.name]}\n"}
         # Keep the start time that the local timer recorded, so that a later membership change is still recorded.
-        files |= {} if node.name == fleet.stands_on else {"begun": ""}
+        files |= {} if node.name == fleet.origin_node else {"begun": ""}
         result = node.run(
             argv, timeout=_SECONDS, stdin=json.dumps(metadata | {"files": files}).encode() + b"\n" + packed
         )
         if result.exit:
-            return AgentRow(node.name, AgentState.FAILED, f"cannot write the black box: {reason(result)}")
+            return AgentRow(node.name, AgentState.FAILED, f"cannot write the black box: {failure_reason(result)}")
         note = f"recorded the guests of {len(summaries)} of {len(facts.nodes)} nodes ({size(len(packed))})"
         return AgentRow(node.name, AgentState.DONE, note)
 
-    rows = on_each(fleet, keepers, hand_over, _SECONDS)
+    rows = run_on_nodes(fleet, keepers, hand_over, _SECONDS)
     rows += tuple(
         AgentRow(node.name, AgentState.FAILED, f"the node could not be read: {unread[node.name]}")
         for node in facts.responding_nodes
@@ -71,19 +71,19 @@ def record(fleet: Fleet) -> AgentReport:
     return AgentReport(fleet.cluster, "write the black boxes", rows)
 
 
-def _unread(facts: ClusterFacts) -> dict[str, str]:
+def _nodes_with_unknown_agent(facts: ClusterFacts) -> dict[str, str]:
     """Return the nodes for which it is unknown whether they have the agent, each with the reason."""
     reasons = {}
     for node in facts.nodes:
         if node.error:
             reasons[node.name] = node.error.message
         elif node.agent_lookup and node.agent_lookup.problem:
-            overloaded = is_starved(node, node.agent_lookup)
+            overloaded = is_unread_due_to_load(node, node.agent_lookup)
             reasons[node.name] = f"{node.name} is overloaded" if overloaded else node.agent_lookup.problem.message
     return reasons
 
 
-def on_each(
+def run_on_nodes(
     fleet: Fleet, names: Sequence[str], work: Callable[[Node], AgentRow], seconds: float
 ) -> tuple[AgentRow, ...]:
     """Run *work* on the nodes in *names* and return their rows. An error becomes a row with the state FAILED."""
@@ -91,21 +91,23 @@ def on_each(
     return tuple(outcome.value or AgentRow(outcome.node, AgentState.FAILED, str(outcome.error)) for outcome in outcomes)
 
 
-def reason(said: CommandResult) -> str:
+def failure_reason(result: CommandResult) -> str:
     """Return a one-line reason for the failure of a script."""
-    return said.error_text.strip().rpartition("\n")[2] or f"exit status {said.exit}"
+    return result.error_text.strip().rpartition("\n")[2] or f"exit status {result.exit}"
 
 
 def _contacts(fleet: Fleet, facts: ClusterFacts) -> dict[str, str]:
     """Return the name and content of the file with the members' addresses and host keys. Prefer a quorate source."""
     members = {node.name: node.members.value.cluster for node in facts.responding_nodes if node.members.value}
     quorate_by_node = {
-        name: cluster.quorate for name, cluster in members.items() if cluster and name in checks.keepers(facts)
+        name: cluster.quorate
+        for name, cluster in members.items()
+        if cluster and name in black_box_content.black_box_nodes(facts)
     }
     source_node = max(
         (node for node in fleet.nodes if node.name in quorate_by_node),
         key=lambda node: quorate_by_node[node.name],
         default=None,
     )
-    contacts = peers.contacts(source_node, fleet.environment.nonce()) if source_node else {}
-    return {PEERS.rpartition("/")[2]: peers.as_copy(contacts)} if contacts else {}
+    contacts = peers.read_contacts(source_node, fleet.environment.nonce()) if source_node else {}
+    return {PEERS.rpartition("/")[2]: peers.serialize_contacts(contacts)} if contacts else {}

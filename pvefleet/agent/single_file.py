@@ -17,17 +17,17 @@ from importlib.metadata import distribution
 from pathlib import Path
 
 from pvefleet.core.errors import UsageError
-from pvefleet.fleet.places import project_root
+from pvefleet.fleet.paths import project_root
 
 LIBRARIES = ("invoke", "jc", "jinja2", "markdown-it-py", "markupsafe", "mdurl", "platformdirs", "rich")
 """The libraries used on a node, without compiled parts. The rich and jc modules in use need no further library."""
 _PACKAGES = {"markdown-it-py": "markdown_it"}
 EARLIEST = 315532800
 """1980, the earliest time that a ZIP file can store."""
-_LEFT_OUT = ("pvefleet/_bundled/lab/", "pvefleet/_bundled/tests/")
+_EXCLUDED = ("pvefleet/_bundled/lab/", "pvefleet/_bundled/tests/")
 """Parts of the wheel whose dependencies are not available on a node."""
-_START = "pvefleet/_bundled/setup/on_node.py"
-_START_0_2 = "pvefleet/_beside/setup/on_node.py"
+_ENTRY_POINT = "pvefleet/_bundled/setup/on_node.py"
+_ENTRY_POINT_0_2 = "pvefleet/_beside/setup/on_node.py"
 """The entry point in a file of release 0.2.0, which ``--file`` still accepts."""
 _HEAD = b'#!/usr/bin/python3 -IS\n"This file is truncated: copy pvefleet.pyz again.\n'
 """Selects the node's own interpreter, and ignores installed packages and environment variables.
@@ -36,20 +36,20 @@ Python treats a truncated archive as a script, and prints the first invalid line
 """
 
 
-def build(wheel: Mapping[str, bytes], when: int = EARLIEST) -> bytes:
-    """Build the single file from the files of a *wheel*. *when* is their timestamp in seconds since the epoch."""
-    files = {"__main__.py": wheel[_START], **dict(_product(wheel)), **dict(_libraries())}
+def build(wheel: Mapping[str, bytes], timestamp: int = EARLIEST) -> bytes:
+    """Build the single file from the files of a *wheel*. *timestamp* is their timestamp in seconds since the epoch."""
+    files = {"__main__.py": wheel[_ENTRY_POINT], **dict(_product(wheel)), **dict(_libraries())}
     out = io.BytesIO()
     out.write(_HEAD)
     with zipfile.ZipFile(out, "w") as archive:
         for name in sorted(files):
-            entry = zipfile.ZipInfo(name, time.gmtime(when)[:6])
+            entry = zipfile.ZipInfo(name, time.gmtime(timestamp)[:6])
             entry.create_system, entry.external_attr = 3, 0o100644 << 16
             archive.writestr(entry, files[name], zipfile.ZIP_DEFLATED, 9)
     return out.getvalue()
 
 
-def ours() -> bytes:
+def build_from_running_program() -> bytes:
     """Return the running pvefleet as a single file: itself, or built from the checkout or the installed package."""
     root = project_root()
     if root.is_file():
@@ -72,7 +72,7 @@ def read(file: Path) -> bytes:
     try:
         data = file.read_bytes()
         with zipfile.ZipFile(io.BytesIO(data)) as archive:
-            has_entry_point = not {_START, _START_0_2}.isdisjoint(archive.namelist())
+            has_entry_point = not {_ENTRY_POINT, _ENTRY_POINT_0_2}.isdisjoint(archive.namelist())
             if has_entry_point and data.startswith(b"#!") and archive.testzip() is None:
                 return data
     except OSError as error:
@@ -84,7 +84,7 @@ def read(file: Path) -> bytes:
 
 def _product(wheel: Mapping[str, bytes]) -> Iterator[tuple[str, bytes]]:
     for name, data in wheel.items():
-        if name.startswith("pvefleet/") and not name.startswith(_LEFT_OUT):
+        if name.startswith("pvefleet/") and not name.startswith(_EXCLUDED):
             yield name, data
         elif name.endswith("/licenses/LICENSE"):
             yield "licenses/pvefleet", data

@@ -7,7 +7,7 @@ from rich.text import Text
 
 from pvefleet.agent.report import AgentReport, AgentState
 from pvefleet.core.errors import ExitCode
-from pvefleet.views.console import print_led
+from pvefleet.views.console import print_labeled
 
 _STYLE = {AgentState.WOULD: "hint", AgentState.REFUSED: "warn", AgentState.FAILED: "bad"}
 _LABELS = {AgentState.WOULD: "planned", AgentState.ALREADY: "skipped"}
@@ -22,6 +22,6 @@ def print_agent(report: AgentReport, console: Console) -> None:
     width = max(len(row.node) for row in report.nodes)
     for row in report.nodes:
         label = _LABELS.get(row.state, row.state.value)
-        print_led(f"  {row.node:<{width}}  {label:<7}  ", _STYLE.get(row.state, "good"), Text(row.note), console)
+        print_labeled(f"  {row.node:<{width}}  {label:<7}  ", _STYLE.get(row.state, "good"), Text(row.note), console)
     if report.next_command:
         console.print(Text.assemble(("next: ", "hint"), report.next_command), soft_wrap=True)

@@ -33,84 +33,86 @@ def is_documented(core_option: Argument) -> bool:
     return core_option.name in _DOCUMENTED
 
 
-class TypedTask:
+class TaskTokens:
     """A task on a command line with the tokens that follow it. With an empty name: the tokens before the first task.
 
     Attributes:
-        words: the positional tokens, in order.
-        given: the values of the options, by option name.
-        waits: the option whose value is the next token, or None.
+        positionals: the positional tokens, in order.
+        option_values: the values of the options, by option name.
+        pending_option: the option whose value is the next token, or None.
         has_unknown_option: whether an option was typed that neither the task nor the program has.
     """
 
     def __init__(self, name: str, task: Any, core: Iterable[Argument]) -> None:
         self.name = name
-        self.words: list[str] = []
-        self.given: dict[str, str] = {}
-        self.waits: Argument | None = None
+        self.positionals: list[str] = []
+        self.option_values: dict[str, str] = {}
+        self.pending_option: Argument | None = None
         # A plain Invoke task returns its arguments only once, so they are left to Invoke.
         self.task = task if isinstance(task, TaskDefinition) else None
         task_arguments = self.task.get_arguments() if self.task else []
-        self.places = [argument for argument in task_arguments if argument.positional]
+        self.positional_arguments = [argument for argument in task_arguments if argument.positional]
         self.options = {to_flag(name): argument for argument in (*core, *task_arguments) for name in argument.names}
         self._rest: list[str] = []
-        self._in_place_of_a_word = False
+        self._needs_placeholders = False
         self.has_unknown_option = False
 
-    def take(self, token: str) -> None:
+    def consume(self, token: str) -> None:
         """Consume the next token."""
-        if self.waits is not None:
-            self.given[str(self.waits.name)] = token
-            self.waits = None
+        if self.pending_option is not None:
+            self.option_values[str(self.pending_option.name)] = token
+            self.pending_option = None
         elif token.startswith("-"):
-            self._option(token)
+            self._consume_option(token)
         elif self.task:
-            self.words.append(token)
+            self.positionals.append(token)
             return
         self._rest.append(token)
 
-    def _option(self, token: str) -> None:
+    def _consume_option(self, token: str) -> None:
         flag, equals, value = token.partition("=")
         if flag not in self.options and not flag.startswith("--"):
             flag, equals, value = token[:2], token[2:], token[2:]  # -ojson
         option = self.options.get(flag)
         self.has_unknown_option |= option is None
         if option is None or option.name == "help":
-            self._in_place_of_a_word = True
+            self._needs_placeholders = True
         elif not option.takes_value:
             return
         elif equals:
-            self.given[str(option.name)] = value
+            self.option_values[str(option.name)] = value
         elif not option.optional:
-            self.waits = option
+            self.pending_option = option
 
     @property
-    def free(self) -> list[Argument]:
+    def unfilled_arguments(self) -> list[Argument]:
         """The positional arguments that were not given as options."""
-        by_hosts = self.task and self.task.names_node and HOSTS in self.given
-        given = {*self.given, NODE_ARGUMENT} if by_hosts else self.given
-        return [argument for argument in self.places if argument.name not in given]
+        by_hosts = self.task and self.task.takes_node_argument and HOSTS in self.option_values
+        given = {*self.option_values, NODE_ARGUMENT} if by_hosts else self.option_values
+        return [argument for argument in self.positional_arguments if argument.name not in given]
 
     @property
-    def next_place(self) -> Argument | None:
+    def next_argument(self) -> Argument | None:
         """The argument that receives the next positional token, or None."""
-        unfilled = self.free
-        variadic = bool(unfilled) and self._several(unfilled[-1])
+        unfilled = self.unfilled_arguments
+        variadic = bool(unfilled) and self._is_variadic(unfilled[-1])
         return (
-            unfilled[min(len(self.words), len(unfilled) - 1)] if variadic or len(self.words) < len(unfilled) else None
+            unfilled[min(len(self.positionals), len(unfilled) - 1)]
+            if variadic or len(self.positionals) < len(unfilled)
+            else None
         )
 
-    def _several(self, place: Argument) -> bool:
-        """Check whether *place* takes all remaining tokens, which is true of a final list of target nodes."""
-        names_node = self.task is not None and self.task.names_node and place.name == NODE_ARGUMENT
-        return names_node and place is self.places[-1]
+    def _is_variadic(self, argument: Argument) -> bool:
+        """Check whether *argument* takes all remaining tokens, which is true of a final list of target nodes."""
+        names_node = self.task is not None and self.task.takes_node_argument and argument.name == NODE_ARGUMENT
+        return names_node and argument is self.positional_arguments[-1]
 
     @property
-    def needs_word(self) -> bool:
+    def needs_argument(self) -> bool:
         """Whether a required argument is missing, so that the next token is its value even if it names a task."""
-        return len(self.words) < sum(argument.value is None for argument in self.free)
+        return len(self.positionals) < sum(argument.value is None for argument in self.unfilled_arguments)
 
-    def placed(self) -> list[str]:
+    def for_invoke(self) -> list[str]:
         """Return the task's tokens in the form that Invoke accepts.
 
         Raises:
@@ -119,20 +121,24 @@ class TypedTask:
         if self.task is None:
             return [self.name, *self._rest] if self.name else self._rest
         options = []
-        values = list(self.words)
-        for argument in self.places if len(values) >= len(self.places) else self.free:
+        values = list(self.positionals)
+        for argument in (
+            self.positional_arguments if len(values) >= len(self.positional_arguments) else self.unfilled_arguments
+        ):
             if not values:
                 break
             name = str(argument.name)
-            count = len(values) if self._several(argument) else 1
+            count = len(values) if self._is_variadic(argument) else 1
             value, values = ",".join(values[:count]), values[count:]
-            if name not in self.given:
+            if name not in self.option_values:
                 options += [to_flag(argument.names[0]), value]
-            elif set(value.split(",")) != set(self.given[name].split(",")):
-                conflict = f"the argument {value} conflicts with --{argument.names[0]} {self.given[name]}"
+            elif set(value.split(",")) != set(self.option_values[name].split(",")):
+                conflict = f"the argument {value} conflicts with --{argument.names[0]} {self.option_values[name]}"
                 raise UsageError(f"{self.name}: {conflict}", hint="give either the argument or the option")
-        if self._in_place_of_a_word:
-            missing = [required for required in self.free[len(self.words) :] if required.value is None]
+        if self._needs_placeholders:
+            missing = [
+                required for required in self.unfilled_arguments[len(self.positionals) :] if required.value is None
+            ]
             options += [token for required in missing for token in (to_flag(required.names[0]), "?")]
         # Surplus tokens come last, so that Invoke reports an unknown option before it rejects them.
         return [self.name, *options, *self._rest, *values]
@@ -144,7 +150,7 @@ def with_task_first(tokens: Sequence[str], tasks: Collection, core: Sequence[Arg
     Tokens that name no task are returned unchanged.
     """
     interpretations = [
-        (TypedTask(name, tasks[name], core), options, rest) for name, options, rest in _readings(tokens, tasks)
+        (TaskTokens(name, tasks[name], core), options, rest) for name, options, rest in _task_candidates(tokens, tasks)
     ]
     possible = [
         interpretation for interpretation in interpretations if _are_options(interpretation[1], interpretation[0])
@@ -157,7 +163,7 @@ def with_task_first(tokens: Sequence[str], tasks: Collection, core: Sequence[Arg
     return [typed.name, *options, *rest]
 
 
-def _readings(tokens: Sequence[str], tasks: Collection) -> Iterator[tuple[str, list[str], Sequence[str]]]:
+def _task_candidates(tokens: Sequence[str], tasks: Collection) -> Iterator[tuple[str, list[str], Sequence[str]]]:
     """Yield each task that one or two of the *tokens* name, with the other tokens before and after the name."""
     names = tasks.task_names
     for index, token in enumerate(tokens):
@@ -169,16 +175,18 @@ def _readings(tokens: Sequence[str], tasks: Collection) -> Iterator[tuple[str, l
                 yield name, before[:position] + before[position + 1 :], after
 
 
-def _are_options(tokens: Sequence[str], typed: TypedTask) -> bool:
+def _are_options(tokens: Sequence[str], typed: TaskTokens) -> bool:
     """Check that *tokens* consist of options and their values, with no value missing at the end."""
     for token in tokens:
-        if typed.waits is None and not token.startswith("-"):
+        if typed.pending_option is None and not token.startswith("-"):
             return False
-        typed.take(token)
-    return typed.waits is None
+        typed.consume(token)
+    return typed.pending_option is None
 
 
-def typed_tasks(tokens: Sequence[str], tasks: Collection, core: Sequence[Argument], hosts: str = "") -> list[TypedTask]:
+def split_by_task(
+    tokens: Sequence[str], tasks: Collection, core: Sequence[Argument], hosts: str = ""
+) -> list[TaskTokens]:
     """Split a command line into the part before the first task and one part for each task.
 
     Args:
@@ -186,21 +194,23 @@ def typed_tasks(tokens: Sequence[str], tasks: Collection, core: Sequence[Argumen
         hosts: the value of a ``-H`` that precedes *tokens*.
     """
     names = tasks.task_names
-    parts = [TypedTask("", None, core)]
+    parts = [TaskTokens("", None, core)]
     for token in with_task_first(tokens, tasks, core):
         last = parts[-1]
-        if last.waits is None and token in names and not last.needs_word:
-            parts.append(TypedTask(token, tasks[token], core))
+        if last.pending_option is None and token in names and not last.needs_argument:
+            parts.append(TaskTokens(token, tasks[token], core))
             if hosts:
-                parts[-1].given[HOSTS] = hosts
+                parts[-1].option_values[HOSTS] = hosts
         else:
-            last.take(token)
+            last.consume(token)
     return parts
 
 
-def placed(tokens: Sequence[str], tasks: Collection, core: Sequence[Argument], hosts: str = "") -> list[str]:
-    """Return the command line in the form that Invoke accepts; see :func:`typed_tasks`."""
-    return [token for part in typed_tasks(tokens, tasks, core, hosts) for token in part.placed()]
+def rewrite_for_invoke(
+    tokens: Sequence[str], tasks: Collection, core: Sequence[Argument], hosts: str = ""
+) -> list[str]:
+    """Return the command line in the form that Invoke accepts; see :func:`split_by_task`."""
+    return [token for part in split_by_task(tokens, tasks, core, hosts) for token in part.for_invoke()]
 
 
 def parser_for(tokens: Sequence[str], tasks: Collection, core: ParserContext | None = None) -> Parser:

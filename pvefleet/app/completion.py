@@ -10,13 +10,13 @@ from dataclasses import dataclass
 from invoke import Collection
 from invoke.parser.argument import Argument
 
-from pvefleet.app.command_line import HELP, HOSTS, SHORT_NAMES, TypedTask, is_documented, typed_tasks
-from pvefleet.app.known_names import known_names
+from pvefleet.app.command_line import HELP, HOSTS, SHORT_NAMES, TaskTokens, is_documented, split_by_task
+from pvefleet.app.name_cache import load_known_names
 from pvefleet.core.errors import PvefleetError
-from pvefleet.fleet.environment import Environment, current
+from pvefleet.fleet.environment import Environment, current_environment
 
-_NODES = (HOSTS, "node", "lost", "to", "target", "off")
-_FOLDER = ("cluster.backup", "to")
+_NODE_OPTIONS = (HOSTS, "node", "lost", "to", "target", "off")
+_DIRECTORY_OPTION = ("cluster.backup", "to")
 """The only option with one of those names whose value is a directory, not a node."""
 _CHOICES = {
     "action": ("cycle", "off", "on", "status"),
@@ -33,38 +33,40 @@ class Candidates:
     names: tuple[str, ...]
 
 
-def answer(line: str, tasks: Collection, core: Sequence[Argument]) -> None:
+def print_completions(line: str, tasks: Collection, core: Sequence[Argument]) -> None:
     """Print the completions of *line* for the shell, one per line."""
     from pvefleet.app.registry import view_of
     from pvefleet.views.output import Output
     from pvefleet.views.present import present
 
-    present(Candidates(tuple(candidates(line, tasks, core, current()))), view_of, output=Output.NAME)
+    present(Candidates(tuple(completions(line, tasks, core, current_environment()))), view_of, output=Output.NAME)
 
 
-def candidates(line: str, tasks: Collection, core: Sequence[Argument], environment: Environment) -> list[str]:
+def completions(line: str, tasks: Collection, core: Sequence[Argument], environment: Environment) -> list[str]:
     """Return the completions of the last word of *line*. Return none if the word is a file name or free text."""
-    _, *before, word = _words(line)
+    _, *before, word = _split_line(line)
     if "--" in before:
         return []
     before = before[1:] if before[:1] == [HELP] else before
-    last = typed_tasks(before, tasks, core)[-1]
+    last = split_by_task(before, tasks, core)[-1]
     flag, equals, value = word.partition("=")
     choices: Iterable[str]
-    if last.waits:
-        choices = _values(last, last.waits, word, environment)
+    if last.pending_option:
+        choices = _argument_values(last, last.pending_option, word, environment)
     elif equals and flag in last.options:
-        choices = (f"{flag}={candidate}" for candidate in _values(last, last.options[flag], value, environment))
+        choices = (
+            f"{flag}={candidate}" for candidate in _argument_values(last, last.options[flag], value, environment)
+        )
     elif word.startswith("-"):
         hidden = [option for option in core if not is_documented(option)]
         choices = (name for name, option in last.options.items() if option not in hidden)
     elif not last.name:
         choices = _command_words(before, word, tasks)
     else:
-        argument = last.next_place
-        choices = _values(last, argument, word, environment) if argument else ()
+        argument = last.next_argument
+        choices = _argument_values(last, argument, word, environment) if argument else ()
         choices = [candidate for candidate in choices if candidate.startswith(word)]
-        if not choices and not last.needs_word:
+        if not choices and not last.needs_argument:
             choices = tasks.task_names
     return sorted(candidate for candidate in choices if candidate.startswith(word))
 
@@ -76,7 +78,7 @@ def _command_words(before: Sequence[str], word: str, tasks: Collection) -> Itera
     return tasks.task_names if "." in word else [*tasks.collections, *tasks.tasks, *SHORT_NAMES, HELP]
 
 
-def _words(line: str) -> list[str]:
+def _split_line(line: str) -> list[str]:
     """Split *line* into words. The last word may be empty or have an unclosed quote."""
     for quote in ("", "'", '"'):
         with suppress(ValueError):
@@ -85,7 +87,7 @@ def _words(line: str) -> list[str]:
     return ["", ""]
 
 
-def _values(typed: TypedTask, argument: Argument, text: str, environment: Environment) -> list[str]:
+def _argument_values(typed: TaskTokens, argument: Argument, text: str, environment: Environment) -> list[str]:
     """Return the values of *argument* for the prefix *text*, which may be a comma-separated list of names."""
     name = str(argument.name)
     if name in _CHOICES:
@@ -95,43 +97,43 @@ def _values(typed: TypedTask, argument: Argument, text: str, environment: Enviro
     head, comma, _ = text.rpartition(",")
     known: list[str] = []
     with suppress(PvefleetError):
-        known = _names(typed, name, environment)
-    used = (*head.split(","), *typed.words)
+        known = _known_names_for(typed, name, environment)
+    used = (*head.split(","), *typed.positionals)
     return [f"{head}{comma}{value}" for value in known if value not in used]
 
 
-def _names(typed: TypedTask, name: str, environment: Environment) -> list[str]:
+def _known_names_for(typed: TaskTokens, name: str, environment: Environment) -> list[str]:
     from pvefleet.fleet.environment import with_node_state
-    from pvefleet.fleet.inventory import load, select
-    from pvefleet.fleet.places import hosts_toml, hosts_toml_in_use
+    from pvefleet.fleet.inventory import load_inventory, select_nodes
+    from pvefleet.fleet.paths import hosts_toml_in_use, require_hosts_toml
 
-    if name not in (*_NODES, "guest", "guests", "name", "run") or (typed.name, name) == _FOLDER:
+    if name not in (*_NODE_OPTIONS, "guest", "guests", "name", "run") or (typed.name, name) == _DIRECTORY_OPTION:
         return []
-    if environment.executable("pvecm") and not hosts_toml_in_use(environment):
-        from pvefleet.app.node_inventory import by_corosync
+    if environment.has_program("pvecm") and not hosts_toml_in_use(environment):
+        from pvefleet.app.node_inventory import inventory_from_corosync
 
         environment = with_node_state(environment)
-        inventory = by_corosync(environment)
+        inventory = inventory_from_corosync(environment)
     else:
-        inventory = load(hosts_toml(environment))
+        inventory = load_inventory(require_hosts_toml(environment))
     nodes = [node.name for node in inventory.nodes]
     if name == "off":
         return [f"{node}=" for node in nodes]
-    if name in _NODES:
-        accepts_groups = name == HOSTS or (typed.task and typed.task.names_node)
+    if name in _NODE_OPTIONS:
+        accepts_groups = name == HOSTS or (typed.task and typed.task.takes_node_argument)
         return nodes + [f"@{group}" for group, _ in inventory.groups if accepts_groups]
     all_clusters = {cluster.name for cluster in inventory.clusters}
     if typed.name == "cluster.create":
         return list(all_clusters)
-    hosts = typed.given.get(HOSTS)
-    selected = {node.cluster for node in select(inventory, hosts.split(","))} if hosts else set()
-    known = known_names(
+    hosts = typed.option_values.get(HOSTS)
+    selected = {node.cluster for node in select_nodes(inventory, hosts.split(","))} if hosts else set()
+    known = load_known_names(
         environment, selected or {cluster.name for cluster in inventory.clusters if cluster.default} or all_clusters
     )
     if name == "run":
         return known.runs
     if name == "name":
-        guest = typed.words[0] if typed.words else ""
+        guest = typed.positionals[0] if typed.positionals else ""
         guest_id = next((vmid for vmid, guest_name in known.guests.items() if guest_name == guest), guest)
         snapshots = known.snapshots
         return (

@@ -76,7 +76,7 @@ class CompletionReport:
     exit_code: ExitCode = ExitCode.OK
 
 
-def completion_for(shell: str) -> CompletionReport:
+def completion_script_for(shell: str) -> CompletionReport:
     """Return the completion script for *shell*."""
     if shell not in _SCRIPTS:
         raise UsageError(f"unsupported shell {shell!r}", hint=f"supported shells: {', '.join(_SCRIPTS)}")

@@ -17,29 +17,29 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.procedure import Lane
 from pvefleet.engine.run_context import RunContext
-from pvefleet.findings.catalogue import CATALOGUE, kind_of
+from pvefleet.findings.catalogue import CATALOGUE, kind_by_code
 from pvefleet.fleet.environment import Environment
 
 _ATTEMPTS = 3
 
 
 @dataclass(frozen=True, slots=True)
-class Typed:
+class SecretSource:
     """Supplies secrets by name, from one of *files*, a terminal prompt, or a line of standard input."""
 
     environment: Environment
     files: Mapping[str, str] = field(default_factory=dict)
-    _known: dict[str, bytes] = field(default_factory=dict, repr=False)
+    _cache: dict[str, bytes] = field(default_factory=dict, repr=False)
 
     def __call__(self, name: str) -> bytes:
         """Return the secret *name*, including its line ending. Raise Refused if it is missing."""
-        if name not in self._known and name in self.files:
+        if name not in self._cache and name in self.files:
             try:
-                self._known[name] = Path(self.files[name]).read_bytes()
+                self._cache[name] = Path(self.files[name]).read_bytes()
             except OSError as error:
                 hint = "run the command on the workstation that has this file" if error.filename else ""
                 raise Refused(f"cannot read {name} from {self.files[name]}: {error.strerror}", hint=hint) from error
-        if name not in self._known:
+        if name not in self._cache:
             from pvefleet.views.prompt import ask_secret, read_secret
 
             text = ask_secret(f"{name}: ") if self.environment.interactive else read_secret()
@@ -48,24 +48,24 @@ class Typed:
                     f"required input is missing: {name}",
                     hint="type it at the prompt, or pass it as one line on standard input",
                 )
-            self._known[name] = f"{text}\n".encode(errors="surrogateescape")
-        return self._known[name]
+            self._cache[name] = f"{text}\n".encode(errors="surrogateescape")
+        return self._cache[name]
 
 
-def ask_now(site: RunContext, lanes: Sequence[Lane]) -> None:
+def collect_secrets(context: RunContext, lanes: Sequence[Lane]) -> None:
     """Ask for all secrets that the commands of *lanes* need, so that no prompt appears during the run."""
     for name in dict.fromkeys(
         command.stdin_prompt for lane in lanes for step in lane.steps for command in step.act if command.stdin_prompt
     ):
-        site.typed(name)
+        context.read_secret(name)
 
 
-def read_accepts(values: Sequence[str]) -> tuple[Accept, ...]:
+def parse_accepts(values: Sequence[str]) -> tuple[Accept, ...]:
     """Parse the values of ``--accept``. Raise UsageError for an incomplete value or an unknown code."""
-    return tuple(_read(value) for value in values)
+    return tuple(_parse_accept(value) for value in values)
 
 
-def _read(value: str) -> Accept:
+def _parse_accept(value: str) -> Accept:
     key, _, reason = value.partition("=")
     code, _, subject = key.strip().partition(":")
     if not reason.strip():
@@ -75,15 +75,15 @@ def _read(value: str) -> Accept:
         )
     if code not in CATALOGUE:
         raise UsageError(f"unknown finding code {code} in --accept", hint="--plan shows the codes that apply")
-    if kind_of(code).singly and not subject.strip():
+    if kind_by_code(code).per_subject and not subject.strip():
         raise UsageError(
-            f"--accept {code} requires a subject, because each case must be accepted separately: {kind_of(code).name}",
+            f"--accept {code} requires a subject, because each case must be accepted separately: {kind_by_code(code).name}",
             hint=f"use --accept {code}:SUBJECT='REASON' for each subject that --plan lists",
         )
     return Accept(code, subject.strip(), reason.strip())
 
 
-def consent(question: str, *, yes: bool, environment: Environment) -> None:
+def require_consent(question: str, *, yes: bool, environment: Environment) -> None:
     """Raise Refused unless the operator agrees. *question* is a y/N question that names the change."""
     if yes:
         return
@@ -98,44 +98,48 @@ def consent(question: str, *, yes: bool, environment: Environment) -> None:
         raise Refused("canceled at the prompt; no changes were made")
 
 
-def agree_to(
+def confirm_plan(
     report: PlanReport, *, yes: bool, confirm: str, environment: Environment, alternatives: Sequence[str] = ()
 ) -> str:
     """Return the plan's confirmation text, if it has one, once the operator agrees. ``--yes`` never replaces it."""
     confirmation = report.confirmation
     purpose = f"{report.summary} ({report.cluster})"
     if not confirmation:
-        consent(f"{purpose[:1].upper()}{purpose[1:]}?", yes=yes, environment=environment)
+        require_consent(f"{purpose[:1].upper()}{purpose[1:]}?", yes=yes, environment=environment)
         return ""
-    return typed_text(confirmation, purpose, confirm=confirm, environment=environment, alternatives=alternatives)
+    return require_confirmation_text(
+        confirmation, purpose, confirm=confirm, environment=environment, alternatives=alternatives
+    )
 
 
-def typed_text(
-    wanted: str, purpose: str, *, confirm: str, environment: Environment, alternatives: Sequence[str] = ()
+def require_confirmation_text(
+    expected_text: str, purpose: str, *, confirm: str, environment: Environment, alternatives: Sequence[str] = ()
 ) -> str:
-    """Return *wanted* once the operator has typed it or one of *alternatives*, on the terminal or as ``--confirm``.
+    """Return *expected_text* once the operator has typed it or one of *alternatives*, on the terminal or as ``--confirm``.
 
     Spacing and letter case are ignored. *purpose* completes "Confirmation is required to ...".
     """
 
     def matches(typed: str) -> bool:
-        return any(same_confirmation(typed, text) for text in (wanted, *alternatives))
+        return any(same_confirmation(typed, text) for text in (expected_text, *alternatives))
 
     if confirm:
         if matches(confirm):
-            return wanted
-        raise Refused(f"--confirm {confirm!r} does not match the confirmation text {wanted!r}; no changes were made")
+            return expected_text
+        raise Refused(
+            f"--confirm {confirm!r} does not match the confirmation text {expected_text!r}; no changes were made"
+        )
     if not environment.interactive:
         raise Refused(
             "cannot ask for the confirmation text without a terminal; no changes were made",
-            hint=f"review the plan, then add --confirm {shlex.quote(wanted)}",
+            hint=f"review the plan, then add --confirm {shlex.quote(expected_text)}",
         )
     from pvefleet.views.prompt import ask_confirmation
 
     for attempt in range(_ATTEMPTS):
-        typed = ask_confirmation(wanted, purpose, attempts_left=_ATTEMPTS - attempt if attempt else None)
+        typed = ask_confirmation(expected_text, purpose, attempts_left=_ATTEMPTS - attempt if attempt else None)
         if not typed:
             raise Refused("canceled at the prompt; no changes were made")
         if matches(typed):
-            return wanted
-    raise Refused(f"{typed!r} does not match the confirmation text {wanted!r}; no changes were made")
+            return expected_text
+    raise Refused(f"{typed!r} does not match the confirmation text {expected_text!r}; no changes were made")

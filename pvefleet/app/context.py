@@ -7,7 +7,7 @@ from typing import Any, NoReturn
 from invoke.config import Config
 from invoke.context import Context
 
-from pvefleet.app.own_commands import OwnCommands
+from pvefleet.app.child_commands import ChildCommands
 from pvefleet.fleet.fleet import Fleet
 
 
@@ -16,10 +16,10 @@ class FleetContext(Context):
 
     fleet: Fleet
     as_json: bool
-    commands: OwnCommands | None
+    commands: ChildCommands | None
     """Lets a task run other pvefleet commands. None under ``inv``."""
 
-    def __init__(self, config: Config, fleet: Fleet, commands: OwnCommands | None = None) -> None:
+    def __init__(self, config: Config, fleet: Fleet, commands: ChildCommands | None = None) -> None:
         super().__init__(config)
         self._set(fleet=fleet, as_json=False, commands=commands)
 

@@ -18,26 +18,26 @@ from invoke.exceptions import Exit
 from invoke.executor import Executor
 from invoke.tasks import Call, Task
 
+from pvefleet.app.child_commands import ChildCommands
 from pvefleet.app.context import FleetContext
 from pvefleet.app.error_output import report_error
 from pvefleet.app.fleet_builder import Selection, fleet_for_task
-from pvefleet.app.on_node import from_files, of_a_node, this_node, without_nodes
-from pvefleet.app.own_commands import OwnCommands
-from pvefleet.app.scope import CLUSTER, LOCAL, Targets, with_default
-from pvefleet.app.task_definition import NODE_ARGUMENT, TaskDefinition, check_typed
+from pvefleet.app.on_node import empty_fleet, local_node_fleet, node_environment, recorded_fleet
+from pvefleet.app.scope import CLUSTER_VARIABLE, LOCAL_SETTING, Targets, with_default_cluster
+from pvefleet.app.task_definition import NODE_ARGUMENT, TaskDefinition, validate_arguments
 from pvefleet.core.errors import ExitCode, PvefleetError, UsageError, worst_exit
 from pvefleet.core.program import PROGRAM
-from pvefleet.fleet.environment import Environment, current
+from pvefleet.fleet.environment import Environment, current_environment
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.places import hosts_toml, typed_path
-from pvefleet.views.ending import earn
+from pvefleet.fleet.paths import expand_path, require_hosts_toml
+from pvefleet.views.ending import set_exit_code
 
 
 class FleetCall(Call):
     """A call of a pvefleet task, with the fleet that it acts on."""
 
     fleet: Fleet
-    commands: OwnCommands
+    commands: ChildCommands
 
     def make_context(self, config: Any, **_more: Any) -> FleetContext:
         """Return the task's context. The additional arguments of newer Invoke versions are not needed."""
@@ -54,12 +54,12 @@ class FleetExecutor(Executor):
         try:
             results = self._execute(*tasks)
         except Exit as ended:
-            earn(int(ended.code))
+            set_exit_code(int(ended.code))
             raise
         except KeyboardInterrupt:
-            earn(ExitCode.INTERRUPTED)
+            set_exit_code(ExitCode.INTERRUPTED)
             raise
-        earn(ExitCode.OK)
+        set_exit_code(ExitCode.OK)
         return results
 
     def _execute(self, *tasks: Any) -> dict[Task[Any], Any]:
@@ -85,22 +85,22 @@ class FleetExecutor(Executor):
             raise UsageError("a command after -- requires cluster.exec", hint=f"{PROGRAM} {task} -- {remote_command}")
         expanded = []
         for call in calls:
-            check_typed({**call.kwargs, "hosts": hosts, "command": call.kwargs.get("command") or command})
+            validate_arguments({**call.kwargs, "hosts": hosts, "command": call.kwargs.get("command") or command})
             if not isinstance(call.task, TaskDefinition):
                 if hosts:
                     raise UsageError(f"{call.task.name} runs locally and does not accept -H")
                 expanded.append(call)
                 continue
             fleet_call = call.clone(into=FleetCall)
-            fleet_call.commands = self._commands()
-            call.task.check(call.kwargs)
+            fleet_call.commands = self._child_commands()
+            call.task.check_required_options(call.kwargs)
             replay = next((name for name in ("replay", "offline") if call.task.reads and call.kwargs.get(name)), "")
             if call.task.targets is Targets.NONE:
                 if hosts:
                     raise UsageError(f"{call.task.path} does not act on nodes", hint="omit -H")
-                fleet_call.fleet = without_nodes(current())
+                fleet_call.fleet = empty_fleet(current_environment())
             else:
-                nodes = call.kwargs[NODE_ARGUMENT] if call.task.names_node else ""
+                nodes = call.kwargs[NODE_ARGUMENT] if call.task.takes_node_argument else ""
                 if call.task.as_login and "command" in call.kwargs and not (command or call.kwargs["command"]):
                     node, *remote_command = nodes.split(",")
                     hint = f"{PROGRAM} {call.task.path} {node or 'NODE'} -- {' '.join(remote_command) or 'COMMAND'}"
@@ -108,7 +108,7 @@ class FleetExecutor(Executor):
                 if replay and (hosts or nodes):
                     message = f"cannot select nodes with --{replay}: the recording determines which nodes are shown"
                     raise UsageError(message, hint=f"omit {'-H' if hosts else nodes}")
-                fleet_call.fleet = (replay and from_files(current(), call.kwargs)) or self._fleet(
+                fleet_call.fleet = (replay and recorded_fleet(current_environment(), call.kwargs)) or self._build_fleet(
                     call.task, hosts, nodes
                 )
             expanded.append(fleet_call)
@@ -118,30 +118,30 @@ class FleetExecutor(Executor):
         """Keep every call: a task that is named twice runs twice."""
         return calls
 
-    def _commands(self) -> OwnCommands:
+    def _child_commands(self) -> ChildCommands:
         """Return the runner for child commands, with the connection options of this command line."""
-        arguments, on_node = self.core[0].args, self.config.get(LOCAL, False)
-        options = [f"--identity={typed_path(path).absolute()}" for path in arguments.identity.value or ()]
+        arguments, on_node = self.core[0].args, self.config.get(LOCAL_SETTING, False)
+        options = [f"--identity={expand_path(path).absolute()}" for path in arguments.identity.value or ()]
         options += [f"--connect-timeout={seconds}"] if (seconds := arguments["connect-timeout"].value) else []
-        return OwnCommands(self.collection, tuple(options), on_node=on_node)
+        return ChildCommands(self.collection, tuple(options), on_node=on_node)
 
-    def _fleet(self, task: TaskDefinition, hosts: str | None, nodes: str) -> Fleet:
-        environment, stands_on = current(), ""
+    def _build_fleet(self, task: TaskDefinition, hosts: str | None, nodes: str) -> Fleet:
+        environment, stands_on = current_environment(), ""
         arguments = self.core[0].args
-        if not self.config.get(LOCAL, False):
-            from pvefleet.fleet.inventory import load
+        if not self.config.get(LOCAL_SETTING, False):
+            from pvefleet.fleet.inventory import load_inventory
 
-            inventory = load(hosts_toml(environment))
+            inventory = load_inventory(require_hosts_toml(environment))
         elif arguments.alone.value:
-            return this_node(environment, task, nodes or hosts or "")
+            return local_node_fleet(environment, task, nodes or hosts or "")
         else:
             from pvefleet.app.node_inventory import node_inventory
 
-            environment = of_a_node(environment, task)
+            environment = node_environment(environment, task)
             inventory, stands_on = node_inventory(environment)
-        inventory = with_default(inventory, environment.variables.get(CLUSTER, ""))
-        passphrase = cache(_asker(self.config, environment))
-        base = replace(without_nodes(environment), inventory=inventory, stands_on=stands_on, passphrase=passphrase)
+        inventory = with_default_cluster(inventory, environment.variables.get(CLUSTER_VARIABLE, ""))
+        passphrase = cache(_passphrase_provider(self.config, environment))
+        base = replace(empty_fleet(environment), inventory=inventory, origin_node=stands_on, passphrase=passphrase)
         selection = Selection(
             hosts=hosts,
             nodes=nodes,
@@ -152,7 +152,7 @@ class FleetExecutor(Executor):
         return fleet_for_task(base, task, selection)
 
 
-def _asker(config: Any, environment: Environment) -> Callable[[Path], str | None]:
+def _passphrase_provider(config: Any, environment: Environment) -> Callable[[Path], str | None]:
     """Return a function that provides a private key's passphrase, from Fabric's settings or from a prompt."""
 
     def passphrase(path: Path) -> str | None:

@@ -6,14 +6,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
-from pvefleet.app.scope import Targets, choose, with_unlisted
-from pvefleet.app.task_definition import TaskDefinition, usage
+from pvefleet.app.scope import Targets, choose_targets, with_unlisted_nodes
+from pvefleet.app.task_definition import TaskDefinition, usage_line
 from pvefleet.core.errors import UsageError
-from pvefleet.core.inventory import MOST_SECONDS, ClusterEntry, NodeEntry
+from pvefleet.core.inventory import MAX_TIMEOUT_SECONDS, ClusterEntry, NodeEntry
 from pvefleet.core.node import Node
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.places import typed_path
-from pvefleet.fleet.waiting import Waits
+from pvefleet.fleet.paths import expand_path
+from pvefleet.fleet.waiting import WaitTracker
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,17 +48,17 @@ def fleet_for_task(base: Fleet, task: TaskDefinition, selection: Selection) -> F
 
 def _cluster_fleet(base: Fleet, task: TaskDefinition, selection: Selection) -> Fleet:
     """Return the fleet of the one cluster that *selection* refers to."""
-    from pvefleet.fleet.inventory import select
+    from pvefleet.fleet.inventory import select_nodes
 
     assert base.inventory is not None
     inventory, hosts = base.inventory, selection.hosts
     unlisted_names: tuple[str, ...] = ()
     named = selection.nodes or hosts
     if task.allow_unlisted:
-        inventory, unlisted_names = with_unlisted(inventory, named or "")
+        inventory, unlisted_names = with_unlisted_nodes(inventory, named or "")
     # A task that requires a node name may be destructive, so no similar name is suggested after a typo.
-    by_name = partial(select, guess=task.targets is Targets.ANY)
-    cluster, chosen = choose(inventory, named, task.targets, usage(task), by_name)
+    by_name = partial(select_nodes, guess=task.targets is Targets.ANY)
+    cluster, chosen = choose_targets(inventory, named, task.targets, usage_line(task), by_name)
     if selection.nodes and hosts and set(by_name(inventory, hosts.split(","))) != set(chosen):
         message = f"{task.path}: the node arguments {selection.nodes} conflict with -H {hosts}"
         raise UsageError(message, hint="give the nodes either as arguments or with -H")
@@ -70,7 +70,7 @@ def _cluster_fleet(base: Fleet, task: TaskDefinition, selection: Selection) -> F
     listed = tuple(entry for entry in entries if entry.name not in unlisted_names)
 
     def open_nodes(selected: Sequence[NodeEntry], *, preconnect: bool = False) -> tuple[Node, ...]:
-        if base.stands_on:
+        if base.origin_node:
             from pvefleet.fleet.ssh.system_node import SystemSshNode
 
             timeout = policy.connect_seconds
@@ -79,18 +79,18 @@ def _cluster_fleet(base: Fleet, task: TaskDefinition, selection: Selection) -> F
 
         nodes = ssh_nodes(selected, inventory, passphrase=base.passphrase, peers=listed, sudo=not task.as_login)
         for node in nodes[: policy.parallel] if preconnect else ():
-            node.wake()
+            node.connect_in_background()
         return nodes
 
     nodes = open_nodes(listed, preconnect=task.preconnect) if task.connects else ()
-    if base.stands_on:
+    if base.origin_node:
         from pvefleet.fleet.local import LocalNode
 
-        nodes = tuple(LocalNode(node.name) if node.name == base.stands_on else node for node in nodes)
+        nodes = tuple(LocalNode(node.name) if node.name == base.origin_node else node for node in nodes)
     if unlisted_names:
-        from pvefleet.fleet.skipped_node import unlisted
+        from pvefleet.fleet.skipped_node import unlisted_node
 
-        nodes += tuple(map(unlisted, unlisted_names))
+        nodes += tuple(map(unlisted_node, unlisted_names))
 
     return replace(
         base,
@@ -102,7 +102,7 @@ def _cluster_fleet(base: Fleet, task: TaskDefinition, selection: Selection) -> F
         inventory=inventory,
         named=bool(named),
         remainder=selection.remainder,
-        waits=Waits([node.name for node in nodes] if task.preconnect else ()),
+        waits=WaitTracker([node.name for node in nodes] if task.preconnect else ()),
         _open=open_nodes,
     )
 
@@ -110,10 +110,10 @@ def _cluster_fleet(base: Fleet, task: TaskDefinition, selection: Selection) -> F
 def _with_overrides(cluster: ClusterEntry, selection: Selection) -> ClusterEntry:
     """Return *cluster* with the identity file and the connection timeout of *selection*."""
     if selection.identity is not None:
-        identity = typed_path(selection.identity)
+        identity = expand_path(selection.identity)
         cluster = replace(cluster, nodes=tuple(replace(entry, identity=identity) for entry in cluster.nodes))
     if seconds := selection.connect_seconds:
-        if not 0 < seconds <= MOST_SECONDS:
-            raise UsageError(f"--connect-timeout must be between 1 and {MOST_SECONDS} seconds, not {seconds}")
+        if not 0 < seconds <= MAX_TIMEOUT_SECONDS:
+            raise UsageError(f"--connect-timeout must be between 1 and {MAX_TIMEOUT_SECONDS} seconds, not {seconds}")
         cluster = replace(cluster, policy=replace(cluster.policy, connect_seconds=float(seconds)))
     return cluster

@@ -10,7 +10,7 @@ from typing import NoReturn
 
 
 @contextmanager
-def hangup_interrupts() -> Iterator[None]:
+def hangup_as_interrupt() -> Iterator[None]:
     """Handle SIGHUP like Ctrl-C within this context. If SIGHUP is ignored, as under ``nohup``, it stays ignored."""
     handle = threading.current_thread() is threading.main_thread() and signal.getsignal(signal.SIGHUP) == signal.SIG_DFL
     if handle:

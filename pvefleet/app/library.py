@@ -10,14 +10,14 @@ from typing import Any
 from invoke import Collection, Config
 
 from pvefleet.app.change import ChangeOptions
+from pvefleet.app.child_commands import ChildCommands
 from pvefleet.app.context import FleetContext
 from pvefleet.app.fleet_builder import Selection, fleet_for_task
-from pvefleet.app.on_node import without_nodes
-from pvefleet.app.own_commands import OwnCommands
-from pvefleet.app.parse_errors import unknown_command
-from pvefleet.app.scope import Targets, with_default
+from pvefleet.app.on_node import empty_fleet
+from pvefleet.app.parse_errors import unknown_command_error
+from pvefleet.app.scope import Targets, with_default_cluster
 from pvefleet.app.task import dispatch_change
-from pvefleet.app.task_definition import TaskDefinition, check_typed
+from pvefleet.app.task_definition import TaskDefinition, validate_arguments
 from pvefleet.core.errors import UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.fleet import Fleet
@@ -43,7 +43,7 @@ _ENDLESS_OPTIONS = ("follow", "hold")
 def find_task(tasks: Collection, name: str, *, change: bool) -> TaskDefinition:
     """Return the task *name*, which must return a procedure if *change* is true, and be read-only otherwise."""
     if name not in tasks.task_names:
-        raise unknown_command([name], tasks)
+        raise unknown_command_error([name], tasks)
     task: TaskDefinition = tasks[name]
     is_report = task.reads or name in OTHER_REPORTS
     if task.changes if change else is_report:
@@ -71,7 +71,7 @@ def call_task(
     arguments = _arguments(task, options)
     fleet = _fleet(task, cluster, nodes)
     try:
-        result = task.body(FleetContext(Config(lazy=True), fleet, OwnCommands(tasks)), **arguments)
+        result = task.body(FleetContext(Config(lazy=True), fleet, ChildCommands(tasks)), **arguments)
         if change is not None:
             result = dispatch_change(fleet, result, replace(change, unattended=task.unattended))
         assert not isinstance(result, Iterator)
@@ -85,12 +85,14 @@ def _fleet(task: TaskDefinition, cluster: Fleet, nodes: str | Sequence[str] | No
     if nodes is None and cluster.named and task.targets not in (Targets.NONE, Targets.CLUSTERS):
         nodes = [entry.name for entry in cluster.targets]
     hosts = nodes if nodes is None or isinstance(nodes, str) else ",".join(nodes)
-    base = without_nodes(cluster.environment)
+    base = empty_fleet(cluster.environment)
     if task.targets is Targets.NONE:
         if hosts is not None:
             raise UsageError(f"{task.path} does not act on nodes", hint="omit nodes")
         return base
-    base = replace(base, inventory=with_default(cluster.inventory, cluster.cluster), passphrase=cluster.passphrase)
+    base = replace(
+        base, inventory=with_default_cluster(cluster.inventory, cluster.cluster), passphrase=cluster.passphrase
+    )
     fleet = fleet_for_task(base, task, Selection(hosts=hosts))
     if fleet.cluster not in ("", cluster.cluster):
         fleet.close()
@@ -118,5 +120,5 @@ def _arguments(task: TaskDefinition, options: Mapping[str, object]) -> dict[str,
     required = [option for option, parameter in parameters.items() if parameter.default is Parameter.empty]
     if missing := [option for option in required if option not in arguments]:
         raise UsageError(f"{name} requires {' and '.join(missing)}")
-    check_typed(arguments)
+    validate_arguments(arguments)
     return arguments

@@ -13,16 +13,16 @@ from pvefleet.core.inventory import ClusterEntry, Endpoint, Inventory, NodeEntry
 from pvefleet.core.node import Node
 from pvefleet.core.node_name import node_name
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.peers import Contact, contacts
+from pvefleet.facts.peers import Contact, read_contacts
 from pvefleet.fleet.addresses import SSH_PORT
 from pvefleet.fleet.environment import Environment
-from pvefleet.fleet.inventory import load
+from pvefleet.fleet.inventory import load_inventory
 from pvefleet.fleet.local import LocalNode
-from pvefleet.fleet.places import hosts_toml_in_use
+from pvefleet.fleet.paths import hosts_toml_in_use
 
-_CONF = "/etc/corosync/corosync.conf"
+_COROSYNC_CONF = "/etc/corosync/corosync.conf"
 """The node's local copy, which can be read without pmxcfs or quorum."""
-_SECONDS = 5.0
+_READ_TIMEOUT = 5.0
 
 
 def node_inventory(environment: Environment) -> tuple[Inventory, str]:
@@ -33,8 +33,8 @@ def node_inventory(environment: Environment) -> tuple[Inventory, str]:
             hint="run the command as root or with sudo",
         )
     local_node, file = LocalNode(node_name(environment.hostname())), hosts_toml_in_use(environment)
-    inventory = load(file) if file else by_corosync(environment)
-    local_entry, peers = _myself(inventory, local_node), contacts(local_node, environment.nonce())
+    inventory = load_inventory(file) if file else inventory_from_corosync(environment)
+    local_entry, peers = _local_entry(inventory, local_node), read_contacts(local_node, environment.nonce())
 
     def with_contact(entry: NodeEntry) -> NodeEntry:
         contact = peers.get(entry.pve_name, Contact())
@@ -50,23 +50,23 @@ def node_inventory(environment: Environment) -> tuple[Inventory, str]:
     return replace(inventory, clusters=tuple(clusters)), local_entry.name
 
 
-def by_corosync(environment: Environment) -> Inventory:
+def inventory_from_corosync(environment: Environment) -> Inventory:
     """Return an inventory built from the local node's corosync.conf."""
-    cluster = own_cluster(LocalNode(node_name(environment.hostname())))
+    cluster = read_local_cluster(LocalNode(node_name(environment.hostname())))
     groups = ((cluster.name, tuple(entry.name for entry in cluster.nodes)),)
     return Inventory(
-        Path("/etc/pvefleet/hosts.toml"), (cluster,), groups, (), environment.state_folder() / "known_hosts"
+        Path("/etc/pvefleet/hosts.toml"), (cluster,), groups, (), environment.state_directory() / "known_hosts"
     )
 
 
-def own_cluster(node: Node) -> ClusterEntry:
+def read_local_cluster(node: Node) -> ClusterEntry:
     """Return the cluster of *node* and the nodes in its corosync.conf. Without that file, the name is empty."""
-    result = node.run(("cat", _CONF), timeout=_SECONDS)
+    result = node.run(("cat", _COROSYNC_CONF), timeout=_READ_TIMEOUT)
     try:
         conf = corosync_conf.read(result.text) if result.exit == 0 else None
     except ParseError as error:
         hint = f"check the file with corosync -t. To see this node's status only: {PROGRAM} --alone cluster.status"
-        raise NotUnderstood(f"{_CONF}: {error}", hint=hint) from error
+        raise NotUnderstood(f"{_COROSYNC_CONF}: {error}", hint=hint) from error
     cluster = conf.cluster_name or "" if conf else ""
     entries = {
         name: NodeEntry(name, name, cluster, Endpoint(member.addresses[0][1], SSH_PORT), links=member.addresses)
@@ -77,17 +77,19 @@ def own_cluster(node: Node) -> ClusterEntry:
     return ClusterEntry(cluster, True, tuple(entries.values()))
 
 
-def _myself(inventory: Inventory, here: Node) -> NodeEntry:
+def _local_entry(inventory: Inventory, local_node: Node) -> NodeEntry:
     """Return the local node's entry.
 
     Commands for this entry run locally, so a node of the same name in another cluster must not match.
     """
-    cluster = own_cluster(here).name
-    matches = [entry for entry in inventory.nodes if entry.pve_name == here.name and cluster in ("", entry.cluster)]
+    cluster = read_local_cluster(local_node).name
+    matches = [
+        entry for entry in inventory.nodes if entry.pve_name == local_node.name and cluster in ("", entry.cluster)
+    ]
     if len(matches) != 1:
         of_cluster = f" of cluster {cluster}" if cluster else ""
         raise UsageError(
-            f"{inventory.path} must list the local node, {here.name}{of_cluster}, exactly once",
+            f"{inventory.path} must list the local node, {local_node.name}{of_cluster}, exactly once",
             hint="correct the file, or remove it to use the node list in corosync.conf",
         )
     return matches[0]

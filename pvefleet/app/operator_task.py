@@ -11,8 +11,8 @@ from invoke.exceptions import Exit
 from invoke.parser.argument import Argument
 
 from pvefleet.app.context import FleetContext
-from pvefleet.app.hangup import hangup_interrupts
-from pvefleet.app.parser_hooks import prepare_stock
+from pvefleet.app.hangup import hangup_as_interrupt
+from pvefleet.app.parser_hooks import hook_stock_program
 from pvefleet.app.process import running_program
 from pvefleet.app.task import NON_FATAL_CODES
 from pvefleet.app.task_definition import TaskDefinition
@@ -47,7 +47,7 @@ class OperatorTask(TaskDefinition):
         elif isinstance(first, Context):
             hint = f"list the task in the fabfile: ns = api.mount({self.name})"
             raise UsageError(f"cannot run {self.path}: the task is not mounted", hint=hint)
-        with hangup_interrupts():
+        with hangup_as_interrupt():
             result = self.body(first, *rest, **kwargs)
         self.times_called += 1
         if isinstance(result, ExitCode) and result not in NON_FATAL_CODES and isinstance(args[0], FleetContext):
@@ -60,5 +60,5 @@ def mount_tasks(builtin: Collection, tasks: Sequence[Task[Any] | Collection]) ->
     collection = Collection(*builtin.collections.values(), *builtin.tasks.values(), *tasks)
     if program := running_program("fabric.main"):
         program.config.tasks.executor_class = "pvefleet.app.mounted_executor.MountedExecutor"
-        prepare_stock("fabric.main", collection)
+        hook_stock_program("fabric.main", collection)
     return collection

@@ -11,8 +11,8 @@ from invoke.exceptions import ParseError
 from invoke.parser.context import ParserContext, to_flag
 
 from pvefleet.app.command_line import HELP, SHORT_NAMES, is_documented
-from pvefleet.app.task_definition import TaskDefinition, usage
-from pvefleet.app.task_list import lists
+from pvefleet.app.task_definition import TaskDefinition, usage_line
+from pvefleet.app.task_list import tasks_by_group
 from pvefleet.core.errors import UsageError
 from pvefleet.core.program import PROGRAM
 
@@ -21,8 +21,10 @@ _MISSING_VALUE = re.compile(r"Flag <Argument: ([\w-]+).*> needed value and was n
 _LIST_COMMANDS = f"to list the commands: {PROGRAM} {HELP}"
 
 
-def explain(error: ParseError | ValueError, words: Sequence[str], tasks: Collection, core: ParserContext) -> UsageError:
-    """Return the message for an *error* that Invoke raised while it parsed *words*."""
+def explain_parse_error(
+    error: ParseError | ValueError, tokens: Sequence[str], tasks: Collection, core: ParserContext
+) -> UsageError:
+    """Return the message for an *error* that Invoke raised while it parsed *tokens*."""
     if isinstance(error, ValueError):  # Invoke converts the value of a numeric option with int().
         return UsageError(f"an option requires a whole number, not {str(error).rpartition(': ')[2]}")
     context = error.context or core
@@ -38,27 +40,27 @@ def explain(error: ParseError | ValueError, words: Sequence[str], tasks: Collect
             return UsageError(message, hint=f"did you mean {similar[0]}?" if similar else show_help)
         if name:
             return UsageError(f"unexpected argument {token!r} for {name}", hint=show_help)
-        return unknown_command(words[words.index(token) :] if token in words else [token], tasks)
+        return unknown_command_error(tokens[tokens.index(token) :] if token in tokens else [token], tasks)
     if missing := _MISSING_VALUE.fullmatch(str(error)):
         return UsageError(f"option {to_flag(missing[1])} requires a value", hint=show_help)
     if name and (arguments := context.missing_positional_args):
         task = tasks[name]
-        hint = f"usage: {PROGRAM} {usage(task)}" if isinstance(task, TaskDefinition) else show_help
+        hint = f"usage: {PROGRAM} {usage_line(task)}" if isinstance(task, TaskDefinition) else show_help
         return UsageError(f"{name} requires {' and '.join(str(item.name).upper() for item in arguments)}", hint=hint)
     return UsageError(str(error), hint=show_help)
 
 
-def unknown_command(words: Sequence[str], tasks: Collection) -> UsageError:
-    """Return the error for *words* that start with no command, with the most similar commands as a hint."""
-    groups = lists(tasks)
-    typed = list(words[:2]) if words[0] in groups and words[1:] and not words[1].startswith("-") else [words[0]]
+def unknown_command_error(tokens: Sequence[str], tasks: Collection) -> UsageError:
+    """Return the error for *tokens* that start with no command, with the most similar commands as a hint."""
+    groups = tasks_by_group(tasks)
+    typed = list(tokens[:2]) if tokens[0] in groups and tokens[1:] and not tokens[1].startswith("-") else [tokens[0]]
     if len(typed) == 1 and typed[0] in groups:
         return UsageError(f"{typed[0]} is a group of commands", hint=f"{_LIST_COMMANDS} {typed[0]}")
     same_verb = [name for name in tasks.task_names if name.partition(".")[2] == "-".join(typed)]
     known = [*tasks.task_names, *groups, *SHORT_NAMES, HELP]
-    similar = same_verb or get_close_matches(".".join(typed), [name for name in known if name != words[0]], 1, 0.7)
+    similar = same_verb or get_close_matches(".".join(typed), [name for name in known if name != tokens[0]], 1, 0.7)
     if similar:
         hint = f"did you mean {' or '.join(sorted(similar))}?"
     else:
-        hint = f"{_LIST_COMMANDS} {words[0]}" if words[0] in groups else _LIST_COMMANDS
+        hint = f"{_LIST_COMMANDS} {tokens[0]}" if tokens[0] in groups else _LIST_COMMANDS
     return UsageError(f"unknown command {' '.join(typed)!r}", hint=hint)

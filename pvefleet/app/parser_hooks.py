@@ -8,15 +8,15 @@ from typing import Any, NoReturn
 from invoke import Collection
 from invoke.exceptions import Exit, ParseError
 
-from pvefleet.app.command_line import HELP, HOSTS, parser_for, placed, with_task_first
+from pvefleet.app.command_line import HELP, HOSTS, parser_for, rewrite_for_invoke, with_task_first
 from pvefleet.app.error_output import report_error
 from pvefleet.app.process import running_program
-from pvefleet.app.task_list import lists, show, show_list, task_help
+from pvefleet.app.task_list import print_help_page, show_list, task_help, tasks_by_group
 from pvefleet.core.errors import ExitCode, PvefleetError
 from pvefleet.core.program import PROGRAM
 
 
-def prepare(program: Any, tasks: Collection) -> None:
+def install_parser_hooks(program: Any, tasks: Collection) -> None:
     """Rewrite the arguments of *program* for Invoke's parser, or answer a request for help or for completion.
 
     Call this after the tasks are loaded and before their part of the command line is parsed.
@@ -24,20 +24,22 @@ def prepare(program: Any, tasks: Collection) -> None:
     take_over_debug(program)
     core = list(program.initial_context.args.values())
     if program.args.complete.value:
-        from pvefleet.app.completion import answer
+        from pvefleet.app.completion import print_completions
 
-        answer(program.core.remainder, tasks, core)
+        print_completions(program.core.remainder, tasks, core)
         raise Exit
     program._make_parser = lambda: parser_for(program.core.unparsed, program.collection, program.initial_context)
     program.parse_tasks = partial(_parse_tasks, program, tasks)
-    program.print_task_help = lambda name: show(task_help(program.collection[name], program.parser.contexts[name]))
+    program.print_task_help = lambda name: print_help_page(
+        task_help(program.collection[name], program.parser.contexts[name])
+    )
 
     tokens = _without_help_request(program, tasks)
-    if tokens and tokens[0] in lists(tasks) and all(token in ("-h", "--help") for token in tokens[1:]):
+    if tokens and tokens[0] in tasks_by_group(tasks) and all(token in ("-h", "--help") for token in tokens[1:]):
         show_list(tasks, tokens[0], PROGRAM)
     hosts = program.args[HOSTS].value if HOSTS in program.args else None
     try:
-        program.core.unparsed[:] = placed(tokens, tasks, core, hosts or "")
+        program.core.unparsed[:] = rewrite_for_invoke(tokens, tasks, core, hosts or "")
     except PvefleetError as error:
         report_error(error)
         raise Exit(code=int(error.exit_code)) from error
@@ -65,12 +67,12 @@ def _without_help_request(program: Any, tasks: Collection) -> list[str]:
         show_overview(program, tasks)
     name = with_task_first(tokens, tasks, ())[0]
     if name in tasks.task_names:
-        show(task_help(tasks[name], parser_for([name], tasks).contexts[name]))
+        print_help_page(task_help(tasks[name], parser_for([name], tasks).contexts[name]))
         raise Exit
-    if len(tokens) > 1 or name not in lists(tasks):
-        from pvefleet.app.parse_errors import unknown_command
+    if len(tokens) > 1 or name not in tasks_by_group(tasks):
+        from pvefleet.app.parse_errors import unknown_command_error
 
-        _reject(unknown_command(tokens, tasks))
+        _reject(unknown_command_error(tokens, tasks))
     return tokens
 
 
@@ -78,9 +80,9 @@ def _parse_tasks(program: Any, tasks: Collection) -> None:
     try:
         type(program).parse_tasks(program)
     except (ParseError, ValueError) as error:
-        from pvefleet.app.parse_errors import explain
+        from pvefleet.app.parse_errors import explain_parse_error
 
-        _reject(explain(error, program.core.unparsed, tasks, program.initial_context))
+        _reject(explain_parse_error(error, program.core.unparsed, tasks, program.initial_context))
     take_over_debug(program)
     # Invoke only honors --version before the task, and would run the task otherwise.
     if program.args.version.value:
@@ -98,16 +100,16 @@ def show_overview(program: Any, tasks: Collection) -> NoReturn:
     """Print the main help page and exit."""
     from pvefleet.app.overview import overview
 
-    show(overview(tasks, [name for option in program.core_args() for name in option.names]))
+    print_help_page(overview(tasks, [name for option in program.core_args() for name in option.names]))
     raise Exit
 
 
-def prepare_stock(module: str, tasks: Collection) -> None:
-    """Call :func:`prepare` for stock Fabric or Invoke while it loads the tasks; *module* holds its program."""
+def hook_stock_program(module: str, tasks: Collection) -> None:
+    """Call :func:`install_parser_hooks` for stock Fabric or Invoke while it loads the tasks; *module* holds its program."""
     program = running_program(module)
     if program is None:
         return
-    prepare(program, tasks)
+    install_parser_hooks(program, tasks)
     if module == "fabric.main" and (group := _group_to_list(program)) is not None:
         show_list(tasks, group, PROGRAM)
 
@@ -121,6 +123,6 @@ def _group_to_list(program: Any) -> str | None:
     if not requested or program.args["list-format"].value != "flat" or program.args["list-depth"].value:
         return None
     from pvefleet.views.output import Output
-    from pvefleet.views.present import has_a_screen
+    from pvefleet.views.present import can_redraw
 
-    return ("" if requested is True else str(requested)) if has_a_screen(Output.TABLES) else None
+    return ("" if requested is True else str(requested)) if can_redraw(Output.TABLES) else None

@@ -12,32 +12,32 @@ from pvefleet.fleet.fleet import Fleet
 from pvefleet.views.live_line import live_line
 from pvefleet.views.waiting import waiting_line
 
-_NO_SCREEN = ("dumb", "unknown")
+_DUMB_TERMINALS = ("dumb", "unknown")
 """Values of ``TERM`` for terminals that cannot erase a line."""
 
 
-def shown_meanwhile(body: Callable[[], Any], fleet: Fleet) -> Callable[[], Any]:
+def with_poll_progress(body: Callable[[], Any], fleet: Fleet) -> Callable[[], Any]:
     """Wrap *body* to show a live line until its first report is ready. Later reports leave the last one visible."""
-    lines = iter([partial(_line, fleet)])
+    lines = iter([partial(_progress_line, fleet)])
 
     def wrapped() -> Any:
         line = next(lines, nullcontext)
         with line():
             result = body()
-        return _first_shown(result, line) if isinstance(result, Iterator) else result
+        return _with_line_until_first(result, line) if isinstance(result, Iterator) else result
 
     return wrapped
 
 
-def _first_shown(reports: Iterator[Any], line: Callable[[], AbstractContextManager[None]]) -> Iterator[Any]:
+def _with_line_until_first(reports: Iterator[Any], line: Callable[[], AbstractContextManager[None]]) -> Iterator[Any]:
     with line():
         first = tuple(islice(reports, 1))
     yield from first
     yield from reports
 
 
-def _line(fleet: Fleet) -> AbstractContextManager[None]:
-    if fleet.environment.variables.get("TERM") in _NO_SCREEN:
+def _progress_line(fleet: Fleet) -> AbstractContextManager[None]:
+    if fleet.environment.variables.get("TERM") in _DUMB_TERMINALS:
         return nullcontext()
 
     def text(seconds: float, room: int) -> str:
@@ -46,10 +46,10 @@ def _line(fleet: Fleet) -> AbstractContextManager[None]:
             asked=len(waits.asked),
             answered=waits.answered,
             awaited=waits.awaited,
-            sought=waits.sought,
+            probed=waits.probed,
             busy=waits.busy,
             seconds=seconds,
-            room=room,
+            width=room,
         )
 
     return live_line(text, fleet.environment.monotonic)

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING
 
 from pvefleet.core.node import Node, Outcome
 from pvefleet.facts import qnetd
-from pvefleet.facts.departure import EVIDENCE
+from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.facts.qnetd import QNETD, QnetdFacts, QnetdSide
 from pvefleet.facts.section import Login, Reads, Section
-from pvefleet.fleet.fanout import beside
+from pvefleet.fleet.fanout import start_in_background
 from pvefleet.fleet.fleet import Fleet
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from pvefleet.facts.cluster_facts import ClusterFacts
 
 _LOGIN_SECONDS = 5.0
-_SOON = 0.3
+_MAX_FACTS_AGE = 0.3
 """The maximum number of seconds by which the facts may be older than the evidence."""
 
 
@@ -34,86 +34,88 @@ class TimedFacts:
 
     facts: ClusterFacts
     sections: frozenset[Section]
-    began: float
+    started: float
     ended: float
 
 
-def begin(fleet: Fleet, sections: frozenset[Section]) -> Callable[[], TimedFacts]:
+def start_poll(fleet: Fleet, sections: frozenset[Section]) -> Callable[[], TimedFacts]:
     """Start polling *sections* in the background, and return a function that waits for the result."""
     from pvefleet.facts import cluster
 
     # Two threads that import at the same time block each other, so build the script before the thread starts.
-    cluster.question(*sections)
+    cluster.script_for_sections(*sections)
     clock = fleet.environment.monotonic
 
     def poll() -> TimedFacts:
         began = clock()
-        facts = read_all(fleet, sections)
+        facts = read_without_evidence(fleet, sections)
         return TimedFacts(facts, sections, began, clock())
 
-    return beside(poll)
+    return start_in_background(poll)
 
 
 def observe(
     fleet: Fleet,
     reads: Reads,
     monitor: LivenessMonitor,
-    words: Mapping[str, OperatorStatement],
-    server: str = "",
+    statements: Mapping[str, OperatorStatement],
+    qnetd_address: str = "",
 ) -> ClusterFacts:
     """Return the facts, including EVIDENCE, QNETD and login tests if *reads* requests them."""
     from pvefleet.cluster import expected_votes as expected
 
     began = fleet.environment.monotonic()
-    facts = read_all(fleet, reads, server)
+    facts = read_without_evidence(fleet, reads, qnetd_address)
     if EVIDENCE not in reads:
         return facts
     elapsed = fleet.environment.monotonic() - began
-    offline = [entry for entry in fleet.entries if entry.name in expected.absent(facts)]
-    remaining = monitor.left(offline, facts) if offline else 0.0
-    if remaining <= _SOON:
-        return replace(facts, proofs=_proofs(fleet, facts, monitor, words))
+    offline = [entry for entry in fleet.entries if entry.name in expected.offline_nodes(facts)]
+    remaining = monitor.seconds_until_ready(offline, facts) if offline else 0.0
+    if remaining <= _MAX_FACTS_AGE:
+        return replace(facts, proofs=_proofs(fleet, facts, monitor, statements))
     # Watching for signs of life takes seconds. Decisions must use facts from the end of that period, not its start.
-    with fleet.waits.signs_of_life([entry.name for entry in offline]):
+    with fleet.waits.probing([entry.name for entry in offline]):
         fleet.environment.pause(max(0.0, remaining - elapsed))
-    later = read_all(fleet, reads, server)
-    insufficient = {proof.node: proof for proof in _proofs(fleet, facts, monitor, words) if not proof.suffices}
+    later = read_without_evidence(fleet, reads, qnetd_address)
+    insufficient = {proof.node: proof for proof in _proofs(fleet, facts, monitor, statements) if not proof.suffices}
     return replace(
-        later, proofs=tuple(insufficient.get(proof.node, proof) for proof in _proofs(fleet, later, monitor, words))
+        later, proofs=tuple(insufficient.get(proof.node, proof) for proof in _proofs(fleet, later, monitor, statements))
     )
 
 
-def read_all(fleet: Fleet, reads: Reads, server: str = "") -> ClusterFacts:
+def read_without_evidence(fleet: Fleet, reads: Reads, qnetd_address: str = "") -> ClusterFacts:
     """Return the facts of :func:`observe` without EVIDENCE. Logins are tested while the cluster is being read."""
     logins = [item.node for item in reads if isinstance(item, Login)]
-    login_results = beside(partial(try_logins, fleet, logins)) if logins else None
+    login_results = start_in_background(partial(try_logins, fleet, logins)) if logins else None
     facts = fleet.facts(*(item for item in reads if isinstance(item, Section)))
     if QNETD in reads:
-        facts = replace(facts, qnetd=ask_qnetd(fleet, server))
+        facts = replace(facts, qnetd=query_qnetd(fleet, qnetd_address))
     return replace(facts, logins=login_results()) if login_results else facts
 
 
-def ask_qnetd(fleet: Fleet, address: str) -> QnetdFacts:
+def query_qnetd(fleet: Fleet, address: str) -> QnetdFacts:
     """Return each node's view of the QNetd server at *address*, and the node's own QDevice state."""
 
     def on_all(work: Callable[[Node], QnetdSide]) -> Sequence[Outcome[QnetdSide]]:
         return fleet.fan_out(work, nodes=fleet.nodes, seconds=qnetd.SECONDS)
 
-    return qnetd.look(address, on_all)
+    return qnetd.probe_qnetd(address, on_all)
 
 
 def _proofs(
-    fleet: Fleet, facts: ClusterFacts, monitor: LivenessMonitor, words: Mapping[str, OperatorStatement]
+    fleet: Fleet, facts: ClusterFacts, monitor: LivenessMonitor, statements: Mapping[str, OperatorStatement]
 ) -> tuple[Proof, ...]:
     """Return the evidence for each offline node. Blocks until all observers have checked for signs of life."""
     from pvefleet.cluster import expected_votes as expected
-    from pvefleet.evidence.checks import judge
-    from pvefleet.evidence.command import gather, minimum
+    from pvefleet.evidence.checks import evaluate_evidence
+    from pvefleet.evidence.command import gather_evidence, required_level
 
     listed = {entry.name: entry for entry in fleet.entries}
-    names = [name for name in expected.absent(facts) if name in listed]
-    observations = gather(fleet, names, words=words, facts=facts, monitor=monitor) if names else {}
-    return tuple(judge(observations[name], minimum(fleet, listed[name])) for name in names)
+    names = [name for name in expected.offline_nodes(facts) if name in listed]
+    observations = (
+        gather_evidence(fleet, names, statements_by_node=statements, facts=facts, monitor=monitor) if names else {}
+    )
+    return tuple(evaluate_evidence(observations[name], required_level(fleet, listed[name])) for name in names)
 
 
 def try_logins(fleet: Fleet, names: Sequence[str]) -> tuple[tuple[str, str], ...]:
@@ -122,10 +124,10 @@ def try_logins(fleet: Fleet, names: Sequence[str]) -> tuple[tuple[str, str], ...
     Existing connections stay open, because they may be the last ones that work.
     """
     connections = [
-        fleet.connect_again(entry) for entry in fleet.entries if entry.name in names and entry.name != fleet.stands_on
+        fleet.connect_again(entry) for entry in fleet.entries if entry.name in names and entry.name != fleet.origin_node
     ]
     # The local node needs no login.
-    local_result = ((fleet.stands_on, ""),) if fleet.stands_on in names else ()
+    local_result = ((fleet.origin_node, ""),) if fleet.origin_node in names else ()
     outcomes = fleet.fan_out(
         lambda node: node.run(("true",), timeout=_LOGIN_SECONDS), nodes=connections, seconds=_LOGIN_SECONDS
     )

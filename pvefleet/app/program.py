@@ -13,8 +13,8 @@ from invoke.parser.argument import Argument
 
 from pvefleet.app.command_line import HOSTS
 from pvefleet.app.error_output import report_error
-from pvefleet.app.parser_hooks import prepare, show_overview, take_over_debug
-from pvefleet.app.scope import LOCAL
+from pvefleet.app.parser_hooks import install_parser_hooks, show_overview, take_over_debug
+from pvefleet.app.scope import LOCAL_SETTING
 from pvefleet.app.task_list import show_list
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.program import NAME, PROGRAM
@@ -40,9 +40,9 @@ class Program(invoke.Program):
         try:
             super().parse_core_args()
         except (ParseError, ValueError) as error:
-            from pvefleet.app.parse_errors import explain
+            from pvefleet.app.parse_errors import explain_parse_error
 
-            report_error(explain(error, self.argv[1:], Collection(), self.initial_context))
+            report_error(explain_parse_error(error, self.argv[1:], Collection(), self.initial_context))
             raise Exit(code=int(ExitCode.BUG)) from error
         take_over_debug(self)
         if self.core.unparsed == ["version"]:
@@ -55,7 +55,7 @@ class Program(invoke.Program):
     def load_collection(self) -> None:
         """Load the built-in tasks, even for a remote command without a task, which the executor then refuses."""
         self.collection = self._tasks()
-        prepare(self, self.collection)
+        install_parser_hooks(self, self.collection)
 
     def print_help(self) -> None:
         """Print our main help page in place of Invoke's list of options."""
@@ -78,7 +78,7 @@ class NodeSettings(invoke.Config):
     def global_defaults() -> dict[str, Any]:
         defaults: dict[str, Any] = invoke.Config.global_defaults()
         defaults["tasks"]["executor_class"] = EXECUTOR
-        defaults[LOCAL] = True
+        defaults[LOCAL_SETTING] = True
         return defaults
 
     def load_base_conf_files(self) -> None:

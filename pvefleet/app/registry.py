@@ -60,7 +60,7 @@ VIEWS = {
     "TimelineReport": "pvefleet.views.timeline:print_timeline",
     "RunbookListReport": "pvefleet.runbooks.view:print_list",
     "RunbookReport": "pvefleet.runbooks.view:print_runbook",
-    "PaperReport": "pvefleet.runbooks.paper_view:print_paper",
+    "PaperReport": "pvefleet.runbooks.print_view:print_paper",
     "LintReport": "pvefleet.runbooks.view:print_lint",
     "RehearsalReport": "pvefleet.runbooks.view:print_rehearsal",
     "DrillReport": "pvefleet.runbooks.drill_view:print_drill",
@@ -68,78 +68,78 @@ VIEWS = {
 """The function that prints each report, by the report's ``kind``."""
 
 PAGES = {
-    "StatusReport": "pvefleet.status.page_view:status_page",
+    "StatusReport": "pvefleet.status.html_view:status_page",
     "TimelineReport": "pvefleet.views.timeline:timeline_page",
-    "PaperReport": "pvefleet.runbooks.paper_view:paper_page",
+    "PaperReport": "pvefleet.runbooks.print_view:paper_page",
     "DrillReport": "pvefleet.runbooks.drill_view:drill_page",
 }
 """The function that renders each report for ``--html``, by the report's ``kind``."""
 
-RUNBOOKS = "pvefleet.runbooks.run_command"
+RUNBOOK_MODULE = "pvefleet.runbooks.run_command"
 """The module that shows and resumes runbook runs, which are not procedures."""
 
 PROCEDURES = {
-    "cluster.acme-order": "pvefleet.certificates.acme:Order",
-    "cluster.acme-plugin": "pvefleet.certificates.acme:AddPlugin",
-    "cluster.acme-register": "pvefleet.certificates.acme:Register",
+    "cluster.acme-order": "pvefleet.certificates.acme:OrderCertificate",
+    "cluster.acme-plugin": "pvefleet.certificates.acme:AddAcmePlugin",
+    "cluster.acme-register": "pvefleet.certificates.acme:RegisterAcmeAccount",
     "cluster.add-link": "pvefleet.corosync.change_links:AddLink",
     "cluster.cert-delete": "pvefleet.certificates.custom_certificate:DeleteCertificate",
     "cluster.cert-set": "pvefleet.certificates.custom_certificate:SetCertificate",
     "cluster.change-link": "pvefleet.corosync.change_links:ChangeLink",
-    "cluster.create": "pvefleet.joining.create:Create",
-    "cluster.join": "pvefleet.joining.join:Join",
+    "cluster.create": "pvefleet.joining.create:CreateCluster",
+    "cluster.join": "pvefleet.joining.join:JoinCluster",
     "cluster.qdevice-remove": "pvefleet.joining.qdevice:RemoveQdevice",
     "cluster.qdevice-setup": "pvefleet.joining.qdevice:SetUpQdevice",
     "cluster.refresh-node": "pvefleet.corosync.refresh_node:RefreshNode",
-    "cluster.remove": "pvefleet.joining.remove_node:RemoveNode",
+    "cluster.remove": "pvefleet.joining.remove:RemoveNode",
     "cluster.remove-link": "pvefleet.corosync.change_links:RemoveLink",
     "cluster.test-link": "pvefleet.corosync.test_link:TestLink",
     "cluster.renew-certs": "pvefleet.certificates.renew_certificates:RenewCertificates",
     "cluster.shutdown": "pvefleet.drain.shutdown_cluster:ShutdownCluster",
     "cluster.start": "pvefleet.drain.start_cluster:StartCluster",
     "cluster.set-totem": "pvefleet.corosync.set_totem:SetTotem",
-    "cluster.expected": "pvefleet.expected_votes.procedure:Expected",
-    "cluster.expected-restore": "pvefleet.expected_votes.procedure:RestoreExpected",
-    "cluster.reset": "pvefleet.joining.reset_node:ResetNode",
+    "cluster.expected": "pvefleet.expected_votes.procedure:SetExpectedVotes",
+    "cluster.expected-restore": "pvefleet.expected_votes.procedure:RestoreExpectedVotes",
+    "cluster.reset": "pvefleet.joining.reset:ResetNode",
     "guest.failback": "pvefleet.migration.migrate:Failback",
     "guest.failover": "pvefleet.failover.procedure:Failover",
     "guest.migrate": "pvefleet.migration.migrate:Migrate",
     "guest.salvage": "pvefleet.failover.salvage:Salvage",
     "guest.switchover": "pvefleet.migration.migrate:Switchover",
     "cluster.restart-corosync": "pvefleet.corosync.restart_corosync:RestartCorosync",
-    "ha.add": "pvefleet.ha.manage_guests:AddGuests",
+    "ha.add": "pvefleet.ha.manage_resources:AddGuests",
     "ha.add-group": "pvefleet.ha.manage_groups:AddGroup",
     "ha.add-rule": "pvefleet.ha.manage_rules:AddRule",
     "ha.arm": "pvefleet.ha.disarm:ArmHa",
     "ha.disarm": "pvefleet.ha.disarm:DisarmHa",
-    "ha.disable": "pvefleet.ha.manage_guests:DisableGuests",
-    "ha.enable": "pvefleet.ha.manage_guests:EnableGuests",
+    "ha.disable": "pvefleet.ha.manage_resources:DisableGuests",
+    "ha.enable": "pvefleet.ha.manage_resources:EnableGuests",
     "ha.migrate": "pvefleet.migration.ha_migrate:MigrateGuest",
-    "ha.recover": "pvefleet.ha.recover_guest:RecoverGuest",
+    "ha.recover": "pvefleet.ha.recover:RecoverGuest",
     "ha.relocate": "pvefleet.migration.ha_migrate:RelocateGuest",
-    "ha.remove": "pvefleet.ha.manage_guests:RemoveGuests",
+    "ha.remove": "pvefleet.ha.manage_resources:RemoveGuests",
     "ha.remove-group": "pvefleet.ha.manage_groups:RemoveGroup",
     "ha.remove-rule": "pvefleet.ha.manage_rules:RemoveRule",
-    "ha.set": "pvefleet.ha.manage_guests:SetGuests",
+    "ha.set": "pvefleet.ha.manage_resources:SetGuests",
     "node.drain": "pvefleet.drain.drain_node:Drain",
     "node.reboot": "pvefleet.drain.reboot_nodes:Reboot",
     "node.shutdown": "pvefleet.drain.shutdown_node:Shutdown",
     "node.undrain": "pvefleet.drain.undrain_node:Undrain",
     "ha.set-group": "pvefleet.ha.manage_groups:SetGroup",
     "ha.set-rule": "pvefleet.ha.manage_rules:SetRule",
-    "replication.apply": "pvefleet.replication.replication_apply:ApplyJobs",
-    "replication.create": "pvefleet.replication.replication_create:CreateJob",
-    "replication.delete": "pvefleet.replication.replication_delete:DeleteJob",
-    "replication.disable": "pvefleet.replication.replication_change:DisableJob",
-    "replication.enable": "pvefleet.replication.replication_change:EnableJob",
-    "replication.run": "pvefleet.replication.replication_run:RunJob",
-    "replication.update": "pvefleet.replication.replication_change:UpdateJob",
-    "snapshot.apply": "pvefleet.snapshots.apply_snapshots:ApplySnapshots",
-    "snapshot.create": "pvefleet.snapshots.create_snapshots:CreateSnapshots",
-    "snapshot.delete": "pvefleet.snapshots.delete_snapshots:DeleteSnapshots",
-    "snapshot.prune": "pvefleet.snapshots.delete_snapshots:PruneSnapshots",
-    "snapshot.rollback": "pvefleet.snapshots.rollback_guest:RollbackGuest",
-    "snapshot.unlock": "pvefleet.snapshots.unlock_guest:UnlockGuest",
+    "replication.apply": "pvefleet.replication.apply:ApplyJobs",
+    "replication.create": "pvefleet.replication.create:CreateJob",
+    "replication.delete": "pvefleet.replication.delete:DeleteJob",
+    "replication.disable": "pvefleet.replication.update:DisableJob",
+    "replication.enable": "pvefleet.replication.update:EnableJob",
+    "replication.run": "pvefleet.replication.run:RunJob",
+    "replication.update": "pvefleet.replication.update:UpdateJob",
+    "snapshot.apply": "pvefleet.snapshots.apply:ApplySnapshots",
+    "snapshot.create": "pvefleet.snapshots.create:CreateSnapshots",
+    "snapshot.delete": "pvefleet.snapshots.delete_and_prune:DeleteSnapshots",
+    "snapshot.prune": "pvefleet.snapshots.delete_and_prune:PruneSnapshots",
+    "snapshot.rollback": "pvefleet.snapshots.rollback:RollbackGuest",
+    "snapshot.unlock": "pvefleet.snapshots.unlock:UnlockGuest",
 }
 """The procedure classes, by the name in the journal, which is also the task's name."""
 
@@ -151,28 +151,28 @@ def procedure_class(name: str) -> type[Any]:
             f"this version of pvefleet does not know the procedure {name}",
             hint="use the version of pvefleet that started the run",
         )
-    found: type[Any] = _object(PROCEDURES[name])
+    found: type[Any] = _import_object(PROCEDURES[name])
     return found
 
 
 def view_of(report: Any) -> Callable[[Any, Any], None]:
     """Return the function that prints *report* on a console."""
-    view: Callable[[Any, Any], None] = _object(VIEWS[kind_name(type(report))])
+    view: Callable[[Any, Any], None] = _import_object(VIEWS[kind_name(type(report))])
     return view
 
 
 def page_of(report: Any) -> Callable[[Any], str] | None:
     """Return the function that renders *report* as HTML, or None for a report that only says why there is no result."""
     reference = PAGES.get(kind_name(type(report)))
-    return _object(reference) if reference else None
+    return _import_object(reference) if reference else None
 
 
-def of_runbooks(name: str) -> Callable[..., Any]:
-    """Return the function *name* of the module :data:`RUNBOOKS`."""
-    found: Callable[..., Any] = _object(f"{RUNBOOKS}:{name}")
+def runbook_function(name: str) -> Callable[..., Any]:
+    """Return the function *name* of the module :data:`RUNBOOK_MODULE`."""
+    found: Callable[..., Any] = _import_object(f"{RUNBOOK_MODULE}:{name}")
     return found
 
 
-def _object(place: str) -> Any:
-    module, _, name = place.partition(":")
+def _import_object(reference: str) -> Any:
+    module, _, name = reference.partition(":")
     return getattr(import_module(module), name)

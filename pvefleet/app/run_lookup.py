@@ -6,40 +6,42 @@ from collections.abc import Sequence
 
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.copies import Known, KnownRun
+from pvefleet.engine.journal_copies import KnownRun, KnownRuns
 from pvefleet.engine.run_context import RunContext
 
 LIST_RUNS = f"list the runs: {PROGRAM} run.list"
 
 
-def find_run(site: RunContext, known: Known, run: str) -> KnownRun:
+def find_run(context: RunContext, known: KnownRuns, run: str) -> KnownRun:
     """Return the run whose ID is *run* or starts with *run*."""
-    matches = _named(run, known.runs)
-    if not matches and len(foreign := _named(run, known.strangers)) == 1:
-        raise _not_ours(foreign[0], known)
+    matches = _matching_runs(run, known.runs)
+    if not matches and len(foreign := _matching_runs(run, known.foreign_runs)) == 1:
+        raise _foreign_run_error(foreign[0], known)
     if len(matches) != 1:
         subject = (
-            f"{len(matches)} run IDs of {site.cluster} start" if matches else f"no run ID of {site.cluster} starts"
+            f"{len(matches)} run IDs of {context.cluster} start"
+            if matches
+            else f"no run ID of {context.cluster} starts"
         )
         unread = "; ".join(reason for _, reason in known.unread)
         raise UsageError(f"{subject} with {run}", hint=(not matches and unread) or LIST_RUNS)
     return matches[0]
 
 
-def _named(run: str, known: Sequence[KnownRun]) -> list[KnownRun]:
+def _matching_runs(run: str, known: Sequence[KnownRun]) -> list[KnownRun]:
     """Return the run with the ID *run*, or else all runs whose ID starts with *run*."""
     return [candidate for candidate in known if candidate.header.id == run] or [
         candidate for candidate in known if candidate.header.id.startswith(run)
     ]
 
 
-def _not_ours(stranger: KnownRun, known: Known) -> Refused:
-    header = stranger.header
+def _foreign_run_error(foreign_run: KnownRun, known: KnownRuns) -> Refused:
+    header = foreign_run.header
     run = f"run {header.id} ({header.procedure}, started by {header.owner} at {header.started})"
-    if nodes := sorted(lease.node for lease in known.brought if lease.run == header.id):
+    if nodes := sorted(lease.node for lease in known.foreign_leases if lease.run == header.id):
         hint = f"release only its lease on {', '.join(nodes)}: {PROGRAM} run.clean --run {header.id}"
     elif holders := sorted(lease.node for lease in known.leases if lease.run == header.id):
         hint = f"{holders[0]} is in that cluster and holds the run's lease; use run.show {header.id} on that node"
     else:
         hint = "set PVEFLEET_HOSTS to the hosts.toml of that cluster"
-    return Refused(f"{run} is from another cluster: {stranger.judgement.why}", hint=hint)
+    return Refused(f"{run} is from another cluster: {foreign_run.judgement.reason}", hint=hint)

@@ -7,83 +7,92 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
-from pvefleet.app.change import ChangeOptions, site_of
-from pvefleet.app.consent import ask_now, consent, typed_text
-from pvefleet.app.own_commands import OwnCommands
-from pvefleet.app.registry import of_runbooks
-from pvefleet.app.retry import retry_run
+from pvefleet.app.change import ChangeOptions, run_context_for
+from pvefleet.app.child_commands import ChildCommands
+from pvefleet.app.consent import collect_secrets, require_confirmation_text, require_consent
+from pvefleet.app.registry import runbook_function
 from pvefleet.app.run_lookup import LIST_RUNS, find_run
+from pvefleet.app.run_retry import retry_run
 from pvefleet.app.stored_run import stored_lanes, stored_procedure, stored_summary
 from pvefleet.cluster.run import PASSED, RunListReport, RunNoteReport, RunReport, RunRow, RunState, ShownRun
 from pvefleet.core.errors import NotUnderstood, Refused, UsageError
-from pvefleet.core.fingerprint import Whose
+from pvefleet.core.fingerprint import ClusterMatch
 from pvefleet.core.node import Node
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.remote_files import script
-from pvefleet.engine import copies, guard, lease, runs, shown
-from pvefleet.engine.copies import Known, KnownRun
-from pvefleet.engine.journal import history, last_epoch, state
+from pvefleet.core.remote_files import run_script
+from pvefleet.engine import guard, journal_copies, lease, run_report, runs
+from pvefleet.engine.journal import last_epoch, step_history
+from pvefleet.engine.journal import run_state as state
+from pvefleet.engine.journal_copies import KnownRun, KnownRuns
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.run_context import RunContext
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.skipped_node import away_node
-from pvefleet.views.present import present_aside
+from pvefleet.fleet.skipped_node import unresponsive_node
+from pvefleet.views.present import present_note
 from pvefleet.views.progress import progress
 
-_SECONDS = 10.0
+_PAUSE_TIMEOUT = 10.0
 
 
 def list_runs(fleet: Fleet) -> RunListReport:
     """Return all runs that have a journal on a node or on this workstation, newest first."""
-    known = copies.look(site_of(fleet))
+    known = journal_copies.read_runs(run_context_for(fleet))
     rows = tuple(_row(known_run) for known_run in known.runs)
     listed = {known_run.header.id for known_run in known.runs}
-    notes = [_stray(run, known) for run in sorted({held.run for held in known.leases} - listed)]
+    notes = [_orphan_lease_note(run, known) for run in sorted({held.run for held in known.leases} - listed)]
     unread = tuple(reason for _, reason in known.unread)
     all_unread = len(unread) == len(fleet.nodes)
     return RunListReport(fleet.cluster, rows, unread, (*notes, *known.damaged), all_unread=all_unread)
 
 
-def _stray(run: str, known: Known) -> str:
+def _orphan_lease_note(run: str, known: KnownRuns) -> str:
     """Return the note for a lease whose run is not in the list."""
     nodes = ", ".join(sorted(held.node for held in known.leases if held.run == run))
-    if any(held.run == run for held in known.brought):
+    if any(held.run == run for held in known.foreign_leases):
         return f"a run of another cluster left its lease on {nodes}; release it: {PROGRAM} run.clean --run {run}"
-    if any(foreign.header.id == run for foreign in known.strangers):
+    if any(foreign.header.id == run for foreign in known.foreign_runs):
         return f"a run of another cluster holds the lease on {nodes}; show details: {PROGRAM} run.show {run}"
     return f"run {run} holds the lease on {nodes} but has no journal; release it: {PROGRAM} run.clean --run {run}"
 
 
 def show_run(fleet: Fleet, run: str = "") -> ShownRun | RunNoteReport:
     """Return the details of a run; by default, of the newest run."""
-    selected = run_meant(fleet, run)
-    return shown_run(site_of(fleet), selected) if isinstance(selected, KnownRun) else selected
+    selected = select_run(fleet, run)
+    return run_details(run_context_for(fleet), selected) if isinstance(selected, KnownRun) else selected
 
 
-def run_meant(fleet: Fleet, run: str) -> KnownRun | RunNoteReport:
+def select_run(fleet: Fleet, run: str) -> KnownRun | RunNoteReport:
     """Return the run with this ID or prefix. If *run* is empty, return the newest run, or a note if there is none."""
-    context = site_of(fleet)
-    known = copies.look(context)
+    context = run_context_for(fleet)
+    known = journal_copies.read_runs(context)
     if not run and not known.runs:
-        return _nothing(fleet, known, "no runs found")
+        return _note_report(fleet, known, "no runs found")
     return find_run(context, known, run) if run else known.runs[0]
 
 
-def shown_run(site: RunContext, one: KnownRun) -> ShownRun:
+def run_details(context: RunContext, known_run: KnownRun) -> ShownRun:
     """Return the report of a run from its journal."""
-    notes = [one.judgement.why] if one.judgement.whose is Whose.NOT_KNOWN and not one.closed else []
-    if one.of_runbook:
-        report: RunReport = of_runbooks("shown")(one)
+    notes = (
+        [known_run.judgement.reason]
+        if known_run.judgement.match is ClusterMatch.NOT_KNOWN and not known_run.closed
+        else []
+    )
+    if known_run.is_runbook:
+        report: RunReport = runbook_function("shown")(known_run)
     else:
-        procedure = stored_procedure(one)
-        report = shown.report_of(one.header, one.entries, runs.lanes_of(one.header, procedure), procedure)
+        procedure = stored_procedure(known_run)
+        report = run_report.build_run_report(
+            known_run.header, known_run.entries, runs.lanes_of(known_run.header, procedure), procedure
+        )
     if report.state is RunState.RUNNING:
-        report, notes = _under_way(report, copies.worked_on(site.folder, one.header.id), notes)
+        report, notes = _annotate_unfinished(
+            report, journal_copies.is_active_locally(context.runs_dir, known_run.header.id), notes
+        )
     fields = {name: getattr(report, name) for name in RunReport.__dataclass_fields__}
     return ShownRun(**fields | {"notes": tuple(notes)})
 
 
-def _under_way(report: RunReport, alive: bool | None, notes: list[str]) -> tuple[RunReport, list[str]]:
+def _annotate_unfinished(report: RunReport, alive: bool | None, notes: list[str]) -> tuple[RunReport, list[str]]:
     """Return the report of an unfinished run, and *notes* plus a note on its process. *alive* is None if unknown.
 
     The report of a run whose process is still alive suggests pausing the run instead of resuming it.
@@ -102,24 +111,26 @@ def _under_way(report: RunReport, alive: bool | None, notes: list[str]) -> tuple
     ]
 
 
-def _nothing(fleet: Fleet, known: Known, what: str) -> RunNoteReport:
+def _note_report(fleet: Fleet, known: KnownRuns, message: str) -> RunNoteReport:
     unreachable = tuple(name for name, _ in known.unread)
     return RunNoteReport(
-        "", what, tuple(node.name for node in fleet.nodes if node.name not in unreachable), unreachable
+        "", message, tuple(node.name for node in fleet.nodes if node.name not in unreachable), unreachable
     )
 
 
 def pause_run(fleet: Fleet, run: str) -> RunNoteReport:
     """Ask a run to stop before its next step. The request is written to every reachable node of the run."""
-    context = site_of(fleet)
+    context = run_context_for(fleet)
     if not run:
         raise UsageError("a run ID is required", hint=LIST_RUNS)
-    known = find_run(context, copies.look(context), run)
+    known = find_run(context, journal_copies.read_runs(context), run)
     if known.closed:
-        raise _over(known)
+        raise _already_closed_error(known)
     run = known.header.id
     nodes = [context.nodes[name] for name in known.header.nodes if name in context.nodes]
-    outcomes = context.on_nodes(lambda node: script(node, guard.PAUSE, run, timeout=_SECONDS).exit, nodes, _SECONDS)
+    outcomes = context.on_nodes(
+        lambda node: run_script(node, guard.PAUSE, run, timeout=_PAUSE_TIMEOUT).exit, nodes, _PAUSE_TIMEOUT
+    )
     notified = tuple(outcome.node for outcome in outcomes if outcome.value == 0)
     return RunNoteReport(
         run,
@@ -130,27 +141,27 @@ def pause_run(fleet: Fleet, run: str) -> RunNoteReport:
 
 
 def resume_run(
-    fleet: Fleet, run: str, options: ChangeOptions, commands: OwnCommands | None = None
+    fleet: Fleet, run: str, options: ChangeOptions, commands: ChildCommands | None = None
 ) -> RunReport | RunNoteReport:
     """Resume a run from the end of its journal; by default, the newest open run.
 
     Resuming a runbook run requires *commands*.
     """
-    return _take_up(fleet, run, options, "Resume", runs.resume, commands=commands)
+    return _continue_run(fleet, run, options, "Resume", runs.resume, commands=commands)
 
 
 def undo_run(fleet: Fleet, run: str, options: ChangeOptions) -> RunReport | RunNoteReport:
     """Undo the changes of a run; by default, of the newest open run."""
-    return _take_up(fleet, run, options, "Undo", runs.undo)
+    return _continue_run(fleet, run, options, "Undo", runs.undo)
 
 
-def _newest_open(site: RunContext, known: Known, options: ChangeOptions) -> KnownRun | str:
+def _newest_open_run(context: RunContext, known: KnownRuns, options: ChangeOptions) -> KnownRun | str:
     """Return the newest open run, or the reason why there is none.
 
     A run with a live process on this workstation is skipped. With ``--yes`` there must be only one candidate.
     """
     open_runs = [run for run in known.runs if not run.closed]
-    candidates = [run for run in open_runs if not copies.worked_on(site.folder, run.header.id)]
+    candidates = [run for run in open_runs if not journal_copies.is_active_locally(context.runs_dir, run.header.id)]
     if not candidates:
         return (
             f"run {open_runs[0].header.id} is in progress, and no other run is open" if open_runs else "no run is open"
@@ -161,7 +172,7 @@ def _newest_open(site: RunContext, known: Known, options: ChangeOptions) -> Know
                 f"{len(candidates)} runs are open",
                 hint=f"specify a run ID: {', '.join(run.header.id for run in candidates)}",
             )
-        present_aside(f"using the only open run, {candidates[0].header.id}")
+        present_note(f"using the only open run, {candidates[0].header.id}")
     return candidates[0]
 
 
@@ -172,7 +183,7 @@ def clean_run(fleet: Fleet, run: str, options: ChangeOptions, *, ended: bool = F
         run: the run ID, or empty for the open run. There is rarely more than one, because it locks the cluster.
         ended: the run's process has certainly exited, so nodes that hold its lease may be unreachable.
     """
-    known = copies.look(site_of(fleet), run)
+    known = journal_copies.read_runs(run_context_for(fleet), run)
     if not run:
         open_ids = {known_run.header.id for known_run in known.runs if not known_run.closed} | {
             claim.run for claim in known.leases
@@ -183,103 +194,103 @@ def clean_run(fleet: Fleet, run: str, options: ChangeOptions, *, ended: bool = F
             )
         if open_ids:
             return clean_run(fleet, open_ids.pop(), options)
-        return _nothing(fleet, known, "no run is open")
-    if foreign_holders := [claim.node for claim in known.brought if claim.run == run]:
-        return _release(fleet, run, known, options, foreign_holders)
-    if not any(foreign.header.id == run for foreign in known.strangers):
+        return _note_report(fleet, known, "no run is open")
+    if foreign_holders := [claim.node for claim in known.foreign_leases if claim.run == run]:
+        return _release_lease(fleet, run, known, options, foreign_holders)
+    if not any(foreign.header.id == run for foreign in known.foreign_runs):
         holders = [claim.node for claim in known.leases if claim.run == run]
         if holders and all(known_run.closed for known_run in known.runs):
-            return _release(fleet, run, known, options, holders)
-    return _take_up(fleet, run, options, "Abort and revert the temporary settings of", runs.clean, ended=ended)
+            return _release_lease(fleet, run, known, options, holders)
+    return _continue_run(fleet, run, options, "Abort and revert the temporary settings of", runs.clean, ended=ended)
 
 
-def _take_up(
+def _continue_run(
     fleet: Fleet,
     run: str,
     options: ChangeOptions,
     verb: str,
-    go: Callable[..., RunReport],
+    action: Callable[..., RunReport],
     *,
     ended: bool = False,
-    commands: OwnCommands | None = None,
+    commands: ChildCommands | None = None,
 ) -> RunReport | RunNoteReport:
     with progress(as_json=options.as_json, quiet=options.unattended) as on_event:
-        context = site_of(fleet, on_event)
-        known = copies.look(context)
-        selected = find_run(context, known, run) if run else _newest_open(context, known, options)
+        context = run_context_for(fleet, on_event)
+        known = journal_copies.read_runs(context)
+        selected = find_run(context, known, run) if run else _newest_open_run(context, known, options)
         if isinstance(selected, str):
-            return _nothing(fleet, known, selected)
+            return _note_report(fleet, known, selected)
         run = selected.header.id
         failed = state(selected.entries) is RunState.PARTLY
-        if failed and go is runs.resume:
+        if failed and action is runs.resume:
             return retry_run(fleet, selected, stored_procedure(selected), options)
-        if failed and go is runs.clean:
-            return replace(_nothing(fleet, known, "the run is already closed and holds no lease"), run=run)
+        if failed and action is runs.clean:
+            return replace(_note_report(fleet, known, "the run is already closed and holds no lease"), run=run)
         if failed:
             _require_latest_change(selected, known)
         elif selected.closed:
-            raise _over(selected)
-        if selected.of_runbook:
-            return _take_up_runbook(fleet, known, selected, options, go, commands)
+            raise _already_closed_error(selected)
+        if selected.is_runbook:
+            return _continue_runbook(fleet, known, selected, options, action, commands)
         procedure = stored_procedure(selected)
-        if selected.judgement.whose is Whose.NOT_KNOWN:
-            _claim(fleet, selected, options)
+        if selected.judgement.match is ClusterMatch.NOT_KNOWN:
+            _confirm_run_is_ours(fleet, selected, options)
         optional_nodes = selected.header.nodes if ended else procedure.optional_for_undo
-        if go is not runs.resume:
+        if action is not runs.resume:
             # Who did not answer, and is not needed, is not tried again at every look.
-            skipped = {name: away_node(name, reason) for name, reason in known.unread if name in optional_nodes}
+            skipped = {name: unresponsive_node(name, reason) for name, reason in known.unread if name in optional_nodes}
             fleet = replace(fleet, nodes=tuple(skipped.get(node.name, node) for node in fleet.nodes))
-        context = site_of(fleet, on_event, procedure=procedure)
-        holders = _holders(context, known, selected, dispensable=optional_nodes)
+        context = run_context_for(fleet, on_event, procedure=procedure)
+        holders = _lease_holders(context, known, selected, optional_nodes=optional_nodes)
         summary = stored_summary(selected, procedure)
         question = f"{verb} run {run} of {selected.header.owner} ({selected.header.cluster}): {summary}?"
-        consent(question, yes=options.yes, environment=fleet.environment)
-        if go is runs.resume:
-            _still_off(procedure, [name for name, _ in known.unread], options, fleet)
-            ask_now(context, runs.lanes_of(selected.header, procedure))
-        return go(selected, procedure, context, _next_epoch(known, run, last_epoch(selected.entries)), holders)
+        require_consent(question, yes=options.yes, environment=fleet.environment)
+        if action is runs.resume:
+            _confirm_still_off(procedure, [name for name, _ in known.unread], options, fleet)
+            collect_secrets(context, runs.lanes_of(selected.header, procedure))
+        return action(selected, procedure, context, _next_epoch(known, run, last_epoch(selected.entries)), holders)
 
 
-def _take_up_runbook(
+def _continue_runbook(
     fleet: Fleet,
-    known: Known,
+    known: KnownRuns,
     found: KnownRun,
     options: ChangeOptions,
-    go: Callable[..., RunReport],
-    commands: OwnCommands | None,
+    action: Callable[..., RunReport],
+    commands: ChildCommands | None,
 ) -> RunReport:
-    if go is runs.undo:
+    if action is runs.undo:
         raise Refused(
             "cannot undo a runbook run: each change that it made is a separate run",
             hint=f"run.list shows those runs. To abort the runbook run: {PROGRAM} run.clean --run {found.header.id}",
         )
-    if found.judgement.whose is Whose.NOT_KNOWN:
-        _claim(fleet, found, options)
-    if go is runs.clean:
-        report: RunReport = of_runbooks("close")(fleet, known, found, options)
+    if found.judgement.match is ClusterMatch.NOT_KNOWN:
+        _confirm_run_is_ours(fleet, found, options)
+    if action is runs.clean:
+        report: RunReport = runbook_function("close")(fleet, known, found, options)
     else:
-        report = of_runbooks("resume")(fleet, known, found, options, commands)
+        report = runbook_function("resume")(fleet, known, found, options, commands)
     return report
 
 
-def _require_latest_change(failed: KnownRun, known: Known) -> None:
+def _require_latest_change(failed: KnownRun, known: KnownRuns) -> None:
     """Refuse to undo a closed run if a later run has acted, because the undo could overwrite that change."""
     for later in known.runs:
         is_later = later is not failed and later.header.started >= failed.header.started
-        if is_later and not later.of_runbook and history(later.entries).acted:
+        if is_later and not later.is_runbook and step_history(later.entries).acted:
             raise Refused(
                 f"cannot undo run {failed.header.id}: run {later.header.id} has changed the cluster since",
                 hint=f"{PROGRAM} run.show {failed.header.id}",
             )
 
 
-def _over(run: KnownRun) -> Refused:
+def _already_closed_error(run: KnownRun) -> Refused:
     """Return the error for an action on a closed run."""
     state_text = state(run.entries).words
     return Refused(f"run {run.header.id} is already closed ({state_text})", hint=f"{PROGRAM} run.show {run.header.id}")
 
 
-def _claim(fleet: Fleet, found: KnownRun, options: ChangeOptions) -> None:
+def _confirm_run_is_ours(fleet: Fleet, found: KnownRun, options: ChangeOptions) -> None:
     """Ask the operator to confirm that a run belongs to this cluster, if its journal does not prove it.
 
     The copies of the journal record the answer.
@@ -287,16 +298,20 @@ def _claim(fleet: Fleet, found: KnownRun, options: ChangeOptions) -> None:
     header = found.header
     question = (
         f"Run {header.id} was started by {header.owner} at {header.started} on {', '.join(header.nodes)} in a cluster "
-        f"named {header.cluster}, but {found.judgement.why}. Does the run belong to this cluster?"
+        f"named {header.cluster}, but {found.judgement.reason}. Does the run belong to this cluster?"
     )
-    consent(question, yes=options.yes, environment=fleet.environment)
+    require_consent(question, yes=options.yes, environment=fleet.environment)
 
 
-def _still_off(procedure: Procedure[Any], silent: Sequence[str], options: ChangeOptions, fleet: Fleet) -> None:
+def _confirm_still_off(
+    procedure: Procedure[Any], unreachable: Sequence[str], options: ChangeOptions, fleet: Fleet
+) -> None:
     """Ask the operator to confirm again that the nodes are off: they may have been started since the run began."""
-    stated = ", ".join(statement.text for node, statement in procedure.operator_statements.items() if node in silent)
+    stated = ", ".join(
+        statement.text for node, statement in procedure.operator_statements.items() if node in unreachable
+    )
     if stated:
-        typed_text(
+        require_confirmation_text(
             stated,
             "state that the unreachable nodes are still powered off",
             confirm=options.confirm,
@@ -304,23 +319,25 @@ def _still_off(procedure: Procedure[Any], silent: Sequence[str], options: Change
         )
 
 
-def _release(fleet: Fleet, run: str, known: Known, options: ChangeOptions, held: Sequence[str]) -> RunNoteReport:
+def _release_lease(
+    fleet: Fleet, run: str, known: KnownRuns, options: ChangeOptions, held: Sequence[str]
+) -> RunNoteReport:
     """Release an unneeded lease on the nodes in *held*, and change nothing else.
 
     The lease belongs to a process that died before it wrote its journal, to a closed run, or to another cluster.
     """
-    context = site_of(fleet)
+    context = run_context_for(fleet)
     nodes = sorted(set(held))
-    foreign_run = next((foreign for foreign in known.strangers if foreign.header.id == run), None)
+    foreign_run = next((foreign for foreign in known.foreign_runs if foreign.header.id == run), None)
     description = "is closed" if known.runs else "was never started"
     not_reverted: tuple[str, ...] = ()
     if foreign_run:
-        description = f"is from another cluster: {foreign_run.judgement.why}"
-        not_reverted = shown.left_behind(foreign_run.entries, stored_lanes(foreign_run) or ())
-    elif any(claim.run == run for claim in known.brought):
+        description = f"is from another cluster: {foreign_run.judgement.reason}"
+        not_reverted = run_report.unreverted_settings(foreign_run.entries, stored_lanes(foreign_run) or ())
+    elif any(claim.run == run for claim in known.foreign_leases):
         description = "belongs to another cluster"
     question = f"Run {run} {description}. Release its lease on {', '.join(nodes)}?"
-    consent(question, yes=options.yes, environment=fleet.environment)
+    require_consent(question, yes=options.yes, environment=fleet.environment)
     own_lease = lease.Lease(run, _next_epoch(known, run, 0), context.owner)
     holders = [context.nodes[name] for name in nodes]
     lease.take(own_lease, holders, context.on_nodes, quorate=())
@@ -331,15 +348,17 @@ def _release(fleet: Fleet, run: str, known: Known, options: ChangeOptions, held:
     return RunNoteReport(run, message, released, tuple(name for name in nodes if name in still_held))
 
 
-def _next_epoch(known: Known, run: str, journalled: int) -> int:
+def _next_epoch(known: KnownRuns, run: str, journalled: int) -> int:
     return max([journalled, *(held.epoch for held in known.leases if held.run == run)]) + 1
 
 
-def _holders(site: RunContext, known: Known, found: KnownRun, *, dispensable: Sequence[str]) -> tuple[Node, ...]:
-    """Return the reachable nodes of the run. Refuse if a lease holder is unreachable and not in *dispensable*."""
+def _lease_holders(
+    context: RunContext, known: KnownRuns, found: KnownRun, *, optional_nodes: Sequence[str]
+) -> tuple[Node, ...]:
+    """Return the reachable nodes of the run. Refuse if a lease holder is unreachable and not in *optional_nodes*."""
     unread = dict(known.unread)
-    unreachable = [name for name in found.header.nodes if name in unread or name not in site.nodes]
-    missing = [name for name in unreachable if name not in dispensable]
+    unreachable = [name for name in found.header.nodes if name in unread or name not in context.nodes]
+    missing = [name for name in unreachable if name not in optional_nodes]
     if missing:
         reason = unread.get(missing[0], "the node is not in hosts.toml")
         raise Refused(
@@ -347,27 +366,27 @@ def _holders(site: RunContext, known: Known, found: KnownRun, *, dispensable: Se
             hint=f"an earlier process of this run may still be making changes on {missing[0]}; "
             "restore access to the node, or make sure that it is powered off",
         )
-    return tuple(site.nodes[name] for name in found.header.nodes if name not in unreachable)
+    return tuple(context.nodes[name] for name in found.header.nodes if name not in unreachable)
 
 
-def has_left_nothing(known: KnownRun) -> bool:
+def left_nothing_behind(known: KnownRun) -> bool:
     """Check that a run left no half-done step and no temporary setting. False if this version cannot tell."""
     lanes = stored_lanes(known)
-    return lanes is not None and shown.leaves_nothing(known.entries, lanes)
+    return lanes is not None and run_report.leaves_nothing(known.entries, lanes)
 
 
 def _row(known: KnownRun) -> RunRow:
-    header, ended, lanes = known.header, history(known.entries).ended, stored_lanes(known)
+    header, ended, lanes = known.header, step_history(known.entries).ended, stored_lanes(known)
     steps: tuple[int, int | None] = len(ended), None
     not_reverted, summary = 0, ""
-    if known.of_runbook:
+    if known.is_runbook:
         with contextlib.suppress(NotUnderstood):
-            report: RunReport = of_runbooks("shown")(known)
+            report: RunReport = runbook_function("shown")(known)
             summary, steps = report.summary, (sum(step.phase in PASSED for step in report.steps), len(report.steps))
     elif lanes is not None:
         summary = stored_summary(known, stored_procedure(known))
-        visible_steps = shown.told_steps(lanes, known.entries)
+        visible_steps = run_report.reported_steps(lanes, known.entries)
         steps = sum(step.id in ended for step in visible_steps), len(visible_steps)
-        not_reverted = len(shown.left_behind(known.entries, lanes))
+        not_reverted = len(run_report.unreverted_settings(known.entries, lanes))
     run_state = state(known.entries)
     return RunRow(header.id, header.procedure, run_state, header.owner, header.started, steps, not_reverted, summary)

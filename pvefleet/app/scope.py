@@ -14,9 +14,9 @@ from pvefleet.core.program import PROGRAM
 if TYPE_CHECKING:  # Every --list imports Targets from here, and needs no inventory.
     from pvefleet.core.inventory import ClusterEntry, Inventory, NodeEntry
 
-LOCAL = "pvefleet_local"
+LOCAL_SETTING = "pvefleet_local"
 """The Invoke setting that makes tasks act on the local node. tasks.py sets it for ``inv``."""
-CLUSTER = "PVEFLEET_CLUSTER"
+CLUSTER_VARIABLE = "PVEFLEET_CLUSTER"
 """The environment variable that selects the cluster if a command names no node."""
 _NODE = re.compile(r"\[?NODE(\.\.\.)?\]?")
 _HOST = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?\Z")
@@ -40,7 +40,7 @@ class Targets(StrEnum):
 Select: TypeAlias = "Callable[[Inventory, Sequence[str]], tuple[NodeEntry, ...]]"
 
 
-def choose(
+def choose_targets(
     inventory: Inventory, hosts: str | None, targets: Targets, task: str, select: Select
 ) -> tuple[ClusterEntry, tuple[NodeEntry, ...]]:
     """Return the cluster and the targets that *hosts* selects; *hosts* is ``-H`` or the task's node arguments.
@@ -71,20 +71,22 @@ def choose(
     return next(cluster for cluster in inventory.clusters if cluster.name == names[0]), chosen
 
 
-def with_unlisted(inventory: Inventory, hosts: str) -> tuple[Inventory, tuple[str, ...]]:
+def with_unlisted_nodes(inventory: Inventory, hosts: str) -> tuple[Inventory, tuple[str, ...]]:
     """Return the inventory plus the nodes in *hosts* that it does not list, and the names of those nodes.
 
     They are added to the cluster of the other named nodes, or to the default cluster. They have no address, so no
     connection to them may be attempted.
     """
-    from pvefleet.core.inventory import Endpoint, NodeEntry, meant
+    from pvefleet.core.inventory import Endpoint, NodeEntry, matching_nodes
 
     names = [name for given in hosts.split(",") if (name := given.strip())]
     groups = {group for group, _ in inventory.groups}
-    unlisted = [name for name in names if _HOST.match(name) and name not in groups and not meant(name, inventory.nodes)]
+    unlisted = [
+        name for name in names if _HOST.match(name) and name not in groups and not matching_nodes(name, inventory.nodes)
+    ]
     if not unlisted:
         return inventory, ()
-    known = [entry.cluster for name in names for entry in meant(name, inventory.nodes)]
+    known = [entry.cluster for name in names for entry in matching_nodes(name, inventory.nodes)]
     cluster = known[0] if known else default_cluster(inventory).name
     added = tuple(NodeEntry(name, name, cluster, Endpoint("", 0)) for name in dict.fromkeys(unlisted))
     clusters = (
@@ -94,11 +96,13 @@ def with_unlisted(inventory: Inventory, hosts: str) -> tuple[Inventory, tuple[st
     return replace(inventory, clusters=tuple(clusters)), tuple(entry.name for entry in added)
 
 
-def with_default(inventory: Inventory, name: str) -> Inventory:
+def with_default_cluster(inventory: Inventory, name: str) -> Inventory:
     """Return the inventory with the cluster *name* as its default, or unchanged if *name* is empty."""
     names = [cluster.name for cluster in inventory.clusters]
     if name and name not in names:
-        raise UsageError(f"{CLUSTER}={name}: no such cluster in hosts.toml", hint=f"known clusters: {', '.join(names)}")
+        raise UsageError(
+            f"{CLUSTER_VARIABLE}={name}: no such cluster in hosts.toml", hint=f"known clusters: {', '.join(names)}"
+        )
     clusters = tuple(replace(cluster, default=cluster.name == name) for cluster in inventory.clusters)
     return replace(inventory, clusters=clusters) if name else inventory
 

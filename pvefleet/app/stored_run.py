@@ -7,9 +7,9 @@ from typing import Any
 
 from pvefleet.app.registry import procedure_class
 from pvefleet.core.errors import NotUnderstood, Refused
-from pvefleet.engine import runs, shown
+from pvefleet.engine import run_report, runs
 from pvefleet.engine.codec import BadJournal
-from pvefleet.engine.copies import KnownRun
+from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.procedure import Lane, Procedure
 
 
@@ -34,5 +34,5 @@ def stored_lanes(known: KnownRun) -> tuple[Lane, ...] | None:
 def stored_summary(run: KnownRun, procedure: Procedure[Any]) -> str:
     """Return the summary of a run, with the details of its premise if that can be read."""
     with contextlib.suppress(BadJournal):
-        return procedure.summary_of(shown.premise_of(run.header, procedure))
+        return procedure.detailed_summary(run_report.premise_of(run.header, procedure))
     return procedure.summary

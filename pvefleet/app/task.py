@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Any
 from invoke.exceptions import Exit
 
 from pvefleet.app.error_output import report_error
-from pvefleet.app.hangup import hangup_interrupts
-from pvefleet.app.task_definition import NODE_ARGUMENT, TaskDefinition, check_typed, join_with_or
+from pvefleet.app.hangup import hangup_as_interrupt
+from pvefleet.app.task_definition import NODE_ARGUMENT, TaskDefinition, join_with_or, validate_arguments
 from pvefleet.core.errors import ExitCode, PvefleetError, Undelivered, UsageError
 from pvefleet.core.program import PROGRAM
-from pvefleet.views.ending import task_begins
+from pvefleet.views.ending import restore_sigint_handler
 from pvefleet.views.output import Output
 
 if TYPE_CHECKING:
@@ -29,10 +29,10 @@ NON_FATAL_CODES = frozenset({ExitCode.OK, ExitCode.WARNING, ExitCode.CRITICAL})
 class FleetTask(TaskDefinition):
     """A task that prints its report and returns an exit code when it is called."""
 
-    def _output(self, typed: dict[str, Any]) -> Output:
-        """Remove the output options from *typed* and return the output format."""
-        flags = [flag for flag in (Output.JSON, Output.HTML, Output.WIDE) if typed.pop(flag, False)]
-        value = typed.pop("output", None)
+    def _pop_output_format(self, options: dict[str, Any]) -> Output:
+        """Remove the output options from *options* and return the output format."""
+        flags = [flag for flag in (Output.JSON, Output.HTML, Output.WIDE) if options.pop(flag, False)]
+        value = options.pop("output", None)
         if self.json_alone:
             return Output.JSON
         if value is None:
@@ -45,18 +45,18 @@ class FleetTask(TaskDefinition):
     def __call__(self, *args: Any, **kwargs: Any) -> IntEnum:
         """Run the task, print its report and return the exit code. A fatal exit code ends the command line at once."""
         from pvefleet.app.context import FleetContext
-        from pvefleet.app.known_names import remember
-        from pvefleet.app.poll_progress import shown_meanwhile
+        from pvefleet.app.name_cache import cache_report_names
+        from pvefleet.app.poll_progress import with_poll_progress
 
-        task_begins()
-        output = self._output(kwargs)
+        restore_sigint_handler()
+        output = self._pop_output_format(kwargs)
         context, rest = args[0], args[1:]
-        node = kwargs.pop(NODE_ARGUMENT, "") if self.names_node and not self._hands_node else ""
+        node = kwargs.pop(NODE_ARGUMENT, "") if self.takes_node_argument and not self._has_node_parameter else ""
         source_options = {name: kwargs.pop(name, None) for name in ("record", "replay", "offline", "watch")}
         record, seconds = source_options["record"], source_options["watch"]
         with_executor = isinstance(context, FleetContext)
         if not with_executor:
-            context = self._on_this_node(context, source_options, kwargs, node)
+            context = self._local_context(context, source_options, kwargs, node)
         if record:
             context.fleet = replace(context.fleet, record=Path(record))
         context.as_json = output is Output.JSON
@@ -70,39 +70,41 @@ class FleetTask(TaskDefinition):
 
         def body() -> Any:
             result = self.body(context, *rest, **kwargs)
-            result = result if options is None else _change(context, result, options, self)
+            result = result if options is None else _change_from_options(context, result, options, self)
             reports[:] = [result]
             return result
 
         plan_only = bool(options and options["plan"])
         quiet = self.unattended and not plan_only and not context.as_json
-        with_progress = body if quiet or context.as_json else shown_meanwhile(body, context.fleet)
-        with hangup_interrupts():
-            code = run(
-                with_progress, context, seconds, output=output, lines=self.follows and not plan_only, quiet=quiet
+        with_progress = body if quiet or context.as_json else with_poll_progress(body, context.fleet)
+        with hangup_as_interrupt():
+            code = run_and_print(
+                with_progress, context, seconds, output=output, json_lines=self.follows and not plan_only, quiet=quiet
             )
         context.fleet.close()
         if reports and context.fleet.cluster:
-            remember(context.fleet.environment, context.fleet.cluster, reports[0])
+            cache_report_names(context.fleet.environment, context.fleet.cluster, reports[0])
         self.times_called += 1
         if code not in NON_FATAL_CODES or (code and not with_executor):
             raise Exit(code=int(code))
         return code
 
-    def _on_this_node(self, context: Any, files: Mapping[str, Any], typed: Mapping[str, Any], node: str) -> Any:
+    def _local_context(
+        self, context: Any, source_options: Mapping[str, Any], options: Mapping[str, Any], node: str
+    ) -> Any:
         """Return a context for the local node, or exit. Native commands must not run on any other local host."""
         from pvefleet.app.on_node import context_on_node
 
         try:
-            check_typed(typed)
-            self.check(typed)
-            return context_on_node(context, self, files, node)
+            validate_arguments(options)
+            self.check_required_options(options)
+            return context_on_node(context, self, source_options, node)
         except PvefleetError as error:
             report_error(error)
             raise Exit(code=int(error.exit_code)) from error
 
 
-def _change(context: Any, procedure: Any, options: dict[str, Any], task: FleetTask) -> Any:
+def _change_from_options(context: Any, procedure: Any, options: dict[str, Any], task: FleetTask) -> Any:
     from pvefleet.app.change import ChangeOptions
 
     change_options = ChangeOptions(
@@ -119,7 +121,7 @@ def _change(context: Any, procedure: Any, options: dict[str, Any], task: FleetTa
 
 def dispatch_change(fleet: Fleet, request: Any, options: ChangeOptions) -> Any:
     """Plan or run what a task with ``changes=True`` has returned, and return its report or a stream of reports."""
-    from pvefleet.app.change import RepeatedChange, change
+    from pvefleet.app.change import RepeatedChange, run_change
 
     if isinstance(request, RepeatedChange):
         return request.run(fleet, options)
@@ -127,38 +129,38 @@ def dispatch_change(fleet: Fleet, request: Any, options: ChangeOptions) -> Any:
         from pvefleet.app.unattended_change import change_unattended
 
         return change_unattended(fleet, request, options)
-    return change(fleet, request, options)
+    return run_change(fleet, request, options)
 
 
-def run(
+def run_and_print(
     body: Callable[[], Any],
     context: Any,
-    seconds: str | None,
+    watch_interval: str | None,
     *,
     output: Output = Output.TABLES,
-    lines: bool = False,
+    json_lines: bool = False,
     quiet: bool = False,
 ) -> IntEnum:
     """Run *body*, print its report and return the exit code. An expected error is printed instead of raised.
 
-    *seconds* is the interval of ``--watch``, or None. With *lines*, the report is the last of a series of JSON lines.
+    *watch_interval* is the interval of ``--watch``, or None. With *json_lines*, the report is the last of a series of JSON lines.
     With *quiet*, the report is only printed if its exit code is not 0.
     """
     try:
-        if seconds is not None and output is Output.HTML:
+        if watch_interval is not None and output is Output.HTML:
             raise UsageError("--html cannot be combined with --watch", hint="omit one of the two options")
-        if seconds is not None:
-            from pvefleet.app.repeat import watch
+        if watch_interval is not None:
+            from pvefleet.app.watch_and_follow import watch_report
 
-            return watch(body, seconds, context.fleet, output=output)
+            return watch_report(body, watch_interval, context.fleet, output=output)
         report = body()
         if isinstance(report, Iterator):
-            from pvefleet.app.repeat import stream
+            from pvefleet.app.watch_and_follow import stream_reports
 
-            return stream(report, context.fleet, output=output, to_its_end=lines)
+            return stream_reports(report, context.fleet, output=output, run_to_end=json_lines)
         code: IntEnum = report.exit_code
         if code or not quiet:
-            return _deliver(report, context.fleet, output=output, lines=lines)
+            return _print_report(report, context.fleet, output=output, json_lines=json_lines)
     except PvefleetError as error:
         report_error(error)
         return error.exit_code
@@ -168,7 +170,7 @@ def run(
     return code
 
 
-def _deliver(report: Any, fleet: Any, *, output: Output, lines: bool) -> IntEnum:
+def _print_report(report: Any, fleet: Any, *, output: Output, json_lines: bool) -> IntEnum:
     """Print a report and return its exit code. If printing fails, return an exit code that indicates a failure.
 
     A reader that closes the pipe (head, grep -m1) is not a failure: the exit code is then still the task's own.
@@ -182,11 +184,11 @@ def _deliver(report: Any, fleet: Any, *, output: Output, lines: bool) -> IntEnum
         if output is Output.HTML and (page := page_of(report)):
             present_page(report, page)
         else:
-            present(report, view_of, output=output, one_line=lines, cluster=fleet.cluster, taken_at=now)
+            present(report, view_of, output=output, one_line=json_lines, cluster=fleet.cluster, taken_at=now)
     except Undelivered as error:
         message = error.message
     except (Exception, KeyboardInterrupt) as error:
-        if not lines:
+        if not json_lines:
             raise
         # The change has already ended. A traceback or a plain "interrupted" would suggest that it has not.
         interrupted = isinstance(error, KeyboardInterrupt)

@@ -80,21 +80,23 @@ class TaskDefinition(Task[Any]):
     ) -> None:
         parameters = self.argspec(body).parameters
         needs_node = targets in (Targets.ONE, Targets.NAMED)
-        self.places = (
+        self.positional_names = (
             (*positional, NODE_ARGUMENT) if needs_node and NODE_ARGUMENT not in positional else tuple(positional)
         )
-        self._hands_node = NODE_ARGUMENT in parameters
-        self.names_node = NODE_ARGUMENT in self.places and (needs_node or not self._hands_node)
+        self._has_node_parameter = NODE_ARGUMENT in parameters
+        self.takes_node_argument = NODE_ARGUMENT in self.positional_names and (
+            needs_node or not self._has_node_parameter
+        )
         super().__init__(
             body,
             name=name,
-            positional=self.places,
+            positional=self.positional_names,
             iterable=tuple(iterable),
             auto_shortflags=False,
             help=help or {},
         )
         without_default = [name for name, parameter in parameters.items() if parameter.default is Parameter.empty]
-        self._needed = [name for name in without_default if name not in (*positional, *iterable)]
+        self._required_options = [name for name in without_default if name not in (*positional, *iterable)]
         self.targets = targets
         self.allow_unlisted = allow_unlisted
         self.connects = connects
@@ -117,9 +119,9 @@ class TaskDefinition(Task[Any]):
         texts = dict(self.help)
         arguments = list(super().get_arguments(ignore_unknown_help))
         self.help = texts
-        if self.names_node:
+        if self.takes_node_argument:
             arguments = [option for option in arguments if option.name != NODE_ARGUMENT]
-            arguments.insert(self.places.index(NODE_ARGUMENT), self._node_argument())
+            arguments.insert(self.positional_names.index(NODE_ARGUMENT), self._node_argument())
         if self.reads:
             arguments += [
                 Argument(names=("record",), help="Save the nodes' output in this new directory."),
@@ -152,10 +154,10 @@ class TaskDefinition(Task[Any]):
         text = "The nodes to act on; also given as arguments or with -H."
         return Argument(names=(NODE_ARGUMENT,), default="", help=text, positional=True)
 
-    def check(self, typed: Mapping[str, Any]) -> None:
+    def check_required_options(self, options: Mapping[str, Any]) -> None:
         """Raise UsageError if a required option is missing. Invoke only enforces positional arguments."""
-        for name in self._needed:
-            if typed[name] is None:
+        for name in self._required_options:
+            if options[name] is None:
                 hint = f"to list the options: {PROGRAM} {self.path} --help"
                 raise UsageError(f"{self.path} requires --{name}", hint=hint)
 
@@ -175,12 +177,12 @@ class TaskDefinition(Task[Any]):
         return (Output.JSON, Output.WIDE, *[Output.NAME] * self.lists, *[Output.HTML] * self.pages)
 
 
-def usage(task: TaskDefinition) -> str:
+def usage_line(task: TaskDefinition) -> str:
     """Return the task's name and positional arguments, with optional ones in brackets: ``cluster.logs [NODE...]``."""
     parts = [task.path]
-    for argument in task.get_arguments()[: len(task.places)]:
+    for argument in task.get_arguments()[: len(task.positional_names)]:
         label = str(argument.name).upper()
-        if argument.name == NODE_ARGUMENT and task.names_node:
+        if argument.name == NODE_ARGUMENT and task.takes_node_argument:
             label = f"{label}{'' if task.targets is Targets.ONE else '...'}"
             parts.append(f"[{label}]" if task.targets is Targets.ANY else label)
         else:
@@ -197,7 +199,7 @@ def join_with_or(items: Sequence[str]) -> str:
     return f"{', '.join(items[:-1])} or {items[-1]}"
 
 
-def check_typed(arguments: Mapping[str, Any]) -> None:
+def validate_arguments(arguments: Mapping[str, Any]) -> None:
     """Reject arguments that are not valid UTF-8, or that contain a number too long to convert.
 
     ``command`` is passed to a shell, so it may contain such numbers.

@@ -17,7 +17,7 @@ from invoke.tasks import Task
 from invoke.util import helpline
 
 from pvefleet.app.error_output import report_error
-from pvefleet.app.task_definition import TaskDefinition, usage
+from pvefleet.app.task_definition import TaskDefinition, usage_line
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.core.program import with_program_name
 
@@ -75,18 +75,18 @@ def merged_collection(main: ModuleType, modules: Sequence[ModuleType]) -> Collec
     return collection
 
 
-def task_list(every: Collection, name: str = "") -> TaskListReport:
+def task_list(root: Collection, name: str = "") -> TaskListReport:
     """Return the tasks of the group or subject *name*, or the list of groups if *name* is empty.
 
     Raises:
         UsageError: there is no such group or subject.
     """
     if not name:
-        top_level = tuple((task, helpline(definition) or "") for task, definition in every.tasks.items())
+        top_level = tuple((task, helpline(definition) or "") for task, definition in root.tasks.items())
         return TaskListReport(
-            top_level, tuple((group, helpline(collection) or "") for group, collection in every.collections.items())
+            top_level, tuple((group, helpline(collection) or "") for group, collection in root.collections.items())
         )
-    groups = lists(every)
+    groups = tasks_by_group(root)
     if name not in groups:
         similar = get_close_matches(name, groups, 1)
         raise UsageError(f"unknown command group {name!r}", hint=f"did you mean {similar[0]}?" if similar else "")
@@ -96,10 +96,10 @@ def task_list(every: Collection, name: str = "") -> TaskListReport:
     )
 
 
-def show_list(every: Collection, name: str, program: str) -> NoReturn:
+def show_list(root: Collection, name: str, program: str) -> NoReturn:
     """Print the result of :func:`task_list` and exit."""
     try:
-        show(replace(task_list(every, name), program=program))
+        print_help_page(replace(task_list(root, name), program=program))
     except UsageError as error:
         report_error(error)
         raise Exit(code=int(error.exit_code)) from error
@@ -110,7 +110,7 @@ def task_help(task: Task[Any], context: ParserContext) -> TaskHelpReport:
     """Return the help of *task*, with the name that the program was started with in its commands."""
     positional = [str(argument.name).upper() for argument in context.positional_args]
     return TaskHelpReport(
-        usage(task) if isinstance(task, TaskDefinition) else " ".join([str(context.name), *positional]),
+        usage_line(task) if isinstance(task, TaskDefinition) else " ".join([str(context.name), *positional]),
         tuple(with_program_name(getdoc(task) or "").splitlines()),
         tuple((_synopsis(option), with_program_name(option.help or "")) for option in context.args.values()),
     )
@@ -124,7 +124,7 @@ def _synopsis(option: Argument) -> str:
     return f"{flags} VALUE" if option.takes_value else flags
 
 
-def show(page: object) -> None:
+def print_help_page(page: object) -> None:
     """Print a help page."""
     from pvefleet.app.registry import view_of
     from pvefleet.views.present import present
@@ -132,7 +132,7 @@ def show(page: object) -> None:
     present(page, view_of)
 
 
-def lists(every: Collection) -> dict[str, dict[str, str]]:
+def tasks_by_group(root: Collection) -> dict[str, dict[str, str]]:
     """Return the tasks of each group and subject, with their descriptions."""
     subjects = {
         f"{group}.{task}": subject
@@ -140,9 +140,9 @@ def lists(every: Collection) -> dict[str, dict[str, str]]:
         for subject, tasks in group_subjects.items()
         for task in tasks.split()
     }
-    groups: dict[str, dict[str, str]] = {name: {} for name in (*every.collections, *subjects.values())}
-    for task in every.task_names:
+    groups: dict[str, dict[str, str]] = {name: {} for name in (*root.collections, *subjects.values())}
+    for task in root.task_names:
         group, dot, _ = task.rpartition(".")
         if dot:
-            groups[subjects.get(task, group)][task] = helpline(every[task]) or ""
+            groups[subjects.get(task, group)][task] = helpline(root[task]) or ""
     return groups

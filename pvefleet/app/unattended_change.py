@@ -6,18 +6,18 @@ from collections.abc import Collection
 from dataclasses import replace
 from typing import Any
 
-from pvefleet.app.change import ChangeOptions, Informed, change, site_of
-from pvefleet.app.runs import clean_run, has_left_nothing
+from pvefleet.app.change import ChangeOptions, ProcedureWithFacts, run_change, run_context_for
+from pvefleet.app.runs import clean_run, left_nothing_behind
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.core.errors import NodeUnfit, NotNow
-from pvefleet.core.fingerprint import Whose
-from pvefleet.engine import copies
-from pvefleet.engine.journal import state
+from pvefleet.core.fingerprint import ClusterMatch
+from pvefleet.engine import journal_copies
+from pvefleet.engine.journal import run_state as state
 from pvefleet.engine.procedure import Procedure
 from pvefleet.evidence.liveness_monitor import Monitored
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.skipped_node import among, without_unfit
-from pvefleet.views.present import present_aside
+from pvefleet.fleet.skipped_node import restrict_to_polled_nodes, skip_unfit_node
+from pvefleet.views.present import present_note
 
 _TIMEOUT = 600.0
 """Seconds to keep retrying a change that is refused for a transient reason, such as another run."""
@@ -25,18 +25,18 @@ _RETRY_DELAY = 10.0
 
 
 def change_unattended(
-    fleet: Fleet, request: Procedure[Any] | Informed | Monitored, options: ChangeOptions
+    fleet: Fleet, request: Procedure[Any] | ProcedureWithFacts | Monitored, options: ChangeOptions
 ) -> PlanReport | RunReport:
-    """Call :func:`change` until it is no longer refused for a transient reason. Each retry collects new facts."""
-    name = (request.procedure if isinstance(request, Informed | Monitored) else request).name
-    fleet = among(fleet, request.look.facts) if isinstance(request, Informed) else fleet
+    """Call :func:`run_change` until it is no longer refused for a transient reason. Each retry collects new facts."""
+    name = (request.procedure if isinstance(request, ProcedureWithFacts | Monitored) else request).name
+    fleet = restrict_to_polled_nodes(fleet, request.poll.facts) if isinstance(request, ProcedureWithFacts) else fleet
     deadline = fleet.environment.monotonic() + _TIMEOUT
     closed: list[str] = []
     while True:
         try:
-            return change(fleet, request, options)
+            return run_change(fleet, request, options)
         except NodeUnfit as unfit:
-            fleet = without_unfit(fleet, unfit)
+            fleet = skip_unfit_node(fleet, unfit)
         except NotNow:
             if run := close_stale_run(fleet, name, options, skip=closed):
                 closed.append(run)
@@ -44,7 +44,7 @@ def change_unattended(
                 raise
             else:
                 fleet.environment.pause(_RETRY_DELAY)
-        request = request.procedure if isinstance(request, Informed) else request
+        request = request.procedure if isinstance(request, ProcedureWithFacts) else request
 
 
 def close_stale_run(fleet: Fleet, name: str, options: ChangeOptions, *, skip: Collection[str] = ()) -> str:
@@ -60,19 +60,19 @@ def close_stale_run(fleet: Fleet, name: str, options: ChangeOptions, *, skip: Co
 
     The runs in *skip* were tried before and are ignored.
     """
-    context = site_of(fleet)
-    known = copies.look(context)
+    context = run_context_for(fleet)
+    known = journal_copies.read_runs(context)
     for candidate in known.runs:
         run_id, run_state = candidate.header.id, state(candidate.entries)
-        if run_id in skip or candidate.judgement.whose is not Whose.OURS:
+        if run_id in skip or candidate.judgement.match is not ClusterMatch.OURS:
             continue
-        killed = run_state is RunState.RUNNING and copies.broken_off(context.folder, run_id)
+        killed = run_state is RunState.RUNNING and journal_copies.was_killed_locally(context.runs_dir, run_id)
         same_procedure = killed and candidate.header.procedure == name
         ended = killed or run_state in (RunState.STUCK, RunState.STOPPED)
         stale_lease = candidate.closed and any(lease.run == run_id for lease in known.leases)
-        if same_procedure or stale_lease or (ended and has_left_nothing(candidate)):
+        if same_procedure or stale_lease or (ended and left_nothing_behind(candidate)):
             clean_run(fleet, run_id, replace(options, yes=True), ended=True)
-            present_aside(
+            present_note(
                 f"released the stale lease of finished run {run_id}"
                 if stale_lease
                 else f"closed interrupted run {run_id}"

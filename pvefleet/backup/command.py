@@ -12,20 +12,20 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from pvefleet.app.change import new_run
+from pvefleet.app.change import new_run_id
 from pvefleet.backup.encryption import DECRYPT, encrypt
 from pvefleet.backup.report import BackupReport, BackupRow
 from pvefleet.backup.secret_settings import secret_settings
 from pvefleet.core.errors import ExitCode, OutcomeUnknown, Refused, UsageError
 from pvefleet.core.node import CommandResult, Node, Outcome
 from pvefleet.engine.backup_on_node import FOLDER
-from pvefleet.engine.backups import program
+from pvefleet.engine.backups import backup_program
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.places import project_root, typed_path
+from pvefleet.fleet.paths import expand_path, project_root
 
 _SECONDS = 60.0
 _FETCH_SECONDS = 300.0
-_SECRET = (
+_SECRET_FILES = (
     "config.db",
     "etc/pve/priv",
     "etc/pve/nodes/*/priv",
@@ -49,20 +49,20 @@ def backup(fleet: Fleet, *, to: str, with_secrets: bool) -> BackupReport:
     if with_secrets and not to:
         hint = "the backups that stay on the nodes always include the secrets"
         raise UsageError("--with-secrets applies only to backups that are downloaded with --to", hint=hint)
-    destination = typed_path(to).resolve() if to else None
+    destination = expand_path(to).resolve() if to else None
     if destination is not None and destination.is_relative_to(project_root().resolve()):
         hint = "choose another directory, so that the backup is not committed by accident"
         raise UsageError(
             f"cannot store the backup in {destination}: it is inside the pvefleet source directory", hint=hint
         )
     passphrase = _passphrase(fleet) if with_secrets else b""
-    name = new_run(fleet)
-    outcomes = fleet.fan_out(_keep(name), nodes=fleet.target_nodes(), seconds=_SECONDS)
-    rows = [outcome.value or BackupRow(outcome.node, error=_why(outcome)) for outcome in outcomes]
+    name = new_run_id(fleet)
+    outcomes = fleet.fan_out(_backup_creator(name), nodes=fleet.target_nodes(), seconds=_SECONDS)
+    rows = [outcome.value or BackupRow(outcome.node, error=_error_text(outcome)) for outcome in outcomes]
     if destination is not None:
-        directory = _made(destination / name)
+        directory = _create_directory(destination / name)
         nodes_with_backup = [node for node, row in zip(fleet.target_nodes(), rows, strict=True) if row.path]
-        fetch = _fetch(name, directory, passphrase)
+        fetch = _backup_downloader(name, directory, passphrase)
         downloads = {
             outcome.node: outcome for outcome in fleet.fan_out(fetch, nodes=nodes_with_backup, seconds=_FETCH_SECONDS)
         }
@@ -75,17 +75,17 @@ def backup(fleet: Fleet, *, to: str, with_secrets: bool) -> BackupReport:
 
 def _with_fetched(row: BackupRow, outcome: Outcome[_Fetched]) -> BackupRow:
     if outcome.value is None:
-        return replace(row, error=_why(outcome))
+        return replace(row, error=_error_text(outcome))
     file, secrets = outcome.value
     return replace(row, fetched=str(file), secrets=secrets)
 
 
-def _made(folder: Path) -> Path:
+def _create_directory(directory: Path) -> Path:
     try:
-        folder.mkdir(parents=True, mode=0o700)
+        directory.mkdir(parents=True, mode=0o700)
     except OSError as error:
-        raise UsageError(f"cannot create {folder}: {error.strerror}") from error
-    return folder
+        raise UsageError(f"cannot create {directory}: {error.strerror}") from error
+    return directory
 
 
 def _passphrase(fleet: Fleet) -> bytes:
@@ -103,8 +103,8 @@ def _passphrase(fleet: Fleet) -> bytes:
     return text.encode(errors="surrogateescape")
 
 
-def _keep(name: str) -> Callable[[Node], BackupRow]:
-    data = program().encode()
+def _backup_creator(name: str) -> Callable[[Node], BackupRow]:
+    data = backup_program().encode()
 
     def work(node: Node) -> BackupRow:
         result = node.run(("python3", "-ISB", "-", name, "cluster.backup"), timeout=_SECONDS, stdin=data)
@@ -123,8 +123,8 @@ def _keep(name: str) -> Callable[[Node], BackupRow]:
     return work
 
 
-def _fetch(name: str, place: Path, passphrase: bytes) -> Callable[[Node], _Fetched]:
-    exclude = () if passphrase else tuple(f"--exclude={pattern}" for pattern in _SECRET)
+def _backup_downloader(name: str, directory: Path, passphrase: bytes) -> Callable[[Node], _Fetched]:
+    exclude = () if passphrase else tuple(f"--exclude={pattern}" for pattern in _SECRET_FILES)
     argv = ("tar", "-C", str(FOLDER), "-cz", *exclude, name)
 
     def work(node: Node) -> _Fetched:
@@ -133,7 +133,7 @@ def _fetch(name: str, place: Path, passphrase: bytes) -> Callable[[Node], _Fetch
             reason = _last_line(result) or "checksum mismatch"
             raise OutcomeUnknown(node.name, f"the downloaded backup is incomplete: {reason}")
         data, suffix = (encrypt(result.stdout, passphrase), ".enc") if passphrase else (result.stdout, "")
-        file = place / f"{node.name}.tar.gz{suffix}"
+        file = directory / f"{node.name}.tar.gz{suffix}"
         try:
             with os.fdopen(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as target:
                 target.write(data)
@@ -161,7 +161,7 @@ def _verified_files(archive: bytes, name: str) -> dict[str, bytes] | None:
     return files if all(sums.get(path) == hashlib.sha256(data).hexdigest() for path, data in files.items()) else None
 
 
-def _why(outcome: Outcome[Any]) -> str:
+def _error_text(outcome: Outcome[Any]) -> str:
     return outcome.error.message if outcome.error else "the backup timed out"
 
 

@@ -22,7 +22,7 @@ def encrypt(data: bytes, passphrase: bytes) -> bytes:
     """Return *data* encrypted with *passphrase*. :data:`DECRYPT` decrypts it."""
     # The cryptography package is installed with paramiko. A node has neither.
     if find_spec("cryptography") is None:
-        return by_openssl(data, passphrase)
+        return encrypt_with_openssl(data, passphrase)
     from cryptography.hazmat.primitives.ciphers import Cipher
     from cryptography.hazmat.primitives.ciphers.algorithms import AES256
     from cryptography.hazmat.primitives.ciphers.modes import CBC
@@ -34,7 +34,7 @@ def encrypt(data: bytes, passphrase: bytes) -> bytes:
     return b"Salted__" + salt + cipher.update(padder.update(data) + padder.finalize()) + cipher.finalize()
 
 
-def by_openssl(data: bytes, passphrase: bytes) -> bytes:
+def encrypt_with_openssl(data: bytes, passphrase: bytes) -> bytes:
     """Encrypt *data* like :func:`encrypt`, but by running ``openssl``."""
     argv = (*(argument for argument in DECRYPT.split() if argument != "-d"), "-pass", "env:PASSPHRASE")
     local = LocalNode("the local host", {"PATH": "/usr/bin", "PASSPHRASE": os.fsdecode(passphrase)})

@@ -17,7 +17,7 @@ def print_backup(report: BackupReport, console: Console) -> None:
     console.print(Text.assemble(("Cluster  ", "title"), report.cluster))
     console.print(Text.assemble(("Backup   ", "title"), report.name))
     console.print()
-    columns = [Column("NODE"), Column("CONTENTS"), Column("PATH", gives=1, below=True)]
+    columns = [Column("NODE"), Column("CONTENTS"), Column("PATH", shrink_order=1, below=True)]
     print_rows(columns, [_row(row) for row in report.nodes], console)
     fetched = [row.fetched for row in report.nodes if row.fetched]
     if fetched:

@@ -21,21 +21,21 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED, Command, Lane, Procedure, Step
 from pvefleet.facts.acme import ACME, AcmeFacts
-from pvefleet.facts.certificates import CERTIFICATES, CUSTOM
+from pvefleet.facts.certificates import CERTIFICATES, CUSTOM_CERTIFICATE
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.section import Section
 
 _READS = frozenset({ACME})
-_SECONDS = 120.0
-_WITHIN = 10.0
+_COMMAND_TIMEOUT = 120.0
+_STEP_TIMEOUT = 10.0
 _DATA = "the DNS plugin's API data"
 _EAB = "the external account binding (EAB) key ID and key"
 _ORDER_SECONDS = 900.0
 """Timeout of an order. By default, a DNS challenge alone waits 30 seconds for each domain."""
 _TASK = "acme-order"
 
-_REGISTER_BOUND = """\
+_REGISTER_WITH_EAB = """\
 set -u
 agrees() {
   # If the CA has no terms of service, pvenode does not ask for agreement: its first prompt is for the key ID.
@@ -62,16 +62,19 @@ class AcmeNode:
     node: str
 
 
-def _place(facts: ClusterFacts) -> AcmeNode:
+def _choose_node(facts: ClusterFacts) -> AcmeNode:
     """Return the first node that can write /etc/pve and whose ACME files were read."""
     for node in facts.responding_nodes:
-        if cluster_health.pmxcfs_writable(facts, node=node.name).met and acme.of(facts, node.name) is not None:
+        if (
+            cluster_health.is_pmxcfs_writable(facts, node=node.name).met
+            and acme.acme_config(facts, node.name) is not None
+        ):
             return AcmeNode(node.name)
     raise Refused("no node has a writable /etc/pve and a readable ACME configuration")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Register(Procedure[AcmeNode]):
+class RegisterAcmeAccount(Procedure[AcmeNode]):
     """Register an account with an ACME CA, and agree to its terms of service.
 
     Attributes:
@@ -81,7 +84,7 @@ class Register(Procedure[AcmeNode]):
 
     name: ClassVar[str] = "cluster.acme-register"
     reads: ClassVar[frozenset[Section]] = _READS
-    members_alone: ClassVar[bool] = True
+    members_only: ClassVar[bool] = True
     premise_type: ClassVar[type[AcmeNode]] = AcmeNode
     status_command: ClassVar[str] = f"{PROGRAM} cluster.acme-status"
 
@@ -108,8 +111,8 @@ class Register(Procedure[AcmeNode]):
 
     def premise(self, facts: ClusterFacts) -> AcmeNode:
         """Choose the node that registers the account. Refuse if the account name is taken."""
-        chosen = _place(facts)
-        config = acme.of(facts, chosen.node)
+        chosen = _choose_node(facts)
+        config = acme.acme_config(facts, chosen.node)
         if config and self.account in config.accounts:
             raise Refused(f"ACME account {self.account} already exists (directory: {config.accounts[self.account]})")
         return chosen
@@ -118,25 +121,25 @@ class Register(Procedure[AcmeNode]):
         arguments = (self.account, self.contact, "--directory", self.directory)
         plain = ("pvenode", "acme", "account", "register", *arguments)
         if self.eab:
-            argv = ("/bin/sh", "-c", _REGISTER_BOUND, "pvefleet-acme", *arguments)
-            act = Command(premise.node, argv, _SECONDS, note=" ".join(plain), stdin_prompt=_EAB)
+            argv = ("/bin/sh", "-c", _REGISTER_WITH_EAB, "pvefleet-acme", *arguments)
+            act = Command(premise.node, argv, _COMMAND_TIMEOUT, note=" ".join(plain), stdin_prompt=_EAB)
         else:
-            act = Command(premise.node, plain, _SECONDS, b"y\n")
+            act = Command(premise.node, plain, _COMMAND_TIMEOUT, b"y\n")
         step = Step(
             id=f"register/{self.account}",
             title=f"register ACME account {self.account} at {self.directory} and accept the CA's terms of service",
             reads=_READS,
-            gate=(partial(cluster_health.pmxcfs_writable, node=premise.node),),
+            gate=(partial(cluster_health.is_pmxcfs_writable, node=premise.node),),
             act=(act,),
             done=(partial(acme.has_account, node=premise.node, account=self.account, directory=self.directory),),
-            timeout=_WITHIN,
+            timeout=_STEP_TIMEOUT,
             atomic=True,
         )
         yield Lane((step,))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AddPlugin(Procedure[AcmeNode]):
+class AddAcmePlugin(Procedure[AcmeNode]):
     """Add an ACME plugin that validates domains with DNS challenges.
 
     Attributes:
@@ -147,7 +150,7 @@ class AddPlugin(Procedure[AcmeNode]):
 
     name: ClassVar[str] = "cluster.acme-plugin"
     reads: ClassVar[frozenset[Section]] = _READS
-    members_alone: ClassVar[bool] = True
+    members_only: ClassVar[bool] = True
     premise_type: ClassVar[type[AcmeNode]] = AcmeNode
     status_command: ClassVar[str] = f"{PROGRAM} cluster.acme-status"
 
@@ -174,14 +177,14 @@ class AddPlugin(Procedure[AcmeNode]):
 
     def premise(self, facts: ClusterFacts) -> AcmeNode:
         """Choose the node that adds the plugin. Refuse if the plugin name is taken."""
-        chosen = _place(facts)
+        chosen = _choose_node(facts)
         if acme.has_plugin(facts, node=chosen.node, plugin=self.plugin).met:
             hint = f"{PROGRAM} cluster.acme-status"
             raise Refused(f"ACME plugin {self.plugin} already exists", hint=hint)
         return chosen
 
     def lanes(self, premise: AcmeNode) -> Iterator[Lane]:
-        gate = (partial(cluster_health.pmxcfs_writable, node=premise.node),)
+        gate = (partial(cluster_health.is_pmxcfs_writable, node=premise.node),)
         add = ("/bin/sh", "-c", _ADD, "pvefleet-acme", self.plugin, self.api, str(self.delay))
         note = f"pvenode acme plugin add dns {self.plugin} --api {self.api} --data FILE --validation-delay {self.delay}"
         step = Step(
@@ -189,25 +192,25 @@ class AddPlugin(Procedure[AcmeNode]):
             title=f"add ACME plugin {self.plugin} for DNS challenges with the DNS API {self.api}",
             reads=_READS,
             gate=gate,
-            act=(Command(premise.node, add, _SECONDS, note=note, stdin_prompt=_DATA),),
+            act=(Command(premise.node, add, _COMMAND_TIMEOUT, note=note, stdin_prompt=_DATA),),
             done=(partial(acme.has_plugin, node=premise.node, plugin=self.plugin),),
-            timeout=_WITHIN,
+            timeout=_STEP_TIMEOUT,
             atomic=True,
             undo=Step(
                 id=f"no-plugin/{self.plugin}",
                 title=f"remove ACME plugin {self.plugin}",
                 reads=_READS,
                 gate=gate,
-                act=(Command(premise.node, ("pvenode", "acme", "plugin", "remove", self.plugin), _SECONDS),),
-                done=(partial(acme.no_plugin, node=premise.node, plugin=self.plugin),),
-                timeout=_WITHIN,
+                act=(Command(premise.node, ("pvenode", "acme", "plugin", "remove", self.plugin), _COMMAND_TIMEOUT),),
+                done=(partial(acme.plugin_is_absent, node=premise.node, plugin=self.plugin),),
+                timeout=_STEP_TIMEOUT,
             ),
         )
         yield Lane((step,))
 
 
 @dataclass(frozen=True, slots=True)
-class Before:
+class OrderPremise:
     """The premise of an ACME order.
 
     Attributes:
@@ -220,7 +223,7 @@ class Before:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Order(Procedure[Before]):
+class OrderCertificate(Procedure[OrderPremise]):
     """Order an ACME certificate for a node, and make its pveproxy serve the certificate.
 
     Attributes:
@@ -232,7 +235,7 @@ class Order(Procedure[Before]):
     name: ClassVar[str] = "cluster.acme-order"
     reads: ClassVar[frozenset[Section]] = frozenset({ACME, CERTIFICATES, TASKS})
     keeps_backup: ClassVar[bool] = True
-    premise_type: ClassVar[type[Before]] = Before
+    premise_type: ClassVar[type[OrderPremise]] = OrderPremise
     status_command: ClassVar[str] = f"{PROGRAM} cluster.acme-status"
 
     node: str
@@ -250,26 +253,26 @@ class Order(Procedure[Before]):
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Warn about a production order for domains that have never been validated."""
-        config = acme.of(facts, self.node)
+        config = acme.acme_config(facts, self.node)
         if config is not None:
             account, domains = self.account or config.account, self.domains or config.domains
-            yield from acme.untried(facts, node=self.node, account=account, domains=domains)
+            yield from acme.untested_order_findings(facts, node=self.node, account=account, domains=domains)
 
-    def premise(self, facts: ClusterFacts) -> Before:
+    def premise(self, facts: ClusterFacts) -> OrderPremise:
         """Return the current settings and certificate. Refuse if no domain is given or configured."""
-        config = acme.of(facts, self.node)
+        config = acme.acme_config(facts, self.node)
         if config is None:
             raise Refused(f"the ACME settings of {self.node} could not be read")
         if not self.domains and not config.domains:
             message = f"no ACME domain is configured for {self.node}; pass --domain NAME or --domain NAME=PLUGIN"
             raise Refused(message, hint=f"{PROGRAM} --help cluster.acme-order")
-        return Before(dict(config.settings), custom_certificate.fingerprint_now(facts, self.node))
+        return OrderPremise(dict(config.settings), custom_certificate.current_fingerprint(facts, self.node))
 
-    def lanes(self, premise: Before) -> Iterator[Lane]:
+    def lanes(self, premise: OrderPremise) -> Iterator[Lane]:
         """Yield one lane, which configures the node and then orders the certificate."""
         wanted = self._settings(premise.settings)
         config = AcmeFacts(wanted)
-        writable = partial(cluster_health.pmxcfs_writable, node=self.node)
+        writable = partial(cluster_health.is_pmxcfs_writable, node=self.node)
         can_order = partial(acme.can_order, node=self.node, account=config.account, domains=config.domains)
         settings = Step(
             id=f"settings/{self.node}",
@@ -277,16 +280,16 @@ class Order(Procedure[Before]):
             reads=_READS,
             gate=(writable, can_order),
             act=(_configure(self.node, premise.settings, wanted),),
-            done=(partial(acme.is_set, node=self.node, settings=wanted),),
-            timeout=_WITHIN,
+            done=(partial(acme.has_acme_settings, node=self.node, settings=wanted),),
+            timeout=_STEP_TIMEOUT,
             undo=Step(
                 id=f"settings-back/{self.node}",
                 title=f"restore the previous ACME settings of {self.node}",
                 reads=_READS,
                 gate=(writable,),
                 act=(_configure(self.node, wanted, premise.settings),),
-                done=(partial(acme.is_set, node=self.node, settings=premise.settings),),
-                timeout=_WITHIN,
+                done=(partial(acme.has_acme_settings, node=self.node, settings=premise.settings),),
+                timeout=_STEP_TIMEOUT,
             ),
         )
         command = ("pvenode", "acme", "cert", "order", "--force", "1")
@@ -294,34 +297,38 @@ class Order(Procedure[Before]):
             id=f"order/{self.node}",
             title=f"order the ACME certificate and install it on {self.node}",
             reads=self.reads,
-            gate=(writable, can_order, partial(tasks.idle, node=self.node, task=_TASK)),
+            gate=(writable, can_order, partial(tasks.is_not_running, node=self.node, task=_TASK)),
             act=(detached.start(self.node, _TASK, command, seconds=_ORDER_SECONDS),),
-            done=(partial(checks.another, node=self.node, path=CUSTOM, since=premise.certificate),),
+            done=(
+                partial(
+                    checks.certificate_was_replaced, node=self.node, path=CUSTOM_CERTIFICATE, since=premise.certificate
+                ),
+            ),
             settled=(
                 partial(tasks.not_failed, node=self.node, task=_TASK),
-                partial(checks.proxy_serves, node=self.node),
+                partial(checks.proxy_serves_certificate, node=self.node),
             ),
             timeout=_ORDER_SECONDS,
             atomic=True,
-            undo=custom_certificate.put_back(self.node, premise.certificate),
+            undo=custom_certificate.restore_certificate_step(self.node, premise.certificate),
         )
         yield Lane((settings, order))
 
-    def _settings(self, now: Mapping[str, str]) -> dict[str, str]:
+    def _settings(self, current: Mapping[str, str]) -> dict[str, str]:
         """Return the settings that the order needs, in the format of ``pvenode config set``."""
-        account = f"account={self.account or AcmeFacts(now).account}"
+        account = f"account={self.account or AcmeFacts(current).account}"
         if self.domains:
             return {"acme": account} | {
                 f"acmedomain{number}": f"domain={domain},plugin={plugin}"
                 for number, (domain, plugin) in enumerate(self.domains.items())
             }
-        kept = {key: value for key, value in now.items() if key != "acme"}
-        plain = [part for part in now.get("acme", "").split(",") if part.startswith("domains=")]
+        kept = {key: value for key, value in current.items() if key != "acme"}
+        plain = [part for part in current.get("acme", "").split(",") if part.startswith("domains=")]
         return {"acme": ",".join([account, *plain])} | kept
 
 
-def _configure(node: str, now: Mapping[str, str], wanted: Mapping[str, str]) -> Command:
-    """Return the command that changes a node's settings from *now* to *wanted*."""
+def _configure(node: str, current: Mapping[str, str], wanted: Mapping[str, str]) -> Command:
+    """Return the command that changes a node's settings from *current* to *wanted*."""
     arguments = [argument for key, value in wanted.items() for argument in (f"--{key}", value)]
-    removed = ",".join(key for key in now if key not in wanted)
+    removed = ",".join(key for key in current if key not in wanted)
     return Command(node, ("pvenode", "config", "set", *arguments, *(("--delete", removed) if removed else ())), 30.0)

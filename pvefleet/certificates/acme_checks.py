@@ -6,17 +6,17 @@ from collections.abc import Iterator, Mapping
 
 from pvefleet.certificates.checks import certificates_report
 from pvefleet.certificates.report import AccountRow, AcmeReport, OrderRow
-from pvefleet.cluster.report_fields import common
-from pvefleet.cluster.standing_checks import without_newcomers
+from pvefleet.cluster.node_standing import without_unjoined_nodes
+from pvefleet.cluster.report_fields import common_fields
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.acme import PRODUCTION, STAGING, STANDALONE, AcmeFacts
-from pvefleet.facts.certificates import CUSTOM
+from pvefleet.facts.certificates import CUSTOM_CERTIFICATE
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.findings.acme import ORDER_FAILED, ORDER_LACKS_PARTS, ORDER_UNTRIED
+from pvefleet.findings.acme import ACME_ACCOUNT_OR_PLUGIN_MISSING, ACME_ORDER_FAILED, ACME_ORDER_UNTESTED
 
-_OF_LETS_ENCRYPT = "Let's Encrypt"
+_LETS_ENCRYPT_ISSUER = "Let's Encrypt"
 
 
 def acme_report(facts: ClusterFacts) -> AcmeReport:
@@ -24,13 +24,13 @@ def acme_report(facts: ClusterFacts) -> AcmeReport:
     base = certificates_report(facts)
     configs = [(node, node.acme.value) for node in facts.responding_nodes if node.acme and node.acme.value]
     # Accounts and plugins are the same on every member. A node that has yet to join has its own.
-    members = {node.name for node in without_newcomers(facts).nodes}
+    members = {node.name for node in without_unjoined_nodes(facts).nodes}
     first = next((config for node, config in configs if node.name in members), AcmeFacts())
-    custom = {row.node: row for row in base.certificates if row.path == CUSTOM}
+    custom = {row.node: row for row in base.certificates if row.path == CUSTOM_CERTIFICATE}
     findings = [finding for finding in base.findings if not finding.code.startswith("CRT")]
     findings += [finding for node, config in configs for finding in _findings(node, config)]
     return AcmeReport(
-        **common(facts, findings),
+        **common_fields(facts, findings),
         accounts=tuple(
             AccountRow(name, directory, directory == STAGING) for name, directory in sorted(first.accounts.items())
         ),
@@ -42,42 +42,49 @@ def acme_report(facts: ClusterFacts) -> AcmeReport:
                 domains=tuple(config.domains.items()),
                 issuer=custom[node.name].issuer if node.name in custom else "",
                 days_left=custom[node.name].days_left if node.name in custom else None,
-                ended=config.ended,
+                ended=config.last_order_status,
             )
             for node, config in configs
         ),
     )
 
 
-def _findings(node: NodeFacts, found: AcmeFacts) -> Iterator[Finding]:
-    if not found.domains:
+def _findings(node: NodeFacts, config: AcmeFacts) -> Iterator[Finding]:
+    if not config.domains:
         return
-    missing_part = missing(found, found.account, found.domains)
+    missing_part = missing_account_or_plugin(config, config.account, config.domains)
     if missing_part:
         message = f"{node.name} is configured to order certificates with {missing_part}, which does not exist"
-        yield ORDER_LACKS_PARTS.finding(node.name, message)
-    if found.ended and found.ended != "OK":
-        yield ORDER_FAILED.finding(node.name, f"the last ACME certificate order on {node.name} failed", [found.ended])
+        yield ACME_ACCOUNT_OR_PLUGIN_MISSING.finding(node.name, message)
+    if config.last_order_status and config.last_order_status != "OK":
+        yield ACME_ORDER_FAILED.finding(
+            node.name, f"the last ACME certificate order on {node.name} failed", [config.last_order_status]
+        )
 
 
-def missing(found: AcmeFacts, account: str, domains: Mapping[str, str]) -> str:
+def missing_account_or_plugin(config: AcmeFacts, account: str, domains: Mapping[str, str]) -> str:
     """Name the account or plugin that an order needs and the cluster lacks. Return an empty string if all exist."""
-    if account not in found.accounts:
+    if account not in config.accounts:
         return f"ACME account {account}"
-    known = {plugin.name for plugin in found.plugins}
+    known = {plugin.name for plugin in config.plugins}
     return next((f"ACME plugin {plugin}" for plugin in domains.values() if plugin not in known), "")
 
 
-def untried(facts: ClusterFacts, *, node: str, account: str, domains: Mapping[str, str]) -> Iterator[Finding]:
+def untested_order_findings(
+    facts: ClusterFacts, *, node: str, account: str, domains: Mapping[str, str]
+) -> Iterator[Finding]:
     """Warn about a production order for domains that *node* has never validated.
 
     *facts* must include the ACME and certificates sections.
     """
-    config, node_facts = of(facts, node), next((candidate for candidate in facts.nodes if candidate.name == node), None)
+    config, node_facts = (
+        acme_config(facts, node),
+        next((candidate for candidate in facts.nodes if candidate.name == node), None),
+    )
     if config is None or config.accounts.get(account) != PRODUCTION:
         return
-    current = node_facts.certificates.file(CUSTOM) if node_facts and node_facts.certificates else None
-    if current is None or _OF_LETS_ENCRYPT not in current.issuer or not set(domains) <= set(current.names):
+    current = node_facts.certificates.file(CUSTOM_CERTIFICATE) if node_facts and node_facts.certificates else None
+    if current is None or _LETS_ENCRYPT_ISSUER not in current.issuer or not set(domains) <= set(current.names):
         message = (
             f"{node} has no successful ACME order for {', '.join(domains)} yet, "
             "and failed production orders count against Let's Encrypt's rate limit"
@@ -86,10 +93,10 @@ def untried(facts: ClusterFacts, *, node: str, account: str, domains: Mapping[st
         options = [
             f"--domain={name if plugin == STANDALONE else f'{name}={plugin}'}" for name, plugin in domains.items()
         ]
-        yield ORDER_UNTRIED.finding(node, message, account=staging_account, domains=options)
+        yield ACME_ORDER_UNTESTED.finding(node, message, account=staging_account, domains=options)
 
 
-def of(facts: ClusterFacts, node: str) -> AcmeFacts | None:
+def acme_config(facts: ClusterFacts, node: str) -> AcmeFacts | None:
     """Return the ACME configuration of *node*, or None if it was not read."""
     observation = next((node_facts.acme for node_facts in facts.nodes if node_facts.name == node), None)
     return observation.value if observation else None
@@ -97,7 +104,7 @@ def of(facts: ClusterFacts, node: str) -> AcmeFacts | None:
 
 def has_account(facts: ClusterFacts, *, node: str, account: str, directory: str) -> Verdict:
     """Check that *account* exists for *directory*, according to the files on *node*."""
-    config = of(facts, node)
+    config = acme_config(facts, node)
     if config is None:
         return unmet(f"the ACME configuration could not be read on {node}")
     return MET if config.accounts.get(account) == directory else unmet(f"ACME account {account} does not exist yet")
@@ -105,7 +112,7 @@ def has_account(facts: ClusterFacts, *, node: str, account: str, directory: str)
 
 def has_plugin(facts: ClusterFacts, *, node: str, plugin: str) -> Verdict:
     """Check that *plugin* exists, according to the files on *node*."""
-    config = of(facts, node)
+    config = acme_config(facts, node)
     if config is None:
         return unmet(f"the ACME configuration could not be read on {node}")
     return (
@@ -115,17 +122,17 @@ def has_plugin(facts: ClusterFacts, *, node: str, plugin: str) -> Verdict:
     )
 
 
-def no_plugin(facts: ClusterFacts, *, node: str, plugin: str) -> Verdict:
+def plugin_is_absent(facts: ClusterFacts, *, node: str, plugin: str) -> Verdict:
     """Check that *plugin* does not exist, according to the files on *node*."""
-    config = of(facts, node)
+    config = acme_config(facts, node)
     if config is None:
         return unmet(f"the ACME configuration could not be read on {node}")
     return unmet(f"ACME plugin {plugin} still exists") if any(entry.name == plugin for entry in config.plugins) else MET
 
 
-def is_set(facts: ClusterFacts, *, node: str, settings: Mapping[str, str]) -> Verdict:
+def has_acme_settings(facts: ClusterFacts, *, node: str, settings: Mapping[str, str]) -> Verdict:
     """Check that the ACME settings of *node* are exactly *settings*."""
-    config = of(facts, node)
+    config = acme_config(facts, node)
     if config is None:
         return unmet(f"the ACME settings of {node} could not be read")
     if dict(config.settings) != dict(settings):
@@ -135,10 +142,10 @@ def is_set(facts: ClusterFacts, *, node: str, settings: Mapping[str, str]) -> Ve
 
 def can_order(facts: ClusterFacts, *, node: str, account: str, domains: Mapping[str, str]) -> Verdict:
     """Check that the account and the plugins that the order needs exist."""
-    config = of(facts, node)
+    config = acme_config(facts, node)
     if config is None:
         return unmet(f"the ACME configuration could not be read on {node}")
-    missing_part = missing(config, account, domains)
+    missing_part = missing_account_or_plugin(config, account, domains)
     return (
         unmet(f"{missing_part} does not exist; list the existing ones: {PROGRAM} cluster.acme-status")
         if missing_part

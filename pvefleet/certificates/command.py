@@ -11,23 +11,23 @@ from pathlib import Path
 
 from parsers import jcbridge
 from parsers.errors import ParseError
-from pvefleet.certificates.acme import AddPlugin, Order, Register
+from pvefleet.certificates.acme import AddAcmePlugin, OrderCertificate, RegisterAcmeAccount
 from pvefleet.certificates.custom_certificate import SetCertificate
 from pvefleet.certificates.renew_certificates import RenewCertificates
 from pvefleet.core.errors import UsageError
 from pvefleet.facts.acme import PRODUCTION, STAGING, STANDALONE
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.places import typed_path
+from pvefleet.fleet.paths import expand_path
 
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----\n?", re.DOTALL)
 _NAME = re.compile(r"[a-zA-Z][a-zA-Z0-9_-]+")
 _DOMAIN = re.compile(r"[a-zA-Z0-9][\w-]*(\.[a-zA-Z0-9][\w-]*)+")
 _DIRECTORIES = {"staging": STAGING, "production": PRODUCTION}
 _ACCOUNTS = {STAGING: "staging", PRODUCTION: "default"}
-_MOST_DOMAINS = 6
+_MAX_DOMAINS = 6
 
 
-def renew(fleet: Fleet, *, authority: bool) -> RenewCertificates:
+def renew_certificates(fleet: Fleet, *, authority: bool) -> RenewCertificates:
     """Return the procedure of ``cluster.renew-certs``. A new CA always applies to all nodes."""
     if authority and fleet.named:
         raise UsageError(
@@ -45,7 +45,7 @@ def set_certificate(fleet: Fleet, certificate: str, key: str) -> SetCertificate:
     """
     (target,) = fleet.targets
     # Extract only the certificates, in case the file also contains the private key.
-    blocks = _CERTIFICATE.findall(_existing(certificate).read_text(encoding="utf-8", errors="replace"))
+    blocks = _CERTIFICATE.findall(_existing_path(certificate).read_text(encoding="utf-8", errors="replace"))
     try:
         fields = jcbridge.read("x509-cert", "".join(blocks))[0]["tbs_certificate"]
         fingerprint = hashlib.sha256(ssl.PEM_cert_to_DER_cert(blocks[0])).hexdigest().upper()
@@ -66,11 +66,11 @@ def set_certificate(fleet: Fleet, certificate: str, key: str) -> SetCertificate:
         chain="".join(blocks),
         fingerprint=":".join(re.findall("..", fingerprint)),
         about=f"{subjects} (valid until {datetime.fromtimestamp(expires, UTC):%Y-%m-%d})",
-        key=str(_existing(key)),
+        key=str(_existing_path(key)),
     )
 
 
-def register(contact: str, *, directory: str, account: str, eab: str) -> Register:
+def register_acme_account(contact: str, *, directory: str, account: str, eab: str) -> RegisterAcmeAccount:
     """Return the procedure of ``cluster.acme-register``.
 
     Args:
@@ -84,18 +84,22 @@ def register(contact: str, *, directory: str, account: str, eab: str) -> Registe
         raise UsageError(f"invalid --directory {directory!r}: expected staging, production or an https:// URL")
     if "@" not in contact:
         raise UsageError(f"{contact!r} is not a valid email address")
-    name = _named("--account", account or _ACCOUNTS.get(url, "default"))
-    return Register(account=name, contact=contact, directory=url, eab=str(_existing(eab)) if eab else "")
+    name = _validated_name("--account", account or _ACCOUNTS.get(url, "default"))
+    return RegisterAcmeAccount(
+        account=name, contact=contact, directory=url, eab=str(_existing_path(eab)) if eab else ""
+    )
 
 
-def plugin(name: str, *, api: str, data: str, delay: str) -> AddPlugin:
+def add_acme_plugin(name: str, *, api: str, data: str, delay: str) -> AddAcmePlugin:
     """Return the procedure of ``cluster.acme-plugin``."""
     if not delay.isdecimal():
         raise UsageError(f"invalid --delay {delay!r}: expected a whole number of seconds")
-    return AddPlugin(plugin=_named("plugin name", name), api=api, data=str(_existing(data)), delay=int(delay))
+    return AddAcmePlugin(
+        plugin=_validated_name("plugin name", name), api=api, data=str(_existing_path(data)), delay=int(delay)
+    )
 
 
-def order(fleet: Fleet, domains: Sequence[str], account: str) -> Order:
+def order_certificate(fleet: Fleet, domains: Sequence[str], account: str) -> OrderCertificate:
     """Return the procedure of ``cluster.acme-order`` for the single target node.
 
     Args:
@@ -108,22 +112,24 @@ def order(fleet: Fleet, domains: Sequence[str], account: str) -> Order:
         name, _, plugin_name = argument.partition("=")
         if not _DOMAIN.fullmatch(name):
             raise UsageError(f"invalid --domain {argument}: {name!r} is not a valid domain name")
-        wanted[name.lower()] = _named("plugin name", plugin_name or STANDALONE)
-    if len(wanted) > _MOST_DOMAINS:
+        wanted[name.lower()] = _validated_name("plugin name", plugin_name or STANDALONE)
+    if len(wanted) > _MAX_DOMAINS:
         raise UsageError(
-            f"Proxmox VE supports at most {_MOST_DOMAINS} ACME domains per node, but {len(wanted)} were given"
+            f"Proxmox VE supports at most {_MAX_DOMAINS} ACME domains per node, but {len(wanted)} were given"
         )
-    return Order(node=target.name, account=_named("--account", account) if account else "", domains=wanted)
+    return OrderCertificate(
+        node=target.name, account=_validated_name("--account", account) if account else "", domains=wanted
+    )
 
 
-def _named(what: str, name: str) -> str:
+def _validated_name(label: str, name: str) -> str:
     if not _NAME.fullmatch(name):
-        raise UsageError(f"invalid {what} {name!r}: expected a letter followed by letters, digits, - or _")
+        raise UsageError(f"invalid {label} {name!r}: expected a letter followed by letters, digits, - or _")
     return name
 
 
-def _existing(path: str) -> Path:
-    absolute = typed_path(path).absolute()
+def _existing_path(path: str) -> Path:
+    absolute = expand_path(path).absolute()
     if not absolute.exists():
         raise UsageError(f"file not found: {path}")
     return absolute

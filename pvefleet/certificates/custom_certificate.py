@@ -18,7 +18,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import backup_on_node
 from pvefleet.engine.procedure import REFUSED, Command, Lane, NothingToDo, Procedure, Step
-from pvefleet.facts.certificates import CERTIFICATES, CUSTOM
+from pvefleet.facts.certificates import CERTIFICATES, CUSTOM_CERTIFICATE
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 
@@ -42,7 +42,7 @@ fi
 pvenode cert set "$dir/chain" "$dir/key" --force 1 --restart 1
 """
 
-_PUT_BACK = f"""\
+_RESTORE = f"""\
 set -u
 [ -n "$1" ] || exec pvenode cert delete 1
 name=$(uname -n)
@@ -59,50 +59,50 @@ exit {REFUSED}
 
 
 @dataclass(frozen=True, slots=True)
-class Premise:
+class CustomCertificatePremise:
     """The fingerprint of the current custom certificate; empty if there is none."""
 
     before: str
 
 
-def fingerprint_now(facts: ClusterFacts, node: str) -> str:
+def current_fingerprint(facts: ClusterFacts, node: str) -> str:
     """Return the fingerprint of the custom certificate of *node*, or "" if it has none. Refuse if it was not read."""
-    fingerprint = checks.fingerprint(facts, node, CUSTOM)
+    fingerprint = checks.certificate_fingerprint(facts, node, CUSTOM_CERTIFICATE)
     if fingerprint is None:
         raise Refused(f"the certificates of {node} could not be read")
     return fingerprint
 
 
-def put_back(node: str, before: str) -> Step:
+def restore_certificate_step(node: str, before: str) -> Step:
     """Return the step that restores the custom certificate *before* from the node's backup; empty removes it."""
     command = Command(
         node,
-        ("/bin/sh", "-c", _PUT_BACK, "pvefleet-certificate", before),
+        ("/bin/sh", "-c", _RESTORE, "pvefleet-certificate", before),
         _SECONDS,
         note="pvenode cert set, from the backup" if before else "pvenode cert delete",
         may_refuse=True,
     )
-    return _serve(f"put-back/{node}", f"restore the previous certificate on {node}", command, wanted=before)
+    return _serve_step(f"put-back/{node}", f"restore the previous certificate on {node}", command, wanted=before)
 
 
-def _serve(step: str, title: str, command: Command, *, wanted: str, undo: Step | None = None) -> Step:
+def _serve_step(step: str, title: str, command: Command, *, wanted: str, undo: Step | None = None) -> Step:
     """Return a step that makes pveproxy serve the custom certificate *wanted*, or the node certificate if empty."""
     node = command.node
     return Step(
         id=step,
         title=title,
         reads=_READS,
-        gate=(partial(cluster_health.pmxcfs_writable, node=node),),
+        gate=(partial(cluster_health.is_pmxcfs_writable, node=node),),
         act=(command,),
-        done=(partial(checks.holds, node=node, wanted=wanted),),
-        settled=(partial(checks.proxy_serves, node=node),),
+        done=(partial(checks.has_custom_certificate, node=node, wanted=wanted),),
+        settled=(partial(checks.proxy_serves_certificate, node=node),),
         timeout=20.0,
         undo=undo,
     )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SetCertificate(Procedure[Premise]):
+class SetCertificate(Procedure[CustomCertificatePremise]):
     """Install a custom certificate on a node, and make its pveproxy serve the certificate.
 
     Attributes:
@@ -115,7 +115,7 @@ class SetCertificate(Procedure[Premise]):
     name: ClassVar[str] = "cluster.cert-set"
     reads: ClassVar[frozenset[Section]] = _READS
     keeps_backup: ClassVar[bool] = True
-    premise_type: ClassVar[type[Premise]] = Premise
+    premise_type: ClassVar[type[CustomCertificatePremise]] = CustomCertificatePremise
     status_command: ClassVar[str] = f"{PROGRAM} cluster.certs"
 
     node: str
@@ -140,10 +140,10 @@ class SetCertificate(Procedure[Premise]):
         """Yield no findings: all preconditions are gates."""
         yield from ()
 
-    def premise(self, facts: ClusterFacts) -> Premise:
-        return Premise(fingerprint_now(facts, self.node))
+    def premise(self, facts: ClusterFacts) -> CustomCertificatePremise:
+        return CustomCertificatePremise(current_fingerprint(facts, self.node))
 
-    def lanes(self, premise: Premise) -> Iterator[Lane]:
+    def lanes(self, premise: CustomCertificatePremise) -> Iterator[Lane]:
         command = Command(
             self.node,
             ("/bin/sh", "-c", _SET, "pvefleet-certificate", self.chain),
@@ -153,18 +153,18 @@ class SetCertificate(Procedure[Premise]):
             stdin_prompt=_KEY,
         )
         title = self.summary
-        undo = put_back(self.node, premise.before)
-        yield Lane((_serve(f"set/{self.node}", title, command, wanted=self.fingerprint, undo=undo),))
+        undo = restore_certificate_step(self.node, premise.before)
+        yield Lane((_serve_step(f"set/{self.node}", title, command, wanted=self.fingerprint, undo=undo),))
 
 
 @dataclass(frozen=True, slots=True)
-class DeleteCertificate(Procedure[Premise]):
+class DeleteCertificate(Procedure[CustomCertificatePremise]):
     """Remove a node's custom certificate, so that its pveproxy serves the node certificate again."""
 
     name: ClassVar[str] = "cluster.cert-delete"
     reads: ClassVar[frozenset[Section]] = _READS
     keeps_backup: ClassVar[bool] = True
-    premise_type: ClassVar[type[Premise]] = Premise
+    premise_type: ClassVar[type[CustomCertificatePremise]] = CustomCertificatePremise
     status_command: ClassVar[str] = f"{PROGRAM} cluster.certs"
 
     node: str
@@ -181,14 +181,14 @@ class DeleteCertificate(Procedure[Premise]):
         """Yield no findings: all preconditions are gates."""
         yield from ()
 
-    def premise(self, facts: ClusterFacts) -> Premise:
-        before = fingerprint_now(facts, self.node)
+    def premise(self, facts: ClusterFacts) -> CustomCertificatePremise:
+        before = current_fingerprint(facts, self.node)
         if not before:
             raise NothingToDo(f"{self.node} has no custom certificate")
-        return Premise(before)
+        return CustomCertificatePremise(before)
 
-    def lanes(self, premise: Premise) -> Iterator[Lane]:
+    def lanes(self, premise: CustomCertificatePremise) -> Iterator[Lane]:
         command = Command(self.node, ("pvenode", "cert", "delete", "1"), _SECONDS)
         title = f"remove the custom certificate from {self.node}, so that pveproxy serves the node certificate"
-        undo = put_back(self.node, premise.before)
-        yield Lane((_serve(f"delete/{self.node}", title, command, wanted="", undo=undo),))
+        undo = restore_certificate_step(self.node, premise.before)
+        yield Lane((_serve_step(f"delete/{self.node}", title, command, wanted="", undo=undo),))

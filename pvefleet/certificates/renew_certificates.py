@@ -18,19 +18,19 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import named
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
-from pvefleet.facts.certificates import AUTHORITY, CERTIFICATES, NODE
+from pvefleet.facts.certificates import CA_CERTIFICATE, CERTIFICATES, NODE_CERTIFICATE
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 
 _ISSUE_SECONDS = 90.0
 """``pvecm updatecerts`` waits up to 80 s for /etc/pve to become quorate."""
 _RELOAD_SECONDS = 60.0
-_WITHIN = 20.0
+_STEP_TIMEOUT = 20.0
 _KEY = "/etc/pve/priv/pve-root-ca.key"
 
 
 @dataclass(frozen=True, slots=True)
-class Premise:
+class RenewalPremise:
     """The fingerprints of the current certificates; empty for a missing certificate.
 
     Attributes:
@@ -42,7 +42,7 @@ class Premise:
 
 
 @dataclass(frozen=True, slots=True)
-class RenewCertificates(Procedure[Premise]):
+class RenewCertificates(Procedure[RenewalPremise]):
     """Renew the node certificates, and verify that each pveproxy serves the expected certificate.
 
     Attributes:
@@ -53,8 +53,8 @@ class RenewCertificates(Procedure[Premise]):
     name: ClassVar[str] = "cluster.renew-certs"
     reads: ClassVar[frozenset[Section]] = frozenset({CERTIFICATES})
     keeps_backup: ClassVar[bool] = True
-    members_alone: ClassVar[bool] = True
-    premise_type: ClassVar[type[Premise]] = Premise
+    members_only: ClassVar[bool] = True
+    premise_type: ClassVar[type[RenewalPremise]] = RenewalPremise
     status_command: ClassVar[str] = f"{PROGRAM} cluster.certs"
 
     nodes: tuple[str, ...] = ()
@@ -64,21 +64,21 @@ class RenewCertificates(Procedure[Premise]):
     def summary(self) -> str:
         return f"renew the certificate of {', '.join(self.nodes) or 'every node'}"
 
-    def summary_of(self, premise: Premise) -> str:
+    def detailed_summary(self, premise: RenewalPremise) -> str:
         return f"renew the certificate of {named(tuple(premise.before), 'node')}"
 
     @property
     def next_command(self) -> str:
         return f"{PROGRAM} cluster.certs"
 
-    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:  # noqa: ARG002
+    def follow_up_notes(self, premise: RenewalPremise) -> tuple[str, ...]:  # noqa: ARG002
         return ("Update the fingerprint on backup servers and API clients that pin the old certificate.",)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
         """Yield no findings: all preconditions are gates."""
         yield from ()
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: ClusterFacts) -> RenewalPremise:
         """Return the current fingerprints. Refuse a node that has not joined the cluster yet."""
         members = tuple(node.name for node in facts.nodes)
         order = self.nodes or members
@@ -86,49 +86,54 @@ class RenewCertificates(Procedure[Premise]):
         for name in order:
             if name not in members:
                 raise Refused(f"{name} is not in the cluster yet; the node receives its certificate when it joins")
-            fingerprint = checks.fingerprint(facts, name, NODE)
+            fingerprint = checks.certificate_fingerprint(facts, name, NODE_CERTIFICATE)
             if fingerprint is None:
                 raise Refused(f"the certificates of {name} could not be read")
             before[name] = fingerprint
-        return Premise(before, checks.fingerprint(facts, order[0], AUTHORITY) or "")
+        return RenewalPremise(before, checks.certificate_fingerprint(facts, order[0], CA_CERTIFICATE) or "")
 
-    def lanes(self, premise: Premise) -> Iterator[Lane]:
+    def lanes(self, premise: RenewalPremise) -> Iterator[Lane]:
         """Yield a single lane, so that the nodes are renewed one at a time."""
-        steps = [self._node(name, since, premise) for name, since in premise.before.items()]
-        yield Lane((self._authority(premise), *steps) if self.authority else tuple(steps))
+        steps = [self._renew_step(name, since, premise) for name, since in premise.before.items()]
+        yield Lane((self._new_ca_step(premise), *steps) if self.authority else tuple(steps))
 
-    def _authority(self, premise: Premise) -> Step:
+    def _new_ca_step(self, premise: RenewalPremise) -> Step:
         first = next(iter(premise.before))
         return Step(
             id="authority",
             title="create a new cluster CA",
             reads=self.reads,
             gate=(
-                cluster_health.everyone_read,
-                *(partial(cluster_health.pmxcfs_writable, node=name) for name in premise.before),
+                cluster_health.all_nodes_responded,
+                *(partial(cluster_health.is_pmxcfs_writable, node=name) for name in premise.before),
             ),
-            act=(Command(first, ("rm", "-f", AUTHORITY, _KEY), 10.0), *_issue(first)),
-            done=(partial(checks.another, node=first, path=AUTHORITY, since=premise.authority),),
-            timeout=_WITHIN,
+            act=(Command(first, ("rm", "-f", CA_CERTIFICATE, _KEY), 10.0), *_issue_commands(first)),
+            done=(partial(checks.certificate_was_replaced, node=first, path=CA_CERTIFICATE, since=premise.authority),),
+            timeout=_STEP_TIMEOUT,
         )
 
-    def _node(self, node: str, since: str, premise: Premise) -> Step:
-        gate = [partial(cluster_health.pmxcfs_writable, node=node), partial(checks.may_sign, node=node)]
+    def _renew_step(self, node: str, since: str, premise: RenewalPremise) -> Step:
+        gate = [partial(cluster_health.is_pmxcfs_writable, node=node), partial(checks.ca_can_sign, node=node)]
         if self.authority:
-            gate.append(partial(checks.another, node=node, path=AUTHORITY, since=premise.authority))
+            gate.append(
+                partial(checks.certificate_was_replaced, node=node, path=CA_CERTIFICATE, since=premise.authority)
+            )
         return Step(
             id=f"renew/{node}",
             title=f"renew the certificate of {node}",
             reads=self.reads,
             gate=tuple(gate),
-            act=_issue(node),
-            done=(partial(checks.another, node=node, path=NODE, since=since), partial(checks.signed, node=node)),
-            settled=(partial(checks.proxy_serves, node=node),),
-            timeout=_WITHIN,
+            act=_issue_commands(node),
+            done=(
+                partial(checks.certificate_was_replaced, node=node, path=NODE_CERTIFICATE, since=since),
+                partial(checks.is_signed_by_cluster_ca, node=node),
+            ),
+            settled=(partial(checks.proxy_serves_certificate, node=node),),
+            timeout=_STEP_TIMEOUT,
         )
 
 
-def _issue(node: str) -> tuple[Command, Command]:
+def _issue_commands(node: str) -> tuple[Command, Command]:
     return (
         Command(node, ("pvecm", "updatecerts", "--force"), _ISSUE_SECONDS),
         Command(node, ("systemctl", "reload-or-restart", "pveproxy"), _RELOAD_SECONDS),

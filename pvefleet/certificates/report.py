@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from pvefleet.cluster.report import ClusterReport
-from pvefleet.facts.acme import Plugin
+from pvefleet.facts.acme import AcmePlugin
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,10 +53,10 @@ class AcmeReport(ClusterReport):
         nodes: one row per node that was read.
     """
 
-    about = "ACME"
+    scope = "ACME"
 
     accounts: tuple[AccountRow, ...]
-    plugins: tuple[Plugin, ...]
+    plugins: tuple[AcmePlugin, ...]
     nodes: tuple[OrderRow, ...]
 
 
@@ -110,7 +110,7 @@ class CertificatesReport(ClusterReport):
         api: the certificate that each node's pveproxy serves.
     """
 
-    about = "certificates"
+    scope = "certificates"
 
     authority: CertificateRow | None
     certificates: tuple[CertificateRow, ...]

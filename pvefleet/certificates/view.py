@@ -7,15 +7,15 @@ import re
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.certificates.checks import NOW_DAYS, soon_days
+from pvefleet.certificates.checks import CRITICAL_DAYS, warning_days
 from pvefleet.certificates.report import AccountRow, AcmeReport, CertificateRow, CertificatesReport, OrderRow
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
-from pvefleet.views.heading import print_heading, print_wrong
+from pvefleet.views.heading import print_heading, print_report_findings
 from pvefleet.views.rows import Cell, Column, print_rows
 
 _COMMON_NAME = re.compile(r"(?:^|,)CN=((?:\\.|[^,\\])*)")
-_EVERYWHERE = frozenset({"127.0.0.1", "::1", "0:0:0:0:0:0:0:1", "localhost"})
+_LOOPBACK_NAMES = frozenset({"127.0.0.1", "::1", "0:0:0:0:0:0:0:1", "localhost"})
 """Alternative names that every node certificate has."""
 _NOTHING: Cell = ("-", "unseen")
 _SERVED: dict[bool | None, Cell] = {True: ("yes", "good"), False: ("no", "unseen"), None: ("?", "unseen")}
@@ -26,9 +26,12 @@ def print_certificates(report: CertificatesReport, console: Console) -> None:
     print_heading(report, [("Cluster CA", _authority(report.authority))], console)
     if report.certificates:
         console.print()
-        columns = [Column("NODE"), Column("FILE"), Column("SERVED", gives=3, drops=True)]
-        columns += [Column("DAYS LEFT", right=True), Column("SUBJECT", gives=1)]
-        columns += [Column("ISSUER", gives=2, free=True), Column("ALT NAMES", gives=4, free=True)]
+        columns = [Column("NODE"), Column("FILE"), Column("SERVED", shrink_order=3, hide_if_cut=True)]
+        columns += [Column("DAYS LEFT", right=True), Column("SUBJECT", shrink_order=1)]
+        columns += [
+            Column("ISSUER", shrink_order=2, free_text=True),
+            Column("ALT NAMES", shrink_order=4, free_text=True),
+        ]
         print_rows(columns, [_row(row, report.authority) for row in report.certificates], console)
     shown = [row for row in report.api if row.fingerprint]
     if shown:
@@ -38,7 +41,7 @@ def print_certificates(report: CertificatesReport, console: Console) -> None:
             # Never truncate the fingerprint: the operator needs to copy it.
             console.print(Text(f"{row.node}  {row.fingerprint}"), soft_wrap=True)
     console.print()
-    print_wrong(report, console)
+    print_report_findings(report, console)
 
 
 def _authority(row: CertificateRow | None) -> Text:
@@ -48,10 +51,10 @@ def _authority(row: CertificateRow | None) -> Text:
 
 
 def _row(row: CertificateRow, authority: CertificateRow | None) -> list[Cell]:
-    style = "bad" if row.days_left <= NOW_DAYS else "warn" if row.days_left <= soon_days(row.path) else "good"
+    style = "bad" if row.days_left <= CRITICAL_DAYS else "warn" if row.days_left <= warning_days(row.path) else "good"
     name = row.path.rpartition("/")[2]
     days, subject = (str(row.days_left), style), common_name(row.subject)
-    alt_names = [alt_name for alt_name in row.names if alt_name not in _EVERYWHERE and alt_name != subject]
+    alt_names = [alt_name for alt_name in row.names if alt_name not in _LOOPBACK_NAMES and alt_name != subject]
     issuer = "cluster CA" if authority and row.issuer == authority.subject else common_name(row.issuer)
     return [row.node, name, _SERVED[row.served], days, subject, issuer, " ".join(alt_names)]
 
@@ -70,15 +73,15 @@ def print_acme(report: AcmeReport, console: Console) -> None:
     print_heading(report, [*lines, ("Plugins", Text(plugins or "?"))], console)
     if report.nodes:
         console.print()
-        columns = [Column("NODE"), Column("ACCOUNT", gives=2, drops=True), Column("DOMAINS")]
+        columns = [Column("NODE"), Column("ACCOUNT", shrink_order=2, hide_if_cut=True), Column("DOMAINS")]
         columns += [
-            Column("ISSUER", gives=1, free=True),
+            Column("ISSUER", shrink_order=1, free_text=True),
             Column("EXPIRES IN", right=True),
-            Column("LAST ORDER", gives=3, below=True),
+            Column("LAST ORDER", shrink_order=3, below=True),
         ]
         print_rows(columns, [_order(row) for row in report.nodes], console)
     console.print()
-    print_wrong(report, console)
+    print_report_findings(report, console)
 
 
 def _account(row: AccountRow) -> Text:

@@ -9,7 +9,7 @@ from pvefleet.facts.cluster_facts import NodeFacts
 Address = IPv4Address | IPv6Address
 
 
-def parsed(text: str) -> Address | None:
+def parse_address(text: str) -> Address | None:
     """Parse *text* as an IP address. Return None if it is not one, for example if it is a host name."""
     try:
         return ip_address(text)
@@ -20,19 +20,21 @@ def parsed(text: str) -> Address | None:
 def own_addresses(node: NodeFacts) -> dict[Address, int]:
     """Map the node's interface addresses, except loopback, to their MTU. Requires the PREFLIGHT section."""
     interfaces = node.preflight.interfaces.value if node.preflight else None
-    mtus = {parsed(entry.address): interface.mtu for interface in interfaces or () for entry in interface.addresses}
+    mtus = {
+        parse_address(entry.address): interface.mtu for interface in interfaces or () for entry in interface.addresses
+    }
     return {address: mtu for address, mtu in mtus.items() if address and not address.is_loopback}
 
 
-def own_address(node: NodeFacts, text: str) -> Address | None:
+def find_own_address(node: NodeFacts, text: str) -> Address | None:
     """Return the node's own address that *text* refers to, or None.
 
     *text* is an IP address or a host name as the node resolves it, because corosync.conf allows both.
     """
-    address = parsed(text)
+    address = parse_address(text)
     resolved = {
         lookup.name: lookup.addresses for lookup in (node.preflight.names.value if node.preflight else None) or ()
     }
-    candidates = [address] if address else [parsed(result) for result in resolved.get(text, ())]
+    candidates = [address] if address else [parse_address(result) for result in resolved.get(text, ())]
     own = own_addresses(node)
     return next((candidate for candidate in candidates if candidate in own), None)

@@ -6,21 +6,21 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 
 from pvefleet.core.finding import Finding
-from pvefleet.core.fingerprint import in_another, read_fingerprint
+from pvefleet.core.fingerprint import is_in_another_cluster, read_fingerprint
 from pvefleet.core.formatting import count, span
 from pvefleet.core.release import VERSION
-from pvefleet.facts.black_box import LAST_SEEN, LastCopy, LastGuest, LastSeen
+from pvefleet.facts.black_box import LAST_SEEN, LastGuest, LastReplica, LastSeen
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.findings.agent import AGENT_OF_ANOTHER_VERSION, BLACK_BOX_KNEW, BLACK_BOX_UNUSABLE
+from pvefleet.findings.agent import AGENT_VERSION_DIFFERS, BLACK_BOX_GUEST_STATES, BLACK_BOX_STALE
 
-_STALE = 1800.0
+_STALE_SECONDS = 1800.0
 """Seconds until a black box is stale. In a large cluster, the last node takes over long after the first has failed."""
 
 
-def remembered(facts: ClusterFacts) -> Iterator[Finding]:
+def last_seen_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield the newest black box record of each node that cannot report its guests itself."""
     for name, (record, holder) in _newest_records(facts).items():
-        yield _knew(name, record, holder)
+        yield _last_seen_finding(name, record, holder)
 
 
 def last_seen_guests(facts: ClusterFacts, node: str) -> dict[int, LastGuest]:
@@ -38,7 +38,9 @@ def _newest_records(facts: ClusterFacts) -> dict[str, tuple[LastSeen, NodeFacts]
         for record in holder.last_seen.value or ()
     ]
     cluster_records = [
-        pair for pair in all_records if not in_another(read_fingerprint(pair[0].fingerprint), facts.fingerprint)
+        pair
+        for pair in all_records
+        if not is_in_another_cluster(read_fingerprint(pair[0].fingerprint), facts.fingerprint)
     ]
     return {
         node.name: max(records, key=lambda pair: pair[0].at)
@@ -56,32 +58,37 @@ def agent_findings(facts: ClusterFacts) -> Iterator[Finding]:
             message = (
                 f"the pvefleet agent on {node.name} is version {node.agent.version}, but this program is {VERSION}"
             )
-            yield AGENT_OF_ANOTHER_VERSION.finding(node.name, message)
+            yield AGENT_VERSION_DIFFERS.finding(node.name, message)
         box = f"the black box (cluster state record) on {node.name}"
-        if node.machine.value and min(node.agent.age, node.machine.value.uptime) > _STALE:
-            yield BLACK_BOX_UNUSABLE.finding(node.name, f"{box} has not been updated for {span(node.agent.age)}")
+        if node.machine.value and min(node.agent.age, node.machine.value.uptime) > _STALE_SECONDS:
+            yield BLACK_BOX_STALE.finding(node.name, f"{box} has not been updated for {span(node.agent.age)}")
         elif node.last_seen and node.last_seen.problem:
-            yield BLACK_BOX_UNUSABLE.finding(node.name, f"{box} could not be read: {node.last_seen.problem.message}")
+            yield BLACK_BOX_STALE.finding(node.name, f"{box} could not be read: {node.last_seen.problem.message}")
 
 
-def _knew(name: str, last: LastSeen, holder: NodeFacts) -> Finding:
+def _last_seen_finding(name: str, record: LastSeen, holder: NodeFacts) -> Finding:
     machine = holder.machine.value
-    when = f"{span(max(0.0, machine.clock - last.at))} ago" if machine else f"at {_moment(last.at)}"
-    running = sum(guest.state == "running" for guest in last.guests)
-    guests = count(len(last.guests), "guest")
+    when = f"{span(max(0.0, machine.clock - record.at))} ago" if machine else f"at {_format_timestamp(record.at)}"
+    running = sum(guest.state == "running" for guest in record.guests)
+    guests = count(len(record.guests), "guest")
     message = f"{name} had {guests} ({running} running) {when}, according to the black box on {holder.name}"
-    lines = [_guest(guest) for guest in sorted(last.guests, key=lambda guest: (guest.state != "running", guest.vmid))]
-    return BLACK_BOX_KNEW.finding(name, message, lines, node=holder.name, file=f"{LAST_SEEN}/{last.node}.zip")
+    lines = [
+        _describe_guest(guest)
+        for guest in sorted(record.guests, key=lambda guest: (guest.state != "running", guest.vmid))
+    ]
+    return BLACK_BOX_GUEST_STATES.finding(name, message, lines, node=holder.name, file=f"{LAST_SEEN}/{record.node}.zip")
 
 
-def _guest(guest: LastGuest) -> str:
-    return "; ".join([f"{guest.vmid} {guest.name}".rstrip() + f": {guest.state}", *map(_copy, guest.copies)])
+def _describe_guest(guest: LastGuest) -> str:
+    return "; ".join(
+        [f"{guest.vmid} {guest.name}".rstrip() + f": {guest.state}", *map(_describe_replica, guest.copies)]
+    )
 
 
-def _copy(copy: LastCopy) -> str:
-    replica = f"last sync {_moment(copy.of)}" if copy.of else "no known replica"
+def _describe_replica(copy: LastReplica) -> str:
+    replica = f"last sync {_format_timestamp(copy.of)}" if copy.of else "no known replica"
     return f"replication job {copy.job} to {copy.target}, {replica}"
 
 
-def _moment(seconds: float) -> str:
+def _format_timestamp(seconds: float) -> str:
     return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}"

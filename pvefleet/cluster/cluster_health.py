@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterable
 
-from pvefleet.cluster.ha_view import DRIFT_SECONDS, ha_view
+from pvefleet.cluster.ha_model import DRIFT_SECONDS, build_ha_model
 from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.status import LinkRow, LinkState
-from pvefleet.cluster.stopped_agents import by_stopping
+from pvefleet.cluster.status_report import LinkRow, LinkState
+from pvefleet.cluster.stopped_ha_services import is_disarmed_by_stopping
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
@@ -16,16 +16,16 @@ from pvefleet.facts.observation import ProblemKind
 HA_FRESH_SECONDS = 15.0
 """An LRM that holds its lock updates its status every 10 s. An older status means that it has missed a cycle."""
 
-_LEAST_ROOM = 2**20
+_MIN_FREE_DISK = 2**20
 """Minimum free disk space in bytes. A ring ID needs 8 bytes plus a file system block or two; a full disk has less."""
-_LEAST_SHARED = 32 * 2**20
+_MIN_FREE_SHM = 32 * 2**20
 """Minimum free bytes in /dev/shm.
 
 Corosync needs 20 MiB with pmxcfs and one or two tools connected, and clients may still hold the old process's buffers.
 """
 
 
-def everyone_read(facts: ClusterFacts) -> Verdict:
+def all_nodes_responded(facts: ClusterFacts) -> Verdict:
     """Check that every node in hosts.toml and in the corosync nodelist was read."""
     unread = [node for node in facts.nodes if not node.responded]
     if unread:
@@ -37,7 +37,7 @@ def everyone_read(facts: ClusterFacts) -> Verdict:
 
 def all_nodes_are_members(facts: ClusterFacts) -> Verdict:
     """Check that every node is quorate, sees the whole nodelist as members, and reports the same ring ID."""
-    verdict = everyone_read(facts)
+    verdict = all_nodes_responded(facts)
     if not verdict.met:
         return verdict
     members = membership(facts)
@@ -67,10 +67,12 @@ def ring_ids(facts: ClusterFacts) -> Hashable:
 
 def all_links_connected(facts: ClusterFacts, *, node: str = "") -> Verdict:
     """Check that all corosync links, or only those of *node*, are connected as seen from both ends."""
-    return all_connected(row for row in link_rows(facts, membership(facts)) if node in ("", row.source, row.target))
+    return are_links_connected(
+        row for row in link_rows(facts, membership(facts)) if node in ("", row.source, row.target)
+    )
 
 
-def all_connected(rows: Iterable[LinkRow]) -> Verdict:
+def are_links_connected(rows: Iterable[LinkRow]) -> Verdict:
     """Check that these links are connected. A link whose state is unknown fails the check."""
     for row in rows:
         if row.state is LinkState.DOWN:
@@ -85,7 +87,7 @@ def link_count(facts: ClusterFacts) -> int:
     return min((len(peer.addresses) for peer in membership(facts).peers), default=0)
 
 
-def one_config(facts: ClusterFacts) -> Verdict:
+def all_run_same_config(facts: ClusterFacts) -> Verdict:
     """Check that both copies of corosync.conf are identical on all nodes, and that every corosync runs that version."""
     digests: dict[str, str] = {}
     versions: dict[str, int | None] = {}
@@ -109,41 +111,41 @@ def one_config(facts: ClusterFacts) -> Verdict:
     return unmet(f"corosync.conf differs between nodes: {details}")
 
 
-def confs_accepted(facts: ClusterFacts) -> Verdict:
+def all_configs_valid(facts: ClusterFacts) -> Verdict:
     """Check that corosync.conf is valid on every node. A node with an invalid file could not apply the next one."""
-    verdicts = (conf_accepted(facts, node=node.name) for node in facts.nodes)
+    verdicts = (is_config_valid(facts, node=node.name) for node in facts.nodes)
     return next((verdict for verdict in verdicts if not verdict.met), MET)
 
 
-def conf_accepted(facts: ClusterFacts, *, node: str) -> Verdict:
+def is_config_valid(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that corosync on *node* would start with its current corosync.conf."""
-    node_facts = _node(facts, node)
+    node_facts = _find_node(facts, node)
     seen = node_facts.corosync_start.conf_test if node_facts and node_facts.corosync_start else None
     test = seen.value if seen else None
     if test is None:
         reason = f": {seen.problem.message}" if seen and seen.problem else ""
         return unmet(f"could not validate corosync.conf on {node} with corosync -t{reason}")
-    return MET if test.valid else unmet(f"corosync on {node} would fail to restart: {test.said}")
+    return MET if test.valid else unmet(f"corosync on {node} would fail to restart: {test.error}")
 
 
-def room_to_start(facts: ClusterFacts, *, node: str) -> Verdict:
+def has_space_for_corosync(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that corosync on *node* has the disk space and shared memory that it needs to start.
 
     Corosync exits if it cannot write the ID of a new ring, and pmxcfs then refuses writes. If ``/dev/shm`` is full,
     corosync starts and joins the cluster, but no local client can connect: neither its tools, nor pmxcfs, nor the LRM.
     """
-    node_facts = _node(facts, node)
+    node_facts = _find_node(facts, node)
     start = node_facts.corosync_start if node_facts else None
-    if start is None or start.room.value is None or start.shared.value is None:
+    if start is None or start.free_disk.value is None or start.free_shm.value is None:
         return unmet(f"the free space on the disk or in /dev/shm of {node} is unknown")
-    if start.room.value < _LEAST_ROOM:
+    if start.free_disk.value < _MIN_FREE_DISK:
         return unmet(f"the disk of {node} is full, so corosync could not write its state files")
-    if start.shared.value < _LEAST_SHARED:
+    if start.free_shm.value < _MIN_FREE_SHM:
         return unmet(f"/dev/shm on {node} is full, so pmxcfs and other local clients could not connect to corosync")
     return MET
 
 
-def key_shared(facts: ClusterFacts, *, node: str) -> Verdict:
+def has_cluster_authkey(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that the authkey file on *node* matches the file on every other node.
 
     A running corosync keeps its key in memory, so a lost or replaced file has no effect until the next start. The
@@ -167,33 +169,33 @@ def key_shared(facts: ClusterFacts, *, node: str) -> Verdict:
     return MET
 
 
-def restarted(facts: ClusterFacts, *, node: str, since: str) -> Verdict:
-    """Check that corosync on *node* was restarted after :func:`corosync_start` returned *since*."""
-    current = corosync_start(facts, node)
+def has_corosync_restarted(facts: ClusterFacts, *, node: str, since: str) -> Verdict:
+    """Check that corosync on *node* was restarted after :func:`corosync_start_id` returned *since*."""
+    current = corosync_start_id(facts, node)
     if current is None:
         return unmet(f"corosync is not running on {node}")
     return MET if current != since else unmet(f"corosync on {node} has not been restarted")
 
 
-def corosync_start(facts: ClusterFacts, node: str) -> str | None:
+def corosync_start_id(facts: ClusterFacts, node: str) -> str | None:
     """Return an ID of the corosync process on *node*, made of boot ID and start tick, or None if it is unknown."""
-    node_facts = _node(facts, node)
+    node_facts = _find_node(facts, node)
     machine = node_facts.machine.value if node_facts else None
     start = node_facts.corosync.started.value if node_facts and node_facts.corosync else None
     return f"{machine.boot_id} {start}" if machine and start is not None else None
 
 
-def start_unseen(facts: ClusterFacts, node: str) -> str:
-    """Explain why :func:`corosync_start` returns None for *node*."""
-    node_facts = _node(facts, node)
+def explain_unknown_start(facts: ClusterFacts, node: str) -> str:
+    """Explain why :func:`corosync_start_id` returns None for *node*."""
+    node_facts = _find_node(facts, node)
     observations = (node_facts.machine, node_facts.corosync.started) if node_facts and node_facts.corosync else ()
     problem = next((seen.problem for seen in observations if seen.problem), None)
     return f"the start time of corosync on {node} is unknown: {problem.message if problem else 'it could not be read'}"
 
 
-def pmxcfs_writable(facts: ClusterFacts, *, node: str) -> Verdict:
+def is_pmxcfs_writable(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that /etc/pve on *node* is mounted and writable."""
-    node_facts = _node(facts, node)
+    node_facts = _find_node(facts, node)
     state = node_facts.pmxcfs.value if node_facts else None
     if node_facts and node_facts.pmxcfs.kind is ProblemKind.TIMED_OUT:
         # A busy node may respond at the next poll.
@@ -205,25 +207,25 @@ def pmxcfs_writable(facts: ClusterFacts, *, node: str) -> Verdict:
     return MET if state.writable else unmet(f"/etc/pve on {node} is read-only")
 
 
-def ha_settled(facts: ClusterFacts) -> Verdict:
+def is_ha_settled(facts: ClusterFacts) -> Verdict:
     """Check that the CRM sees every node as online and that every LRM status is recent. Passes if HA is not used.
 
     After a node returns, the CRM needs up to 9 s longer than the rest of the cluster to notice.
     """
-    view = ha_view(facts, membership(facts))
+    view = build_ha_model(facts, membership(facts))
     if view.files is None:
         return unmet("the HA files in /etc/pve could not be read on any node")
-    if (not view.used and not view.node_states) or by_stopping(view):
+    if (not view.has_resources and not view.node_states) or is_disarmed_by_stopping(view):
         return MET
-    if view.used and not view.managed:
+    if view.has_resources and not view.has_active_master:
         return unmet("the HA manager (CRM) is not updating its status")
-    for lrm in view.agents:
+    for lrm in view.lrms:
         state = view.node_states.get(lrm.name)
-        if state is None and view.used:
+        if state is None and view.has_resources:
             return unmet(f"{lrm.name} is not listed in the HA manager status")
         if state is not None and state not in ("online", "maintenance"):
             return unmet(f"the HA manager reports {lrm.name} in state {state}")
-        if lrm.status is None and view.used:
+        if lrm.status is None and view.has_resources:
             return unmet(f"the status of the HA LRM on {lrm.name} could not be read")
         if lrm.status is not None and lrm.status.state == "lost_agent_lock":
             return unmet(f"the HA LRM on {lrm.name} has lost its agent lock")
@@ -236,35 +238,35 @@ def ha_settled(facts: ClusterFacts) -> Verdict:
     return MET
 
 
-def disarmed(facts: ClusterFacts) -> Verdict:
+def is_ha_disarmed(facts: ClusterFacts) -> Verdict:
     """Check that HA is disarmed according to both the manager status and the watchdog marker on every node."""
-    view = ha_view(facts, membership(facts))
+    view = build_ha_model(facts, membership(facts))
     disarm = view.manager.disarm if view.manager else None
     if disarm is None or disarm.state != "disarmed":
         return unmet(f"HA is {disarm.state}" if disarm else "HA is not disarmed")
     armed = armed_nodes(facts)
-    return unmet(watchdog_said(facts, armed[0])) if armed else MET
+    return unmet(describe_watchdog(facts, armed[0])) if armed else MET
 
 
 def armed_nodes(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the nodes whose watchdog is armed or whose watchdog state is unknown."""
-    released = released_nodes(facts)
+    released = nodes_with_released_watchdog(facts)
     return tuple(node.name for node in facts.nodes if node.name not in released)
 
 
-def watchdog_said(facts: ClusterFacts, name: str) -> str:
+def describe_watchdog(facts: ClusterFacts, name: str) -> str:
     """Describe the watchdog state of a node that :func:`armed_nodes` returned."""
-    node = _node(facts, name)
+    node = _find_node(facts, name)
     watchdog = node.ha.watchdog.value if node and node.ha else None
     return f"the HA watchdog on {name} is armed" if watchdog else f"the state of the HA watchdog on {name} is unknown"
 
 
-def released_nodes(facts: ClusterFacts) -> tuple[str, ...]:
+def nodes_with_released_watchdog(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the nodes that report their own watchdog as not armed."""
     return tuple(
         node.name for node in facts.nodes if node.ha and node.ha.watchdog.value and not node.ha.watchdog.value.armed
     )
 
 
-def _node(facts: ClusterFacts, name: str) -> NodeFacts | None:
+def _find_node(facts: ClusterFacts, name: str) -> NodeFacts | None:
     return next((node for node in facts.nodes if node.name == name), None)

@@ -10,16 +10,16 @@ from collections.abc import Mapping, Sequence
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.departure import Formation
+from pvefleet.facts.memberships import Formation
 
-_NOTICED = 10
+_DETECTION_SPREAD_SECONDS = 10
 """Tolerance in seconds: members notice a loss at slightly different times, and one of them may have left since."""
 
 
-def died_at(facts: ClusterFacts, lost: str) -> int | None:
+def left_membership_at(facts: ClusterFacts, lost: str) -> int | None:
     """Return the latest time at which *lost* can have left the membership, in whole seconds, or None if unknown.
 
-    A node that was only isolated has kept running after that time: see :mod:`pvefleet.evidence.last_moment`.
+    A node that was only isolated has kept running after that time: see :mod:`pvefleet.evidence.last_write`.
     """
     members = membership(facts)
     peer = members.by_name(lost)
@@ -31,41 +31,41 @@ def died_at(facts: ClusterFacts, lost: str) -> int | None:
         for node in facts.responding_nodes
         if node.name in members.main.viewers and node.name in ids and node.formations and node.formations.value
     }
-    since = missed_since(formed, peer.nodeid)
+    since = left_all_peers_at(formed, peer.nodeid)
     return None if since is None else int(since)
 
 
-def still_away(facts: ClusterFacts, *, lost: str, since: int) -> Verdict:
+def is_still_offline(facts: ClusterFacts, *, lost: str, since: int) -> Verdict:
     """Check that *lost* has been offline ever since the time *since*.
 
     If the node was online in between, it may have written data for days that no replica contains.
     """
-    left_at = died_at(facts, lost)
+    left_at = left_membership_at(facts, lost)
     if left_at is None:
         return unmet(f"could not determine when {lost} left the corosync membership")
-    if left_at > since + _NOTICED:
+    if left_at > since + _DETECTION_SPREAD_SECONDS:
         return unmet(f"{lost} was online again after the plan was made and may have newer data: create a new plan")
     return MET
 
 
-def away_since(formed: Sequence[Formation], nodeid: int) -> float | None:
+def left_peer_at(history: Sequence[Formation], nodeid: int) -> float | None:
     """Return the latest time at which the node can have left one peer's membership, or None if it is a member."""
     since = None
-    for formation in reversed(formed):
+    for formation in reversed(history):
         if nodeid in formation.members:
             break
         since = formation.since
     return since
 
 
-def missed_since(peers: Mapping[int, Sequence[Formation]], nodeid: int) -> float | None:
+def left_all_peers_at(peers: Mapping[int, Sequence[Formation]], nodeid: int) -> float | None:
     """Return the latest time at which the node can have left the last of the *peers*, or None if unknown.
 
     The last peer to lose the node decides, because a peer that was isolated itself lost the node earlier than the
     others. A peer whose history starts after the node left does not know the time. Such a peer is ignored if it was in
     the membership that another peer formed when it lost the node.
     """
-    lost_at = {peer: since for peer, formed in peers.items() if (since := away_since(formed, nodeid)) is not None}
+    lost_at = {peer: since for peer, formed in peers.items() if (since := left_peer_at(formed, nodeid)) is not None}
     witnesses = {peer for peer in lost_at if any(nodeid in formation.members for formation in peers[peer])}
     vouched = {
         member
@@ -77,7 +77,9 @@ def missed_since(peers: Mapping[int, Sequence[Formation]], nodeid: int) -> float
     return max((since for peer, since in lost_at.items() if peer in witnesses or peer not in vouched), default=None)
 
 
-def without_quorum(peers: Sequence[tuple[float, Sequence[Formation]]], nodeid: int, votes: Mapping[int, int]) -> float:
+def seconds_without_quorum(
+    peers: Sequence[tuple[float, Sequence[Formation]]], nodeid: int, votes: Mapping[int, int]
+) -> float:
     """Return for how many seconds the node cannot have had quorum, even with every node that may have been with it.
 
     A peer in a membership without the node vouches for all members of that membership: none of them was with the node.
@@ -95,7 +97,7 @@ def without_quorum(peers: Sequence[tuple[float, Sequence[Formation]]], nodeid: i
     for age in sorted({age for history in histories for age, _ in history}):
         vouched: set[int] = set()
         for history in histories:
-            members = _vouched(history, age)
+            members = _certain_members(history, age)
             if nodeid in members:
                 return reached
             vouched |= members
@@ -105,7 +107,7 @@ def without_quorum(peers: Sequence[tuple[float, Sequence[Formation]]], nodeid: i
     return reached
 
 
-def _vouched(history: Sequence[tuple[float, Formation]], age: float) -> frozenset[int]:
+def _certain_members(history: Sequence[tuple[float, Formation]], age: float) -> frozenset[int]:
     """Return the nodes that were certainly with a peer from *age* seconds ago until its next membership.
 
     The result is empty if *age* is before the start of the peer's history.

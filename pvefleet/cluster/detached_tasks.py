@@ -17,12 +17,14 @@ def _tasks(facts: ClusterFacts, node: str) -> tuple[DetachedTask, ...] | None:
     return observation.value if observation else None
 
 
-def idle(facts: ClusterFacts, *, node: str, task: str) -> Verdict:
+def is_not_running(facts: ClusterFacts, *, node: str, task: str) -> Verdict:
     """Check that the task is known not to be running."""
     if _tasks(facts, node) is None:
         return unmet(f"the background tasks on {node} could not be read")
     found = task_on(facts, node=node, task=task)
-    return unmet(f"an earlier attempt is still running on {node}: {found.said}") if found and found.runs else MET
+    return (
+        unmet(f"an earlier attempt is still running on {node}: {found.last_line}") if found and found.running else MET
+    )
 
 
 def not_failed(facts: ClusterFacts, *, node: str, task: str) -> Verdict:
@@ -30,16 +32,20 @@ def not_failed(facts: ClusterFacts, *, node: str, task: str) -> Verdict:
     found = task_on(facts, node=node, task=task)
     if found is None:
         return unmet(f"the state of background task {task} on {node} is unknown")
-    if found.runs:
-        return unmet(f"{node}: {found.said or 'the task is running, with no output yet'}")
+    if found.running:
+        return unmet(f"{node}: {found.last_line or 'the task is running, with no output yet'}")
     return failed_permanently(f"{node}: {found.failure}") if found.failure else MET
 
 
-def none_left(facts: ClusterFacts, *, node: str, task: str) -> Verdict:
+def queued_task_succeeded(facts: ClusterFacts, *, node: str, task: str) -> Verdict:
     """Check that a queued task has left no record, which means success. A failed task's record gives the reason."""
     if _tasks(facts, node) is None:
         return unmet(f"the background tasks on {node} could not be read")
     found = task_on(facts, node=node, task=task)
     if found is None:
         return MET
-    return failed_permanently(found.failure) if found.failure else unmet(found.said or f"the task is queued on {node}")
+    return (
+        failed_permanently(found.failure)
+        if found.failure
+        else unmet(found.last_line or f"the task is queued on {node}")
+    )

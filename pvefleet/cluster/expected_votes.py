@@ -6,74 +6,74 @@ from collections.abc import Iterator, Sequence
 
 from parsers.corosync_quorumtool import QuorumStatus
 from pvefleet.cluster import cluster_health, votes
-from pvefleet.cluster.membership import conf_of_record, membership
-from pvefleet.cluster.qdevice import device_votes
+from pvefleet.cluster.membership import membership, newest_corosync_conf
+from pvefleet.cluster.qdevice import configured_qdevice_votes
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.expected import (
-    AWAY_NODE_NOT_LOOKED_FOR,
-    MEMBERS_SEEN_DIFFERENTLY,
-    MEMBERS_UNKNOWN,
-    NO_NODE_AWAY,
-    POSSIBLE_VOTES,
+    EXPECTED_VOTES_RANGE,
+    MEMBERSHIP_UNKNOWN,
+    MEMBERSHIPS_DIFFER,
+    NO_NODE_OFFLINE,
+    OFFLINE_NODE_NOT_CHECKED,
 )
 
 
-def present(facts: ClusterFacts) -> tuple[str, ...]:
+def online_nodes(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the members of the main partition, by their names in hosts.toml."""
     members = membership(facts)
     return tuple(members.name_of(nodeid) for nodeid in sorted(members.main.members)) if members.main else ()
 
 
-def absent(facts: ClusterFacts) -> tuple[str, ...]:
+def offline_nodes(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the nodes in the nodelist that are not members of the main partition."""
-    online = set(present(facts))
+    online = set(online_nodes(facts))
     return tuple(peer.name for peer in membership(facts).peers if peer.name not in online)
 
 
-def view(facts: ClusterFacts) -> QuorumStatus | None:
+def main_quorum_status(facts: ClusterFacts) -> QuorumStatus | None:
     """Return the quorum status that the first node of the main partition reports."""
     members = membership(facts)
     viewers = members.main.viewers if members.main else ()
     return next((node.quorum.value for node in facts.responding_nodes if node.name in viewers), None)
 
 
-def expected_findings(facts: ClusterFacts, wanted: int) -> Iterator[Finding]:
+def expected_votes_findings(facts: ClusterFacts, wanted: int) -> Iterator[Finding]:
     """Yield the pre-check findings for setting expected votes to *wanted*. Requires evidence for each offline node."""
     subject = facts.cluster or "cluster"
-    status = view(facts)
+    status = main_quorum_status(facts)
     if status is None:
-        yield MEMBERS_UNKNOWN.finding(subject, "the corosync membership could not be read on any node")
+        yield MEMBERSHIP_UNKNOWN.finding(subject, "the corosync membership could not be read on any node")
         return
     if len(membership(facts).partitions) > 1:
-        yield MEMBERS_SEEN_DIFFERENTLY.finding(subject, "the reachable nodes report different corosync memberships")
+        yield MEMBERSHIPS_DIFFER.finding(subject, "the reachable nodes report different corosync memberships")
     proofs = {proof.node: proof for proof in facts.proofs}
-    for name in absent(facts):
+    for name in offline_nodes(facts):
         proof = proofs.get(name)
         if proof is None:
-            yield AWAY_NODE_NOT_LOOKED_FOR.finding(name, f"{name} is offline and was not checked for signs of life")
+            yield OFFLINE_NODE_NOT_CHECKED.finding(name, f"{name} is offline and was not checked for signs of life")
         elif not proof.suffices:
             yield from proof.findings
-    if not absent(facts):
-        yield NO_NODE_AWAY.finding(subject, "all nodes are online, so there is no reason to lower expected votes")
-    out_of_range = tuple(votes.expected_findings(status, wanted, subject))
+    if not offline_nodes(facts):
+        yield NO_NODE_OFFLINE.finding(subject, "all nodes are online, so there is no reason to lower expected votes")
+    out_of_range = tuple(votes.expected_range_findings(status, wanted, subject))
     yield from out_of_range
     if not out_of_range:
         valid = votes.expected_range(status, configured_votes(facts))
         message = f"expected votes will be set to {wanted} (valid range: {valid.lowest} to {valid.highest})"
-        yield POSSIBLE_VOTES.finding(subject, message, valid.explained())
+        yield EXPECTED_VOTES_RANGE.finding(subject, message, valid.explained())
 
 
-def members_are(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
+def has_exact_members(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
     """Check that the members of the main partition are still exactly *names*."""
-    current = present(facts)
+    current = online_nodes(facts)
     if set(current) == set(names):
         return MET
     return unmet(f"the corosync membership has changed and is now {', '.join(current) or 'empty'}")
 
 
-def absent_proven(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
+def are_confirmed_down(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
     """Check that every node in *names* is still confirmed down."""
     proofs = {proof.node: proof for proof in facts.proofs}
     for name in names:
@@ -84,7 +84,7 @@ def absent_proven(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
     return MET
 
 
-def expects(facts: ClusterFacts, *, votes: int, names: Sequence[str]) -> Verdict:
+def has_expected_votes(facts: ClusterFacts, *, votes: int, names: Sequence[str]) -> Verdict:
     """Check that every node in *names* reports *votes* as its expected votes."""
     views = {node.name: node.quorum.value for node in facts.nodes}
     for name in names:
@@ -96,13 +96,13 @@ def expects(facts: ClusterFacts, *, votes: int, names: Sequence[str]) -> Verdict
     return MET
 
 
-def dropped(facts: ClusterFacts, *, votes: int) -> bool:
+def were_expected_votes_reset(facts: ClusterFacts, *, votes: int) -> bool:
     """Return whether corosync's expected votes differ from the *votes* that were set. False if that is unknown."""
-    status = view(facts)
+    status = main_quorum_status(facts)
     return status is not None and status.expected_votes != votes
 
 
-def quorate(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
+def are_nodes_quorate(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
     """Check that every node in *names* is quorate."""
     views = {node.name: node.quorum.value for node in facts.nodes}
     for name in names:
@@ -114,17 +114,17 @@ def quorate(facts: ClusterFacts, *, names: Sequence[str]) -> Verdict:
     return MET
 
 
-def all_back(facts: ClusterFacts) -> Verdict:
+def all_nodes_online(facts: ClusterFacts) -> Verdict:
     """Check that every node in the nodelist is a member. Only then can restoring expected votes not cost quorum."""
-    offline = absent(facts)
+    offline = offline_nodes(facts)
     if offline:
         return unmet(f"restoring expected votes could cause a loss of quorum; still offline: {', '.join(offline)}")
-    return cluster_health.everyone_read(facts)
+    return cluster_health.all_nodes_responded(facts)
 
 
 def configured_votes(facts: ClusterFacts) -> int | None:
     """Return the votes of all nodes and the QDevice in the newest corosync.conf, or None if no copy was read."""
-    record = conf_of_record(facts)
+    record = newest_corosync_conf(facts)
     if record is None:
         return None
-    return sum(peer.votes for peer in membership(facts).peers) + (device_votes(record.conf) or 0)
+    return sum(peer.votes for peer in membership(facts).peers) + (configured_qdevice_votes(record.conf) or 0)

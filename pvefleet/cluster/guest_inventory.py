@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from parsers.guest_conf import GuestConf
-from pvefleet.cluster.standing_checks import Standing
-from pvefleet.cluster.status import GuestState
+from pvefleet.cluster.node_standing import Standing
+from pvefleet.cluster.status_report import GuestState
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,10 +21,10 @@ class Guest:
         conf: the guest's configuration; None if it was not read or could not be parsed.
         problem: the parse error of the configuration; empty if it was parsed or if there was none to read.
         config_from: the node from which the configuration was read; empty if it was not read.
-        looked_for: if there is no configuration, whether its directory was read and the file was missing.
+        config_missing: if there is no configuration, whether its directory was read and the file was missing.
         pool: empty if the guest is in no pool, None if that is unknown.
         ha_managed: whether the guest is an HA resource; None if that is unknown.
-        at_work: whether a task is running on the guest; None if the owner's tasks were not read.
+        has_running_task: whether a task is running on the guest; None if the owner's tasks were not read.
         owner_down: whether the owner is missing from the membership of every responding node.
         outside: the owner's relation to the cluster if the owner is outside it; None for a guest on a member.
     """
@@ -38,10 +38,10 @@ class Guest:
     conf: GuestConf | None
     problem: str
     config_from: str
-    looked_for: bool
+    config_missing: bool
     pool: str | None
     ha_managed: bool | None
-    at_work: bool | None
+    has_running_task: bool | None
     owner_down: bool
     outside: Standing | None = None
 
@@ -56,29 +56,29 @@ class Dispute:
     """A guest about which the nodes disagree.
 
     Attributes:
-        apart: whether the nodes that disagree are in different partitions. If not, the guest may simply have changed
+        across_partitions: whether the nodes that disagree are in different partitions. If not, the guest may simply have changed
             during the poll.
         views: one line per node, with its name and what it reports.
     """
 
     vmid: int
-    apart: bool
+    across_partitions: bool
     views: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
-class OutsideMachine:
+class OutsideHost:
     """A host outside the cluster, with its own guests.
 
     Attributes:
-        own: the host's full inventory. It includes guests of the cluster that were left behind when it was removed.
-        apart: the host's guests, without the cluster's guests that run there.
+        inventory: the host's full inventory. It includes guests of the cluster that were left behind when it was removed.
+        own_guests: the host's guests, without the cluster's guests that run there.
     """
 
     name: str
     standing: Standing
-    own: GuestInventory
-    apart: tuple[Guest, ...]
+    inventory: GuestInventory
+    own_guests: tuple[Guest, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,18 +88,18 @@ class GuestInventory:
     Attributes:
         known: whether at least one node reported the guest list.
         pools: all pools; None if no node reported them.
-        owners: guests whose owner is disputed.
-        copies: guests whose configuration differs between nodes.
-        twice: guests that run on several nodes, each with those nodes.
-        ghosts: guests that run on a node that does not own their configuration or is outside the cluster, each with
+        owner_disputes: guests whose owner is disputed.
+        config_disputes: guests whose configuration differs between nodes.
+        running_twice: guests that run on several nodes, each with those nodes.
+        running_unowned: guests that run on a node that does not own their configuration or is outside the cluster, each with
             that node.
     """
 
     guests: tuple[Guest, ...]
     known: bool
     pools: tuple[str, ...] | None
-    owners: tuple[Dispute, ...]
-    copies: tuple[Dispute, ...]
-    twice: tuple[tuple[int, tuple[str, ...]], ...]
-    ghosts: tuple[tuple[int, str], ...]
-    machines: tuple[OutsideMachine, ...] = ()
+    owner_disputes: tuple[Dispute, ...]
+    config_disputes: tuple[Dispute, ...]
+    running_twice: tuple[tuple[int, tuple[str, ...]], ...]
+    running_unowned: tuple[tuple[int, str], ...]
+    outside_hosts: tuple[OutsideHost, ...] = ()

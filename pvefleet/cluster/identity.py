@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pvefleet.cluster.config import config_findings
+from pvefleet.cluster.config_consistency import config_findings
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.node_health import node_findings
 from pvefleet.core.errors import NodeUnfit
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.config import MEMBER_NOT_IN_INVENTORY, NODE_OF_ANOTHER_CLUSTER
-from pvefleet.findings.node import ANOTHER_MACHINE
+from pvefleet.findings.node import HOSTNAME_MISMATCH
 
-CODES = frozenset({ANOTHER_MACHINE, NODE_OF_ANOTHER_CLUSTER, MEMBER_NOT_IN_INVENTORY})
+IDENTITY_CODES = frozenset({HOSTNAME_MISMATCH, NODE_OF_ANOTHER_CLUSTER, MEMBER_NOT_IN_INVENTORY})
 """The findings for a host with another name, a node of another cluster, and a member missing from hosts.toml."""
 
 
@@ -21,11 +21,11 @@ def identity_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield the findings which show that the nodes or the cluster are not the ones that hosts.toml names."""
     members = membership(facts)
     for finding in (*node_findings(facts), *config_findings(facts, members)):
-        if finding.code in CODES:
+        if finding.code in IDENTITY_CODES:
             yield finding
 
 
-def require_known(facts: ClusterFacts) -> None:
+def require_matching_identity(facts: ClusterFacts) -> None:
     """Raise NodeUnfit for a node whose identity does not match hosts.toml, provided that some other node's does."""
     responding = {node.name for node in facts.responding_nodes}
     wrong = {finding.subject: finding for finding in identity_findings(facts) if finding.subject in responding}

@@ -6,16 +6,16 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
 from pvefleet.cluster.membership import Membership, Peer
-from pvefleet.cluster.status import LinkRow, LinkState
+from pvefleet.cluster.status_report import LinkRow, LinkState
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.health import LinkDrop, LinkTrouble
 from pvefleet.findings.links import LINK_DOWN
 
-_Down = dict[frozenset[str], list[LinkRow]]
+_DownLinks = dict[frozenset[str], list[LinkRow]]
 """Maps a pair of nodes to the directions in which their link is reported as down."""
 
-_DOUBT = 5.0
+_RESTART_TOLERANCE_SECONDS = 5.0
 """Tolerance in seconds for clock skew and for the time from the start of corosync until it first answers its peers."""
 
 
@@ -27,11 +27,11 @@ def link_rows(facts: ClusterFacts, membership: Membership) -> tuple[LinkRow, ...
         node = by_name.get(source.name)
         for target in membership.peers:
             if target.nodeid != source.nodeid:
-                rows += [_row(node, source, target, number) for number, _ in source.addresses]
+                rows += [_link_row(node, source, target, number) for number, _ in source.addresses]
     return tuple(sorted(rows, key=lambda row: row.link))
 
 
-def _row(node: NodeFacts | None, source: Peer, target: Peer, number: int) -> LinkRow:
+def _link_row(node: NodeFacts | None, source: Peer, target: Peer, number: int) -> LinkRow:
     return LinkRow(
         link=number,
         source=source.name,
@@ -68,7 +68,7 @@ def link_findings(membership: Membership, rows: tuple[LinkRow, ...]) -> Iterator
     pair of nodes. Links to an offline node are not reported, because that node has its own finding.
     """
     members = {name: part.members for part in membership.partitions for name in part.viewers}
-    down: dict[int, _Down] = defaultdict(lambda: defaultdict(list))
+    down: dict[int, _DownLinks] = defaultdict(lambda: defaultdict(list))
     pairs: dict[int, set[frozenset[str]]] = defaultdict(set)
     for row in rows:
         target = membership.by_name(row.target)
@@ -79,10 +79,10 @@ def link_findings(membership: Membership, rows: tuple[LinkRow, ...]) -> Iterator
         if row.state is LinkState.DOWN:
             down[row.link][pair].append(row)
     for number in sorted(down):
-        yield from _one_link(number, dict(down[number]), pairs[number])
+        yield from _findings_for_link(number, dict(down[number]), pairs[number])
 
 
-def _one_link(number: int, down: _Down, pairs: set[frozenset[str]]) -> Iterator[Finding]:
+def _findings_for_link(number: int, down: _DownLinks, pairs: set[frozenset[str]]) -> Iterator[Finding]:
     remaining = dict(down)
     names = sorted({name for pair in pairs for name in pair})
     if len(names) > 1 and set(remaining) == pairs and len(pairs) > 1:
@@ -90,22 +90,22 @@ def _one_link(number: int, down: _Down, pairs: set[frozenset[str]]) -> Iterator[
             f"reported down by {', '.join(sorted({row.source for rows in remaining.values() for row in rows}))}"
         ]
         message = f"corosync link {number} is down between all nodes"
-        yield _down(f"link{number}", message, evidence, remaining)
+        yield _link_down_finding(f"link{number}", message, evidence, remaining)
         return
     for name in names:
         node_pairs = {pair for pair in pairs if name in pair}
         if len(node_pairs) > 1 and node_pairs <= set(remaining):
             lost = {pair: remaining.pop(pair) for pair in node_pairs}
             message = f"corosync link {number} is down between {name} and all other nodes"
-            yield _down(f"{name}/link{number}", message, _summary(name, number, lost), lost)
+            yield _link_down_finding(f"{name}/link{number}", message, _down_evidence(name, number, lost), lost)
     for pair in sorted(remaining, key=sorted):
         first, second = sorted(pair)
         message = f"corosync link {number} between {first} and {second} is down"
         evidence = [f"{row.source} reports the link to {row.target} as down" for row in remaining[pair]]
-        yield _down(f"{first}-{second}/link{number}", message, evidence, {pair: remaining[pair]})
+        yield _link_down_finding(f"{first}-{second}/link{number}", message, evidence, {pair: remaining[pair]})
 
 
-def _down(subject: str, message: str, evidence: Sequence[str], down: _Down) -> Finding:
+def _link_down_finding(subject: str, message: str, evidence: Sequence[str], down: _DownLinks) -> Finding:
     """Return a link-down finding whose fix pings one of the failed directions to test the network."""
     row = min((row for rows in down.values() for row in rows), key=lambda row: (row.source, row.target))
     return LINK_DOWN.finding(
@@ -113,7 +113,7 @@ def _down(subject: str, message: str, evidence: Sequence[str], down: _Down) -> F
     )
 
 
-def _summary(name: str, number: int, lost: _Down) -> list[str]:
+def _down_evidence(name: str, number: int, lost: _DownLinks) -> list[str]:
     """Return up to two lines of evidence that link *number* of *name* is down: from the node and from its peers."""
     rows = [row for directions in lost.values() for row in directions]
     own = sorted(row.target for row in rows if row.source == name)
@@ -122,7 +122,7 @@ def _summary(name: str, number: int, lost: _Down) -> list[str]:
     return lines + ([f"reported down by {', '.join(others)}"] if others else [])
 
 
-def flaps(
+def count_link_flaps(
     facts: ClusterFacts, node: NodeFacts, trouble: LinkTrouble, membership: Membership
 ) -> Counter[tuple[int, int]]:
     """Count how often *node* lost each link within the last hour, by peer node ID and link number.
@@ -133,24 +133,29 @@ def flaps(
     by_name = {other.name: other for other in facts.responding_nodes}
     lost: Counter[tuple[int, int]] = Counter()
     for drop in trouble.drops:
-        still_down = drop.back is None and link_state(node, drop.peer, drop.link) is LinkState.DOWN
-        if not still_down and not _went_with(drop, _offset(node), _starts(by_name.get(membership.name_of(drop.peer)))):
+        still_down = drop.recovered_at is None and link_state(node, drop.peer, drop.link) is LinkState.DOWN
+        if not still_down and not _is_due_to_peer_restart(
+            drop, _clock_offset(node), _corosync_start_times(by_name.get(membership.name_of(drop.peer)))
+        ):
             lost[drop.peer, drop.link] += 1
     return lost
 
 
-def _went_with(drop: LinkDrop, offset: float, starts: Sequence[float]) -> bool:
+def _is_due_to_peer_restart(drop: LinkDrop, offset: float, starts: Sequence[float]) -> bool:
     if drop.at is None:
         return False
-    since, until = drop.at - offset - _DOUBT, float("inf") if drop.back is None else drop.back - offset + _DOUBT
+    since, until = (
+        drop.at - offset - _RESTART_TOLERANCE_SECONDS,
+        float("inf") if drop.recovered_at is None else drop.recovered_at - offset + _RESTART_TOLERANCE_SECONDS,
+    )
     return any(since <= start <= until for start in starts)
 
 
-def _starts(node: NodeFacts | None) -> tuple[float, ...]:
+def _corosync_start_times(node: NodeFacts | None) -> tuple[float, ...]:
     """Return the times at which corosync was started on *node*, converted to the local clock."""
     trouble = node.health.trouble.value if node and node.health else None
-    return tuple(start - _offset(node) for start in trouble.starts) if node and trouble else ()
+    return tuple(start - _clock_offset(node) for start in trouble.starts) if node and trouble else ()
 
 
-def _offset(node: NodeFacts) -> float:
+def _clock_offset(node: NodeFacts) -> float:
     return node.machine.value.clock_offset if node.machine.value else 0.0

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.core.fingerprint import in_another
+from pvefleet.core.fingerprint import is_in_another_cluster
 from pvefleet.facts.cluster_facts import ClusterFacts, ConfFile, NodeFacts
 from pvefleet.facts.observation import ProblemKind
 
@@ -86,7 +86,7 @@ class Membership:
 
 
 @cached_per_facts
-def conf_of_record(facts: ClusterFacts) -> ConfFile | None:
+def newest_corosync_conf(facts: ClusterFacts) -> ConfFile | None:
     """Return the newest copy of corosync.conf that was read.
 
     A copy from the cluster that hosts.toml names ranks above one from a foreign cluster. Then the higher version wins.
@@ -95,7 +95,7 @@ def conf_of_record(facts: ClusterFacts) -> ConfFile | None:
     ranked: list[tuple[bool, int, bool, bool, ConfFile]] = []
     cluster = facts.fingerprint
     for node in facts.responding_nodes:
-        foreign = in_another(node.fingerprint, cluster)
+        foreign = is_in_another_cluster(node.fingerprint, cluster)
         quorate = bool(node.quorum.value and node.quorum.value.quorate)
         for seen, in_etc_pve in ((node.conf_cluster_file, True), (node.conf_running_file, False)):
             if seen.value is not None:
@@ -108,7 +108,7 @@ def conf_of_record(facts: ClusterFacts) -> ConfFile | None:
 @cached_per_facts
 def membership(facts: ClusterFacts) -> Membership:
     """Return the nodelist of the newest corosync.conf and the partitions that the responding nodes report."""
-    record = conf_of_record(facts)
+    record = newest_corosync_conf(facts)
     aliases = {node.pve_name: node.name for node in facts.nodes}
     peers = []
     for node in record.conf.nodes if record else ():
@@ -138,10 +138,12 @@ def was_removed(node: NodeFacts, record: ConfFile | None) -> bool:
     if own is None or record is None or own.conf.cluster_name != record.conf.cluster_name:
         return False
     # Compare digests first: the files are nearly always identical, and scanning the nodelists of 32 nodes takes 30 ms.
-    return own.digest != record.digest and node.pve_name in _names(own) and node.pve_name not in _names(record)
+    return (
+        own.digest != record.digest and node.pve_name in _node_names(own) and node.pve_name not in _node_names(record)
+    )
 
 
-def _names(file: ConfFile) -> set[str | None]:
+def _node_names(file: ConfFile) -> set[str | None]:
     return {node.name for node in file.conf.nodes}
 
 

@@ -6,35 +6,37 @@ from collections.abc import Collection, Iterable, Iterator
 from typing import Any
 
 from pvefleet.cluster.membership import in_no_cluster
-from pvefleet.cluster.overload import is_starved, overload_findings
+from pvefleet.cluster.overload import is_unread_due_to_load, overload_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.node_name import node_name
-from pvefleet.core.versions import oldest
+from pvefleet.core.versions import node_with_oldest_version
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import NOT_KEPT, Problem, ProblemKind, Seen
-from pvefleet.findings.health import CLOCK_OFF, PVE_VERSIONS_DIFFER
-from pvefleet.findings.node import ANOTHER_MACHINE
-from pvefleet.findings.output import OUTPUT_NOT_UNDERSTOOD, SOURCE_NOT_KEPT, SOURCE_SILENT
-from pvefleet.findings.pmxcfs import PMXCFS_APART, PMXCFS_HANGS, PMXCFS_NOT_RUNNING, PMXCFS_READ_ONLY
+from pvefleet.findings.health import CLOCK_OUT_OF_SYNC, PVE_VERSIONS_DIFFER
+from pvefleet.findings.node import HOSTNAME_MISMATCH
+from pvefleet.findings.output import OUTPUT_UNPARSABLE, SOURCE_NOT_RECORDED, SOURCE_UNREAD
+from pvefleet.findings.pmxcfs import PMXCFS_DISCONNECTED, PMXCFS_HANGS, PMXCFS_NOT_RUNNING, PMXCFS_READ_ONLY
 
 
 def node_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield the findings about each responding node, and a finding if their Proxmox VE versions differ."""
     for node in facts.responding_nodes:
         yield from overload_findings(node)
-        yield from _pmxcfs(node)
-        yield from _machine(facts, node)
-        yield from _sources(node)
+        yield from _pmxcfs_findings(node)
+        yield from _hostname_and_clock_findings(facts, node)
+        yield from _source_findings(node)
     versions = {node.name: node.version.value.version for node in facts.responding_nodes if node.version.value}
     if len(set(versions.values())) > 1:
         evidence = [f"{name} {version}" for name, version in versions.items()]
         message = "the nodes run different versions of Proxmox VE"
-        yield PVE_VERSIONS_DIFFER.finding(facts.cluster or "cluster", message, evidence, node=oldest(versions))
+        yield PVE_VERSIONS_DIFFER.finding(
+            facts.cluster or "cluster", message, evidence, node=node_with_oldest_version(versions)
+        )
 
 
-def _pmxcfs(node: NodeFacts) -> Iterator[Finding]:
+def _pmxcfs_findings(node: NodeFacts) -> Iterator[Finding]:
     state = node.pmxcfs
-    if state.kind is ProblemKind.TIMED_OUT and not is_starved(node, state):
+    if state.kind is ProblemKind.TIMED_OUT and not is_unread_due_to_load(node, state):
         yield PMXCFS_HANGS.finding(node.name, f"pmxcfs on {node.name} is unresponsive", ["reading /etc/pve timed out"])
     elif state.value and not state.value.mounted:
         message = f"pmxcfs is not running on {node.name}"
@@ -43,24 +45,24 @@ def _pmxcfs(node: NodeFacts) -> Iterator[Finding]:
         yield PMXCFS_READ_ONLY.finding(node.name, f"/etc/pve on {node.name} is read-only although the node is quorate")
 
 
-def _machine(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
+def _hostname_and_clock_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
     machine = node.machine.value
     if machine is None:
         return
     if not facts.here and node_name(machine.hostname) != node.pve_name:
-        yield _called_otherwise(node, machine.hostname)
-    if abs(machine.clock_offset) - machine.clock_doubt > facts.clock_limit:
-        yield CLOCK_OFF.finding(
+        yield _wrong_hostname_finding(node, machine.hostname)
+    if abs(machine.clock_offset) - machine.clock_uncertainty > facts.clock_limit:
+        yield CLOCK_OUT_OF_SYNC.finding(
             node.name,
             f"the clock on {node.name} is off by {machine.clock_offset:+.1f} s",
-            [f"measured over one SSH round trip, accurate to within {machine.clock_doubt:.1f} s"],
+            [f"measured over one SSH round trip, accurate to within {machine.clock_uncertainty:.1f} s"],
         )
 
 
 _CHECK_AGAIN = "Then check again: `pvefleet -H {subject} cluster.nodes`"
 
 
-def _called_otherwise(node: NodeFacts, host_name: str) -> Finding:
+def _wrong_hostname_finding(node: NodeFacts, host_name: str) -> Finding:
     """Return the finding that the hostname differs from hosts.toml. The node's nodelist shows which one is wrong."""
     file, actual_name = node.conf_running_file.value or node.conf_cluster_file.value, node_name(host_name)
     members = {entry.name for entry in file.conf.nodes} if file else set()
@@ -77,10 +79,10 @@ def _called_otherwise(node: NodeFacts, host_name: str) -> Finding:
         case _:
             fix = ""
     message = f"the host at the address of {node.name} reports the hostname {host_name}"
-    return ANOTHER_MACHINE.finding(node.name, message, fix=fix, own=actual_name, name=node.pve_name)
+    return HOSTNAME_MISMATCH.finding(node.name, message, fix=fix, own=actual_name, name=node.pve_name)
 
 
-def _sources(node: NodeFacts) -> Iterator[Finding]:
+def _source_findings(node: NodeFacts) -> Iterator[Finding]:
     """Yield a finding for each source that could not be read, unless a finding about its daemon explains that."""
     # A failed probe, for example of the stale mount of a crashed pmxcfs, has no finding of its own.
     explained = set() if node.pmxcfs.kind is ProblemKind.FAILED else {node.pmxcfs.source}
@@ -91,11 +93,13 @@ def _sources(node: NodeFacts) -> Iterator[Finding]:
         explained.add(node.qdevice.source)
     if in_no_cluster(node):
         explained |= {node.conf_cluster_file.source, node.conf_running_file.source}
-    observations = (value for value in node.parts() if isinstance(value, Seen) and not is_starved(node, value))
-    yield from unanswered(node, observations, explained)
+    observations = (
+        value for value in node.parts() if isinstance(value, Seen) and not is_unread_due_to_load(node, value)
+    )
+    yield from unread_source_findings(node, observations, explained)
 
 
-def unanswered(
+def unread_source_findings(
     node: NodeFacts, observations: Iterable[Seen[Any]], explained: Collection[str] = ()
 ) -> Iterator[Finding]:
     """Yield a finding for each source that could not be read or parsed.
@@ -111,31 +115,31 @@ def unanswered(
         if problem is None or (seen.source, problem) in reported:
             continue
         reported.add((seen.source, problem))
-        if is_starved(node, seen):
+        if is_unread_due_to_load(node, seen):
             starved = True
         elif problem.kind is ProblemKind.NOT_UNDERSTOOD:
             message = f"the output of {seen.source} on {node.name} could not be parsed"
-            yield OUTPUT_NOT_UNDERSTOOD.finding(node.name, message, [problem.message])
+            yield OUTPUT_UNPARSABLE.finding(node.name, message, [problem.message])
         elif problem.message == NOT_KEPT:
             message = "the saved file does not contain all the data that this report needs"
-            yield SOURCE_NOT_KEPT.finding("file", message, [seen.source])
+            yield SOURCE_NOT_RECORDED.finding("file", message, [seen.source])
         elif problem.kind is not ProblemKind.SKIPPED and seen.source not in explained:
-            yield SOURCE_SILENT.finding(node.name, f"could not read {seen.source} on {node.name}: {problem.message}")
+            yield SOURCE_UNREAD.finding(node.name, f"could not read {seen.source} on {node.name}: {problem.message}")
     if starved:
         yield from overload_findings(node)
 
 
-def connection_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def pmxcfs_connection_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding for each node that is a corosync member but is offline for the pmxcfs of other nodes.
 
     Only quorate nodes count as observers, because only they keep /etc/pve/.members up to date. Only nodes whose own
     pmxcfs responds are checked. If two nodes miss each other, only the one that more nodes miss is reported.
     """
-    views = {node.name: node for node in facts.responding_nodes if _tells(node)}
+    views = {node.name: node for node in facts.responding_nodes if _has_current_member_list(node)}
     missed = {
-        node.name: [name for name in views if _misses(views[name], node)]
+        node.name: [name for name in views if _lists_as_offline(views[name], node)]
         for node in facts.responding_nodes
-        if _alive(node)
+        if _is_pmxcfs_responding(node)
     }
     reported: set[str] = set()
     for name, missed_by in sorted(missed.items(), key=lambda item: -len(item[1])):
@@ -144,18 +148,18 @@ def connection_findings(facts: ClusterFacts) -> Iterator[Finding]:
             reported.add(name)
             message = f"pmxcfs on {name} is disconnected from pmxcfs on {', '.join(others)}"
             evidence = [f"{viewer}: /etc/pve/.members lists {name} as offline" for viewer in others]
-            yield PMXCFS_APART.finding(name, message, evidence)
+            yield PMXCFS_DISCONNECTED.finding(name, message, evidence)
 
 
-def _alive(node: NodeFacts) -> bool:
+def _is_pmxcfs_responding(node: NodeFacts) -> bool:
     return bool(node.pmxcfs.value and node.pmxcfs.value.mounted and node.quorum.value)
 
 
-def _tells(node: NodeFacts) -> bool:
-    return bool(_alive(node) and node.quorum.value and node.quorum.value.quorate and node.members.value)
+def _has_current_member_list(node: NodeFacts) -> bool:
+    return bool(_is_pmxcfs_responding(node) and node.quorum.value and node.quorum.value.quorate and node.members.value)
 
 
-def _misses(viewer: NodeFacts, node: NodeFacts) -> bool:
+def _lists_as_offline(viewer: NodeFacts, node: NodeFacts) -> bool:
     """Return whether *node* is offline for the viewer's pmxcfs although it is a member for the viewer's corosync."""
     quorum, own = viewer.quorum.value, node.quorum.value
     if viewer.members.value is None or quorum is None or own is None:

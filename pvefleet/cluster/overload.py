@@ -10,28 +10,28 @@ from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.load import Load
 from pvefleet.facts.observation import ProblemKind, Seen, observations_in
-from pvefleet.findings.certificates import NO_CERTIFICATE_SERVED, OTHER_CERTIFICATE_SERVED
-from pvefleet.findings.ha import HA_AGENT_LOST_LOCK
+from pvefleet.findings.certificates import NO_CERTIFICATE_SERVED, SERVED_CERTIFICATE_DIFFERS
+from pvefleet.findings.ha import LRM_LOST_LOCK
 from pvefleet.findings.node import NODE_OVERLOADED
-from pvefleet.findings.pmxcfs import PMXCFS_APART, PMXCFS_READ_ONLY
+from pvefleet.findings.pmxcfs import PMXCFS_DISCONNECTED, PMXCFS_READ_ONLY
 from pvefleet.findings.quorum import QDEVICE_NOT_CONNECTED
 from pvefleet.findings.replication import JOBS_DIFFER
 
-_ADVISE_A_RESTART = frozenset(
+_FIXED_BY_RESTART = frozenset(
     {
-        PMXCFS_APART,
+        PMXCFS_DISCONNECTED,
         PMXCFS_READ_ONLY,
-        HA_AGENT_LOST_LOCK,
+        LRM_LOST_LOCK,
         JOBS_DIFFER,
         QDEVICE_NOT_CONNECTED,
         NO_CERTIFICATE_SERVED,
-        OTHER_CERTIFICATE_SERVED,
+        SERVED_CERTIFICATE_DIFFERS,
     }
 )
 """Faults that are reported on an overloaded node too, but whose usual fix restarts a cluster service."""
 
 
-def is_starved(node: NodeFacts, seen: Seen[Any]) -> bool:
+def is_unread_due_to_load(node: NodeFacts, seen: Seen[Any]) -> bool:
     """Check that *seen* is unknown because *node* is overloaded: it timed out, or the probe of /etc/pve did."""
     kind = node.pmxcfs.kind if seen.kind is ProblemKind.SKIPPED else seen.kind
     return kind is ProblemKind.TIMED_OUT and node.load is not None and node.load.is_overloaded
@@ -47,7 +47,7 @@ def overload_findings(node: NodeFacts) -> Iterator[Finding]:
     unread = dict.fromkeys(seen.source for seen in observations_in(node) if seen.kind is ProblemKind.TIMED_OUT)
     if not unread:
         return
-    evidence = [_describe(node.load), *(f"timed out: {source}" for source in unread)]
+    evidence = [_describe_load(node.load), *(f"timed out: {source}" for source in unread)]
     if node.pmxcfs.kind is ProblemKind.TIMED_OUT:
         evidence.insert(1, "skipped: all commands and files that need /etc/pve")
     yield NODE_OVERLOADED.finding(node.name, f"{node.name} is overloaded and could not be read completely", evidence)
@@ -65,14 +65,14 @@ def adjust_for_overload(facts: ClusterFacts, findings: Iterable[Finding]) -> Ite
             continue
         # The subject of JOBS_DIFFER is the cluster, and any overloaded node may be the one that lags.
         nodes = [name for name in overloaded if finding.code == JOBS_DIFFER or name == finding.subject]
-        if nodes and finding.code in _ADVISE_A_RESTART:
+        if nodes and finding.code in _FIXED_BY_RESTART:
             overload = NODE_OVERLOADED.finding(nodes[0], finding.message)
             yield replace(finding, fix=overload.fix, commands=overload.commands)
         else:
             yield finding
 
 
-def _describe(load: Load) -> str:
+def _describe_load(load: Load) -> str:
     cpus = f"{load.cpus} CPU{'' if load.cpus == 1 else 's'}"
     parts = [f"load average {load.average:.1f}", f"{load.runnable} runnable tasks on {cpus}"]
     pressures = {"CPU": load.cpu_pressure, "memory": load.memory_pressure}

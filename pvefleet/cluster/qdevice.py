@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from parsers.corosync_conf import ConfQdevice, CorosyncConf
 from parsers.corosync_qdevice_tool import CONNECTED
-from pvefleet.cluster.membership import Membership, conf_of_record, membership
+from pvefleet.cluster.membership import Membership, membership, newest_corosync_conf
 from pvefleet.cluster.report import QdeviceNode, QdeviceRow
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
@@ -18,7 +18,7 @@ _NO_DAEMON = frozenset({ProblemKind.FAILED, ProblemKind.ABSENT})
 _NO_VOTE = "NV"
 
 
-def device_votes(conf: CorosyncConf) -> int | None:
+def configured_qdevice_votes(conf: CorosyncConf) -> int | None:
     """Return the votes of the configured QDevice: 0 if there is no QDevice, None if the file does not define them.
 
     With the lms algorithm, the QDevice has one vote less than the number of nodes. Proxmox VE does not write that down.
@@ -30,14 +30,14 @@ def device_votes(conf: CorosyncConf) -> int | None:
     return conf.qdevice.votes
 
 
-def fits(device: ConfQdevice, nodes: int) -> bool:
+def algorithm_suits_node_count(device: ConfQdevice, nodes: int) -> bool:
     """Return whether the QDevice's algorithm suits this number of *nodes*: ffsplit if it is even, lms if it is odd."""
     return (device.algorithm == "lms") == bool(nodes % 2)
 
 
 def qdevice_row(facts: ClusterFacts, members: Membership) -> QdeviceRow | None:
     """Return the QDevice state that the responding nodes report, or None if the newest corosync.conf has no QDevice."""
-    record = conf_of_record(facts)
+    record = newest_corosync_conf(facts)
     if record is None or record.conf.qdevice is None:
         return None
     answers = [(node.name, node.qdevice) for node in facts.responding_nodes if node.qdevice is not None]
@@ -46,7 +46,7 @@ def qdevice_row(facts: ClusterFacts, members: Membership) -> QdeviceRow | None:
     return QdeviceRow(
         host=hosts[0] if hosts else record.conf.qdevice.host or "",
         algorithm=record.conf.qdevice.algorithm or "",
-        votes=device_votes(record.conf),
+        votes=configured_qdevice_votes(record.conf),
         votes_cast=_votes_cast(facts, members),
         connected=connected,
         others=tuple(
@@ -93,7 +93,7 @@ def qdevice_findings(facts: ClusterFacts, members: Membership) -> Iterator[Findi
             yield QDEVICE_WITHOUT_VOTE.finding(node.name, message)
 
 
-def votes_everywhere(facts: ClusterFacts) -> Verdict:
+def is_qdevice_voting(facts: ClusterFacts) -> Verdict:
     """Check that the QDevice is connected on every node and casts all of its votes."""
     row = qdevice_row(facts, membership(facts))
     if row is None:

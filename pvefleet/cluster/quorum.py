@@ -5,32 +5,32 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from parsers.corosync_quorumtool import QuorumStatus
-from pvefleet.cluster.config import running_version
-from pvefleet.cluster.membership import Membership, Partition, conf_of_record, in_no_cluster
-from pvefleet.cluster.overload import is_starved, overload_findings
-from pvefleet.cluster.qdevice import device_votes
+from pvefleet.cluster.config_consistency import running_config_version
+from pvefleet.cluster.membership import Membership, Partition, in_no_cluster, newest_corosync_conf
+from pvefleet.cluster.overload import is_unread_due_to_load, overload_findings
+from pvefleet.cluster.qdevice import configured_qdevice_votes
 from pvefleet.cluster.report import QuorumRow
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.findings.config import NODE_WITHOUT_CLUSTER
 from pvefleet.findings.quorum import (
-    CLUSTER_SPLIT,
+    CLUSTER_PARTITIONED,
     COROSYNC_NOT_RUNNING,
-    COROSYNC_SILENT,
-    DIFFERENT_RINGS,
-    EXPECTED_VOTES_SET_BY_HAND,
+    COROSYNC_UNRESPONSIVE,
+    EXPECTED_VOTES_SET_MANUALLY,
     JUST_BOOTED,
     QUORUM_LOST,
+    RING_IDS_DIFFER,
 )
 
-_BOOTING = 120.0
+_BOOT_GRACE_SECONDS = 120.0
 """Seconds after a boot during which corosync may still be starting and joining the other nodes."""
 
 
 def quorum_row(facts: ClusterFacts, membership: Membership) -> QuorumRow:
     """Return the quorum state of the main partition. All values are None or empty if no node reported it."""
-    status = _view(facts, membership.main)
+    status = _quorum_status(facts, membership.main)
     if membership.main is None or status is None:
         return QuorumRow(None, None, None, None, None, (), None, ())
     return QuorumRow(
@@ -55,12 +55,14 @@ def corosync_findings(facts: ClusterFacts) -> Iterator[Finding]:
             # A standalone host is not a fault if it is the only node.
             if len(facts.nodes) > 1:
                 yield NODE_WITHOUT_CLUSTER.finding(node.name, f"{node.name} is not in a cluster")
-        elif problem.kind is not ProblemKind.NOT_UNDERSTOOD and _boots(node):
-            yield _coming(node)
-        elif is_starved(node, node.quorum):
+        elif problem.kind is not ProblemKind.NOT_UNDERSTOOD and _has_just_booted(node):
+            yield _just_booted_finding(node)
+        elif is_unread_due_to_load(node, node.quorum):
             yield from overload_findings(node)
         elif problem.kind is ProblemKind.TIMED_OUT:
-            yield COROSYNC_SILENT.finding(node.name, f"corosync on {node.name} is unresponsive", [problem.message])
+            yield COROSYNC_UNRESPONSIVE.finding(
+                node.name, f"corosync on {node.name} is unresponsive", [problem.message]
+            )
         elif problem.kind in (ProblemKind.FAILED, ProblemKind.ABSENT):
             yield COROSYNC_NOT_RUNNING.finding(node.name, f"corosync is not running on {node.name}", [problem.message])
 
@@ -70,86 +72,86 @@ def quorum_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
     subject = facts.cluster or facts.here or "cluster"
     parts = membership.partitions
     if parts and not any(part.quorate for part in parts):
-        evidence = [_describe(part, membership) for part in parts]
+        evidence = [_describe_partition(part, membership) for part in parts]
         # Corosync rejects a value for expected votes that is below the votes present.
-        status = _view(facts, membership.main)
+        status = _quorum_status(facts, membership.main)
         votes_present = max(1, status.total_votes) if status else 1
         yield QUORUM_LOST.finding(subject, "no reachable node is quorate", evidence, votes=votes_present)
     booting = _alone_since_boot(facts, parts)
     if any(part.quorate for part in parts):
-        yield from map(_coming, booting)
+        yield from map(_just_booted_finding, booting)
     separate = [part for part in parts if not set(part.viewers) <= {node.name for node in booting}]
     if len({part.members for part in separate}) > 1:
-        evidence = [_describe(part, membership) for part in separate]
-        yield CLUSTER_SPLIT.finding(subject, f"the cluster is split into {len(separate)} partitions", evidence)
-    yield from _rings(facts, membership, subject)
-    yield from _expected(facts, membership, subject)
+        evidence = [_describe_partition(part, membership) for part in separate]
+        yield CLUSTER_PARTITIONED.finding(subject, f"the cluster is split into {len(separate)} partitions", evidence)
+    yield from _ring_findings(facts, membership, subject)
+    yield from _expected_votes_findings(facts, membership, subject)
 
 
 def _alone_since_boot(facts: ClusterFacts, parts: tuple[Partition, ...]) -> list[NodeFacts]:
     """Return the nodes that have just booted and have not joined the other nodes yet."""
     alone = {name for part in parts if not part.quorate and len(part.members) == 1 for name in part.viewers}
-    return [node for node in facts.responding_nodes if node.name in alone and _boots(node)]
+    return [node for node in facts.responding_nodes if node.name in alone and _has_just_booted(node)]
 
 
-def _boots(node: NodeFacts) -> bool:
-    return node.machine.value is not None and node.machine.value.uptime < _BOOTING
+def _has_just_booted(node: NodeFacts) -> bool:
+    return node.machine.value is not None and node.machine.value.uptime < _BOOT_GRACE_SECONDS
 
 
-def _coming(node: NodeFacts) -> Finding:
+def _just_booted_finding(node: NodeFacts) -> Finding:
     uptime = node.machine.value.uptime if node.machine.value else 0
     return JUST_BOOTED.finding(node.name, f"{node.name} booted {uptime:.0f} s ago and is not a cluster member yet")
 
 
-def _rings(facts: ClusterFacts, membership: Membership, subject: str) -> Iterator[Finding]:
+def _ring_findings(facts: ClusterFacts, membership: Membership, subject: str) -> Iterator[Finding]:
     for part in membership.partitions:
         views = [(node.name, node.quorum.value) for node in facts.responding_nodes if node.name in part.viewers]
         rings = [(name, view.ring_id) for name, view in views if view]
         if len({ring for _, ring in rings}) > 1:
             evidence = [f"{name}: ring ID {ring}" for name, ring in rings]
             message = "nodes with the same corosync membership report different ring IDs"
-            yield DIFFERENT_RINGS.finding(subject, message, evidence, node=min(rings, key=_sequence)[0])
+            yield RING_IDS_DIFFER.finding(subject, message, evidence, node=min(rings, key=_ring_sort_key)[0])
 
 
-def _sequence(seen: tuple[str, str]) -> tuple[int, str]:
+def _ring_sort_key(node_and_ring: tuple[str, str]) -> tuple[int, str]:
     """Return a key that sorts ring IDs oldest first, by the hexadecimal sequence number after the dot."""
-    number = seen[1].rpartition(".")[2]
+    number = node_and_ring[1].rpartition(".")[2]
     return len(number), number
 
 
-def _expected(facts: ClusterFacts, membership: Membership, subject: str) -> Iterator[Finding]:
+def _expected_votes_findings(facts: ClusterFacts, membership: Membership, subject: str) -> Iterator[Finding]:
     """Yield a finding for each partition whose expected votes differ from the votes in corosync.conf.
 
     Two-node mode and a QDevice affect the sum. A partition that runs another config version cannot be compared.
     """
-    record = conf_of_record(facts)
+    record = newest_corosync_conf(facts)
     if record is None or not membership.peers:
         return
-    device = device_votes(record.conf)
+    device = configured_qdevice_votes(record.conf)
     if device is None:
         return
     configured = sum(peer.votes for peer in membership.peers) + device
     for part in membership.partitions:
-        status = _view(facts, part)
+        status = _quorum_status(facts, part)
         differs = status is not None and status.expected_votes != configured
-        if status and differs and not _runs_another(facts, part, record.conf.config_version):
+        if status and differs and not _runs_other_version(facts, part, record.conf.config_version):
             message = f"expected votes is {status.expected_votes}, but corosync.conf defines {configured} votes"
-            yield EXPECTED_VOTES_SET_BY_HAND.finding(subject, message, [f"reported by {', '.join(part.viewers)}"])
+            yield EXPECTED_VOTES_SET_MANUALLY.finding(subject, message, [f"reported by {', '.join(part.viewers)}"])
 
 
-def _runs_another(facts: ClusterFacts, part: Partition, version: int | None) -> bool:
+def _runs_other_version(facts: ClusterFacts, part: Partition, version: int | None) -> bool:
     running = {
-        running_version(node) for node in facts.responding_nodes if node.name in part.viewers and node.cmap.value
+        running_config_version(node) for node in facts.responding_nodes if node.name in part.viewers and node.cmap.value
     }
     return running != {version}
 
 
-def _view(facts: ClusterFacts, part: Partition | None) -> QuorumStatus | None:
+def _quorum_status(facts: ClusterFacts, part: Partition | None) -> QuorumStatus | None:
     if part is None:
         return None
     return next(node.quorum.value for node in facts.responding_nodes if node.name == part.viewers[0])
 
 
-def _describe(part: Partition, membership: Membership) -> str:
+def _describe_partition(part: Partition, membership: Membership) -> str:
     members = ", ".join(membership.name_of(nodeid) for nodeid in sorted(part.members)) or "no members"
     return f"{'quorate' if part.quorate else 'not quorate'}: {members} (reported by {', '.join(part.viewers)})"

@@ -7,32 +7,32 @@ from dataclasses import replace
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster import expected_votes as expected
-from pvefleet.cluster.membership import conf_of_record, in_no_cluster, membership
-from pvefleet.cluster.mentions import is_key, mentions
-from pvefleet.cluster.qdevice import device_votes, fits
-from pvefleet.cluster.standing_checks import Standing, standing
+from pvefleet.cluster.membership import in_no_cluster, membership, newest_corosync_conf
+from pvefleet.cluster.node_references import find_node_references, is_ssh_key_of
+from pvefleet.cluster.node_standing import Standing, node_standing
+from pvefleet.cluster.qdevice import algorithm_suits_node_count, configured_qdevice_votes
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 
 
-def among(facts: ClusterFacts, names: Collection[str]) -> ClusterFacts:
+def restrict_to_nodes(facts: ClusterFacts, names: Collection[str]) -> ClusterFacts:
     """Return *facts* restricted to the nodes in *names*, so that cluster-wide checks apply only to them."""
     return replace(facts, nodes=tuple(node for node in facts.nodes if node.name in names))
 
 
-def listed(facts: ClusterFacts, name: str) -> bool:
+def is_in_nodelist(facts: ClusterFacts, name: str) -> bool:
     """Return whether the nodelist contains the node that is called *name* in hosts.toml."""
     return membership(facts).by_name(name) is not None
 
 
-def guests_of(facts: ClusterFacts, pve_name: str) -> tuple[tuple[int, str], ...]:
+def guests_owned_by(facts: ClusterFacts, pve_name: str) -> tuple[tuple[int, str], ...]:
     """Return the VMID and type of each guest whose configuration is in the node's directory."""
-    quorate_first = sorted(facts.responding_nodes, key=quorate, reverse=True)
+    quorate_first = sorted(facts.responding_nodes, key=is_node_quorate, reverse=True)
     owned = next((node.guests_owned.value for node in quorate_first if node.guests_owned.value), None)
     return tuple((guest.vmid, guest.type) for guest in owned.guests if guest.node == pve_name) if owned else ()
 
 
-def address(facts: ClusterFacts, name: str) -> str:
+def cluster_address(facts: ClusterFacts, name: str) -> str:
     """Return the address at which other nodes reach a node: from pmxcfs, or else its first link. Empty if unknown."""
     pve_name = next((node.pve_name for node in facts.nodes if node.name == name), name)
     for node in facts.responding_nodes:
@@ -44,49 +44,49 @@ def address(facts: ClusterFacts, name: str) -> str:
     return peer.addresses[0][1] if peer else ""
 
 
-def quorate(node: NodeFacts) -> bool:
+def is_node_quorate(node: NodeFacts) -> bool:
     """Return whether the node reports itself as quorate."""
     return bool(node.quorum.value and node.quorum.value.quorate)
 
 
-def runs(facts: ClusterFacts, leaving: Collection[str], *, dead: bool) -> bool:
+def needs_shutdown(facts: ClusterFacts, leaving: Collection[str], *, dead: bool) -> bool:
     """Return whether a node in *leaving* is a member and must be shut down first. False if they are declared *dead*."""
-    return not dead and any(standing(facts, node) is Standing.MEMBER for node in leaving)
+    return not dead and any(node_standing(facts, node) is Standing.MEMBER for node in leaving)
 
 
-def votes_to_expect(facts: ClusterFacts, leaving: Sequence[str], *, device: bool) -> int:
+def expected_votes_for_removal(facts: ClusterFacts, leaving: Sequence[str], *, with_qdevice: bool) -> int:
     """Return the expected votes that keep the remaining nodes quorate throughout, or 0 if no change is needed.
 
     The current expected votes are irrelevant, because each ``pvecm delnode`` ends with a reload that resets them to
     the sum of the nodelist. Each removal lowers that sum, so votes that suffice at the start also suffice at the end.
-    *device* says whether the QDevice is still configured during the removal.
+    *with_qdevice* says whether the QDevice is still configured during the removal.
     """
-    status, members, record = expected.view(facts), membership(facts), conf_of_record(facts)
+    status, members, record = expected.main_quorum_status(facts), membership(facts), newest_corosync_conf(facts)
     if status is None or record is None:
         return 0
     staying = sum(member.votes for member in status.members if members.name_of(member.nodeid) not in leaving)
-    cast = status.qdevice.votes if device and status.qdevice else 0
+    cast = status.qdevice.votes if with_qdevice and status.qdevice else 0
     configured = sum(peer.votes for peer in members.peers)
-    if device:
-        configured += device_votes(record.conf) or 0
+    if with_qdevice:
+        configured += configured_qdevice_votes(record.conf) or 0
     return 0 if staying + cast >= configured // 2 + 1 else staying + cast
 
 
-def votes_one_by_one(facts: ClusterFacts, leaving: Sequence[str], *, device: bool) -> tuple[int, ...]:
-    """Return the total votes now and after the removal of each node. They include the QDevice's if *device* is set."""
-    record, members = conf_of_record(facts), membership(facts)
+def votes_after_each_removal(facts: ClusterFacts, leaving: Sequence[str], *, with_qdevice: bool) -> tuple[int, ...]:
+    """Return the total votes now and after the removal of each node. They include the QDevice's if *with_qdevice* is set."""
+    record, members = newest_corosync_conf(facts), membership(facts)
     sums = [sum(peer.votes for peer in members.peers)]
-    if device and record is not None:
-        sums[0] += device_votes(record.conf) or 0
+    if with_qdevice and record is not None:
+        sums[0] += configured_qdevice_votes(record.conf) or 0
     for name in leaving:
         peer = members.by_name(name)
         sums.append(sums[-1] - (peer.votes if peer else 0))
     return tuple(sums)
 
 
-def empty(facts: ClusterFacts, *, node: str, pve_name: str) -> Verdict:
+def has_no_guests(facts: ClusterFacts, *, node: str, pve_name: str) -> Verdict:
     """Check that the node owns no guest configuration and runs no guest."""
-    owned = guests_of(facts, pve_name)
+    owned = guests_owned_by(facts, pve_name)
     if owned:
         return unmet(f"{node} still owns guests: {', '.join(str(vmid) for vmid, _ in owned)}")
     node_facts = next((candidate for candidate in facts.nodes if candidate.name == node), None)
@@ -95,23 +95,23 @@ def empty(facts: ClusterFacts, *, node: str, pve_name: str) -> Verdict:
     return unmet(f"guests are still running on {node}: {', '.join(map(str, vmids))}") if vmids else MET
 
 
-def out(facts: ClusterFacts, *, names: Collection[str]) -> Verdict:
+def are_down_or_unconfigured(facts: ClusterFacts, *, names: Collection[str]) -> Verdict:
     """Check that none of these nodes can act as a member: each is confirmed down or has no cluster configuration."""
     by_name = {node.name: node for node in facts.nodes}
     to_confirm = [name for name in names if not (by_name[name].responded and in_no_cluster(by_name[name]))]
-    return expected.absent_proven(facts, names=to_confirm)
+    return expected.are_confirmed_down(facts, names=to_confirm)
 
 
-def off_or_out(facts: ClusterFacts, *, node: str) -> Verdict:
+def is_down_or_removed(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that the node is confirmed down or has left the nodelist, after which no evidence is collected for it."""
-    verdict = out(facts, names=(node,)) if listed(facts, node) else MET
+    verdict = are_down_or_unconfigured(facts, names=(node,)) if is_in_nodelist(facts, node) else MET
     responded = any(node_facts.name == node and node_facts.responded for node_facts in facts.nodes)
     return unmet(f"{node} is still running") if responded and not verdict.met else verdict
 
 
-def unlisted(facts: ClusterFacts, *, pve_name: str, staying: Collection[str]) -> Verdict:
-    """Check that no remaining node's corosync.conf lists the node. :func:`well` checks that the file is loaded."""
-    for node in among(facts, staying).nodes:
+def is_removed_from_nodelist(facts: ClusterFacts, *, pve_name: str, staying: Collection[str]) -> Verdict:
+    """Check that no remaining node's corosync.conf lists the node. :func:`are_remaining_nodes_healthy` checks that the file is loaded."""
+    for node in restrict_to_nodes(facts, staying).nodes:
         file = node.conf_running_file.value
         if file is None:
             return unmet(f"{node.conf_running_file.source} on {node.name} could not be read")
@@ -120,42 +120,46 @@ def unlisted(facts: ClusterFacts, *, pve_name: str, staying: Collection[str]) ->
     return MET
 
 
-def well(facts: ClusterFacts, *, staying: Collection[str]) -> Verdict:
+def are_remaining_nodes_healthy(facts: ClusterFacts, *, staying: Collection[str]) -> Verdict:
     """Check that the remaining nodes are quorate, run the same configuration, and can write to /etc/pve."""
-    verdict = expected.quorate(facts, names=tuple(staying))
+    verdict = expected.are_nodes_quorate(facts, names=tuple(staying))
     if verdict.met:
-        verdict = cluster_health.one_config(among(facts, staying))
+        verdict = cluster_health.all_run_same_config(restrict_to_nodes(facts, staying))
     for name in staying:
         if verdict.met:
-            verdict = cluster_health.pmxcfs_writable(facts, node=name)
+            verdict = cluster_health.is_pmxcfs_writable(facts, node=name)
     return verdict
 
 
-def device_to_remove(facts: ClusterFacts, leaving: Collection[str], *, runs: bool) -> str:
+def qdevice_to_remove(facts: ClusterFacts, leaving: Collection[str], *, leaving_node_runs: bool) -> str:
     """Return the host of the QDevice if the QDevice must be removed too, otherwise an empty string.
 
     Proxmox VE removes a QDevice only while all nodes in the nodelist are online. If the departing node is not running,
     that is possible only after its removal. A QDevice that suits the number of remaining nodes can then stay, for
     example after an interrupted join.
     """
-    record = conf_of_record(facts)
+    record = newest_corosync_conf(facts)
     if record is None or record.conf.qdevice is None:
         return ""
     staying = [peer for peer in membership(facts).peers if peer.name not in leaving]
-    return record.conf.qdevice.host or "" if runs or not fits(record.conf.qdevice, len(staying)) else ""
+    return (
+        record.conf.qdevice.host or ""
+        if leaving_node_runs or not algorithm_suits_node_count(record.conf.qdevice, len(staying))
+        else ""
+    )
 
 
-def whole_cluster(facts: ClusterFacts, *, names: Collection[str]) -> Verdict:
+def is_whole_cluster_online(facts: ClusterFacts, *, names: Collection[str]) -> Verdict:
     """Check that *names* covers the whole nodelist and that all of these nodes are quorate members."""
     others = [peer.name for peer in membership(facts).peers if peer.name not in names]
     if others:
         return unmet(f"Proxmox VE requires all nodes to be online for this step, but {others[0]} is offline")
-    return cluster_health.all_nodes_are_members(among(facts, names))
+    return cluster_health.all_nodes_are_members(restrict_to_nodes(facts, names))
 
 
-def no_device(facts: ClusterFacts, *, staying: Collection[str]) -> Verdict:
+def is_qdevice_removed(facts: ClusterFacts, *, staying: Collection[str]) -> Verdict:
     """Check that no remaining node has a QDevice in its corosync.conf."""
-    for node in among(facts, staying).nodes:
+    for node in restrict_to_nodes(facts, staying).nodes:
         file = node.conf_running_file.value
         if file is None:
             return unmet(f"{node.conf_running_file.source} on {node.name} could not be read")
@@ -164,12 +168,14 @@ def no_device(facts: ClusterFacts, *, staying: Collection[str]) -> Verdict:
     return MET
 
 
-def tidy(facts: ClusterFacts, *, pve_name: str, staying: Collection[str]) -> Verdict:
+def is_node_cleaned_up(facts: ClusterFacts, *, pve_name: str, staying: Collection[str]) -> Verdict:
     """Check that the node's SSH keys and directory are gone from /etc/pve. A directory that holds guests may stay."""
-    searches = [node.mentions.value for node in among(facts, staying).nodes if node.mentions and node.mentions.value]
+    searches = [
+        node.mentions.value for node in restrict_to_nodes(facts, staying).nodes if node.mentions and node.mentions.value
+    ]
     if not searches:
         return unmet(f"could not search /etc/pve for references to {pve_name} on any remaining node")
-    if pve_name in searches[0].folders and not guests_of(facts, pve_name):
+    if pve_name in searches[0].directories and not guests_owned_by(facts, pve_name):
         return unmet(f"/etc/pve/nodes/{pve_name} still exists")
-    key_files = [line.file for line in mentions(facts, pve_name, staying) if is_key(line, pve_name)]
+    key_files = [line.file for line in find_node_references(facts, pve_name, staying) if is_ssh_key_of(line, pve_name)]
     return unmet(f"/etc/pve/{key_files[0]} still has an entry for {pve_name}") if key_files else MET

@@ -81,16 +81,16 @@ class ClusterReport:
     exit_code: ExitCode
 
     @property
-    def about(self) -> str:
+    def scope(self) -> str:
         """The part of the cluster that the report checks, to which its "OK" is limited. Empty for the whole cluster."""
         return ""
 
     @property
-    def besides(self) -> str:
+    def other_problem(self) -> str:
         """A clause that describes a problem that no finding reports."""
         return ""
 
     @property
-    def advice(self) -> str:
+    def next_command(self) -> str:
         """The command to run next, if it is not the command of the most severe finding."""
         return ""

@@ -6,18 +6,18 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import TypedDict
 
-from pvefleet.cluster.membership import conf_of_record, membership
+from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.overload import adjust_for_overload
 from pvefleet.cluster.unread_sources import timeout_findings
 from pvefleet.core.errors import ExitCode, worst_exit
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.findings.output import OUTPUT_NOT_UNDERSTOOD, SOURCE_NOT_KEPT
+from pvefleet.findings.output import OUTPUT_UNPARSABLE, SOURCE_NOT_RECORDED
 
-_ORDER = {Severity.CRITICAL: 0, Severity.WARNING: 1, Severity.INFO: 2}
+_SEVERITY_ORDER = {Severity.CRITICAL: 0, Severity.WARNING: 1, Severity.INFO: 2}
 
 
-class Common(TypedDict):
+class CommonFields(TypedDict):
     """The fields of :class:`pvefleet.cluster.report.ClusterReport`, as keyword arguments for a report."""
 
     cluster: str
@@ -29,71 +29,73 @@ class Common(TypedDict):
     exit_code: ExitCode
 
 
-def common(
+def common_fields(
     facts: ClusterFacts,
     findings: Iterable[Finding],
     *,
-    read: int | None = None,
-    unclear: bool = False,
-    complete: bool = False,
-) -> Common:
+    nodes_read: int | None = None,
+    unparsable: bool = False,
+    timeouts_reported: bool = False,
+) -> CommonFields:
     """Return the fields that every report about *facts* has.
 
     Args:
-        read: the number of nodes that delivered the report's data; by default, all responding nodes.
-        unclear: whether some output could not be parsed, although no finding reports that.
-        complete: whether *findings* already cover the sources that timed out, as far as the operator requested them.
+        nodes_read: the number of nodes that delivered the report's data; by default, all responding nodes.
+        unparsable: whether some output could not be parsed, although no finding reports that.
+        timeouts_reported: whether *findings* already cover the sources that timed out, as far as the operator requested them.
     """
     findings = tuple(findings)
-    findings += () if complete else tuple(timeout_findings(facts, findings))
-    ordered = by_severity(_not_kept_once((*_not_recorded(facts), *adjust_for_overload(facts, findings))))
-    read = len(facts.responding_nodes) if read is None else read
+    findings += () if timeouts_reported else tuple(timeout_findings(facts, findings))
+    ordered = sort_by_severity(
+        _merge_missing_data((*_not_recorded_findings(facts), *adjust_for_overload(facts, findings)))
+    )
+    nodes_read = len(facts.responding_nodes) if nodes_read is None else nodes_read
     return {
         "cluster": cluster_name(facts),
         "taken_at": facts.taken_at,
         "here": facts.here,
         # Include the members that hosts.toml does not list.
         "nodes_total": len({node.name for node in facts.nodes} | {peer.name for peer in membership(facts).peers}),
-        "nodes_read": read,
+        "nodes_read": nodes_read,
         "findings": ordered,
         "exit_code": _exit_code(
-            ordered, read, unclear or any(finding.code == OUTPUT_NOT_UNDERSTOOD for finding in ordered)
+            ordered, nodes_read, unparsable or any(finding.code == OUTPUT_UNPARSABLE for finding in ordered)
         ),
     }
 
 
-def _not_recorded(facts: ClusterFacts) -> Iterator[Finding]:
+def _not_recorded_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding if the report reads sections that the replayed recording does not contain."""
     if facts.not_recorded:
         message = "the recording does not contain all the data that this report needs"
-        yield SOURCE_NOT_KEPT.finding("file", message, [f"sections not recorded: {', '.join(facts.not_recorded)}"])
+        yield SOURCE_NOT_RECORDED.finding("file", message, [f"sections not recorded: {', '.join(facts.not_recorded)}"])
 
 
-def _not_kept_once(findings: Sequence[Finding]) -> Sequence[Finding]:
+def _merge_missing_data(findings: Sequence[Finding]) -> Sequence[Finding]:
     """Merge the findings about data that is missing from a black box or backup into one, and put it last."""
-    missing = [finding for finding in findings if finding.code == SOURCE_NOT_KEPT]
+    missing = [finding for finding in findings if finding.code == SOURCE_NOT_RECORDED]
     sources = tuple(dict.fromkeys(source for finding in missing for source in finding.evidence))
-    others = [finding for finding in findings if finding.code != SOURCE_NOT_KEPT]
+    others = [finding for finding in findings if finding.code != SOURCE_NOT_RECORDED]
     return [*others, *(replace(finding, evidence=sources) for finding in missing[:1])]
 
 
-def by_severity(findings: Iterable[Finding]) -> tuple[Finding, ...]:
+def sort_by_severity(findings: Iterable[Finding]) -> tuple[Finding, ...]:
     """Sort the findings by decreasing severity. Findings of equal severity keep their order."""
-    return tuple(sorted(findings, key=lambda finding: _ORDER[finding.severity]))
+    return tuple(sorted(findings, key=lambda finding: _SEVERITY_ORDER[finding.severity]))
 
 
 def cluster_name(facts: ClusterFacts) -> str:
     """Return the cluster's name from hosts.toml, or else from corosync.conf."""
-    record = conf_of_record(facts)
+    record = newest_corosync_conf(facts)
     return facts.cluster or (record.conf.cluster_name if record else "") or ""
 
 
-def _exit_code(findings: tuple[Finding, ...], read: int, unclear: bool) -> ExitCode:
+def _exit_code(findings: tuple[Finding, ...], nodes_read: int, unparsable: bool) -> ExitCode:
     """Return 11 if no node was read, 13 if output could not be parsed, otherwise the code for the worst finding."""
     severities = {finding.severity for finding in findings}
     codes = {
-        ExitCode.NO_NODE_READ: read == 0,
-        ExitCode.NOT_UNDERSTOOD: unclear,
+        ExitCode.NO_NODE_READ: nodes_read == 0,
+        ExitCode.NOT_UNDERSTOOD: unparsable,
         ExitCode.CRITICAL: Severity.CRITICAL in severities,
         ExitCode.WARNING: Severity.WARNING in severities,
     }

@@ -117,18 +117,18 @@ class PlanReport:
     impact: tuple[str, ...] = ()
 
     @property
-    def refusing(self) -> tuple[Finding, ...]:
+    def blocking_findings(self) -> tuple[Finding, ...]:
         """The findings that block the change."""
         return tuple(finding for finding in self.findings if f"{finding.code}:{finding.subject}" in self.refusals)
 
     @property
     def reasons(self) -> tuple[str, ...]:
         """The refusals as text: first the blocking findings with their keys, then those without a finding."""
-        known = {f"{finding.code}:{finding.subject}" for finding in self.refusing}
+        known = {f"{finding.code}:{finding.subject}" for finding in self.blocking_findings}
         titles = {step.id: step.title for step in self.steps}
         parts = [refusal.partition(": ") for refusal in self.refusals if refusal not in known]
         return (
-            *(f"{finding.message} ({finding.code}:{finding.subject})" for finding in self.refusing),
+            *(f"{finding.message} ({finding.code}:{finding.subject})" for finding in self.blocking_findings),
             *(f"{titles.get(start, start)}{colon}{rest}" for start, colon, rest in parts),
         )
 
@@ -159,10 +159,10 @@ class RunState(StrEnum):
     @property
     def words(self) -> str:
         """The label that is shown to the operator."""
-        return _WORDS.get(self, self.value)
+        return _STATE_LABELS.get(self, self.value)
 
 
-_WORDS = {
+_STATE_LABELS = {
     RunState.RUNNING: "unfinished",
     RunState.PARTLY: "finished with errors",
     RunState.STOPPED: "stopped midway",
@@ -213,7 +213,7 @@ class RunStep:
     check_only: bool = False
 
 
-def says(line: str, command: str) -> bool:
+def ends_with_command(line: str, command: str) -> bool:
     """Check whether a line of advice ends with *command*."""
     return f": {line}".endswith(f": {command}")
 

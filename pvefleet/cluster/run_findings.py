@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 
 from pvefleet.core.finding import Finding
-from pvefleet.core.fingerprint import Whose, judge
+from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.formatting import span
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.held_run import HeldRun
-from pvefleet.findings.runs import CHANGE_AT_WORK, CHANGE_NOT_OVER, LEASE_LEFT
+from pvefleet.findings.runs import RUN_IN_PROGRESS, RUN_UNFINISHED, STALE_LEASE
 
 _STOPPED = {"stopped": "stopped midway", "stuck": "failed midway", "paused": "is paused"}
 """The journal states of an open run that no process is executing."""
-_QUIET = 1800.0
+_MAX_IDLE_SECONDS = 1800.0
 """Seconds for which a live process may journal nothing, because it is waiting with no command running on a node."""
-_BETWEEN = 60.0
+_PROPAGATION_SECONDS = 60.0
 """Seconds that it may take until all nodes have learned that a run has started or ended."""
 
 
@@ -27,30 +27,30 @@ def run_findings(facts: ClusterFacts) -> Iterator[Finding]:
         if held_run is not None:
             held.setdefault(held_run.run, {})[node.name] = held_run
     for run, copies in sorted(held.items()):
-        yield _judged(facts, run, copies)
+        yield _run_finding(facts, run, copies)
 
 
-def _judged(facts: ClusterFacts, run: str, copies: Mapping[str, HeldRun]) -> Finding:
+def _run_finding(facts: ClusterFacts, run: str, copies: Mapping[str, HeldRun]) -> Finding:
     # A node that was isolated in the meantime has an older copy.
     latest = max(copies.values(), key=lambda copy: (copy.at, copy.procedure))
-    idle_seconds = min(copy.quiet for copy in copies.values())
+    idle_seconds = min(copy.idle_seconds for copy in copies.values())
     description = f"{latest.procedure or 'a run'} by {latest.owner}"
     evidence = [f"run {run}, started {latest.started}"] if latest.started else [f"run {run}"]
     evidence.append(f"lease held on {', '.join(copies)}; last journal entry {span(max(0.0, idle_seconds))} ago")
-    if stale_reason := _left(facts, latest, copies) if idle_seconds > _BETWEEN else "":
-        return LEASE_LEFT.finding(run, f"stale lease on {', '.join(copies)}: {description} {stale_reason}", evidence)
+    if stale_reason := _stale_reason(facts, latest, copies) if idle_seconds > _PROPAGATION_SECONDS else "":
+        return STALE_LEASE.finding(run, f"stale lease on {', '.join(copies)}: {description} {stale_reason}", evidence)
     if latest.state in _STOPPED:
-        return CHANGE_NOT_OVER.finding(run, f"{description} {_STOPPED[latest.state]}", evidence)
-    if any(copy.acts for copy in copies.values()) or idle_seconds < _QUIET:
+        return RUN_UNFINISHED.finding(run, f"{description} {_STOPPED[latest.state]}", evidence)
+    if any(copy.has_running_command for copy in copies.values()) or idle_seconds < _MAX_IDLE_SECONDS:
         since = f" (started {latest.started})" if latest.started else ""
-        return CHANGE_AT_WORK.finding(run, f"{description} is in progress{since}", evidence)
-    return CHANGE_NOT_OVER.finding(run, f"{description} is unfinished and appears to have been interrupted", evidence)
+        return RUN_IN_PROGRESS.finding(run, f"{description} is in progress{since}", evidence)
+    return RUN_UNFINISHED.finding(run, f"{description} is unfinished and appears to have been interrupted", evidence)
 
 
-def _left(facts: ClusterFacts, known: HeldRun, copies: Mapping[str, HeldRun]) -> str:
+def _stale_reason(facts: ClusterFacts, known: HeldRun, copies: Mapping[str, HeldRun]) -> str:
     """Return a clause on why the lease is stale, or an empty string if the run may still continue."""
     fingerprints = {node.name: node.fingerprint for node in facts.responding_nodes if node.name in copies}
-    if judge(known.cluster, fingerprints, list(copies)).whose is Whose.ANOTHER:
+    if compare_with_cluster(known.cluster, fingerprints, list(copies)).match is ClusterMatch.ANOTHER:
         return "belongs to another cluster"
     if not known.procedure:
         return "was never started"

@@ -32,7 +32,7 @@ class Span:
 
 
 @dataclass(frozen=True, slots=True)
-class QuorumSpell:
+class QuorumPeriod:
     """A period during which a node's corosync logged no change of state.
 
     Attributes:
@@ -51,7 +51,7 @@ class NodeQuorum:
     """A node's quorum periods in order. Empty if its system journal could not be read or has no such entries."""
 
     node: str
-    spells: tuple[QuorumSpell, ...]
+    spells: tuple[QuorumPeriod, ...]
 
 
 @dataclass(frozen=True, slots=True)

@@ -14,7 +14,7 @@ from parsers.ha_resources_cfg import HaResource
 from parsers.ha_rules_cfg import HaRule
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster.black_box import last_seen_guests
-from pvefleet.cluster.ha_view import HaView, ha_view
+from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
@@ -54,7 +54,7 @@ def displaced_guests(facts: ClusterFacts, node: str) -> Iterator[DisplacedGuest]
     leading = [job for job in jobs if not job.remove_job and _leads_to(job, owners.get(job.guest, target), target)]
     if not leading:
         return
-    ha, remembered = ha_view(facts, membership(facts)), last_seen_guests(facts, node)
+    ha, remembered = build_ha_model(facts, membership(facts)), last_seen_guests(facts, node)
     resources = {resource.vmid: resource for resource in (ha.resources or {}).values()}
     synced = {name: _synced_guests(other, target) for name, other in nodes.items()}
     replicated = {name: _guests_with_snapshots(other) for name, other in nodes.items()}
@@ -101,21 +101,21 @@ def overwrite_cause(guest: DisplacedGuest) -> str:
     return f"guest {guest.job.guest} is now on {guest.owner}: {', and '.join(causes)}"
 
 
-def failback_group(ha: HaView, resource: HaResource) -> HaGroup | None:
+def failback_group(ha: HaModel, resource: HaResource) -> HaGroup | None:
     """Return the HA group whose ``nofailback`` setting applies to the resource, if there is one."""
     return (ha.groups or {}).get(resource.group or "")
 
 
-def failback_enabled(ha: HaView, resource: HaResource) -> bool:
+def failback_enabled(ha: HaModel, resource: HaResource) -> bool:
     """Whether HA may migrate the resource when a preferred node returns."""
     if resource.state == "ignored":
         return False
     if group := failback_group(ha, resource):
         return not group.nofailback
-    return ha.all_know_rules is not False and resource.failback is not False
+    return ha.all_support_rules is not False and resource.failback is not False
 
 
-def _fails_back(ha: HaView, resource: HaResource, owner: str, node: str) -> bool:
+def _fails_back(ha: HaModel, resource: HaResource, owner: str, node: str) -> bool:
     """Whether a group or rule of the resource, or of a resource that it is kept together with, prefers *node*."""
     if not failback_enabled(ha, resource):
         return False

@@ -10,18 +10,18 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from parsers.corosync_quorumtool import QuorumStatus
-from pvefleet.cluster.ha_view import ha_view
+from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.totem import (
-    DIFFERENT_MEMBERS_SEEN,
     EXPECTED_VOTES_OUT_OF_RANGE,
+    MEMBERSHIP_DISPUTED,
+    QUORUM_STATUS_UNREAD,
     QUORUM_WOULD_BE_LOST,
-    UNKNOWN_VOTING_RULES,
-    VOTES_NOT_SEEN,
+    UNSUPPORTED_VOTEQUORUM_OPTION,
     WOULD_WAIT_FOR_ALL,
 )
 
@@ -41,14 +41,14 @@ class VotesLeft:
     Attributes:
         present: the votes that the node counts now, including the QDevice's.
         quorate: whether the node would stay quorate.
-        why: the explanation, unless a simple majority remains.
+        reason: the explanation, unless a simple majority remains.
     """
 
     present: int
     leaving: int
     left: int
     quorate: bool
-    why: str
+    reason: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,41 +113,43 @@ def votes_left(status: QuorumStatus, nodeid: int, *, tie_breaker: int | None = N
     return VotesLeft(status.total_votes, leaving, left, quorate, why)
 
 
-def stop_findings(facts: ClusterFacts, node: str) -> Iterator[Finding]:
+def corosync_stop_findings(facts: ClusterFacts, node: str) -> Iterator[Finding]:
     """Yield the vote-related findings that block stopping corosync on *node*."""
     members = membership(facts)
     peer = members.by_name(node)
     if peer is None:
-        yield VOTES_NOT_SEEN.finding(node, f"{node} is not in the nodelist of any corosync.conf that could be read")
+        yield QUORUM_STATUS_UNREAD.finding(
+            node, f"{node} is not in the nodelist of any corosync.conf that could be read"
+        )
         return
     unread = [other.name for other in facts.nodes if other.name != node and other.quorum.value is None]
     unread += [other.name for other in members.peers if not other.listed]
     for name in unread:
-        yield VOTES_NOT_SEEN.finding(name, f"the quorum status (vote count) of {name} could not be read")
+        yield QUORUM_STATUS_UNREAD.finding(name, f"the quorum status (vote count) of {name} could not be read")
     views = [(other, other.quorum.value) for other in facts.responding_nodes if other.quorum.value is not None]
     if len({frozenset(member.nodeid for member in status.members) for _, status in views}) > 1:
         parts = [
             f"{', '.join(part.viewers)}: {', '.join(members.name_of(nodeid) for nodeid in sorted(part.members))}"
             for part in members.partitions
         ]
-        yield DIFFERENT_MEMBERS_SEEN.finding(node, "the nodes report different corosync memberships", parts)
+        yield MEMBERSHIP_DISPUTED.finding(node, "the nodes report different corosync memberships", parts)
         return
     lost: list[str] = []
     for viewer, status in views:
         unknown = _unknown_flags(status)
         if unknown:
             message = f"votequorum on {viewer.name} uses unsupported flags: {', '.join(unknown)}"
-            yield UNKNOWN_VOTING_RULES.finding(viewer.name, message)
+            yield UNSUPPORTED_VOTEQUORUM_OPTION.finding(viewer.name, message)
         elif viewer.name != node:
             after = votes_left(status, peer.nodeid, tie_breaker=_tie_breaker(viewer))
             if not after.quorate:
-                lost.append(f"{viewer.name}: {after.why}")
+                lost.append(f"{viewer.name}: {after.reason}")
     if lost:
         yield QUORUM_WOULD_BE_LOST.finding(node, f"the cluster would lose quorum without {node}", lost)
-    yield from _waits_for_all(members, node, views)
+    yield from _wait_for_all_findings(members, node, views)
 
 
-def _waits_for_all(
+def _wait_for_all_findings(
     members: Membership, node: str, views: Sequence[tuple[NodeFacts, QuorumStatus]]
 ) -> Iterator[Finding]:
     waiting = [viewer.name for viewer, status in views if _WAIT_FOR_ALL in status.flags]
@@ -165,9 +167,9 @@ def _tie_breaker(node: NodeFacts) -> int | None:
     return node.cmap.value.int("runtime.votequorum.atb_type") if node.cmap.value else None
 
 
-def may_stop(facts: ClusterFacts, *, node: str) -> Verdict:
+def keeps_quorum_without(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that every other node would stay quorate without *node*, according to its own vote count."""
-    finding = next(stop_findings(facts, node), None)
+    finding = next(corosync_stop_findings(facts, node), None)
     return unmet("; ".join((finding.message, *finding.evidence))) if finding else MET
 
 
@@ -176,7 +178,7 @@ def expected_range(status: QuorumStatus, configured: int | None = None) -> Expec
     return ExpectedRange(status.total_votes, max(1, 2 * status.total_votes - 1), configured)
 
 
-def expected_findings(status: QuorumStatus, wanted: int, subject: str) -> Iterator[Finding]:
+def expected_range_findings(status: QuorumStatus, wanted: int, subject: str) -> Iterator[Finding]:
     """Yield findings if ``pvecm expected`` *wanted* would fail or not help on the node that reported *status*."""
     valid = expected_range(status)
     if not valid.lowest <= wanted <= valid.highest:
@@ -184,10 +186,10 @@ def expected_findings(status: QuorumStatus, wanted: int, subject: str) -> Iterat
         yield EXPECTED_VOTES_OUT_OF_RANGE.finding(subject, message, valid.explained(), votes=valid.lowest)
     unknown = _unknown_flags(status)
     if unknown:
-        yield UNKNOWN_VOTING_RULES.finding(subject, f"votequorum uses unsupported flags: {', '.join(unknown)}")
+        yield UNSUPPORTED_VOTEQUORUM_OPTION.finding(subject, f"votequorum uses unsupported flags: {', '.join(unknown)}")
 
 
-def least_risk_first(facts: ClusterFacts, nodes: Sequence[str] = ()) -> tuple[str, ...]:
+def corosync_restart_order(facts: ClusterFacts, nodes: Sequence[str] = ()) -> tuple[str, ...]:
     """Return the order in which to restart corosync, starting with the nodes whose restart carries the least risk.
 
     Nodes with a released watchdog come first, then nodes whose watchdog is armed or unknown, then the CRM master, and
@@ -196,8 +198,8 @@ def least_risk_first(facts: ClusterFacts, nodes: Sequence[str] = ()) -> tuple[st
     """
     members = membership(facts)
     names = tuple(nodes) or tuple(peer.name for peer in members.peers)
-    view = ha_view(facts, members)
+    view = build_ha_model(facts, members)
     master = view.manager.master_node if view.manager else None
-    released = {lrm.name for lrm in view.agents if lrm.watchdog is not None and not lrm.watchdog.armed}
+    released = {lrm.name for lrm in view.lrms if lrm.watchdog is not None and not lrm.watchdog.armed}
     risk = {name: (name == facts.here, name == master, name not in released) for name in names}
     return tuple(sorted(risk, key=risk.__getitem__))

@@ -9,7 +9,7 @@ from pvefleet.core.bmc import PowerReading
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
 
-HERE = "workstation"
+WORKSTATION = "workstation"
 """The name of the vantage point on which pvefleet runs. All other vantage points have the name of a node."""
 
 
@@ -33,7 +33,7 @@ class Level(StrEnum):
         return int(self.value[1])
 
 
-class Sign(StrEnum):
+class ProbeSign(StrEnum):
     """The result of one probe."""
 
     ALIVE = "alive"
@@ -42,7 +42,7 @@ class Sign(StrEnum):
     """The probe could not run, or its result is inconclusive. This does not count as silent."""
 
 
-class Way(StrEnum):
+class ProbeMethod(StrEnum):
     """The method by which a node is probed."""
 
     LOGIN = "login"
@@ -56,12 +56,12 @@ class Way(StrEnum):
     """Whether a peer's corosync lists the node as a member."""
     PMXCFS = "pmxcfs"
     """Whether a peer's pmxcfs lists the node as online."""
-    AGENT = "ha-agent"
+    LRM = "ha-agent"
     """The timestamp that the node's LRM writes to the cluster file system in each round."""
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class ProbeResult:
     """One probe of a node, with its result.
 
     Attributes:
@@ -73,9 +73,9 @@ class Look:
     """
 
     vantage: str
-    way: Way
+    way: ProbeMethod
     place: str
-    sign: Sign
+    sign: ProbeSign
     why: str
 
 
@@ -90,20 +90,20 @@ class Vantage:
     """
 
     name: str
-    paths: tuple[tuple[Way, str], ...]
+    paths: tuple[tuple[ProbeMethod, str], ...]
     deaf: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class Fencing:
+class FencingState:
     """One peer's information about the node's watchdog. Ages are by that peer's clock; None means unknown.
 
     Attributes:
         state, mode: the last values that the node's LRM wrote to ``lrm_status``.
         disarmed: whether HA is disarmed or being disarmed.
-        powerless: seconds for which the node cannot have had quorum, even together with all nodes that no peer can
+        seconds_without_quorum: seconds for which the node cannot have had quorum, even together with all nodes that no peer can
             account for; 0 if it may have quorum now. The value is computed from all peers, and is the same for each.
-        reported: seconds since the LRM's last round, by the LRM's own clock. It can therefore only count as evidence
+        seconds_since_lrm_round: seconds since the LRM's last round, by the LRM's own clock. It can therefore only count as evidence
             that the node is alive.
     """
 
@@ -111,8 +111,8 @@ class Fencing:
     state: str | None
     mode: str | None
     disarmed: bool | None
-    powerless: float | None
-    reported: float | None
+    seconds_without_quorum: float | None
+    seconds_since_lrm_round: float | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,15 +134,15 @@ class Evidence:
 
     node: str
     vantages: tuple[Vantage, ...]
-    looks: tuple[Look, ...]
-    fencing: tuple[Fencing, ...] = ()
+    probes: tuple[ProbeResult, ...]
+    fencing: tuple[FencingState, ...] = ()
     power: tuple[PowerReading, ...] = ()
-    word: OperatorStatement | None = None
+    statement: OperatorStatement | None = None
     survivor: str = ""
 
 
 @dataclass(frozen=True, slots=True)
-class Rung:
+class LevelAssessment:
     """The assessment of one evidence level.
 
     Attributes:
@@ -177,7 +177,7 @@ class Proof:
     level: Level
     minimum: Level
     suffices: bool
-    rungs: tuple[Rung, ...]
+    rungs: tuple[LevelAssessment, ...]
     findings: tuple[Finding, ...]
 
 
@@ -199,7 +199,7 @@ class EvidenceReport:
     taken_at: str
     proof: Proof
     vantages: tuple[Vantage, ...]
-    looks: tuple[Look, ...]
+    looks: tuple[ProbeResult, ...]
     power: tuple[PowerReading, ...]
     findings: tuple[Finding, ...]
 
@@ -210,4 +210,6 @@ class EvidenceReport:
             return ExitCode.OK
         if self.proof.alive:
             return ExitCode.CRITICAL
-        return ExitCode.WARNING if any(vantage.name != HERE for vantage in self.vantages) else ExitCode.NO_NODE_READ
+        return (
+            ExitCode.WARNING if any(vantage.name != WORKSTATION for vantage in self.vantages) else ExitCode.NO_NODE_READ
+        )

@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-_SHOWN = 12
+_DISPLAYED_DIGITS = 12
 """The number of hex digits of a digest that are displayed."""
 
 
@@ -38,11 +38,11 @@ class ClusterFingerprint:
     def __str__(self) -> str:
         """Return the start of the most specific digest, for display."""
         if self.authkey:
-            return f"authkey {self.authkey[:_SHOWN]}"
-        return f"CA {self.authorities[0][:_SHOWN]}" if self.authorities else "an unknown fingerprint"
+            return f"authkey {self.authkey[:_DISPLAYED_DIGITS]}"
+        return f"CA {self.authorities[0][:_DISPLAYED_DIGITS]}" if self.authorities else "an unknown fingerprint"
 
 
-UNSAID = ClusterFingerprint()
+UNKNOWN_FINGERPRINT = ClusterFingerprint()
 
 
 def read_fingerprint(text: str) -> ClusterFingerprint:
@@ -51,7 +51,7 @@ def read_fingerprint(text: str) -> ClusterFingerprint:
     return ClusterFingerprint(authkey, tuple(authority for authority in authorities if authority))
 
 
-class Whose(StrEnum):
+class ClusterMatch(StrEnum):
     """Whether a record, such as a run journal, belongs to this cluster."""
 
     OURS = "ours"
@@ -60,14 +60,14 @@ class Whose(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Judgement:
-    """The cluster that a record belongs to. *why* is a clause about the record; empty if it is this cluster's."""
+class ClusterComparison:
+    """The cluster that a record belongs to. *reason* is a clause about the record; empty if it is this cluster's."""
 
-    whose: Whose
-    why: str = ""
+    match: ClusterMatch
+    reason: str = ""
 
 
-def of_nodes(nodes: Sequence[ClusterFingerprint]) -> ClusterFingerprint:
+def majority_fingerprint(nodes: Sequence[ClusterFingerprint]) -> ClusterFingerprint:
     """Return the fingerprint of the cluster that most of *nodes* belong to. In a tie, the first one wins."""
     keys = Counter(node.authkey for node in nodes if node.authkey)
     authkey = keys.most_common(1)[0][0] if keys else ""
@@ -75,47 +75,53 @@ def of_nodes(nodes: Sequence[ClusterFingerprint]) -> ClusterFingerprint:
     return ClusterFingerprint(authkey, tuple(sorted({authority for node in members for authority in node.authorities})))
 
 
-def in_another(node: ClusterFingerprint, cluster: ClusterFingerprint) -> bool:
+def is_in_another_cluster(node: ClusterFingerprint, cluster: ClusterFingerprint) -> bool:
     """Check that *node* is certainly in another cluster: both authkey and CA differ, as one alone may be damaged."""
     comparable = node.authkey and cluster.authkey and node.authorities and cluster.authorities
     return bool(comparable) and node.authkey != cluster.authkey and not set(node.authorities) & set(cluster.authorities)
 
 
-def judge(noted: ClusterFingerprint, said: Mapping[str, ClusterFingerprint], about: Collection[str]) -> Judgement:
-    """Decide whether a record with the fingerprint *noted* belongs to the cluster that was just read.
+def compare_with_cluster(
+    recorded: ClusterFingerprint, current_by_node: Mapping[str, ClusterFingerprint], concerned_nodes: Collection[str]
+) -> ClusterComparison:
+    """Decide whether a record with the fingerprint *recorded* belongs to the cluster that was just read.
 
-    *said* has the current fingerprint of each node. A node that is in no cluster counts only if it is in *about*, the
+    *current_by_node* has the current fingerprint of each node. A node that is in no cluster counts only if it is in *concerned_nodes*, the
     nodes that the record concerns. Other such nodes may be about to join, each with its own CA.
     """
-    if not noted.known:
-        return Judgement(Whose.NOT_KNOWN, "it has no cluster fingerprint")
-    nodes = [fingerprint for name, fingerprint in said.items() if fingerprint.authkey or name in about]
-    votes = [_alike(noted, node) for node in nodes]
+    if not recorded.known:
+        return ClusterComparison(ClusterMatch.NOT_KNOWN, "it has no cluster fingerprint")
+    nodes = [
+        fingerprint for name, fingerprint in current_by_node.items() if fingerprint.authkey or name in concerned_nodes
+    ]
+    votes = [_is_in_cluster(recorded, node) for node in nodes]
     same, other = votes.count(True), votes.count(False)
     if same > other:
-        return Judgement(Whose.OURS)
-    current = of_nodes([node for node, matches in zip(nodes, votes, strict=True) if matches is not True])
+        return ClusterComparison(ClusterMatch.OURS)
+    current = majority_fingerprint([node for node, matches in zip(nodes, votes, strict=True) if matches is not True])
     if other > same:
-        return Judgement(Whose.ANOTHER, f"it belongs to the cluster with {noted}, but this cluster has {current}")
-    if same:
-        return Judgement(
-            Whose.NOT_KNOWN, f"it belongs to the cluster with {noted}, but half of the nodes have {current}"
+        return ClusterComparison(
+            ClusterMatch.ANOTHER, f"it belongs to the cluster with {recorded}, but this cluster has {current}"
         )
-    if noted.authkey and current.authkey:
-        return Judgement(
-            Whose.ANOTHER,
-            f"it was started with {noted}, but this cluster has {current} and the same CA: either the authkey was "
+    if same:
+        return ClusterComparison(
+            ClusterMatch.NOT_KNOWN, f"it belongs to the cluster with {recorded}, but half of the nodes have {current}"
+        )
+    if recorded.authkey and current.authkey:
+        return ClusterComparison(
+            ClusterMatch.ANOTHER,
+            f"it was started with {recorded}, but this cluster has {current} and the same CA: either the authkey was "
             "replaced, or this cluster was re-created from a node of the original cluster",
         )
-    return Judgement(Whose.NOT_KNOWN, "the cluster fingerprint could not be read on any node")
+    return ClusterComparison(ClusterMatch.NOT_KNOWN, "the cluster fingerprint could not be read on any node")
 
 
-def _alike(noted: ClusterFingerprint, node: ClusterFingerprint) -> bool | None:
-    """Return whether *node* is in the cluster with the fingerprint *noted*; None if that cannot be decided.
+def _is_in_cluster(recorded: ClusterFingerprint, node: ClusterFingerprint) -> bool | None:
+    """Return whether *node* is in the cluster with the fingerprint *recorded*; None if that cannot be decided.
 
     A different authkey with the same CA is inconclusive: the authkey may be damaged or may have been replaced.
     """
-    shared = bool(set(noted.authorities) & set(node.authorities))
-    if noted.authkey and node.authkey:
-        return True if noted.authkey == node.authkey else None if shared else False
-    return shared if noted.authorities and node.authorities else None
+    shared = bool(set(recorded.authorities) & set(node.authorities))
+    if recorded.authkey and node.authkey:
+        return True if recorded.authkey == node.authkey else None if shared else False
+    return shared if recorded.authorities and node.authorities else None

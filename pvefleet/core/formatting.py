@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 _UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
-_LONG = 600.0
-_LISTED = 8
+_MAX_EXACT_SECONDS = 600.0
+_MAX_LISTED = 8
 
 
 def span(seconds: float) -> str:
@@ -22,7 +22,7 @@ def span(seconds: float) -> str:
 
 def duration(seconds: float) -> str:
     """Return a duration in seconds (``53 s``), or like :func:`span` if it is ten minutes or more."""
-    return f"{seconds:.0f} s" if seconds < _LONG else span(seconds)
+    return f"{seconds:.0f} s" if seconds < _MAX_EXACT_SECONDS else span(seconds)
 
 
 def count(number: int, thing: str) -> str:
@@ -54,6 +54,6 @@ def named(names: Sequence[object], thing: str) -> str:
 
 def listed(things: Sequence[object]) -> str:
     """Return a comma-separated list. A long list is shortened and ends with ``and N more``."""
-    shown = len(things) if len(things) <= _LISTED + 1 else _LISTED
+    shown = len(things) if len(things) <= _MAX_LISTED + 1 else _MAX_LISTED
     more = f" and {len(things) - shown} more" if len(things) > shown else ""
     return f"{', '.join(map(str, things[:shown]))}{more}"

@@ -15,7 +15,7 @@ POLL_SECONDS = 0.1
 """Seconds between two polls while a change waits, unless the policy sets a longer interval."""
 SLOW_NODE_SECONDS = 60.0
 """Default cap for the timeouts of the sources on a busy node."""
-MOST_SECONDS = 86400
+MAX_TIMEOUT_SECONDS = 86400
 """The upper limit for any timeout of a connection or command."""
 
 
@@ -107,25 +107,25 @@ class NodeEntry:
     host_keys: tuple[str, ...] = ()
 
 
-def meant(name: str, nodes: Iterable[NodeEntry]) -> tuple[NodeEntry, ...]:
+def matching_nodes(name: str, nodes: Iterable[NodeEntry]) -> tuple[NodeEntry, ...]:
     """Return the node whose key is *name*, or else all nodes whose host name matches *name*.
 
     ``pve03.example.net`` and ``PVE03`` both match pve03. A node with a different key matches its name in the cluster.
     """
     nodes = tuple(nodes)
     exact = tuple(node for node in nodes if node.name == name)
-    return exact or tuple(node for node in nodes if _answers_to(name, node))
+    return exact or tuple(node for node in nodes if _matches_host_name(name, node))
 
 
-def _answers_to(name: str, node: NodeEntry) -> bool:
+def _matches_host_name(name: str, node: NodeEntry) -> bool:
     # The key may include a domain, which distinguishes the node from one with the same name elsewhere.
     alias = not same_host(node.name, node.pve_name)
     return same_host(name, node.name) or (alias and same_host(name, node.pve_name))
 
 
-def key_of(name: str, nodes: Iterable[NodeEntry]) -> str:
+def node_key(name: str, nodes: Iterable[NodeEntry]) -> str:
     """Return the hosts.toml key of the node that matches *name*, or *name* itself if no node or several match."""
-    matches = meant(name, nodes)
+    matches = matching_nodes(name, nodes)
     return matches[0].name if len(matches) == 1 else name
 
 

@@ -22,10 +22,10 @@ class Outcome(Generic[T]):
     via: str = ""
 
 
-LOCALLY = "local"
+VIA_LOCAL = "local"
 """The value of ``via`` for the node on which pvefleet runs."""
 
-MOST_PRINTED = 128 << 20
+MAX_OUTPUT_BYTES = 128 << 20
 """Output limit of a command in bytes: ten times pvefleet's largest, yet small enough to hold for every node at once."""
 
 
@@ -67,7 +67,7 @@ class Node(Protocol):
         Raises:
             Unreachable: nothing was run.
             TimedOut: the command was stopped.
-            OutcomeUnknown: the connection was lost while the command ran, or its output exceeded :data:`MOST_PRINTED`.
+            OutcomeUnknown: the connection was lost while the command ran, or its output exceeded :data:`MAX_OUTPUT_BYTES`.
         """
 
     def close(self) -> None:
@@ -80,9 +80,9 @@ def close_all(nodes: Iterable[Node]) -> None:
         node.close()
 
 
-def printed_too_much(node: str, program: str) -> OutcomeUnknown:
+def output_limit_error(node: str, program: str) -> OutcomeUnknown:
     """Return the error for a command that was aborted because it exceeded the output limit."""
-    text = f"{program} on {node} printed more than {MOST_PRINTED >> 20} MB and was aborted"
+    text = f"{program} on {node} printed more than {MAX_OUTPUT_BYTES >> 20} MB and was aborted"
     return OutcomeUnknown(
         node, text, hint="limit the command's output on the node, for example with head, tail or grep"
     )

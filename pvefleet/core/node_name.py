@@ -27,23 +27,23 @@ def names_in_cluster(host_names: Sequence[str]) -> tuple[str, ...]:
     return tuple(short if occurrences[short] == 1 else full for short, full in zip(names, host_names, strict=True))
 
 
-def same_host(one: str, other: str) -> bool:
+def same_host(first: str, second: str) -> bool:
     """Check that two host names can name the same host. Case is ignored, and so is a domain that only one has."""
-    one, other = one.lower(), other.lower()
-    return one == other or (node_name(one) == node_name(other) and not ("." in one and "." in other))
+    first, second = first.lower(), second.lower()
+    return first == second or (node_name(first) == node_name(second) and not ("." in first and "." in second))
 
 
-def hint_at(typed: str, known: Iterable[str], *, otherwise: str = "") -> str:
+def unknown_node_hint(typed: str, known: Iterable[str], *, otherwise: str = "") -> str:
     """Return a hint for an unknown node name: the node that it is a typo of, else *otherwise*, else all *known* names.
 
     A node with a different number is never suggested: ``pve2`` is a typo of pve02, but ``pve04`` is none of pve03.
     """
     names = list(known)
-    candidates = [name for name in names if _is_slip(typed, name)]
+    candidates = [name for name in names if _is_typo(typed, name)]
     return f"did you mean {candidates[0]}?" if len(candidates) == 1 else otherwise or f"known names: {', '.join(names)}"
 
 
-def _is_slip(typed: str, name: str) -> bool:
+def _is_typo(typed: str, name: str) -> bool:
     """Check that the numbers are equal, and that the letters differ by at most one missing, extra or swapped letter."""
     typed_numbers, name_numbers = ([int(digits) for digits in re.findall("[0-9]+", text)] for text in (typed, name))
     short, long = sorted((re.sub("[^a-z]", "", text.lower()) for text in (typed, name)), key=len)

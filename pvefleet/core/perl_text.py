@@ -11,10 +11,10 @@ def decode_file(content: bytes) -> str:
     """Decode such a file, each line separately."""
     if content.isascii():
         return content.decode("ascii")
-    return "\n".join(as_read_back(line) for line in content.decode("latin-1").split("\n"))
+    return "\n".join(undo_utf8_encoding(line) for line in content.decode("latin-1").split("\n"))
 
 
-def as_read_back(text: str) -> str:
+def undo_utf8_encoding(text: str) -> str:
     """Remove every layer of UTF-8 encoding from *text*, in which each character may stand for one byte."""
     while not text.isascii():
         try:

@@ -9,7 +9,7 @@ from __future__ import annotations
 from pvefleet.core.errors import ExitCode, NodeError
 from pvefleet.core.node import CommandResult, Node
 
-READ_WHOLE = "dd bs=16M count=1 iflag=direct status=none"
+SINGLE_READ = "dd bs=16M count=1 iflag=direct status=none"
 """The shell command that prints the current content of a file in /etc/pve. Append ``if=PATH``.
 
 Other readers, such as cat and tar, rely on the file size that the kernel caches for one second, and so truncate a file
@@ -36,7 +36,7 @@ class FileProblem(NodeError):
     exit_code = ExitCode.STOPPED_MIDWAY
 
 
-def script(node: Node, text: str, *args: str, timeout: float) -> CommandResult:
+def run_script(node: Node, text: str, *args: str, timeout: float) -> CommandResult:
     """Run the shell script *text* on *node* with *args* as ``$1``…. The text does not appear in the process list."""
     return node.run(("/bin/sh", "-s", "--", *args), timeout=timeout, stdin=text.encode())
 

@@ -12,35 +12,35 @@ from typing import ClassVar
 
 from parsers.corosync_conf import CorosyncConf, read
 from parsers.errors import ParseError
-from pvefleet.cluster.ha_view import ha_view
-from pvefleet.cluster.membership import conf_of_record, membership
+from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.totem import ConfEdit
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.corosync import corosync_change, link_edit, link_findings
-from pvefleet.corosync import write_corosync_conf as writing
-from pvefleet.corosync.corosync_edit import next_version, with_version
+from pvefleet.corosync import change_checks, link_edit, link_findings
+from pvefleet.corosync import write_conf as writing
+from pvefleet.corosync.conf_edit import next_version, with_version
 from pvefleet.corosync.link_edit import token_findings
-from pvefleet.corosync.link_findings import AddressAnswers, LinkWorld, link_world
+from pvefleet.corosync.link_findings import AddressProbe, LinkFacts, collect_link_facts
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
-from pvefleet.findings.changes import LINK_CHANGE_UNDER_WATCHDOG
-from pvefleet.ha import disarmed_ha
+from pvefleet.findings.changes import LINK_CHANGE_WATCHDOG_ARMED
+from pvefleet.ha import disarm_steps
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Change(Procedure[writing.Premise]):
+class _LinkChange(Procedure[writing.ConfChangePremise]):
     """Base class of the procedures that add, remove and change a link."""
 
     reads: ClassVar[frozenset[Section]] = writing.READS
     keeps_backup: ClassVar[bool] = True
-    premise_type: ClassVar[type[writing.Premise]] = writing.Premise
-    members_alone: ClassVar[bool] = True
+    premise_type: ClassVar[type[writing.ConfChangePremise]] = writing.ConfChangePremise
+    members_only: ClassVar[bool] = True
 
     link: int
-    asked: AddressAnswers
+    asked: AddressProbe
     accepted: tuple[str, ...] = ()
     disarm_ha: bool = False
 
@@ -50,58 +50,62 @@ class _Change(Procedure[writing.Premise]):
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the findings that would leave a node without a link, and the nodes whose watchdog stays armed."""
-        yield from corosync_change.leftover_findings(facts)
-        record = conf_of_record(facts)
+        yield from change_checks.leftover_findings(facts)
+        record = newest_corosync_conf(facts)
         if record is not None:
-            yield from self._speaks_against(record.conf, link_world(facts, self.asked))
-            yield from self._of_the_token(record.conf, facts)
+            yield from self._link_findings(record.conf, collect_link_facts(facts, self.asked))
+            yield from self._token_findings(record.conf, facts)
         if self.disarm_ha:
-            yield from disarmed_ha.findings(facts)
+            yield from disarm_steps.disarm_findings(facts)
         else:
-            yield from corosync_change.watchdog_findings(facts, LINK_CHANGE_UNDER_WATCHDOG)
+            yield from change_checks.watchdog_findings(facts, LINK_CHANGE_WATCHDOG_ARMED)
 
-    def premise(self, facts: ClusterFacts) -> writing.Premise:
+    def premise(self, facts: ClusterFacts) -> writing.ConfChangePremise:
         """Return the new corosync.conf contents."""
-        record = conf_of_record(facts)
+        record = newest_corosync_conf(facts)
         if record is None:
             raise Refused("corosync.conf could not be read from any node")
         # Continue from the highest config_version that any node has in a file or at runtime.
         conf = with_version(record.conf, next_version(writing.versions_seen(facts)) - 1)
         try:
-            return writing.premise(facts, self._edits(conf), disarms=self.disarm_ha and disarmed_ha.needed(facts))
+            return writing.conf_change_premise(
+                facts, self._edits(conf), disarms=self.disarm_ha and disarm_steps.must_disarm_ha(facts)
+            )
         except (ParseError, ValueError) as error:
             raise Refused(f"cannot {self.summary}: {error}") from error
 
-    def lanes(self, premise: writing.Premise) -> Iterator[Lane]:
-        steps = writing.steps(premise, accepted=self.accepted, guarded=True)
-        yield Lane(disarmed_ha.around(steps, through=premise.editor if premise.disarms else ""))
+    def lanes(self, premise: writing.ConfChangePremise) -> Iterator[Lane]:
+        steps = writing.conf_change_steps(premise, accepted=self.accepted, guarded=True)
+        yield Lane(disarm_steps.with_ha_disarmed(steps, through=premise.editor if premise.disarms else ""))
 
-    def diff(self, premise: writing.Premise) -> tuple[str, ...]:
+    def diff(self, premise: writing.ConfChangePremise) -> tuple[str, ...]:
         """Return the changes to corosync.conf, one reload after another."""
         return tuple(line for edit in premise.edits for line in edit.diff)
 
-    def _of_the_token(self, conf: CorosyncConf, facts: ClusterFacts) -> Iterator[Finding]:
+    def _token_findings(self, conf: CorosyncConf, facts: ClusterFacts) -> Iterator[Finding]:
         try:
             planned = self._edits(conf)
         except (ParseError, ValueError):
             return  # the other findings explain why the change is impossible
-        yield from token_findings(conf, read(planned[-1].text), ha_managed=ha_view(facts, membership(facts)).used)
+        yield from token_findings(
+            conf, read(planned[-1].text), ha_managed=build_ha_model(facts, membership(facts)).has_resources
+        )
 
-    def _speaks_against(self, conf: CorosyncConf, world: LinkWorld) -> Iterator[Finding]:
+    def _link_findings(self, conf: CorosyncConf, world: LinkFacts) -> Iterator[Finding]:
         raise NotImplementedError
 
     def _edits(self, conf: CorosyncConf) -> tuple[ConfEdit, ...]:
         raise NotImplementedError
 
 
-def _with_usual(conf: CorosyncConf, usual: Mapping[str, str], addresses: Mapping[str, str]) -> dict[str, str]:
-    """Return *addresses*, completed with the default from *usual* for each cluster node that has no entry."""
+def _with_defaults(conf: CorosyncConf, defaults: Mapping[str, str], addresses: Mapping[str, str]) -> dict[str, str]:
+    """Return *addresses*, completed with the default from *defaults* for each cluster node that has no entry."""
     names = {node.name for node in conf.nodes}
-    return {name: address for name, address in usual.items() if name in names} | dict(addresses)
+    return {name: address for name, address in defaults.items() if name in names} | dict(addresses)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AddLink(_Change):
+class AddLink(_LinkChange):
     """Add a corosync link.
 
     Attributes:
@@ -118,15 +122,15 @@ class AddLink(_Change):
     def summary(self) -> str:
         return f"add corosync link {self.link}"
 
-    def _speaks_against(self, conf: CorosyncConf, world: LinkWorld) -> Iterator[Finding]:
-        return link_findings.add_findings(conf, self.link, _with_usual(conf, self.usual, self.addresses), world)
+    def _link_findings(self, conf: CorosyncConf, world: LinkFacts) -> Iterator[Finding]:
+        return link_findings.add_link_findings(conf, self.link, _with_defaults(conf, self.usual, self.addresses), world)
 
     def _edits(self, conf: CorosyncConf) -> tuple[ConfEdit, ...]:
-        return link_edit.add_link(conf, self.link, _with_usual(conf, self.usual, self.addresses))
+        return link_edit.add_link(conf, self.link, _with_defaults(conf, self.usual, self.addresses))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RemoveLink(_Change):
+class RemoveLink(_LinkChange):
     """Remove a corosync link."""
 
     name: ClassVar[str] = "cluster.remove-link"
@@ -135,15 +139,15 @@ class RemoveLink(_Change):
     def summary(self) -> str:
         return f"remove corosync link {self.link}"
 
-    def _speaks_against(self, conf: CorosyncConf, world: LinkWorld) -> Iterator[Finding]:
-        return link_findings.remove_findings(conf, self.link, world)
+    def _link_findings(self, conf: CorosyncConf, world: LinkFacts) -> Iterator[Finding]:
+        return link_findings.remove_link_findings(conf, self.link, world)
 
     def _edits(self, conf: CorosyncConf) -> tuple[ConfEdit, ...]:
         return link_edit.remove_link(conf, self.link)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ChangeLink(_Change):
+class ChangeLink(_LinkChange):
     """Change the addresses of a corosync link.
 
     Attributes:
@@ -165,11 +169,13 @@ class ChangeLink(_Change):
     def summary(self) -> str:
         return f"change the addresses of corosync link {self.link}"
 
-    def _aside(self, conf: CorosyncConf) -> tuple[int, Mapping[str, str]] | None:
-        return None if self.over is None else (self.over, _with_usual(conf, self.over_usual, self.over_addresses))
+    def _extra_link(self, conf: CorosyncConf) -> tuple[int, Mapping[str, str]] | None:
+        return None if self.over is None else (self.over, _with_defaults(conf, self.over_usual, self.over_addresses))
 
-    def _speaks_against(self, conf: CorosyncConf, world: LinkWorld) -> Iterator[Finding]:
-        return link_findings.change_findings(conf, self.link, self.addresses, world, aside=self._aside(conf))
+    def _link_findings(self, conf: CorosyncConf, world: LinkFacts) -> Iterator[Finding]:
+        return link_findings.change_link_findings(
+            conf, self.link, self.addresses, world, extra_link=self._extra_link(conf)
+        )
 
     def _edits(self, conf: CorosyncConf) -> tuple[ConfEdit, ...]:
-        return link_edit.change_link(conf, self.link, self.addresses, aside=self._aside(conf))
+        return link_edit.change_link(conf, self.link, self.addresses, extra_link=self._extra_link(conf))

@@ -7,19 +7,20 @@ from typing import TypeVar
 
 from parsers.corosync_conf import CorosyncConf, Section
 from parsers.errors import ParseError
-from pvefleet.cluster.config import config_findings, running_version
-from pvefleet.cluster.ha_view import ha_view
-from pvefleet.cluster.membership import Membership, conf_of_record, in_no_cluster, membership
+from pvefleet.cluster.config_consistency import config_findings, running_config_version
+from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.membership import Membership, in_no_cluster, membership, newest_corosync_conf
 from pvefleet.cluster.node_health import node_findings
 from pvefleet.cluster.quorum import corosync_findings, quorum_findings
-from pvefleet.cluster.reach import unread_nodes
-from pvefleet.cluster.report_fields import common
-from pvefleet.cluster.status import LinkAddress
-from pvefleet.cluster.timers import DEFAULTS, cluster_timers, configured, running, slowest
+from pvefleet.cluster.report_fields import common_fields
+from pvefleet.cluster.status_report import LinkAddress
+from pvefleet.cluster.timers import TOTEM_DEFAULTS, cluster_timers, configured_timers, slowest_timers
+from pvefleet.cluster.timers import running_timers as running
 from pvefleet.cluster.totem import TotemTimers
+from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.core.finding import Finding
-from pvefleet.corosync.corosync_drift import drift_rows, flat
-from pvefleet.corosync.corosync_edit import interface_of, unreadable
+from pvefleet.corosync.conf_edit import interface_of, syntax_findings
+from pvefleet.corosync.drift import drift_rows, flatten_conf
 from pvefleet.corosync.report import (
     CopyRow,
     CorosyncReport,
@@ -32,20 +33,20 @@ from pvefleet.corosync.report import (
     TimerRow,
     Waits,
 )
-from pvefleet.corosync.totem import judged_timers
+from pvefleet.corosync.totem_plan import timer_or_syntax_findings
 from pvefleet.facts.cluster_facts import ClusterFacts, ConfFile, NodeFacts
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.totem import (
     ADDRESS_CHANGED_IN_PLACE,
-    LINK_TIMERS_LATE,
-    RELOAD_REFUSED,
-    RUNS_WITH_OTHER_VALUES,
+    LINK_TIMERS_NEED_RELOAD,
+    RELOAD_REJECTED,
+    RESTART_PENDING,
+    RUNNING_SETTINGS_DIFFER,
     SAME_VERSION_OTHER_CONTENT,
-    VALUES_WAIT_FOR_RESTART,
 )
 
 _RELOADED, _NOT_YET = 1, 0
-_MINE = ("OUT", "PMX-E", "NOD")
+_NODE_CODE_PREFIXES = ("OUT", "PMX-E", "NOD")
 """Code prefixes of the node findings that explain an unreadable configuration, or which node it belongs to."""
 
 T = TypeVar("T")
@@ -64,42 +65,42 @@ _LINK_TIMERS = {"ping_timeout": "ms", "ping_interval": "ms", "pong_count": ""}
 def corosync_report(facts: ClusterFacts) -> CorosyncReport:
     """Build the report. If *facts* include HA, the timers are also checked against HA's time limit."""
     members = membership(facts)
-    record = conf_of_record(facts)
+    record = newest_corosync_conf(facts)
     drift = drift_rows(facts)
     findings = _findings(facts, members, record, drift)
     return CorosyncReport(
-        **common(facts, findings),
+        **common_fields(facts, findings),
         config_version=record.conf.config_version if record else None,
         settings=tuple(
             Setting(key, value)
-            for key, value in (flat(record.conf).items() if record else ())
+            for key, value in (flatten_conf(record.conf).items() if record else ())
             if not key.startswith("node.")
         ),
         members=tuple(
             MemberRow(peer.name, peer.nodeid, peer.votes, tuple(LinkAddress(*link) for link in peer.addresses))
             for peer in members.peers
         ),
-        copies=tuple(_copy(node) for node in facts.nodes),
+        copies=tuple(_copy_row(node) for node in facts.nodes),
         drift=drift,
         timers=tuple(_timer_rows(facts, record.conf if record else None)),
         times=_or_none(lambda: cluster_timers(facts)),
     )
 
 
-def _copy(node: NodeFacts) -> CopyRow:
+def _copy_row(node: NodeFacts) -> CopyRow:
     record, local = node.conf_cluster_file.value, node.conf_running_file.value
     return CopyRow(
         name=node.name,
         cluster_version=record.conf.config_version if record else None,
         local_version=local.conf.config_version if local else None,
-        running_version=running_version(node),
+        running_version=running_config_version(node),
         same=record.digest == local.digest if record and local else None,
-        reload=_reload(node),
+        reload=_reload_result(node),
         note=_note(node),
     )
 
 
-def _reload(node: NodeFacts) -> Reload:
+def _reload_result(node: NodeFacts) -> Reload:
     cmap = node.cmap.value
     if cmap is None:
         return Reload.UNKNOWN
@@ -126,8 +127,8 @@ def _timer_rows(facts: ClusterFacts, conf: CorosyncConf | None) -> Iterator[Time
         for node in facts.responding_nodes
         if node.cmap.value and (node_timers := running(node.cmap.value))
     }
-    expected = _or_none(lambda: configured(conf)) if conf else None
-    known = expected or slowest(running_timers.values())
+    expected = _or_none(lambda: configured_timers(conf)) if conf else None
+    known = expected or slowest_timers(running_timers.values())
     if known is None:
         return
     totem = conf.section("totem") if conf else Section("totem", ())
@@ -148,21 +149,21 @@ def _timer_rows(facts: ClusterFacts, conf: CorosyncConf | None) -> Iterator[Time
 
 
 def _timer_row(
-    key: str, unit: str, values: Mapping[str, int], should: int | None, origin: tuple[Origin, str]
+    key: str, unit: str, values: Mapping[str, int], expected: int | None, origin: tuple[Origin, str]
 ) -> TimerRow:
     """Return the row of one timer from each node's running value and the value that the configuration gives."""
     differ = len(set(values.values())) > 1
     differing = tuple(NodeValue(node, value) for node, value in values.items()) if differ else ()
-    return TimerRow(key, max(values.values(), default=None), should, unit, *origin, differing)
+    return TimerRow(key, max(values.values(), default=None), expected, unit, *origin, differing)
 
 
 def _origin(name: str, totem: Section, known: TotemTimers) -> tuple[Origin, str]:
     """Return the origin of a timer's value, and the setting or formula that produces it."""
     written = totem.get(name)
     if name == "token":
-        coefficient = totem.get("token_coefficient") or str(DEFAULTS["token_coefficient"])
+        coefficient = totem.get("token_coefficient") or str(TOTEM_DEFAULTS["token_coefficient"])
         if known.counted > 2 and coefficient != "0":
-            return Origin.COMPUTED, f"{written or DEFAULTS['token']} + {known.counted - 2} x {coefficient}"
+            return Origin.COMPUTED, f"{written or TOTEM_DEFAULTS['token']} + {known.counted - 2} x {coefficient}"
     if written and written != "0":
         return Origin.SET, f"totem.{name}"
     formulas = {
@@ -177,7 +178,7 @@ def _link_origin(name: str, interface: Section, number: int) -> tuple[Origin, st
     if interface.get(name) not in (None, "0"):
         return Origin.SET, f"totem.interface.{number}.{name}"
     pongs = interface.get("knet_pong_count") or ""
-    count = int(pongs) if pongs.isdecimal() and int(pongs) else DEFAULTS["knet_pong_count"]
+    count = int(pongs) if pongs.isdecimal() and int(pongs) else TOTEM_DEFAULTS["knet_pong_count"]
     formulas = {"knet_ping_timeout": f"token / {count}", "knet_ping_interval": f"token / {2 * count}"}
     return (Origin.COMPUTED, formulas[name]) if name in formulas else (Origin.DEFAULT, "")
 
@@ -186,18 +187,18 @@ def _findings(
     facts: ClusterFacts, members: Membership, record: ConfFile | None, drift: tuple[DriftRow, ...]
 ) -> Iterator[Finding]:
     yield from quorum_findings(facts, members)
-    yield from unread_nodes(facts, members)
+    yield from unreachable_node_findings(facts, members)
     yield from corosync_findings(facts)
-    yield from (finding for finding in node_findings(facts) if finding.code.startswith(_MINE))
+    yield from (finding for finding in node_findings(facts) if finding.code.startswith(_NODE_CODE_PREFIXES))
     yield from config_findings(facts, members)
-    yield from _contents(facts)
-    yield from _refused(facts)
-    yield from _drift(facts, drift)
+    yield from _content_findings(facts)
+    yield from _rejected_reload_findings(facts)
+    yield from _drift_findings(facts, drift)
     if record is not None:
-        yield from _timers(facts, members, record.conf)
+        yield from _timer_findings(facts, members, record.conf)
 
 
-def _contents(facts: ClusterFacts) -> Iterator[Finding]:
+def _content_findings(facts: ClusterFacts) -> Iterator[Finding]:
     digests: dict[int, dict[str, list[str]]] = {}
     for node in facts.responding_nodes:
         for reading in (node.conf_cluster_file, node.conf_running_file):
@@ -211,33 +212,38 @@ def _contents(facts: ClusterFacts) -> Iterator[Finding]:
             yield SAME_VERSION_OTHER_CONTENT.finding(facts.cluster or facts.here or "cluster", message, evidence)
 
 
-def _refused(facts: ClusterFacts) -> Iterator[Finding]:
+def _rejected_reload_findings(facts: ClusterFacts) -> Iterator[Finding]:
     nodes_by_evidence: dict[tuple[str, ...], list[str]] = {}
     for node in facts.responding_nodes:
-        if _reload(node) is Reload.REFUSED and node.cmap.value is not None:
+        if _reload_result(node) is Reload.REFUSED and node.cmap.value is not None:
             reason = node.cmap.value.get("config.reload_error_message")
             status = f"config.reload_status is {node.cmap.value.get('config.reload_status')}"
             nodes_by_evidence.setdefault((status, reason) if reason else (status,), []).append(node.name)
     for evidence, names in nodes_by_evidence.items():
-        yield _of_nodes(facts, RELOAD_REFUSED, names, "corosync on {} rejected the last configuration reload", evidence)
+        yield _finding_for_nodes(
+            facts, RELOAD_REJECTED, names, "corosync on {} rejected the last configuration reload", evidence
+        )
 
 
-def _drift(facts: ClusterFacts, drift: tuple[DriftRow, ...]) -> Iterator[Finding]:
+def _drift_findings(facts: ClusterFacts, drift: tuple[DriftRow, ...]) -> Iterator[Finding]:
     """Yield drift that a version mismatch does not explain. Version mismatches have their own findings."""
     behind = {
         node.name
         for node in facts.responding_nodes
-        if node.conf_running_file.value and node.conf_running_file.value.conf.config_version != running_version(node)
+        if node.conf_running_file.value
+        and node.conf_running_file.value.conf.config_version != running_config_version(node)
     }
     for waits, kind, template in (
-        (Waits.RELOAD, RUNS_WITH_OTHER_VALUES, "corosync on {} is running with values that differ from corosync.conf"),
-        (Waits.RESTART, VALUES_WAIT_FOR_RESTART, "corosync on {} must be restarted to apply changed settings"),
+        (Waits.RELOAD, RUNNING_SETTINGS_DIFFER, "corosync on {} is running with values that differ from corosync.conf"),
+        (Waits.RESTART, RESTART_PENDING, "corosync on {} must be restarted to apply changed settings"),
         (Waits.REFUSED, ADDRESS_CHANGED_IN_PLACE, "corosync on {} cannot apply a changed address to an active link"),
     ):
         by_node: dict[str, list[str]] = {}
         for row in drift:
             if row.waits is waits:
-                line = f"{row.key}: {_said(row.local)} in corosync.conf, {_said(row.running)} at runtime"
+                line = (
+                    f"{row.key}: {_display_value(row.local)} in corosync.conf, {_display_value(row.running)} at runtime"
+                )
                 for name in row.nodes:
                     by_node.setdefault(name, []).append(line)
         nodes_by_evidence: dict[tuple[str, ...], list[str]] = {}
@@ -245,14 +251,14 @@ def _drift(facts: ClusterFacts, drift: tuple[DriftRow, ...]) -> Iterator[Finding
             if waits is not Waits.RELOAD or name not in behind:
                 nodes_by_evidence.setdefault(tuple(lines), []).append(name)
         for evidence, names in nodes_by_evidence.items():
-            yield _of_nodes(facts, kind, names, template, evidence)
+            yield _finding_for_nodes(facts, kind, names, template, evidence)
     late = sorted({name for row in drift if row.waits is Waits.NEXT_RELOAD for name in row.nodes})
     if late:
         message = "the corosync link timers on {} are outdated until the next configuration reload"
-        yield _of_nodes(facts, LINK_TIMERS_LATE, late, message, ())
+        yield _finding_for_nodes(facts, LINK_TIMERS_NEED_RELOAD, late, message, ())
 
 
-def _of_nodes(
+def _finding_for_nodes(
     facts: ClusterFacts, kind: Kind, names: Sequence[str], message: str, evidence: tuple[str, ...]
 ) -> Finding:
     """Return one finding for all of *names*. Its subject is the node if there is only one, otherwise the cluster."""
@@ -260,15 +266,15 @@ def _of_nodes(
     return kind.finding(subject, message.format(", ".join(names)), evidence, node=names[0])
 
 
-def _said(value: str | None) -> str:
+def _display_value(value: str | None) -> str:
     return "not set" if value is None else value
 
 
-def _timers(facts: ClusterFacts, members: Membership, conf: CorosyncConf) -> Iterator[Finding]:
+def _timer_findings(facts: ClusterFacts, members: Membership, conf: CorosyncConf) -> Iterator[Finding]:
     subject = facts.cluster or conf.cluster_name
-    yield from unreadable(conf, subject)
-    used = any(node.ha for node in facts.responding_nodes) and ha_view(facts, members).used
-    yield from judged_timers(conf, subject, len(conf.nodes), used, one_more=False)
+    yield from syntax_findings(conf, subject)
+    used = any(node.ha for node in facts.responding_nodes) and build_ha_model(facts, members).has_resources
+    yield from timer_or_syntax_findings(conf, subject, len(conf.nodes), used, one_more=False)
 
 
 def _or_none(read: Callable[[], T | None]) -> T | None:

@@ -15,14 +15,22 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
 from parsers.corosync_conf import CorosyncConf, Section, Setting
-from pvefleet.cluster.timers import DEFAULTS, LINK_NUMBER, configured, counted_nodes, growth, interface_number, whole
+from pvefleet.cluster.timers import (
+    LINK_NUMBER_KEYS,
+    TOTEM_DEFAULTS,
+    configured_timers,
+    counted_nodes,
+    integer_setting,
+    interface_number,
+    token_increase,
+)
 from pvefleet.cluster.totem import ConfEdit
 from pvefleet.core.finding import Finding
-from pvefleet.corosync.corosync_edit import edits, exchanged, interface_of, with_interface, without_setting
-from pvefleet.corosync.totem import SHORT_TOKEN_MS, timer_findings
-from pvefleet.findings.totem import TOKEN_CHANGES, TOKEN_SET_ALONG
+from pvefleet.corosync.conf_edit import build_edits, interface_of, replace_item, with_interface, without_setting
+from pvefleet.corosync.totem_plan import SHORT_TOKEN_MS, timer_findings
+from pvefleet.findings.totem import TOKEN_ADJUSTED, TOKEN_CHANGES
 
-LINKS = range(8)
+VALID_LINKS = range(8)
 """The valid link numbers."""
 
 Addresses = Mapping[str, str]
@@ -58,20 +66,20 @@ def add_link(
     """Return the single edit that adds a link. *priority* is its ``knet_link_priority``."""
     settings = () if priority is None else (("knet_link_priority", str(priority)),)
     new = _with_kept_token(conf, with_link(conf, number, addresses, settings))
-    return edits(conf, [(f"add link {number}", new)])
+    return build_edits(conf, [(f"add link {number}", new)])
 
 
 def remove_link(conf: CorosyncConf, number: int) -> tuple[ConfEdit, ...]:
     """Return the single edit that removes a link."""
-    return edits(conf, [(f"remove link {number}", _with_kept_token(conf, without_link(conf, number)))])
+    return build_edits(conf, [(f"remove link {number}", _with_kept_token(conf, without_link(conf, number)))])
 
 
 def change_link(
-    conf: CorosyncConf, number: int, addresses: Addresses, *, aside: tuple[int, Addresses] | None = None
+    conf: CorosyncConf, number: int, addresses: Addresses, *, extra_link: tuple[int, Addresses] | None = None
 ) -> tuple[ConfEdit, ...]:
     """Return the edits that change a link's addresses by removing it and adding it again with the same settings.
 
-    A node that is not in *addresses* keeps its address. *aside* gives the number and addresses of an additional link
+    A node that is not in *addresses* keeps its address. *extra_link* gives the number and addresses of an additional link
     that carries the traffic during the change. That link is added first and is kept: a cluster with a single link needs
     it for the change, and benefits from the redundancy afterwards.
     """
@@ -79,17 +87,17 @@ def change_link(
         raise ValueError(f"link {number} does not exist")
     steps: list[tuple[str, CorosyncConf]] = []
     current = conf
-    if aside is not None:
-        current = with_link(current, *aside)
-        steps.append((f"add link {aside[0]}, to carry the traffic", current))
+    if extra_link is not None:
+        current = with_link(current, *extra_link)
+        steps.append((f"add link {extra_link[0]}, to carry the traffic", current))
     old = interface_of(conf.section("totem"), number)
-    settings = tuple((key, value) for key, value in old.settings() if key not in LINK_NUMBER)
+    settings = tuple((key, value) for key, value in old.settings() if key not in LINK_NUMBER_KEYS)
     new = {**link_addresses(conf, number), **addresses}
     without = without_link(current, number)
     steps.append((f"remove link {number} with its old addresses", without))
     steps.append((f"add link {number} with its new addresses", with_link(without, number, new, settings)))
     # Compare each step with the current configuration, so that the token is restored when link 0 returns.
-    return edits(conf, [(description, _with_kept_token(conf, new)) for description, new in steps])
+    return build_edits(conf, [(description, _with_kept_token(conf, new)) for description, new in steps])
 
 
 def with_link(
@@ -97,14 +105,14 @@ def with_link(
 ) -> CorosyncConf:
     """Return *conf* with a new link that has *settings* in its ``interface`` section. The version is unchanged."""
     names = {node.name or str(node.nodeid) for node in conf.nodes}
-    if number not in LINKS or number in link_numbers(conf):
+    if number not in VALID_LINKS or number in link_numbers(conf):
         raise ValueError(f"link {number} already exists or is not in the range 0 to 7")
     if names != set(addresses):
         raise ValueError(f"exactly one address is required for each of {', '.join(sorted(names))}")
     nodelist = conf.section("nodelist")
     for node in nodelist.sections("node"):
         address = addresses[node.get("name") or node.get("nodeid") or ""]
-        nodelist = exchanged(nodelist, node, _with_address(node, number, address))
+        nodelist = replace_item(nodelist, node, _with_address(node, number, address))
     interface = interface_of(conf.section("totem"), number)
     for key, value in settings:
         interface = interface.with_setting(key, value)
@@ -131,7 +139,7 @@ def without_link(conf: CorosyncConf, number: int) -> CorosyncConf:
         raise ValueError(f"link {number} is the only link of at least one node")
     nodelist = conf.section("nodelist")
     for node in nodelist.sections("node"):
-        nodelist = exchanged(nodelist, node, without_setting(node, f"ring{number}_addr"))
+        nodelist = replace_item(nodelist, node, without_setting(node, f"ring{number}_addr"))
     totem = conf.section("totem")
     for interface in totem.sections("interface"):
         if interface_number(interface) == number:
@@ -145,37 +153,37 @@ def _with_kept_token(old: CorosyncConf, new: CorosyncConf) -> CorosyncConf:
     The setting is not adjusted if link 0 is added and no token is set explicitly, or if the result would be too short.
     The effective timeout then grows with the number of nodes, as corosync intends.
     """
-    adjustment = growth(old, counted_nodes(old)) - growth(new, counted_nodes(new))
+    adjustment = token_increase(old, counted_nodes(old)) - token_increase(new, counted_nodes(new))
     totem = new.section("totem")
-    written = whole(totem, "token")
-    token = (written or DEFAULTS["token"]) + adjustment
+    written = integer_setting(totem, "token")
+    token = (written or TOTEM_DEFAULTS["token"]) + adjustment
     if not adjustment or (adjustment < 0 and not written) or token < SHORT_TOKEN_MS:
         return new
     setting = totem.setting("token")
-    if token == DEFAULTS["token"] and setting is not None:
+    if token == TOTEM_DEFAULTS["token"] and setting is not None:
         return new.with_section(totem.without(setting))
     return new.with_section(totem.with_setting("token", str(token)))
 
 
 def token_findings(old: CorosyncConf, new: CorosyncConf, *, ha_managed: bool) -> Iterator[Finding]:
     """Yield how adding or removing link 0 affects the effective token timeout, and any limits that it then exceeds."""
-    before, after = configured(old), configured(new)
+    before, after = configured_timers(old), configured_timers(new)
     if before.counted == after.counted:
         return
-    lines = [f"before: {_token_sum(old, before.counted)}", f"after: {_token_sum(new, after.counted)}"]
+    lines = [f"before: {_token_formula(old, before.counted)}", f"after: {_token_formula(new, after.counted)}"]
     if before.token != after.token:
         message = f"the effective corosync token timeout changes from {before.token} ms to {after.token} ms"
         yield TOKEN_CHANGES.finding(new.cluster_name, message, lines)
         yield from timer_findings(new, len(new.nodes), ha_managed)
     elif old.section("totem").get("token") != new.section("totem").get("token"):
-        unadjusted = configured(old, counted=after.counted).token
+        unadjusted = configured_timers(old, counted=after.counted).token
         message = (
             f"the token setting is adjusted to keep the effective token timeout at {after.token} ms "
             f"instead of {unadjusted} ms"
         )
-        yield TOKEN_SET_ALONG.finding(new.cluster_name, message, lines)
+        yield TOKEN_ADJUSTED.finding(new.cluster_name, message, lines)
 
 
-def _token_sum(conf: CorosyncConf, counted: int) -> str:
-    token = whole(conf.section("totem"), "token") or DEFAULTS["token"]
-    return f"token {token} ms + {growth(conf, counted)} ms for {counted} nodes on link 0"
+def _token_formula(conf: CorosyncConf, counted: int) -> str:
+    token = integer_setting(conf.section("totem"), "token") or TOTEM_DEFAULTS["token"]
+    return f"token {token} ms + {token_increase(conf, counted)} ms for {counted} nodes on link 0"

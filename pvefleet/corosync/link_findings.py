@@ -10,21 +10,21 @@ from itertools import combinations
 from parsers.corosync_conf import CorosyncConf
 from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.status import LinkRow, LinkState
+from pvefleet.cluster.status_report import LinkRow, LinkState
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.corosync.corosync_change import version_findings
-from pvefleet.corosync.corosync_edit import unreadable
-from pvefleet.corosync.link_edit import LINKS, Addresses, link_addresses, link_numbers
+from pvefleet.corosync.change_checks import version_findings
+from pvefleet.corosync.conf_edit import syntax_findings
+from pvefleet.corosync.link_edit import VALID_LINKS, Addresses, link_addresses, link_numbers
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.totem import (
+    ADDRESS_NO_PING_REPLY,
     ADDRESS_NOT_ON_NODE,
-    ADDRESS_SILENT,
-    ADDRESS_USED_TWICE,
-    ADDRESSES_DO_NOT_FIT_NODES,
-    LINK_0_GONE,
+    ADDRESSES_DO_NOT_MATCH_NODES,
+    DUPLICATE_LINK_ADDRESS,
     MIXED_ADDRESS_FAMILIES,
+    NO_LINK_0,
     NO_SUCH_LINK,
     NODE_WOULD_LOSE_ALL_LINKS,
     NOT_A_LINK_ADDRESS,
@@ -35,7 +35,7 @@ _IP = IPv4Address | IPv6Address
 
 
 @dataclass(frozen=True, slots=True)
-class AddressAnswers:
+class AddressProbe:
     """The results of probing the addresses of a link change, by Proxmox VE node name.
 
     Attributes:
@@ -50,7 +50,7 @@ class AddressAnswers:
 
 
 @dataclass(frozen=True, slots=True)
-class LinkWorld(AddressAnswers):
+class LinkFacts(AddressProbe):
     """The probe results together with the current link states: everything needed to check a link change.
 
     Attributes:
@@ -62,47 +62,49 @@ class LinkWorld(AddressAnswers):
     names: Mapping[str, str]
 
 
-def link_world(facts: ClusterFacts, asked: AddressAnswers) -> LinkWorld:
-    """Combine the probe results *asked* with the current link states."""
+def collect_link_facts(facts: ClusterFacts, probe: AddressProbe) -> LinkFacts:
+    """Combine the probe results *probe* with the current link states."""
     names = {node.pve_name: node.name for node in facts.nodes}
     rows = link_rows(facts, membership(facts))
-    return LinkWorld(asked.configured, asked.answered, asked.versions, rows, names)
+    return LinkFacts(probe.configured, probe.answered, probe.versions, rows, names)
 
 
-def add_findings(conf: CorosyncConf, number: int, addresses: Addresses, world: LinkWorld) -> Iterator[Finding]:
+def add_link_findings(
+    conf: CorosyncConf, number: int, addresses: Addresses, link_facts: LinkFacts
+) -> Iterator[Finding]:
     """Yield the findings for adding a link."""
-    yield from _always(conf, world)
-    if number not in LINKS:
+    yield from _common_findings(conf, link_facts)
+    if number not in VALID_LINKS:
         yield NO_SUCH_LINK.finding(f"link{number}", f"invalid corosync link number {number}: expected 0 to 7")
     elif number in link_numbers(conf):
         yield NO_SUCH_LINK.finding(f"link{number}", f"corosync link {number} already exists")
-    yield from _addresses(conf, number, addresses, world, replaced={})
-    yield from _unconnected(conf, world)
+    yield from _address_findings(conf, number, addresses, link_facts, replaced={})
+    yield from _disconnected_pair_findings(conf, link_facts)
 
 
-def remove_findings(conf: CorosyncConf, number: int, world: LinkWorld) -> Iterator[Finding]:
+def remove_link_findings(conf: CorosyncConf, number: int, link_facts: LinkFacts) -> Iterator[Finding]:
     """Yield the findings for removing a link."""
-    yield from _always(conf, world)
+    yield from _common_findings(conf, link_facts)
     if number not in link_numbers(conf):
         yield NO_SUCH_LINK.finding(f"link{number}", f"corosync link {number} does not exist")
         return
     if number == 0 and conf.qdevice is not None:
         yield QDEVICE_NEEDS_LINK_0.finding("link0", "cannot remove link 0: the cluster's QDevice needs ring0_addr")
     elif number == 0:
-        yield LINK_0_GONE.finding("link0", "after link 0 is removed, no node has a ring0_addr in corosync.conf")
-    yield from _unconnected(conf, world, without=number)
+        yield NO_LINK_0.finding("link0", "after link 0 is removed, no node has a ring0_addr in corosync.conf")
+    yield from _disconnected_pair_findings(conf, link_facts, without=number)
 
 
-def change_findings(
+def change_link_findings(
     conf: CorosyncConf,
     number: int,
     addresses: Addresses,
-    world: LinkWorld,
+    link_facts: LinkFacts,
     *,
-    aside: tuple[int, Addresses] | None = None,
+    extra_link: tuple[int, Addresses] | None = None,
 ) -> Iterator[Finding]:
     """Yield the findings for changing a link's addresses. The arguments are as for :func:`link_edit.change_link`."""
-    yield from _always(conf, world)
+    yield from _common_findings(conf, link_facts)
     if number not in link_numbers(conf):
         yield NO_SUCH_LINK.finding(f"link{number}", f"corosync link {number} does not exist")
         return
@@ -112,22 +114,24 @@ def change_findings(
         yield QDEVICE_NEEDS_LINK_0.finding("link0", message)
     old = link_addresses(conf, number)
     new = {**old, **addresses}
-    yield from _addresses(conf, number, new, world, replaced=old)
-    if aside is not None:
-        yield from add_findings(conf, aside[0], aside[1], world)
-        for address in sorted(set(new.values()) & set(aside[1].values())):
-            yield ADDRESS_USED_TWICE.finding(
-                address, f"{address} would be used on both link {number} and link {aside[0]}"
+    yield from _address_findings(conf, number, new, link_facts, replaced=old)
+    if extra_link is not None:
+        yield from add_link_findings(conf, extra_link[0], extra_link[1], link_facts)
+        for address in sorted(set(new.values()) & set(extra_link[1].values())):
+            yield DUPLICATE_LINK_ADDRESS.finding(
+                address, f"{address} would be used on both link {number} and link {extra_link[0]}"
             )
     else:
-        yield from _unconnected(conf, world, without=number)
+        yield from _disconnected_pair_findings(conf, link_facts, without=number)
 
 
-def _unconnected(conf: CorosyncConf, world: LinkWorld, *, without: int | None = None) -> Iterator[Finding]:
+def _disconnected_pair_findings(
+    conf: CorosyncConf, link_facts: LinkFacts, *, without: int | None = None
+) -> Iterator[Finding]:
     """Yield a finding for each pair of nodes that no remaining link connects, as seen from both ends."""
     staying = [link for link in link_numbers(conf) if link != without]
-    names = [world.names.get(name, name) for name in (node.name or str(node.nodeid) for node in conf.nodes)]
-    up = {(row.source, row.target, row.link) for row in world.links if row.state is LinkState.CONNECTED}
+    names = [link_facts.names.get(name, name) for name in (node.name or str(node.nodeid) for node in conf.nodes)]
+    up = {(row.source, row.target, row.link) for row in link_facts.links if row.state is LinkState.CONNECTED}
     remaining = ", ".join(f"link {link}" for link in staying) or "none"
     for first, second in combinations(names, 2):
         if not any((first, second, link) in up and (second, first, link) in up for link in staying):
@@ -135,27 +139,27 @@ def _unconnected(conf: CorosyncConf, world: LinkWorld, *, without: int | None = 
             yield NODE_WOULD_LOSE_ALL_LINKS.finding(f"{first}-{second}", message)
 
 
-def _always(conf: CorosyncConf, world: LinkWorld) -> Iterator[Finding]:
-    yield from unreadable(conf, conf.cluster_name)
-    yield from version_findings(conf.cluster_name, world.versions)
+def _common_findings(conf: CorosyncConf, link_facts: LinkFacts) -> Iterator[Finding]:
+    yield from syntax_findings(conf, conf.cluster_name)
+    yield from version_findings(conf.cluster_name, link_facts.versions)
 
 
-def _addresses(
-    conf: CorosyncConf, number: int, addresses: Addresses, world: LinkWorld, *, replaced: Addresses
+def _address_findings(
+    conf: CorosyncConf, number: int, addresses: Addresses, link_facts: LinkFacts, *, replaced: Addresses
 ) -> Iterator[Finding]:
     names = [node.name or str(node.nodeid) for node in conf.nodes]
     missing = [name for name in names if name not in addresses]
     foreign = [name for name in addresses if name not in names]
     if missing:
-        yield ADDRESSES_DO_NOT_FIT_NODES.finding(
+        yield ADDRESSES_DO_NOT_MATCH_NODES.finding(
             f"link{number}", f"no address on corosync link {number} was given for {', '.join(missing)}"
         )
     if foreign:
         message = f"link addresses were given for nodes that are not in the cluster: {', '.join(foreign)}"
-        yield ADDRESSES_DO_NOT_FIT_NODES.finding(f"link{number}", message)
+        yield ADDRESSES_DO_NOT_MATCH_NODES.finding(f"link{number}", message)
     parsed: dict[str, _IP] = {}
     for name, text in addresses.items():
-        address = _usable(text)
+        address = _parse_usable_address(text)
         if address is None:
             yield NOT_A_LINK_ADDRESS.finding(name, f"{text!r} is not a valid corosync link address for {name}")
         else:
@@ -165,11 +169,11 @@ def _addresses(
         yield MIXED_ADDRESS_FAMILIES.finding(
             f"link{number}", f"corosync link {number} would mix IPv4 and IPv6 addresses", evidence
         )
-    yield from _unique(conf, number, parsed)
-    yield from _real(parsed, world, replaced)
+    yield from _duplicate_findings(conf, number, parsed)
+    yield from _probe_findings(parsed, link_facts, replaced)
 
 
-def _usable(text: str) -> _IP | None:
+def _parse_usable_address(text: str) -> _IP | None:
     try:
         address = ip_address(text)
     except ValueError:
@@ -178,40 +182,42 @@ def _usable(text: str) -> _IP | None:
     return None if bad else address
 
 
-def _unique(conf: CorosyncConf, number: int, parsed: Mapping[str, _IP]) -> Iterator[Finding]:
+def _duplicate_findings(conf: CorosyncConf, number: int, parsed: Mapping[str, _IP]) -> Iterator[Finding]:
     owners: dict[str, list[str]] = {}
     for name, address in parsed.items():
         owners.setdefault(str(address), []).append(f"{name}, link {number}")
     for node in conf.nodes:
         for link, text in node.addresses:
-            known = _usable(text)
+            known = _parse_usable_address(text)
             if link != number and known is not None:
                 owners.setdefault(str(known), []).append(f"{node.name or node.nodeid}, link {link}")
     for address_text, users in owners.items():
         if len(users) > 1:
             message = f"address {address_text} would be used {len(users)} times in corosync.conf"
-            yield ADDRESS_USED_TWICE.finding(address_text, message, users)
+            yield DUPLICATE_LINK_ADDRESS.finding(address_text, message, users)
 
 
-def _real(parsed: Mapping[str, _IP], world: LinkWorld, replaced: Addresses) -> Iterator[Finding]:
+def _probe_findings(parsed: Mapping[str, _IP], link_facts: LinkFacts, replaced: Addresses) -> Iterator[Finding]:
     """Check the addresses against the probe results. Pairs of unchanged addresses need no reachability check."""
     for name, address in parsed.items():
-        if name not in world.configured:
+        if name not in link_facts.configured:
             yield ADDRESS_NOT_ON_NODE.finding(name, f"the IP addresses of {name} could not be read")
-        elif address not in {_usable(text) for text in world.configured[name]}:
+        elif address not in {_parse_usable_address(text) for text in link_facts.configured[name]}:
             yield ADDRESS_NOT_ON_NODE.finding(
                 name,
                 f"address {address} is not configured on any interface of {name}",
-                [f"configured addresses: {', '.join(sorted(world.configured[name])) or 'none'}"],
+                [f"configured addresses: {', '.join(sorted(link_facts.configured[name])) or 'none'}"],
             )
-    answered = {(name, _usable(text)) for name, text in world.answered}
-    unchanged = {name for name, text in replaced.items() if name in parsed and _usable(text) == parsed[name]}
+    answered = {(name, _parse_usable_address(text)) for name, text in link_facts.answered}
+    unchanged = {
+        name for name, text in replaced.items() if name in parsed and _parse_usable_address(text) == parsed[name]
+    }
     for source in parsed:
         for target, address in parsed.items():
             if source == target or {source, target} <= unchanged or (source, address) in answered:
                 continue
             message = f"{source} cannot ping {target} at {address}"
-            yield ADDRESS_SILENT.finding(f"{source}-{target}", message, node=source, address=str(address))
+            yield ADDRESS_NO_PING_REPLY.finding(f"{source}-{target}", message, node=source, address=str(address))
 
 
 def parse_addresses(texts: Iterable[str]) -> dict[str, str]:

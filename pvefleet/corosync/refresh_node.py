@@ -20,27 +20,22 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
-from pvefleet.corosync import corosync_change
-from pvefleet.corosync.write_corosync_conf import digest
+from pvefleet.corosync import change_checks
+from pvefleet.corosync.write_conf import digest
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts, ConfFile, NodeFacts
 from pvefleet.facts.corosync import COROSYNC, COROSYNC_START
 from pvefleet.facts.fallback import FALLBACK
 from pvefleet.facts.health import HEALTH
 from pvefleet.facts.section import Section
-from pvefleet.findings.changes import (
-    NO_CONF_SOURCE,
-    NODE_NOT_IN_CLUSTER_ANY_MORE,
-    NODE_UP_TO_DATE,
-    NODE_WITHOUT_AUTHKEY,
-)
+from pvefleet.findings.changes import NO_CONF_SOURCE, NODE_UP_TO_DATE, NODE_WAS_REMOVED, NODE_WITHOUT_AUTHKEY
 
-_LOOK = 5.0
-_HOLD = 3.0
+_POLL_TIMEOUT = 5.0
+_STABLE_SECONDS = 3.0
 _NO_SOURCE = "no reference corosync.conf is available: the other nodes are not quorate, or their configurations differ"
 _STEP_READS = frozenset({COROSYNC, FALLBACK})
 
-_PUT = """\
+_WRITE_CONF = """\
 set -eu
 umask 022
 file=/etc/corosync/corosync.conf
@@ -55,7 +50,7 @@ sync /etc/corosync
 """
 
 
-def conf_of_others(facts: ClusterFacts, *, node: str) -> ConfFile | None:
+def reference_conf(facts: ClusterFacts, *, node: str) -> ConfFile | None:
     """Return the corosync.conf that all other quorate nodes have in both files and are running; None if they differ."""
     by_digest: dict[str, ConfFile] = {}
     for peer in facts.responding_nodes:
@@ -70,9 +65,9 @@ def conf_of_others(facts: ClusterFacts, *, node: str) -> ConfFile | None:
     return next(iter(by_digest.values())) if len(by_digest) == 1 else None
 
 
-def others_hold(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
+def reference_conf_unchanged(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
     """Check that the rest of the cluster is quorate and still runs the configuration with this SHA-256 *digest*."""
-    reference = conf_of_others(facts, node=node)
+    reference = reference_conf(facts, node=node)
     if reference is None:
         return unmet(_NO_SOURCE)
     return (
@@ -80,7 +75,7 @@ def others_hold(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
     )
 
 
-def has_file(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
+def has_local_conf(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
     """Check that /etc/corosync/corosync.conf on *node* has this SHA-256 *digest*."""
     node_facts = _node(facts, node)
     copy = node_facts.conf_running_file.value if node_facts else None
@@ -91,9 +86,9 @@ def has_file(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
     return MET
 
 
-def back(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
+def has_rejoined(facts: ClusterFacts, *, node: str, digest: str) -> Verdict:
     """Check that every quorate node sees *node* as a member, and that *node* has and runs this configuration."""
-    file = has_file(facts, node=node, digest=digest)
+    file = has_local_conf(facts, node=node, digest=digest)
     if not file.met:
         return file
     node_facts = _node(facts, node)
@@ -121,29 +116,29 @@ def _node(facts: ClusterFacts, name: str) -> NodeFacts | None:
 
 
 @dataclass(frozen=True, slots=True)
-class Premise:
+class RefreshPremise:
     """The facts on which the plan of a refresh depends.
 
     Attributes:
         text: the corosync.conf of the other nodes.
-        well: whether the node is already a healthy member with that configuration.
+        already_healthy: whether the node is already a healthy member with that configuration.
     """
 
     text: str
     version: int
     timers: Timers
-    well: bool = field(default=False, metadata=stored_as("well"))
+    already_healthy: bool = field(default=False, metadata=stored_as("well"))
 
 
 @dataclass(frozen=True, slots=True)
-class RefreshNode(Procedure[Premise]):
+class RefreshNode(Procedure[RefreshPremise]):
     """Copy the cluster's corosync.conf to a node and start corosync on it."""
 
     name: ClassVar[str] = "cluster.refresh-node"
     reads: ClassVar[frozenset[Section]] = frozenset({COROSYNC, COROSYNC_START, HEALTH, FALLBACK})
     keeps_backup: ClassVar[bool] = True
-    premise_type: ClassVar[type[Premise]] = Premise
-    members_alone: ClassVar[bool] = True
+    premise_type: ClassVar[type[RefreshPremise]] = RefreshPremise
+    members_only: ClassVar[bool] = True
 
     node: str
 
@@ -161,14 +156,14 @@ class RefreshNode(Procedure[Premise]):
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the blockers of the refresh. The most important one is that the node was removed from the cluster."""
-        yield from corosync_change.leftover_findings(facts)
+        yield from change_checks.leftover_findings(facts)
         node = self.node
-        reference, node_facts = conf_of_others(facts, node=node), _node(facts, node)
+        reference, node_facts = reference_conf(facts, node=node), _node(facts, node)
         if reference is None:
             yield NO_CONF_SOURCE.finding(node, _NO_SOURCE)
             return
         if node_facts is None or not any(entry.name == node_facts.pve_name for entry in reference.conf.nodes):
-            yield NODE_NOT_IN_CLUSTER_ANY_MORE.finding(node, f"the cluster's corosync.conf does not list {node}")
+            yield NODE_WAS_REMOVED.finding(node, f"the cluster's corosync.conf does not list {node}")
             return
         keys = {
             peer.name: peer.health.authkey.value
@@ -181,34 +176,34 @@ class RefreshNode(Procedure[Premise]):
             problem = "differs from the other nodes" if node in keys else "could not be read"
             message = f"the corosync authkey of {node} {problem}"
             yield NODE_WITHOUT_AUTHKEY.finding(node, message, evidence, member=next(iter(peer_keys), "MEMBER"))
-        if back(facts, node=node, digest=reference.digest).met:
+        if has_rejoined(facts, node=node, digest=reference.digest).met:
             message = (
                 f"{node} is already a member with the current corosync.conf (version {reference.conf.config_version})"
             )
             yield NODE_UP_TO_DATE.finding(node, message)
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: ClusterFacts) -> RefreshPremise:
         """Return the configuration of the other nodes."""
-        reference, timers = conf_of_others(facts, node=self.node), cluster_timers(facts)
+        reference, timers = reference_conf(facts, node=self.node), cluster_timers(facts)
         if reference is None or timers is None:
             raise Refused("could not read a consistent corosync.conf and the running timers from the other nodes")
         text = serialise(reference.conf)
         if digest(text) != reference.digest:
             raise Refused("cannot copy the cluster's corosync.conf: the file cannot be reproduced byte for byte")
-        healthy = back(facts, node=self.node, digest=reference.digest).met
-        healthy = healthy and cluster_health.pmxcfs_writable(facts, node=self.node).met
-        return Premise(text, reference.conf.config_version, timers, healthy)
+        healthy = has_rejoined(facts, node=self.node, digest=reference.digest).met
+        healthy = healthy and cluster_health.is_pmxcfs_writable(facts, node=self.node).met
+        return RefreshPremise(text, reference.conf.config_version, timers, healthy)
 
-    def lanes(self, premise: Premise) -> Iterator[Lane]:
+    def lanes(self, premise: RefreshPremise) -> Iterator[Lane]:
         """Yield one lane that writes the file and starts corosync, unless the node is already healthy."""
-        if premise.well:
+        if premise.already_healthy:
             return
         wanted, node = digest(premise.text), self.node
-        cluster_unchanged = partial(others_hold, node=node, digest=wanted)
-        has_conf = partial(has_file, node=node, digest=wanted)
+        cluster_unchanged = partial(reference_conf_unchanged, node=node, digest=wanted)
+        has_conf = partial(has_local_conf, node=node, digest=wanted)
         put = Command(
             node,
-            ("/bin/sh", "-c", _PUT, "pvefleet-refresh"),
+            ("/bin/sh", "-c", _WRITE_CONF, "pvefleet-refresh"),
             20.0,
             premise.text.encode(),
             f"validate with corosync -t, then write /etc/corosync/corosync.conf (version {premise.version})",
@@ -222,7 +217,7 @@ class RefreshNode(Procedure[Premise]):
                     gate=(cluster_unchanged,),
                     act=(put,),
                     done=(has_conf,),
-                    timeout=_LOOK,
+                    timeout=_POLL_TIMEOUT,
                 ),
                 Step(
                     id=f"start/{node}",
@@ -232,19 +227,19 @@ class RefreshNode(Procedure[Premise]):
                     gate=(
                         cluster_unchanged,
                         has_conf,
-                        partial(cluster_health.conf_accepted, node=node),
-                        partial(cluster_health.key_shared, node=node),
-                        partial(cluster_health.room_to_start, node=node),
+                        partial(cluster_health.is_config_valid, node=node),
+                        partial(cluster_health.has_cluster_authkey, node=node),
+                        partial(cluster_health.has_space_for_corosync, node=node),
                     ),
                     act=(
                         Command(node, ("systemctl", "reset-failed", "corosync"), 10.0),
                         Command(node, ("systemctl", "restart", "corosync"), premise.timers.restart),
                     ),
-                    done=(partial(back, node=node, digest=wanted),),
-                    settled=(partial(cluster_health.pmxcfs_writable, node=node),),
+                    done=(partial(has_rejoined, node=node, digest=wanted),),
+                    settled=(partial(cluster_health.is_pmxcfs_writable, node=node),),
                     steady=cluster_health.ring_ids,
                     timeout=premise.timers.restart + premise.timers.rejoin,
-                    stable_for=_HOLD,
+                    stable_for=_STABLE_SECONDS,
                 ),
             )
         )

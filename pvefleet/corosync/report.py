@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from pvefleet.cluster.report import ClusterReport
-from pvefleet.cluster.status import LinkAddress
+from pvefleet.cluster.status_report import LinkAddress
 from pvefleet.cluster.totem import Timers
 
 
@@ -160,7 +160,7 @@ class CorosyncReport(ClusterReport):
         times: the resulting failure detection and recovery times in seconds; None if no timers could be read.
     """
 
-    about = "corosync"
+    scope = "corosync"
 
     config_version: int | None
     settings: tuple[Setting, ...]

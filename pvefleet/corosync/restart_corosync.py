@@ -25,34 +25,34 @@ from pvefleet.facts.corosync import COROSYNC, COROSYNC_START
 from pvefleet.facts.ha import HA
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.section import Section
-from pvefleet.findings.restart import GUEST_MIGRATING, RESTART_COSTS_QUORUM, RESTART_UNDER_WATCHDOG
-from pvefleet.ha import disarmed_ha
+from pvefleet.findings.restart import GUEST_MIGRATING, RESTART_LOSES_QUORUM, RESTART_WATCHDOG_ARMED
+from pvefleet.ha import disarm_steps
 
-ARMED_LIMIT = 40.0
+ARMED_STEP_TIMEOUT = 40.0
 """Seconds allowed for a restart while the watchdog is armed. The watchdog fires 60 s after its last renewal."""
-ARMED_COMMAND = 10.0
+ARMED_COMMAND_TIMEOUT = 10.0
 """The part of that time allowed for the restart command, which normally returns within 2 s."""
 _SAFE_LINKS = 2
-_LEAST_HOLD = 3.0
+_MIN_STABLE_SECONDS = 3.0
 """Minimum number of seconds for which the cluster must stay healthy before the next node is restarted."""
 
 
 def restart_findings(facts: ClusterFacts, nodes: Sequence[str], *, disarming: bool) -> Iterator[Finding]:
     """Yield the risks of restarting corosync on *nodes* in turn. *disarming* is true if HA is disarmed first."""
-    if not disarming and not cluster_health.disarmed(facts).met:
+    if not disarming and not cluster_health.is_ha_disarmed(facts).met:
         armed = set(cluster_health.armed_nodes(facts))
         for name in nodes:
             if name in armed:
-                message = cluster_health.watchdog_said(facts, name)
-                yield RESTART_UNDER_WATCHDOG.finding(name, message, nodes=",".join(nodes))
-    if two_alone(facts):
+                message = cluster_health.describe_watchdog(facts, name)
+                yield RESTART_WATCHDOG_ARMED.finding(name, message, nodes=",".join(nodes))
+    if is_two_node_without_qdevice(facts):
         subject = facts.cluster or "cluster"
-        yield RESTART_COSTS_QUORUM.finding(subject, "the two-node cluster loses quorum during each corosync restart")
-    for name, reason in migrating(facts):
+        yield RESTART_LOSES_QUORUM.finding(subject, "the two-node cluster loses quorum during each corosync restart")
+    for name, reason in migration_sources(facts):
         yield GUEST_MIGRATING.finding(name, reason)
 
 
-def migrating(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
+def migration_sources(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
     """Yield the name and a message for each node from which guests are migrating, or for which that is unknown.
 
     A migration ends by moving the guest's configuration, and /etc/pve is read-only for a few seconds on a node whose
@@ -71,51 +71,55 @@ def migrating(facts: ClusterFacts) -> Iterator[tuple[str, str]]:
             yield node.name, f"{subject} being migrated from {node.name}"
 
 
-def guests_stay(facts: ClusterFacts, *, accepted: Sequence[str]) -> Verdict:
+def no_guest_migrating(facts: ClusterFacts, *, accepted: Sequence[str]) -> Verdict:
     """Check that no guest is being migrated, unless that risk is accepted for the source node."""
     return next(
-        (unmet(reason) for name, reason in migrating(facts) if f"{GUEST_MIGRATING}:{name}" not in accepted), MET
+        (unmet(reason) for name, reason in migration_sources(facts) if f"{GUEST_MIGRATING}:{name}" not in accepted), MET
     )
 
 
-def two_alone(facts: ClusterFacts) -> bool:
+def is_two_node_without_qdevice(facts: ClusterFacts) -> bool:
     """Return whether the cluster has two nodes and no QDevice, so that neither is quorate without the other."""
     members = membership(facts)
     return len(members.peers) == 2 and any(
-        not votes.may_stop(facts, node=peer.name).met for peer in members.peers if peer.listed
+        not votes.keeps_quorum_without(facts, node=peer.name).met for peer in members.peers if peer.listed
     )
 
 
-def may_stop(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) -> Verdict:
+def quorum_allows_restart(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) -> Verdict:
     """Check that the other nodes keep quorum without *node*.
 
     A two-node cluster also passes if the loss of quorum is accepted and no watchdog is armed.
     """
-    verdict = votes.may_stop(facts, node=node)
-    if verdict.met or not two_alone(facts) or not any(risk.startswith(f"{RESTART_COSTS_QUORUM}:") for risk in accepted):
+    verdict = votes.keeps_quorum_without(facts, node=node)
+    if (
+        verdict.met
+        or not is_two_node_without_qdevice(facts)
+        or not any(risk.startswith(f"{RESTART_LOSES_QUORUM}:") for risk in accepted)
+    ):
         return verdict
     armed = cluster_health.armed_nodes(facts)
     if armed:
-        return unmet(f"quorum would be lost, and {cluster_health.watchdog_said(facts, armed[0])}")
+        return unmet(f"quorum would be lost, and {cluster_health.describe_watchdog(facts, armed[0])}")
     return MET
 
 
-def watchdog_lets(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) -> Verdict:
+def watchdog_allows_restart(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) -> Verdict:
     """Check that the watchdog of *node* is released, or that HA is disarmed on all nodes.
 
     An armed watchdog also passes if that risk is accepted and at least two links are connected.
     """
-    if node not in cluster_health.armed_nodes(facts) or cluster_health.disarmed(facts).met:
+    if node not in cluster_health.armed_nodes(facts) or cluster_health.is_ha_disarmed(facts).met:
         return MET
-    if f"{RESTART_UNDER_WATCHDOG}:{node}" not in accepted:
-        return unmet(cluster_health.watchdog_said(facts, node))
+    if f"{RESTART_WATCHDOG_ARMED}:{node}" not in accepted:
+        return unmet(cluster_health.describe_watchdog(facts, node))
     if cluster_health.link_count(facts) < _SAFE_LINKS:
-        return unmet(f"{cluster_health.watchdog_said(facts, node)}, and the cluster has only one corosync link")
+        return unmet(f"{cluster_health.describe_watchdog(facts, node)}, and the cluster has only one corosync link")
     return cluster_health.all_links_connected(facts)
 
 
 @dataclass(frozen=True, slots=True)
-class Premise:
+class RestartPremise:
     """The facts on which the plan of a rolling restart depends.
 
     Attributes:
@@ -134,13 +138,13 @@ class Premise:
 
 
 @dataclass(frozen=True, slots=True)
-class RestartCorosync(Procedure[Premise]):
+class RestartCorosync(Procedure[RestartPremise]):
     """Restart corosync on one node at a time, by default on all nodes. Stop at the first node that does not rejoin."""
 
     name: ClassVar[str] = "cluster.restart-corosync"
     reads: ClassVar[frozenset[Section]] = frozenset({COROSYNC, COROSYNC_START, HA})
-    premise_type: ClassVar[type[Premise]] = Premise
-    members_alone: ClassVar[bool] = True
+    premise_type: ClassVar[type[RestartPremise]] = RestartPremise
+    members_only: ClassVar[bool] = True
 
     nodes: tuple[str, ...] = ()
     accepted: tuple[str, ...] = ()
@@ -150,55 +154,59 @@ class RestartCorosync(Procedure[Premise]):
     def summary(self) -> str:
         return f"restart corosync on {', '.join(self.nodes) or 'every node'}"
 
-    def summary_of(self, premise: Premise) -> str:
+    def detailed_summary(self, premise: RestartPremise) -> str:
         return f"restart corosync on {named(premise.order, 'node')}"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the risks of the restart. All other preconditions are gates."""
-        nodes = votes.least_risk_first(facts, self.nodes)
+        nodes = votes.corosync_restart_order(facts, self.nodes)
         yield from restart_findings(facts, nodes, disarming=self.disarm_ha)
         if self.disarm_ha:
-            yield from disarmed_ha.findings(facts)
+            yield from disarm_steps.disarm_findings(facts)
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: ClusterFacts) -> RestartPremise:
         """Return the order of the nodes, the start time of each corosync, and the timers."""
-        read = cluster_health.everyone_read(facts)
+        read = cluster_health.all_nodes_responded(facts)
         if not read.met:
             raise Refused(read.why)
         timers = cluster_timers(facts)
         if timers is None:
             raise Refused("the running corosync timers could not be read from any node")
-        order = votes.least_risk_first(facts, self.nodes)
+        order = votes.corosync_restart_order(facts, self.nodes)
         started = {}
         for name in order:
-            start = cluster_health.corosync_start(facts, name)
+            start = cluster_health.corosync_start_id(facts, name)
             if start is None:
-                raise Refused(cluster_health.start_unseen(facts, name))
+                raise Refused(cluster_health.explain_unknown_start(facts, name))
             started[name] = start
-        disarms = order[-1] if self.disarm_ha and disarmed_ha.needed(facts) else ""
-        armed = () if disarms or cluster_health.disarmed(facts).met else cluster_health.armed_nodes(facts)
-        device = qdevice.votes_everywhere(facts).met
-        return Premise(order, started, tuple(name for name in order if name in armed), timers, device, disarms)
+        disarms = order[-1] if self.disarm_ha and disarm_steps.must_disarm_ha(facts) else ""
+        armed = () if disarms or cluster_health.is_ha_disarmed(facts).met else cluster_health.armed_nodes(facts)
+        device = qdevice.is_qdevice_voting(facts).met
+        return RestartPremise(order, started, tuple(name for name in order if name in armed), timers, device, disarms)
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+    def impact(self, premise: RestartPremise, facts: ClusterFacts) -> tuple[str, ...]:
         """Return where /etc/pve is temporarily read-only, and which nodes could self-fence."""
-        where = "on both nodes during each restart" if two_alone(facts) else "on each node during its restart"
+        where = (
+            "on both nodes during each restart"
+            if is_two_node_without_qdevice(facts)
+            else "on each node during its restart"
+        )
         lines = [f"guests keep running; /etc/pve is read-only {where}"]
         if premise.armed:
             lines.append(f"worst case: a failed restart fences the node and stops its guests ({listed(premise.armed)})")
         return tuple(lines)
 
-    def lanes(self, premise: Premise) -> Iterator[Lane]:
+    def lanes(self, premise: RestartPremise) -> Iterator[Lane]:
         """Yield a single lane, so that only one node restarts at a time."""
-        steps = (self._restart(name, premise) for name in premise.order)
-        yield Lane(disarmed_ha.around(steps, through=premise.disarms))
+        steps = (self._restart_step(name, premise) for name in premise.order)
+        yield Lane(disarm_steps.with_ha_disarmed(steps, through=premise.disarms))
 
-    def _restart(self, node: str, premise: Premise) -> Step:
+    def _restart_step(self, node: str, premise: RestartPremise) -> Step:
         timers = premise.timers
         command_timeout, timeout = timers.restart, timers.restart + timers.rejoin + timers.ha_return
         if node in premise.armed:
-            command_timeout = min(command_timeout, ARMED_COMMAND)
-            timeout = min(timeout, ARMED_LIMIT - command_timeout)
+            command_timeout = min(command_timeout, ARMED_COMMAND_TIMEOUT)
+            timeout = min(timeout, ARMED_STEP_TIMEOUT - command_timeout)
         return Step(
             id=f"restart/{node}",
             title=f"restart corosync on {node}",
@@ -208,26 +216,26 @@ class RestartCorosync(Procedure[Premise]):
             gate=(
                 cluster_health.all_nodes_are_members,
                 cluster_health.all_links_connected,
-                cluster_health.one_config,
-                cluster_health.confs_accepted,
-                partial(cluster_health.key_shared, node=node),
-                partial(cluster_health.room_to_start, node=node),
-                cluster_health.ha_settled,
-                partial(may_stop, node=node, accepted=self.accepted),
-                partial(watchdog_lets, node=node, accepted=self.accepted),
-                partial(guests_stay, accepted=self.accepted),
+                cluster_health.all_run_same_config,
+                cluster_health.all_configs_valid,
+                partial(cluster_health.has_cluster_authkey, node=node),
+                partial(cluster_health.has_space_for_corosync, node=node),
+                cluster_health.is_ha_settled,
+                partial(quorum_allows_restart, node=node, accepted=self.accepted),
+                partial(watchdog_allows_restart, node=node, accepted=self.accepted),
+                partial(no_guest_migrating, accepted=self.accepted),
             ),
             act=(Command(node, ("systemctl", "restart", "corosync"), timeout=command_timeout),),
-            done=(partial(cluster_health.restarted, node=node, since=premise.started[node]),),
+            done=(partial(cluster_health.has_corosync_restarted, node=node, since=premise.started[node]),),
             settled=(
                 cluster_health.all_nodes_are_members,
                 cluster_health.all_links_connected,
-                cluster_health.one_config,
-                *(partial(cluster_health.pmxcfs_writable, node=name) for name in premise.order),
-                cluster_health.ha_settled,
-                *((qdevice.votes_everywhere,) if premise.device else ()),
+                cluster_health.all_run_same_config,
+                *(partial(cluster_health.is_pmxcfs_writable, node=name) for name in premise.order),
+                cluster_health.is_ha_settled,
+                *((qdevice.is_qdevice_voting,) if premise.device else ()),
             ),
             steady=cluster_health.ring_ids,
             timeout=timeout,
-            stable_for=max(_LEAST_HOLD, 2 * (timers.worst_case - timers.token)),
+            stable_for=max(_MIN_STABLE_SECONDS, 2 * (timers.worst_case - timers.token)),
         )

@@ -14,14 +14,14 @@ from typing import ClassVar
 
 from pvefleet.cluster import cluster_health, votes
 from pvefleet.cluster.links import link_rows
-from pvefleet.cluster.membership import conf_of_record, membership
-from pvefleet.cluster.status import LinkState
+from pvefleet.cluster.membership import membership, newest_corosync_conf
+from pvefleet.cluster.status_report import LinkState
 from pvefleet.cluster.timers import cluster_timers
 from pvefleet.cluster.totem import Timers
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
-from pvefleet.corosync import corosync_change
+from pvefleet.corosync import change_checks
 from pvefleet.corosync.link_edit import link_numbers, link_port
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -29,15 +29,15 @@ from pvefleet.facts.fallback import DROP_TABLE as _TABLE
 from pvefleet.facts.fallback import FALLBACK
 from pvefleet.facts.ha import HA
 from pvefleet.facts.section import Section
-from pvefleet.findings.changes import LINK_CUT_UNDER_WATCHDOG, NO_OTHER_LINK
+from pvefleet.findings.changes import LINK_TEST_WATCHDOG_ARMED, NO_OTHER_LINK
 from pvefleet.findings.totem import NO_SUCH_LINK
-from pvefleet.ha import disarmed_ha
+from pvefleet.ha import disarm_steps
 
 _UNIT = "pvefleet-test-link"
 _MARGIN = 20.0
 """Seconds for which the packets stay blocked beyond the time needed to detect the link failure."""
-_HOLD = 3.0
-_LOOK = 5.0
+_STABLE_SECONDS = 3.0
+_POLL_TIMEOUT = 5.0
 
 _DROP = f"""\
 set -eu
@@ -61,14 +61,14 @@ true
 """
 
 
-def others_up(facts: ClusterFacts, *, link: int) -> Verdict:
+def other_links_connected(facts: ClusterFacts, *, link: int) -> Verdict:
     """Check that every link except *link* is connected between all nodes."""
-    record = conf_of_record(facts)
+    record = newest_corosync_conf(facts)
     others = [number for number in link_numbers(record.conf) if number != link] if record else []
-    return corosync_change.links_up(facts, links=others)
+    return change_checks.links_are_connected(facts, links=others)
 
 
-def down_at(facts: ClusterFacts, *, link: int, node: str) -> Verdict:
+def link_is_down_only_at(facts: ClusterFacts, *, link: int, node: str) -> Verdict:
     """Check that *link* is down between *node* and all other nodes, as seen from both ends, and up everywhere else."""
     for row in link_rows(facts, membership(facts)):
         if row.link != link:
@@ -79,22 +79,26 @@ def down_at(facts: ClusterFacts, *, link: int, node: str) -> Verdict:
     return MET
 
 
-def dropping(facts: ClusterFacts, *, node: str) -> Verdict:
+def block_rule_is_active(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that the nftables table that drops the packets exists on *node*."""
-    state = corosync_change.fallbacks(facts).get(node)
-    return MET if state is not None and state.drops else unmet(f"the link test's nftables rule is not active on {node}")
+    state = change_checks.rollback_states(facts).get(node)
+    return (
+        MET
+        if state is not None and state.drops_packets
+        else unmet(f"the link test's nftables rule is not active on {node}")
+    )
 
 
-def lets_through(facts: ClusterFacts, *, node: str) -> Verdict:
+def block_rule_is_removed(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that *node* confirms that the nftables table that drops the packets is removed."""
-    state = corosync_change.fallbacks(facts).get(node)
+    state = change_checks.rollback_states(facts).get(node)
     if state is None:
         return unmet(f"could not confirm that the link test's nftables rule was removed from {node}")
-    return unmet(f"the link test's nftables rule is still dropping packets on {node}") if state.drops else MET
+    return unmet(f"the link test's nftables rule is still dropping packets on {node}") if state.drops_packets else MET
 
 
 @dataclass(frozen=True, slots=True)
-class Premise:
+class LinkTestPremise:
     """The facts on which the plan of a link test depends.
 
     Attributes:
@@ -107,13 +111,13 @@ class Premise:
 
 
 @dataclass(frozen=True, slots=True)
-class TestLink(Procedure[Premise]):
+class TestLink(Procedure[LinkTestPremise]):
     """Block one link on one node, verify that another link takes over, and unblock the link again."""
 
     name: ClassVar[str] = "cluster.test-link"
     reads: ClassVar[frozenset[Section]] = frozenset({HA, FALLBACK})
-    premise_type: ClassVar[type[Premise]] = Premise
-    members_alone: ClassVar[bool] = True
+    premise_type: ClassVar[type[LinkTestPremise]] = LinkTestPremise
+    members_only: ClassVar[bool] = True
 
     link: int
     node: str
@@ -131,31 +135,33 @@ class TestLink(Procedure[Premise]):
                 f"{self.node} is not in the cluster" if self.node else "no node was given for the link test",
                 hint="pass --node with the cluster node on which to block the link",
             )
-        record = conf_of_record(facts)
+        record = newest_corosync_conf(facts)
         if record is not None and self.link not in link_numbers(record.conf):
             yield NO_SUCH_LINK.finding(f"link{self.link}", f"corosync link {self.link} does not exist")
-        others = others_up(facts, link=self.link)
+        others = other_links_connected(facts, link=self.link)
         if not others.met:
             yield NO_OTHER_LINK.finding(f"link{self.link}", others.why)
         if self.disarm_ha:
-            yield from disarmed_ha.findings(facts)
+            yield from disarm_steps.disarm_findings(facts)
         else:
-            armed = corosync_change.watchdog_findings(facts, LINK_CUT_UNDER_WATCHDOG)
+            armed = change_checks.watchdog_findings(facts, LINK_TEST_WATCHDOG_ARMED)
             yield from (finding for finding in armed if finding.subject == self.node)
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: ClusterFacts) -> LinkTestPremise:
         """Return the timers and the link's port."""
-        timers, record = cluster_timers(facts), conf_of_record(facts)
+        timers, record = cluster_timers(facts), newest_corosync_conf(facts)
         if timers is None or record is None:
             raise Refused("corosync.conf or the running corosync timers could not be read from any node")
-        disarms = votes.least_risk_first(facts, ())[-1] if self.disarm_ha and disarmed_ha.needed(facts) else ""
-        return Premise(timers, link_port(record.conf, self.link), disarms)
+        disarms = (
+            votes.corosync_restart_order(facts, ())[-1] if self.disarm_ha and disarm_steps.must_disarm_ha(facts) else ""
+        )
+        return LinkTestPremise(timers, link_port(record.conf, self.link), disarms)
 
-    def lanes(self, premise: Premise) -> Iterator[Lane]:
+    def lanes(self, premise: LinkTestPremise) -> Iterator[Lane]:
         """Yield one lane that blocks the link and then unblocks it."""
         timers, link, node = premise.timers, self.link, self.node
-        detection_seconds = timers.link_loss + _LOOK
-        seconds = math.ceil(detection_seconds + _HOLD + _MARGIN)
+        detection_seconds = timers.link_loss + _POLL_TIMEOUT
+        seconds = math.ceil(detection_seconds + _STABLE_SECONDS + _MARGIN)
         port = str(premise.port)
         drop = Command(
             node,
@@ -175,20 +181,20 @@ class TestLink(Procedure[Premise]):
                 gate=(
                     cluster_health.all_nodes_are_members,
                     cluster_health.all_links_connected,
-                    cluster_health.ha_settled,
+                    cluster_health.is_ha_settled,
                     partial(
-                        corosync_change.watchdogs_let,
-                        code=LINK_CUT_UNDER_WATCHDOG,
+                        change_checks.watchdogs_allow_change,
+                        code=LINK_TEST_WATCHDOG_ARMED,
                         accepted=self.accepted,
                         node=node,
                     ),
                 ),
                 act=(drop,),
-                done=(partial(dropping, node=node), partial(down_at, link=link, node=node)),
-                settled=(partial(others_up, link=link), cluster_health.all_nodes_are_members),
+                done=(partial(block_rule_is_active, node=node), partial(link_is_down_only_at, link=link, node=node)),
+                settled=(partial(other_links_connected, link=link), cluster_health.all_nodes_are_members),
                 steady=cluster_health.ring_ids,
                 timeout=detection_seconds,
-                stable_for=_HOLD,
+                stable_for=_STABLE_SECONDS,
                 timed=True,
                 restored_by=restore,
             ),
@@ -196,14 +202,14 @@ class TestLink(Procedure[Premise]):
                 id=restore,
                 title=f"unblock corosync link {link} on {node}",
                 reads=self.reads,
-                gate=(cluster_health.everyone_read,),
+                gate=(cluster_health.all_nodes_responded,),
                 act=(unblock,),
-                done=(partial(lets_through, node=node), cluster_health.all_links_connected),
+                done=(partial(block_rule_is_removed, node=node), cluster_health.all_links_connected),
                 settled=(cluster_health.all_nodes_are_members,),
                 steady=cluster_health.ring_ids,
-                timeout=timers.link_return + _LOOK,
-                stable_for=_HOLD,
+                timeout=timers.link_return + _POLL_TIMEOUT,
+                stable_for=_STABLE_SECONDS,
                 timed=True,
             ),
         )
-        yield Lane(disarmed_ha.around(steps, through=premise.disarms))
+        yield Lane(disarm_steps.with_ha_disarmed(steps, through=premise.disarms))

@@ -14,43 +14,43 @@ from dataclasses import dataclass
 from pvefleet.cluster.totem import Applies
 from pvefleet.core.errors import UsageError
 
-_SHORTEST_MS = 30
+_MIN_MS = 30
 """corosync rejects timeouts below 3 ticks of 10 ms."""
-_LONGEST_MS = 60_000
+_MAX_MS = 60_000
 """Upper limit for all timeouts: an HA node self-fences after 60 s without quorum."""
-_LINKS = 8
-IDLE = "downcheck"
+_MAX_LINKS = 8
+UNUSED_WITH_KNET = "downcheck"
 """The setting that only corosync's older transports use. Proxmox VE uses knet."""
 _CRYPTO = (
     "since corosync 3.1, a reload applies this setting on all nodes and isolates any node that misses the reload. "
     "Edit /etc/pve/corosync.conf manually while all nodes are online"
 )
 _INTERFACE = re.compile(r"interface\.([^.]*)\.(.+)")
-_WHOLE = re.compile(r"[0-9]{1,10}")
+_INTEGER = re.compile(r"[0-9]{1,10}")
 
 
 @dataclass(frozen=True, slots=True)
 class TotemKey:
-    """A supported setting. Its value is a number from *lowest* to *highest*, or one of *words*."""
+    """A supported setting. Its value is a number from *lowest* to *highest*, or one of *choices*."""
 
     name: str
     meaning: str
     lowest: int = 0
     highest: int = 0
     unit: str = ""
-    words: tuple[str, ...] = ()
+    choices: tuple[str, ...] = ()
     applies: Applies = Applies.LIVE
 
     @property
-    def takes(self) -> str:
+    def valid_values(self) -> str:
         """A description of the valid values, for error messages."""
-        if self.words:
-            return " or ".join(self.words)
+        if self.choices:
+            return " or ".join(self.choices)
         return f"a whole number from {self.lowest} to {self.highest}{f' {self.unit}' if self.unit else ''}"
 
 
-def _ms(name: str, meaning: str, lowest: int = _SHORTEST_MS, *, applies: Applies = Applies.LIVE) -> TotemKey:
-    return TotemKey(name, meaning, lowest, _LONGEST_MS, "ms", applies=applies)
+def _ms(name: str, meaning: str, lowest: int = _MIN_MS, *, applies: Applies = Applies.LIVE) -> TotemKey:
+    return TotemKey(name, meaning, lowest, _MAX_MS, "ms", applies=applies)
 
 
 _TOTEM = (
@@ -61,10 +61,10 @@ _TOTEM = (
     TotemKey("token_retransmits_before_loss_const", "the number of retransmits before the token is lost", 1, 100),
     _ms("hold", "the time for which a node may hold the token while the ring is idle", 14),
     _ms("join", "the time to wait for join messages"),
-    TotemKey("send_join", "the maximum random delay before a join message is sent", 0, _LONGEST_MS, "ms"),
+    TotemKey("send_join", "the maximum random delay before a join message is sent", 0, _MAX_MS, "ms"),
     _ms("consensus", "the timeout for agreeing on a new membership; the default is 1.2 times the token timeout"),
     _ms("merge", "the interval between checks for other partitions"),
-    _ms(IDLE, "the interval between checks of a network interface that is down; not used with knet"),
+    _ms(UNUSED_WITH_KNET, "the interval between checks of a network interface that is down; not used with knet"),
     TotemKey("fail_recv_const", "the number of token rotations with missing messages before a failure", 1, 100_000),
     TotemKey("seqno_unchanged_const", "the number of idle token rotations before the token is held", 1, 100_000),
     TotemKey("miss_count_const", "the number of times a message is missed before it is retransmitted", 1, 1000),
@@ -79,30 +79,30 @@ _TOTEM = (
     TotemKey("window_size", "the maximum number of messages per token rotation", 1, 10_000),
     TotemKey("max_messages", "the number of messages that a node may send per token; at most 256000 / MTU", 1, 170),
     TotemKey("knet_pmtud_interval", "the interval between path MTU discovery runs", 1, 3600, "s"),
-    TotemKey("block_unlisted_ips", "the option to drop packets from unlisted addresses", words=("yes", "no")),
-    TotemKey("link_mode", "the link selection mode", words=("passive", "active", "rr"), applies=Applies.RESTART),
+    TotemKey("block_unlisted_ips", "the option to drop packets from unlisted addresses", choices=("yes", "no")),
+    TotemKey("link_mode", "the link selection mode", choices=("passive", "active", "rr"), applies=Applies.RESTART),
     TotemKey(
         "ip_version",
         "the address family that is used to resolve hostnames",
-        words=("ipv4", "ipv6", "ipv4-6", "ipv6-4"),
+        choices=("ipv4", "ipv6", "ipv4-6", "ipv6-4"),
         applies=Applies.RESTART,
     ),
     TotemKey("netmtu", "the MTU of the network", 576, 65_536, "bytes", applies=Applies.RESTART),
 )
 _INTERFACES = (
     TotemKey("knet_link_priority", "the link's priority; passive mode uses the link with the highest value", 0, 255),
-    TotemKey("knet_ping_interval", "the interval between knet pings", 10, _LONGEST_MS, "ms"),
-    TotemKey("knet_ping_timeout", "the time without a reply after which a link is down", 20, _LONGEST_MS, "ms"),
+    TotemKey("knet_ping_interval", "the interval between knet pings", 10, _MAX_MS, "ms"),
+    TotemKey("knet_ping_timeout", "the time without a reply after which a link is down", 20, _MAX_MS, "ms"),
     TotemKey("knet_ping_precision", "the number of samples in the average latency", 1, 100_000),
     TotemKey("knet_pong_count", "the number of consecutive replies after which a link is up", 1, 100),
 )
 
-KEYS: Mapping[str, TotemKey] = {key.name: key for key in _TOTEM}
+TOTEM_KEYS: Mapping[str, TotemKey] = {key.name: key for key in _TOTEM}
 """Settings of the ``totem`` section itself."""
 INTERFACE_KEYS: Mapping[str, TotemKey] = {key.name: key for key in _INTERFACES}
 """Per-link settings, written as ``interface.N.KEY``."""
 
-ELSEWHERE: Mapping[str, str] = {
+UNSUPPORTED_KEYS: Mapping[str, str] = {
     "version": "the totem version is always 2",
     "config_version": "the version is increased automatically with every change",
     "cluster_name": "a cluster cannot be renamed, because certificates, the QDevice and hosts.toml depend on its name",
@@ -125,7 +125,7 @@ ELSEWHERE: Mapping[str, str] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class RequestedSetting:
     """A parsed ``--set name=value`` for a link or for ``totem`` itself. A *value* of None removes the setting."""
 
     name: str
@@ -134,9 +134,9 @@ class Wanted:
     value: str | None
 
 
-def parse_settings(texts: Iterable[str]) -> tuple[Wanted, ...]:
+def parse_settings(texts: Iterable[str]) -> tuple[RequestedSetting, ...]:
     """Parse the ``--set`` values. Each is ``key=value``, or ``key=`` to remove the setting."""
-    wanted: list[Wanted] = []
+    wanted: list[RequestedSetting] = []
     for text in texts:
         name, equals, value = text.partition("=")
         name, value = name.strip(), value.strip()
@@ -145,52 +145,57 @@ def parse_settings(texts: Iterable[str]) -> tuple[Wanted, ...]:
             raise UsageError(f"invalid --set {text!r}: expected KEY=VALUE", hint=hint)
         if any(setting.name == name for setting in wanted):
             raise UsageError(f"--set {name} is given more than once")
-        key, link = lookup(name)
+        key, link = lookup_setting(name)
         if value:
-            _refuse_value(name, key, value)
-        wanted.append(Wanted(name, key, link, str(int(value)) if value and not key.words else value or None))
+            _validate_value(name, key, value)
+        wanted.append(
+            RequestedSetting(name, key, link, str(int(value)) if value and not key.choices else value or None)
+        )
     if not wanted:
         raise UsageError("no corosync setting was given", hint="example: --set token=5000")
     return tuple(wanted)
 
 
-def lookup(name: str) -> tuple[TotemKey, int | None]:
+def lookup_setting(name: str) -> tuple[TotemKey, int | None]:
     """Return the definition of the setting *name* and its link number, which is None for a ``totem`` setting."""
     match = _INTERFACE.fullmatch(name)
     if match is None:
-        if name in KEYS:
-            return KEYS[name], None
-        raise _unknown(name, name, "")
-    if not match[1].isdecimal() or int(match[1]) >= _LINKS:
+        if name in TOTEM_KEYS:
+            return TOTEM_KEYS[name], None
+        raise _unknown_setting_error(name, name, "")
+    if not match[1].isdecimal() or int(match[1]) >= _MAX_LINKS:
         raise UsageError(
-            f"invalid link number {match[1]!r}: expected 0 to {_LINKS - 1}", hint="example: interface.1.knet_pong_count"
+            f"invalid link number {match[1]!r}: expected 0 to {_MAX_LINKS - 1}",
+            hint="example: interface.1.knet_pong_count",
         )
     if match[2] in INTERFACE_KEYS:
         return INTERFACE_KEYS[match[2]], int(match[1])
-    raise _unknown(name, f"interface.N.{match[2]}", match[1])
+    raise _unknown_setting_error(name, f"interface.N.{match[2]}", match[1])
 
 
-def _unknown(name: str, general: str, link: str) -> UsageError:
-    if general in ELSEWHERE:
-        return UsageError(f"cannot change {name} with --set: {ELSEWHERE[general]}")
+def _unknown_setting_error(name: str, general: str, link: str) -> UsageError:
+    if general in UNSUPPORTED_KEYS:
+        return UsageError(f"cannot change {name} with --set: {UNSUPPORTED_KEYS[general]}")
     if general in INTERFACE_KEYS:
         return UsageError(f"{name} is a per-link setting and needs a link number", hint=f"example: interface.0.{name}")
-    names = [*KEYS, *(f"interface.{link or 'N'}.{key}" for key in INTERFACE_KEYS)]
+    names = [*TOTEM_KEYS, *(f"interface.{link or 'N'}.{key}" for key in INTERFACE_KEYS)]
     suggestions = difflib.get_close_matches(name, names, n=3, cutoff=0.6)
     # corosync silently accepts any key, so a misspelled one would appear to be set but have no effect.
     hint = f"did you mean {' or '.join(suggestions)}?" if suggestions else f"supported settings: {', '.join(names)}"
     return UsageError(f"unknown or unsupported corosync setting: {name}", hint=hint)
 
 
-def _refuse_value(name: str, key: TotemKey, value: str) -> None:
+def _validate_value(name: str, key: TotemKey, value: str) -> None:
     if "#" in value:
         raise UsageError(
             f"invalid value for {name}: corosync would read '#' as part of the value and fail to start",
             hint="remove the comment from the value; in corosync.conf, comments must be on separate lines",
         )
-    if key.words:
-        fits = value in key.words
+    if key.choices:
+        fits = value in key.choices
     else:
-        fits = bool(_WHOLE.fullmatch(value)) and key.lowest <= int(value) <= key.highest
+        fits = bool(_INTEGER.fullmatch(value)) and key.lowest <= int(value) <= key.highest
     if not fits:
-        raise UsageError(f"invalid value {value!r} for {name}: expected {key.takes}", hint=f"{name} is {key.meaning}")
+        raise UsageError(
+            f"invalid value {value!r} for {name}: expected {key.valid_values}", hint=f"{name} is {key.meaning}"
+        )

@@ -6,20 +6,20 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.corosync.report import CorosyncReport, Origin, Reload, Waits
-from pvefleet.views.heading import print_heading, print_wrong
+from pvefleet.views.heading import print_heading, print_report_findings
 from pvefleet.views.rows import Cell, Column, print_rows
 
 _Table = tuple[list[Column], list[list[Cell]]]
 _UNKNOWN: Cell = ("?", "unseen")
 _NOTHING: Cell = ("-", "unseen")
-_WAITS = {
+_ACTION_LABELS = {
     Waits.COPY: "file sync",
     Waits.RELOAD: "reload",
     Waits.NEXT_RELOAD: "next reload",
     Waits.RESTART: "restart",
     Waits.REFUSED: "manual fix",
 }
-_RELOAD: dict[Reload, Cell] = {
+_RELOAD_CELLS: dict[Reload, Cell] = {
     Reload.OK: ("ok", "good"),
     Reload.REFUSED: ("rejected", "bad"),
     Reload.NONE: _NOTHING,
@@ -44,7 +44,7 @@ def print_corosync(report: CorosyncReport, console: Console) -> None:
             console.print()
             print_rows(columns, rows, console)
     console.print()
-    print_wrong(report, console)
+    print_report_findings(report, console)
 
 
 def _print_head(report: CorosyncReport, console: Console) -> None:
@@ -80,7 +80,7 @@ def _copies(report: CorosyncReport) -> _Table:
         Column("MATCH"),
         Column("RUNNING", right=True),
         Column("LAST RELOAD"),
-        Column("NOTE", gives=1, below=True),
+        Column("NOTE", shrink_order=1, below=True),
     ]
     rows: list[list[Cell]] = [
         [
@@ -89,7 +89,7 @@ def _copies(report: CorosyncReport) -> _Table:
             _version(row.local_version, report.config_version),
             _UNKNOWN if row.same is None else ("yes", "good") if row.same else ("no", "bad"),
             _version(row.running_version, report.config_version),
-            _RELOAD[row.reload],
+            _RELOAD_CELLS[row.reload],
             (row.note, "unseen"),
         ]
         for row in report.copies
@@ -107,11 +107,11 @@ def _drift(report: CorosyncReport) -> _Table:
     read = sum(1 for row in report.copies if row.local_version is not None)
     columns = [
         Column("DIFFERING SETTING"),
-        Column("/etc/pve", gives=2, drops=True),
+        Column("/etc/pve", shrink_order=2, hide_if_cut=True),
         Column("LOCAL"),
         Column("RUNNING"),
         Column("NEEDS"),
-        Column("NODES", gives=1, free=True),
+        Column("NODES", shrink_order=1, free_text=True),
     ]
     rows: list[list[Cell]] = [
         [
@@ -119,7 +119,7 @@ def _drift(report: CorosyncReport) -> _Table:
             row.record or _NOTHING,
             row.local or _NOTHING,
             row.running or _NOTHING,
-            (_WAITS[row.waits], "unseen" if row.waits is Waits.NEXT_RELOAD else "warn"),
+            (_ACTION_LABELS[row.waits], "unseen" if row.waits is Waits.NEXT_RELOAD else "warn"),
             "all responding" if 1 < read == len(row.nodes) else ", ".join(row.nodes),
         ]
         for row in report.drift
@@ -131,9 +131,9 @@ def _timers(report: CorosyncReport) -> _Table:
     columns = [
         Column("TIMER"),
         Column("RUNNING", right=True),
-        Column("CONFIGURED", right=True, gives=2, drops=True),
-        Column("SOURCE", gives=1, free=True),
-        Column("PER NODE", gives=3, below=True),
+        Column("CONFIGURED", right=True, shrink_order=2, hide_if_cut=True),
+        Column("SOURCE", shrink_order=1, free_text=True),
+        Column("PER NODE", shrink_order=3, below=True),
     ]
     rows: list[list[Cell]] = []
     for row in report.timers:
@@ -156,7 +156,7 @@ def _number(value: int, unit: str) -> str:
 
 
 def _times(report: CorosyncReport) -> _Table:
-    columns = [Column("EVENT"), Column("MAX TIME", right=True), Column("", gives=1, free=True)]
+    columns = [Column("EVENT"), Column("MAX TIME", right=True), Column("", shrink_order=1, free_text=True)]
     rows: list[list[Cell]] = [
         [event, f"{getattr(report.times, name):.1f} s", (meaning, "unseen")]
         for event, name, meaning in _TIMES

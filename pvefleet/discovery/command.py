@@ -13,17 +13,17 @@ from pvefleet.app.registry import view_of
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.discovery import inventory_plan as rules
-from pvefleet.discovery.logins_command import Logins, Wanted, opened, pin
+from pvefleet.discovery.logins_command import LoginOptions, Logins, open_cluster, pin_host_keys
 from pvefleet.discovery.report import DiscoveryReport, DiscoveryState
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.hosts_editing import Change
+from pvefleet.fleet.hosts_editing import HostsChange
 from pvefleet.fleet.hosts_file import HostsFile, read_hosts_file
-from pvefleet.fleet.places import hosts_toml_to_write, typed_path
+from pvefleet.fleet.paths import expand_path, hosts_toml_to_write
 from pvefleet.status.command import cluster_status
 from pvefleet.views.present import present_plan
 
-_AROUND = 2
+_DIFF_CONTEXT = 2
 """The number of context lines in a diff."""
 
 
@@ -43,27 +43,27 @@ def discover(
     if find_spec("paramiko") is None:
         hint = f"on a node, no hosts.toml is needed: {PROGRAM} cluster.status"
         raise UsageError("cluster.discover is available only on a workstation", hint=hint)
-    fleet = replace(fleet, passphrase=cache(_asker(fleet.environment)))
+    fleet = replace(fleet, passphrase=cache(_passphrase_prompt(fleet.environment)))
     file = read_hosts_file(hosts_toml_to_write(fleet.environment))
     if not plan:
         file.require_writable()
-    key = typed_path(identity).absolute() if identity else None
-    logins = Logins(fleet, file.inventory, Wanted(user, key, gateway, fingerprint, yes))
+    key = expand_path(identity).absolute() if identity else None
+    logins = Logins(fleet, file.inventory, LoginOptions(user, key, gateway, fingerprint, yes))
     cluster, members = logins.find(address)
-    rules.check_names(file.inventory, cluster, members)
+    rules.check_names_are_free(file.inventory, cluster, members)
 
     home = str(Path("~").expanduser())
-    changes = [Change(("gateways", entry.name), rules.gateway_table(entry, home)) for entry in logins.gateways]
-    changes += rules.changes(file.inventory, cluster, members, home)
-    text, inventory = file.changed(changes)
-    if overrides := tuple(rules.corrections(inventory, cluster, members, home)):
-        text, inventory = file.changed((*changes, *overrides))
+    changes = [HostsChange(("gateways", entry.name), rules.gateway_table(entry, home)) for entry in logins.gateways]
+    changes += rules.hosts_changes(file.inventory, cluster, members, home)
+    text, inventory = file.with_changes(changes)
+    if overrides := tuple(rules.node_overrides(inventory, cluster, members, home)):
+        text, inventory = file.with_changes((*changes, *overrides))
     report = DiscoveryReport(
         cluster=cluster,
         path=str(file.path),
         state=DiscoveryState.WOULD if changes or logins.keys else DiscoveryState.SAME,
-        nodes=tuple(rules.rows(file.inventory, cluster, members, changes)),
-        lines=_shown(file, text),
+        nodes=tuple(rules.report_rows(file.inventory, cluster, members, changes)),
+        lines=_lines_to_show(file, text),
     )
     if plan:
         return report
@@ -72,22 +72,22 @@ def discover(
             present_plan(report, view_of)
         _consent(fleet.environment, file.path, yes=yes)
         # Pin the keys first: a key without a node is harmless, but a node without its key would be unreachable.
-        pin(inventory, logins.keys)
+        pin_host_keys(inventory, logins.keys)
         if text != file.text:
             file.write(text)
         report = replace(report, state=DiscoveryState.WRITTEN)
-    discovered_fleet = opened(fleet, inventory, cluster)
+    discovered_fleet = open_cluster(fleet, inventory, cluster)
     try:
         return replace(report, status=cluster_status(discovered_fleet))
     finally:
         discovered_fleet.close()
 
 
-def _shown(file: HostsFile, text: str) -> tuple[str, ...]:
+def _lines_to_show(file: HostsFile, text: str) -> tuple[str, ...]:
     """Return the lines to show: the full text of a new file, or a diff for an existing file."""
     if not file.text.strip():
         return tuple(text.splitlines())
-    lines = difflib.unified_diff(file.text.splitlines(), text.splitlines(), n=_AROUND, lineterm="")
+    lines = difflib.unified_diff(file.text.splitlines(), text.splitlines(), n=_DIFF_CONTEXT, lineterm="")
     return tuple(lines)[2:]
 
 
@@ -103,7 +103,7 @@ def _consent(environment: Environment, path: Path, *, yes: bool) -> None:
         raise Refused(f"canceled: {path} was not written")
 
 
-def _asker(environment: Environment) -> Callable[[Path], str | None]:
+def _passphrase_prompt(environment: Environment) -> Callable[[Path], str | None]:
     def passphrase(path: Path) -> str | None:
         if not environment.interactive:
             return None

@@ -11,7 +11,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.inventory import ClusterEntry, Endpoint, GatewayEntry, Inventory, NodeEntry
 from pvefleet.discovery.report import DiscoveredNode, Listed
 from pvefleet.facts.neighbours import Neighbour, Neighbours
-from pvefleet.fleet.hosts_editing import Change
+from pvefleet.fleet.hosts_editing import HostsChange
 
 _SSH_PORT = 22
 
@@ -25,18 +25,18 @@ class Member:
         entry: the addresses and login settings that were tried.
         listed: the node's existing entry in hosts.toml, or None.
         via: the route of a successful login, in the format of :attr:`~pvefleet.core.node.Node.via`; else empty.
-        said: the node's own view of the cluster, or None if it was not read.
+        own_view: the node's own view of the cluster, or None if it was not read.
         pinned: the fingerprint of the key to pin for the node, or empty.
-        why: why no login succeeded.
+        login_error: why no login succeeded.
     """
 
     node: Neighbour
     entry: NodeEntry
     listed: NodeEntry | None = None
     via: str = ""
-    said: Neighbours | None = None
+    own_view: Neighbours | None = None
     pinned: str = ""
-    why: str = ""
+    login_error: str = ""
 
     @property
     def found_at(self) -> Endpoint | None:
@@ -44,33 +44,36 @@ class Member:
         address, _, jump_host = self.via.partition(" via ")
         if jump_host and jump_host != self.entry.gateway:
             return None
-        endpoints = (*_places(self.entry), *(Endpoint(host, self.entry.endpoint.port) for _, host in self.entry.links))
+        endpoints = (
+            *_endpoints(self.entry),
+            *(Endpoint(host, self.entry.endpoint.port) for _, host in self.entry.links),
+        )
         return next((endpoint for endpoint in endpoints if str(endpoint) == address), None)
 
 
-def newest(said: Iterable[Neighbours]) -> Neighbours:
+def newest_view(views: Iterable[Neighbours]) -> Neighbours:
     """Return the view of the node that has the newest corosync.conf. In a tie, return the first."""
-    return max(said, key=lambda view: view.config_version)
+    return max(views, key=lambda view: view.config_version)
 
 
-def at_address(inventory: Inventory, host: str, port: int) -> tuple[NodeEntry, ...]:
+def nodes_at_address(inventory: Inventory, host: str, port: int) -> tuple[NodeEntry, ...]:
     """Return the nodes in hosts.toml that have the address *host*. A *port* of 0 matches any port."""
     return tuple(
         entry
         for entry in inventory.nodes
         if port in (0, entry.endpoint.port)
-        and host in (*(endpoint.host for endpoint in _places(entry)), *(address for _, address in entry.links))
+        and host in (*(endpoint.host for endpoint in _endpoints(entry)), *(address for _, address in entry.links))
     )
 
 
-def entry_for(node: Neighbour, like: NodeEntry, cluster: str, at: Endpoint | None = None) -> NodeEntry:
+def entry_for(node: Neighbour, like: NodeEntry, cluster: str, endpoint: Endpoint | None = None) -> NodeEntry:
     """Return an entry for a node that is not in hosts.toml, with the login settings of the entry *like*.
 
-    *at* is the node's address in the user's ssh configuration. If it is given, no other address is used.
+    *endpoint* is the node's address in the user's ssh configuration. If it is given, no other address is used.
     """
     port = _SSH_PORT if like.endpoint.is_loopback else like.endpoint.port
     hosts = dict.fromkeys(filter(None, (node.ip, *(host for _, host in node.links))))
-    endpoints = [at] if at else [Endpoint(host, port) for host in hosts]
+    endpoints = [endpoint] if endpoint else [Endpoint(host, port) for host in hosts]
     if not endpoints:
         endpoints = [Endpoint(node.name, port)]
     return NodeEntry(
@@ -86,44 +89,44 @@ def entry_for(node: Neighbour, like: NodeEntry, cluster: str, at: Endpoint | Non
     )
 
 
-def check_vouched(said: Sequence[tuple[str, Neighbours]]) -> None:
+def check_host_keys_agree(views: Sequence[tuple[str, Neighbours]]) -> None:
     """Refuse if two nodes know different host keys for a third node, because one of them may be an impostor."""
     first: dict[tuple[str, str], tuple[str, str]] = {}
-    for witness, view in said:
+    for witness, view in views:
         for node, keys in (view.host_keys or {}).items():
             for key in keys:
                 kind, _, blob = key.partition(" ")
                 other, known = first.setdefault((node, kind), (witness, blob))
-                if other != witness and known != blob and key not in _vouched(said, other, node):
+                if other != witness and known != blob and key not in _keys_known_to(views, other, node):
                     hint = (
-                        f"check the key at the console of {node} with ssh-keygen -lf /etc/ssh/{_file(kind)}, "
+                        f"check the key at the console of {node} with ssh-keygen -lf /etc/ssh/{_host_key_file(kind)}, "
                         f"then run on {node}: pvecm updatecerts"
                     )
                     raise Refused(f"{other} and {witness} have different SSH host keys for {node} ({kind})", hint=hint)
 
 
-def _vouched(said: Sequence[tuple[str, Neighbours]], witness: str, node: str) -> tuple[str, ...]:
-    return next((view.host_keys or {}).get(node, ()) for name, view in said if name == witness)
+def _keys_known_to(views: Sequence[tuple[str, Neighbours]], witness: str, node: str) -> tuple[str, ...]:
+    return next((view.host_keys or {}).get(node, ()) for name, view in views if name == witness)
 
 
-def _file(kind: str) -> str:
+def _host_key_file(kind: str) -> str:
     name = "ecdsa" if kind.startswith("ecdsa") else kind.removeprefix("ssh-")
     return f"ssh_host_{name}_key.pub"
 
 
 def check_same_cluster(
-    cluster: ClusterEntry, said: Neighbours, pinned: Mapping[str, Sequence[str]], path: object
+    cluster: ClusterEntry, view: Neighbours, pinned: Mapping[str, Sequence[str]], path: object
 ) -> None:
     """Refuse if hosts.toml has a different cluster of the same name, judging by node names and host keys.
 
     *pinned* maps node names in hosts.toml to their keys, each as its type and base64 text.
     """
-    names = {node.name for node in said.nodes}
+    names = {node.name for node in view.nodes}
     common = [entry for entry in cluster.nodes if entry.pve_name in names]
     keys_match = [
         bool(set(keys) & set(vouched))
         for entry in common
-        if (keys := pinned.get(entry.name)) and (vouched := (said.host_keys or {}).get(entry.pve_name))
+        if (keys := pinned.get(entry.name)) and (vouched := (view.host_keys or {}).get(entry.pve_name))
     ]
     if not common or (keys_match and not any(keys_match)):
         difference = "whose nodes have different SSH host keys" if common else "with different nodes"
@@ -131,50 +134,50 @@ def check_same_cluster(
         raise Refused(f"{path} already has another cluster named {cluster.name}, {difference}", hint=hint)
 
 
-def check_names(inventory: Inventory, cluster: str, members: Iterable[Member]) -> None:
+def check_names_are_free(inventory: Inventory, cluster: str, members: Iterable[Member]) -> None:
     """Refuse if a new node has the same name as a node of another cluster."""
     taken = {entry.name: entry.cluster for entry in inventory.nodes if entry.cluster != cluster}
     for member in members:
         if member.listed is None and member.entry.name in taken:
             key = f"clusters.{cluster}.nodes.{cluster}-{member.entry.name}"
-            line = f'{key} = {{ address = "{_text(_address(member, ()))}", pve_name = "{member.entry.name}" }}'
+            line = f'{key} = {{ address = "{_address_text(_address(member, ()))}", pve_name = "{member.entry.name}" }}'
             raise Refused(
                 f"{inventory.path} already has a node named {member.entry.name}, in cluster {taken[member.entry.name]}",
                 hint=f"add the node under another name with this line, then run the command again: {line}",
             )
 
 
-def changes(inventory: Inventory, cluster: str, members: Sequence[Member], home: str) -> Iterator[Change]:
+def hosts_changes(inventory: Inventory, cluster: str, members: Sequence[Member], home: str) -> Iterator[HostsChange]:
     """Yield the changes that bring hosts.toml up to date. *home* is the directory that ``~`` stands for."""
     existing = next((entry for entry in inventory.clusters if entry.name == cluster), None)
     if existing is None:
         others = inventory.clusters
         if len(others) == 1 and not others[0].default:
             # The only cluster so far was the implicit default. Keep it as the default.
-            yield Change(("clusters", others[0].name, "default"), True)
-        if shared := _login(members[0].entry, NodeEntry("", "", "", members[0].entry.endpoint), home):
-            yield Change(("clusters", cluster), shared)
+            yield HostsChange(("clusters", others[0].name, "default"), True)
+        if shared := _login_overrides(members[0].entry, NodeEntry("", "", "", members[0].entry.endpoint), home):
+            yield HostsChange(("clusters", cluster), shared)
     for member in members:
         keys = ("clusters", cluster, "nodes", member.entry.name)
         if member.listed is None:
-            value: dict[str, Any] = {"address": _text(_address(member, members))}
+            value: dict[str, Any] = {"address": _address_text(_address(member, members))}
             if member.node.links:
                 value["links"] = _links(member.node.links)
-            yield Change(keys, value, _bmc_remark(member))
+            yield HostsChange(keys, value, _bmc_comment(member))
             continue
         if member.node.links and member.listed.links != member.node.links:
-            yield Change((*keys, "links"), _links(member.node.links))
-        if (found := member.found_at) and found not in _known_places(member):
-            yield Change((*keys, "address"), _text(found))
+            yield HostsChange((*keys, "links"), _links(member.node.links))
+        if (found := member.found_at) and found not in _known_endpoints(member):
+            yield HostsChange((*keys, "address"), _address_text(found))
 
 
 def gateway_table(gateway: GatewayEntry, home: str) -> dict[str, Any]:
     """Return the hosts.toml table for *gateway*."""
-    table = {"address": _text(gateway.endpoint), "user": gateway.user}
-    return table | ({"identity": tilde(str(gateway.identity), home)} if gateway.identity else {})
+    table = {"address": _address_text(gateway.endpoint), "user": gateway.user}
+    return table | ({"identity": abbreviate_home(str(gateway.identity), home)} if gateway.identity else {})
 
 
-def corrections(inventory: Inventory, cluster: str, members: Iterable[Member], home: str) -> Iterator[Change]:
+def node_overrides(inventory: Inventory, cluster: str, members: Iterable[Member], home: str) -> Iterator[HostsChange]:
     """Yield per-node settings for new nodes that the cluster-wide settings in *inventory* do not fit."""
     entries = {
         entry.name: entry
@@ -185,16 +188,16 @@ def corrections(inventory: Inventory, cluster: str, members: Iterable[Member], h
     for member in members:
         if member.listed is None:
             entry = entries[member.entry.name]
-            overrides = _login(member.entry, entry, home)
+            overrides = _login_overrides(member.entry, entry, home)
             wanted = member.found_at
             if wanted and wanted != entry.endpoint:
                 overrides["address"] = str(wanted)
             for key, value in overrides.items():
-                yield Change(("clusters", cluster, "nodes", entry.name, key), value)
+                yield HostsChange(("clusters", cluster, "nodes", entry.name, key), value)
 
 
-def rows(
-    inventory: Inventory, cluster: str, members: Sequence[Member], changed: Iterable[Change]
+def report_rows(
+    inventory: Inventory, cluster: str, members: Sequence[Member], changed: Iterable[HostsChange]
 ) -> Iterator[DiscoveredNode]:
     """Yield a row for each member, and for each node that hosts.toml lists in this cluster but is not a member."""
     touched = {change.keys[3] for change in changed if len(change.keys) > 3}
@@ -211,28 +214,30 @@ def rows(
                 yield DiscoveredNode(entry.name, Listed.NO_MEMBER, "", "", note)
 
 
-def _note(one: Member) -> str:
-    if one.why:
-        return one.why
-    if one.said and one.said.bmc and (one.listed is None or one.listed.bmc is None):
-        return f'found a BMC at {one.said.bmc}; to use it, add its login to the node\'s "bmc" setting in hosts.toml'
+def _note(member: Member) -> str:
+    if member.login_error:
+        return member.login_error
+    if member.own_view and member.own_view.bmc and (member.listed is None or member.listed.bmc is None):
+        return (
+            f'found a BMC at {member.own_view.bmc}; to use it, add its login to the node\'s "bmc" setting in hosts.toml'
+        )
     return ""
 
 
-def _bmc_remark(one: Member) -> str:
+def _bmc_comment(member: Member) -> str:
     """Return a BMC setting for the operator to complete, because a node does not report its BMC's login."""
-    if not (one.said and one.said.bmc):
+    if not (member.own_view and member.own_view.bmc):
         return ""
-    return f'bmc = {{ type = "redfish", address = "{one.said.bmc}", user = "" }}'
+    return f'bmc = {{ type = "redfish", address = "{member.own_view.bmc}", user = "" }}'
 
 
-def _address(one: Member, members: Sequence[Member]) -> Endpoint:
+def _address(member: Member, members: Sequence[Member]) -> Endpoint:
     """Return the address at which a login succeeded, or else the kind of address that works for the other nodes."""
-    if found := one.found_at:
+    if found := member.found_at:
         return found
     kinds = Counter(kind for other in members if other.found_at for kind in _kinds(other.node, other.found_at.host))
-    best = next((host for kind, _ in kinds.most_common() if (host := _of_kind(one.node, kind))), "")
-    return next((endpoint for endpoint in _places(one.entry) if endpoint.host == best), one.entry.endpoint)
+    best = next((host for kind, _ in kinds.most_common() if (host := _of_kind(member.node, kind))), "")
+    return next((endpoint for endpoint in _endpoints(member.entry) if endpoint.host == best), member.entry.endpoint)
 
 
 def _kinds(node: Neighbour, host: str) -> Iterator[int]:
@@ -246,22 +251,26 @@ def _of_kind(node: Neighbour, kind: int) -> str:
     return node.ip if kind < 0 else dict(node.links).get(kind, "")
 
 
-def _places(entry: NodeEntry) -> tuple[Endpoint, ...]:
+def _endpoints(entry: NodeEntry) -> tuple[Endpoint, ...]:
     return (entry.endpoint, *entry.alternatives)
 
 
-def _known_places(one: Member) -> tuple[Endpoint, ...]:
-    listed = one.listed or one.entry
-    return (*_places(listed), *(Endpoint(host, listed.endpoint.port) for _, host in one.node.links))
+def _known_endpoints(member: Member) -> tuple[Endpoint, ...]:
+    listed = member.listed or member.entry
+    return (*_endpoints(listed), *(Endpoint(host, listed.endpoint.port) for _, host in member.node.links))
 
 
-def _login(entry: NodeEntry, usual: NodeEntry, home: str) -> dict[str, Any]:
-    """Return the login settings of *entry* that differ from those of *usual*."""
+def _login_overrides(entry: NodeEntry, defaults: NodeEntry, home: str) -> dict[str, Any]:
+    """Return the login settings of *entry* that differ from those of *defaults*."""
     settings = {"user": entry.user, "identity": entry.identity, "gateway": entry.gateway}
-    return {key: tilde(str(value), home) for key, value in settings.items() if value and value != getattr(usual, key)}
+    return {
+        key: abbreviate_home(str(value), home)
+        for key, value in settings.items()
+        if value and value != getattr(defaults, key)
+    }
 
 
-def tilde(path: str, home: str) -> str:
+def abbreviate_home(path: str, home: str) -> str:
     """Abbreviate *home* in *path* to ``~``, so that the path also works for other users."""
     return f"~{path.removeprefix(home)}" if home and path.startswith(f"{home}/") else path
 
@@ -271,5 +280,5 @@ def _links(links: Sequence[tuple[int, str]]) -> Any:
     return [host for _, host in links] if in_order else {str(number): host for number, host in links}
 
 
-def _text(place: Endpoint) -> str:
-    return place.host if place.port == _SSH_PORT else str(place)
+def _address_text(endpoint: Endpoint) -> str:
+    return endpoint.host if endpoint.port == _SSH_PORT else str(endpoint)

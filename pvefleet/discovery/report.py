@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from pvefleet.cluster.status import StatusReport
+from pvefleet.cluster.status_report import StatusReport
 from pvefleet.core.errors import ExitCode
 
 

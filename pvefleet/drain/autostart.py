@@ -11,22 +11,22 @@ from dataclasses import replace
 from functools import partial
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.ha_view import ha_view
+from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.run import GuestMove
-from pvefleet.cluster.status import GuestState
+from pvefleet.cluster.status_report import GuestState
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.formatting import listed
 from pvefleet.drain.guest_verdicts import OFF
-from pvefleet.drain.startup_order import SiteGuest
+from pvefleet.drain.startup_order import ClusterGuest
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.failover.checks import sid
-from pvefleet.guests.guest_inventory import Guest, guest_inventory
+from pvefleet.failover.decide import ha_sid
 from pvefleet.guests.guest_lanes import PROGRAMS
-from pvefleet.guests.guest_marks import WORDS
-from pvefleet.ha.guest_steps import DISABLED, STOPPED
+from pvefleet.guests.guest_marks import TYPE_LABELS
+from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.ha.resource_steps import DISABLED, STOPPED
 
 _COMMAND_TIMEOUT = 30.0
 _BOOT_TIMEOUT = 900
@@ -42,16 +42,16 @@ def starts_with_node(guest: Guest) -> bool:
     return guest.conf is not None and guest.conf.get("onboot") == "1" and guest.conf.get("template") != "1"
 
 
-def guests_to_keep_off(facts: ClusterFacts) -> tuple[SiteGuest, ...]:
+def guests_to_keep_off(facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
     """Return the stopped HA guests whose ``onboot`` option can be cleared."""
     return tuple(
-        SiteGuest(guest.vmid, guest.type, guest.node, guest.name or "")
+        ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "")
         for guest in _would_start(facts)
         if not _obstacle(facts, guest)
     )
 
 
-def rows(facts: ClusterFacts) -> Iterator[GuestMove]:
+def plan_rows(facts: ClusterFacts) -> Iterator[GuestMove]:
     """Yield a plan row for each stopped HA guest that would start with its node."""
     for guest in _would_start(facts):
         if obstacle := _obstacle(facts, guest):
@@ -68,9 +68,9 @@ def rows(facts: ClusterFacts) -> Iterator[GuestMove]:
 
 
 def _would_start(facts: ClusterFacts) -> Iterator[Guest]:
-    resources = ha_view(facts, membership(facts)).resources or {}
+    resources = build_ha_model(facts, membership(facts)).resources or {}
     for guest in guest_inventory(facts).guests:
-        resource = resources.get(sid(guest))
+        resource = resources.get(ha_sid(guest))
         if resource and resource.state in (STOPPED, DISABLED) and (guest.conf is None or starts_with_node(guest)):
             yield guest
 
@@ -81,10 +81,10 @@ def _obstacle(facts: ClusterFacts, guest: Guest) -> str:
         return "the guest's configuration could not be read"
     if guest.lock:
         return f"onboot cannot be cleared because the guest is locked ({guest.lock})"
-    return cluster_health.pmxcfs_writable(facts, node=guest.node).why
+    return cluster_health.is_pmxcfs_writable(facts, node=guest.node).why
 
 
-def clear_step(guests: Sequence[SiteGuest]) -> Step:
+def clear_step(guests: Sequence[ClusterGuest]) -> Step:
     """Return the step that clears ``onboot``. Its undo restores the option."""
     commands = tuple(
         Command(guest.node, (PROGRAMS[guest.type], "set", str(guest.vmid), "--onboot", "0"), _COMMAND_TIMEOUT)
@@ -94,7 +94,7 @@ def clear_step(guests: Sequence[SiteGuest]) -> Step:
     return replace(step, undo=restore_step(guests), temporary=True)
 
 
-def restore_step(guests: Sequence[SiteGuest]) -> Step:
+def restore_step(guests: Sequence[ClusterGuest]) -> Step:
     """Return the step that sets ``onboot: 1`` again, once each guest's node has finished booting."""
     commands = tuple(
         Command(
@@ -108,8 +108,8 @@ def restore_step(guests: Sequence[SiteGuest]) -> Step:
     return replace(_step("onboot/restore", "restore", guests, commands, onboot=True), atomic=True)
 
 
-def _step(id: str, verb: str, guests: Sequence[SiteGuest], commands: tuple[Command, ...], *, onboot: bool) -> Step:
-    names = [f"{WORDS[guest.type]} {guest.vmid}" for guest in guests]
+def _step(id: str, verb: str, guests: Sequence[ClusterGuest], commands: tuple[Command, ...], *, onboot: bool) -> Step:
+    names = [f"{TYPE_LABELS[guest.type]} {guest.vmid}" for guest in guests]
     return Step(
         id=id,
         title=f"{verb} onboot of {listed(names)}, which HA keeps stopped",

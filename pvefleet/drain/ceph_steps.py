@@ -26,18 +26,18 @@ from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.ceph import CEPH, CEPH_STOP, NOOUT_KEY
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.ceph import CEPH_NEEDS_NODE
-from pvefleet.findings.drain import NODE_HAS_CEPH
+from pvefleet.findings.drain import CEPH_STATUS_UNKNOWN
 
-BACK_READS = frozenset({CEPH})
+RECOVERY_READS = frozenset({CEPH})
 """The sections that these steps read, as do the checks that wait for Ceph to be healthy again."""
-READS = BACK_READS | {CEPH_STOP}
-"""The sections that the findings and the checks of :func:`may_go` read."""
+READS = RECOVERY_READS | {CEPH_STOP}
+"""The sections that the findings and the checks of :func:`node_stop_gates` read."""
 
 _SECONDS = 30.0
-_WITHIN = 60.0
-_PATIENCE = 1800.0
+_TIMEOUT = 60.0
+_OSD_UP_TIMEOUT = 1800.0
 """Seconds for the OSDs of nodes that were powered on to come up."""
-_RECOVERY = 7200.0
+_RECOVERY_TIMEOUT = 7200.0
 """Seconds for Ceph to copy the intervening writes to the OSDs that were down."""
 
 
@@ -59,28 +59,34 @@ class CephBefore:
 
 def findings(facts: ClusterFacts, nodes: Sequence[str]) -> Iterator[Finding]:
     """Yield Ceph's objections to taking *nodes* down one at a time, and the nodes for which Ceph gives no answer."""
-    yield from ceph_health.standing_findings(facts)
+    yield from ceph_health.noout_findings(facts)
     for node in nodes:
-        known, verdict = ceph_health.judged(facts, node=node), ceph_health.not_refused(facts, node=node)
+        known, verdict = (
+            ceph_health.has_ok_to_stop_answer(facts, node=node),
+            ceph_health.is_stop_not_refused(facts, node=node),
+        )
         if not verdict.met:
             yield CEPH_NEEDS_NODE.finding(node, verdict.why)
         elif not known.met:
-            yield NODE_HAS_CEPH.finding(
+            yield CEPH_STATUS_UNKNOWN.finding(
                 node, f"it is unknown whether the Ceph services on {node} can be stopped safely", [known.why]
             )
 
 
-def before(facts: ClusterFacts, nodes: Collection[str]) -> CephBefore | None:
+def state_before(facts: ClusterFacts, nodes: Collection[str]) -> CephBefore | None:
     """Return Ceph's state before *nodes* go down; None if they run no Ceph service or Ceph does not respond."""
-    if not any(ceph_health.runs_on(facts, node) for node in nodes) or not ceph_health.answers(facts).met:
+    if (
+        not any(ceph_health.runs_ceph_daemons(facts, node) for node in nodes)
+        or not ceph_health.is_ceph_responding(facts).met
+    ):
         return None
     monitors = ceph_health.monitor_nodes(facts)
     stay = [name for name in monitors if name not in nodes]
-    up = ceph_health.osds_there(facts)
-    return CephBefore(ceph_health.noout_set(facts).met, up, tuple(stay[:1] or monitors[:2]))
+    up = ceph_health.active_osd_ids(facts)
+    return CephBefore(ceph_health.is_noout_set(facts).met, up, tuple(stay[:1] or monitors[:2]))
 
 
-def around(steps: Iterable[Step], ceph: CephBefore | None, *, by: str) -> tuple[Step, ...]:
+def with_noout(steps: Iterable[Step], ceph: CephBefore | None, *, by: str) -> tuple[Step, ...]:
     """Return *steps* between steps that set and unset ``noout``, unless the flag was already set.
 
     Args:
@@ -88,7 +94,7 @@ def around(steps: Iterable[Step], ceph: CephBefore | None, *, by: str) -> tuple[
     """
     if ceph is None or ceph.noout:
         return tuple(steps)
-    off = release_step(ceph.through)
+    off = unset_noout_step(ceph.through)
     return (replace(noout_step(ceph.through, by=by), restored_by=off.id, undo=None, temporary=False), *steps, off)
 
 
@@ -100,20 +106,20 @@ def noout_step(through: Sequence[str], *, by: str) -> Step:
     return Step(
         id="ceph/noout",
         title="set the Ceph noout flag to prevent rebalancing while OSDs are down",
-        reads=BACK_READS,
-        gate=(ceph_health.answers,),
+        reads=RECOVERY_READS,
+        gate=(ceph_health.is_ceph_responding,),
         act=(
             Command(through[0], ("ceph", "config-key", "set", NOOUT_KEY, by), _SECONDS),
             Command(through[0], ("ceph", "osd", "set", ceph_health.NOOUT), _SECONDS),
         ),
-        done=(ceph_health.noout_set,),
-        timeout=_WITHIN,
-        undo=release_step(through),
+        done=(ceph_health.is_noout_set,),
+        timeout=_TIMEOUT,
+        undo=unset_noout_step(through),
         temporary=True,
     )
 
 
-def noout_of(node: str, other: str, *, by: str, accepted: Collection[str] = ()) -> Step:
+def node_noout_step(node: str, other: str, *, by: str, accepted: Collection[str] = ()) -> Step:
     """Return the ``noout`` step for a single *node* that stays off. It is hidden if the node runs no Ceph service.
 
     Args:
@@ -121,11 +127,11 @@ def noout_of(node: str, other: str, *, by: str, accepted: Collection[str] = ()) 
         accepted: the accepted risks, each as ``CODE:SUBJECT``.
     """
     step = noout_step((node,), by=by)
-    done = partial(_held_for, node=node, accepted=frozenset(accepted))
-    return replace(step, done=(done,), undo=release_step(tuple(dict.fromkeys((node, other)))), is_cleanup=True)
+    done = partial(_noout_set_if_needed, node=node, accepted=frozenset(accepted))
+    return replace(step, done=(done,), undo=unset_noout_step(tuple(dict.fromkeys((node, other)))), is_cleanup=True)
 
 
-def release_step(through: Sequence[str]) -> Step:
+def unset_noout_step(through: Sequence[str]) -> Step:
     """Return the step that unsets ``noout`` if pvefleet has set it. A flag that someone else has set stays.
 
     The gate only requires that Ceph responds, because Ceph must rebalance the data of a node that does not return.
@@ -133,52 +139,52 @@ def release_step(through: Sequence[str]) -> Step:
     return Step(
         id="ceph/noout-off",
         title="unset the Ceph noout flag",
-        reads=BACK_READS,
-        gate=(ceph_health.answers,),
+        reads=RECOVERY_READS,
+        gate=(ceph_health.is_ceph_responding,),
         parallel=True,
         act=tuple(
             Command(node, argv, _SECONDS)
             for node in through
             for argv in (("ceph", "osd", "unset", ceph_health.NOOUT), ("ceph", "config-key", "rm", NOOUT_KEY))
         ),
-        done=(ceph_health.noout_not_ours,),
-        timeout=_WITHIN,
+        done=(ceph_health.is_own_noout_cleared,),
+        timeout=_TIMEOUT,
     )
 
 
-def left(facts: ClusterFacts) -> tuple[str, ...]:
+def leftover_noout_nodes(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the nodes through which to unset a ``noout`` that an earlier run, such as a shutdown, has left set."""
-    return ceph_health.monitor_nodes(facts)[:2] if any(ceph_health.standing_findings(facts)) else ()
+    return ceph_health.monitor_nodes(facts)[:2] if any(ceph_health.noout_findings(facts)) else ()
 
 
-def release_when_well(through: Sequence[str]) -> Step:
+def unset_noout_when_healthy(through: Sequence[str]) -> Step:
     """Return the step that unsets ``noout`` after nodes were powered on again. It waits until Ceph is healthy."""
-    return replace(release_step(through), gate=(ceph_health.well,), gate_timeout=_PATIENCE)
+    return replace(unset_noout_step(through), gate=(ceph_health.is_ceph_healthy,), gate_timeout=_OSD_UP_TIMEOUT)
 
 
-def may_go(node: str, *, accepted: Collection[str] = ()) -> tuple[Check, ...]:
+def node_stop_gates(node: str, *, accepted: Collection[str] = ()) -> tuple[Check, ...]:
     """Return the gates for taking *node* down: Ceph reports that this is safe, or the node runs no Ceph service.
 
     Args:
         accepted: the accepted risks, each as ``CODE:SUBJECT``. A missing answer from Ceph can be one of them.
     """
-    return (partial(spared_by_ceph, node=node, accepted=frozenset(accepted)),)
+    return (partial(ceph_can_spare, node=node, accepted=frozenset(accepted)),)
 
 
-def spared_by_ceph(facts: ClusterFacts, *, node: str, accepted: frozenset[str]) -> Verdict:
+def ceph_can_spare(facts: ClusterFacts, *, node: str, accepted: frozenset[str]) -> Verdict:
     """Check that Ceph reports that it can spare *node*. A missing answer can be accepted, but a refusal cannot."""
-    check = ceph_health.not_refused if _accepted(facts, node, accepted) else ceph_health.may_stop
+    check = ceph_health.is_stop_not_refused if _accepted(facts, node, accepted) else ceph_health.is_ok_to_stop
     return check(facts, node=node)
 
 
-def back(ceph: CephBefore | None) -> tuple[Check, ...]:
+def node_return_checks(ceph: CephBefore | None) -> tuple[Check, ...]:
     """Return the checks for after a node's return: all monitors are in quorum, and the OSDs are up and in as before."""
     if ceph is None:
         return ()
-    return (ceph_health.monitors_whole, partial(ceph_health.osds_up, before=ceph.osds))
+    return (ceph_health.all_monitors_in_quorum, partial(ceph_health.are_osds_up, before=ceph.osds))
 
 
-def recovery(ceph: CephBefore | None, node: str, boots: Mapping[str, str]) -> Iterator[Step]:
+def recovery_steps(ceph: CephBefore | None, node: str, boots: Mapping[str, str]) -> Iterator[Step]:
     """Yield the step that waits for Ceph to recover all data after the outage of *node*, before the next node's turn.
 
     Args:
@@ -192,29 +198,29 @@ def recovery(ceph: CephBefore | None, node: str, boots: Mapping[str, str]) -> It
     yield Step(
         id=f"ceph/{node}",
         title=f"wait for Ceph to recover after the reboot of {node}",
-        reads=BACK_READS,
+        reads=RECOVERY_READS,
         gate=(),
         act=(),
-        done=(partial(recovered, following=following),),
-        timeout=_RECOVERY,
+        done=(partial(ceph_has_recovered, following=following),),
+        timeout=_RECOVERY_TIMEOUT,
     )
 
 
-def recovered(facts: ClusterFacts, *, following: tuple[str, str] | None) -> Verdict:
+def ceph_has_recovered(facts: ClusterFacts, *, following: tuple[str, str] | None) -> Verdict:
     """Check that Ceph has recovered all data, or that the next node has already gone down."""
     if following is not None:
         seen = next((node.machine.value for node in facts.responding_nodes if node.name == following[0]), None)
         if seen is None or seen.boot_id != following[1]:
             return MET
-    return ceph_health.data_whole(facts)
+    return ceph_health.all_pgs_clean(facts)
 
 
-def _held_for(facts: ClusterFacts, *, node: str, accepted: frozenset[str]) -> Verdict:
-    """Check that ``noout`` is set if *node* is known to need it. :func:`may_go` decides whether it may go down."""
-    needed = ceph_health.runs_on(facts, node) and not _accepted(facts, node, accepted)
-    return ceph_health.noout_set(facts) if needed else MET
+def _noout_set_if_needed(facts: ClusterFacts, *, node: str, accepted: frozenset[str]) -> Verdict:
+    """Check that ``noout`` is set if *node* is known to need it. :func:`node_stop_gates` decides whether it may go down."""
+    needed = ceph_health.runs_ceph_daemons(facts, node) and not _accepted(facts, node, accepted)
+    return ceph_health.is_noout_set(facts) if needed else MET
 
 
 def _accepted(facts: ClusterFacts, node: str, accepted: frozenset[str]) -> bool:
     """Return whether Ceph gives no answer about *node* and the operator has accepted that."""
-    return f"{NODE_HAS_CEPH}:{node}" in accepted and not ceph_health.judged(facts, node=node).met
+    return f"{CEPH_STATUS_UNKNOWN}:{node}" in accepted and not ceph_health.has_ok_to_stop_answer(facts, node=node).met

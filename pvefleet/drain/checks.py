@@ -3,51 +3,51 @@
 from __future__ import annotations
 
 from parsers.manager_status import ServiceStatus
-from pvefleet.cluster.ha_status import Maintenance
-from pvefleet.cluster.ha_view import HaView, ha_view
+from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.ha_report import Maintenance
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests import gates
-from pvefleet.guests.guest_inventory import CONSOLES, guest_inventory
-from pvefleet.ha.ha_rows import active_on, node_rows
+from pvefleet.guests.inventory import CONSOLE_TASKS, guest_inventory
+from pvefleet.ha.report_rows import active_resources_on, node_rows
 from pvefleet.migration.destination import MigrationMode, destination
 
-_MOST_NAMED = 5
+_MAX_NAMED = 5
 
 
-def called_by_ha(view: HaView, node: str) -> str:
+def crm_node_state(view: HaModel, node: str) -> str:
     """Return the CRM's state for *node*. Without an active CRM, a stale state counts only if it is ``maintenance``."""
     state = view.node_states.get(node, "online")
-    return state if view.managed or state == "maintenance" else "online"
+    return state if view.has_active_master or state == "maintenance" else "online"
 
 
 def in_maintenance(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that maintenance mode is requested, and that both the CRM and the node's LRM have entered it."""
-    view = ha_view(facts, membership(facts))
+    view = build_ha_model(facts, membership(facts))
     if view.manager is None:
         return unmet("the CRM status could not be read")
     if node not in view.manager.maintenance_requested:
         return unmet(f"{node} is not in maintenance mode")
-    lrm = next((candidate for candidate in view.agents if candidate.name == node), None)
+    lrm = next((candidate for candidate in view.lrms if candidate.name == node), None)
     if lrm is None or lrm.status is None or lrm.status.mode != "maintenance":
         return unmet(f"the LRM on {node} has not entered maintenance mode yet")
     state = view.node_states.get(node)
     return MET if state == "maintenance" else unmet(f"the CRM still reports the state of {node} as {state}")
 
 
-def left_by_ha(facts: ClusterFacts, *, node: str) -> Verdict:
+def ha_guests_have_left(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that all active HA guests have left *node* and are running, and that its watchdog is released.
 
     The watchdog state in ``ha-manager status`` is only inferred, so the node's own state is used.
     """
-    view = ha_view(facts, membership(facts))
+    view = build_ha_model(facts, membership(facts))
     if view.manager is not None and node not in view.manager.maintenance_requested:
         return failed_permanently(f"maintenance mode on {node} was disabled outside this run")
-    active = active_on(view, node)
+    active = active_resources_on(view, node)
     if active:
-        more = f" and {len(active) - _MOST_NAMED} more" if len(active) > _MOST_NAMED else ""
-        remaining = ", ".join(_progress(view, service) for service in active[:_MOST_NAMED])
+        more = f" and {len(active) - _MAX_NAMED} more" if len(active) > _MAX_NAMED else ""
+        remaining = ", ".join(_progress(view, service) for service in active[:_MAX_NAMED])
         return unmet(f"HA resources still on {node}: {remaining}{more}")
     row = next((candidate for candidate in node_rows(view) if candidate.name == node), None)
     if row is None or row.maintenance is not Maintenance.DRAINED:
@@ -57,9 +57,9 @@ def left_by_ha(facts: ClusterFacts, *, node: str) -> Verdict:
     return unmet(f"{starting.sid} is being started on {starting.node}") if starting else MET
 
 
-def _progress(view: HaView, service: ServiceStatus) -> str:
+def _progress(view: HaModel, service: ServiceStatus) -> str:
     """Describe an HA resource that has not left the node yet, with its progress."""
-    lrm = next((candidate for candidate in view.agents if candidate.name == service.node), None)
+    lrm = next((candidate for candidate in view.lrms if candidate.name == service.node), None)
     results = lrm.status.results if lrm and lrm.status else ()
     if any(
         result.sid == service.sid and result.state in ("migrate", "relocate") and result.exit_code for result in results
@@ -73,20 +73,20 @@ def in_service(facts: ClusterFacts, *, node: str) -> Verdict:
 
     For a node that is offline, only the first condition can be checked.
     """
-    view = ha_view(facts, membership(facts))
+    view = build_ha_model(facts, membership(facts))
     if view.manager is None:
         return unmet("the CRM status could not be read")
     if node in view.manager.maintenance_requested:
         return unmet(f"{node} is in maintenance mode")
-    state = called_by_ha(view, node)
-    offline = any(agent.name == node and agent.member is False for agent in view.agents)
+    state = crm_node_state(view, node)
+    offline = any(agent.name == node and agent.member is False for agent in view.lrms)
     return MET if offline or state == "online" else unmet(f"the CRM still reports the state of {node} as {state}")
 
 
-def takes_guests(facts: ClusterFacts, *, node: str) -> Verdict:
+def accepts_guests(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that the CRM reports *node* as online and that it is not being drained. This applies to all guests."""
-    view = ha_view(facts, membership(facts))
-    state = called_by_ha(view, node)
+    view = build_ha_model(facts, membership(facts))
+    state = crm_node_state(view, node)
     if state == "online" and view.manager is not None and node in view.manager.maintenance_requested:
         return unmet(f"maintenance mode was requested for {node}")
     return MET if state == "online" else unmet(f"the CRM reports the state of {node} as {state}")
@@ -105,9 +105,9 @@ def still_fits(facts: ClusterFacts, *, vmid: int, node: str, unverified: bool = 
     return MET
 
 
-def holds_or_left(facts: ClusterFacts, *, checks: tuple[Check, ...], node: str, vmid: int) -> Verdict:
+def passes_or_guest_left(facts: ClusterFacts, *, checks: tuple[Check, ...], node: str, vmid: int) -> Verdict:
     """Check that *checks* pass, or that HA has moved the guest off *node* by itself. It is then left as it is."""
-    left = gates.taken(facts, node=node, vmids=(vmid,))
+    left = gates.no_longer_owns(facts, node=node, vmids=(vmid,))
     return left if left.met else first_unmet(checks, facts)
 
 
@@ -121,5 +121,5 @@ def nothing_runs(facts: ClusterFacts, *, node: str) -> Verdict:
     guests = sorted(running.vms | running.containers)
     if guests:
         return unmet(f"guests still running on {node}: {', '.join(map(str, guests))}")
-    busy = [task.upid.type for task in tasks if task.upid.type not in CONSOLES]
+    busy = [task.upid.type for task in tasks if task.upid.type not in CONSOLE_TASKS]
     return unmet(f"a task is still running on {node}: {busy[0]}") if busy else MET

@@ -8,26 +8,26 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable
 
-from pvefleet.app.change import site_of
+from pvefleet.app.change import run_context_for
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.drain.drain_node import Drain
-from pvefleet.drain.emptying import Emptied
+from pvefleet.drain.drain_plan import DrainPlan
 from pvefleet.drain.guest_verdicts import StoppedGuest
 from pvefleet.drain.reboot_nodes import Premise as RebootPremise
 from pvefleet.drain.reboot_nodes import Reboot, UpdateAndReboot
 from pvefleet.drain.shutdown_node import Shutdown
-from pvefleet.drain.undrain_node import Returned, Undrain
-from pvefleet.engine import copies
+from pvefleet.drain.undrain_node import Undrain, UndrainPlan
+from pvefleet.engine import journal_copies
 from pvefleet.engine.codec import decode
-from pvefleet.engine.copies import KnownRun
-from pvefleet.engine.journal import state
+from pvefleet.engine.journal import run_state
+from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.fleet.fleet import Fleet
 
-_EMPTY = (Drain.name, Shutdown.name)
+_DRAINING = (Drain.name, Shutdown.name)
 """The procedures that leave a node drained."""
-_GIVE_BACK = (Undrain.name, Reboot.name)
+_RETURNING = (Undrain.name, Reboot.name)
 """The procedures that return a node's guests to it when they complete."""
 
 
@@ -47,7 +47,7 @@ def shutdown(fleet: Fleet, *, stop_rest: bool, eject: bool) -> Shutdown:
 def undrain(fleet: Fleet) -> Undrain:
     """Return the procedure that brings back the guests that were drained from the selected node."""
     (target,) = fleet.targets
-    return undrained(copies.look(site_of(fleet)).runs, target.name)
+    return undrain_from_journals(journal_copies.read_runs(run_context_for(fleet)).runs, target.name)
 
 
 def maintenance(fleet: Fleet, switch: str) -> Drain | Undrain:
@@ -60,7 +60,7 @@ def maintenance(fleet: Fleet, switch: str) -> Drain | Undrain:
     return Drain(fleet.targets[0].name) if switch == "on" else undrain(fleet)
 
 
-def undrained(known: Iterable[KnownRun], node: str) -> Undrain:
+def undrain_from_journals(known: Iterable[KnownRun], node: str) -> Undrain:
     """Return the procedure that brings back the guests of *node*, based on the *known* runs, newest first.
 
     All drains since the node last got its guests back are combined, because one drain may have continued where another
@@ -70,9 +70,9 @@ def undrained(known: Iterable[KnownRun], node: str) -> Undrain:
     stopped: dict[int, StoppedGuest] = {}
     evacuated: set[int] = set()
     for run in known:
-        options, completed = json.loads(run.header.options), state(run.entries) is RunState.DONE
+        options, completed = json.loads(run.header.options), run_state(run.entries) is RunState.DONE
         concerns_node = node in (options.get("node"), *options.get("nodes", ()))
-        if not concerns_node or run.header.procedure not in (*_EMPTY, *_GIVE_BACK):
+        if not concerns_node or run.header.procedure not in (*_DRAINING, *_RETURNING):
             continue
         if completed and run.header.procedure == Undrain.name:
             break
@@ -81,8 +81,8 @@ def undrained(known: Iterable[KnownRun], node: str) -> Undrain:
             continue
         if run.header.procedure == Undrain.name:
             # HA does not retry a migration back that has failed.
-            away = dict(decode(Returned, json.loads(run.header.premise)).by_ha) | away
-        for premise in _emptied(run):
+            away = dict(decode(UndrainPlan, json.loads(run.header.premise)).by_ha) | away
+        for premise in _drain_plans(run):
             if premise.node == node:
                 away = {migration.vmid: migration.target for migration in premise.migrations} | away
                 evacuated.update(premise.by_ha)
@@ -94,9 +94,9 @@ def undrained(known: Iterable[KnownRun], node: str) -> Undrain:
     return Undrain(node, tuple(sorted(away.items())), starts, tuple(sorted(evacuated)))
 
 
-def _emptied(run: KnownRun) -> tuple[Emptied, ...]:
+def _drain_plans(run: KnownRun) -> tuple[DrainPlan, ...]:
     """Return the drain plans in a run's premise."""
     premise = json.loads(run.header.premise)
     if run.header.procedure == Reboot.name:
         return tuple(turn.emptied for turn in decode(RebootPremise, premise).turns)
-    return (decode(Emptied, premise),) if run.header.procedure in _EMPTY else ()
+    return (decode(DrainPlan, premise),) if run.header.procedure in _DRAINING else ()

@@ -15,22 +15,22 @@ from pvefleet.cluster.run import GuestMove
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.drain import node_steps, stop_steps
-from pvefleet.drain.emptying import READS, Emptied, drain_impact, emptied, emptying_findings, plan_rows
-from pvefleet.drain.guest_verdicts import Wish, guest_verdicts
+from pvefleet.drain.drain_plan import READS, DrainPlan, drain_findings, drain_impact, plan_drain, plan_rows
+from pvefleet.drain.guest_verdicts import DrainOptions, guest_verdicts
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
-from pvefleet.migration.migrate import row_of
+from pvefleet.migration.migrate import migration_row
 
 
 @dataclass(frozen=True, slots=True)
-class Drain(Procedure[Emptied]):
-    """Drain a node and leave it in maintenance mode. The options are those of :class:`Wish`."""
+class Drain(Procedure[DrainPlan]):
+    """Drain a node and leave it in maintenance mode. The options are those of :class:`DrainOptions`."""
 
     name: ClassVar[str] = "node.drain"
     depends_on: ClassVar[tuple[str, ...]] = ("quorum", "version", "guest_processes")
     reads: ClassVar[frozenset[Section]] = READS
-    premise_type: ClassVar[type[Emptied]] = Emptied
+    premise_type: ClassVar[type[DrainPlan]] = DrainPlan
     stops_all: ClassVar[bool] = False
 
     node: str
@@ -42,50 +42,54 @@ class Drain(Procedure[Emptied]):
         return f"drain {self.node}"
 
     @property
-    def wish(self) -> Wish:
+    def drain_options(self) -> DrainOptions:
         """The operator's drain options."""
-        return Wish(self.stop_rest, self.eject)
+        return DrainOptions(self.stop_rest, self.eject)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        yield from emptying_findings(facts, self.node, self.wish)
+        yield from drain_findings(facts, self.node, self.drain_options)
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
-        return plan_rows(facts, (self.node,), self.wish)
+        return plan_rows(facts, (self.node,), self.drain_options)
 
-    def premise(self, facts: ClusterFacts) -> Emptied:
-        return emptied(facts, self.node, guest_verdicts(facts, self.node, self.wish))
+    def premise(self, facts: ClusterFacts) -> DrainPlan:
+        return plan_drain(facts, self.node, guest_verdicts(facts, self.node, self.drain_options))
 
-    def lanes(self, premise: Emptied) -> Iterator[Lane]:
+    def lanes(self, premise: DrainPlan) -> Iterator[Lane]:
         """Yield the lanes that empty the node, and then verify its guests."""
         yield from node_steps.then_verify(self._lanes(premise), premise.promises, self.node)
 
-    def _lanes(self, premise: Emptied) -> Iterator[Lane]:
+    def _lanes(self, premise: DrainPlan) -> Iterator[Lane]:
         """Yield one lane for the HA steps, which ends when the HA guests have left, and one for each non-HA guest."""
         node, through = premise.node, premise.through
-        media = node_steps.by_guest(premise.media)
+        media = node_steps.media_by_guest(premise.media)
         first = [
             node_steps.eject_step(guest_media, node) for vmid, guest_media in media.items() if vmid not in premise.going
         ]
         first += [step for guest in premise.stops if guest.ha for step in stop_steps.stop_steps(guest, premise)]
         yield Lane(
-            (*first, node_steps.maintenance_step(node, premise.pve_names[node], through), node_steps.left_step(premise))
+            (
+                *first,
+                node_steps.maintenance_step(node, premise.pve_names[node], through),
+                node_steps.wait_for_ha_step(premise),
+            )
         )
         for stopped in premise.stops:
             if stopped.ha is None:
                 yield Lane(stop_steps.stop_steps(stopped, premise))
         for migration in premise.migrations:
-            lane = node_steps.moving_lane(migration, premise.pve_names)
+            lane = node_steps.migration_lane(migration, premise.pve_names)
             before = (node_steps.eject_step(media[migration.vmid], node),) if migration.vmid in media else ()
             yield replace(lane, steps=(*before, *lane.steps))
 
-    def impact(self, premise: Emptied, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: DrainPlan, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Return the downtime of the node's guests."""
         return drain_impact((premise,), until="node.undrain")
 
-    def moved(self, premise: Emptied) -> tuple[GuestMove, ...]:
-        return tuple(map(row_of, premise.migrations))
+    def moved(self, premise: DrainPlan) -> tuple[GuestMove, ...]:
+        return tuple(map(migration_row, premise.migrations))
 
-    def follow_up_notes(self, premise: Emptied) -> tuple[str, ...]:
+    def follow_up_notes(self, premise: DrainPlan) -> tuple[str, ...]:
         """Return how to end the maintenance, and how to reinsert ejected ISO images."""
         media = (f"qm set {medium.vmid} --{medium.drive} {medium.name},media=cdrom" for medium in premise.media)
         return (
@@ -94,6 +98,6 @@ class Drain(Procedure[Emptied]):
             *(f"an ISO image was ejected; to insert it again, run on {self.node}: {command}" for command in media),
         )
 
-    def recovery(self, premise: Emptied, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
+    def recovery(self, premise: DrainPlan, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
         """Name the guests that the run has stopped, and the command that starts them."""
         return stop_steps.recovery((premise,), acted)

@@ -14,46 +14,46 @@ from functools import partial
 from parsers.ha_resources_cfg import HaResource
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.ha_view import HaView, ha_view
+from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.run import GuestMove
-from pvefleet.cluster.status import GuestState
+from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.failover.checks import sid, storages_of
+from pvefleet.failover.decide import cluster_storages, ha_sid
 from pvefleet.failover.decision import NotMoved
-from pvefleet.findings.failover import MIGRATION_NOT_PLANNED
+from pvefleet.findings.failover import MIGRATION_FACTS_UNREAD
 from pvefleet.guests.fit import Doubt, Fit, doubt_findings
-from pvefleet.guests.gates import speaking, takers
-from pvefleet.guests.guest_inventory import Guest, guest_inventory
-from pvefleet.guests.guest_needs import needs
-from pvefleet.guests.replication_cover import first_volume, is_shared, words_of
-from pvefleet.ha.estimate import BASIC, STATIC, estimate, size_of
-from pvefleet.ha.forecast import Fate, Outcome
-from pvefleet.ha.guest_steps import STARTED, STOPPED, HaSettings, settings_of
+from pvefleet.guests.gates import eligible_target_nodes, quorate_nodes
+from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.needs import needs_from_config
+from pvefleet.guests.replication_coverage import first_volume, is_shared, split_properties
+from pvefleet.ha.estimate import BASIC, STATIC, estimate_placement, guest_size
+from pvefleet.ha.forecast import OutcomeKind, PredictedOutcome
+from pvefleet.ha.resource_steps import STARTED, STOPPED, HaSettings, settings_of
 from pvefleet.migration.destination import Destination, Migration, MigrationMode, destination
-from pvefleet.migration.migrate import row_of
-from pvefleet.migration.plan import heaviest_first, open_doubts, settle
+from pvefleet.migration.migrate import migration_row
+from pvefleet.migration.plan import largest_first, open_doubts, place_guest
 
 SHUT_DOWN, OFF = "shut down", "off, stays"
 _BY_LOAD = "HA may choose another node, depending on the current load"
 
 
 @dataclass(frozen=True, slots=True)
-class Wish:
+class DrainOptions:
     """The options of a drain.
 
     Attributes:
         stop_rest: shut down the guests that cannot leave.
         eject: eject local ISO images.
-        all: also move stopped guests, so that no guest stays.
+        include_stopped: also move stopped guests, so that no guest stays.
     """
 
     stop_rest: bool = False
     eject: bool = False
-    all: bool = False
+    include_stopped: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,22 +84,22 @@ class GuestVerdicts:
         by_ha: the guests that HA moves.
         stops: the guests that are shut down because of ``--stop-rest``, each with the reason why it cannot leave.
         media: the images that are ejected first.
-        off: the VMID and name of each stopped guest that stays.
-        stuck: the guests that can neither leave nor be shut down.
-        by_memory: the guests of *stuck* that could leave if the HA scheduler considered memory.
+        already_stopped: the VMID and name of each stopped guest that stays.
+        blocked: the guests that can neither leave nor be shut down.
+        by_memory: the guests of *blocked* that could leave if the HA scheduler considered memory.
         memory: the bytes of memory that HA migrates.
         undecided: the guests for which it is unknown whether they can leave. They are never shut down.
         doubts: the unread sources on which the migration of a guest depends, by guest ID.
-        by_ejecting: the guests of *stuck* that could leave with ``--eject``.
-        stoppable: the guests of *stuck* that ``--stop-rest`` would shut down.
+        by_ejecting: the guests of *blocked* that could leave with ``--eject``.
+        stoppable: the guests of *blocked* that ``--stop-rest`` would shut down.
     """
 
     migrations: tuple[Migration, ...]
     by_ha: tuple[Migration, ...]
     stops: tuple[tuple[StoppedGuest, str], ...]
     media: tuple[Medium, ...]
-    off: tuple[tuple[int, str], ...]
-    stuck: tuple[NotMoved, ...]
+    already_stopped: tuple[tuple[int, str], ...]
+    blocked: tuple[NotMoved, ...]
     by_memory: tuple[int, ...] = ()
     memory: int = 0
     undecided: tuple[NotMoved, ...] = ()
@@ -113,24 +113,28 @@ class GuestVerdicts:
         if self.undecided:
             numbers = ", ".join(str(guest.vmid) for guest in self.undecided)
             message = f"it is unknown whether guest {numbers} can be migrated off {node}: {self.undecided[0].why}"
-            yield MIGRATION_NOT_PLANNED.finding(node, message)
+            yield MIGRATION_FACTS_UNREAD.finding(node, message)
 
     def rows(self, node: str) -> Iterator[GuestMove]:
         """Yield the plan's row for each guest, sorted by VMID."""
-        found = [row_of(migration) for migration in self.migrations]
-        found += [replace(row_of(migration), how=f"{row_of(migration).how}, by HA") for migration in self.by_ha]
-        found += [_kept(guest.vmid, guest.name, node, SHUT_DOWN, why) for guest, why in self.stops]
-        found += [_kept(vmid, name, node, OFF, "") for vmid, name in self.off]
-        found += [_kept(guest.vmid, guest.name, node, "", guest.why) for guest in (*self.stuck, *self.undecided)]
+        found = [migration_row(migration) for migration in self.migrations]
+        found += [
+            replace(migration_row(migration), how=f"{migration_row(migration).how}, by HA") for migration in self.by_ha
+        ]
+        found += [_staying_row(guest.vmid, guest.name, node, SHUT_DOWN, why) for guest, why in self.stops]
+        found += [_staying_row(vmid, name, node, OFF, "") for vmid, name in self.already_stopped]
+        found += [
+            _staying_row(guest.vmid, guest.name, node, "", guest.why) for guest in (*self.blocked, *self.undecided)
+        ]
         return iter(sorted(found, key=lambda row: row.guest))
 
 
-def _kept(vmid: int, name: str, node: str, how: str, why: str) -> GuestMove:
+def _staying_row(vmid: int, name: str, node: str, how: str, why: str) -> GuestMove:
     return GuestMove(vmid, name, node, "", None, None, False, why, (), how=how)
 
 
 def guest_verdicts(
-    facts: ClusterFacts, node: str, wish: Wish, relocated: Mapping[int, str] | None = None
+    facts: ClusterFacts, node: str, options: DrainOptions, relocated: Mapping[int, str] | None = None
 ) -> GuestVerdicts:
     """Return what happens to each guest of *node*.
 
@@ -139,18 +143,20 @@ def guest_verdicts(
         relocated: the nodes on which running HA guests will be by then, by guest ID.
     """
     relocated = relocated or {}
-    known, key = _known(facts), (node, wish, frozenset(relocated.items()))
+    known, key = _known(facts), (node, options, frozenset(relocated.items()))
     if key not in known:
-        ha = ha_view(facts, membership(facts))
-        found = _judge(facts, node, wish, ha, relocated)
-        if found.stuck and ha.files and ha.files.options.scheduling == BASIC:
-            by_memory = _judge(facts, node, wish, _by_memory(ha), relocated)
-            left = {guest.vmid for guest in (*by_memory.stuck, *by_memory.undecided)}
-            found = replace(found, by_memory=tuple(guest.vmid for guest in found.stuck if guest.vmid not in left))
-        if found.stuck and not wish.eject:
-            ejected = _judge(facts, node, replace(wish, eject=True), ha, relocated)
+        ha = build_ha_model(facts, membership(facts))
+        found = _judge(facts, node, options, ha, relocated)
+        if found.blocked and ha.files and ha.files.options.scheduling == BASIC:
+            by_memory = _judge(facts, node, options, _with_static_scheduler(ha), relocated)
+            left = {guest.vmid for guest in (*by_memory.blocked, *by_memory.undecided)}
+            found = replace(found, by_memory=tuple(guest.vmid for guest in found.blocked if guest.vmid not in left))
+        if found.blocked and not options.eject:
+            ejected = _judge(facts, node, replace(options, eject=True), ha, relocated)
             movable = {medium.vmid for medium in ejected.media}
-            found = replace(found, by_ejecting=frozenset(guest.vmid for guest in found.stuck if guest.vmid in movable))
+            found = replace(
+                found, by_ejecting=frozenset(guest.vmid for guest in found.blocked if guest.vmid in movable)
+            )
         known[key] = found
     return known[key]
 
@@ -161,7 +167,7 @@ def _known(_facts: ClusterFacts) -> dict[object, GuestVerdicts]:
     return {}
 
 
-def _by_memory(ha: HaView) -> HaView:
+def _with_static_scheduler(ha: HaModel) -> HaModel:
     """Return the HA view with ``crs: ha=static``, which is also the best approximation of load-based scheduling."""
     assert ha.files is not None
     return replace(ha, files=replace(ha.files, options=replace(ha.files.options, scheduling=STATIC)))
@@ -170,52 +176,56 @@ def _by_memory(ha: HaView) -> HaView:
 def _judge(
     facts: ClusterFacts,
     node: str,
-    wish: Wish,
-    ha: HaView,
+    options: DrainOptions,
+    ha: HaModel,
     relocated: Mapping[int, str],
     stopped: Mapping[int, str] | None = None,
 ) -> GuestVerdicts:
     """Return the verdicts. *stopped* holds the HA guests that are shut down before HA moves the others, and why."""
-    inventory, storages = guest_inventory(facts), storages_of(facts)
-    if not inventory.known or storages is None or ha.resources is None or ha.available is None:
+    inventory, storages = guest_inventory(facts), cluster_storages(facts)
+    if not inventory.known or storages is None or ha.resources is None or ha.available_nodes is None:
         raise Refused(
             f"cannot plan the drain of {node}: the guest list, storage.cfg or the HA status could not be read"
         )
-    targets = {name: destination(facts, name, MigrationMode.MIGRATE) for name in takers(facts) if name != node}
-    sorter = _Sorter(node, wish, storages, targets, stopped or {}, _unread_choices(facts, node, ha, targets))
-    own = heaviest_first(guest for guest in inventory.guests if relocated.get(guest.vmid, guest.node) == node)
+    targets = {
+        name: destination(facts, name, MigrationMode.MIGRATE) for name in eligible_target_nodes(facts) if name != node
+    }
+    sorter = _GuestPlanner(node, options, storages, targets, stopped or {}, _unread_choices(facts, node, ha, targets))
+    own = largest_first(guest for guest in inventory.guests if relocated.get(guest.vmid, guest.node) == node)
     moved = [guest for guest in inventory.guests if guest.vmid in relocated]
     for guest in moved:
         sorter.shift_memory(guest, relocated[guest.vmid])
     services = {
-        sid(guest): replace(ha.services[sid(guest)], node=relocated[guest.vmid])
+        ha_sid(guest): replace(ha.services[ha_sid(guest)], node=relocated[guest.vmid])
         for guest in moved
-        if sid(guest) in ha.services
+        if ha_sid(guest) in ha.services
     }
-    managed = {guest.vmid: ha.resources[sid(guest)] for guest in own if sid(guest) in ha.resources}
+    managed = {guest.vmid: ha.resources[ha_sid(guest)] for guest in own if ha_sid(guest) in ha.resources}
     managed = {vmid: resource for vmid, resource in managed.items() if resource.state != "ignored"}
     running = [guest for guest in own if guest.state is not GuestState.STOPPED]
     projected = replace(ha, services={**ha.services, **services})
-    outcomes = _forecast(facts, node, projected, {sid(guest) for guest in own if guest.vmid in sorter.stopped})
+    outcomes = _forecast(facts, node, projected, {ha_sid(guest) for guest in own if guest.vmid in sorter.stopped})
     # HA does not consider this plan, so reserve its capacity before placing the other guests.
     for guest in running:
         if guest.vmid in managed:
-            service = ha.services.get(sid(guest))
-            unknown = Outcome(Fate.LEFT, node, node, runs=True)
+            service = ha.services.get(ha_sid(guest))
+            unknown = PredictedOutcome(OutcomeKind.LEFT, node, node, runs=True)
             given_up = service is not None and service.state == "error"
-            sorter.sort_managed(guest, managed[guest.vmid], None if given_up else outcomes.get(sid(guest), unknown))
+            sorter.plan_ha_guest(guest, managed[guest.vmid], None if given_up else outcomes.get(ha_sid(guest), unknown))
     stops = {guest.vmid: why for guest, why in sorter.stops}
     if stops.keys() != sorter.stopped.keys():
-        return _judge(facts, node, wish, ha, relocated, stops)
-    for guest in own if wish.all else running:
+        return _judge(facts, node, options, ha, relocated, stops)
+    for guest in own if options.include_stopped else running:
         if guest.vmid not in managed or guest.state is GuestState.STOPPED:
-            sorter.sort(guest)
+            sorter.plan_guest(guest)
     off = (
-        () if wish.all else tuple((guest.vmid, guest.name or "") for guest in own if guest.state is GuestState.STOPPED)
+        ()
+        if options.include_stopped
+        else tuple((guest.vmid, guest.name or "") for guest in own if guest.state is GuestState.STOPPED)
     )
     ghosts = [
         NotMoved(vmid, "", "", f"the guest is running on {node} without a configuration file")
-        for vmid, at in inventory.ghosts
+        for vmid, at in inventory.running_unowned
         if at == node
     ]
     return GuestVerdicts(
@@ -223,8 +233,8 @@ def _judge(
         by_ha=tuple(sorter.by_ha),
         stops=tuple(sorter.stops),
         media=tuple(sorter.media),
-        off=off,
-        stuck=(*sorter.stuck, *ghosts),
+        already_stopped=off,
+        blocked=(*sorter.stuck, *ghosts),
         memory=sorter.memory,
         undecided=tuple(sorter.undecided),
         doubts=sorter.doubts,
@@ -232,12 +242,12 @@ def _judge(
     )
 
 
-def _unread_choices(facts: ClusterFacts, node: str, ha: HaView, there: Mapping[str, Destination]) -> _UnreadChoices:
+def _unread_choices(facts: ClusterFacts, node: str, ha: HaModel, targets: Mapping[str, Destination]) -> _UnreadChoices:
     members = membership(facts)
     names = {members.name_of(nodeid) for nodeid in members.main.members} if members.main else set()
-    unread = sorted(names - {member.name for member in speaking(facts)} - {node})
+    unread = sorted(names - {member.name for member in quorate_nodes(facts)} - {node})
     by_size = ha.files is not None and ha.files.options.scheduling != BASIC
-    unsized = [name for name, target in there.items() if by_size and not (target.place and target.place.machinery)]
+    unsized = [name for name, target in targets.items() if by_size and not (target.place and target.place.machinery)]
     return _UnreadChoices(
         tuple(Doubt(name, "the cluster membership") for name in unread),
         tuple(Doubt(name, "the memory and CPU data for the HA scheduler") for name in unsized),
@@ -257,35 +267,35 @@ class _UnreadChoices:
     scheduling: tuple[Doubt, ...]
 
 
-def _forecast(facts: ClusterFacts, node: str, ha: HaView, stopped: Collection[str]) -> Mapping[str, Outcome]:
+def _forecast(facts: ClusterFacts, node: str, ha: HaModel, stopped: Collection[str]) -> Mapping[str, PredictedOutcome]:
     """Predict what HA does with its guests once *node* is in maintenance and the guests in *stopped* are off."""
     resources = {
         name: replace(resource, state=STOPPED) if name in stopped else resource
         for name, resource in (ha.resources or {}).items()
     }
     by_load = ha.files is not None and ha.files.options.scheduling not in (BASIC, STATIC)
-    view = replace(_by_memory(ha) if by_load else ha, resources=resources)
-    found = dict(estimate(facts, view, drained=frozenset({node})).outcomes)
+    view = replace(_with_static_scheduler(ha) if by_load else ha, resources=resources)
+    found = dict(estimate_placement(facts, view, drained=frozenset({node})).outcomes)
     rules_of: dict[str, list[str]] = defaultdict(list)
     for rule in ha.rules or ():
         for name in () if rule.disabled else rule.resources:
             rules_of[name].append(rule.id)
     for name, outcome in found.items():
-        if outcome.fate is Fate.STUCK and (rules := ", ".join(rules_of[name])):
-            found[name] = replace(outcome, why=f"{outcome.why} (rule {rules})")
-        elif outcome.fate is Fate.MOVES and by_load:
-            found[name] = replace(outcome, why=_BY_LOAD)
+        if outcome.kind is OutcomeKind.STUCK and (rules := ", ".join(rules_of[name])):
+            found[name] = replace(outcome, reason=f"{outcome.reason} (rule {rules})")
+        elif outcome.kind is OutcomeKind.MOVES and by_load:
+            found[name] = replace(outcome, reason=_BY_LOAD)
     return found
 
 
 @dataclass
-class _Sorter:
+class _GuestPlanner:
     """Decides on the guests of a node one at a time, and tracks the remaining capacity of the other nodes."""
 
     node: str
-    wish: Wish
+    options: DrainOptions
     storages: Mapping[str, Storage]
-    there: Mapping[str, Destination]
+    targets: Mapping[str, Destination]
     stopped: Mapping[int, str]
     unread: _UnreadChoices
     migrations: list[Migration] = field(default_factory=list)
@@ -301,15 +311,15 @@ class _Sorter:
     def shift_memory(self, guest: Guest, node: str) -> None:
         """Count the memory of a running guest against *node* instead of the node that it is on now."""
         for name, change in ((guest.node, 1), (node, -1)):
-            if name in self.there and (place := self.there[name].place):
-                place.memory += change * size_of(guest).memory
+            if name in self.targets and (place := self.targets[name].place):
+                place.memory += change * guest_size(guest).memory
 
-    def sort_managed(self, guest: Guest, resource: HaResource, outcome: Outcome | None) -> None:
+    def plan_ha_guest(self, guest: Guest, resource: HaResource, outcome: PredictedOutcome | None) -> None:
         """Decide on an HA guest and reserve its capacity. *outcome* is None if the resource is in the error state."""
         settings = settings_of(resource)
         if outcome is None or settings.state != STARTED:
             in_error = f"the HA resource is in the error state and cannot be migrated: {PROGRAM} explain HAV-E-0003"
-            if outcome is None or self.wish.all:
+            if outcome is None or self.options.include_stopped:
                 why = in_error if outcome is None else "HA is shutting down the guest; wait until it has stopped"
                 self.stuck.append(NotMoved(guest.vmid, guest.type, guest.name or "", why))
             return
@@ -318,9 +328,9 @@ class _Sorter:
             self._stay(guest, self.stopped[guest.vmid], (), settings)
             return
         # A guest that is already on its way holds the lock of that migration.
-        on_its_way = outcome.source != self.node and outcome.target in self.there
-        if not on_its_way and outcome.fate is not Fate.MOVES:
-            self._stay(guest, outcome.why or "HA would not migrate the guest", (), settings)
+        on_its_way = outcome.source != self.node and outcome.target in self.targets
+        if not on_its_way and outcome.kind is not OutcomeKind.MOVES:
+            self._stay(guest, outcome.reason or "HA would not migrate the guest", (), settings)
             return
         fits = {outcome.target: Fit()} if on_its_way else self._fits(ejected)
         fit = fits.get(outcome.target, Fit(doubts=(Doubt(outcome.target, "the cluster membership", essential=True),)))
@@ -339,22 +349,22 @@ class _Sorter:
         """Check an HA guest against every node. A relocated guest fits the node that it is on now."""
         return {
             name: Fit() if name == guest.node else target.fit(guest, by_ha=True)
-            for name, target in sorted(self.there.items())
+            for name, target in sorted(self.targets.items())
         }
 
-    def _send_by_ha(self, guest: Guest, outcome: Outcome, fits: Mapping[str, Fit]) -> None:
-        target = self.there[outcome.target]
-        target.take(guest)
+    def _send_by_ha(self, guest: Guest, outcome: PredictedOutcome, fits: Mapping[str, Fit]) -> None:
+        target = self.targets[outcome.target]
+        target.reserve(guest)
         migration = target.migration(guest)
-        self.by_ha.append(replace(migration, source=self.node, tight=outcome.why or migration.tight))
-        self.memory += needs(guest.vmid, guest.type, guest.conf, self.storages).memory if guest.conf else 0
+        self.by_ha.append(replace(migration, source=self.node, tight=outcome.reason or migration.tight))
+        self.memory += needs_from_config(guest.vmid, guest.type, guest.conf, self.storages).memory if guest.conf else 0
         if doubts := open_doubts(fits.values()):
             self.doubts[guest.vmid] = doubts
 
-    def sort(self, guest: Guest) -> None:
+    def plan_guest(self, guest: Guest) -> None:
         """Choose the target for a guest that HA does not move."""
         ejected, media = self._without_media(guest)
-        settled = settle(ejected, self.there.values())
+        settled = place_guest(ejected, self.targets.values())
         if not isinstance(settled.result, Migration):
             self._stay(guest, str(settled.result), settled.doubts or self.unread.members)
             return
@@ -368,7 +378,7 @@ class _Sorter:
         can_shut_down = guest.state is GuestState.RUNNING and not guest.lock
         if doubts:
             self.undecided.append(NotMoved(guest.vmid, guest.type, guest.name or "", Fit.of(doubts).why))
-        elif self.wish.stop_rest and can_shut_down:
+        elif self.options.stop_rest and can_shut_down:
             self.stops.append((StoppedGuest(guest.vmid, guest.type, guest.name or "", settings), why))
         else:
             self.stuck.append(NotMoved(guest.vmid, guest.type, guest.name or "", why))
@@ -377,7 +387,7 @@ class _Sorter:
 
     def _without_media(self, guest: Guest) -> tuple[Guest, Sequence[Medium]]:
         """Return the guest as it will be after ejecting its local images, if that is allowed, and those images."""
-        if not self.wish.eject or guest.conf is None or guest.type != "qemu":
+        if not self.options.eject or guest.conf is None or guest.type != "qemu":
             return guest, ()
         is_local = partial(_is_local_medium, storages=self.storages)
         media = [Medium(guest.vmid, key, first_volume(value)) for key, value in guest.conf.options if is_local(value)]
@@ -386,7 +396,7 @@ class _Sorter:
 
 
 def _is_local_medium(value: str, *, storages: Mapping[str, Storage]) -> bool:
-    name, properties = words_of(value)
+    name, properties = split_properties(value)
     if properties.get("media") != "cdrom" or name == "none" or "cloudinit" in name:
         return False
     storage = storages.get(name.partition(":")[0])

@@ -9,7 +9,7 @@ from functools import partial
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
 from pvefleet.drain import checks
-from pvefleet.drain.emptying import Emptied
+from pvefleet.drain.drain_plan import DrainPlan
 from pvefleet.drain.guest_verdicts import Medium
 from pvefleet.drain.stop_steps import stop_steps
 from pvefleet.engine.procedure import Command, Lane, Step, Use
@@ -19,21 +19,21 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.room import ROOM
 from pvefleet.guests import gates, guest_state
-from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_state import GuestPromise
-from pvefleet.ha.ha_orders import takes_orders
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.ha.crm_commands import crm_accepts_commands
 from pvefleet.migration import migrate
 from pvefleet.migration.destination import Migration
 from pvefleet.migration.migrate import Migrate
-from pvefleet.replication.replication_steps import COPY_READS
+from pvefleet.replication.steps import REPLICA_READS
 
 HA_READS = frozenset({HA})
-_FITS = frozenset({GUESTS, HA, ROOM, *COPY_READS})
+_FITS = frozenset({GUESTS, HA, ROOM, *REPLICA_READS})
 _ORDER_SECONDS = 30.0
 """The timeout of each ``ha-manager`` call, which waits up to 10 s for its lock."""
-_TAKEN_UP = 120.0
+_HA_TIMEOUT = 120.0
 """HA works in rounds of 10 s, and an idle CRM has to become active first."""
-_PATIENCE = 900.0
+_GATE_TIMEOUT = 900.0
 
 
 def maintenance_step(node: str, pve_name: str, through: str) -> Step:
@@ -42,29 +42,29 @@ def maintenance_step(node: str, pve_name: str, through: str) -> Step:
         id=f"maintenance/{node}",
         title=f"enable maintenance mode on {node}, so that HA migrates its guests away",
         reads=HA_READS,
-        gate=(takes_orders, partial(cluster_health.pmxcfs_writable, node=through)),
+        gate=(crm_accepts_commands, partial(cluster_health.is_pmxcfs_writable, node=through)),
         act=(_order(through, "enable", pve_name),),
         done=(partial(checks.in_maintenance, node=node),),
-        timeout=_TAKEN_UP,
-        undo=service_step(node, pve_name, through),
+        timeout=_HA_TIMEOUT,
+        undo=end_maintenance_step(node, pve_name, through),
         temporary=True,
     )
 
 
-def service_step(node: str, pve_name: str, through: str) -> Step:
+def end_maintenance_step(node: str, pve_name: str, through: str) -> Step:
     """Return the step that disables maintenance mode. HA then brings back the guests that it has moved away."""
     return Step(
         id=f"service/{node}",
         title=f"disable maintenance mode on {node}, so that HA migrates its guests back",
         reads=HA_READS,
-        gate=(takes_orders, partial(cluster_health.pmxcfs_writable, node=through)),
+        gate=(crm_accepts_commands, partial(cluster_health.is_pmxcfs_writable, node=through)),
         act=(_order(through, "disable", pve_name),),
         done=(partial(checks.in_service, node=node),),
-        timeout=_TAKEN_UP,
+        timeout=_HA_TIMEOUT,
     )
 
 
-def left_step(premise: Emptied) -> Step:
+def wait_for_ha_step(premise: DrainPlan) -> Step:
     """Return the step that waits until HA has moved its own guests."""
     return Step(
         id=f"left/{premise.node}",
@@ -72,7 +72,7 @@ def left_step(premise: Emptied) -> Step:
         reads=HA_READS,
         gate=(),
         act=(),
-        done=(partial(checks.left_by_ha, node=premise.node),),
+        done=(partial(checks.ha_guests_have_left, node=premise.node),),
         timeout=premise.within,
     )
 
@@ -82,35 +82,37 @@ def _order(through: str, verb: str, pve_name: str) -> Command:
     return Command(through, argv, _ORDER_SECONDS)
 
 
-def moving_lane(migration: Migration, pve_names: Mapping[str, str]) -> Lane:
+def migration_lane(migration: Migration, pve_names: Mapping[str, str]) -> Lane:
     """Return the lane that migrates a guest. Its undo migrates the guest back."""
     lane = _lane(migration, pve_names)
     *before, move = lane.steps
-    return replace(lane, steps=(*before, replace(move, undo=home_step(migration, pve_names, rests=True))))
+    return replace(
+        lane, steps=(*before, replace(move, undo=migrate_back_step(migration, pve_names, allow_maintenance=True)))
+    )
 
 
-def home_step(migration: Migration, pve_names: Mapping[str, str], *, rests: bool = False) -> Step:
+def migrate_back_step(migration: Migration, pve_names: Mapping[str, str], *, allow_maintenance: bool = False) -> Step:
     """Return the step that migrates a guest back. A replication job to its new node has been reversed by then.
 
-    With *rests*, the original node may still be in maintenance mode, because undoing a drain disables that last.
+    With *allow_maintenance*, the original node may still be in maintenance mode, because undoing a drain disables that last.
     """
     home = replace(migration, source=migration.target, target=migration.source, in_the_way=(), tight="")
-    return replace(_lane(home, pve_names, rests=rests).steps[-1], id=f"home/{migration.vmid}")
+    return replace(_lane(home, pve_names, allow_maintenance=allow_maintenance).steps[-1], id=f"home/{migration.vmid}")
 
 
-def _lane(migration: Migration, pve_names: Mapping[str, str], *, rests: bool = False) -> Lane:
+def _lane(migration: Migration, pve_names: Mapping[str, str], *, allow_maintenance: bool = False) -> Lane:
     """Return a guest's migration lane, with a final check that the guest still fits on its target."""
     (lane,) = Migrate(migration.target, str(migration.vmid)).lanes(
         migrate.Premise(pve_names[migration.target], (migration,))
     )
     *before, move = lane.steps
     gate = (
-        *(() if rests else (partial(checks.takes_guests, node=migration.target),)),
+        *(() if allow_maintenance else (partial(checks.accepts_guests, node=migration.target),)),
         partial(checks.still_fits, vmid=migration.vmid, node=migration.target, unverified=migration.unverified),
     )
     settled = (partial(_arrived_or_rolled_back, checks=move.settled, migration=migration),)
     move = replace(
-        move, gate=(*move.gate, *gate), gate_reads=move.gate_reads | _FITS, gate_timeout=_PATIENCE, settled=settled
+        move, gate=(*move.gate, *gate), gate_reads=move.gate_reads | _FITS, gate_timeout=_GATE_TIMEOUT, settled=settled
     )
     return replace(lane, steps=(*before, move))
 
@@ -120,22 +122,24 @@ def _arrived_or_rolled_back(facts: ClusterFacts, *, checks: tuple[Check, ...], m
     verdict = first_unmet(checks, facts)
     if not verdict.final:
         return verdict
-    unchanged = gates.arrived(facts, guest=replace(migration, target=migration.source), runs=migration.running)
+    unchanged = gates.arrived_on_target(
+        facts, guest=replace(migration, target=migration.source), runs=migration.running
+    )
     return replace(verdict, undone=unchanged.met)
 
 
-def emptying_steps(premise: Emptied, *, rests: bool) -> Iterator[Step]:
-    """Yield the steps that drain a node in sequence. *rests* means that it is already in maintenance mode."""
+def drain_steps(premise: DrainPlan, *, in_maintenance: bool) -> Iterator[Step]:
+    """Yield the steps that drain a node in sequence. *in_maintenance* means that it is already in maintenance mode."""
     node, through = premise.node, premise.through
-    yield from (eject_step(media, node) for media in by_guest(premise.media).values())
+    yield from (eject_step(media, node) for media in media_by_guest(premise.media).values())
     yield from (step for guest in premise.stops for step in stop_steps(guest, premise))
-    if not rests:
+    if not in_maintenance:
         yield maintenance_step(node, premise.pve_names[node], through)
     for migration in premise.migrations:
-        yield from moving_lane(migration, premise.pve_names).steps
+        yield from migration_lane(migration, premise.pve_names).steps
 
 
-def by_guest(media: Iterable[Medium]) -> Mapping[int, tuple[Medium, ...]]:
+def media_by_guest(media: Iterable[Medium]) -> Mapping[int, tuple[Medium, ...]]:
     """Group *media* by the VM whose drives hold them."""
     found: dict[int, tuple[Medium, ...]] = {}
     for medium in media:
@@ -150,13 +154,15 @@ def eject_step(media: Sequence[Medium], node: str) -> Step:
         id=f"eject/{vmid}",
         title=f"eject the local ISO image {', '.join(medium.name for medium in media)} from VM {vmid}",
         reads=frozenset({GUEST_CONFIGS}),
-        gate=(partial(cluster_health.pmxcfs_writable, node=node),),
+        gate=(partial(cluster_health.is_pmxcfs_writable, node=node),),
         act=tuple(
             Command(node, ("qm", "set", str(vmid), f"--{medium.drive}", "none,media=cdrom"), _ORDER_SECONDS)
             for medium in media
         ),
-        done=(partial(checks.holds_or_left, checks=(partial(_ejected, media=tuple(media)),), node=node, vmid=vmid),),
-        timeout=_TAKEN_UP,
+        done=(
+            partial(checks.passes_or_guest_left, checks=(partial(_ejected, media=tuple(media)),), node=node, vmid=vmid),
+        ),
+        timeout=_HA_TIMEOUT,
     )
 
 

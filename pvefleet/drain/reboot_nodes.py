@@ -18,10 +18,18 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.drain import ceph_steps, checks, going_down, node_steps, stop_steps, update_packages
+from pvefleet.drain import ceph_steps, checks, node_outage, node_steps, stop_steps, update_packages
 from pvefleet.drain.ceph_steps import CephBefore
-from pvefleet.drain.emptying import READS, Emptied, can_be_emptied, drain_impact, emptied, plan_rows, verdicts_in_turn
-from pvefleet.drain.guest_verdicts import GuestVerdicts, Wish
+from pvefleet.drain.drain_plan import (
+    READS,
+    DrainPlan,
+    can_be_drained,
+    drain_impact,
+    plan_drain,
+    plan_rows,
+    verdicts_in_turn,
+)
+from pvefleet.drain.guest_verdicts import DrainOptions, GuestVerdicts
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_marks import GUEST_MARKS
@@ -30,14 +38,14 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.next_boot import NEXT_BOOT
 from pvefleet.facts.packages import PACKAGES
 from pvefleet.facts.section import Reads, Section
-from pvefleet.findings.reboots import GOES_ON_ELSEWHERE
+from pvefleet.findings.reboots import RESUME_FROM_ANOTHER_HOST
 from pvefleet.guests import guest_state
 from pvefleet.guests.guest_state import GuestPromise
-from pvefleet.ha import disarmed_ha
+from pvefleet.ha import disarm_steps
 
-_BOOT = 1200.0
+_BOOT_TIMEOUT = 1200.0
 """Seconds. A server with a lot of memory needs minutes before it even begins to boot."""
-_LEAST_HOLD = 3.0
+_MIN_STABLE_SECONDS = 3.0
 _HA_ROUND = 12.0
 """Seconds in which the CRM completes one round and begins to bring guests back."""
 _CAPACITY_TIMEOUT = 900.0
@@ -54,7 +62,7 @@ class Turn:
         lists: how many times pvefleet had run ``apt-get update`` on the node before.
     """
 
-    emptied: Emptied
+    emptied: DrainPlan
     boot: str
     rests: bool
     lists: int = 0
@@ -83,7 +91,7 @@ class Reboot(Procedure[Premise]):
     depends_on: ClassVar[tuple[str, ...]] = ("quorum", "version", "guest_processes")
     reads: ClassVar[frozenset[Section]] = READS | ceph_steps.READS | {NEXT_BOOT}
     premise_type: ClassVar[type[Premise]] = Premise
-    members_alone: ClassVar[bool] = True
+    members_only: ClassVar[bool] = True
 
     nodes: tuple[str, ...]
     stop_rest: bool = False
@@ -97,9 +105,9 @@ class Reboot(Procedure[Premise]):
         return f"{'update and ' if self.update else ''}reboot {', '.join(self.nodes)}"
 
     @property
-    def wish(self) -> Wish:
+    def drain_options(self) -> DrainOptions:
         """The operator's drain options."""
-        return Wish(self.stop_rest, self.eject)
+        return DrainOptions(self.stop_rest, self.eject)
 
     @property
     def optional_for_undo(self) -> tuple[str, ...]:
@@ -109,26 +117,28 @@ class Reboot(Procedure[Premise]):
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the blockers for all nodes, before the first node goes down."""
         command = (self.name, *self.nodes, *(("--update",) if self.update else ()))
-        yield from going_down.findings(facts, self._order(facts), self.wish, here="", command=command)
-        for node in (name for name in self.nodes if self._stands_on(facts, name)):
-            yield GOES_ON_ELSEWHERE.finding(
+        yield from node_outage.findings(facts, self._order(facts), self.drain_options, here="", command=command)
+        for node in (name for name in self.nodes if self._runs_on(facts, name)):
+            yield RESUME_FROM_ANOTHER_HOST.finding(
                 node, f"{node} is rebooted last, after you resume the run from another host"
             )
         if self.update:
             yield from update_packages.findings(facts, self.nodes)
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
-        return plan_rows(facts, self._order(facts), self.wish)
+        return plan_rows(facts, self._order(facts), self.drain_options)
 
     def premise(self, facts: ClusterFacts) -> Premise:
         timers = cluster_timers(facts)
         if timers is None:
             raise Refused("the corosync timeouts could not be read on any node")
-        turns = tuple(turn_of(facts, *judged) for judged in verdicts_in_turn(facts, self._order(facts), self.wish))
+        turns = tuple(
+            turn_of(facts, *judged) for judged in verdicts_in_turn(facts, self._order(facts), self.drain_options)
+        )
         if self.update:
             turns = tuple(_with_lists(facts, turn) for turn in turns)
-        hold = max(_LEAST_HOLD, 2 * (timers.worst_case - timers.token))
-        return Premise(turns, qdevice.votes_everywhere(facts).met, hold, ceph_steps.before(facts, self.nodes))
+        hold = max(_MIN_STABLE_SECONDS, 2 * (timers.worst_case - timers.token))
+        return Premise(turns, qdevice.is_qdevice_voting(facts).met, hold, ceph_steps.state_before(facts, self.nodes))
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Return the downtime of the guests of all nodes."""
@@ -140,38 +150,38 @@ class Reboot(Procedure[Premise]):
         """Yield one lane, so that a node's turn begins only after the previous node has its guests back."""
         steps = [step for turn in premise.turns for step in self._turn(turn, premise)]
         if self.update:
-            steps.insert(0, update_packages.lists_step({turn.emptied.node: turn.lists for turn in premise.turns}))
-        yield Lane(ceph_steps.around(steps, premise.ceph, by=f"{self.name} {','.join(self.nodes)}"))
+            steps.insert(0, update_packages.apt_update_step({turn.emptied.node: turn.lists for turn in premise.turns}))
+        yield Lane(ceph_steps.with_noout(steps, premise.ceph, by=f"{self.name} {','.join(self.nodes)}"))
 
     def _turn(self, turn: Turn, premise: Premise) -> Iterator[Step]:
         """Yield the steps for one node. The steps before the reboot are not repeated after it."""
-        yield from self._empty(turn)
+        yield from self._drain_steps(turn)
         if self.update:
             steps = update_packages.upgrade_steps(turn.emptied.node, turn.lists, turn.emptied.within)
             yield from (_before_reboot(step, turn) for step in steps)
         yield self._reboot(turn, premise)
-        yield from self._give_back(turn)
+        yield from self._return_steps(turn)
         boots = {other.emptied.node: other.boot for other in premise.turns}
-        yield from ceph_steps.recovery(premise.ceph, turn.emptied.node, boots)
+        yield from ceph_steps.recovery_steps(premise.ceph, turn.emptied.node, boots)
         yield from guest_state.verification_step(_promises_after(turn, premise), id=f"verify/{turn.emptied.node}")
 
     def _order(self, facts: ClusterFacts) -> tuple[str, ...]:
         """Return the nodes in the order of their turns: the CRM master late, and the local node last."""
-        order = votes.least_risk_first(facts, self.nodes)
-        return tuple(sorted(order, key=lambda node: self._stands_on(facts, node)))
+        order = votes.corosync_restart_order(facts, self.nodes)
+        return tuple(sorted(order, key=lambda node: self._runs_on(facts, node)))
 
-    def _stands_on(self, facts: ClusterFacts, node: str) -> bool:
+    def _runs_on(self, facts: ClusterFacts, node: str) -> bool:
         machine = next((member.machine.value for member in facts.responding_nodes if member.name == node), None)
-        return next_boot.asked_from(facts, node) or (machine is not None and machine.hostname == self.here)
+        return next_boot.runs_on_or_through(facts, node) or (machine is not None and machine.hostname == self.here)
 
-    def _empty(self, turn: Turn) -> Iterator[Step]:
+    def _drain_steps(self, turn: Turn) -> Iterator[Step]:
         """Yield the steps that empty a node. Capacity is checked before the first, and before HA moves its guests."""
         planned = turn.emptied
-        capacity = partial(can_be_emptied, planned=planned, wish=self.wish, accepted=self.accepted)
-        for number, step in enumerate(node_steps.emptying_steps(planned, rests=turn.rests)):
+        capacity = partial(can_be_drained, planned=planned, options=self.drain_options, accepted=self.accepted)
+        for number, step in enumerate(node_steps.drain_steps(planned, in_maintenance=turn.rests)):
             maintenance = step.id == f"maintenance/{planned.node}"
             if maintenance:
-                adapted = replace(step, restored_by=_service(turn).id, undo=None, temporary=False)
+                adapted = replace(step, restored_by=_end_maintenance_step(turn).id, undo=None, temporary=False)
             else:
                 # run.clean leaves guests where they are, but never leaves an HA resource ignored.
                 adapted = replace(_before_reboot(step, turn), temporary=step.id.startswith("ignore/"))
@@ -184,48 +194,53 @@ class Reboot(Procedure[Premise]):
                 )
             yield adapted
 
-    def _give_back(self, turn: Turn) -> Iterator[Step]:
+    def _return_steps(self, turn: Turn) -> Iterator[Step]:
         drain = turn.emptied
         if not turn.rests:
             # HA brings its guests back by itself, and the next node must wait for that.
-            yield replace(_service(turn), settled=(disarmed_ha.quiet,), timeout=drain.within, stable_for=_HA_ROUND)
+            yield replace(
+                _end_maintenance_step(turn),
+                settled=(disarm_steps.no_resource_in_transition,),
+                timeout=drain.within,
+                stable_for=_HA_ROUND,
+            )
         yield from (stop_steps.start_step(guest, drain.node, drain.through) for guest in drain.stops)
-        yield from (node_steps.home_step(migration, drain.pve_names) for migration in drain.migrations)
+        yield from (node_steps.migrate_back_step(migration, drain.pve_names) for migration in drain.migrations)
 
     def _reboot(self, turn: Turn, premise: Premise) -> Step:
         node = turn.emptied.node
         return Step(
             id=f"reboot/{node}",
             title=f"reboot {node} and wait for it to rejoin the cluster",
-            reads=frozenset({HA, GUESTS, GUEST_MARKS}) | (ceph_steps.BACK_READS if premise.ceph else frozenset()),
+            reads=frozenset({HA, GUESTS, GUEST_MARKS}) | (ceph_steps.RECOVERY_READS if premise.ceph else frozenset()),
             gate_reads=ceph_steps.READS | guest_state.READS | {NEXT_BOOT},
             gate=(
-                partial(next_boot.watched, node=node),
+                partial(next_boot.can_observe_reboot, node=node),
                 cluster_health.all_nodes_are_members,
                 cluster_health.all_links_connected,
-                partial(going_down.spared, node=node, accepted=self.accepted),
-                partial(checks.left_by_ha, node=node),
+                partial(node_outage.cluster_can_spare, node=node, accepted=self.accepted),
+                partial(checks.ha_guests_have_left, node=node),
                 partial(guest_state.guests_as_promised, promises=turn.emptied.promises),
                 partial(checks.nothing_runs, node=node),
-                *ceph_steps.may_go(node, accepted=self.accepted),
+                *ceph_steps.node_stop_gates(node, accepted=self.accepted),
             ),
             gate_timeout=turn.emptied.within,
-            act=(going_down.reboot(node),),
-            done=(partial(going_down.booted_again, node=node, since=turn.boot),),
+            act=(node_outage.reboot(node),),
+            done=(partial(node_outage.has_rebooted, node=node, since=turn.boot),),
             settled=(
                 cluster_health.all_nodes_are_members,
                 cluster_health.all_links_connected,
-                partial(cluster_health.pmxcfs_writable, node=node),
-                cluster_health.ha_settled,
-                *((qdevice.votes_everywhere,) if premise.device else ()),
-                *ceph_steps.back(premise.ceph),
+                partial(cluster_health.is_pmxcfs_writable, node=node),
+                cluster_health.is_ha_settled,
+                *((qdevice.is_qdevice_voting,) if premise.device else ()),
+                *ceph_steps.node_return_checks(premise.ceph),
             ),
             steady=cluster_health.ring_ids,
-            timeout=_BOOT,
+            timeout=_BOOT_TIMEOUT,
             stable_for=premise.hold,
         )
 
-    def measured(self, premise: Premise, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:  # noqa: ARG002
+    def measure_result(self, premise: Premise, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:  # noqa: ARG002
         """Return the modified configuration files that the upgrades have kept."""
         if not self.update:
             return ()
@@ -247,7 +262,7 @@ class Reboot(Procedure[Premise]):
         """Return advice for a node that does not return or was not upgraded."""
         verb, _, node = step.partition("/")
         if verb != "reboot":
-            return update_packages.what_apt_said(verb, (node,) if node else self.nodes)
+            return update_packages.apt_log_hint(verb, (node,) if node else self.nodes)
         return (
             f"{node} may still be booting or waiting for input on its console: {PROGRAM} node.power {node} status",
             f"the guests of {node} can keep running on other nodes; to bring them back after run.clean: {PROGRAM} "
@@ -262,9 +277,9 @@ class UpdateAndReboot(Reboot):
     reads: ClassVar[frozenset[Section]] = Reboot.reads | update_packages.READS
 
 
-def _service(turn: Turn) -> Step:
+def _end_maintenance_step(turn: Turn) -> Step:
     drain = turn.emptied
-    step = node_steps.service_step(drain.node, drain.pve_names[drain.node], drain.through)
+    step = node_steps.end_maintenance_step(drain.node, drain.pve_names[drain.node], drain.through)
     staying = f", except {listed(drain.without_failback)} (failback is disabled)" if drain.without_failback else ""
     return replace(step, title=step.title + staying)
 
@@ -283,12 +298,12 @@ def _promises_after(turn: Turn, premise: Premise) -> tuple[GuestPromise, ...]:
 
 def _before_reboot(step: Step, turn: Turn) -> Step:
     """Return *step* so that a resumed run does not repeat it after the reboot."""
-    done = partial(going_down.done_before, checks=step.done, node=turn.emptied.node, since=turn.boot)
+    done = partial(node_outage.passes_or_rebooted, checks=step.done, node=turn.emptied.node, since=turn.boot)
     return replace(step, done=(done,))
 
 
 def _with_lists(facts: ClusterFacts, turn: Turn) -> Turn:
-    lists = update_packages.lists_read(facts, turn.emptied.node)
+    lists = update_packages.apt_update_count(facts, turn.emptied.node)
     if lists is None:
         raise Refused(f"the package status of {turn.emptied.node} could not be read")
     return replace(turn, lists=lists)
@@ -296,7 +311,7 @@ def _with_lists(facts: ClusterFacts, turn: Turn) -> Turn:
 
 def turn_of(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Turn:
     """Return the turn of *node*: its drain plan, and the boot ID by which its reboot is recognized."""
-    found = emptied(facts, node, verdicts)
+    found = plan_drain(facts, node, verdicts)
     machine = next((member.machine.value for member in facts.responding_nodes if member.name == node), None)
     if machine is None:
         raise Refused(f"the boot ID of {node} could not be read")

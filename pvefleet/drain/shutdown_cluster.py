@@ -13,18 +13,18 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster import ceph_health
-from pvefleet.cluster.ha_view import ha_view
+from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.run import GuestMove
-from pvefleet.cluster.status import GuestState
+from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.drain import autostart, ceph_steps, site_checks, site_steps
+from pvefleet.drain import autostart, ceph_steps, cluster_checks, cluster_steps
 from pvefleet.drain.ceph_steps import CephBefore
 from pvefleet.drain.guest_verdicts import SHUT_DOWN
-from pvefleet.drain.startup_order import SiteGuest, start_groups
+from pvefleet.drain.startup_order import ClusterGuest, start_groups
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
@@ -33,25 +33,25 @@ from pvefleet.facts.guest_marks import GUEST_MARKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.section import Section
-from pvefleet.failover.checks import sid
+from pvefleet.failover.decide import ha_sid
 from pvefleet.findings.site import (
-    SITE_AT_WORK,
-    SITE_CEPH_UNWELL,
+    SITE_CEPH_UNHEALTHY,
     SITE_GUEST_LOCKED,
     SITE_HA_FROZEN,
-    SITE_HA_GAVE_UP,
-    SITE_NODE_SILENT,
+    SITE_HA_RESOURCE_IN_ERROR,
+    SITE_NODE_UNREACHABLE,
+    SITE_TASKS_RUNNING,
 )
 from pvefleet.guests import guest_state
 from pvefleet.guests.downtime import impact_line
-from pvefleet.guests.guest_inventory import CONSOLES, Guest, guest_inventory
-from pvefleet.guests.guest_startup import startup_of
 from pvefleet.guests.guest_state import GuestPromise
-from pvefleet.ha import disarmed_ha
+from pvefleet.guests.inventory import CONSOLE_TASKS, Guest, guest_inventory
+from pvefleet.guests.startup import startup_of
+from pvefleet.ha import disarm_steps
 from pvefleet.ha.disarm import DisarmHa
-from pvefleet.ha.guest_steps import IGNORED, STARTED, settings_of
+from pvefleet.ha.resource_steps import IGNORED, STARTED, settings_of
 
-READS = frozenset({GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, TASKS, *ceph_steps.BACK_READS})
+READS = frozenset({GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, TASKS, *ceph_steps.RECOVERY_READS})
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,13 +72,13 @@ class Premise:
 
     cluster: str
     through: str
-    guests: tuple[SiteGuest, ...]
+    guests: tuple[ClusterGuest, ...]
     boots: Mapping[str, str]
     turns: tuple[tuple[str, ...], ...]
     monitors: tuple[str, ...]
     ceph: CephBefore | None = None
     services: tuple[str, ...] = ()
-    kept_off: tuple[SiteGuest, ...] = ()
+    kept_off: tuple[ClusterGuest, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +96,7 @@ class ShutdownCluster(Procedure[Premise]):
     depends_on: ClassVar[tuple[str, ...]] = ("version", "guest_processes")
     reads: ClassVar[frozenset[Section]] = READS
     premise_type: ClassVar[type[Premise]] = Premise
-    members_alone: ClassVar[bool] = True
+    members_only: ClassVar[bool] = True
 
     nodes: tuple[str, ...] = ()
     stop_rest: bool = False
@@ -108,7 +108,7 @@ class ShutdownCluster(Procedure[Premise]):
     def summary(self) -> str:
         return "shut down all guests and power off all nodes"
 
-    def summary_of(self, premise: Premise) -> str:
+    def detailed_summary(self, premise: Premise) -> str:
         return f"shut down {count(len(premise.guests), 'guest')} and power off {count(len(premise.boots), 'node')}"
 
     def confirmation_text(self, premise: Premise | None) -> str:
@@ -135,36 +135,40 @@ class ShutdownCluster(Procedure[Premise]):
         return f"{PROGRAM} cluster.start"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        view = ha_view(facts, membership(facts))
+        view = build_ha_model(facts, membership(facts))
         for node in facts.nodes:
             if not node.responded:
-                yield SITE_NODE_SILENT.finding(node.name, f"{node.name} is unreachable")
+                yield SITE_NODE_UNREACHABLE.finding(node.name, f"{node.name} is unreachable")
             tasks = node.marks.tasks.value if node.marks else None
-            if busy := sorted({task.upid.type for task in tasks or () if task.upid.type not in CONSOLES}):
-                yield SITE_AT_WORK.finding(node.name, f"tasks are still running on {node.name}: {', '.join(busy)}")
+            if busy := sorted({task.upid.type for task in tasks or () if task.upid.type not in CONSOLE_TASKS}):
+                yield SITE_TASKS_RUNNING.finding(
+                    node.name, f"tasks are still running on {node.name}: {', '.join(busy)}"
+                )
         if view.manager and view.manager.disarm and view.manager.disarm.mode != "ignore":
             message = "HA is disarmed in freeze mode, so the HA guests cannot be shut down"
             yield SITE_HA_FROZEN.finding(facts.cluster or "cluster", message)
-        ceph = next((node.name for node in facts.responding_nodes if ceph_health.runs_on(facts, node.name)), "")
-        if ceph and not (verdict := ceph_health.well(facts)).met:
-            yield SITE_CEPH_UNWELL.finding((*ceph_health.monitor_nodes(facts), ceph)[0], verdict.why)
+        ceph = next(
+            (node.name for node in facts.responding_nodes if ceph_health.runs_ceph_daemons(facts, node.name)), ""
+        )
+        if ceph and not (verdict := ceph_health.is_ceph_healthy(facts)).met:
+            yield SITE_CEPH_UNHEALTHY.finding((*ceph_health.monitor_nodes(facts), ceph)[0], verdict.why)
         for guest in _running(facts):
-            if guest.lock and guest.at_work is False:
+            if guest.lock and guest.has_running_task is False:
                 message = f"guest {guest.vmid} is locked ({guest.lock}) and cannot be shut down"
                 yield SITE_GUEST_LOCKED.finding(str(guest.vmid), message)
         for service in view.services.values():
             if service.state == "error":
-                yield SITE_HA_GAVE_UP.finding(service.sid, f"HA resource {service.sid} is in the error state")
+                yield SITE_HA_RESOURCE_IN_ERROR.finding(service.sid, f"HA resource {service.sid} is in the error state")
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         """Return the rows of the guests in the order in which they are shut down."""
-        groups = reversed(start_groups(_site_guests(facts)))
+        groups = reversed(start_groups(_cluster_guests(facts)))
         rows = (
             GuestMove(guest.vmid, guest.name, guest.node, "", None, None, False, "", (), how=SHUT_DOWN)
             for group in groups
             for guest in group.guests
         )
-        return (*rows, *autostart.rows(facts))
+        return (*rows, *autostart.plan_rows(facts))
 
     def premise(self, facts: ClusterFacts) -> Premise:
         boots = {node.name: node.machine.value.boot_id for node in facts.responding_nodes if node.machine.value}
@@ -184,16 +188,16 @@ class ShutdownCluster(Procedure[Premise]):
         return Premise(
             cluster=facts.cluster,
             through=ha.through if disarms else "",
-            services=ha.services if disarms else (),
-            guests=_site_guests(facts),
+            services=ha.service_nodes if disarms else (),
+            guests=_cluster_guests(facts),
             boots=boots,
-            turns=_turns(tuple(boots), monitors, self._standing(facts)),
+            turns=_turns(tuple(boots), monitors, self._local_node(facts)),
             monitors=monitors,
-            ceph=ceph_steps.before(facts, tuple(boots)),
+            ceph=ceph_steps.state_before(facts, tuple(boots)),
             kept_off=autostart.guests_to_keep_off(facts),
         )
 
-    def _standing(self, facts: ClusterFacts) -> str:
+    def _local_node(self, facts: ClusterFacts) -> str:
         """Return the node that pvefleet runs on, or an empty string."""
         hosts = {node.machine.value.hostname: node.name for node in facts.responding_nodes if node.machine.value}
         return hosts.get(self.here, "")
@@ -210,7 +214,7 @@ class ShutdownCluster(Procedure[Premise]):
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane: HA, the guests in the reverse of their startup order, the nodes."""
-        onboot = [_until_off(autostart.clear_step(premise.kept_off), premise)] if premise.kept_off else []
+        onboot = [_done_once_off(autostart.clear_step(premise.kept_off), premise)] if premise.kept_off else []
         first, *rest = (*self._ha(premise), *self._guests(premise), *onboot, *self._ceph(premise), *self._off(premise))
         if first.undo is not None:
             # An undo ends with the first step, so that one verifies that all guests run again.
@@ -221,35 +225,35 @@ class ShutdownCluster(Procedure[Premise]):
 
     def _ha(self, premise: Premise) -> Iterator[Step]:
         if premise.through:
-            back = disarmed_ha.arm_step(premise.through, starts=premise.services)
+            back = disarm_steps.arm_step(premise.through, start_services_on=premise.services)
             step = _disarm_step(premise)
-            yield _until_off(replace(step, temporary=True, undo=back), premise)
+            yield _done_once_off(replace(step, temporary=True, undo=back), premise)
 
     def _ceph(self, premise: Premise) -> Iterator[Step]:
         """Yield the step that sets ``noout``, which runs once no guest uses Ceph any more."""
         if premise.ceph is not None and not premise.ceph.noout:
-            yield _until_off(ceph_steps.noout_step(premise.ceph.through, by=self.name), premise)
+            yield _done_once_off(ceph_steps.noout_step(premise.ceph.through, by=self.name), premise)
 
     def _guests(self, premise: Premise) -> Iterator[Step]:
         gate = _disarm_step(premise).done if any(guest.ha for guest in premise.guests) else ()
         for group in reversed(start_groups(premise.guests)):
-            yield site_steps.shutdown_step(group, premise.boots, force=self.stop_rest, gate=gate, key=self.key)
+            yield cluster_steps.shutdown_step(group, premise.boots, force=self.stop_rest, gate=gate, key=self.key)
 
     def _off(self, premise: Premise) -> Iterator[Step]:
-        yield _until_off(site_steps.idle_step(premise.boots), premise)
+        yield _done_once_off(cluster_steps.idle_step(premise.boots), premise)
         remaining = [name for turn in premise.turns for name in turn]
         for number, turn in enumerate(premise.turns, 1):
-            yield site_steps.off_step(str(number), turn, tuple(remaining), premise.boots)
+            yield cluster_steps.power_off_step(str(number), turn, tuple(remaining), premise.boots)
             remaining = [name for name in remaining if name not in turn]
 
 
 def _disarm_step(premise: Premise) -> Step:
-    return disarmed_ha.disarm_step(premise.through, "ignore", stops=premise.services)
+    return disarm_steps.disarm_step(premise.through, "ignore", stop_services_on=premise.services)
 
 
-def _until_off(step: Step, premise: Premise) -> Step:
+def _done_once_off(step: Step, premise: Premise) -> Step:
     """Return *step* so that it counts as done once the first nodes are off."""
-    done = partial(site_checks.before_off, checks=step.done, nodes=premise.turns[0], boots=premise.boots)
+    done = partial(cluster_checks.passes_or_powered_off, checks=step.done, nodes=premise.turns[0], boots=premise.boots)
     return replace(step, done=(done,))
 
 
@@ -257,14 +261,14 @@ def _running(facts: ClusterFacts) -> tuple[Guest, ...]:
     return tuple(guest for guest in guest_inventory(facts).guests if guest.state is GuestState.RUNNING)
 
 
-def _site_guests(facts: ClusterFacts) -> tuple[SiteGuest, ...]:
+def _cluster_guests(facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
     """Return the running guests, each with its HA settings."""
-    resources = ha_view(facts, membership(facts)).resources or {}
+    resources = build_ha_model(facts, membership(facts)).resources or {}
     found = []
     for guest in _running(facts):
-        resource = resources.get(sid(guest))
+        resource = resources.get(ha_sid(guest))
         ha = settings_of(resource) if resource is not None and resource.state != IGNORED else None
-        found.append(SiteGuest(guest.vmid, guest.type, guest.node, guest.name or "", startup_of(guest.conf), ha))
+        found.append(ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "", startup_of(guest.conf), ha))
     return tuple(found)
 
 

@@ -12,9 +12,9 @@ from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.drain import ceph_steps, checks, going_down, node_steps, stop_steps
-from pvefleet.drain.emptying import READS, Emptied, drain_impact, emptied, plan_rows
-from pvefleet.drain.guest_verdicts import Wish, guest_verdicts
+from pvefleet.drain import ceph_steps, checks, node_outage, node_steps, stop_steps
+from pvefleet.drain.drain_plan import READS, DrainPlan, drain_impact, plan_drain, plan_rows
+from pvefleet.drain.guest_verdicts import DrainOptions, guest_verdicts
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_marks import GUEST_MARKS
@@ -23,18 +23,18 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.section import Reads, Section
 from pvefleet.guests import guest_state
 
-_OFF = 600.0
+_POWER_OFF_TIMEOUT = 600.0
 
 
 @dataclass(frozen=True, slots=True)
-class Shutdown(Procedure[Emptied]):
+class Shutdown(Procedure[DrainPlan]):
     """Drain a node and power it off. The options are those of :class:`pvefleet.drain.reboot_nodes.Reboot`."""
 
     name: ClassVar[str] = "node.shutdown"
     depends_on: ClassVar[tuple[str, ...]] = ("quorum", "version", "guest_processes")
     reads: ClassVar[frozenset[Section]] = READS | ceph_steps.READS
-    premise_type: ClassVar[type[Emptied]] = Emptied
-    members_alone: ClassVar[bool] = True
+    premise_type: ClassVar[type[DrainPlan]] = DrainPlan
+    members_only: ClassVar[bool] = True
 
     node: str
     stop_rest: bool = False
@@ -47,9 +47,9 @@ class Shutdown(Procedure[Emptied]):
         return f"drain and power off {self.node}"
 
     @property
-    def wish(self) -> Wish:
+    def drain_options(self) -> DrainOptions:
         """The operator's drain options."""
-        return Wish(self.stop_rest, self.eject)
+        return DrainOptions(self.stop_rest, self.eject)
 
     @property
     def optional_for_undo(self) -> tuple[str, ...]:
@@ -61,51 +61,53 @@ class Shutdown(Procedure[Emptied]):
         """The node. It has released its lease."""
         return (self.node,)
 
-    def follow_up_notes(self, premise: Emptied) -> tuple[str, ...]:  # noqa: ARG002
+    def follow_up_notes(self, premise: DrainPlan) -> tuple[str, ...]:  # noqa: ARG002
         return (
             f"{self.node} stays in maintenance mode; after you power it on, run: {PROGRAM} node.undrain {self.node}",
         )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        yield from going_down.findings(facts, (self.node,), self.wish, here=self.here, command=(self.name, self.node))
+        yield from node_outage.findings(
+            facts, (self.node,), self.drain_options, here=self.here, command=(self.name, self.node)
+        )
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
-        return plan_rows(facts, (self.node,), self.wish)
+        return plan_rows(facts, (self.node,), self.drain_options)
 
-    def premise(self, facts: ClusterFacts) -> Emptied:
-        return emptied(facts, self.node, guest_verdicts(facts, self.node, self.wish))
+    def premise(self, facts: ClusterFacts) -> DrainPlan:
+        return plan_drain(facts, self.node, guest_verdicts(facts, self.node, self.drain_options))
 
-    def lanes(self, premise: Emptied) -> Iterator[Lane]:
+    def lanes(self, premise: DrainPlan) -> Iterator[Lane]:
         """Yield one lane, which powers the node off once all guests have left."""
         by = f"{self.name} {self.node}"
-        noout = ceph_steps.noout_of(self.node, premise.through, by=by, accepted=self.accepted)
+        noout = ceph_steps.node_noout_step(self.node, premise.through, by=by, accepted=self.accepted)
         stops = {f"stop/{guest.vmid}" for guest in premise.stops}
         emptying = (
             replace(step, done=(partial(_holds_or_off, checks=step.done, node=self.node),))
             if step.id in stops
             else step
-            for step in node_steps.emptying_steps(premise, rests=False)
+            for step in node_steps.drain_steps(premise, in_maintenance=False)
         )
         running = [promise for promise in premise.promises if promise.running]
         verify = guest_state.verification_step(running, id=f"verify/{self.node}")
         yield Lane((*emptying, noout, self._off(premise), *verify))
 
-    def impact(self, premise: Emptied, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: DrainPlan, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Return the downtime of the node's guests."""
         return drain_impact((premise,), until="node.undrain")
 
-    def recovery(self, premise: Emptied, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
+    def recovery(self, premise: DrainPlan, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
         """Name the guests that the run has stopped, and the command that starts them."""
         return stop_steps.recovery((premise,), acted)
 
-    def measured(self, premise: Emptied, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:  # noqa: ARG002
+    def measure_result(self, premise: DrainPlan, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:  # noqa: ARG002
         """Return a note that ``noout`` stays set, if this run has set it."""
         return tuple(
             f"{finding.message}. {finding.fix}"
-            for finding in ceph_health.standing_findings(observe(ceph_steps.BACK_READS))
+            for finding in ceph_health.noout_findings(observe(ceph_steps.RECOVERY_READS))
         )
 
-    def _off(self, premise: Emptied) -> Step:
+    def _off(self, premise: DrainPlan) -> Step:
         return Step(
             id=f"off/{self.node}",
             title=f"shut down {self.node}",
@@ -114,19 +116,19 @@ class Shutdown(Procedure[Emptied]):
             gate=(
                 cluster_health.all_nodes_are_members,
                 cluster_health.all_links_connected,
-                partial(going_down.spared, node=self.node, accepted=self.accepted),
-                partial(checks.left_by_ha, node=self.node),
+                partial(node_outage.cluster_can_spare, node=self.node, accepted=self.accepted),
+                partial(checks.ha_guests_have_left, node=self.node),
                 partial(guest_state.guests_as_promised, promises=premise.promises),
                 partial(checks.nothing_runs, node=self.node),
-                *ceph_steps.may_go(self.node, accepted=self.accepted),
+                *ceph_steps.node_stop_gates(self.node, accepted=self.accepted),
             ),
             gate_timeout=premise.within,
-            act=(going_down.power_off(self.node),),
-            done=(partial(going_down.gone, node=self.node),),
-            timeout=_OFF,
+            act=(node_outage.power_off(self.node),),
+            done=(partial(node_outage.is_offline, node=self.node),),
+            timeout=_POWER_OFF_TIMEOUT,
         )
 
 
 def _holds_or_off(facts: ClusterFacts, *, checks: tuple[Check, ...], node: str) -> Verdict:
     """Check that a guest was shut down. A resumed run cannot read that from a node that is already off."""
-    return MET if going_down.gone(facts, node=node).met else first_unmet(checks, facts)
+    return MET if node_outage.is_offline(facts, node=node).met else first_unmet(checks, facts)

@@ -11,17 +11,17 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import ClassVar
 
-from pvefleet.cluster.ha_view import ha_view
+from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.run import GuestMove
-from pvefleet.cluster.status import GuestState
+from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
-from pvefleet.drain import autostart, ceph_steps, site_checks, site_steps
+from pvefleet.drain import autostart, ceph_steps, cluster_checks, cluster_steps
 from pvefleet.drain.ceph_steps import CephBefore
-from pvefleet.drain.startup_order import SiteGuest, start_groups
+from pvefleet.drain.startup_order import ClusterGuest, start_groups
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
@@ -29,19 +29,19 @@ from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.section import Section
-from pvefleet.failover.checks import sid
-from pvefleet.findings.site import SITE_NODE_SILENT, SITE_NOT_RECORDED
+from pvefleet.failover.decide import ha_sid
+from pvefleet.findings.site import SITE_NODE_UNREACHABLE, SITE_SHUTDOWN_NOT_RECORDED
 from pvefleet.guests import guest_state, start_stop
-from pvefleet.guests.guest_inventory import guest_inventory
-from pvefleet.guests.guest_startup import startup_of
 from pvefleet.guests.guest_state import GuestPromise
-from pvefleet.ha import disarmed_ha
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.startup import startup_of
+from pvefleet.ha import disarm_steps
 from pvefleet.ha.disarm import ArmHa
-from pvefleet.ha.guest_steps import IGNORED, STARTED, settings_of
+from pvefleet.ha.resource_steps import IGNORED, STARTED, settings_of
 
-READS = frozenset({GUESTS, GUEST_CONFIGS, HA, TASKS, *ceph_steps.BACK_READS})
-_HA_STARTS = 600.0
-_CEPH = 900.0
+READS = frozenset({GUESTS, GUEST_CONFIGS, HA, TASKS, *ceph_steps.RECOVERY_READS})
+_HA_START_TIMEOUT = 600.0
+_CEPH_TIMEOUT = 900.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,11 +58,11 @@ class Premise:
     """
 
     through: str
-    guests: tuple[SiteGuest, ...]
-    by_ha: tuple[SiteGuest, ...]
+    guests: tuple[ClusterGuest, ...]
+    by_ha: tuple[ClusterGuest, ...]
     ceph: CephBefore | None = None
     services: tuple[str, ...] = ()
-    kept_off: tuple[SiteGuest, ...] = ()
+    kept_off: tuple[ClusterGuest, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,9 +84,9 @@ class StartCluster(Procedure[Premise]):
     name: ClassVar[str] = "cluster.start"
     reads: ClassVar[frozenset[Section]] = READS
     premise_type: ClassVar[type[Premise]] = Premise
-    members_alone: ClassVar[bool] = True
+    members_only: ClassVar[bool] = True
 
-    ran: tuple[SiteGuest, ...] | None = None
+    ran: tuple[ClusterGuest, ...] | None = None
     since: str = ""
     arms: bool = True
     through: str = ""
@@ -112,16 +112,16 @@ class StartCluster(Procedure[Premise]):
         """Yield the unreachable nodes, and a finding if no shutdown is recorded."""
         for node in facts.nodes:
             if not node.responded:
-                yield SITE_NODE_SILENT.finding(node.name, f"{node.name} is unreachable")
+                yield SITE_NODE_UNREACHABLE.finding(node.name, f"{node.name} is unreachable")
         if self.ran is None:
             message = "no cluster.shutdown run is recorded, so only guests with onboot enabled are started"
-            yield SITE_NOT_RECORDED.finding(facts.cluster or "cluster", message)
+            yield SITE_SHUTDOWN_NOT_RECORDED.finding(facts.cluster or "cluster", message)
 
     @property
-    def _away(self) -> tuple[str, ...]:
+    def _excluded_nodes(self) -> tuple[str, ...]:
         """The unreachable nodes that the operator has accepted to leave out."""
         keys = (key.partition(":") for key in self.accepted)
-        return tuple(subject for code, _, subject in keys if code == SITE_NODE_SILENT.code)
+        return tuple(subject for code, _, subject in keys if code == SITE_NODE_UNREACHABLE.code)
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         places = {guest.vmid: guest for guest in guest_inventory(facts).guests}
@@ -149,29 +149,31 @@ class StartCluster(Procedure[Premise]):
         ha = ArmHa().premise(facts)
         places, managed = {guest.vmid: guest.node for guest in inventory.guests}, self._managed(facts)
         present = [
-            guest for guest in self._wanted(facts) if guest.vmid in places and places[guest.vmid] not in self._away
+            guest
+            for guest in self._wanted(facts)
+            if guest.vmid in places and places[guest.vmid] not in self._excluded_nodes
         ]
         # If the shutdown has disarmed HA, arm it regardless of what a node that is still booting reports.
         arms = self.arms and (ha.disarmed or self.ran is not None)
         return Premise(
             through=(ha.through or self.through) if arms else "",
-            services=(ha.services or self.services) if arms else (),
+            services=(ha.service_nodes or self.services) if arms else (),
             guests=tuple(guest for guest in present if guest.vmid not in managed and places[guest.vmid] == guest.node),
             by_ha=tuple(guest for guest in present if managed.get(guest.vmid) == STARTED),
             ceph=self.ceph,
             kept_off=tuple(
-                SiteGuest(guest.vmid, guest.type, guest.node, guest.name or "")
+                ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "")
                 for guest in inventory.guests
-                if guest.vmid in self.kept_off and guest.node not in self._away
+                if guest.vmid in self.kept_off and guest.node not in self._excluded_nodes
             ),
         )
 
-    def _wanted(self, facts: ClusterFacts) -> tuple[SiteGuest, ...]:
+    def _wanted(self, facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
         """Return the guests that were running before or, if that is unknown, the guests with ``onboot: 1``."""
         if self.ran is not None:
             return self.ran
         return tuple(
-            SiteGuest(guest.vmid, guest.type, guest.node, guest.name or "", startup_of(guest.conf))
+            ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "", startup_of(guest.conf))
             for guest in guest_inventory(facts).guests
             if autostart.starts_with_node(guest)
         )
@@ -184,8 +186,8 @@ class StartCluster(Procedure[Premise]):
         if not self.arms and ArmHa().premise(facts).disarmed:
             return {}
         before = {guest.vmid: guest.ha.state for guest in self.ran or () if guest.ha is not None}
-        resources = ha_view(facts, membership(facts)).resources or {}
-        found = {guest.vmid: resources.get(sid(guest)) for guest in guest_inventory(facts).guests}
+        resources = build_ha_model(facts, membership(facts)).resources or {}
+        found = {guest.vmid: resources.get(ha_sid(guest)) for guest in guest_inventory(facts).guests}
         states = {vmid: settings_of(resource).state for vmid, resource in found.items() if resource is not None}
         now = {vmid: before.get(vmid, IGNORED) if state == IGNORED else state for vmid, state in states.items()}
         return {vmid: state for vmid, state in now.items() if state != IGNORED}
@@ -201,23 +203,23 @@ class StartCluster(Procedure[Premise]):
         yield Step(
             id="ceph",
             title="wait for the Ceph monitor quorum and for the OSDs to come up",
-            reads=ceph_steps.BACK_READS,
+            reads=ceph_steps.RECOVERY_READS,
             gate=(),
             act=(),
-            done=ceph_steps.back(premise.ceph),
-            timeout=_CEPH,
+            done=ceph_steps.node_return_checks(premise.ceph),
+            timeout=_CEPH_TIMEOUT,
             atomic=True,
         )
-        yield replace(ceph_steps.release_step(premise.ceph.through), atomic=True)
+        yield replace(ceph_steps.unset_noout_step(premise.ceph.through), atomic=True)
 
     def _steps(self, premise: Premise) -> Iterator[Step]:
-        yield site_steps.together_step(self._away)
+        yield cluster_steps.wait_for_cluster_step(self._excluded_nodes)
         yield from self._ceph(premise)
         groups = start_groups(premise.guests)
         for number, group in enumerate(groups, 1):
-            yield site_steps.start_step(group, key=self.key, last=number == len(groups))
+            yield cluster_steps.start_step(group, key=self.key, last=number == len(groups))
         if premise.through:
-            yield replace(disarmed_ha.arm_step(premise.through, starts=premise.services), atomic=True)
+            yield replace(disarm_steps.arm_step(premise.through, start_services_on=premise.services), atomic=True)
         if premise.kept_off:
             yield autostart.restore_step(premise.kept_off)
         if guests := (*premise.guests, *premise.by_ha):
@@ -229,9 +231,9 @@ class StartCluster(Procedure[Premise]):
                 gate=(),
                 act=(),
                 done=(
-                    partial(site_checks.all_run, guests=premise.guests, key=self.key),
+                    partial(cluster_checks.all_guests_running, guests=premise.guests, key=self.key),
                     partial(guest_state.guests_as_promised, promises=promises),
                 ),
-                timeout=_HA_STARTS,
+                timeout=_HA_START_TIMEOUT,
                 atomic=True,
             )

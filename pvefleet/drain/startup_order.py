@@ -10,14 +10,14 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from itertools import groupby
 
-from pvefleet.guests.guest_startup import Startup
-from pvefleet.ha.guest_steps import HaSettings
+from pvefleet.guests.startup import Startup
+from pvefleet.ha.resource_steps import HaSettings
 
 _WITHOUT = "without"
 
 
 @dataclass(frozen=True, slots=True)
-class SiteGuest:
+class ClusterGuest:
     """A guest that is running before the cluster shutdown. *ha* holds its HA settings, or None for a non-HA guest."""
 
     vmid: int
@@ -33,7 +33,7 @@ class StartGroup:
     """Guests that are started or shut down at the same time. *name* is their startup order, or ``without``."""
 
     name: str
-    guests: tuple[SiteGuest, ...]
+    guests: tuple[ClusterGuest, ...]
 
     @property
     def shown(self) -> str:
@@ -41,10 +41,10 @@ class StartGroup:
         return "without a startup order" if self.name == _WITHOUT else f"with startup order {self.name}"
 
 
-def start_groups(guests: Iterable[SiteGuest]) -> tuple[StartGroup, ...]:
+def start_groups(guests: Iterable[ClusterGuest]) -> tuple[StartGroup, ...]:
     """Return the guests in the order in which they are started."""
 
-    def number(guest: SiteGuest) -> tuple[bool, int]:
+    def number(guest: ClusterGuest) -> tuple[bool, int]:
         return guest.startup.order is None, guest.startup.order or 0
 
     ordered = sorted(guests, key=lambda guest: (number(guest), guest.vmid))

@@ -10,41 +10,41 @@ from collections.abc import Collection, Iterable, Iterator
 from dataclasses import replace
 from functools import partial
 
-from pvefleet.cluster.ha_view import ha_view
+from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
 from pvefleet.core.formatting import duration
 from pvefleet.core.program import PROGRAM
-from pvefleet.drain.checks import holds_or_left
-from pvefleet.drain.emptying import Emptied
+from pvefleet.drain.checks import passes_or_guest_left
+from pvefleet.drain.drain_plan import DrainPlan
 from pvefleet.drain.guest_verdicts import StoppedGuest
 from pvefleet.engine.procedure import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guests import GUESTS
 from pvefleet.guests import gates, guest_lanes, start_stop
 from pvefleet.guests.guest_lanes import PlacedGuest
-from pvefleet.guests.guest_marks import WORDS
-from pvefleet.guests.guest_startup import DEFAULT_SHUTDOWN_TIMEOUT
-from pvefleet.ha import guest_steps, ha_orders
-from pvefleet.ha.guest_steps import IGNORED, STARTED, STOPPED, HaGuest, settings_of
+from pvefleet.guests.guest_marks import TYPE_LABELS
+from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
+from pvefleet.ha import crm_commands, resource_steps
+from pvefleet.ha.resource_steps import IGNORED, STARTED, STOPPED, ResourceChange, settings_of
 
 _HA_GATE_TIMEOUT = 120.0
 # Runs on the node even if pvefleet is killed. HA adopts a running guest, and restarts one that goes off later.
 _RETURN_TO_HA = f'ha-manager set "$1" --state {STARTED} >/dev/null 2>&1; exit "$said"'
 
 
-def stop_steps(guest: StoppedGuest, emptied: Emptied) -> tuple[Step, ...]:
+def stop_steps(guest: StoppedGuest, drain: DrainPlan) -> tuple[Step, ...]:
     """Return the steps that shut a guest down. An HA guest ends in the requested state ``stopped``."""
-    node, through = emptied.node, emptied.through
-    timeout = emptied.shutdown_timeouts.get(str(guest.vmid), DEFAULT_SHUTDOWN_TIMEOUT)
+    node, through = drain.node, drain.through
+    timeout = drain.shutdown_timeouts.get(str(guest.vmid), DEFAULT_SHUTDOWN_TIMEOUT)
     place = PlacedGuest(guest.vmid, guest.type, node)
     start = start_step(guest, node, through)
     shutdown = start_stop.stop_step(
         {place: timeout},
         id=f"stop/{guest.vmid}",
-        title=f"shut down {place.shown} gracefully (timeout {duration(timeout)})",
+        title=f"shut down {place.label} gracefully (timeout {duration(timeout)})",
         reads=guest_lanes.READS,
-        queue_length=len(emptied.stops),
+        queue_length=len(drain.stops),
     )
     if guest.ha is None:
         return (replace(shutdown, undo=start, temporary=True),)
@@ -66,7 +66,7 @@ def _ha_stop_steps(guest: StoppedGuest, place: PlacedGuest, shutdown: Step, thro
     ignore = _set_state(guest, IGNORED, through, f"ignore/{vmid}", title)
     yield replace(
         ignore,
-        gate=(*ignore.gate, partial(ha_orders.carries_out, sid=sid)),
+        gate=(*ignore.gate, partial(crm_commands.resource_accepts_commands, sid=sid)),
         gate_timeout=_HA_GATE_TIMEOUT,
         done=unless_stopped_or_left(ignore.done),
         settled=unless_stopped_or_left(ignore.settled),
@@ -78,10 +78,10 @@ def _ha_stop_steps(guest: StoppedGuest, place: PlacedGuest, shutdown: Step, thro
     yield replace(
         shutdown,
         id=f"shutdown/{vmid}",
-        reads=shutdown.reads | guest_steps.READS,
+        reads=shutdown.reads | resource_steps.READS,
         gate=(*shutdown.gate, partial(is_ignored_by_ha, sid=sid)),
         gate_timeout=_HA_GATE_TIMEOUT,
-        act=(place.queue(command.argv, most=start_stop.MAX_PARALLEL, mend=on_failure, note=""),),
+        act=(place.queue(command.argv, max_parallel=start_stop.MAX_PARALLEL, on_failure=on_failure, note=""),),
         done=unless_stopped_or_left(shutdown.done),
         undo=restore,
     )
@@ -89,12 +89,12 @@ def _ha_stop_steps(guest: StoppedGuest, place: PlacedGuest, shutdown: Step, thro
     yield replace(
         stop,
         gate_reads=frozenset({GUESTS}),
-        gate=(*stop.gate, partial(gates.still_on, node=node, vmids=(vmid,)), *shutdown.done),
+        gate=(*stop.gate, partial(gates.still_owns, node=node, vmids=(vmid,)), *shutdown.done),
         done=(
             partial(_is_not_ignored, sid=sid),
-            partial(holds_or_left, checks=stop.done, node=node, vmid=vmid),
+            partial(passes_or_guest_left, checks=stop.done, node=node, vmid=vmid),
         ),
-        settled=(partial(holds_or_left, checks=stop.settled, node=node, vmid=vmid),),
+        settled=(partial(passes_or_guest_left, checks=stop.settled, node=node, vmid=vmid),),
     )
 
 
@@ -107,20 +107,20 @@ def start_step(guest: StoppedGuest, node: str, through: str) -> Step:
     return start_stop.start_step(
         (start_stop.plain_start(place),),
         id=f"start/{guest.vmid}",
-        title=f"start {place.shown} again",
+        title=f"start {place.label} again",
         reads=guest_lanes.READS,
-        gate=(partial(gates.still_on, node=node, vmids=(guest.vmid,)),),
+        gate=(partial(gates.still_owns, node=node, vmids=(guest.vmid,)),),
         check_other_nodes=False,
     )
 
 
-def recovery(emptied: Iterable[Emptied], acted: Collection[str]) -> tuple[tuple[str, ...], str]:
+def recovery(drains: Iterable[DrainPlan], acted: Collection[str]) -> tuple[tuple[str, ...], str]:
     """Name the guests that an unfinished run has stopped and not started again, and the command that starts them."""
     notes: list[str] = []
     command = ""
-    for premise in emptied:
+    for premise in drains:
         stopped = [
-            f"{WORDS[guest.type]} {guest.vmid}"
+            f"{TYPE_LABELS[guest.type]} {guest.vmid}"
             for guest in premise.stops
             if any(f"{verb}/{guest.vmid}" in acted for verb in ("ignore", "shutdown", "stop"))
             and not any(f"{verb}/{guest.vmid}" in acted for verb in ("start", "manage"))
@@ -139,7 +139,7 @@ def is_ignored_by_ha(facts: ClusterFacts, *, sid: str) -> Verdict:
     state = _requested_state(facts, sid)
     if state != IGNORED:
         return unmet(f"the requested HA state of {sid} is {state or 'unknown'}, so HA would handle the shutdown")
-    return guest_steps.obeyed(facts, sid=sid, state=IGNORED)
+    return resource_steps.has_reached_state(facts, sid=sid, state=IGNORED)
 
 
 def _is_not_ignored(facts: ClusterFacts, *, sid: str) -> Verdict:
@@ -152,12 +152,12 @@ def _holds_or_stopped(facts: ClusterFacts, *, checks: tuple[Check, ...], sid: st
     state = _requested_state(facts, sid)
     if state == IGNORED:
         return first_unmet(checks, facts)
-    return MET if state == STOPPED else holds_or_left(facts, checks=checks, node=node, vmid=vmid)
+    return MET if state == STOPPED else passes_or_guest_left(facts, checks=checks, node=node, vmid=vmid)
 
 
 def _requested_state(facts: ClusterFacts, sid: str) -> str | None:
     """Return the requested state of an HA resource; None if it was not read or is no longer configured."""
-    resource = (ha_view(facts, membership(facts)).resources or {}).get(sid)
+    resource = (build_ha_model(facts, membership(facts)).resources or {}).get(sid)
     return settings_of(resource).state if resource else None
 
 
@@ -167,7 +167,7 @@ def _sid(guest: StoppedGuest) -> str:
 
 def _set_state(guest: StoppedGuest, state: str, through: str, id: str, title: str) -> Step:
     assert guest.ha is not None
-    change = HaGuest(_sid(guest), _sid(guest), guest.ha, replace(guest.ha, state=state))
-    step = guest_steps.change((change,), through=through, id=id, title=title)
+    change = ResourceChange(_sid(guest), _sid(guest), guest.ha, replace(guest.ha, state=state))
+    step = resource_steps.change_resources_step((change,), through=through, id=id, title=title)
     # The generic undo would set the state to "stopped", and HA would then force a running VM.
     return replace(step, undo=None)

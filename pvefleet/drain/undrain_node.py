@@ -11,7 +11,7 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster import ssh_trust
-from pvefleet.cluster.ha_view import HaView, ha_view
+from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.verdict import Verdict, failed_permanently
@@ -19,30 +19,30 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.drain import ceph_steps, checks, node_steps, stop_steps
-from pvefleet.drain.emptying import READS, fails_back
+from pvefleet.drain.drain_plan import READS, fails_back
 from pvefleet.drain.guest_verdicts import StoppedGuest
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
-from pvefleet.failover.checks import sid
-from pvefleet.findings.drain import HA_TAKES_NO_ORDERS
+from pvefleet.failover.decide import ha_sid
+from pvefleet.findings.drain import HA_NOT_PROCESSING_COMMANDS
 from pvefleet.guests import gates
 from pvefleet.guests.downtime import impact_line, migration_impact
 from pvefleet.guests.fit import doubt_findings
-from pvefleet.guests.guest_inventory import Guest, guest_inventory
 from pvefleet.guests.guest_state import GuestPromise
-from pvefleet.ha import guest_steps
-from pvefleet.ha.estimate import estimate
-from pvefleet.ha.ha_orders import takes_orders
-from pvefleet.ha.move_order import MIGRATE, MoveOrder
+from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.ha import resource_steps
+from pvefleet.ha.crm_commands import crm_accepts_commands
+from pvefleet.ha.estimate import estimate_placement
+from pvefleet.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.migration import migrate
 from pvefleet.migration.destination import Migration, MigrationMode
-from pvefleet.migration.migrate import Migrate, row_of
+from pvefleet.migration.migrate import Migrate, migration_row
 from pvefleet.migration.plan import MigrationPlan, migration_plan
 
 
 @dataclass(frozen=True, slots=True)
-class Returned:
+class UndrainPlan:
     """The guests that return to a node. For *migrations* and *going*, see :class:`Emptied`.
 
     Attributes:
@@ -86,7 +86,7 @@ class _Outlook:
 
 
 @dataclass(frozen=True, slots=True)
-class Undrain(Procedure[Returned]):
+class Undrain(Procedure[UndrainPlan]):
     """End a node's maintenance, and bring back what was drained from it.
 
     Attributes:
@@ -96,8 +96,8 @@ class Undrain(Procedure[Returned]):
     """
 
     name: ClassVar[str] = "node.undrain"
-    reads: ClassVar[frozenset[Section]] = READS | ceph_steps.BACK_READS
-    premise_type: ClassVar[type[Returned]] = Returned
+    reads: ClassVar[frozenset[Section]] = READS | ceph_steps.RECOVERY_READS
+    premise_type: ClassVar[type[UndrainPlan]] = UndrainPlan
     stops_all: ClassVar[bool] = False
 
     node: str
@@ -111,17 +111,17 @@ class Undrain(Procedure[Returned]):
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the blockers: HA takes no orders, or a source that a migration depends on was not read."""
-        orders = takes_orders(facts)
+        orders = crm_accepts_commands(facts)
         if not orders.met:
-            yield HA_TAKES_NO_ORDERS.finding(facts.cluster or "cluster", orders.why)
-        yield from ssh_trust.strangers(facts, {self.node})
+            yield HA_NOT_PROCESSING_COMMANDS.finding(facts.cluster or "cluster", orders.why)
+        yield from ssh_trust.target_host_key_findings(facts, {self.node})
         yield from doubt_findings(self._outlook(facts).plan.doubts)
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         """Return which guests come back, and why the others do not."""
         outlook = self._outlook(facts)
         names = {guest.vmid: guest.name or "" for guest in guest_inventory(facts).guests}
-        rows = [row_of(migration) for migration in outlook.plan.migrations]
+        rows = [migration_row(migration) for migration in outlook.plan.migrations]
         rows += [
             GuestMove(guest.vmid, names[guest.vmid], guest.node, self.node, None, 0, True, "", (), how="by HA")
             for guest in outlook.by_ha
@@ -132,29 +132,29 @@ class Undrain(Procedure[Returned]):
         ]
         return tuple(sorted(rows, key=lambda row: row.guest))
 
-    def premise(self, facts: ClusterFacts) -> Returned:
+    def premise(self, facts: ClusterFacts) -> UndrainPlan:
         """Return the guests to migrate, start and verify."""
         if not (member := gates.has_quorum(facts, node=self.node)).met:
             raise Refused(member.why, hint=f"{PROGRAM} cluster.status")
-        inventory, view = guest_inventory(facts), ha_view(facts, membership(facts))
+        inventory, view = guest_inventory(facts), build_ha_model(facts, membership(facts))
         if not inventory.known or view.resources is None:
             raise Refused("the guest list or the HA configuration could not be read", hint=f"{PROGRAM} cluster.status")
         outlook = self._outlook(facts)
         going = outlook.plan.migrations
         # A drain that failed midway may have left an HA resource ignored, and the guest may have moved since.
-        ignored = {resource.vmid for resource in view.resources.values() if resource.state == guest_steps.IGNORED}
+        ignored = {resource.vmid for resource in view.resources.values() if resource.state == resource_steps.IGNORED}
         owned = {guest.vmid for guest in inventory.guests if guest.node == self.node}
         starts = tuple(guest for guest in self.stopped if guest.vmid in owned or (guest.ha and guest.vmid in ignored))
         ordered = ",".join(str(migration.vmid) for migration in going if migration.ha)
-        return Returned(
+        return UndrainPlan(
             node=self.node,
-            through=guest_steps.writer(facts, view),
+            through=resource_steps.ha_manager_node(facts, view),
             rests=not checks.in_service(facts, node=self.node).met,
             going=tuple(migration.vmid for migration in going),
             starts=starts,
             migrations=tuple(migration for migration in going if not migration.ha),
             pve_names={node.name: node.pve_name for node in facts.nodes},
-            noout=ceph_steps.left(facts),
+            noout=ceph_steps.leftover_noout_nodes(facts),
             by_ha=tuple((guest.vmid, guest.node) for guest in outlook.by_ha),
             ordered=Migrate(self.node, ordered).premise(facts) if ordered else None,
             blocked=tuple(outlook.blocked.items()),
@@ -165,25 +165,25 @@ class Undrain(Procedure[Returned]):
             ),
         )
 
-    def lanes(self, premise: Returned) -> Iterator[Lane]:
+    def lanes(self, premise: UndrainPlan) -> Iterator[Lane]:
         """Yield the lanes that bring the guests back, and then verify them."""
         yield from node_steps.then_verify(self._lanes(premise), premise.promises, self.node)
 
-    def impact(self, premise: Returned, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: UndrainPlan, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Return the downtime of the guests that migrate back, and the guests that are started."""
         started = {guest.vmid for guest in premise.starts}
         migrated = (promise for promise in premise.promises if promise.vmid not in started)
         return (*migration_impact(migrated), *impact_line("started again", premise.starts))
 
-    def recovery(self, premise: Returned, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:  # noqa: ARG002
+    def recovery(self, premise: UndrainPlan, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:  # noqa: ARG002
         """Point to the next undrain, which finishes the job."""
         note = f"some guests may not be back on {self.node}. Fix the cause, then run node.undrain again."
         return (note,), f"{PROGRAM} node.undrain {self.node}"
 
-    def _lanes(self, premise: Returned) -> Iterator[Lane]:
+    def _lanes(self, premise: UndrainPlan) -> Iterator[Lane]:
         """Yield the end of the maintenance with the starts of HA guests, and a lane for each other guest."""
         node, through = premise.node, premise.through
-        first = [node_steps.service_step(node, premise.pve_names[node], through)] if premise.rests else []
+        first = [node_steps.end_maintenance_step(node, premise.pve_names[node], through)] if premise.rests else []
         first += [stop_steps.start_step(guest, node, through) for guest in premise.starts if guest.ha]
         if first:
             yield Lane(tuple(first))
@@ -191,16 +191,16 @@ class Undrain(Procedure[Returned]):
             if guest.ha is None:
                 yield Lane((stop_steps.start_step(guest, node, through),))
         for migration in premise.migrations:
-            yield node_steps.moving_lane(migration, premise.pve_names)
+            yield node_steps.migration_lane(migration, premise.pve_names)
         if premise.ordered:
             yield from Migrate(node, "").lanes(premise.ordered)
         for vmid, why in premise.blocked:
             yield Lane((_blocked_step(vmid, node, why),))
         if premise.noout:
-            yield Lane((ceph_steps.release_when_well(premise.noout),))
+            yield Lane((ceph_steps.unset_noout_when_healthy(premise.noout),))
 
     def _outlook(self, facts: ClusterFacts) -> _Outlook:
-        view = ha_view(facts, membership(facts))
+        view = build_ha_model(facts, membership(facts))
         elsewhere = {guest.vmid: guest for guest in guest_inventory(facts).guests if guest.node != self.node}
         by_ha, staying = self._ha_returns(facts, view, elsewhere)
         decided = {guest.vmid for guest in by_ha} | staying.keys()
@@ -216,10 +216,10 @@ class Undrain(Procedure[Returned]):
             guest = elsewhere.get(vmid)
             if guest is None or vmid in decided or vmid in blocked:
                 continue
-            order = MoveOrder(MIGRATE, sid(guest), self.node)
+            order = MoveRequest(MIGRATE, ha_sid(guest), self.node)
             if guest.node != taker:
                 staying[vmid] = f"the guest was moved to {guest.node} after the drain"
-            elif in_service and sid(guest) in view.services and (objection := order.objection(facts, {})):
+            elif in_service and ha_sid(guest) in view.services and (objection := order.rejection_reason(facts, {})):
                 staying[vmid] = objection
             else:
                 wanted.append(str(vmid))
@@ -229,25 +229,28 @@ class Undrain(Procedure[Returned]):
         blocked |= {guest.vmid: guest.why for guest in plan.staying}
         failback = f"{PROGRAM} guest.failback --to {self.node} --plan"
         blocked |= {
-            copy.guest.vmid: f"the guest's disks are missing on {copy.source}: {failback}" for copy in plan.from_copies
+            copy.guest.vmid: f"the guest's disks are missing on {copy.source}: {failback}"
+            for copy in plan.from_replicas
         }
         return _Outlook(plan, by_ha, blocked, staying)
 
     def _ha_returns(
-        self, facts: ClusterFacts, view: HaView, elsewhere: Mapping[int, Guest]
+        self, facts: ClusterFacts, view: HaModel, elsewhere: Mapping[int, Guest]
     ) -> tuple[tuple[Guest, ...], dict[int, str]]:
         """Return the guests that HA brings back once the maintenance ends, and why HA leaves the others."""
-        outcomes = estimate(facts, replace(view, node_states={**view.node_states, self.node: "online"})).outcomes
+        outcomes = estimate_placement(
+            facts, replace(view, node_states={**view.node_states, self.node: "online"})
+        ).outcomes
         returning, staying = [], {}
         failback = fails_back(view)
         for guest in elsewhere.values():
-            service, outcome = view.services.get(sid(guest)), outcomes.get(sid(guest))
+            service, outcome = view.services.get(ha_sid(guest)), outcomes.get(ha_sid(guest))
             if service is None or outcome is None or self.node not in (service.maintenance_node, service.target):
                 continue
             if outcome.runs and outcome.target == self.node:
                 returning.append(guest)
             elif outcome.runs:
-                cause = "its HA rules prefer that node" if sid(guest) in failback else "failback is disabled"
+                cause = "its HA rules prefer that node" if ha_sid(guest) in failback else "failback is disabled"
                 staying[guest.vmid] = f"HA keeps the guest on {outcome.target or guest.node} because {cause}"
         return tuple(returning), staying
 
@@ -259,7 +262,7 @@ def _blocked_step(vmid: int, node: str, why: str) -> Step:
         title=f"migrate guest {vmid} back to {node}",
         gate=(partial(_is_blocked, why=why),),
         act=(),
-        done=(partial(gates.still_on, node=node, vmids=(vmid,)),),
+        done=(partial(gates.still_owns, node=node, vmids=(vmid,)),),
         timeout=0.0,
         atomic=True,
     )

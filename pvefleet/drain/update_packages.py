@@ -15,7 +15,7 @@ from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, un
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.versions import numbers
+from pvefleet.core.versions import version_numbers
 from pvefleet.drain import checks
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import Command, Step
@@ -27,10 +27,10 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.packages import LISTS_READ, PACKAGES, UPGRADED, PackageState
 from pvefleet.facts.packages import UPGRADE as UPGRADE_SECTION
 from pvefleet.findings.reboots import (
-    PACKAGES_GO,
-    PACKAGES_HALF_DONE,
+    PACKAGES_PARTLY_INSTALLED,
     UPGRADE_IS_MAJOR,
-    UPGRADE_NOT_KNOWN,
+    UPGRADE_NOT_SIMULATED,
+    UPGRADE_REMOVES_PACKAGES,
     UPGRADE_REMOVES_PROXMOX,
 )
 
@@ -40,9 +40,9 @@ LISTS, UPGRADE = "package-lists", "upgrade"
 _LISTS_SECONDS = 600.0
 _UPGRADE_SECONDS = 5400.0
 """A slow disk takes half an hour to install a kernel, its modules and the boot files."""
-_MENDS = "dpkg --configure -a"
+_REPAIR_COMMAND = "dpkg --configure -a"
 _ESSENTIAL = "proxmox-ve"
-_MOST_NAMED = 5
+_MAX_NAMED = 5
 
 _COMMON = """\
 log=$1 number=$2 file=$3
@@ -74,7 +74,7 @@ over
 """
 
 
-def lists_read(facts: ClusterFacts, node: str) -> int | None:
+def apt_update_count(facts: ClusterFacts, node: str) -> int | None:
     """Return how many times pvefleet has run ``apt-get update`` on *node*, or None if that was not read."""
     state = _state(facts, node)
     return state.lists_read if state else None
@@ -85,25 +85,25 @@ def findings(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[Finding]:
     for node in (member for member in facts.responding_nodes if member.name in nodes):
         state, upgrade = _state(facts, node.name), node.upgrade.value if node.upgrade else None
         if state and state.half_done:
-            yield PACKAGES_HALF_DONE.finding(node.name, _half_done(node.name, state))
+            yield PACKAGES_PARTLY_INSTALLED.finding(node.name, _partial_install_message(node.name, state))
         elif upgrade is None:
-            yield UPGRADE_NOT_KNOWN.finding(node.name, _unknown(node))
+            yield UPGRADE_NOT_SIMULATED.finding(node.name, _unknown(node))
         elif _removes_proxmox(upgrade):
             yield UPGRADE_REMOVES_PROXMOX.finding(node.name, f"an upgrade of {node.name} would remove {_ESSENTIAL}")
         elif major := _major(upgrade):
             yield UPGRADE_IS_MAJOR.finding(node.name, _other_release(node.name, major))
         elif upgrade.removals:
             names = [package.name for package in upgrade.removals]
-            yield PACKAGES_GO.finding(node.name, f"an upgrade of {node.name} would remove {_named(names)}")
+            yield UPGRADE_REMOVES_PACKAGES.finding(node.name, f"an upgrade of {node.name} would remove {_named(names)}")
 
 
-def allowed(facts: ClusterFacts, *, node: str) -> Verdict:
+def upgrade_is_allowed(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that no package is partially installed, and that Proxmox VE stays installed in its major release."""
     seen, state = next((member for member in facts.responding_nodes if member.name == node), None), _state(facts, node)
     if seen is None or state is None:
         return unmet(f"the package status of {node} could not be read")
     if state.half_done:
-        return failed_permanently(_mended(node, state))
+        return failed_permanently(_repair_message(node, state))
     upgrade = seen.upgrade.value if seen.upgrade else None
     if upgrade is None:
         return unmet(_unknown(seen))
@@ -116,39 +116,39 @@ def allowed(facts: ClusterFacts, *, node: str) -> Verdict:
 def _allowed_by_new_lists(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that the new package lists allow an upgrade. The simulation is unreliable while they are downloading."""
     task = detached_tasks.task_on(facts, node=node, task=LISTS)
-    return unmet(f"{node}: {task.said}") if task and task.runs else allowed(facts, node=node)
+    return unmet(f"{node}: {task.last_line}") if task and task.running else upgrade_is_allowed(facts, node=node)
 
 
 def _lists_are_new(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
     """Check that update *number* of the package lists has finished. An unreachable node is updated in its own turn."""
     if not any(member.name == node for member in facts.responding_nodes):
         return MET
-    found = lists_read(facts, node)
+    found = apt_update_count(facts, node)
     return MET if found is not None and found >= number else unmet(f"apt-get update has not finished on {node}")
 
 
-def upgraded(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
+def is_upgraded(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
     """Check that all packages were upgraded from the lists of update *number*, and none is partially installed."""
     state = _state(facts, node)
     if state is None:
         return unmet(f"the package status of {node} could not be read")
     if state.half_done:
-        return unmet(_half_done(node, state))
+        return unmet(_partial_install_message(node, state))
     return MET if state.upgraded >= number else unmet(f"the package upgrade has not finished on {node}")
 
 
-def _went_through(facts: ClusterFacts, *, node: str, task: str, done: Check) -> Verdict:
+def _apt_succeeded(facts: ClusterFacts, *, node: str, task: str, done: Check) -> Verdict:
     """Check that apt has succeeded. If a power loss destroyed the exit status, the script's marker file proves it."""
     ended = detached_tasks.not_failed(facts, node=node, task=task)
     return MET if ended.final and done(facts).met else ended
 
 
-def _upgrade_went_through(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
+def _upgrade_succeeded(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
     """Check that the upgrade has succeeded. If it left packages partially installed, also report the fix."""
-    ended = _went_through(facts, node=node, task=UPGRADE, done=partial(upgraded, node=node, number=number))
+    ended = _apt_succeeded(facts, node=node, task=UPGRADE, done=partial(is_upgraded, node=node, number=number))
     state = _state(facts, node)
     return (
-        failed_permanently(f"{ended.why}; {_mended(node, state)}")
+        failed_permanently(f"{ended.why}; {_repair_message(node, state)}")
         if ended.final and state and state.half_done
         else ended
     )
@@ -167,45 +167,45 @@ def kept_files(facts: ClusterFacts, nodes: tuple[str, ...]) -> Iterator[str]:
             )
 
 
-def what_apt_said(verb: str, nodes: tuple[str, ...]) -> tuple[str, ...]:
+def apt_log_hint(verb: str, nodes: tuple[str, ...]) -> tuple[str, ...]:
     """Return the command that shows the apt log of a step whose id starts with *verb*; nothing for other steps."""
     task = {"lists": LISTS, "upgrade": UPGRADE}.get(verb)
     return (f"show the full apt log: {PROGRAM} -H {','.join(nodes)} cluster.exec -- cat {_log(task)}",) if task else ()
 
 
-def lists_step(since: Mapping[str, int]) -> Step:
+def apt_update_step(since: Mapping[str, int]) -> Step:
     """Return the step that runs ``apt-get update`` on all nodes and checks that all of them may be upgraded."""
     nodes = tuple(since)
     return Step(
         id="lists",
         title=f"run apt-get update on {', '.join(nodes)} and simulate the upgrade",
         reads=READS,
-        gate=tuple(partial(detached_tasks.idle, node=node, task=LISTS) for node in nodes),
+        gate=tuple(partial(detached_tasks.is_not_running, node=node, task=LISTS) for node in nodes),
         act=tuple(_read_lists(node, number + 1) for node, number in since.items()),
         parallel=True,
         done=tuple(partial(_lists_are_new, node=node, number=number + 1) for node, number in since.items()),
         settled=(
-            *(_lists_went_through(node, number + 1) for node, number in since.items()),
+            *(_lists_update_succeeded(node, number + 1) for node, number in since.items()),
             *(partial(_allowed_by_new_lists, node=node) for node in nodes),
         ),
-        watch=tuple(detached.ended(node, LISTS) for node in nodes),
+        watch=tuple(detached.watch_task(node, LISTS) for node in nodes),
         timeout=_LISTS_SECONDS,
         atomic=True,
     )
 
 
-def upgrade_steps(node: str, since: int, patience: float) -> Iterator[Step]:
-    """Yield the steps that upgrade a node's packages. They wait up to *patience* seconds for the node to be empty."""
+def upgrade_steps(node: str, since: int, gate_timeout: float) -> Iterator[Step]:
+    """Yield the steps that upgrade a node's packages. They wait up to *gate_timeout* seconds for the node to be empty."""
     number = since + 2
     yield Step(
         id=f"lists/{node}",
         title=f"run apt-get update on {node}",
         reads=frozenset({PACKAGES, TASKS}),
-        gate=(partial(detached_tasks.idle, node=node, task=LISTS),),
+        gate=(partial(detached_tasks.is_not_running, node=node, task=LISTS),),
         act=(_read_lists(node, number),),
         done=(partial(_lists_are_new, node=node, number=number),),
-        settled=(_lists_went_through(node, number),),
-        watch=(detached.ended(node, LISTS),),
+        settled=(_lists_update_succeeded(node, number),),
+        watch=(detached.watch_task(node, LISTS),),
         timeout=_LISTS_SECONDS,
     )
     yield Step(
@@ -214,12 +214,12 @@ def upgrade_steps(node: str, since: int, patience: float) -> Iterator[Step]:
         reads=frozenset({PACKAGES, TASKS}),
         gate_reads=frozenset({UPGRADE_SECTION, HA, GUESTS, GUEST_MARKS}),
         gate=(
-            partial(detached_tasks.idle, node=node, task=UPGRADE),
-            partial(allowed, node=node),
-            partial(checks.left_by_ha, node=node),
+            partial(detached_tasks.is_not_running, node=node, task=UPGRADE),
+            partial(upgrade_is_allowed, node=node),
+            partial(checks.ha_guests_have_left, node=node),
             partial(checks.nothing_runs, node=node),
         ),
-        gate_timeout=patience,
+        gate_timeout=gate_timeout,
         act=(
             detached.start(
                 node,
@@ -229,19 +229,19 @@ def upgrade_steps(node: str, since: int, patience: float) -> Iterator[Step]:
                 note="apt-get dist-upgrade (non-interactive; keeps modified configuration files)",
             ),
         ),
-        done=(partial(upgraded, node=node, number=number),),
+        done=(partial(is_upgraded, node=node, number=number),),
         settled=(
-            partial(_upgrade_went_through, node=node, number=number),
+            partial(_upgrade_succeeded, node=node, number=number),
             cluster_health.all_nodes_are_members,
-            partial(cluster_health.pmxcfs_writable, node=node),
+            partial(cluster_health.is_pmxcfs_writable, node=node),
         ),
-        watch=(detached.ended(node, UPGRADE),),
+        watch=(detached.watch_task(node, UPGRADE),),
         timeout=_UPGRADE_SECONDS,
     )
 
 
-def _lists_went_through(node: str, number: int) -> Check:
-    return partial(_went_through, node=node, task=LISTS, done=partial(_lists_are_new, node=node, number=number))
+def _lists_update_succeeded(node: str, number: int) -> Check:
+    return partial(_apt_succeeded, node=node, task=LISTS, done=partial(_lists_are_new, node=node, number=number))
 
 
 def _read_lists(node: str, number: int) -> Command:
@@ -281,19 +281,19 @@ def _major(upgrade: Upgrade) -> PackageChange | None:
 
 def _release(version: str) -> tuple[int, ...]:
     """Return the major release of a version, which may begin with an epoch."""
-    return numbers(version.rpartition(":")[2])[:1]
+    return version_numbers(version.rpartition(":")[2])[:1]
 
 
 def _other_release(node: str, change: PackageChange) -> str:
     return f"an upgrade of {node} would change the major release: {change.name} {change.old} to {change.new}"
 
 
-def _half_done(node: str, state: PackageState) -> str:
+def _partial_install_message(node: str, state: PackageState) -> str:
     return f"packages are only partially installed on {node}: {_named(state.half_done)}"
 
 
-def _mended(node: str, state: PackageState) -> str:
-    return f"{_half_done(node, state)}; complete the installation on {node}: {_MENDS}"
+def _repair_message(node: str, state: PackageState) -> str:
+    return f"{_partial_install_message(node, state)}; complete the installation on {node}: {_REPAIR_COMMAND}"
 
 
 def _unknown(node: NodeFacts) -> str:
@@ -302,5 +302,5 @@ def _unknown(node: NodeFacts) -> str:
 
 
 def _named(names: tuple[str, ...] | list[str]) -> str:
-    more = len(names) - _MOST_NAMED
-    return ", ".join(names[:_MOST_NAMED]) + (f" and {count(more, 'other')}" if more > 0 else "")
+    more = len(names) - _MAX_NAMED
+    return ", ".join(names[:_MAX_NAMED]) + (f" and {count(more, 'other')}" if more > 0 else "")

@@ -11,7 +11,7 @@ from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.subject import same_subject
-from pvefleet.findings.catalogue import singly
+from pvefleet.findings.catalogue import requires_subject_to_accept
 from pvefleet.findings.failover import TARGET_NOT_VERIFIED
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD
 
@@ -29,7 +29,7 @@ class Accept:
 
     def covers(self, finding: Finding) -> bool:
         """Check whether this option applies to *finding*."""
-        every = not self.subject and not singly(self.code)
+        every = not self.subject and not requires_subject_to_accept(self.code)
         return self.code == finding.code and (every or same_subject(self.subject, finding.subject))
 
     @property
@@ -39,33 +39,33 @@ class Accept:
 
 
 @dataclass(frozen=True, slots=True)
-class Weighed:
+class RiskAssessment:
     """The result of matching findings against ``--accept`` options.
 
     Attributes:
-        taken: the risks that were accepted.
-        refusing: the findings that still block the change.
-        useless: options that match no blocking finding.
+        accepted: the risks that were accepted.
+        blocking: the findings that still block the change.
+        unmatched: options that match no blocking finding.
         forbidden: options that match a finding that cannot be accepted.
     """
 
-    taken: tuple[TakenRisk, ...]
-    refusing: tuple[Finding, ...]
-    useless: tuple[Accept, ...]
+    accepted: tuple[TakenRisk, ...]
+    blocking: tuple[Finding, ...]
+    unmatched: tuple[Accept, ...]
     forbidden: tuple[Accept, ...]
 
 
-def require_fit(weighed: Weighed) -> None:
+def require_valid_accepts(assessment: RiskAssessment) -> None:
     """Raise UsageError if an ``--accept`` matches no blocking finding, or a finding that cannot be accepted."""
-    if weighed.forbidden:
+    if assessment.forbidden:
         raise UsageError(
-            f"{weighed.forbidden[0].key} cannot be overridden with --accept",
-            hint=f"fix the cause instead: {PROGRAM} explain {weighed.forbidden[0].code}",
+            f"{assessment.forbidden[0].key} cannot be overridden with --accept",
+            hint=f"fix the cause instead: {PROGRAM} explain {assessment.forbidden[0].code}",
         )
-    if weighed.useless:
-        accept = weighed.useless[0]
-        subjects = [risk.subject for risk in weighed.taken if risk.code == accept.code]
-        subjects += [finding.subject for finding in weighed.refusing if finding.code == accept.code]
+    if assessment.unmatched:
+        accept = assessment.unmatched[0]
+        subjects = [risk.subject for risk in assessment.accepted if risk.code == accept.code]
+        subjects += [finding.subject for finding in assessment.blocking if finding.code == accept.code]
         raise UsageError(
             f"--accept {accept.key} does not match any finding that blocks this change",
             hint=f"the subjects of {accept.code} are: {listed(subjects)}"
@@ -74,7 +74,9 @@ def require_fit(weighed: Weighed) -> None:
         )
 
 
-def weigh(findings: Sequence[Finding], accepts: Sequence[Accept], *, always: Collection[str] = ()) -> Weighed:
+def assess_risks(
+    findings: Sequence[Finding], accepts: Sequence[Accept], *, always: Collection[str] = ()
+) -> RiskAssessment:
     """Match *findings* against the operator's ``--accept`` options.
 
     A finding blocks the change if it is critical, has a code in *always*, or is acceptable, unless it has been
@@ -100,4 +102,4 @@ def weigh(findings: Sequence[Finding], accepts: Sequence[Accept], *, always: Col
     unmatched = tuple(
         accept for accept in accepts if accept not in (*used, *forbidden) and accept.code not in SLOW_SOURCE_CODES
     )
-    return Weighed(tuple(accepted), tuple(blocking), unmatched, tuple(forbidden))
+    return RiskAssessment(tuple(accepted), tuple(blocking), unmatched, tuple(forbidden))

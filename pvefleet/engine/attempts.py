@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from pvefleet.engine.procedure import Command
 from pvefleet.facts.detached import FOLDER, STAT
 
-NOTE = f"""\
+RECORD_FUNCTION = f"""\
 note() {{
   rm -rf "{FOLDER}/$1"
   mkdir -p "{FOLDER}/$1" && read -r process </proc/self/stat && echo "$process" >"{FOLDER}/$1/{STAT}"
@@ -21,7 +21,7 @@ note() {{
 
 _ATTEMPT = f"""\
 set -u
-{NOTE}
+{RECORD_FUNCTION}
 name=$1 dir={FOLDER}/$1
 shift
 note "$name" || exit
@@ -33,7 +33,7 @@ exit "$said"
 """
 
 
-def attempt(node: str, name: str, argv: Sequence[str], *, seconds: float, note: str = "") -> Command:
+def recorded_command(node: str, name: str, argv: Sequence[str], *, seconds: float, note: str = "") -> Command:
     """Return a command that runs *argv* for one guest and leaves a task record called *name* if it fails."""
     return Command(
         node, ("/bin/sh", "-c", _ATTEMPT, "pvefleet-attempt", name, *argv), seconds, note=note or " ".join(argv)

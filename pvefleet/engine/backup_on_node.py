@@ -26,7 +26,7 @@ KEPT = 10
 REMOVAL = "cluster.remove"
 _IDENTITY = ("etc/corosync/authkey", "etc/pve/pve-root-ca.pem")
 """The files that identify a cluster: the corosync key or, if there is none yet, the CA certificate."""
-_ROOT, _IS_FOLDER = 0, 4
+_ROOT, _DIRECTORY_TYPE = 0, 4
 """The inode of the root directory, and the type code of a directory, in the pmxcfs database."""
 
 RESTORE = """\
@@ -106,35 +106,35 @@ def _reason(backup: Path) -> str:
         return ""
 
 
-def _make(root: Path, made: Path, reason: str) -> dict[str, object]:
-    made.mkdir(mode=0o700)
+def _make(root: Path, target: Path, reason: str) -> dict[str, object]:
+    target.mkdir(mode=0o700)
     # pveversion takes as long as the whole backup, so run it in the background.
-    release = _asked("pveversion")
-    version = _copy_database(root / DATABASE.relative_to("/"), made / "config.db")
-    _unpack(made / "config.db", made / "etc/pve")
+    release = _start_program("pveversion")
+    version = _copy_database(root / DATABASE.relative_to("/"), target / "config.db")
+    _unpack(target / "config.db", target / "etc/pve")
     for setting in SETTINGS:
-        _copy(root / setting, made / setting)
-    identity = {path: _digest(made / path) if (made / path).is_file() else "" for path in _IDENTITY}
+        _copy(root / setting, target / setting)
+    identity = {path: _digest(target / path) if (target / path).is_file() else "" for path in _IDENTITY}
     path, digest = next(((path, digest) for path, digest in identity.items() if digest), (_IDENTITY[0], "no key"))
-    (made / "RESTORE").write_text(
+    (target / "RESTORE").write_text(
         RESTORE.format(node=os.uname().nodename.partition(".")[0], reason=reason, digest=digest, file=f"/{path}"),
         encoding="utf-8",
     )
-    files = {str(path.relative_to(made)): path for path in sorted(made.rglob("*")) if path.is_file()}
+    files = {str(path.relative_to(target)): path for path in sorted(target.rglob("*")) if path.is_file()}
     size = sum(path.stat().st_size for path in files.values())
     manifest: dict[str, object] = {
         "format": 1,
-        "name": made.name.removesuffix(".new"),
+        "name": target.name.removesuffix(".new"),
         "node": os.uname().nodename.partition(".")[0],
         "reason": reason,
-        "pve": _answer(release),
+        "pve": _program_output(release),
         "database_version": version,
         "fingerprint": ":".join(identity.values()),
     }
     sums = {path: _digest(file) for path, file in files.items()}
-    (made / "manifest.json").write_text(json.dumps(manifest | {"files": sums}, indent=1) + "\n", encoding="utf-8")
+    (target / "manifest.json").write_text(json.dumps(manifest | {"files": sums}, indent=1) + "\n", encoding="utf-8")
     for name in ("config.db", "manifest.json"):
-        _sync(made / name)
+        _sync(target / name)
     return manifest | {"files": len(files), "bytes": size}
 
 
@@ -170,7 +170,7 @@ def _unpack(database: Path, target: Path) -> None:
     target.mkdir(parents=True)
     for inode, _, kind, _, data in rows:
         path = target.joinpath(*reversed([*parts(inode)]))
-        if kind == _IS_FOLDER:
+        if kind == _DIRECTORY_TYPE:
             path.mkdir(parents=True, exist_ok=True)
         else:
             path.parent.mkdir(parents=True, exist_ok=True)
@@ -185,7 +185,7 @@ def _copy(source: Path, target: Path) -> None:
         shutil.copy2(source, target)
 
 
-def _asked(program: str) -> subprocess.Popen[str] | None:
+def _start_program(program: str) -> subprocess.Popen[str] | None:
     """Start *program* with its output captured. Return None if it cannot be started."""
     try:
         return subprocess.Popen([program], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
@@ -193,14 +193,14 @@ def _asked(program: str) -> subprocess.Popen[str] | None:
         return None
 
 
-def _answer(asked: subprocess.Popen[str] | None) -> str:
+def _program_output(process: subprocess.Popen[str] | None) -> str:
     """Return the output of a started program, or an empty string if it times out."""
-    if asked is None:
+    if process is None:
         return ""
     try:
-        return asked.communicate(timeout=5)[0].strip()
+        return process.communicate(timeout=5)[0].strip()
     except subprocess.TimeoutExpired:
-        asked.kill()
+        process.kill()
         return ""
 
 

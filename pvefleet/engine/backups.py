@@ -8,17 +8,17 @@ from typing import Any
 
 from pvefleet.core.errors import Refused
 from pvefleet.core.node import CommandResult, Node
-from pvefleet.core.remote_files import script
+from pvefleet.core.remote_files import run_script
 from pvefleet.engine import guard
 from pvefleet.engine.lease import Lease
 from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.run_context import RunContext
 
-_SECONDS = 60.0
+_BACKUP_TIMEOUT = 60.0
 _CALL = "import sys\nprint(json.dumps(keep(sys.argv[1], sys.argv[2])))\n"
 
 
-def program() -> str:
+def backup_program() -> str:
     """Return the Python program that makes the backup on a node. Its arguments are the backup's name and reason."""
     # Imported late, because it loads modules that only a node needs, such as sqlite3.
     from pvefleet.engine import backup_on_node
@@ -26,17 +26,17 @@ def program() -> str:
     return getsource(backup_on_node) + _CALL
 
 
-def keep(procedure: Procedure[Any], site: RunContext, mine: Lease, holders: Sequence[Node]) -> None:
+def back_up_nodes(procedure: Procedure[Any], context: RunContext, run_lease: Lease, holders: Sequence[Node]) -> None:
     """Back up the configuration of every node that holds the lease. Raise Refused if a backup fails."""
-    text = guard.backup(program())
+    text = guard.backup_script(backup_program())
 
     def work(node: Node) -> CommandResult:
-        return script(node, text, *mine.arguments(), procedure.name, timeout=_SECONDS)
+        return run_script(node, text, *run_lease.arguments(), procedure.name, timeout=_BACKUP_TIMEOUT)
 
-    for outcome in site.on_nodes(work, holders, _SECONDS):
+    for outcome in context.on_nodes(work, holders, _BACKUP_TIMEOUT):
         result = outcome.value
         if result is None:
-            why = outcome.error.message if outcome.error else f"timed out after {_SECONDS:g} s"
+            why = outcome.error.message if outcome.error else f"timed out after {_BACKUP_TIMEOUT:g} s"
         elif result.exit != 0:
             why = (result.error_text.strip() or result.text.strip()).rpartition("\n")[2]
         else:
@@ -44,7 +44,7 @@ def keep(procedure: Procedure[Any], site: RunContext, mine: Lease, holders: Sequ
         raise Refused(f"cannot back up the configuration of {outcome.node}: {why}", hint="no changes were made")
 
 
-def note(run: str) -> str:
+def location_note(run: str) -> str:
     """Return the note for a run's report that says where its backups are."""
     from pvefleet.engine import backup_on_node
 

@@ -11,8 +11,8 @@ import re
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-from pvefleet.core.remote_files import script
-from pvefleet.engine.guard import LANGUAGE
+from pvefleet.core.remote_files import run_script
+from pvefleet.engine.guard import SET_ENVIRONMENT
 from pvefleet.engine.procedure import Step
 from pvefleet.engine.run_context import RunContext
 
@@ -39,7 +39,7 @@ _LOCKS_BY_COMMAND = {
 
 # Setting the time to 0 is the request to remove an expired lock. Without quorum no lock expires.
 _PROBE = f"""\
-{LANGUAGE}\
+{SET_ENVIRONMENT}\
 timeout 5 sh -c '
 [ "$(stat -c %A /etc/pve/local 2>/dev/null)" != lr-xr-xr-x ] && cd {DIRECTORY} || exit 0
 for lock in $*; do
@@ -64,7 +64,7 @@ class LockWaiter:
     The wait never fails a step. If a lock stays, the native command reports it, or does not need it after all.
     """
 
-    site: RunContext
+    context: RunContext
     _checked_steps: set[str] = field(default_factory=set)
     _unexpired_locks: set[str] = field(default_factory=set)
 
@@ -81,7 +81,7 @@ class LockWaiter:
             return False
         nodes = sorted({command.node for step, _ in needed for command in step.act})
         patterns = sorted({pattern for _, locks in needed for pattern in locks})
-        time = self.site.time
+        time = self.context.time
         deadline, waited = time.monotonic() + _TIMEOUT, False
         while held := self._probe(nodes, patterns):
             remaining = deadline - time.monotonic()
@@ -98,9 +98,9 @@ class LockWaiter:
 
     def _probe(self, nodes: Sequence[str], patterns: Sequence[str]) -> set[str]:
         """Return the locks that are seen to be held, and ask pmxcfs to remove the expired locks."""
-        outcomes = self.site.on_nodes(
-            lambda node: script(node, _PROBE, *patterns, timeout=_PROBE_TIMEOUT).text,
-            [self.site.nodes[name] for name in nodes],
+        outcomes = self.context.on_nodes(
+            lambda node: run_script(node, _PROBE, *patterns, timeout=_PROBE_TIMEOUT).text,
+            [self.context.nodes[name] for name in nodes],
             _PROBE_TIMEOUT,
         )
         return {name for outcome in outcomes for name in (outcome.value or "").split()} - self._unexpired_locks

@@ -48,17 +48,17 @@ def _decode(kind: Any, data: Any, where: str) -> Any:
         return data
     origin = typing.get_origin(kind)
     if origin in (typing.Union, types.UnionType):
-        return _one_of(typing.get_args(kind), data, where)
+        return _decode_union(typing.get_args(kind), data, where)
     if origin in (tuple, frozenset):
-        return _collection(origin, typing.get_args(kind), data, where)
+        return _decode_collection(origin, typing.get_args(kind), data, where)
     if origin is not None and issubclass(origin, Mapping):
-        _want(isinstance(data, dict), where, "an object", data)
+        _require(isinstance(data, dict), where, "an object", data)
         _key, item = typing.get_args(kind)
         return {key: _decode(item, value, f"{where}.{key}") for key, value in data.items()}
     if is_dataclass(kind):
-        return _record(kind, data, where)
+        return _decode_dataclass(kind, data, where)
     if kind is type(None):
-        _want(data is None, where, "null", data)
+        _require(data is None, where, "null", data)
         return None
     if isinstance(kind, type) and issubclass(kind, Enum):
         try:
@@ -67,11 +67,11 @@ def _decode(kind: Any, data: Any, where: str) -> Any:
             raise BadJournal(f"{where}: {data!r} is not a valid {kind.__name__}") from None
     if kind is float and type(data) is int:
         return float(data)
-    _want(type(data) is kind, where, kind.__name__, data)
+    _require(type(data) is kind, where, kind.__name__, data)
     return data
 
 
-def _one_of(kinds: tuple[Any, ...], data: Any, where: str) -> Any:
+def _decode_union(kinds: tuple[Any, ...], data: Any, where: str) -> Any:
     if data is not None and len(others := [kind for kind in kinds if kind is not type(None)]) == 1:
         return _decode(others[0], data, where)
     for kind in kinds:
@@ -82,18 +82,18 @@ def _one_of(kinds: tuple[Any, ...], data: Any, where: str) -> Any:
     raise BadJournal(f"{where}: {data!r} does not match any allowed type")
 
 
-def _collection(origin: type, kinds: tuple[Any, ...], data: Any, where: str) -> Any:
-    _want(isinstance(data, list), where, "a list", data)
+def _decode_collection(origin: type, kinds: tuple[Any, ...], data: Any, where: str) -> Any:
+    _require(isinstance(data, list), where, "a list", data)
     if origin is frozenset or (len(kinds) == 2 and kinds[1] is Ellipsis):
         return origin(_decode(kinds[0], item, f"{where}[{index}]") for index, item in enumerate(data))
-    _want(len(data) == len(kinds), where, f"{len(kinds)} values", data)
+    _require(len(data) == len(kinds), where, f"{len(kinds)} values", data)
     return tuple(
         _decode(kind, item, f"{where}[{index}]") for index, (kind, item) in enumerate(zip(kinds, data, strict=True))
     )
 
 
-def _record(kind: Any, data: Any, where: str) -> Any:
-    _want(isinstance(data, dict), where, "an object", data)
+def _decode_dataclass(kind: Any, data: Any, where: str) -> Any:
+    _require(isinstance(data, dict), where, "an object", data)
     hints = _hints(kind)
     if data.keys() != hints.keys():
         if unknown := sorted(data.keys() - hints.keys()):
@@ -118,6 +118,6 @@ def _required(kind: Any) -> frozenset[str]:
     return frozenset(key for key, name in stored_keys(kind).items() if name in required)
 
 
-def _want(holds: bool, where: str, wanted: str, data: Any) -> None:
+def _require(holds: bool, where: str, wanted: str, data: Any) -> None:
     if not holds:
         raise BadJournal(f"{where}: expected {wanted}, got {data!r}")

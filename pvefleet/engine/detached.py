@@ -58,27 +58,31 @@ done
 """
 
 
-def start(node: str, task: str, argv: Sequence[str], *, seconds: float, typed: str = "", note: str = "") -> Command:
+def start(
+    node: str, task: str, argv: Sequence[str], *, seconds: float, stdin_prompt: str = "", note: str = ""
+) -> Command:
     """Return the command that starts *argv* as a detached task. It refuses if an earlier attempt is still running.
 
-    *task* is the task's name on the node and consists of letters, digits and dashes. *typed* names a secret that the
+    *task* is the task's name on the node and consists of letters, digits and dashes. *stdin_prompt* names a secret that the
     operator enters and that becomes the standard input.
     """
     if any(argument.startswith("$") or "${" in argument or "$$" in argument for argument in argv):
         raise ValueError(f"systemd would change a word of {argv[0]}: it begins with $, or has $$ or ${{")
-    arguments = (task, f"{seconds:.0f}", "yes" if typed else "no", _RUN, *argv)
+    arguments = (task, f"{seconds:.0f}", "yes" if stdin_prompt else "no", _RUN, *argv)
     script_argv = ("/bin/sh", "-c", _START, "pvefleet-start", *arguments)
-    return Command(node, script_argv, _START_SECONDS, note=note or " ".join(argv), may_refuse=True, stdin_prompt=typed)
+    return Command(
+        node, script_argv, _START_SECONDS, note=note or " ".join(argv), may_refuse=True, stdin_prompt=stdin_prompt
+    )
 
 
-def ended(node: str, task: str, *, writable: bool = False) -> Command:
+def watch_task(node: str, task: str, *, writable: bool = False) -> Command:
     """Return a watch command that waits a few seconds for a task to end and, with *writable*, for /etc/pve too."""
     tries = f"{_WATCH_SECONDS / _PAUSE_SECONDS:.0f}"
     argv = ("/bin/sh", "-c", _ENDED, "pvefleet-ended", task, tries, "yes" if writable else "")
     return Command(node, argv, 2 * _WATCH_SECONDS)
 
 
-def queue_ended(node: str) -> Command:
+def watch_queue(node: str) -> Command:
     """Return a watch command that waits a few seconds for all queued commands on a node to end."""
     argv = ("flock", "-w", f"{_WATCH_SECONDS:g}", f"{FOLDER}/{RUNNING}", "true")
     return Command(node, argv, 2 * _WATCH_SECONDS)

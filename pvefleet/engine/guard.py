@@ -15,23 +15,23 @@ from dataclasses import dataclass
 from enum import IntEnum
 from math import inf
 
-from pvefleet.core import failure_words
-from pvefleet.engine import tasks
-from pvefleet.engine.journal import OVER
+from pvefleet.core import failure_reason
+from pvefleet.engine import queued_tasks
+from pvefleet.engine.journal import CLOSED_PATTERN
 from pvefleet.engine.procedure import REFUSED, Command
-from pvefleet.facts.certificates import AUTHORITY
+from pvefleet.facts.certificates import CA_CERTIFICATE
 
-_ENDED = re.compile(r"exit (\d+)")
-_CALM = re.compile(r"([\d.]+) ([\d.]+)")
+_EXIT_LINE = re.compile(r"exit (\d+)")
+_IDLE_TIMES = re.compile(r"([\d.]+) ([\d.]+)")
 BASE = "/var/lib/pvefleet"
-_COARSE = 0.05
+_MTIME_TOLERANCE = 0.05
 """Seconds by which a file's modification time may lag behind the clock."""
-KEPT = 100
+MAX_KEPT_RUNS = 100
 """The number of runs to keep. Open runs are always kept."""
 CLUSTER_LOCK = "/etc/pve/priv/lock/pvefleet"
 
 
-class Guard(IntEnum):
+class GuardStatus(IntEnum):
     """Exit statuses of the guarded scripts. Any other status means that the script itself was killed."""
 
     OK = 0
@@ -47,17 +47,17 @@ class Guard(IntEnum):
     """The journal could not be written, so nothing was run."""
 
 
-LANGUAGE = "export LC_ALL=C.UTF-8 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin\n"
+SET_ENVIRONMENT = "export LC_ALL=C.UTF-8 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin\n"
 _HEAD = f"""\
 set -u
 umask 077
-{LANGUAGE}\
+{SET_ENVIRONMENT}\
 base={BASE} run=$1 epoch=$2
 dir=$base/runs/$run
-unwritable() {{ echo "cannot write to $base"; exit {Guard.DISK}; }}
+unwritable() {{ echo "cannot write to $base"; exit {GuardStatus.DISK}; }}
 [ -d "$base/runs" ] || mkdir -p "$base/runs" || unwritable
 exec 9>>"$base/lock" || unwritable
-flock -w "$3" 9 || {{ echo "another pvefleet command is still running on this node"; exit {Guard.BUSY}; }}
+flock -w "$3" 9 || {{ echo "another pvefleet command is still running on this node"; exit {GuardStatus.BUSY}; }}
 held_run= held_epoch=0 held_by= held_in=
 [ ! -s "$base/lease" ] || IFS='\t' read -r held_run held_epoch held_by held_in <"$base/lease"
 put() {{
@@ -71,11 +71,11 @@ note() {{
 """
 """The start of every guarded script. Unless stated otherwise, the arguments are run, epoch and lock timeout."""
 
-_MINE = f"""\
+_REQUIRE_LEASE = f"""\
 {_HEAD}\
 if [ "$held_run" != "$run" ] || [ "$held_epoch" != "$epoch" ]; then
   echo "the lease is held by ${{held_run:-no run}}${{held_by:+ ($held_by)}}, attempt $held_epoch"
-  exit {Guard.STALE}
+  exit {GuardStatus.STALE}
 fi
 """
 
@@ -83,11 +83,11 @@ _TAKE = f"""\
 {_HEAD}\
 if [ -n "$held_run" ] && [ "$held_run" != "$run" ]; then
   printf '%s\\t%s\\t%s\\t%s\\n' "$held_run" "$held_epoch" "$held_by" "$held_in"
-  exit {Guard.HELD}
+  exit {GuardStatus.HELD}
 fi
 if [ "$held_run" = "$run" ] && [ "$held_epoch" -ge "$epoch" ]; then
   echo "attempt $held_epoch has taken over this run"
-  exit {Guard.STALE}
+  exit {GuardStatus.STALE}
 fi
 # Find the last time a lease was taken or released. Both modify this directory. With no runs, there never was one.
 calm=ever
@@ -100,7 +100,7 @@ put "$base/lease" "$run\t$epoch\t$4${{5:+\t$5}}" || unwritable
 [ ! -e "$dir/pause" ] || rm -f "$dir/pause"
 """
 
-_GIVE_UP = f"""\
+_RELEASE_LOCKS = f"""\
 if [ "$held_run" = "$run" ] && [ "$held_epoch" = "$epoch" ]; then
   rm -f "$base/lease"
   sync "$base"
@@ -126,71 +126,77 @@ else
   if [ -z "$owner" ]; then
     # The owner died between creating the lock and writing its name. pmxcfs removes a lock that is two minutes old.
     timeout 5 touch -d @0 {CLUSTER_LOCK} 2>/dev/null
-    timeout 5 mkdir {CLUSTER_LOCK} 2>/dev/null || exit {Guard.HELD}
+    timeout 5 mkdir {CLUSTER_LOCK} 2>/dev/null || exit {GuardStatus.HELD}
     echo "$run" | timeout 5 tee {CLUSTER_LOCK}/owner >/dev/null || exit 1
   elif [ "$owner" != "$run" ]; then
     # A closed run needs no lock. It may have left this one behind because it had no quorum.
     # Only its last entry counts, because run.undo opens a failed run again.
-    if ! grep -s '"step":""' "$base/runs/$owner/journal" | tail -n 1 | grep -qE {shlex.quote(OVER)}; then
+    if ! grep -s '"step":""' "$base/runs/$owner/journal" | tail -n 1 | grep -qE {shlex.quote(CLOSED_PATTERN)}; then
       echo "$owner"
-      exit {Guard.HELD}
+      exit {GuardStatus.HELD}
     fi
     echo "$run" | timeout 5 tee {CLUSTER_LOCK}/owner >/dev/null || exit 1
     # Another process may be taking over the same lock. The last writer wins.
     sleep 0.3
-    [ "$(timeout 3 cat {CLUSTER_LOCK}/owner 2>/dev/null)" = "$run" ] || exit {Guard.HELD}
+    [ "$(timeout 3 cat {CLUSTER_LOCK}/owner 2>/dev/null)" = "$run" ] || exit {GuardStatus.HELD}
   fi
 fi
 """
 
 
-RELEASE = _HEAD + _GIVE_UP
+RELEASE = _HEAD + _RELEASE_LOCKS
 """Releases the lease and the cluster-wide lock."""
-TAKE_CLUSTER_LOCK = _MINE + _CLUSTER_LOCK
+TAKE_CLUSTER_LOCK = _REQUIRE_LEASE + _CLUSTER_LOCK
 """Takes only the lock in /etc/pve."""
 PAUSE = f'set -u\n[ -d "{BASE}/runs/$1" ] && : >"{BASE}/runs/$1/pause"\n'
 """Asks the run given as the only argument to stop before its next step. Does not wait for any lock."""
 
 
-def take(*, cluster_lock: bool) -> str:
+def take_lease_script(*, cluster_lock: bool) -> str:
     """Return the script that takes the lease. Extra arguments: the owner and, optionally, the cluster's fingerprint."""
     return _TAKE + (_CLUSTER_LOCK if cluster_lock else "") + 'echo "$calm"\n'
 
 
 def lease_idle_seconds(output: str) -> float:
-    """Return the seconds since a lease was last taken or released, from the output of :func:`take`."""
+    """Return the seconds since a lease was last taken or released, from the output of :func:`take_lease_script`."""
     if output.strip() == "ever":
         return inf
-    match = _CALM.fullmatch(output.strip())
-    return max(0.0, float(match[1]) - float(match[2]) - _COARSE) if match else 0.0
+    match = _IDLE_TIMES.fullmatch(output.strip())
+    return max(0.0, float(match[1]) - float(match[2]) - _MTIME_TOLERANCE) if match else 0.0
 
 
-def begin(header: str, first: str) -> str:
+def start_journal_script(header: str, first: str) -> str:
     """Return the script that starts a journal and prunes old runs. Extra argument: a summary for the system log."""
-    return head(header, [first]) + 'logger -t pvefleet -- "$4" 2>/dev/null || true\n' + _prune(OVER)
+    return (
+        write_header_script(header, [first])
+        + 'logger -t pvefleet -- "$4" 2>/dev/null || true\n'
+        + _prune(CLOSED_PATTERN)
+    )
 
 
 def _prune(closed: str) -> str:
     """Return shell code that deletes old closed runs. It starts only a few processes, even for thousands of runs."""
     return f"""\
 [ ! -d {BASE}/runs ] || (
-  cd {BASE}/runs && set -- * && [ $# -gt {KEPT} ] && ls -r | tail -n +{KEPT + 1} | sed 's|$|/journal|' |
+  cd {BASE}/runs && set -- * && [ $# -gt {MAX_KEPT_RUNS} ] && ls -r | tail -n +{MAX_KEPT_RUNS + 1} | sed 's|$|/journal|' |
     xargs -r -d '\\n' grep -lsE {shlex.quote(closed)} -- | sed 's|/journal$||' | xargs -r -d '\\n' rm -rf --
 ) 2>/dev/null || true
 """
 
 
-def head(header: str, lines: Sequence[str] = ()) -> str:
+def write_header_script(header: str, lines: Sequence[str] = ()) -> str:
     """Return the script that writes or replaces a run's header, and appends *lines* to its journal."""
-    return f'{_MINE}put "$dir/header" {shlex.quote(header)} || unwritable\n' + (_note(lines) if lines else "")
+    return f'{_REQUIRE_LEASE}put "$dir/header" {shlex.quote(header)} || unwritable\n' + (
+        _append_lines(lines) if lines else ""
+    )
 
 
-def backup(program: str) -> str:
+def backup_script(program: str) -> str:
     """Return the script that runs the Python backup *program*. Extra argument: the procedure's name."""
-    return f'{_MINE}python3 -ISB - "$run" "$4" <<\'end of program\'\n{program}\nend of program\n'
+    return f'{_REQUIRE_LEASE}python3 -ISB - "$run" "$4" <<\'end of program\'\n{program}\nend of program\n'
 
 
-def append(lines: Sequence[str], *, summary: str = "", over: bool = False, pauses: bool = False) -> str:
+def append_script(lines: Sequence[str], *, summary: str = "", over: bool = False, pauses: bool = False) -> str:
     """Return the script that appends lines to the journal.
 
     It also writes *summary* to the system log, releases the lease if the run is *over*, and with *pauses* keeps queued
@@ -198,16 +204,16 @@ def append(lines: Sequence[str], *, summary: str = "", over: bool = False, pause
     """
     log_command = f"logger -t pvefleet -- {shlex.quote(summary)} 2>/dev/null || true\n" if summary else ""
     pause = ': >"$dir/pause"\n' if pauses else ""
-    return _MINE + _note(lines) + pause + log_command + (_GIVE_UP if over else "")
+    return _REQUIRE_LEASE + _append_lines(lines) + pause + log_command + (_RELEASE_LOCKS if over else "")
 
 
-def _note(lines: Sequence[str]) -> str:
+def _append_lines(lines: Sequence[str]) -> str:
     """Return shell code that appends lines to the journal, and exits if that fails."""
     return f"note {shlex.quote(chr(10).join(lines))} || unwritable\n"
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class StepCommands:
     """The commands of one step on one node, with the journal lines to write before and after them.
 
     A failed command does not stop the next one, because the step's checks decide afterwards. A command that refuses
@@ -219,7 +225,7 @@ class Part:
     result: str
 
 
-def act(parts: Sequence[Part], *, nonce: str, before: Sequence[str] = ()) -> str:
+def commands_script(parts: Sequence[StepCommands], *, nonce: str, before: Sequence[str] = ()) -> str:
     """Return the script that runs the commands of several steps on one node, in order.
 
     The pending journal lines in *before* and then all intents are synced to disk before the first command. Output goes
@@ -227,11 +233,11 @@ def act(parts: Sequence[Part], *, nonce: str, before: Sequence[str] = ()) -> str
     :func:`split_step_output` splits it at *nonce*. The lock is held until the last command has ended, even if the
     script is killed. Queued commands are submitted together, after all other commands have ended.
     """
-    earlier = _note(before) if before else ""
+    earlier = _append_lines(before) if before else ""
     lines = [
-        _MINE,
-        f'[ ! -e "$dir/pause" ] || {{\n{earlier}echo "a pause was requested"\nexit {Guard.PAUSED}\n}}\n',
-        _note([*before, *(part.intent for part in parts)]),
+        _REQUIRE_LEASE,
+        f'[ ! -e "$dir/pause" ] || {{\n{earlier}echo "a pause was requested"\nexit {GuardStatus.PAUSED}\n}}\n',
+        _append_lines([*before, *(part.intent for part in parts)]),
         ': >"$dir/out" || unwritable\nresults=\nset --\n',
     ]
     submissions = []
@@ -240,13 +246,13 @@ def act(parts: Sequence[Part], *, nonce: str, before: Sequence[str] = ()) -> str
         lines.append("declined=\n")
         lines += [_run(command) for command in part.commands if not command.queued]
         if queued:
-            submissions.append(tasks.Begun(number, part.result, queued))
+            submissions.append(queued_tasks.Submission(number, part.result, queued))
             lines.append(f'[ -n "$declined" ] || set -- "$@" {number}\n')
         else:
             lines.append(f'[ -n "$declined" ] || results="$results\n"{shlex.quote(part.result)}\n')
         lines.append(f'printf \'@%s %s %s\\n\' {nonce} {number} "$declined" >>"$dir/out"\n')
     if submissions:
-        lines.append(tasks.begin(submissions, nonce=nonce))
+        lines.append(queued_tasks.submit_script(submissions, nonce=nonce))
     lines += ['[ -z "$results" ] || note "${results#?}"\n', 'cat "$dir/out"\n', "exit 0\n"]
     return "".join(lines)
 
@@ -264,7 +270,7 @@ def _run(command: Command) -> str:
 
 
 def split_step_output(output: str, nonce: str) -> dict[int, tuple[str, bool]]:
-    """Split the output of :func:`act`. Return, by step number, the step's output and whether a command refused.
+    """Split the output of :func:`commands_script`. Return, by step number, the step's output and whether a command refused.
 
     Each command's exit status is on its own line. Steps that the script did not reach are missing.
     """
@@ -279,25 +285,25 @@ def split_step_output(output: str, nonce: str) -> dict[int, tuple[str, bool]]:
     return found
 
 
-def failure(output: str) -> str:
+def first_failure(output: str) -> str:
     """Return the error of the first failed command in one step's output, or an empty string if none failed."""
     printed: list[str] = []
     for line in output.splitlines():
-        exit_line = _ENDED.fullmatch(line)
+        exit_line = _EXIT_LINE.fullmatch(line)
         if exit_line is None:
             printed.append(line)
         elif exit_line[1] == "0":
             printed.clear()
         else:
-            why = failure_words.reason(printed)
+            why = failure_reason.failure_reason(printed)
             return f"{why} (exit status {exit_line[1]})" if why else f"exit status {exit_line[1]}"
     return ""
 
 
 def last_output_line(output: str) -> str:
     """Return the last line that a command printed in one step's output."""
-    lines = [line for line in output.splitlines() if not _ENDED.fullmatch(line)]
-    return failure_words.last_words(lines) or "no output"
+    lines = [line for line in output.splitlines() if not _EXIT_LINE.fullmatch(line)]
+    return failure_reason.last_message(lines) or "no output"
 
 
 _CLUSTER = f"""\
@@ -305,7 +311,7 @@ sum=$(sha256sum /etc/corosync/authkey 2>/dev/null)
 printf '@%s cluster\\n%s:' "$nonce" "${{sum%% *}}"
 # A read of /etc/pve can hang so that the reader cannot be killed. Such a reader is abandoned.
 place=$(mktemp -d /run/pvefleet.XXXXXXXX 2>/dev/null || mktemp -d) && mkfifo "$place/sum" && {{
-  (timeout -k 1 2 sh -c 'sum=$(sha256sum {AUTHORITY}); echo "${{sum%% *}}" >"$1"' sh "$place/sum") \\
+  (timeout -k 1 2 sh -c 'sum=$(sha256sum {CA_CERTIFICATE}); echo "${{sum%% *}}" >"$1"' sh "$place/sum") \\
     >/dev/null 2>&1 </dev/null &
   timeout 1 cat "$place/sum"
   rm -rf "$place"
@@ -315,7 +321,7 @@ printf '\\n'
 """Prints the fingerprint of the node's cluster."""
 
 
-def runs(closed: str = "") -> str:
+def list_runs_script(closed: str = "") -> str:
     """Return the script that prints a node's lease, run headers, journals and cluster fingerprint.
 
     Its arguments are a nonce that frames the output and, optionally, one run id. If *closed* is given, the script first
@@ -323,7 +329,7 @@ def runs(closed: str = "") -> str:
     """
     return f"""\
 set -u
-{LANGUAGE}\
+{SET_ENVIRONMENT}\
 nonce=$1 only=${{2:-*}}
 {_CLUSTER}\
 [ ! -s {BASE}/lease ] || {{ printf '@%s lease\\n' "$nonce"; cat {BASE}/lease; }}
@@ -337,7 +343,7 @@ printf '@%s end\\n' "$nonce"
 """
 
 
-def seconds(commands: Sequence[Command]) -> float:
-    """Return the maximum duration of the script from :func:`act`, in seconds."""
+def script_timeout(commands: Sequence[Command]) -> float:
+    """Return the maximum duration of the script from :func:`commands_script`, in seconds."""
     queued = max((command.timeout + 6 for command in commands if command.queued), default=0.0)
     return sum(command.timeout + 6 for command in commands if not command.queued) + queued + 15

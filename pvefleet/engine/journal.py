@@ -10,9 +10,9 @@ from functools import lru_cache
 from typing import Any
 
 from pvefleet.cluster.run import CLOSED, RunState, TakenRisk
-from pvefleet.core.fingerprint import UNSAID, ClusterFingerprint
+from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterFingerprint
 from pvefleet.engine.codec import BadJournal, decode, encode
-from pvefleet.engine.drive import ENDED, History, Phase
+from pvefleet.engine.state_machine import COMPLETED_PHASES, History, Phase
 
 FORMAT = 2
 """Increase this if different versions of pvefleet could misread each other's journals. Older formats stay readable."""
@@ -45,7 +45,7 @@ class Header:
     started: str
     accepted: tuple[TakenRisk, ...] = ()
     confirmed: str = ""
-    fingerprint: ClusterFingerprint = UNSAID
+    fingerprint: ClusterFingerprint = UNKNOWN_FINGERPRINT
 
     @property
     def line(self) -> str:
@@ -111,7 +111,7 @@ TAKEN = "taken"
 RUNBOOK = "runbook.run"
 """The procedure name in the header of a runbook run."""
 
-OVER = rf'"step":"","phase":"({"|".join(sorted(CLOSED))})"'
+CLOSED_PATTERN = rf'"step":"","phase":"({"|".join(sorted(CLOSED))})"'
 """An extended regular expression for the journal line that closes a run."""
 
 
@@ -148,7 +148,7 @@ def _entry(line: str) -> Entry:
     return decode(Entry, _json(line))
 
 
-def forget() -> None:
+def clear_cache() -> None:
     """Clear the cache of parsed lines, so that the next read behaves as in a new process."""
     _entry.cache_clear()
 
@@ -159,7 +159,7 @@ def merge(copies: Iterable[tuple[Entry, ...]]) -> tuple[Entry, ...]:
     return tuple(sorted(known.values(), key=lambda entry: (entry.epoch, entry.number, entry.phase == Phase.RESULT)))
 
 
-def history(entries: Iterable[Entry]) -> History:
+def step_history(entries: Iterable[Entry]) -> History:
     """Return which steps have begun, acted and ended, according to the entries.
 
     A refusal or pause cancels a preceding intent of the same epoch, because the node has run nothing. Only the nodes
@@ -173,13 +173,13 @@ def history(entries: Iterable[Entry]) -> History:
             ended.discard(entry.step)
         elif entry.phase in (Phase.REFUSED, Phase.PAUSED):
             intents.get(entry.step, set()).discard(entry.epoch)
-        if entry.phase in ENDED:
+        if entry.phase in COMPLETED_PHASES:
             ended.add(entry.step)
     acted = frozenset(step for step, epochs in intents.items() if epochs)
     return History(acted - ended, acted, frozenset(ended))
 
 
-def state(entries: Iterable[Entry]) -> RunState:
+def run_state(entries: Iterable[Entry]) -> RunState:
     """Return the state of the run, according to the last entry about the run itself."""
     about_run = [entry.phase for entry in entries if not entry.step]
     return RunState(about_run[-1]) if about_run and about_run[-1] != TAKEN else RunState.RUNNING

@@ -10,16 +10,23 @@ from dataclasses import dataclass
 from math import inf
 
 from pvefleet.core.errors import NodeError, NodeUnfit, NotNow
-from pvefleet.core.fingerprint import UNSAID, ClusterFingerprint, Judgement, Whose, judge, read_fingerprint
+from pvefleet.core.fingerprint import (
+    UNKNOWN_FINGERPRINT,
+    ClusterComparison,
+    ClusterFingerprint,
+    ClusterMatch,
+    compare_with_cluster,
+    read_fingerprint,
+)
 from pvefleet.core.node import CommandResult, Node, Outcome
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.remote_files import script
+from pvefleet.core.remote_files import run_script
 from pvefleet.engine import guard
-from pvefleet.engine.guard import Guard
+from pvefleet.engine.guard import GuardStatus
 from pvefleet.engine.run_context import OnNodes
 
-_SECONDS = 10.0
-WAIT = 20
+_TIMEOUT = 10.0
+LOCK_TIMEOUT = 20
 """Seconds to wait for a command that is still running on a node before the lease is refused."""
 
 
@@ -30,22 +37,22 @@ class Lease:
     run: str
     epoch: int
     owner: str
-    cluster: ClusterFingerprint = UNSAID
+    cluster: ClusterFingerprint = UNKNOWN_FINGERPRINT
 
-    def arguments(self, wait: int = WAIT) -> tuple[str, str, str]:
+    def arguments(self, wait: int = LOCK_TIMEOUT) -> tuple[str, str, str]:
         """Return the first three arguments of every guarded script."""
         return self.run, str(self.epoch), str(wait)
 
 
 @dataclass(frozen=True, slots=True)
-class Taken:
-    """The result of taking a lease. No other lease was held or released in the preceding *calm* seconds."""
+class AcquiredLease:
+    """The result of taking a lease. No other lease was held or released in the preceding *idle_seconds* seconds."""
 
     notes: tuple[str, ...]
-    calm: float
+    idle_seconds: float
 
 
-def take(lease: Lease, nodes: Sequence[Node], on_nodes: OnNodes, *, quorate: Sequence[str]) -> Taken:
+def take(lease: Lease, nodes: Sequence[Node], on_nodes: OnNodes, *, quorate: Sequence[str]) -> AcquiredLease:
     """Take the lease on *nodes*, and the lock in /etc/pve through the first *quorate* node. Raise Refused if not."""
     attempted: list[Node] = []
     idle_seconds = inf
@@ -55,27 +62,27 @@ def take(lease: Lease, nodes: Sequence[Node], on_nodes: OnNodes, *, quorate: Seq
     first_takes_lock = quorate_nodes[:1] == ordered[:1]
 
     def ask(node: Node) -> CommandResult:
-        text = guard.take(cluster_lock=first_takes_lock and node is ordered[0])
+        text = guard.take_lease_script(cluster_lock=first_takes_lock and node is ordered[0])
         arguments = (*lease.arguments(), lease.owner, lease.cluster.text if lease.cluster.known else "")
-        return script(node, text, *arguments, timeout=WAIT + 2 * _SECONDS)
+        return run_script(node, text, *arguments, timeout=LOCK_TIMEOUT + 2 * _TIMEOUT)
 
     try:
         for group in (ordered[:1], ordered[1:]):
             attempted += group
-            for node, outcome in zip(group, on_nodes(ask, group, WAIT + 2 * _SECONDS), strict=True):
-                idle_seconds = min(idle_seconds, _calm(lease, node, outcome))
+            for node, outcome in zip(group, on_nodes(ask, group, LOCK_TIMEOUT + 2 * _TIMEOUT), strict=True):
+                idle_seconds = min(idle_seconds, _idle_seconds(lease, node, outcome))
         if not quorate_nodes:
             note = "no node is quorate, so this run took no lock in /etc/pve; only per-node leases block other changes"
-            return Taken((note,), idle_seconds)
+            return AcquiredLease((note,), idle_seconds)
         if not first_takes_lock:
             _take_cluster_lock(lease, quorate_nodes[0])
     except BaseException:
         release(lease, attempted, on_nodes)
         raise
-    return Taken((), idle_seconds)
+    return AcquiredLease((), idle_seconds)
 
 
-def _calm(lease: Lease, node: Node, outcome: Outcome[CommandResult]) -> float:
+def _idle_seconds(lease: Lease, node: Node, outcome: Outcome[CommandResult]) -> float:
     """Return the seconds for which the node had no lease before. Raise Refused if the lease was not taken."""
     result = outcome.value
     if result is None:
@@ -84,28 +91,34 @@ def _calm(lease: Lease, node: Node, outcome: Outcome[CommandResult]) -> float:
         raise NodeUnfit(
             node.name, f"cannot acquire the run lease on {node.name}: {why}", hint=error.hint if error else ""
         )
-    if result.exit == Guard.HELD:
+    if result.exit == GuardStatus.HELD:
         run, _epoch, owner, cluster = [*result.text.rstrip("\n").split("\t"), "", "", ""][:4]
-        judgement = judge(read_fingerprint(cluster), {node.name: lease.cluster}, [node.name])
-        raise _brought(node, run, owner, judgement) if judgement.whose is Whose.ANOTHER else _held(node, run, owner)
-    if result.exit != Guard.OK:
-        raise NodeUnfit(node.name, f"cannot acquire the run lease on {node.name}: {_said(result)}")
+        judgement = compare_with_cluster(read_fingerprint(cluster), {node.name: lease.cluster}, [node.name])
+        raise (
+            _foreign_lease_error(node, run, owner, judgement)
+            if judgement.match is ClusterMatch.ANOTHER
+            else _held_error(node, run, owner)
+        )
+    if result.exit != GuardStatus.OK:
+        raise NodeUnfit(node.name, f"cannot acquire the run lease on {node.name}: {_last_line(result)}")
     return guard.lease_idle_seconds(result.text)
 
 
 def _take_cluster_lock(lease: Lease, node: Node) -> None:
     try:
-        result = script(node, guard.TAKE_CLUSTER_LOCK, *lease.arguments(), timeout=WAIT + 2 * _SECONDS)
+        result = run_script(node, guard.TAKE_CLUSTER_LOCK, *lease.arguments(), timeout=LOCK_TIMEOUT + 2 * _TIMEOUT)
     except NodeError as error:
         why = f"cannot acquire the cluster-wide lock in /etc/pve on {node.name}: {error.message}"
         raise NodeUnfit(node.name, why, hint=error.hint) from error
-    if result.exit == Guard.HELD:
-        raise _held(node, result.text.strip(), "")
-    if result.exit != Guard.OK:
-        raise NodeUnfit(node.name, f"cannot acquire the cluster-wide lock in /etc/pve on {node.name}: {_said(result)}")
+    if result.exit == GuardStatus.HELD:
+        raise _held_error(node, result.text.strip(), "")
+    if result.exit != GuardStatus.OK:
+        raise NodeUnfit(
+            node.name, f"cannot acquire the cluster-wide lock in /etc/pve on {node.name}: {_last_line(result)}"
+        )
 
 
-def _held(node: Node, run: str, owner: str) -> NotNow:
+def _held_error(node: Node, run: str, owner: str) -> NotNow:
     if not run:
         return NotNow(f"another change is locking the cluster right now (reported by {node.name})", hint="try again")
     return NotNow(
@@ -115,11 +128,11 @@ def _held(node: Node, run: str, owner: str) -> NotNow:
     )
 
 
-def _brought(node: Node, run: str, owner: str, whose: Judgement) -> NodeUnfit:
+def _foreign_lease_error(node: Node, run: str, owner: str, judgement: ClusterComparison) -> NodeUnfit:
     return NodeUnfit(
         node.name,
         f"{node.name} holds the lease of run {run}{f' of {owner}' if owner else ''}, which is from another cluster: "
-        f"{whose.why}",
+        f"{judgement.reason}",
         hint=f"release the lease (this changes nothing else): {PROGRAM} run.clean --run {run}",
     )
 
@@ -128,10 +141,12 @@ def release(lease: Lease, nodes: Sequence[Node], on_nodes: OnNodes) -> tuple[str
     """Release the lease on *nodes*, and return the nodes where that failed. ``run.clean`` can release it later."""
 
     def give_up(node: Node) -> bool:
-        return script(node, guard.RELEASE, *lease.arguments(), timeout=WAIT + _SECONDS).exit == Guard.OK
+        return (
+            run_script(node, guard.RELEASE, *lease.arguments(), timeout=LOCK_TIMEOUT + _TIMEOUT).exit == GuardStatus.OK
+        )
 
-    return tuple(outcome.node for outcome in on_nodes(give_up, nodes, WAIT + _SECONDS) if not outcome.value)
+    return tuple(outcome.node for outcome in on_nodes(give_up, nodes, LOCK_TIMEOUT + _TIMEOUT) if not outcome.value)
 
 
-def _said(result: CommandResult) -> str:
+def _last_line(result: CommandResult) -> str:
     return (result.text.strip() or result.error_text.strip() or f"exit status {result.exit}").splitlines()[-1]

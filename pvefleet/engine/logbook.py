@@ -12,46 +12,46 @@ from dataclasses import dataclass, field
 
 from pvefleet.core.errors import NodeError, Refused
 from pvefleet.core.node import CommandResult, Node
-from pvefleet.core.remote_files import script
-from pvefleet.engine import copies
-from pvefleet.engine.guard import BASE, LANGUAGE, Guard
+from pvefleet.core.remote_files import run_script
+from pvefleet.engine import journal_copies
+from pvefleet.engine.guard import BASE, SET_ENVIRONMENT, GuardStatus
 from pvefleet.engine.journal import Entry, Header
-from pvefleet.engine.lease import WAIT
+from pvefleet.engine.lease import LOCK_TIMEOUT
 from pvefleet.engine.run_context import RunContext
-from pvefleet.engine.step_execution import superseded
+from pvefleet.engine.step_execution import superseded_error
 
-_SECONDS = 10.0
+_WRITE_TIMEOUT = 10.0
 _WRITE = f"""\
 set -u
 umask 077
-{LANGUAGE}\
+{SET_ENVIRONMENT}\
 dir={BASE}/runs/$1 epoch=$2
-mkdir -p "$dir" || exit {Guard.DISK}
+mkdir -p "$dir" || exit {GuardStatus.DISK}
 newest=$(sed -n 's/^{{"epoch":\\([0-9]*\\),.*/\\1/p' "$dir/journal" 2>/dev/null | sort -n | tail -n 1)
-[ "${{newest:-0}}" -le "$epoch" ] || {{ echo "attempt $newest has taken over this run"; exit {Guard.STALE}; }}
+[ "${{newest:-0}}" -le "$epoch" ] || {{ echo "attempt $newest has taken over this run"; exit {GuardStatus.STALE}; }}
 [ "${{newest:-0}}" = "$epoch" ] || rm -f "$dir/pause"
 [ -z "$header" ] || {{ printf '%s\\n' "$header" >"$dir/header.new" && mv -T "$dir/header.new" "$dir/header"; }} ||
-  exit {Guard.DISK}
+  exit {GuardStatus.DISK}
 # A reinstalled node has lost the header.
-[ -s "$dir/header" ] || exit {Guard.HELD}
-[ -z "$lines" ] || {{ printf '\\n%s\\n' "$lines" >>"$dir/journal" && sync "$dir"/*; }} || exit {Guard.DISK}
-[ ! -e "$dir/pause" ] || exit {Guard.PAUSED}
+[ -s "$dir/header" ] || exit {GuardStatus.HELD}
+[ -z "$lines" ] || {{ printf '\\n%s\\n' "$lines" >>"$dir/journal" && sync "$dir"/*; }} || exit {GuardStatus.DISK}
+[ ! -e "$dir/pause" ] || exit {GuardStatus.PAUSED}
 """
 # Output and exit status are stored in /run, because the disk may be full and the connection may drop. A command that
 # has succeeded is not run again.
 _RUN = f"""\
 set -u
-{LANGUAGE}\
+{SET_ENVIRONMENT}\
 kept=/run/pvefleet-$1 seconds=$2
-mkdir -p -m 700 "${{kept%/*}}" || exit {Guard.DISK}
+mkdir -p -m 700 "${{kept%/*}}" || exit {GuardStatus.DISK}
 lock={BASE}/lock
 (umask 077; : >>"$lock") 2>/dev/null || lock=${{kept%/*}}/lock
 exec 9>>"$lock"
-flock -w {WAIT} 9 || {{ echo "another pvefleet command is still running on this node"; exit {Guard.BUSY}; }}
+flock -w {LOCK_TIMEOUT} 9 || {{ echo "another pvefleet command is still running on this node"; exit {GuardStatus.BUSY}; }}
 if [ -s {BASE}/lease ]; then
   read -r run _ <{BASE}/lease
   echo "another change has locked the cluster: run $run"
-  exit {Guard.HELD}
+  exit {GuardStatus.HELD}
 fi
 [ "$(cat "$kept.exit" 2>/dev/null)" = 0 ] ||
   (timeout -k 5 "$seconds" /bin/sh -c "$line" </dev/null >"$kept.out" 2>&1 9>&-; echo $? >"$kept.exit")
@@ -66,60 +66,62 @@ class Logbook:
 
     Attributes:
         entries: all journal entries, starting with those of earlier attempts.
-        silent: unresponsive nodes, which are skipped until they respond again.
-        pause_asked: whether a node has reported that a pause was requested.
+        unresponsive: unresponsive nodes, which are skipped until they respond again.
+        pause_requested: whether a node has reported that a pause was requested.
     """
 
-    site: RunContext
+    context: RunContext
     header: Header
     epoch: int
     entries: list[Entry]
-    silent: set[str]
-    pause_asked: bool = False
-    _held: dict[str, int] = field(default_factory=dict)
+    unresponsive: set[str]
+    pause_requested: bool = False
+    _entry_counts: dict[str, int] = field(default_factory=dict)
     """The number of entries that each node has."""
 
     @property
     def held_by(self) -> tuple[str, ...]:
         """The nodes that have the complete journal."""
-        return tuple(self._held)
+        return tuple(self._entry_counts)
 
     def note(self, step: str, phase: str, why: str = "") -> Entry:
         """Write an entry to all copies. Raise Superseded if another process has taken over the run."""
         number = sum(entry.epoch == self.epoch for entry in self.entries) + 1
-        entry = Entry(self.epoch, number, self.site.time.timestamp(), step, phase, why)
+        entry = Entry(self.epoch, number, self.context.time.timestamp(), step, phase, why)
         self.entries.append(entry)
-        self._spread()
+        self._write_to_nodes()
         try:
             if number == 1:
-                copies.keep_header(self.site.folder, self.header)
-            copies.keep(self.site.folder, self.header.id, self.entries if number == 1 else [entry])
+                journal_copies.write_header(self.context.runs_dir, self.header)
+            journal_copies.append_entries(
+                self.context.runs_dir, self.header.id, self.entries if number == 1 else [entry]
+            )
         except OSError as error:
-            if not self._held:
+            if not self._entry_counts:
                 raise Refused(
-                    f"cannot write the run journal on any node or to {self.site.folder}: {error.strerror or error}",
+                    f"cannot write the run journal on any node or to {self.context.runs_dir}: {error.strerror or error}",
                     hint="set PVEFLEET_STATE to a writable directory",
                 ) from error
         return entry
 
-    def _spread(self) -> None:
-        nodes = [node for name, node in self.site.nodes.items() if name not in self.silent]
-        for outcome in self.site.on_nodes(self._write, nodes, _SECONDS):
+    def _write_to_nodes(self) -> None:
+        nodes = [node for name, node in self.context.nodes.items() if name not in self.unresponsive]
+        for outcome in self.context.on_nodes(self._write, nodes, _WRITE_TIMEOUT):
             name, result = outcome.node, outcome.value
-            if result is not None and result.exit == Guard.STALE:
-                raise superseded(name, result.text)
-            if result is not None and result.exit in (Guard.OK, Guard.PAUSED):
-                self._held[name] = len(self.entries)
-                self.pause_asked |= result.exit == Guard.PAUSED
+            if result is not None and result.exit == GuardStatus.STALE:
+                raise superseded_error(name, result.text)
+            if result is not None and result.exit in (GuardStatus.OK, GuardStatus.PAUSED):
+                self._entry_counts[name] = len(self.entries)
+                self.pause_requested |= result.exit == GuardStatus.PAUSED
             else:
-                self._held.pop(name, None)
-                self.silent |= {name} if result is None else set()
+                self._entry_counts.pop(name, None)
+                self.unresponsive |= {name} if result is None else set()
 
     def _write(self, node: Node) -> CommandResult:
-        lines = "\n".join(entry.line for entry in self.entries[self._held.get(node.name, 0) :])
-        header = "" if node.name in self._held else self.header.line
+        lines = "\n".join(entry.line for entry in self.entries[self._entry_counts.get(node.name, 0) :])
+        header = "" if node.name in self._entry_counts else self.header.line
         text = f"header={shlex.quote(header)} lines={shlex.quote(lines)}\n{_WRITE}"
-        return script(node, text, self.header.id, str(self.epoch), timeout=_SECONDS)
+        return run_script(node, text, self.header.id, str(self.epoch), timeout=_WRITE_TIMEOUT)
 
     def run(self, node: str, line: str, *, name: str, seconds: float) -> tuple[int, Sequence[str]]:
         """Run a shell command on a node unless a change holds the lease. Return its exit status and last output lines.
@@ -132,11 +134,13 @@ class Logbook:
             NodeError: the node was not reached, or the outcome is unknown.
         """
         text = f"line={shlex.quote(line)}\n{_RUN}"
-        target = self.site.nodes[node]
-        result = script(target, text, f"{self.header.id}/{name}", f"{seconds:g}", timeout=seconds + WAIT + _SECONDS)
-        self.silent.discard(node)
+        target = self.context.nodes[node]
+        result = run_script(
+            target, text, f"{self.header.id}/{name}", f"{seconds:g}", timeout=seconds + LOCK_TIMEOUT + _WRITE_TIMEOUT
+        )
+        self.unresponsive.discard(node)
         status, *output = result.text.splitlines() or [""]
-        if result.exit in (Guard.BUSY, Guard.HELD, Guard.DISK):
+        if result.exit in (GuardStatus.BUSY, GuardStatus.HELD, GuardStatus.DISK):
             raise Refused(f"{node}: {status or 'cannot write to /run'}")
         if not status.isdecimal():
             raise NodeError(node, f"{node} did not report the exit status of the command")

@@ -9,20 +9,20 @@ from typing import Any
 
 from pvefleet.cluster import identity
 from pvefleet.cluster.run import PlannedStep, PlanReport
-from pvefleet.cluster.unread_sources import plan_findings
+from pvefleet.cluster.unread_sources import plan_timeout_findings
 from pvefleet.cluster.verdict import Verdict, first_unmet
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.acceptance import Accept, require_fit, weigh
-from pvefleet.engine.observations import Looks
+from pvefleet.engine.acceptance import Accept, assess_risks, require_valid_accepts
+from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, SafetyCritical, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD
 
-_PATIENCE = 4.0
+_RETRY_TIMEOUT = 4.0
 """Seconds for which planning retries a transient refusal. A link that missed one ping has recovered by then."""
-_PAUSE = 0.5
+_RETRY_DELAY = 0.5
 _UNREAD = (REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD)
 
 
@@ -33,7 +33,7 @@ class Planned:
     Attributes:
         procedure: the procedure, including the accepted risks.
         premise: None if the premise could not be determined. There are no lanes in that case.
-        passing: whether the plan is refused only for reasons that may clear by themselves.
+        refusal_is_transient: whether the plan is refused only for reasons that may clear by themselves.
     """
 
     procedure: Procedure[Any]
@@ -41,10 +41,10 @@ class Planned:
     premise: Any
     lanes: tuple[Lane, ...]
     report: PlanReport
-    passing: bool = False
+    refusal_is_transient: bool = False
 
 
-def about(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept]) -> tuple[Accept, ...]:
+def accepts_for(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept]) -> tuple[Accept, ...]:
     """Return the *accepts* that match a finding of *procedure*, for a command that makes several changes."""
     findings = _findings(procedure, facts)
     return tuple(accept for accept in accepts if any(accept.covers(finding) for finding in findings))
@@ -53,7 +53,7 @@ def about(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Acce
 def _findings(procedure: Procedure[Any], facts: ClusterFacts) -> tuple[Finding, ...]:
     """Return the procedure's findings, with the timeouts that block it before them and other timeouts after them."""
     for_safety = [path for path in procedure.depends_on if isinstance(path, SafetyCritical)]
-    unread = partial(plan_findings, facts, required=procedure.depends_on, for_safety=for_safety)
+    unread = partial(plan_timeout_findings, facts, required=procedure.depends_on, for_safety=for_safety)
     try:
         own_findings = tuple(procedure.findings(facts))
     except (Refused, UsageError) as error:
@@ -68,30 +68,32 @@ def _findings(procedure: Procedure[Any], facts: ClusterFacts) -> tuple[Finding, 
     return (*blocking_findings, *own_findings, *(finding for finding in found if finding.code not in _UNREAD))
 
 
-def plan_calmly(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept], looks: Looks) -> Planned:
+def plan_with_retry(
+    procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept], poller: Poller
+) -> Planned:
     """Plan from *facts*. While the plan is refused only for transient reasons, poll and retry for a few seconds."""
-    time = looks.site.time
-    end = time.monotonic() + _PATIENCE
+    time = poller.context.time
+    end = time.monotonic() + _RETRY_TIMEOUT
     planned = plan(procedure, facts, accepts)
-    while planned.passing and time.monotonic() < end:
-        time.pause(_PAUSE)
-        planned = plan(procedure, looks.new(procedure.reads), accepts)
+    while planned.refusal_is_transient and time.monotonic() < end:
+        time.pause(_RETRY_DELAY)
+        planned = plan(procedure, poller.poll(procedure.reads), accepts)
     return planned
 
 
 def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accept]) -> Planned:
     """Return the plan of *procedure* for *facts*. Raise UsageError for an invalid ``--accept``."""
     findings = (*identity.identity_findings(facts), *_findings(procedure, facts))
-    risks = weigh(findings, accepts, always=identity.CODES)
-    require_fit(risks)
+    risks = assess_risks(findings, accepts, always=identity.IDENTITY_CODES)
+    require_valid_accepts(risks)
     # A per-guest finding excludes only that guest.
     refusals = [
         f"{finding.code}:{finding.subject}"
-        for finding in risks.refusing
+        for finding in risks.blocking
         if finding.code not in procedure.per_guest_codes
     ]
     if hasattr(procedure, "accepted"):
-        keys = tuple(sorted(f"{risk.code}:{risk.subject}" for risk in risks.taken))
+        keys = tuple(sorted(f"{risk.code}:{risk.subject}" for risk in risks.accepted))
         procedure = replace(procedure, accepted=keys)  # type: ignore[type-var]
     premise: Any = None
     lanes: tuple[Lane, ...] = ()
@@ -108,9 +110,9 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         refusals.append(refused.message)
         suggestion = suggestion or refused.hint
     # A source that timed out once may answer on the next poll.
-    transient = any(finding.code in _UNREAD for finding in risks.refusing)
+    transient = any(finding.code in _UNREAD for finding in risks.blocking)
     if not refusals:
-        blocked = _first_gates(lanes, facts)
+        blocked = _blocked_first_steps(lanes, facts)
         # If the lanes are independent, a lane that cannot start does not block the others.
         if blocked and (procedure.stops_all or len(blocked) >= sum(not lane.final for lane in lanes)):
             refusals = [f"{step.id}: {verdict.why}" for step, verdict in blocked]
@@ -123,12 +125,12 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         procedure=procedure.name,
         steps=steps,
         findings=findings,
-        accepted=risks.taken,
+        accepted=risks.accepted,
         refusals=tuple(refusals),
         confirmation=procedure.confirmation_text(premise),
         diff=() if premise is None else procedure.diff(premise),
         guests=procedure.guest_moves(facts),
-        summary=procedure.summary if premise is None else procedure.summary_of(premise),
+        summary=procedure.summary if premise is None else procedure.detailed_summary(premise),
         idle="" if steps or refusals else idle_reason,
         next_command=(suggestion or procedure.status_command) if refusals else "" if steps else procedure.next_command,
         impact=procedure.impact(premise, facts) if steps and not refusals else (),
@@ -148,7 +150,7 @@ def planned_steps(lanes: Sequence[Lane], facts: ClusterFacts) -> tuple[PlannedSt
     )
 
 
-def _first_gates(lanes: Sequence[Lane], facts: ClusterFacts) -> list[tuple[Step, Verdict]]:
+def _blocked_first_steps(lanes: Sequence[Lane], facts: ClusterFacts) -> list[tuple[Step, Verdict]]:
     """Return each lane's first pending step, with the verdict, if its gate fails and will not be waited for."""
     blocked = []
     for lane in lanes:

@@ -189,13 +189,13 @@ class Lane:
 
     Attributes:
         uses: resources that the lane occupies while it runs. It starts when all of them have a free slot.
-        ahead: the lane's commands wait in queues on the nodes, so the engine can poll less often.
+        queued: the lane's commands wait in queues on the nodes, so the engine can poll less often.
         final: start only after all other lanes have ended, and only if none of them has stopped.
     """
 
     steps: tuple[Step, ...]
     uses: tuple[Use, ...] = ()
-    ahead: bool = False
+    queued: bool = False
     final: bool = False
 
 
@@ -239,7 +239,7 @@ class Procedure(ABC, Generic[P]):
     keeps_backup: ClassVar[bool] = False
     """Whether every node backs up its configuration before the first step."""
 
-    members_alone: ClassVar[bool] = False
+    members_only: ClassVar[bool] = False
     """Whether to ignore nodes that hosts.toml lists but that have not joined the cluster yet."""
 
     per_guest_codes: ClassVar[frozenset[str]] = frozenset()
@@ -265,7 +265,7 @@ class Procedure(ABC, Generic[P]):
     def lanes(self, premise: P) -> Iterator[Lane]:
         """Yield the lanes. They must depend only on the options and *premise*, so that any host can rebuild them."""
 
-    def summary_of(self, premise: P) -> str:  # noqa: ARG002
+    def detailed_summary(self, premise: P) -> str:  # noqa: ARG002
         """Return :attr:`summary` with details from the premise: ``restart corosync on 3 nodes``."""
         return self.summary
 
@@ -314,7 +314,7 @@ class Procedure(ABC, Generic[P]):
         """Return what the operator needs to know or do after the change has been made."""
         return ()
 
-    def measured(self, premise: P, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:  # noqa: ARG002
+    def measure_result(self, premise: P, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:  # noqa: ARG002
         """Poll once more with *observe* after a successful run, and return notes on the result."""
         return ()
 

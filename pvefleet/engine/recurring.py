@@ -13,10 +13,10 @@ class RecurringProcedure(Procedure[P]):
 
     __slots__ = ()
 
-    told_once: ClassVar[frozenset[str]]
+    report_once_codes: ClassVar[frozenset[str]]
     """Codes of findings that an unattended run reports only when they are new."""
 
     @property
     @abstractmethod
-    def repeated_as(self) -> str:
+    def schedule_name(self) -> str:
         """The name of the schedule, such as ``daily``, or empty. Each schedule remembers its own findings."""

@@ -39,7 +39,7 @@ class Clock(Protocol):
         """Return a random string that will not occur in a file by chance."""
 
 
-def _nothing_typed(name: str) -> bytes:
+def _no_secret(name: str) -> bytes:
     raise ValueError(f"nobody was asked for {name}")
 
 
@@ -49,10 +49,10 @@ class RunContext:
 
     Attributes:
         observe: polls the cluster for the given sections.
-        folder: the local directory that holds the run journals.
+        runs_dir: the local directory that holds the run journals.
         owner: the operator, as ``user@host``.
-        tell: receives every progress event.
-        typed: returns the secret that the operator has entered under the given name.
+        on_event: receives every progress event.
+        read_secret: returns the secret that the operator has entered under the given name.
     """
 
     cluster: str
@@ -60,8 +60,8 @@ class RunContext:
     observe: Callable[[Reads], ClusterFacts]
     on_nodes: OnNodes
     time: Clock
-    folder: Path
+    runs_dir: Path
     owner: str
-    tell: Callable[[RunEvent], None]
-    typed: Callable[[str], bytes] = _nothing_typed
+    on_event: Callable[[RunEvent], None]
+    read_secret: Callable[[str], bytes] = _no_secret
     poll_seconds: float = POLL_SECONDS

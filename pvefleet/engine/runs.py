@@ -11,39 +11,39 @@ from typing import Any
 from pvefleet.cluster.identity import identity_findings
 from pvefleet.cluster.run import CLOSED, RunEvent, RunReport, RunState
 from pvefleet.core.errors import Interrupted, NodeError, NotNow, Refused, Superseded
-from pvefleet.core.fingerprint import Whose, judge
+from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.remote_files import script
-from pvefleet.engine import backups, copies, guard, lease
+from pvefleet.core.remote_files import run_script
+from pvefleet.engine import backups, guard, journal_copies, lease
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.codec import decode, encode
-from pvefleet.engine.copies import KnownRun
-from pvefleet.engine.drive import History, Phase, Stopped
-from pvefleet.engine.guard import Guard
-from pvefleet.engine.journal import FORMAT, TAKEN, Entry, Header, history, taken_by
+from pvefleet.engine.guard import GuardStatus
+from pvefleet.engine.journal import FORMAT, TAKEN, Entry, Header, step_history, taken_by
+from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.lease import Lease
-from pvefleet.engine.observations import Looks
-from pvefleet.engine.planning import Planned, plan_calmly
+from pvefleet.engine.planning import Planned, plan_with_retry
+from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.engine.run_context import RunContext
+from pvefleet.engine.run_report import build_run_report, first_titles, leaves_nothing, premise_of, unreverted_settings
 from pvefleet.engine.scheduler import Scheduler
-from pvefleet.engine.shown import first_titles, leaves_nothing, left_behind, premise_of, report_of
+from pvefleet.engine.state_machine import History, Phase, Stopped
 from pvefleet.facts.cluster_facts import ClusterFacts
 
-_SECONDS = 10.0
+_WRITE_TIMEOUT = 10.0
 _STATES = {Phase.STUCK: RunState.STUCK, Phase.REFUSED: RunState.STOPPED, Phase.PAUSED: RunState.PAUSED}
 """The state of a run by the phase in which a lane stopped, worst first."""
-_ATTEMPTS = {RunState.UNDONE: "undo: ", RunState.CLEANED: "abort: "}
+_SUMMARY_PREFIXES = {RunState.UNDONE: "undo: ", RunState.CLEANED: "abort: "}
 """The prefix of the summary of an attempt that reverts a run."""
 
 
 def start(
-    planned: Planned, site: RunContext, run: str, *, confirmed: str = "", looks: Looks | None = None
+    planned: Planned, context: RunContext, run: str, *, confirmed: str = "", poller: Poller | None = None
 ) -> RunReport:
     """Execute a plan that has no refusals and that the operator has confirmed.
 
-    Pass no *looks* if another process made the plan.
+    Pass no *poller* if another process made the plan.
 
     Raises:
         Refused: nothing was changed.
@@ -51,15 +51,19 @@ def start(
         Superseded: another process has taken over the run.
     """
     procedure = planned.procedure
-    run_lease = Lease(run, 1, site.owner, planned.facts.fingerprint)
+    run_lease = Lease(run, 1, context.owner, planned.facts.fingerprint)
     # A node that leaves before the run ends gets no lease, because that lease would outlive the run.
     departing = procedure.special_hosts.departing
-    holders = tuple(site.nodes[node.name] for node in planned.facts.responding_nodes if node.name not in departing)
-    taken = lease.take(run_lease, holders, site.on_nodes, quorate=_quorate(planned.facts))
-    looks = looks or Looks(site)
+    holders = tuple(context.nodes[node.name] for node in planned.facts.responding_nodes if node.name not in departing)
+    taken = lease.take(run_lease, holders, context.on_nodes, quorate=_writable_members(planned.facts))
+    poller = poller or Poller(context)
     try:
         # Reuse the plan if its poll is still fresh (there was no prompt) and no other run has held the lease since.
-        current = planned if looks.last(procedure.reads, calm=taken.calm) is planned.facts else _anew(planned, looks)
+        current = (
+            planned
+            if poller.cached(procedure.reads, idle_seconds=taken.idle_seconds) is planned.facts
+            else _replan(planned, poller)
+        )
         if current.report.refusals:
             raise NotNow(f"the cluster has changed since the plan was shown: {current.report.reasons[0]}")
         if current.premise != planned.premise:
@@ -67,49 +71,49 @@ def start(
                 "the cluster has changed since the plan was shown", hint="run the command again and review the new plan"
             )
         if procedure.keeps_backup:
-            backups.keep(procedure, site, run_lease, holders)
-        header = _header(planned, site, run_lease, holders, confirmed)
-        scheduler = Scheduler(site, run_lease, holders, looks, header)
-        _begin(scheduler)
+            backups.back_up_nodes(procedure, context, run_lease, holders)
+        header = _header(planned, context, run_lease, holders, confirmed)
+        scheduler = Scheduler(context, run_lease, holders, poller, header)
+        _start_journal(scheduler)
     except BaseException:
-        lease.release(run_lease, holders, site.on_nodes)
+        lease.release(run_lease, holders, context.on_nodes)
         raise
-    return _perform(scheduler, procedure, planned.lanes, RunState.DONE, taken.notes)
+    return _execute(scheduler, procedure, planned.lanes, RunState.DONE, taken.notes)
 
 
-def _anew(planned: Planned, looks: Looks) -> Planned:
+def _replan(planned: Planned, poller: Poller) -> Planned:
     """Poll the cluster and plan again, with the same accepted risks."""
     accepts = [Accept(risk.code, risk.subject, risk.reason) for risk in planned.report.accepted]
-    return plan_calmly(planned.procedure, looks.new(planned.procedure.reads), accepts, looks)
+    return plan_with_retry(planned.procedure, poller.poll(planned.procedure.reads), accepts, poller)
 
 
 def resume(
-    known: KnownRun, procedure: Procedure[Any], site: RunContext, epoch: int, holders: Sequence[Node]
+    known: KnownRun, procedure: Procedure[Any], context: RunContext, epoch: int, holders: Sequence[Node]
 ) -> RunReport:
     """Continue a run from the end of its journal, taking the lease on *holders*. *epoch* must be the highest yet."""
-    return _take_over(known, procedure, site, epoch, holders, lanes_of(known.header, procedure), RunState.DONE)
+    return _take_over(known, procedure, context, epoch, holders, lanes_of(known.header, procedure), RunState.DONE)
 
 
 def undo(
-    known: KnownRun, procedure: Procedure[Any], site: RunContext, epoch: int, holders: Sequence[Node]
+    known: KnownRun, procedure: Procedure[Any], context: RunContext, epoch: int, holders: Sequence[Node]
 ) -> RunReport:
     """Revert a run's steps in reverse order. Each is reverted by its own undo step, which has its own gate."""
-    lanes, past = lanes_of(known.header, procedure), history(known.entries)
-    undo_lanes = tuple(lane for lane in (_backwards(lane, past) for lane in lanes) if lane.steps)
-    report = _take_over(known, procedure, site, epoch, holders, undo_lanes, RunState.UNDONE)
-    irreversible = [title for lane in lanes for title in _for_good(lane, past)]
+    lanes, past = lanes_of(known.header, procedure), step_history(known.entries)
+    undo_lanes = tuple(lane for lane in (_undo_lane(lane, past) for lane in lanes) if lane.steps)
+    report = _take_over(known, procedure, context, epoch, holders, undo_lanes, RunState.UNDONE)
+    irreversible = [title for lane in lanes for title in _irreversible_titles(lane, past)]
     if not irreversible:
         return report
     return replace(report, notes=(*report.notes, f"these steps cannot be undone: {first_titles(irreversible)}"))
 
 
 def clean(
-    known: KnownRun, procedure: Procedure[Any], site: RunContext, epoch: int, holders: Sequence[Node]
+    known: KnownRun, procedure: Procedure[Any], context: RunContext, epoch: int, holders: Sequence[Node]
 ) -> RunReport:
     """Abort a run: revert its temporary settings, and keep its lasting changes."""
-    lanes, past = lanes_of(known.header, procedure), history(known.entries)
-    revert_lanes = tuple(Lane(steps, lane.uses) for lane in lanes if (steps := _put_back(lane, past)))
-    return _take_over(known, procedure, site, epoch, holders, revert_lanes, RunState.CLEANED)
+    lanes, past = lanes_of(known.header, procedure), step_history(known.entries)
+    revert_lanes = tuple(Lane(steps, lane.uses) for lane in lanes if (steps := _revert_steps(lane, past)))
+    return _take_over(known, procedure, context, epoch, holders, revert_lanes, RunState.CLEANED)
 
 
 def lanes_of(header: Header, procedure: Procedure[Any]) -> tuple[Lane, ...]:
@@ -123,44 +127,44 @@ def procedure_of(header: Header, kind: type[Any]) -> Procedure[Any]:
     return procedure
 
 
-def _header(planned: Planned, site: RunContext, mine: Lease, holders: Sequence[Node], confirmed: str) -> Header:
+def _header(planned: Planned, context: RunContext, run_lease: Lease, holders: Sequence[Node], confirmed: str) -> Header:
     return Header(
         format=FORMAT,
-        id=mine.run,
+        id=run_lease.run,
         procedure=planned.procedure.name,
-        cluster=site.cluster,
+        cluster=context.cluster,
         options=json.dumps(encode(planned.procedure)),
         premise=json.dumps(encode(planned.premise)),
         nodes=tuple(node.name for node in holders),
-        owner=site.owner,
-        started=site.time.timestamp(),
+        owner=context.owner,
+        started=context.time.timestamp(),
         accepted=planned.report.accepted,
         confirmed=confirmed,
-        fingerprint=mine.cluster,
+        fingerprint=run_lease.cluster,
     )
 
 
-def _begin(conductor: Scheduler) -> None:
+def _start_journal(scheduler: Scheduler) -> None:
     """Write the journal's header and first entry locally and on every node, before the first intent."""
-    site, run_lease, holders, header = conductor.site, conductor.lease, conductor.holders, conductor.header
-    first = conductor.entry("", TAKEN, taken_by(RunState.DONE, site.owner))
+    site, run_lease, holders, header = scheduler.context, scheduler.lease, scheduler.holders, scheduler.header
+    first = scheduler.new_entry("", TAKEN, taken_by(RunState.DONE, site.owner))
     try:
-        copies.keep_header(site.folder, header)
-        copies.keep(site.folder, header.id, [first])
+        journal_copies.write_header(site.runs_dir, header)
+        journal_copies.append_entries(site.runs_dir, header.id, [first])
     except OSError as error:
         raise Refused(
-            f"cannot write the run journal to {site.folder}: {error.strerror or error}",
+            f"cannot write the run journal to {site.runs_dir}: {error.strerror or error}",
             hint="set PVEFLEET_STATE to a writable directory",
         ) from error
-    text = guard.begin(header.line, first.line)
+    text = guard.start_journal_script(header.line, first.line)
     summary = f"run {header.id}: {header.procedure} on {header.cluster} started by {header.owner}"
 
     def write(node: Node) -> CommandResult:
-        return script(node, text, *run_lease.arguments(), summary, timeout=_SECONDS)
+        return run_script(node, text, *run_lease.arguments(), summary, timeout=_WRITE_TIMEOUT)
 
-    for outcome in site.on_nodes(write, holders, _SECONDS):
+    for outcome in site.on_nodes(write, holders, _WRITE_TIMEOUT):
         unasked, result = outcome.error, outcome.value
-        if result is None or result.exit != Guard.OK:
+        if result is None or result.exit != GuardStatus.OK:
             why = unasked.message if unasked else result.text.strip() if result else "no response"
             raise Refused(f"cannot write the run journal on {outcome.node}: {why}", hint="no changes were made")
 
@@ -168,87 +172,89 @@ def _begin(conductor: Scheduler) -> None:
 def _take_over(
     known: KnownRun,
     procedure: Procedure[Any],
-    site: RunContext,
+    context: RunContext,
     epoch: int,
     holders: Sequence[Node],
     lanes: Sequence[Lane],
     goal: RunState,
 ) -> RunReport:
-    facts = site.observe(procedure.reads)
+    facts = context.observe(procedure.reads)
     mismatch = next(identity_findings(facts), None)
     if mismatch is not None:
         raise Refused(f"{mismatch.code}: {mismatch.message}", hint=mismatch.fix)
     header = known.header
-    judgement = judge(
+    judgement = compare_with_cluster(
         header.fingerprint, {node.name: node.fingerprint for node in facts.responding_nodes}, header.nodes
     )
-    if judgement.whose is Whose.ANOTHER:
-        raise Refused(f"run {header.id} is from another cluster: {judgement.why}")
+    if judgement.match is ClusterMatch.ANOTHER:
+        raise Refused(f"run {header.id} is from another cluster: {judgement.reason}")
     claimed = header if header.fingerprint.known else replace(header, fingerprint=facts.fingerprint)
-    run_lease = Lease(header.id, epoch, site.owner, claimed.fingerprint)
-    notes = lease.take(run_lease, holders, site.on_nodes, quorate=_quorate(facts)).notes
+    run_lease = Lease(header.id, epoch, context.owner, claimed.fingerprint)
+    notes = lease.take(run_lease, holders, context.on_nodes, quorate=_writable_members(facts)).notes
     if claimed != header:
-        _claim(claimed, site, run_lease, holders)
-    scheduler = Scheduler(site, run_lease, tuple(holders), Looks(site), claimed, known.entries)
-    return _perform(scheduler, procedure, lanes, goal, notes)
+        _record_fingerprint(claimed, context, run_lease, holders)
+    scheduler = Scheduler(context, run_lease, tuple(holders), Poller(context), claimed, known.entries)
+    return _execute(scheduler, procedure, lanes, goal, notes)
 
 
-def _claim(header: Header, site: RunContext, mine: Lease, holders: Sequence[Node]) -> None:
+def _record_fingerprint(header: Header, context: RunContext, run_lease: Lease, holders: Sequence[Node]) -> None:
     """Add the cluster's fingerprint to every copy of the header. If a copy misses it, the operator is asked again."""
     with contextlib.suppress(OSError):
-        copies.keep_header(site.folder, header)
-    text = guard.head(header.line)
-    site.on_nodes(lambda node: script(node, text, *mine.arguments(), timeout=_SECONDS), holders, _SECONDS)
+        journal_copies.write_header(context.runs_dir, header)
+    text = guard.write_header_script(header.line)
+    context.on_nodes(
+        lambda node: run_script(node, text, *run_lease.arguments(), timeout=_WRITE_TIMEOUT), holders, _WRITE_TIMEOUT
+    )
 
 
-def _perform(
-    conductor: Scheduler,
+def _execute(
+    scheduler: Scheduler,
     procedure: Procedure[Any],
     lanes: Sequence[Lane],
     goal: RunState,
     notes: Sequence[str],
 ) -> RunReport:
     """Run the lanes, journal the outcome, release the lease if the run is closed, and return the report."""
-    site, run, header, past = conductor.site, conductor.lease.run, conductor.header, conductor.past
-    before = history(past) if goal is RunState.DONE else History()
+    site, run, header, past = scheduler.context, scheduler.lease.run, scheduler.header, scheduler.past
+    before = step_history(past) if goal is RunState.DONE else History()
     steps = [step.id for lane in lanes for step in lane.steps if not step.is_cleanup]
-    site.tell(
+    site.on_event(
         RunEvent(
             event="begun",
             run=run,
             at=site.time.timestamp(),
             title=header.procedure,
             count=len(steps),
-            summary=f"{_ATTEMPTS.get(goal, '')}{procedure.summary_of(premise_of(header, procedure))}",
+            summary=f"{_SUMMARY_PREFIXES.get(goal, '')}{procedure.detailed_summary(premise_of(header, procedure))}",
             over=len(before.ended.intersection(steps)),
         )
     )
     try:
-        with copies.at_work(site.folder, run):
-            if not conductor.entries:
-                conductor.note(TAKEN, taken_by(goal, site.owner))
-            stops = conductor.play(lanes, before, stops_all=procedure.stops_all)
-            current_state = _outcome(stops, (*past, *conductor.entries), goal, lanes, stops_all=procedure.stops_all)
+        with journal_copies.mark_active(site.runs_dir, run):
+            if not scheduler.entries:
+                scheduler.journal_run_state(TAKEN, taken_by(goal, site.owner))
+            stops = scheduler.run_lanes(lanes, before, stops_all=procedure.stops_all)
+            current_state = _outcome(stops, (*past, *scheduler.entries), goal, lanes, stops_all=procedure.stops_all)
             summary = f"run {run}: {header.procedure} {current_state}"
             why = "; ".join(f"{stop.step.id}: {stop.why}" for stop in stops)
             powered_off = procedure.switched_off if current_state is RunState.DONE else ()
-            still_leased = conductor.note(
+            still_leased = scheduler.journal_run_state(
                 current_state, why, summary=summary, over=current_state in CLOSED, switched_off=powered_off
             )
     except KeyboardInterrupt as error:
-        raise _interrupted(conductor, past, lanes, goal) from error
+        raise _interrupted(scheduler, past, lanes, goal) from error
     all_notes = [*notes, *(_lease_not_released(name, run) for name in still_leased if name not in powered_off)]
-    all_notes += [backups.note(run)] if procedure.keeps_backup else []
+    all_notes += [backups.location_note(run)] if procedure.keeps_backup else []
     all_notes += [
         f"the copy of the run journal on {name} is incomplete"
-        for name in sorted(conductor.silent.difference(powered_off))
+        for name in sorted(scheduler.incomplete_copies.difference(powered_off))
     ]
     if current_state is RunState.DONE:
-        all_notes += procedure.measured(premise_of(header, procedure), site.observe)
+        all_notes += procedure.measure_result(premise_of(header, procedure), site.observe)
     # The report of an undo or abort lists the run's original steps.
     shown = lanes if goal is RunState.DONE else lanes_of(header, procedure)
-    report = report_of(header, (*past, *conductor.entries), shown, procedure, notes=tuple(all_notes))
-    site.tell(RunEvent("ended", run, site.time.timestamp(), title=header.procedure, phase=current_state))
+    report = build_run_report(header, (*past, *scheduler.entries), shown, procedure, notes=tuple(all_notes))
+    site.on_event(RunEvent("ended", run, site.time.timestamp(), title=header.procedure, phase=current_state))
     return report
 
 
@@ -262,38 +268,40 @@ def _outcome(
     """Return the state of a run: *goal* if no lane stopped. With *stops_all*, the lanes depend on each other."""
     if not stops:
         return goal
-    if goal is RunState.DONE and not history(entries).acted and all(stop.phase is Phase.REFUSED for stop in stops):
+    if goal is RunState.DONE and not step_history(entries).acted and all(stop.phase is Phase.REFUSED for stop in stops):
         return RunState.REFUSED
     if goal is RunState.DONE and not any(stop.phase is Phase.PAUSED for stop in stops):
         if leaves_nothing(entries, lanes):
             return RunState.PARTLY
         if not stops_all:
-            return RunState.STOPPED if left_behind(entries, lanes) else RunState.PARTLY
+            return RunState.STOPPED if unreverted_settings(entries, lanes) else RunState.PARTLY
     return next(state for phase, state in _STATES.items() if any(stop.phase is phase for stop in stops))
 
 
-def _interrupted(conductor: Scheduler, past: Sequence[Entry], lanes: Sequence[Lane], goal: RunState) -> Interrupted:
+def _interrupted(scheduler: Scheduler, past: Sequence[Entry], lanes: Sequence[Lane], goal: RunState) -> Interrupted:
     """Journal an interrupt and return the error to raise. A run that leaves nothing to do is closed."""
-    run, entries = conductor.lease.run, (*past, *conductor.entries)
-    acted = history(entries).acted
-    all_started = {step.id for lane in lanes for step in lane.steps} <= acted | history(entries).ended
+    run, entries = scheduler.lease.run, (*past, *scheduler.entries)
+    acted = step_history(entries).acted
+    all_started = {step.id for lane in lanes for step in lane.steps} <= acted | step_history(entries).ended
     if goal is RunState.DONE and (all_started or not acted) and leaves_nothing(entries, lanes):
         with contextlib.suppress(NodeError, Superseded, OSError, KeyboardInterrupt):
-            still_leased = conductor.note(RunState.PARTLY if acted else RunState.REFUSED, "interrupted", over=True)
+            still_leased = scheduler.journal_run_state(
+                RunState.PARTLY if acted else RunState.REFUSED, "interrupted", over=True
+            )
             consequence = "commands already started on the nodes keep running" if acted else "no changes were made"
             hint = _lease_not_released(", ".join(still_leased), run) if still_leased else ""
             return Interrupted(f"interrupted: run {run} is closed; {consequence}", hint=hint)
     consequence_of_pause = "and queued commands may still start"
     with contextlib.suppress(NodeError, Superseded, OSError, KeyboardInterrupt):
-        conductor.note(RunState.PAUSED, "interrupted", pauses=True)
-        consequence_of_pause = consequence_of_pause if conductor.silent else "and no further step starts"
+        scheduler.journal_run_state(RunState.PAUSED, "interrupted", pauses=True)
+        consequence_of_pause = consequence_of_pause if scheduler.incomplete_copies else "and no further step starts"
     return Interrupted(
         f"interrupted: run {run} is paused; commands already started on the nodes keep running, {consequence_of_pause}",
         hint=f"undo the run with run.undo, or resume it: {PROGRAM} run.resume {run}",
     )
 
 
-def _backwards(lane: Lane, past: History) -> Lane:
+def _undo_lane(lane: Lane, past: History) -> Lane:
     """Return a lane that reverts what *lane* has done, in reverse order."""
     by_id = {step.id: step for step in lane.steps}
     steps: list[Step] = []
@@ -308,7 +316,7 @@ def _backwards(lane: Lane, past: History) -> Lane:
     return Lane(tuple(dict.fromkeys(steps)), lane.uses)
 
 
-def _for_good(lane: Lane, past: History) -> list[str]:
+def _irreversible_titles(lane: Lane, past: History) -> list[str]:
     """Return the titles of the lane's steps that have acted and cannot be undone."""
     restoring = {step.restored_by for step in lane.steps}
     return [
@@ -320,7 +328,7 @@ def _for_good(lane: Lane, past: History) -> list[str]:
     ]
 
 
-def _put_back(lane: Lane, past: History) -> tuple[Step, ...]:
+def _revert_steps(lane: Lane, past: History) -> tuple[Step, ...]:
     """Return the steps that revert the lane's remaining temporary settings, in reverse order."""
     by_id = {step.id: step for step in lane.steps}
     steps = []
@@ -331,7 +339,7 @@ def _put_back(lane: Lane, past: History) -> tuple[Step, ...]:
     return tuple(dict.fromkeys(steps))
 
 
-def _quorate(facts: ClusterFacts) -> tuple[str, ...]:
+def _writable_members(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the members that can write to the shared /etc/pve now. A standalone node's /etc/pve is not shared."""
     return tuple(
         node.name

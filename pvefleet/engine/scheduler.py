@@ -16,12 +16,20 @@ from pvefleet.cluster.run import RunEvent
 from pvefleet.cluster.verdict import Verdict
 from pvefleet.core.errors import Refused
 from pvefleet.core.node import CommandResult, Node
-from pvefleet.core.remote_files import script
-from pvefleet.engine import copies, guard, late_nodes, lease, step_execution, tasks
+from pvefleet.core.remote_files import run_script
+from pvefleet.engine import guard, journal_copies, late_nodes, lease, queued_tasks, step_execution
 from pvefleet.engine.cfs_locks import LockWaiter
-from pvefleet.engine.drive import (
+from pvefleet.engine.guard import GuardStatus
+from pvefleet.engine.journal import Entry, Header
+from pvefleet.engine.lease import Lease
+from pvefleet.engine.poll_pacing import MANY_LANES, PollPacer
+from pvefleet.engine.poller import Poller
+from pvefleet.engine.procedure import Command, Lane, Step
+from pvefleet.engine.run_context import RunContext
+from pvefleet.engine.settling import Settling
+from pvefleet.engine.state_machine import (
     Act,
-    Await,
+    AwaitGate,
     Delayed,
     Effect,
     History,
@@ -31,25 +39,17 @@ from pvefleet.engine.drive import (
     Record,
     Settle,
     Stopped,
-    drive,
+    drive_lane,
 )
-from pvefleet.engine.guard import Guard
-from pvefleet.engine.journal import Entry, Header
-from pvefleet.engine.lease import Lease
-from pvefleet.engine.observations import Looks
-from pvefleet.engine.pace import MANY, Pace
-from pvefleet.engine.procedure import Command, Lane, Step
-from pvefleet.engine.run_context import RunContext
-from pvefleet.engine.settling import Settling
 from pvefleet.engine.step_execution import StepExecution
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 
-_SECONDS = 10.0
+_WRITE_TIMEOUT = 10.0
 
 
 @dataclass
-class _Player:
+class _RunningLane:
     """A running lane and the effect that it is waiting for, which is None once the lane has ended."""
 
     lane: Lane
@@ -57,12 +57,12 @@ class _Player:
     effect: Effect | None = None
     stopped: Stopped | None = None
     settling: Settling | None = None
-    told: str = ""
+    last_reported: str = ""
 
     def __post_init__(self) -> None:
-        self.answer(None)
+        self.send(None)
 
-    def answer(self, value: Any) -> None:
+    def send(self, value: Any) -> None:
         """Send the result of the current effect to the lane, and store its next effect or its outcome."""
         self.settling = None
         try:
@@ -71,7 +71,7 @@ class _Player:
             self.effect, self.stopped = None, end.value
 
     @property
-    def at_the_end(self) -> bool:
+    def is_at_last_step(self) -> bool:
         """Whether the lane is at its last step."""
         return self.effect is not None and self.effect.step.id == self.lane.steps[-1].id
 
@@ -80,10 +80,10 @@ class _Player:
         if isinstance(self.effect, Observe):
             return self.effect.reads
         step = self.effect.step  # type: ignore[union-attr]
-        if isinstance(self.effect, Await):
+        if isinstance(self.effect, AwaitGate):
             return step.reads | step.gate_reads
         ahead = self.settling is not None and self.settling.may_end(now)
-        return step.reads | self.effect.ahead if ahead else step.reads  # type: ignore[union-attr]
+        return step.reads | self.effect.next_reads if ahead else step.reads  # type: ignore[union-attr]
 
 
 @dataclass
@@ -93,35 +93,35 @@ class Scheduler:
     Attributes:
         holders: the nodes that hold the lease and a copy of the journal.
         past: the journal entries of earlier attempts.
-        silent: the hosts whose copy of the journal has missed an entry.
+        incomplete_copies: the hosts whose copy of the journal has missed an entry.
     """
 
-    site: RunContext
+    context: RunContext
     lease: Lease
     holders: tuple[Node, ...]
-    looks: Looks
+    poller: Poller
     header: Header
     past: tuple[Entry, ...] = ()
-    count: int = 0
+    step_count: int = 0
     entries: list[Entry] = field(default_factory=list)
-    silent: set[str] = field(default_factory=set)
+    incomplete_copies: set[str] = field(default_factory=set)
     _position: dict[str, int] = field(default_factory=dict)
     _unwritten: list[Entry] = field(default_factory=list)
     _stopping: bool = False
-    _pace: Pace = field(default_factory=Pace)
+    _pace: PollPacer = field(default_factory=PollPacer)
     _locks: LockWaiter = field(init=False)
 
     def __post_init__(self) -> None:
-        self._locks = LockWaiter(self.site)
+        self._locks = LockWaiter(self.context)
 
-    def play(self, lanes: Sequence[Lane], history: History, *, stops_all: bool) -> tuple[Stopped, ...]:
+    def run_lanes(self, lanes: Sequence[Lane], history: History, *, stops_all: bool) -> tuple[Stopped, ...]:
         """Run all lanes, in parallel as far as their ``uses`` allow. Return where lanes have stopped."""
         for step in (step for lane in lanes for step in lane.steps):
             # A cleanup step shares the number of the step that follows it.
-            self._position[step.id] = self.count + 1
-            self.count += not step.is_cleanup
+            self._position[step.id] = self.step_count + 1
+            self.step_count += not step.is_cleanup
         waiting, final = [lane for lane in lanes if not lane.final], [lane for lane in lanes if lane.final]
-        playing, stops = list[_Player](), list[Stopped]()
+        playing, stops = list[_RunningLane](), list[Stopped]()
         while True:
             for player in [player for player in playing if player.effect is None]:
                 playing.remove(player)
@@ -140,157 +140,162 @@ class Scheduler:
             elif self._stopping or not waiting:
                 return tuple(stops)
 
-    def _admit(self, waiting: Sequence[Lane], playing: list[_Player], history: History) -> list[Lane]:
+    def _admit(self, waiting: Sequence[Lane], playing: list[_RunningLane], history: History) -> list[Lane]:
         """Start the lanes whose resources have a free slot, and return the other lanes."""
         used = Counter(use.name for player in playing for use in player.lane.uses)
         still_waiting = []
         for lane in waiting:
             if all(used[use.name] < use.max_parallel for use in lane.uses):
                 used.update(use.name for use in lane.uses)
-                playing.append(_Player(lane, drive(lane, history)))
+                playing.append(_RunningLane(lane, drive_lane(lane, history)))
             else:
                 still_waiting.append(lane)
         return still_waiting
 
-    def _round(self, playing: Sequence[_Player], *, last: bool) -> None:
+    def _round(self, playing: Sequence[_RunningLane], *, last: bool) -> None:
         """Serve the lanes that need no poll, or else poll once for all. *last* means that no lane is queued."""
-        if records := _asking(Record, playing):
+        if records := _waiting_for(Record, playing):
             self._record(records)
-        elif acts := _asking(Act, playing):
+        elif acts := _waiting_for(Act, playing):
             self._act(acts)
-        elif not self._remember(playing):
+        elif not self._serve_from_cache(playing):
             self._wait(playing, last=last)
 
-    def _remember(self, players: Sequence[_Player]) -> bool:
+    def _serve_from_cache(self, players: Sequence[_RunningLane]) -> bool:
         """Serve the lanes that accept cached facts, and return whether there were any."""
         answers = [
             (player, facts)
             for player in players
             if isinstance(player.effect, Observe)
-            and player.effect.recent
-            and (facts := self.looks.last(player.effect.reads))
+            and player.effect.allow_cached
+            and (facts := self.poller.cached(player.effect.reads))
         ]
         for player, facts in answers:
-            player.answer(facts)
+            player.send(facts)
         return bool(answers)
 
-    def _record(self, players: Sequence[_Player]) -> None:
+    def _record(self, players: Sequence[_RunningLane]) -> None:
         records = [player.effect for player in players if isinstance(player.effect, Record)]
         # A cleanup step that had nothing to do is neither journaled nor reported.
         reported = [record for record in records if not (record.step.is_cleanup and record.phase is Phase.ALREADY)]
         # An outcome can be observed again, so it is buffered and written with the next entry, before any other action.
-        self._unwritten += [self.entry(record.step.id, record.phase, record.why) for record in reported]
+        self._unwritten += [self.new_entry(record.step.id, record.phase, record.why) for record in reported]
         for record in reported:
-            self._tell("step", record.step, phase=record.phase, why=record.why)
+            self._emit("step", record.step, phase=record.phase, why=record.why)
         for player in players:
-            player.answer(None)
+            player.send(None)
 
-    def _act(self, players: Sequence[_Player]) -> None:
+    def _act(self, players: Sequence[_RunningLane]) -> None:
         """Run the commands of the current steps of *players*."""
         if self._stopping:
             for player in players:
-                player.answer(Pausing("not started, because another step of this run has stopped"))
+                player.send(Pausing("not started, because another step of this run has stopped"))
             return
         steps = [player.effect.step for player in players if isinstance(player.effect, Act)]
-        if self._locks.wait(steps, lambda step, why, left: self._tell("waiting", step, why=why, left=left)):
+        if self._locks.wait(steps, lambda step, why, left: self._emit("waiting", step, why=why, left=left)):
             for player in players:
-                player.answer(Delayed())
+                player.send(Delayed())
             return
         without_lease = self._add_late_nodes(steps)
         before = [entry.line for entry in self._unwritten]
         for step in steps:
-            self._tell("step", step, phase=Phase.INTENT)
+            self._emit("step", step, phase=Phase.INTENT)
         executions = [
-            StepExecution(step, self.entry(step.id, Phase.INTENT), step_execution.legs(step)) for step in steps
+            StepExecution(step, self.new_entry(step.id, Phase.INTENT), step_execution.command_batches(step))
+            for step in steps
         ]
         # The nodes that act write the buffered entries together with the intent, in the script that runs the commands.
-        active = {batch[0] for execution in executions for batch in execution.next}
-        self._write_down(but=active)
-        self._keep([execution.intent for execution in executions])
-        self.looks.outdate()
-        self._pace.acted(self.site.time.monotonic(), at_work=tasks.at_once(steps))
-        missed = step_execution.run(executions, self.site, self.lease, before=before, without_lease=without_lease)
+        active = {batch[0] for execution in executions for batch in execution.next_batches}
+        self._flush_journal(exclude=active)
+        self._write_locally([execution.intent for execution in executions])
+        self.poller.invalidate()
+        self._pace.record_action(self.context.time.monotonic(), running_tasks=queued_tasks.parallel_task_count(steps))
+        missed = step_execution.execute_steps(
+            executions, self.context, self.lease, before=before, without_lease=without_lease
+        )
         if before:
-            self.silent = (self.silent - active) | missed
+            self.incomplete_copies = (self.incomplete_copies - active) | missed
         for player, execution in zip(players, executions, strict=True):
-            player.answer(execution.answer)
+            player.send(execution.answer)
 
     def _add_late_nodes(self, steps: Sequence[Step]) -> dict[str, str]:
         """Take the lease on the nodes of *steps* that lack it. Return the reason for each node where that failed."""
         late = {command.node for step in steps for command in step.act} - {node.name for node in self.holders}
         if not late:
             return {}
-        facts, failures = self.looks.new(Reads()), {}
+        facts, failures = self.poller.poll(Reads()), {}
         for name in sorted(late):
             try:
-                late_nodes.take_lease(name, self.lease, facts, self.site)
+                late_nodes.take_lease(name, self.lease, facts, self.context)
             except Refused as refused:
                 failures[name] = refused.message
                 continue
             holders = [node.name for node in self.holders]
-            self.holders = (*self.holders, self.site.nodes[name])
+            self.holders = (*self.holders, self.context.nodes[name])
             entries = (*self.past, *self.entries)
-            self.header = late_nodes.add_to_journal(name, self.header, entries, self.lease, self.site, holders)
+            self.header = late_nodes.add_to_journal(name, self.header, entries, self.lease, self.context, holders)
         return failures
 
-    def _wait(self, players: Sequence[_Player], *, last: bool) -> None:
+    def _wait(self, players: Sequence[_RunningLane], *, last: bool) -> None:
         """Poll once for all waiting lanes, and pause if none of them advances."""
-        self._write_down()
-        time = self.site.time
+        self._flush_journal()
+        time = self.context.time
         for player in players:
-            player.settling = player.settling or _settling(player.effect, time.monotonic())
+            player.settling = player.settling or _wait_state(player.effect, time.monotonic())
         # The last queued tasks are watched together, because no later step would be delayed by that.
-        together = last and all(player.lane.ahead and player.at_the_end for player in players)
+        together = last and all(player.lane.queued and player.is_at_last_step for player in players)
         watched = self._watch(players) if together or len(players) == 1 else 0.0
-        if len(players) > MANY and not watched:
-            ahead = all(player.lane.ahead for player in players)
-            time.pause(self._pace.pause(time.monotonic(), waiting=len(players), ahead=ahead))
+        if len(players) > MANY_LANES and not watched:
+            ahead = all(player.lane.queued for player in players)
+            time.pause(self._pace.next_delay(time.monotonic(), waiting=len(players), ahead=ahead))
         began = time.monotonic()
         reads = Reads().union(*(player.reads(began) for player in players))
-        facts = self.looks.new(reads)
+        facts = self.poller.poll(reads)
         now, advanced = time.monotonic(), 0
         for player in players:
             settling = player.settling
             answer: ClusterFacts | Verdict | None = facts
             if settling is not None:
-                answer = settling.judge(facts, began=began, now=now)
+                answer = settling.evaluate(facts, began=began, now=now)
                 if answer is None:
-                    self._tell_waiting(player, settling, now, alone=len(players) == 1)
+                    self._emit_waiting(player, settling, now, alone=len(players) == 1)
                     continue
-            player.answer(answer)
+            player.send(answer)
             advanced += 1
-        self._pace.looked(began=began, ended=now, further=advanced)
-        if not advanced and (watched or len(players) <= MANY):
+        self._pace.record_poll(began=began, ended=now, advanced=advanced)
+        if not advanced and (watched or len(players) <= MANY_LANES):
             pause = min(
-                player.settling.pause(now, self.site.poll_seconds) for player in players if player.settling is not None
+                player.settling.next_delay(now, self.context.poll_seconds)
+                for player in players
+                if player.settling is not None
             )
             time.pause(max(0.0, pause - watched))
 
-    def _watch(self, players: Sequence[_Player]) -> float:
+    def _watch(self, players: Sequence[_RunningLane]) -> float:
         """Run the steps' ``watch`` commands, which exit when a poll is worthwhile. Return the seconds spent."""
         watches: dict[str, Command] = {}
         for player in players:
             effect, settling = player.effect, player.settling
             # A step whose checks pass and only have to stay stable needs no watch.
-            if isinstance(effect, Settle) and (settling is None or settling.held_since is None):
+            if isinstance(effect, Settle) and (settling is None or settling.passing_since is None):
                 watches.update((watch.node, watch) for watch in effect.step.watch)
         if not watches:
             return 0.0
-        began = self.site.time.monotonic()
-        self.site.on_nodes(
+        began = self.context.time.monotonic()
+        self.context.on_nodes(
             lambda node: node.run(watches[node.name].argv, timeout=watches[node.name].timeout),
-            [self.site.nodes[name] for name in watches],
+            [self.context.nodes[name] for name in watches],
             max(watch.timeout for watch in watches.values()),
         )
-        return self.site.time.monotonic() - began
+        return self.context.time.monotonic() - began
 
-    def _tell_waiting(self, player: _Player, settling: Settling, now: float, *, alone: bool) -> None:
+    def _emit_waiting(self, player: _RunningLane, settling: Settling, now: float, *, alone: bool) -> None:
         """Report what a lane is waiting for. If there are several lanes, report only changes."""
-        if alone or player.told != settling.why:
-            player.told = settling.why
-            self._tell("waiting", settling.step, why=settling.why, left=settling.left(now))
+        if alone or player.last_reported != settling.why:
+            player.last_reported = settling.why
+            self._emit("waiting", settling.step, why=settling.why, left=settling.seconds_left(now))
 
-    def note(
+    def journal_run_state(
         self,
         phase: str,
         why: str = "",
@@ -308,81 +313,83 @@ class Scheduler:
             pauses: keep queued commands from starting until the run is resumed.
             switched_off: nodes that the run has powered off. They may still answer, but have released their lease.
         """
-        self._unwritten.append(self.entry("", phase, why))
-        build_script = partial(guard.append, summary=summary, over=over, pauses=pauses)
-        missed = self._write_down(build_script, switched_off=switched_off)
-        return lease.release(self.lease, missed, self.site.on_nodes) if over and missed else ()
+        self._unwritten.append(self.new_entry("", phase, why))
+        build_script = partial(guard.append_script, summary=summary, over=over, pauses=pauses)
+        missed = self._flush_journal(build_script, switched_off=switched_off)
+        return lease.release(self.lease, missed, self.context.on_nodes) if over and missed else ()
 
-    def _write_down(
+    def _flush_journal(
         self,
-        script_of: Callable[[Sequence[str]], str] = guard.append,
+        build_script: Callable[[Sequence[str]], str] = guard.append_script,
         *,
-        but: Collection[str] = (),
+        exclude: Collection[str] = (),
         switched_off: Collection[str] = (),
     ) -> tuple[Node, ...]:
-        """Write the buffered entries locally and on all holders not in *but*. Return the nodes that missed them."""
+        """Write the buffered entries locally and on all holders not in *exclude*. Return the nodes that missed them."""
         entries, self._unwritten = self._unwritten, []
         if not entries:
             return ()
-        self._keep(entries)
-        holders = [node for node in self.holders if node.name not in but]
-        text = script_of([entry.line for entry in entries])
+        self._write_locally(entries)
+        holders = [node for node in self.holders if node.name not in exclude]
+        text = build_script([entry.line for entry in entries])
 
         def write(node: Node) -> CommandResult:
-            return script(node, text, *self.lease.arguments(2), timeout=_SECONDS)
+            return run_script(node, text, *self.lease.arguments(2), timeout=_WRITE_TIMEOUT)
 
         missed = []
-        for node, outcome in zip(holders, self.site.on_nodes(write, holders, _SECONDS), strict=True):
+        for node, outcome in zip(holders, self.context.on_nodes(write, holders, _WRITE_TIMEOUT), strict=True):
             result = outcome.value
-            if result is not None and result.exit == Guard.STALE and node.name not in switched_off:
-                raise step_execution.superseded(node.name, result.text)
-            if result is not None and result.exit == Guard.OK:
-                self.silent.discard(node.name)
+            if result is not None and result.exit == GuardStatus.STALE and node.name not in switched_off:
+                raise step_execution.superseded_error(node.name, result.text)
+            if result is not None and result.exit == GuardStatus.OK:
+                self.incomplete_copies.discard(node.name)
             else:
-                self.silent.add(node.name)
+                self.incomplete_copies.add(node.name)
                 missed.append(node)
         return tuple(missed)
 
-    def _keep(self, entries: Sequence[Entry]) -> None:
+    def _write_locally(self, entries: Sequence[Entry]) -> None:
         """Write entries to the local journal. A full disk does not stop the run, because the nodes have copies."""
         try:
-            copies.keep(self.site.folder, self.lease.run, entries)
+            journal_copies.append_entries(self.context.runs_dir, self.lease.run, entries)
         except OSError:
-            self.silent.add("this workstation")
+            self.incomplete_copies.add("this workstation")
 
-    def entry(self, step: str, phase: str, why: str = "") -> Entry:
+    def new_entry(self, step: str, phase: str, why: str = "") -> Entry:
         """Create the next journal entry, without writing it."""
-        entry = Entry(self.lease.epoch, len(self.entries) + 1, self.site.time.timestamp(), step, phase, why)
+        entry = Entry(self.lease.epoch, len(self.entries) + 1, self.context.time.timestamp(), step, phase, why)
         self.entries.append(entry)
         return entry
 
-    def _tell(self, event: str, step: Step, *, phase: str = "", why: str = "", left: float | None = None) -> None:
-        self.site.tell(
+    def _emit(self, event: str, step: Step, *, phase: str = "", why: str = "", left: float | None = None) -> None:
+        self.context.on_event(
             RunEvent(
                 event=event,
                 run=self.lease.run,
-                at=self.site.time.timestamp(),
+                at=self.context.time.timestamp(),
                 step=step.id,
                 title=step.title,
                 phase=str(phase),
                 why=why,
                 left=left,
                 number=self._position.get(step.id, 0),
-                count=self.count,
+                count=self.step_count,
                 check_only=not step.act,
             )
         )
 
 
-def _asking(kind: type[Any], playing: Sequence[_Player]) -> list[_Player]:
+def _waiting_for(kind: type[Any], playing: Sequence[_RunningLane]) -> list[_RunningLane]:
     return [player for player in playing if isinstance(player.effect, kind)]
 
 
-def _settling(effect: Effect | None, now: float) -> Settling | None:
+def _wait_state(effect: Effect | None, now: float) -> Settling | None:
     """Return the wait state for an effect that polls repeatedly, or None if one poll is enough."""
     match effect:
         case Settle():
             return Settling(effect.step, effect.checks, now, effect.step.timeout, effect.step.stable_for)
-        case Await():
-            return Settling(effect.step, effect.step.gate, now, effect.step.gate_timeout, effect.hold, twice=True)
+        case AwaitGate():
+            return Settling(
+                effect.step, effect.step.gate, now, effect.step.gate_timeout, effect.stable_for, confirm_final=True
+            )
     return None

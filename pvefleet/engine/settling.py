@@ -12,19 +12,19 @@ from pvefleet.core.inventory import POLL_SECONDS
 from pvefleet.engine.procedure import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 
-_LATEST = 5.0
+_MAX_INTERVAL = 5.0
 """Maximum seconds between two polls, reached during a long wait."""
-_LATE = 0.05
+_FINAL_POLL_MARGIN = 0.05
 """Seconds by which the poll that ends a stability period is delayed, because an early poll must be repeated."""
-_HELD = 1.0
+_STABLE_INTERVAL = 1.0
 """Seconds between two polls during a stability period."""
-_SHARE = 20
+_INTERVAL_DIVISOR = 20
 """The polling interval grows to a 20th of the time waited: after a minute, half a second no longer matters."""
-_EAGER = 2.0
+_FAST_POLLING_SECONDS = 2.0
 """Seconds in which most steps finish. Only then do polls follow closely, because each loads every node."""
-_SHORTEST = 0.1
+_MIN_REPORTED_SECONDS = 0.1
 """The shortest duration that is reported, in seconds. Anything faster counts as immediate."""
-_LOOKS = 3
+_MIN_POLLS = 3
 """Minimum number of polls before a timeout. On a busy node, one poll may use up the time or be incomplete."""
 
 
@@ -34,83 +34,91 @@ class Settling:
 
     Attributes:
         start: the monotonic time at which the wait began.
-        within: the timeout in seconds.
-        hold: seconds for which the checks must keep passing.
-        twice: accept a final verdict only from two consecutive polls. A poll is not an atomic snapshot: it can show a
+        timeout: the timeout in seconds.
+        stable_for: seconds for which the checks must keep passing.
+        confirm_final: accept a final verdict only from two consecutive polls. A poll is not an atomic snapshot: it can show a
             lock but miss the task that ended just before or started just after.
         why: the unmet condition at the last poll.
-        held_since: the start of the first poll since which the checks have passed, or None while they fail.
+        passing_since: the start of the first poll since which the checks have passed, or None while they fail.
     """
 
     step: Step
     checks: tuple[Check, ...]
     start: float
-    within: float
-    hold: float = 0.0
-    twice: bool = False
+    timeout: float
+    stable_for: float = 0.0
+    confirm_final: bool = False
     why: str = ""
-    held_since: float | None = None
+    passing_since: float | None = None
     _steady: Hashable = None
-    _look: float = 0.0
-    _lost: bool = False
-    _looks: int = 0
-    _took: str = ""
+    _poll_seconds: float = 0.0
+    _was_final: bool = False
+    _poll_count: int = 0
+    _duration_text: str = ""
 
-    def judge(self, facts: ClusterFacts, *, began: float, now: float) -> Verdict | None:
+    def evaluate(self, facts: ClusterFacts, *, began: float, now: float) -> Verdict | None:
         """Evaluate a poll that lasted from *began* to *now*. Return the verdict, or None to keep waiting.
 
         A check that fails during the stability period restarts that period.
         """
-        self._look = now - began
-        self._looks += 1
+        self._poll_seconds = now - began
+        self._poll_count += 1
         verdict = first_unmet(self.checks, facts)
-        was_final, self._lost = self._lost, verdict.final
+        was_final, self._was_final = self._was_final, verdict.final
         self.why = verdict.why
         if verdict.met:
             steady_value = self.step.steady(facts) if self.step.steady else None
-            if self.held_since is None or steady_value != self._steady:
-                self.held_since, self._steady = began, steady_value
-                self._took = self._how_long(began, now)
-            if now - self.held_since >= self.hold:
-                return Verdict(True, self._took)
-            self.why = f"checks pass; confirming stability for another {ceil(self.hold - (now - self.held_since))} s"
-        elif verdict.final and (was_final or not (self.twice or verdict.needs_second_poll)):
+            if self.passing_since is None or steady_value != self._steady:
+                self.passing_since, self._steady = began, steady_value
+                self._duration_text = self._how_long(began, now)
+            if now - self.passing_since >= self.stable_for:
+                return Verdict(True, self._duration_text)
+            self.why = (
+                f"checks pass; confirming stability for another {ceil(self.stable_for - (now - self.passing_since))} s"
+            )
+        elif verdict.final and (was_final or not (self.confirm_final or verdict.needs_second_poll)):
             return verdict
         else:
-            self.held_since = None
+            self.passing_since = None
         # While the checks pass, extend the timeout by twice the stability period, so that a flapping state still ends.
-        end = self.start + self.within + (0.0 if self.held_since is None else 2 * self.hold)
-        if now >= end and self._looks >= _LOOKS:
+        end = self.start + self.timeout + (0.0 if self.passing_since is None else 2 * self.stable_for)
+        if now >= end and self._poll_count >= _MIN_POLLS:
             return verdict if not verdict.met else unmet("the checks passed, but the state did not stay stable")
         return None
 
     def _how_long(self, began: float, now: float) -> str:
-        if began - self.start >= _SHORTEST:
-            return f"after {_exact(began - self.start)}"
-        return f"within {_exact(now - self.start)}" if self.step.timed else ""
+        if began - self.start >= _MIN_REPORTED_SECONDS:
+            return f"after {_format_seconds(began - self.start)}"
+        return f"within {_format_seconds(now - self.start)}" if self.step.timed else ""
 
     def may_end(self, now: float) -> bool:
         """Check whether a poll that starts now may be the last: the first poll, or the end of a stability period."""
-        if self.held_since is None:
-            return self.hold == 0 and self._look == 0
-        return now + self._look >= self.held_since + self.hold
+        if self.passing_since is None:
+            return self.stable_for == 0 and self._poll_seconds == 0
+        return now + self._poll_seconds >= self.passing_since + self.stable_for
 
-    def left(self, now: float) -> float:
+    def seconds_left(self, now: float) -> float:
         """Return the seconds until the timeout."""
-        return max(0.0, self.start + self.within - now)
+        return max(0.0, self.start + self.timeout - now)
 
-    def pause(self, now: float, soonest: float = POLL_SECONDS) -> float:
+    def next_delay(self, now: float, soonest: float = POLL_SECONDS) -> float:
         """Return the seconds until the next poll, which is at least *soonest* except during a stability period.
 
         A long wait spends a quarter of its time polling. The last poll of a stability period ends with that period.
         """
-        if self.held_since is not None:
-            return max(0.0, min(_HELD, self.held_since + self.hold + _LATE - self._look - now))
+        if self.passing_since is not None:
+            return max(
+                0.0,
+                min(
+                    _STABLE_INTERVAL,
+                    self.passing_since + self.stable_for + _FINAL_POLL_MARGIN - self._poll_seconds - now,
+                ),
+            )
         waited = now - self.start
-        rest = min(3 * self._look, (waited - _EAGER) / 2)
-        return min(_LATEST, max(soonest, self._look / 3, rest, waited / _SHARE))
+        rest = min(3 * self._poll_seconds, (waited - _FAST_POLLING_SECONDS) / 2)
+        return min(_MAX_INTERVAL, max(soonest, self._poll_seconds / 3, rest, waited / _INTERVAL_DIVISOR))
 
 
-def _exact(seconds: float) -> str:
+def _format_seconds(seconds: float) -> str:
     """Format a duration, with tenths of a second if it is short: a link failover takes only that long."""
     return f"{seconds:.1f} s" if seconds < 10 else duration(seconds)

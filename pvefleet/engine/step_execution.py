@@ -8,18 +8,18 @@ from dataclasses import dataclass, replace
 from pvefleet.core.errors import ExitCode, NodeError, OutcomeUnknown, Superseded, TimedOut
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.remote_files import script
+from pvefleet.core.remote_files import run_script
 from pvefleet.engine import guard
-from pvefleet.engine.drive import Declined, Failed, NotRun, Pausing
-from pvefleet.engine.guard import Guard, Part
+from pvefleet.engine.guard import GuardStatus, StepCommands
 from pvefleet.engine.journal import Entry
-from pvefleet.engine.lease import WAIT, Lease
+from pvefleet.engine.lease import LOCK_TIMEOUT, Lease
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.engine.run_context import RunContext
+from pvefleet.engine.state_machine import Declined, Failed, NotRun, Pausing
 
-Leg = tuple[str, tuple[Command, ...]]
+CommandBatch = tuple[str, tuple[Command, ...]]
 """Consecutive commands for one node."""
-_Said = CommandResult | NodeError
+_Response = CommandResult | NodeError
 
 
 @dataclass
@@ -28,34 +28,34 @@ class StepExecution:
 
     step: Step
     intent: Entry
-    left: list[Leg]
+    pending: list[CommandBatch]
     answer: NotRun | Failed | None = None
     _ran: bool = False
 
     @property
-    def next(self) -> list[Leg]:
+    def next_batches(self) -> list[CommandBatch]:
         """The batches that may run now: the first one, or all of them if the step is parallel."""
-        return self.left if self.step.parallel else self.left[:1]
+        return self.pending if self.step.parallel else self.pending[:1]
 
-    def take(self, leg: Leg, said: NotRun | Failed | None) -> None:
+    def record_result(self, batch: CommandBatch, result: NotRun | Failed | None) -> None:
         """Record the result of one batch."""
-        self.left = [pending for pending in self.left if pending is not leg]
-        if isinstance(said, NotRun):
-            self.left = []
-            if not self._ran or isinstance(said, Declined):
-                self.answer = said
+        self.pending = [pending for pending in self.pending if pending is not batch]
+        if isinstance(result, NotRun):
+            self.pending = []
+            if not self._ran or isinstance(result, Declined):
+                self.answer = result
             else:
-                self.answer = self.answer or Failed(str(said))
+                self.answer = self.answer or Failed(str(result))
         else:
             if isinstance(self.answer, NotRun) and not self._ran:
                 # Another node has not acted, but this one has.
                 self.answer = Failed(str(self.answer))
-            self._ran, self.answer = True, self.answer or said
+            self._ran, self.answer = True, self.answer or result
 
 
-def legs(step: Step) -> list[Leg]:
+def command_batches(step: Step) -> list[CommandBatch]:
     """Group a step's commands into batches of consecutive commands for the same node."""
-    groups: list[Leg] = []
+    groups: list[CommandBatch] = []
     for command in sorted(step.act, key=lambda command: command.node) if step.parallel else step.act:
         if groups and groups[-1][0] == command.node:
             groups[-1] = (command.node, (*groups[-1][1], command))
@@ -64,92 +64,97 @@ def legs(step: Step) -> list[Leg]:
     return groups
 
 
-def run(
-    deeds: Sequence[StepExecution],
-    site: RunContext,
+def execute_steps(
+    executions: Sequence[StepExecution],
+    context: RunContext,
     lease: Lease,
     *,
     before: Sequence[str] = (),
     without_lease: Mapping[str, str] | None = None,
 ) -> set[str]:
-    """Run the commands of all *deeds*, and store each step's result in its execution.
+    """Run the commands of all *executions*, and store each step's result in its execution.
 
     The nodes that act first also write the pending journal lines in *before*. Return the nodes that may have missed
     these lines. Nothing is run on the nodes in *without_lease*, which gives the reason for each. Raise Superseded if
     another process has taken over the run.
     """
     missed: set[str] = set()
-    while unfinished := [execution for execution in deeds if execution.left]:
-        batches_by_node: dict[str, list[tuple[StepExecution, Leg]]] = {}
+    while unfinished := [execution for execution in executions if execution.pending]:
+        batches_by_node: dict[str, list[tuple[StepExecution, CommandBatch]]] = {}
         for execution in unfinished:
-            for batch in execution.next:
+            for batch in execution.next_batches:
                 batches_by_node.setdefault(batch[0], []).append((execution, batch))
-        nonce = site.time.nonce()
-        parts = {name: [_part(*item, site) for item in batches] for name, batches in batches_by_node.items()}
-        texts = {name: guard.act(node_parts, nonce=nonce, before=before) for name, node_parts in parts.items()}
+        nonce = context.time.nonce()
+        parts = {name: [_part(*item, context) for item in batches] for name, batches in batches_by_node.items()}
+        texts = {
+            name: guard.commands_script(node_parts, nonce=nonce, before=before) for name, node_parts in parts.items()
+        }
         commands = {
             name: [command for part in node_parts for command in part.commands] for name, node_parts in parts.items()
         }
-        limits = {name: guard.seconds(node_commands) + WAIT for name, node_commands in commands.items()}
+        limits = {name: guard.script_timeout(node_commands) + LOCK_TIMEOUT for name, node_commands in commands.items()}
 
-        def work(node: Node, texts: dict[str, str] = texts, limits: dict[str, float] = limits) -> _Said:
+        def work(node: Node, texts: dict[str, str] = texts, limits: dict[str, float] = limits) -> _Response:
             if without_lease and node.name in without_lease:
                 return NodeError(node.name, without_lease[node.name])
             try:
-                return script(node, texts[node.name], *lease.arguments(), timeout=limits[node.name])
+                return run_script(node, texts[node.name], *lease.arguments(), timeout=limits[node.name])
             except NodeError as error:
                 return error
 
-        for outcome in site.on_nodes(work, [site.nodes[name] for name in batches_by_node], max(limits.values())):
+        for outcome in context.on_nodes(work, [context.nodes[name] for name in batches_by_node], max(limits.values())):
             if outcome.error is not None and outcome.error.exit_code is ExitCode.BUG:
                 raise outcome.error.__cause__ or outcome.error
-            written = isinstance(outcome.value, CommandResult) and outcome.value.exit in (Guard.OK, Guard.PAUSED)
+            written = isinstance(outcome.value, CommandResult) and outcome.value.exit in (
+                GuardStatus.OK,
+                GuardStatus.PAUSED,
+            )
             missed |= {outcome.node} if before and not written else set()
             batches = batches_by_node[outcome.node]
-            answers = _understood(outcome.node, outcome.value, nonce, len(batches))
+            answers = _step_results(outcome.node, outcome.value, nonce, len(batches))
             for (execution, batch), answer in zip(batches, answers, strict=True):
-                execution.take(batch, answer)
+                execution.record_result(batch, answer)
         before = ()
     return missed
 
 
-def _part(deed: StepExecution, leg: Leg, site: RunContext) -> Part:
-    name, commands = leg
-    result = replace(deed.intent, phase="result", why=name)
+def _part(execution: StepExecution, batch: CommandBatch, context: RunContext) -> StepCommands:
+    name, commands = batch
+    result = replace(execution.intent, phase="result", why=name)
     with_input = [
-        replace(command, stdin=site.typed(command.stdin_prompt)) if command.stdin_prompt else command
+        replace(command, stdin=context.read_secret(command.stdin_prompt)) if command.stdin_prompt else command
         for command in commands
     ]
-    return Part(with_input, deed.intent.line, result.line)
+    return StepCommands(with_input, execution.intent.line, result.line)
 
 
-def _understood(name: str, answer: _Said | None, nonce: str, count: int) -> Sequence[NotRun | Failed | None]:
+def _step_results(name: str, answer: _Response | None, nonce: str, count: int) -> Sequence[NotRun | Failed | None]:
     """Return the result of each step in a node's response. None means that no failure is known."""
     if answer is None or isinstance(answer, TimedOut | OutcomeUnknown):
         return [None] * count
     if isinstance(answer, NodeError):
         return [NotRun(answer.message)] * count
     text = answer.text.strip()
-    if answer.exit == Guard.STALE:
-        raise superseded(name, text)
-    if answer.exit == Guard.PAUSED:
+    if answer.exit == GuardStatus.STALE:
+        raise superseded_error(name, text)
+    if answer.exit == GuardStatus.PAUSED:
         return [Pausing(f"{name}: {text}")] * count
-    if answer.exit in set(Guard) - {Guard.OK}:
+    if answer.exit in set(GuardStatus) - {GuardStatus.OK}:
         return [NotRun(f"{name}: {text}")] * count
     outputs = guard.split_step_output(answer.text, nonce)
-    return [_one(name, *outputs[number]) if number in outputs else None for number in range(count)]
+    return [_step_result(name, *outputs[number]) if number in outputs else None for number in range(count)]
 
 
-def _one(name: str, text: str, declined: bool) -> Declined | Failed | None:
+def _step_result(name: str, text: str, declined: bool) -> Declined | Failed | None:
     if declined:
         return Declined(f"{name} reported: {guard.last_output_line(text)}")
-    failed = guard.failure(text)
+    failed = guard.first_failure(text)
     return Failed(f"{name} reported: {failed}") if failed else None
 
 
-def superseded(node: str, said: str) -> Superseded:
+def superseded_error(node: str, output: str) -> Superseded:
     """Return the error for a process whose run was taken over by another process, as reported by *node*."""
     return Superseded(
-        f"this process no longer controls the run and has stopped; {node} reported: {said.strip()}",
+        f"this process no longer controls the run and has stopped; {node} reported: {output.strip()}",
         hint=f"another process took over the run, or the node lost the lease. List the runs: {PROGRAM} run.list",
     )

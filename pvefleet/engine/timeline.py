@@ -6,21 +6,21 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 
 from pvefleet.cluster.timeline import Span
-from pvefleet.engine.drive import Phase
 from pvefleet.engine.journal import Entry
+from pvefleet.engine.state_machine import Phase
 
 
-def moment(stamp: str) -> int:
+def unix_time(stamp: str) -> int:
     """Convert a journal timestamp to Unix time."""
     return int(datetime.fromisoformat(stamp).timestamp())
 
 
-def spans(entries: Sequence[Entry], titles: Mapping[str, str], began: int) -> Iterator[Span]:
+def step_spans(entries: Sequence[Entry], titles: Mapping[str, str], began: int) -> Iterator[Span]:
     """Yield a span for each attempt at each step. A span starts at the entry before the attempt's first entry."""
     running: dict[str, tuple[int, int]] = {}
     previous = 0
     for entry in (entry for entry in entries if entry.phase != Phase.RESULT):
-        at = max(0, moment(entry.at) - began)
+        at = max(0, unix_time(entry.at) - began)
         if entry.step and entry.phase == Phase.INTENT:
             running.setdefault(entry.step, (min(previous, at), at))
         elif entry.step:

@@ -32,7 +32,7 @@ def bmc_of(fleet: Fleet, entry: NodeEntry) -> Bmc | None:
     )
 
 
-def known_bmc(fleet: Fleet, entry: NodeEntry) -> Bmc:
+def require_bmc(fleet: Fleet, entry: NodeEntry) -> Bmc:
     """Return a node's BMC. Raise UsageError if hosts.toml has none."""
     if (bmc := bmc_of(fleet, entry)) is not None:
         return bmc
@@ -55,41 +55,43 @@ def fetch_password(node: str, source: PasswordSource, environment: Environment) 
     if not environment.interactive:
         hint = "set another source in hosts.toml: password = { env = ... }, { file = ... } or { command = [...] }"
         raise UsageError(f"cannot prompt for {description}: there is no terminal", hint=hint)
-    return _typed(node)
+    return _prompt_password(node)
 
 
 @cache
-def _typed(node: str) -> str:
+def _prompt_password(node: str) -> str:
     """Prompt for a BMC password, at most once per node and command."""
     from pvefleet.views.prompt import ask_secret
 
     return ask_secret(f"BMC password for {node}: ")
 
 
-def _from_file(whose: str, path: Path) -> str:
+def _from_file(description: str, path: Path) -> str:
     try:
         with path.open(encoding="utf-8") as file:
             if stat.S_IMODE(path.stat().st_mode) & 0o077:
-                raise InventoryError(f"other users can read {whose} in {path}", hint=f"run: chmod 600 {path}")
+                raise InventoryError(f"other users can read {description} in {path}", hint=f"run: chmod 600 {path}")
             line = file.readline().rstrip("\r\n")
     except (OSError, UnicodeDecodeError) as error:
-        raise UsageError(f"cannot read {whose}: {error}") from error
+        raise UsageError(f"cannot read {description}: {error}") from error
     if not line:
-        raise UsageError(f"cannot read {whose}: the first line of {path} is empty")
+        raise UsageError(f"cannot read {description}: the first line of {path} is empty")
     return line
 
 
-def _from_command(whose: str, argv: tuple[str, ...], environment: Environment) -> str:
+def _from_command(description: str, argv: tuple[str, ...], environment: Environment) -> str:
     from pvefleet.fleet.local import LocalNode
 
     try:
         result = LocalNode("this workstation", dict(environment.variables)).run(argv, timeout=_COMMAND_SECONDS)
     except NodeError as error:
-        raise UsageError(f"cannot read {whose}: {argv[0]} did not finish") from error
+        raise UsageError(f"cannot read {description}: {argv[0]} did not finish") from error
     line = result.text.partition("\n")[0].rstrip("\r")
     if result.exit != 0 or not line:
         # Do not quote the standard output, which may contain the password.
         error_lines = result.error_text.strip().splitlines()
         problem = f"exited with code {result.exit}" if result.exit else "printed no password"
-        raise UsageError(f"cannot read {whose}: {argv[0]} {problem}" + (f": {error_lines[-1]}" if error_lines else ""))
+        raise UsageError(
+            f"cannot read {description}: {argv[0]} {problem}" + (f": {error_lines[-1]}" if error_lines else "")
+        )
     return line

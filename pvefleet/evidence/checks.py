@@ -9,18 +9,27 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from pvefleet.core.bmc import Power, PowerReading
-from pvefleet.core.evidence import Evidence, Fencing, Level, Proof, Rung, Sign, Vantage, Way
+from pvefleet.core.evidence import (
+    Evidence,
+    FencingState,
+    Level,
+    LevelAssessment,
+    ProbeMethod,
+    ProbeSign,
+    Proof,
+    Vantage,
+)
 from pvefleet.core.finding import Finding
 from pvefleet.core.node_name import same_host
-from pvefleet.findings.evidence import EVIDENCE_TOO_WEAK, OFF_BUT_ALIVE, SIGN_OF_LIFE, SILENCE_UNPROVEN
+from pvefleet.findings.evidence import EVIDENCE_TOO_WEAK, NOT_CONFIRMED_UNRESPONSIVE, OFF_BUT_ALIVE, SIGN_OF_LIFE
 
 WATCHDOG_SECONDS = 180.0
 """A node with an armed watchdog resets itself 60 to 70 s after losing quorum. Three times as long is required."""
 
-BMC_APART = 2.0
+MIN_BMC_INTERVAL = 2.0
 """Two BMC readings count as separate only if they are at least this many seconds apart."""
 
-VANTAGES = 2
+MIN_VANTAGE_POINTS = 2
 _WITHOUT_BMC = (
     "Verify on site that {subject} is powered off. Then add --off {subject}='how you verified it' to the command that "
     "requires this, or check the evidence with your statement: `pvefleet node.evidence {subject} --confirm "
@@ -33,8 +42,8 @@ _BMC_SILENT = (
     "{subject} --confirm '{subject} is off' --reason 'how you verified it'`"
 )
 """The fix for insufficient evidence if a BMC is required but has not reported "off"."""
-_LOOK_AGAIN = "The BMC has reported power off only once. Check again: `pvefleet node.evidence {subject}`"
-_MORE_EYES = (
+_CHECK_AGAIN = "The BMC has reported power off only once. Check again: `pvefleet node.evidence {subject}`"
+_MORE_VANTAGE_POINTS = (
     "Find out which nodes are reachable and can probe {subject}: `pvefleet cluster.nodes`. Then check again: "
     "`pvefleet node.evidence {subject}`"
 )
@@ -54,12 +63,12 @@ def default_minimum(*, has_bmc: bool) -> Level:
     return Level.E4 if has_bmc else Level.E3
 
 
-def sentence(node: str) -> str:
+def off_statement(node: str) -> str:
     """Return the text that an operator must type to state that *node* is off."""
     return f"{node} is off"
 
 
-def judge(evidence: Evidence, minimum: Level) -> Proof:
+def evaluate_evidence(evidence: Evidence, minimum: Level) -> Proof:
     """Return the level that *evidence* reaches, with a finding if that is below *minimum*.
 
     A probe that is missing from *evidence* counts as not run. A *minimum* below E2 is raised to E2, because silence
@@ -68,8 +77,8 @@ def judge(evidence: Evidence, minimum: Level) -> Proof:
     minimum = max(minimum, LOWEST_MINIMUM, key=lambda level: level.rank)
     signs = signs_of_life(evidence)
     silent = _silence(evidence)
-    candidates = (silent, _watchdog(evidence), _word(evidence), _power(evidence))
-    levels = tuple(_under(candidate, signs, silent) for candidate in candidates)
+    candidates = (silent, _watchdog(evidence), _operator_statement(evidence), _power(evidence))
+    levels = tuple(_with_shared_conditions(candidate, signs, silent) for candidate in candidates)
     level = max(
         (result.level for result in levels if result.holds), key=lambda candidate: candidate.rank, default=Level.E0
     )
@@ -80,37 +89,37 @@ def judge(evidence: Evidence, minimum: Level) -> Proof:
 
 def signs_of_life(evidence: Evidence) -> tuple[str, ...]:
     """Return every sign of life in *evidence*, one line each."""
-    alive = [probe for probe in evidence.looks if probe.sign is Sign.ALIVE]
-    lines = [f"{probe.vantage}: {_what(probe.way, probe.place)}: {probe.why}" for probe in alive]
+    alive = [probe for probe in evidence.probes if probe.sign is ProbeSign.ALIVE]
+    lines = [f"{probe.vantage}: {_probe_label(probe.way, probe.place)}: {probe.why}" for probe in alive]
     return (*lines, *(f"BMC: {reading.why}" for reading in evidence.power if reading.power is Power.ON))
 
 
-def _under(rung: Rung, signs: tuple[str, ...], silent: Rung) -> Rung:
+def _with_shared_conditions(rung: LevelAssessment, signs: tuple[str, ...], silent: LevelAssessment) -> LevelAssessment:
     """Apply the conditions that all levels share: there is no sign of life, and the node is confirmed silent."""
     if signs:
-        return Rung(rung.level, False, "the node shows a sign of life", signs)
+        return LevelAssessment(rung.level, False, "the node shows a sign of life", signs)
     if rung.holds and not silent.holds:
-        return Rung(rung.level, False, f"{rung.why}, but the node is not confirmed unresponsive", rung.lines)
+        return LevelAssessment(rung.level, False, f"{rung.why}, but the node is not confirmed unresponsive", rung.lines)
     return rung
 
 
-def _silence(evidence: Evidence) -> Rung:
+def _silence(evidence: Evidence) -> LevelAssessment:
     silent, lines = [], []
     for vantage in evidence.vantages:
-        gaps = tuple(_lacks(evidence, vantage))
+        gaps = tuple(_missing_probes(evidence, vantage))
         if not gaps:
             silent.append(vantage.name)
         lines += [f"{vantage.name}: {gap}" for gap in gaps]
-    if len(set(silent)) >= VANTAGES:
-        return Rung(Level.E1, True, f"no response to any probe from {' and '.join(silent)}", tuple(lines))
+    if len(set(silent)) >= MIN_VANTAGE_POINTS:
+        return LevelAssessment(Level.E1, True, f"no response to any probe from {' and '.join(silent)}", tuple(lines))
     if evidence.survivor in silent:
         why = f"no response to any probe from {evidence.survivor}, the only remaining node"
-        return Rung(Level.E1, True, why, tuple(lines))
+        return LevelAssessment(Level.E1, True, why, tuple(lines))
     found = f"only {silent[0]} has confirmed this" if silent else "no host has confirmed this"
-    return Rung(Level.E1, False, f"all probes must fail from two hosts; {found}", tuple(lines))
+    return LevelAssessment(Level.E1, False, f"all probes must fail from two hosts; {found}", tuple(lines))
 
 
-def _lacks(evidence: Evidence, vantage: Vantage) -> Iterator[str]:
+def _missing_probes(evidence: Evidence, vantage: Vantage) -> Iterator[str]:
     """Yield why the silence at *vantage* does not count."""
     if vantage.deaf:
         yield vantage.deaf
@@ -118,28 +127,30 @@ def _lacks(evidence: Evidence, vantage: Vantage) -> Iterator[str]:
         yield "no probes were run"
     for kind, place in vantage.paths:
         probes = [
-            probe for probe in evidence.looks if (probe.vantage, probe.way, probe.place) == (vantage.name, kind, place)
+            probe for probe in evidence.probes if (probe.vantage, probe.way, probe.place) == (vantage.name, kind, place)
         ]
         if not probes:
-            yield f"{_what(kind, place)}: not probed"
-        yield from (f"{_what(kind, place)}: {probe.why}" for probe in probes if probe.sign is not Sign.SILENT)
+            yield f"{_probe_label(kind, place)}: not probed"
+        yield from (
+            f"{_probe_label(kind, place)}: {probe.why}" for probe in probes if probe.sign is not ProbeSign.SILENT
+        )
 
 
-def _watchdog(evidence: Evidence) -> Rung:
+def _watchdog(evidence: Evidence) -> LevelAssessment:
     if evidence.survivor:
         # Only an inspection of the server or its BMC can distinguish a dead node from this node's own broken cable.
-        return Rung(Level.E2, False, f"{evidence.survivor} itself may be the isolated node")
-    verdicts = [(fencing, tuple(_doubts(fencing))) for fencing in evidence.fencing]
+        return LevelAssessment(Level.E2, False, f"{evidence.survivor} itself may be the isolated node")
+    verdicts = [(fencing, tuple(_watchdog_doubts(fencing))) for fencing in evidence.fencing]
     for fencing, doubts in verdicts:
         if not doubts:
-            why = f"{evidence.node} had an armed HA watchdog and has been without quorum for {fencing.powerless:.0f} s"
-            return Rung(Level.E2, True, why)
+            why = f"{evidence.node} had an armed HA watchdog and has been without quorum for {fencing.seconds_without_quorum:.0f} s"
+            return LevelAssessment(Level.E2, True, why)
     lines = tuple(f"{fencing.peer}: {doubt}" for fencing, doubts in verdicts for doubt in doubts)
     why = f"a watchdog reset of {evidence.node} is not confirmed"
-    return Rung(Level.E2, False, why, lines or ("no other node reported the HA state",))
+    return LevelAssessment(Level.E2, False, why, lines or ("no other node reported the HA state",))
 
 
-def _doubts(fencing: Fencing) -> Iterator[str]:
+def _watchdog_doubts(fencing: FencingState) -> Iterator[str]:
     """Yield why one peer's view does not prove that the watchdog has fired."""
     if fencing.state is None or fencing.mode is None:
         yield "the last LRM state of the node is unknown"
@@ -148,43 +159,45 @@ def _doubts(fencing: Fencing) -> Iterator[str]:
     if fencing.disarmed is not False:
         yield "HA is disarmed" if fencing.disarmed else "it is unknown whether HA is armed"
     needed = f"a watchdog reset is certain only after {WATCHDOG_SECONDS:.0f} s"
-    if fencing.powerless is None:
+    if fencing.seconds_without_quorum is None:
         yield "it is unknown how long the node has been without quorum"
-    elif fencing.powerless == 0:
+    elif fencing.seconds_without_quorum == 0:
         yield "the node may still be quorate, alone or with other unreachable nodes, so its watchdog may not fire"
-    elif fencing.powerless < WATCHDOG_SECONDS:
-        yield f"the node has been without quorum for {fencing.powerless:.0f} s; {needed}"
-    if fencing.reported is None:
+    elif fencing.seconds_without_quorum < WATCHDOG_SECONDS:
+        yield f"the node has been without quorum for {fencing.seconds_without_quorum:.0f} s; {needed}"
+    if fencing.seconds_since_lrm_round is None:
         yield "the time of the node's last LRM status update is unknown"
-    elif fencing.reported < WATCHDOG_SECONDS:
-        yield f"the node's LRM updated its status {fencing.reported:.0f} s ago; {needed}"
+    elif fencing.seconds_since_lrm_round < WATCHDOG_SECONDS:
+        yield f"the node's LRM updated its status {fencing.seconds_since_lrm_round:.0f} s ago; {needed}"
 
 
-def _word(evidence: Evidence) -> Rung:
-    statement, wanted = evidence.word, sentence(evidence.node)
+def _operator_statement(evidence: Evidence) -> LevelAssessment:
+    statement, wanted = evidence.statement, off_statement(evidence.node)
     if statement is None:
-        return Rung(Level.E3, False, f"no operator has stated that {wanted}")
+        return LevelAssessment(Level.E3, False, f"no operator has stated that {wanted}")
     if statement.text != wanted:
-        return Rung(Level.E3, False, f"the operator statement must be {wanted!r}, not {statement.text!r}")
+        return LevelAssessment(Level.E3, False, f"the operator statement must be {wanted!r}, not {statement.text!r}")
     if not statement.reason.strip():
-        return Rung(Level.E3, False, "the operator statement does not say how the power-off was verified")
-    return Rung(Level.E3, True, f"the operator stated that {wanted} (reason: {statement.reason.strip()})")
+        return LevelAssessment(Level.E3, False, "the operator statement does not say how the power-off was verified")
+    return LevelAssessment(Level.E3, True, f"the operator stated that {wanted} (reason: {statement.reason.strip()})")
 
 
-def _power(evidence: Evidence) -> Rung:
+def _power(evidence: Evidence) -> LevelAssessment:
     if not evidence.power:
-        return Rung(Level.E4, False, "no BMC was queried")
+        return LevelAssessment(Level.E4, False, "no BMC was queried")
     lines = tuple(f"BMC: {reading.why}" for reading in evidence.power)
     off = [reading.at for reading in evidence.power if reading.power is Power.OFF]
     apart = max(off) - min(off) if off else 0.0
-    if apart >= BMC_APART:
-        return Rung(Level.E4, True, f"the BMC reported power off twice, {apart:.0f} s apart", lines)
+    if apart >= MIN_BMC_INTERVAL:
+        return LevelAssessment(Level.E4, True, f"the BMC reported power off twice, {apart:.0f} s apart", lines)
     known = "did so only once" if off else "has not done so"
-    return Rung(Level.E4, False, f"the BMC must report power off twice, {BMC_APART:.0f} s apart, but {known}", lines)
+    return LevelAssessment(
+        Level.E4, False, f"the BMC must report power off twice, {MIN_BMC_INTERVAL:.0f} s apart, but {known}", lines
+    )
 
 
 def _findings(
-    evidence: Evidence, signs: tuple[str, ...], silent: Rung, level: Level, minimum: Level
+    evidence: Evidence, signs: tuple[str, ...], silent: LevelAssessment, level: Level, minimum: Level
 ) -> Iterator[Finding]:
     node = evidence.node
     if signs:
@@ -195,44 +208,45 @@ def _findings(
         return
     if not silent.holds:
         message = f"cannot confirm that {node} is unresponsive: {silent.why}"
-        yield SILENCE_UNPROVEN.finding(node, message, silent.lines, fix=_MORE_EYES)
+        yield NOT_CONFIRMED_UNRESPONSIVE.finding(node, message, silent.lines, fix=_MORE_VANTAGE_POINTS)
         return
     lines = [
-        f"{result.level.value}: {result.why}" for result in (_watchdog(evidence), _word(evidence), _power(evidence))
+        f"{result.level.value}: {result.why}"
+        for result in (_watchdog(evidence), _operator_statement(evidence), _power(evidence))
     ]
     message = (
         f"{node} is not confirmed down: evidence level is {level.value} ({LEVEL_NAMES[level]}), "
         f"but {minimum.value} ({LEVEL_NAMES[minimum]}) is required"
     )
-    yield EVIDENCE_TOO_WEAK.finding(node, message, lines, fix=_stronger(evidence, minimum))
+    yield EVIDENCE_TOO_WEAK.finding(node, message, lines, fix=_fix_for_weak_evidence(evidence, minimum))
 
 
-def _stronger(evidence: Evidence, minimum: Level) -> str:
+def _fix_for_weak_evidence(evidence: Evidence, minimum: Level) -> str:
     """Return the fix that yields stronger evidence for a silent node."""
     if any(reading.power is Power.OFF for reading in evidence.power):
-        return _LOOK_AGAIN
+        return _CHECK_AGAIN
     return _BMC_SILENT if minimum is Level.E4 else _WITHOUT_BMC
 
 
-def probe_name(way: Way) -> str:
+def probe_name(kind: ProbeMethod) -> str:
     """Return the display name of a kind of probe."""
-    return {Way.AGENT: "LRM", Way.MEMBER: "membership"}.get(way, way.value)
+    return {ProbeMethod.LRM: "LRM", ProbeMethod.MEMBER: "membership"}.get(kind, kind.value)
 
 
-def _what(way: Way, place: str) -> str:
-    return f"{probe_name(way)} {place}".strip()
+def _probe_label(kind: ProbeMethod, place: str) -> str:
+    return f"{probe_name(kind)} {place}".strip()
 
 
-def trusted(reading: PowerReading, pve_name: str) -> PowerReading:
+def checked_reading(reading: PowerReading, pve_name: str) -> PowerReading:
     """Return *reading*, with the power state unknown if the BMC reports that it belongs to another server."""
-    if not is_foreign(reading, pve_name):
+    if not is_other_servers_bmc(reading, pve_name):
         return reading
     assert reading.machine is not None
     why = f"the BMC reports that it belongs to another server, {reading.machine.host_name}"
     return PowerReading(reading.at, Power.UNKNOWN, why, reading.machine)
 
 
-def is_foreign(reading: PowerReading, pve_name: str) -> bool:
+def is_other_servers_bmc(reading: PowerReading, pve_name: str) -> bool:
     """Check whether the BMC reports a host name other than *pve_name*."""
     name = reading.machine.host_name if reading.machine else ""
     return bool(name) and not same_host(name, pve_name)

@@ -7,13 +7,13 @@ from collections.abc import Mapping, Sequence
 from pvefleet.core.errors import UsageError
 from pvefleet.core.evidence import Evidence, EvidenceReport, Level, OperatorStatement
 from pvefleet.core.inventory import NodeEntry
-from pvefleet.evidence.checks import default_minimum, judge
-from pvefleet.evidence.evidence_record import evidence
+from pvefleet.evidence.checks import default_minimum, evaluate_evidence
+from pvefleet.evidence.evidence_record import build_evidence
 from pvefleet.evidence.liveness_monitor import LivenessMonitor
-from pvefleet.evidence.watch import GIVEN_UP
+from pvefleet.evidence.watch import QUERY_TIMEOUT
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.departure import EVIDENCE
 from pvefleet.facts.ha import HA
+from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.fleet.fleet import Fleet
 
 
@@ -26,22 +26,22 @@ def node_evidence(fleet: Fleet, *, confirm: str, reason: str) -> EvidenceReport:
         )
     (entry,) = fleet.targets
     statements = {entry.name: OperatorStatement(confirm, reason)} if confirm else {}
-    found = gather(fleet, [entry.name], words=statements)[entry.name]
-    proof = judge(found, minimum(fleet, entry))
+    found = gather_evidence(fleet, [entry.name], statements_by_node=statements)[entry.name]
+    proof = evaluate_evidence(found, required_level(fleet, entry))
     taken = fleet.environment.timestamp()
-    return EvidenceReport(fleet.cluster, taken, proof, found.vantages, found.looks, found.power, proof.findings)
+    return EvidenceReport(fleet.cluster, taken, proof, found.vantages, found.probes, found.power, proof.findings)
 
 
-def minimum(fleet: Fleet, entry: NodeEntry) -> Level:
+def required_level(fleet: Fleet, entry: NodeEntry) -> Level:
     """Return the evidence level that is required before *entry* counts as down."""
     return fleet.policy.evidence or default_minimum(has_bmc=entry.bmc is not None)
 
 
-def gather(
+def gather_evidence(
     fleet: Fleet,
     names: Sequence[str],
     *,
-    words: Mapping[str, OperatorStatement] | None = None,
+    statements_by_node: Mapping[str, OperatorStatement] | None = None,
     facts: ClusterFacts | None = None,
     monitor: LivenessMonitor | None = None,
 ) -> dict[str, Evidence]:
@@ -52,11 +52,13 @@ def gather(
     """
     entries = [next(entry for entry in fleet.entries if entry.name == name) for name in names]
     # A single request needs no second round.
-    active_monitor = monitor or LivenessMonitor(fleet, every=GIVEN_UP)
+    active_monitor = monitor or LivenessMonitor(fleet, every=QUERY_TIMEOUT)
     active_monitor.begin(entries)
     facts = facts or fleet.facts(HA, EVIDENCE)
-    with fleet.waits.signs_of_life(names):
-        sightings, statements = active_monitor.seen(entries, facts), words or {}
+    with fleet.waits.probing(names):
+        sightings, statements = active_monitor.observations(entries, facts), statements_by_node or {}
     if monitor is None:
         active_monitor.stop()
-    return {entry.name: evidence(entry, facts, sightings[entry.name], statements.get(entry.name)) for entry in entries}
+    return {
+        entry.name: build_evidence(entry, facts, sightings[entry.name], statements.get(entry.name)) for entry in entries
+    }

@@ -6,29 +6,38 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from parsers.lrm_status import LrmStatus
-from pvefleet.cluster.departure import without_quorum
-from pvefleet.cluster.membership import Membership, conf_of_record, membership
-from pvefleet.cluster.reach import ACCEPTED
+from pvefleet.cluster.departure import seconds_without_quorum
+from pvefleet.cluster.membership import Membership, membership, newest_corosync_conf
+from pvefleet.cluster.unreachable_nodes import HOST_RESPONDED_REASONS
 from pvefleet.core.errors import Unreachable, UnreachableReason
-from pvefleet.core.evidence import HERE, Evidence, Fencing, Look, OperatorStatement, Sign, Vantage, Way
+from pvefleet.core.evidence import (
+    WORKSTATION,
+    Evidence,
+    FencingState,
+    OperatorStatement,
+    ProbeMethod,
+    ProbeResult,
+    ProbeSign,
+    Vantage,
+)
 from pvefleet.core.inventory import Endpoint, NodeEntry
-from pvefleet.core.node import LOCALLY
-from pvefleet.evidence.checks import trusted
-from pvefleet.evidence.evidence_probe import Place, Probed, Sighting, Suspect
+from pvefleet.core.node import VIA_LOCAL
+from pvefleet.evidence.checks import checked_reading
+from pvefleet.evidence.probe_types import Observations, ProbeAddress, ProbeRound, Suspect
 from pvefleet.facts.cluster_facts import ClusterFacts, ConfFile, NodeFacts
 
 _SSH_PORT = 22
 _CONNECTED = "connected"
-_MEMBER = ((Way.MEMBER, ""),)
+_MEMBER = ((ProbeMethod.MEMBER, ""),)
 _DEVICE = -1
 """A pseudo node id for the QDevice among the voters."""
 
-_MAJORITY = frozenset({"Quorate", "Qdevice", "WaitForAll"})
+_MAJORITY_FLAGS = frozenset({"Quorate", "Qdevice", "WaitForAll"})
 """The votequorum flags under which quorum still requires a majority."""
-_LESS = ("two_node", "auto_tie_breaker", "last_man_standing", "allow_downscale")
+_MINORITY_OPTIONS = ("two_node", "auto_tie_breaker", "last_man_standing", "allow_downscale")
 """The options of corosync.conf that allow quorum without a majority."""
 
-_GREETED = frozenset(
+_SSH_RESPONDED = frozenset(
     {
         UnreachableReason.HOST_KEY_UNKNOWN,
         UnreachableReason.HOST_KEY_CHANGED,
@@ -43,7 +52,7 @@ _GREETED = frozenset(
 _SILENT = frozenset({UnreachableReason.TIMEOUT, UnreachableReason.NO_ROUTE})
 
 
-def suspect(entry: NodeEntry, facts: ClusterFacts | None = None) -> Suspect:
+def probe_targets(entry: NodeEntry, facts: ClusterFacts | None = None) -> Suspect:
     """Return the addresses at which to probe *entry*: all those in hosts.toml, and its links in corosync.conf.
 
     This host probes the links too, but their silence is not required, because it may have no route to those networks.
@@ -58,75 +67,82 @@ def suspect(entry: NodeEntry, facts: ClusterFacts | None = None) -> Suspect:
     )
     links = tuple(Endpoint(address, port) for address in addresses)
     direct = tuple(endpoint for endpoint in stated if not endpoint.is_loopback)
-    from_here = [Place(endpoint) for endpoint in stated]
+    from_here = [ProbeAddress(endpoint) for endpoint in stated]
     if not forwarded:
-        from_here += [Place(link, needed=False) for link in links if link not in stated]
+        from_here += [ProbeAddress(link, needed=False) for link in links if link not in stated]
     return Suspect(
         name=entry.name,
         pve_name=entry.pve_name,
         from_here=() if entry.gateway else tuple(from_here),
-        from_peers=tuple(Place(endpoint) for endpoint in dict.fromkeys((*links, *direct))),
+        from_peers=tuple(ProbeAddress(endpoint) for endpoint in dict.fromkeys((*links, *direct))),
     )
 
 
-def evidence(entry: NodeEntry, facts: ClusterFacts, seen: Sighting, word: OperatorStatement | None = None) -> Evidence:
-    """Return the evidence for one node, from *facts* with HA and EVIDENCE and from the probe results in *seen*."""
-    members, probed = membership(facts), seen.probed
-    target = suspect(entry, facts)
+def build_evidence(
+    entry: NodeEntry, facts: ClusterFacts, observations: Observations, statement: OperatorStatement | None = None
+) -> Evidence:
+    """Return the evidence for one node, from *facts* with HA and EVIDENCE and from the probe results in *observations*."""
+    members, probed = membership(facts), observations.probed
+    target = probe_targets(entry, facts)
     peers = [node for node in facts.responding_nodes if node.name != entry.name]
     probes = [*_login(entry, facts)]
     vantages = []
     if entry.gateway:
         vantages.append(_behind_gateway(entry, peers))
-    elif HERE in probed:
-        vantages.append(_here(target, peers))
-        probes += probed[HERE].looks
+    elif WORKSTATION in probed:
+        vantages.append(_local_vantage(target, peers))
+        probes += probed[WORKSTATION].results
     for peer in peers:
         vantages.append(_from_peer(target, peer, peers, members))
         probes += [*_corosync(entry, peer, members), *_pmxcfs(entry, peer)]
         if peer.name in probed:
-            probes += [*probed[peer.name].looks, *_agent(entry, peer, probed[peer.name])]
-    powerless = _powerless(entry, peers, facts)
+            probes += [*probed[peer.name].results, *_lrm_activity(entry, peer, probed[peer.name])]
+    powerless = _seconds_without_quorum(entry, peers, facts)
     return Evidence(
         node=entry.name,
         vantages=tuple(vantages),
-        looks=tuple(dict.fromkeys((*probes, *seen.signs))),
+        probes=tuple(dict.fromkeys((*probes, *observations.signs))),
         fencing=tuple(_fencing(entry, peer, powerless) for peer in peers),
-        power=tuple(trusted(reading, entry.pve_name) for reading in seen.power),
-        word=word,
+        power=tuple(checked_reading(reading, entry.pve_name) for reading in observations.power),
+        statement=statement,
         survivor=_survivor(facts),
     )
 
 
 def _survivor(facts: ClusterFacts) -> str:
     """Return the local node if it is the only corosync member and no other node's sshd has responded; else empty."""
-    here = next((node for node in facts.responding_nodes if node.via == LOCALLY), None)
+    here = next((node for node in facts.responding_nodes if node.via == VIA_LOCAL), None)
     if here is None or here.quorum.value is None or len(here.quorum.value.members) > 1:
         return ""
     errors = [node.error for node in facts.nodes if node is not here]
-    all_silent = all(isinstance(error, Unreachable) and error.reason not in _GREETED | ACCEPTED for error in errors)
+    all_silent = all(
+        isinstance(error, Unreachable) and error.reason not in _SSH_RESPONDED | HOST_RESPONDED_REASONS
+        for error in errors
+    )
     return here.name if all_silent else ""
 
 
-def _here(where: Suspect, peers: Sequence[NodeFacts]) -> Vantage:
-    paths = tuple(path for place in where.from_here if place.needed for path in place.paths)
-    if same := next((peer.name for peer in peers if peer.via == LOCALLY), ""):
-        return Vantage(HERE, paths, f"same host as {same}, so it is counted only once")
+def _local_vantage(target: Suspect, peers: Sequence[NodeFacts]) -> Vantage:
+    paths = tuple(path for place in target.from_here if place.needed for path in place.paths)
+    if same := next((peer.name for peer in peers if peer.via == VIA_LOCAL), ""):
+        return Vantage(WORKSTATION, paths, f"same host as {same}, so it is counted only once")
     reached_peer = any(" via " not in peer.via for peer in peers)
-    return Vantage(HERE, paths, "" if reached_peer else "reached no other node directly, so its probes do not count")
+    return Vantage(
+        WORKSTATION, paths, "" if reached_peer else "reached no other node directly, so its probes do not count"
+    )
 
 
 def _behind_gateway(entry: NodeEntry, peers: Sequence[NodeFacts]) -> Vantage:
     """Return the gateway as a vantage point. It has tried to connect to every address of the node, without success."""
     reached_peer = any(peer.via.endswith(f" via {entry.gateway}") for peer in peers)
     unreliable_reason = "" if reached_peer else "reached no other node either, so its probes do not count"
-    return Vantage(entry.gateway, ((Way.LOGIN, ""),), unreliable_reason)
+    return Vantage(entry.gateway, ((ProbeMethod.LOGIN, ""),), unreliable_reason)
 
 
-def _from_peer(where: Suspect, peer: NodeFacts, peers: Sequence[NodeFacts], known: Membership) -> Vantage:
-    suspect_peer = known.by_name(where.name)
-    links = tuple((Way.LINK, str(number)) for number, _ in (suspect_peer.addresses if suspect_peer else ()))
-    paths = (*_MEMBER, *links, *(path for place in where.from_peers for path in place.paths))
+def _from_peer(target: Suspect, peer: NodeFacts, peers: Sequence[NodeFacts], known: Membership) -> Vantage:
+    suspect_peer = known.by_name(target.name)
+    links = tuple((ProbeMethod.LINK, str(number)) for number, _ in (suspect_peer.addresses if suspect_peer else ()))
+    paths = (*_MEMBER, *links, *(path for place in target.from_peers for path in place.paths))
     others = {member.nodeid for node in peers if node.name != peer.name and (member := known.by_name(node.name))}
     status = peer.links.value
     has_link = status is not None and any(
@@ -140,100 +156,116 @@ def _from_peer(where: Suspect, peer: NodeFacts, peers: Sequence[NodeFacts], know
     return Vantage(peer.name, paths, unreliable_reason)
 
 
-def _login(entry: NodeEntry, facts: ClusterFacts) -> Iterator[Look]:
+def _login(entry: NodeEntry, facts: ClusterFacts) -> Iterator[ProbeResult]:
     """Yield the result of the SSH login with which every command starts."""
     node = next((candidate for candidate in facts.nodes if candidate.name == entry.name), None)
-    vantage = entry.gateway or HERE
+    vantage = entry.gateway or WORKSTATION
     if node is None:
         return
     if node.error is None:
-        yield Look(vantage, Way.LOGIN, "", Sign.ALIVE, f"ran commands at {node.via}")
+        yield ProbeResult(vantage, ProbeMethod.LOGIN, "", ProbeSign.ALIVE, f"ran commands at {node.via}")
     elif not isinstance(node.error, Unreachable):
-        yield Look(vantage, Way.LOGIN, "", Sign.ALIVE, f"the SSH login succeeded: {node.error.message}")
-    elif node.error.reason in _GREETED:
-        yield Look(vantage, Way.LOGIN, "", Sign.ALIVE, f"an SSH server responded: {node.error.message}")
-    elif node.error.reason in ACCEPTED and not entry.endpoint.is_loopback:
-        yield Look(vantage, Way.LOGIN, "", Sign.ALIVE, f"the host responded to TCP: {node.error.message}")
+        yield ProbeResult(
+            vantage, ProbeMethod.LOGIN, "", ProbeSign.ALIVE, f"the SSH login succeeded: {node.error.message}"
+        )
+    elif node.error.reason in _SSH_RESPONDED:
+        yield ProbeResult(
+            vantage, ProbeMethod.LOGIN, "", ProbeSign.ALIVE, f"an SSH server responded: {node.error.message}"
+        )
+    elif node.error.reason in HOST_RESPONDED_REASONS and not entry.endpoint.is_loopback:
+        yield ProbeResult(
+            vantage, ProbeMethod.LOGIN, "", ProbeSign.ALIVE, f"the host responded to TCP: {node.error.message}"
+        )
     else:
         silent = node.error.reason in _SILENT
-        yield Look(vantage, Way.LOGIN, "", Sign.SILENT if silent else Sign.UNKNOWN, node.error.message)
+        yield ProbeResult(
+            vantage, ProbeMethod.LOGIN, "", ProbeSign.SILENT if silent else ProbeSign.UNKNOWN, node.error.message
+        )
 
 
-def _corosync(entry: NodeEntry, peer: NodeFacts, known: Membership) -> Iterator[Look]:
+def _corosync(entry: NodeEntry, peer: NodeFacts, known: Membership) -> Iterator[ProbeResult]:
     """Yield what a peer's corosync reports about the node: its membership and each link."""
     suspect_peer = known.by_name(entry.name)
     if suspect_peer is None:
-        yield Look(peer.name, Way.MEMBER, "", Sign.UNKNOWN, "not listed in corosync.conf")
+        yield ProbeResult(peer.name, ProbeMethod.MEMBER, "", ProbeSign.UNKNOWN, "not listed in corosync.conf")
         return
     quorum, links, reach = peer.quorum.value, peer.links.value, peer.reach.value if peer.reach else None
     if quorum is None:
-        yield Look(peer.name, Way.MEMBER, "", Sign.UNKNOWN, f"{peer.quorum.source} could not be read")
+        yield ProbeResult(
+            peer.name, ProbeMethod.MEMBER, "", ProbeSign.UNKNOWN, f"{peer.quorum.source} could not be read"
+        )
     else:
         member = any(listed.nodeid == suspect_peer.nodeid for listed in quorum.members)
-        sign, why = (Sign.ALIVE, "corosync member") if member else (Sign.SILENT, "not a corosync member")
-        yield Look(peer.name, Way.MEMBER, "", sign, why)
+        sign, why = (ProbeSign.ALIVE, "corosync member") if member else (ProbeSign.SILENT, "not a corosync member")
+        yield ProbeResult(peer.name, ProbeMethod.MEMBER, "", sign, why)
     for link in links.links if links else ():
         for link_peer in link.peers:
             if link_peer.nodeid == suspect_peer.nodeid:
-                sign = Sign.ALIVE if link_peer.state == _CONNECTED else Sign.SILENT
-                yield Look(peer.name, Way.LINK, str(link.number), sign, link_peer.state)
+                sign = ProbeSign.ALIVE if link_peer.state == _CONNECTED else ProbeSign.SILENT
+                yield ProbeResult(peer.name, ProbeMethod.LINK, str(link.number), sign, link_peer.state)
     for other in reach.peers if reach else ():
         for peer_link in other.links:
             if other.nodeid == suspect_peer.nodeid and peer_link.connected:
-                yield Look(peer.name, Way.LINK, str(peer_link.number), Sign.ALIVE, f"connected to {peer_link.target}")
+                yield ProbeResult(
+                    peer.name,
+                    ProbeMethod.LINK,
+                    str(peer_link.number),
+                    ProbeSign.ALIVE,
+                    f"connected to {peer_link.target}",
+                )
 
 
-def _pmxcfs(entry: NodeEntry, peer: NodeFacts) -> Iterator[Look]:
+def _pmxcfs(entry: NodeEntry, peer: NodeFacts) -> Iterator[ProbeResult]:
     for node in peer.members.value.nodes if peer.members.value else ():
         if node.name == entry.pve_name:
-            sign = Sign.ALIVE if node.online else Sign.SILENT
-            yield Look(peer.name, Way.PMXCFS, "", sign, "online" if node.online else "offline")
+            sign = ProbeSign.ALIVE if node.online else ProbeSign.SILENT
+            yield ProbeResult(peer.name, ProbeMethod.PMXCFS, "", sign, "online" if node.online else "offline")
 
 
-def _first_report(entry: NodeEntry, peer: NodeFacts) -> LrmStatus | None:
+def _first_lrm_status(entry: NodeEntry, peer: NodeFacts) -> LrmStatus | None:
     files = peer.ha.files.value if peer.ha else None
-    seen = dict(files.agents).get(entry.pve_name) if files else None
+    seen = dict(files.lrms).get(entry.pve_name) if files else None
     return seen.value if seen else None
 
 
-def _agent(entry: NodeEntry, peer: NodeFacts, probed: Probed) -> Iterator[Look]:
+def _lrm_activity(entry: NodeEntry, peer: NodeFacts, probed: ProbeRound) -> Iterator[ProbeResult]:
     """Yield whether the node's LRM updated its status between two reads, in whichever order they were made.
 
     Both timestamps are by the node's own clock.
     """
-    first = _first_report(entry, peer)
-    second = probed.agent.value if probed.agent else None
+    first = _first_lrm_status(entry, peer)
+    second = probed.lrm_status.value if probed.lrm_status else None
     if first is not None and second is not None:
         moved = abs(second.timestamp - first.timestamp)
         why = f"status timestamp advanced by {moved} s" if moved else "no status update"
-        yield Look(peer.name, Way.AGENT, "", Sign.ALIVE if moved else Sign.SILENT, why)
+        yield ProbeResult(peer.name, ProbeMethod.LRM, "", ProbeSign.ALIVE if moved else ProbeSign.SILENT, why)
 
 
-def _fencing(entry: NodeEntry, peer: NodeFacts, powerless: float | None) -> Fencing:
-    report = _first_report(entry, peer)
+def _fencing(entry: NodeEntry, peer: NodeFacts, powerless: float | None) -> FencingState:
+    report = _first_lrm_status(entry, peer)
     files = peer.ha.files.value if peer.ha else None
     manager = files.manager.value if files else None
-    return Fencing(
+    return FencingState(
         peer=peer.name,
         state=report.state if report else None,
         mode=report.mode if report else None,
         disarmed=None if manager is None else manager.disarm is not None,
-        powerless=powerless,
-        reported=files.clock - report.timestamp if files and report else None,
+        seconds_without_quorum=powerless,
+        seconds_since_lrm_round=files.clock - report.timestamp if files and report else None,
     )
 
 
-def _powerless(entry: NodeEntry, peers: Sequence[NodeFacts], facts: ClusterFacts) -> float | None:
+def _seconds_without_quorum(entry: NodeEntry, peers: Sequence[NodeFacts], facts: ClusterFacts) -> float | None:
     """Return the seconds for which the node cannot have had quorum, or None if that is unknown.
 
     Only the configured votes are used, because lowered expected votes would hide a majority on the other side.
     """
-    record, members = conf_of_record(facts), membership(facts)
+    record, members = newest_corosync_conf(facts), membership(facts)
     suspect_peer = members.by_name(entry.name)
     device = record.conf.qdevice if record else None
     if suspect_peer is None or (device is not None and device.votes is None):
         return None
-    if _less_suffices(peers, record):
+    if _allows_minority_quorum(peers, record):
         return 0.0
     votes = {peer.nodeid: peer.votes for peer in members.peers}
     if device is not None and device.votes:
@@ -242,22 +274,24 @@ def _powerless(entry: NodeEntry, peers: Sequence[NodeFacts], facts: ClusterFacts
     for peer in peers:
         formed = peer.formations.value if peer.formations else None
         if peer.machine.value and formed:
-            if _has_device(peer, sum(votes.values())):
+            if _has_qdevice_vote(peer, sum(votes.values())):
                 # The QDevice's vote can be dated only for the latest membership, which corosync logs again when that
                 # vote brings quorum.
                 formed = (*formed[:-1], replace(formed[-1], members=formed[-1].members | {_DEVICE}))
             histories.append((peer.machine.value.clock, formed))
-    return without_quorum(histories, suspect_peer.nodeid, votes) if histories else None
+    return seconds_without_quorum(histories, suspect_peer.nodeid, votes) if histories else None
 
 
-def _less_suffices(peers: Sequence[NodeFacts], record: ConfFile | None) -> bool:
+def _allows_minority_quorum(peers: Sequence[NodeFacts], record: ConfFile | None) -> bool:
     """Check whether quorum is possible without a majority, by the running flags or by corosync.conf on disk."""
     options = record.conf.find("quorum") if record else None
-    configured = options is not None and any((options.get(key) or "0") != "0" for key in _LESS)
-    return configured or any(not _MAJORITY.issuperset(peer.quorum.value.flags) for peer in peers if peer.quorum.value)
+    configured = options is not None and any((options.get(key) or "0") != "0" for key in _MINORITY_OPTIONS)
+    return configured or any(
+        not _MAJORITY_FLAGS.issuperset(peer.quorum.value.flags) for peer in peers if peer.quorum.value
+    )
 
 
-def _has_device(peer: NodeFacts, votes: int) -> bool:
+def _has_qdevice_vote(peer: NodeFacts, votes: int) -> bool:
     """Check that the QDevice votes for the peer's partition and that expected votes have not been lowered."""
     quorum = peer.quorum.value
     if quorum is None or quorum.expected_votes < votes:

@@ -17,14 +17,14 @@ from typing import TYPE_CHECKING, Any
 
 from pvefleet.core.bmc import Bmc, Power, PowerReading
 from pvefleet.core.errors import InventoryError, NodeError, UsageError
-from pvefleet.core.evidence import HERE, Look, Sign
+from pvefleet.core.evidence import WORKSTATION, ProbeResult, ProbeSign
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.node import Node
 from pvefleet.evidence import power_off
 from pvefleet.evidence.bmc import bmc_of
-from pvefleet.evidence.evidence_probe import Probed, Sighting, Suspect
-from pvefleet.evidence.evidence_record import suspect
-from pvefleet.evidence.watch import GIVEN_UP, Watch
+from pvefleet.evidence.evidence_record import probe_targets
+from pvefleet.evidence.probe_types import Observations, ProbeRound, Suspect
+from pvefleet.evidence.watch import QUERY_TIMEOUT, BackgroundQuery
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import Seen
 
@@ -34,22 +34,22 @@ if TYPE_CHECKING:
     from pvefleet.evidence.probe import ProbeScript
     from pvefleet.fleet.fleet import Fleet
 
-SERVES = 1.0
+MAX_PROBE_AGE = 1.0
 """Seconds for which a finished round counts as current, which is until the next round ends."""
-BMC_SERVES = 3.0
+MAX_BMC_AGE = 3.0
 """Seconds for which a BMC reading counts as current. BMCs are queried less often; no server boots that fast."""
-_AT_ONCE = 4
+_MAX_PARALLEL_ROUNDS = 4
 """The maximum number of concurrent rounds per vantage point. Each takes 3 s, and other SSH sessions must stay free."""
 
-Found = Mapping[str, Probed]
+RoundResults = Mapping[str, ProbeRound]
 """The results of one round from one vantage point, by the suspect's name. Empty if the round failed."""
 
 
 @dataclass
-class _Memory:
+class _SignsOfLife:
     """The signs of life recorded for a node that is presumed dead."""
 
-    signs: dict[Look, None] = field(default_factory=dict)
+    signs: dict[ProbeResult, None] = field(default_factory=dict)
     reports: dict[str, Seen[LrmStatus]] = field(default_factory=dict)
     """The first LRM status that each vantage point has read. A different status later is a sign of life too."""
     on: list[PowerReading] = field(default_factory=list)
@@ -67,24 +67,24 @@ class LivenessMonitor:
     """Probes nodes from this host and from their peers, and queries their BMCs.
 
     The monitor stops by itself: no round starts after a period without requests, and each round has timeouts. Call
-    :meth:`stay` to keep it running.
+    :meth:`keep_running` to keep it running.
 
     Args:
         dead: the nodes that are presumed dead. Any other node is presumed dead once it has been found silent.
         every: seconds between two rounds, and for which a finished round counts as current.
     """
 
-    def __init__(self, fleet: Fleet, dead: Iterable[str] = (), *, every: float = SERVES) -> None:
+    def __init__(self, fleet: Fleet, dead: Iterable[str] = (), *, every: float = MAX_PROBE_AGE) -> None:
         self._fleet = fleet
         self._every = every
         self._clock = fleet.environment.monotonic
         self._suspects: tuple[Suspect, ...] = ()
-        self._looks: dict[str, Watch[Found]] = {}
-        self._bmcs: dict[str, Watch[PowerReading]] = {}
-        self._said: dict[str, PowerReading] = {}
-        self._noting = threading.Lock()
-        self._dead = {name: _Memory() for name in dead}
-        self._stays = False
+        self._probes: dict[str, BackgroundQuery[RoundResults]] = {}
+        self._bmcs: dict[str, BackgroundQuery[PowerReading]] = {}
+        self._last_readings: dict[str, PowerReading] = {}
+        self._lock = threading.Lock()
+        self._dead = {name: _SignsOfLife() for name in dead}
+        self._keep_running = False
 
     def begin(self, entries: Sequence[NodeEntry]) -> None:
         """Start probing while the cluster is still being polled: from all other nodes, at the hosts.toml addresses."""
@@ -92,125 +92,133 @@ class LivenessMonitor:
             names = {entry.name for entry in entries}
             others = [node for node in self._fleet.nodes if node.name not in names]
             # These nodes are being connected to right now. Do not exceed the limit on parallel connections.
-            self._seek(map(suspect, entries), others[: self._fleet.policy.parallel])
+            self._start_probes(map(probe_targets, entries), others[: self._fleet.policy.parallel])
         self._wake(entries)
 
-    def left(self, entries: Sequence[NodeEntry], facts: ClusterFacts) -> float:
-        """Return the seconds until every vantage point can have finished one round. Arguments as for :meth:`seen`."""
-        from pvefleet.evidence.probe import SILENCE
+    def seconds_until_ready(self, entries: Sequence[NodeEntry], facts: ClusterFacts) -> float:
+        """Return the seconds until every vantage point can have finished one round. Arguments as for :meth:`observations`."""
+        from pvefleet.evidence.probe import PROBE_TIMEOUT
 
-        self._go_by(entries, facts)
-        return max((watch.left(SILENCE) for watch in self._looks.values()), default=0.0)
+        self._update_targets(entries, facts)
+        return max((watch.seconds_until_result(PROBE_TIMEOUT) for watch in self._probes.values()), default=0.0)
 
-    def seen(self, entries: Sequence[NodeEntry], facts: ClusterFacts) -> dict[str, Sighting]:
+    def observations(self, entries: Sequence[NodeEntry], facts: ClusterFacts) -> dict[str, Observations]:
         """Return what is known about *entries*, by name. Wait for a new round if there is no current one."""
-        self._go_by(entries, facts)
+        self._update_targets(entries, facts)
         now = self._clock()
-        probe_results = {name: partial(watch.latest, since=now - self._every) for name, watch in self._looks.items()}
+        probe_results = {name: partial(watch.latest, since=now - self._every) for name, watch in self._probes.items()}
         bmcs = {entry.name: self._bmcs[entry.name] for entry in entries if entry.name in self._bmcs}
-        power = {name: partial(watch.latest, since=now - BMC_SERVES) for name, watch in bmcs.items()}
+        power = {name: partial(watch.latest, since=now - MAX_BMC_AGE) for name, watch in bmcs.items()}
         for wait_for_probe in probe_results.values():
-            wait_for_probe(until=now + GIVEN_UP)
+            wait_for_probe(until=now + QUERY_TIMEOUT)
         for reading in power.values():
-            reading(until=now + GIVEN_UP)
+            reading(until=now + QUERY_TIMEOUT)
         # By the time the slowest vantage point has answered, the others have newer results.
         found = {name: result for name, latest in probe_results.items() for result in latest(until=now)}
         readings = {name: latest(until=now) for name, latest in power.items()}
-        return {entry.name: self._sighting(entry.name, found, readings.get(entry.name, ())) for entry in entries}
+        return {entry.name: self._observations_of(entry.name, found, readings.get(entry.name, ())) for entry in entries}
 
-    def stay(self) -> None:
+    def keep_running(self) -> None:
         """Keep probing until :meth:`stop`, even without requests, because a step may outlast the idle timeout."""
-        self._stays = True
-        for watch in self._looks.values():
-            watch.wake(for_good=True)
+        self._keep_running = True
+        for watch in self._probes.values():
+            watch.wake(until_stopped=True)
         for reading in self._bmcs.values():
-            reading.wake(for_good=True)
+            reading.wake(until_stopped=True)
 
     def stop(self) -> None:
         """Stop probing."""
-        for watch in self._looks.values():
+        for watch in self._probes.values():
             watch.stop()
         for reading in self._bmcs.values():
             reading.stop()
 
-    def _sighting(self, name: str, found: Mapping[str, Found], power: Sequence[PowerReading]) -> Sighting:
+    def _observations_of(
+        self, name: str, found: Mapping[str, RoundResults], power: Sequence[PowerReading]
+    ) -> Observations:
         """Combine a node's latest results with every sign of life since the node was presumed dead."""
         probed = {vantage: results[name] for vantage, results in found.items() if name in results and vantage != name}
-        with self._noting:
+        with self._lock:
             memory = self._dead.get(name)
             if memory is None:
-                silent = not any(probe.sign is Sign.ALIVE for result in probed.values() for probe in result.looks)
+                silent = not any(
+                    probe.sign is ProbeSign.ALIVE for result in probed.values() for probe in result.results
+                )
                 if silent and not any(reading.power is Power.ON for reading in power):
-                    self._dead[name] = _Memory()
-                return Sighting(probed, power=tuple(power))
+                    self._dead[name] = _SignsOfLife()
+                return Observations(probed, power=tuple(power))
             first = {
-                vantage: replace(result, agent=memory.reports.get(vantage, result.agent))
+                vantage: replace(result, lrm_status=memory.reports.get(vantage, result.lrm_status))
                 for vantage, result in probed.items()
             }
-            return Sighting(first, tuple(memory.signs), tuple(dict.fromkeys((*memory.on[:1], *power))))
+            return Observations(first, tuple(memory.signs), tuple(dict.fromkeys((*memory.on[:1], *power))))
 
-    def _go_by(self, entries: Sequence[NodeEntry], facts: ClusterFacts) -> None:
+    def _update_targets(self, entries: Sequence[NodeEntry], facts: ClusterFacts) -> None:
         """Probe *entries* at the addresses that the cluster knows, from every responding node."""
         responding = {node.name for node in facts.responding_nodes}
-        self._seek(
-            (suspect(entry, facts) for entry in entries),
+        self._start_probes(
+            (probe_targets(entry, facts) for entry in entries),
             [node for node in self._fleet.nodes if node.name in responding],
         )
         self._wake(entries)
 
-    def _seek(self, suspects: Iterable[Suspect], peers: Sequence[Node]) -> None:
+    def _start_probes(self, suspects: Iterable[Suspect], peers: Sequence[Node]) -> None:
         """Probe *suspects* from this host and from *peers*. Discard rounds that were for other suspects."""
-        from pvefleet.evidence.probe import question
+        from pvefleet.evidence.probe import build_probe_script
         from pvefleet.fleet.local import LocalNode
 
         wanted = tuple(suspects)
-        vantages: dict[str, Node] = {HERE: LocalNode(HERE), **{node.name: node for node in peers}}
-        for name in [name for name in self._looks if name not in vantages or wanted != self._suspects]:
-            self._looks.pop(name).stop()
+        vantages: dict[str, Node] = {WORKSTATION: LocalNode(WORKSTATION), **{node.name: node for node in peers}}
+        for name in [name for name in self._probes if name not in vantages or wanted != self._suspects]:
+            self._probes.pop(name).stop()
         self._suspects = wanted
-        for name in [name for name in vantages if name not in self._looks]:
-            probe = partial(self._look, vantages[name], question(wanted, peer=name != HERE))
-            self._looks[name] = Watch(probe, clock=self._clock, every=self._every, at_once=_AT_ONCE)
+        for name in [name for name in vantages if name not in self._probes]:
+            probe = partial(self._probe_from, vantages[name], build_probe_script(wanted, peer=name != WORKSTATION))
+            self._probes[name] = BackgroundQuery(
+                probe, clock=self._clock, every=self._every, max_parallel=_MAX_PARALLEL_ROUNDS
+            )
 
     def _wake(self, entries: Sequence[NodeEntry]) -> None:
         for entry in entries:
             if entry.name not in self._bmcs and (bmc := bmc_of(self._fleet, entry)) is not None:
-                self._bmcs[entry.name] = Watch(partial(self._ask, bmc), clock=self._clock, every=SERVES, kept=2)
+                self._bmcs[entry.name] = BackgroundQuery(
+                    partial(self._query_bmc, bmc), clock=self._clock, every=MAX_PROBE_AGE, kept=2
+                )
             if entry.name in self._bmcs:
-                self._bmcs[entry.name].wake(for_good=self._stays)
-        for watch in self._looks.values():
-            watch.wake(for_good=self._stays)
+                self._bmcs[entry.name].wake(until_stopped=self._keep_running)
+        for watch in self._probes.values():
+            watch.wake(until_stopped=self._keep_running)
 
-    def _look(self, node: Node, asked: ProbeScript) -> Found:
+    def _probe_from(self, node: Node, probe_script: ProbeScript) -> RoundResults:
         """Run one round of probes from *node*, and record any sign of life."""
-        from pvefleet.evidence.probe import ask
+        from pvefleet.evidence.probe import run_probes
 
         try:
-            found = ask(node, asked, vantage=node.name, nonce=self._fleet.environment.nonce())
+            found = run_probes(node, probe_script, vantage=node.name, nonce=self._fleet.environment.nonce())
         except NodeError:
             return {}
-        with self._noting:
+        with self._lock:
             for name, probed in found.items():
                 if (memory := self._dead.get(name)) is not None and name != node.name:
-                    memory.signs |= dict.fromkeys(probe for probe in probed.looks if probe.sign is Sign.ALIVE)
-                    if probed.agent is not None and probed.agent.value is not None:
-                        memory.reports.setdefault(node.name, probed.agent)
+                    memory.signs |= dict.fromkeys(probe for probe in probed.results if probe.sign is ProbeSign.ALIVE)
+                    if probed.lrm_status is not None and probed.lrm_status.value is not None:
+                        memory.reports.setdefault(node.name, probed.lrm_status)
         return found
 
-    def _ask(self, bmc: Bmc) -> PowerReading:
+    def _query_bmc(self, bmc: Bmc) -> PowerReading:
         """Query a BMC, long enough after the previous query for both readings to count.
 
         If the password is unavailable, the power state is unknown, and the other probes continue.
         """
-        previous = self._said.get(bmc.node)
+        previous = self._last_readings.get(bmc.node)
         if previous is not None:
-            power_off.let_pass(previous, clock=self._clock, pause=self._fleet.environment.pause)
+            power_off.wait_between_readings(previous, clock=self._clock, pause=self._fleet.environment.pause)
         try:
-            reading = power_off.read(bmc, self._clock)
+            reading = power_off.read_power(bmc, self._clock)
         except (UsageError, InventoryError) as error:
             reading = PowerReading(self._clock(), Power.UNKNOWN, error.message)
-        self._said[bmc.node] = reading
-        with self._noting:
+        self._last_readings[bmc.node] = reading
+        with self._lock:
             if reading.power is Power.ON and (memory := self._dead.get(bmc.node)) is not None:
                 memory.on.append(reading)
         return reading

@@ -1,6 +1,6 @@
 """The report of ``node.power``, the pre-checks for a power-off, and its confirmation text.
 
-The pre-checks for a power-on are in :mod:`pvefleet.evidence.returning`.
+The pre-checks for a power-on are in :mod:`pvefleet.evidence.power_on_checks`.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from pvefleet.core.bmc import Power, PowerReading
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
 from pvefleet.core.inventory import NodeEntry
-from pvefleet.evidence.checks import is_foreign
+from pvefleet.evidence.checks import is_other_servers_bmc
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.evidence import (
-    CHANGE_UNDER_WAY,
-    MEMBER_WITH_QUORUM,
-    OTHER_MACHINES_BMC,
-    OTHERS_WOULD_LOSE_QUORUM,
+    BMC_OF_ANOTHER_SERVER,
+    POWER_OFF_LOSES_QUORUM,
+    POWER_OFF_OF_QUORATE_MEMBER,
+    RUN_IN_PROGRESS_ON_NODE,
 )
 
 
@@ -138,15 +138,15 @@ def guests_of(facts: ClusterFacts, entry: NodeEntry) -> tuple[str, ...]:
     return ()
 
 
-def quorum_needs(facts: ClusterFacts, entry: NodeEntry) -> str:
+def quorum_loss_reason(facts: ClusterFacts, entry: NodeEntry) -> str:
     """Return why the other nodes would lose quorum without *entry*. Empty if they keep it or have none now."""
     if not quorate_viewers(facts, entry):
         return ""
-    verdict = votes.may_stop(facts, node=entry.name)
+    verdict = votes.keeps_quorum_without(facts, node=entry.name)
     return "" if verdict.met else verdict.why
 
 
-def confirmation(entry: NodeEntry, viewers: tuple[str, ...], needed: str = "") -> str:
+def power_off_confirmation(entry: NodeEntry, viewers: tuple[str, ...], needed: str = "") -> str:
     """Return the confirmation text: the node's name, or more if the node is a quorate member or needed for quorum.
 
     A script that powers off dead nodes therefore fails on a live node.
@@ -156,20 +156,24 @@ def confirmation(entry: NodeEntry, viewers: tuple[str, ...], needed: str = "") -
     return f"kill {entry.name}" if viewers else entry.name
 
 
-def findings(
+def power_off_findings(
     entry: NodeEntry, reading: PowerReading, viewers: tuple[str, ...], *, needed: str = "", run: str = ""
 ) -> Iterator[Finding]:
     """Yield the findings against powering off *entry*. *run* is the run that holds its lease, or empty."""
-    if is_foreign(reading, entry.pve_name) and reading.machine is not None:
+    if is_other_servers_bmc(reading, entry.pve_name) and reading.machine is not None:
         name = reading.machine.host_name
         message = f"the BMC configured for {entry.name} reports that it belongs to {name}"
-        yield OTHER_MACHINES_BMC.finding(entry.name, message, [f"serial number {reading.machine.serial or 'unknown'}"])
+        yield BMC_OF_ANOTHER_SERVER.finding(
+            entry.name, message, [f"serial number {reading.machine.serial or 'unknown'}"]
+        )
     if viewers:
         message = f"{entry.name} is running and is a member of a quorate cluster"
-        yield MEMBER_WITH_QUORUM.finding(entry.name, message, [f"in the corosync membership of {', '.join(viewers)}"])
+        yield POWER_OFF_OF_QUORATE_MEMBER.finding(
+            entry.name, message, [f"in the corosync membership of {', '.join(viewers)}"]
+        )
     if needed:
         message = f"the remaining nodes would lose quorum without {entry.name}"
-        yield OTHERS_WOULD_LOSE_QUORUM.finding(entry.name, message, [needed])
+        yield POWER_OFF_LOSES_QUORUM.finding(entry.name, message, [needed])
     if run:
         message = f"run {run} is not finished and holds the lease on {entry.name}"
-        yield CHANGE_UNDER_WAY.finding(entry.name, message, run=run)
+        yield RUN_IN_PROGRESS_ON_NODE.finding(entry.name, message, run=run)

@@ -10,24 +10,24 @@ from collections.abc import Callable
 
 from pvefleet.core.bmc import Bmc, BmcError, Power, PowerReading
 from pvefleet.core.errors import OutcomeUnknown
-from pvefleet.evidence.checks import BMC_APART
+from pvefleet.evidence.checks import MIN_BMC_INTERVAL
 from pvefleet.evidence.power import PowerCut, PowerOutcome
 
-WITHIN = 30.0
+POWER_TIMEOUT = 30.0
 """Seconds for a server to reach the requested state. Most report "off" in under five."""
 
-_PAUSE = 1.0
+_POLL_INTERVAL = 1.0
 _MARGIN = 0.5
-_OBEYED = {Power.OFF: PowerOutcome.OFF, Power.ON: PowerOutcome.ON}
-_DISOBEYED = {Power.OFF: PowerOutcome.STILL_ON, Power.ON: PowerOutcome.STILL_OFF}
+_SUCCESS_OUTCOMES = {Power.OFF: PowerOutcome.OFF, Power.ON: PowerOutcome.ON}
+_FAILURE_OUTCOMES = {Power.OFF: PowerOutcome.STILL_ON, Power.ON: PowerOutcome.STILL_OFF}
 
 
 def power_off(bmc: Bmc, *, clock: Callable[[], float], pause: Callable[[float], None]) -> PowerCut:
     """Power off and poll until that is verified. Raise BmcError if the command could not be sent."""
-    return watched(bmc, bmc.off, Power.OFF, clock=clock, pause=pause)
+    return switch_and_verify(bmc, bmc.off, Power.OFF, clock=clock, pause=pause)
 
 
-def watched(
+def switch_and_verify(
     bmc: Bmc,
     order: Callable[[], None],
     wanted: Power,
@@ -45,18 +45,18 @@ def watched(
     except OutcomeUnknown as error:
         note = error.message
     readings: list[PowerReading] = []
-    end = clock() + WITHIN
+    end = clock() + POWER_TIMEOUT
     while True:
-        readings.append(read(bmc, clock))
-        if proven(readings, wanted):
-            return PowerCut(_OBEYED[wanted], tuple(readings), note)
+        readings.append(read_power(bmc, clock))
+        if is_power_confirmed(readings, wanted):
+            return PowerCut(_SUCCESS_OUTCOMES[wanted], tuple(readings), note)
         if clock() >= end:
-            outcome = _DISOBEYED[wanted] if readings[-1].power not in (wanted, Power.UNKNOWN) else None
+            outcome = _FAILURE_OUTCOMES[wanted] if readings[-1].power not in (wanted, Power.UNKNOWN) else None
             return PowerCut(outcome or PowerOutcome.NOT_PROVEN, tuple(readings), note)
-        pause(_PAUSE)
+        pause(_POLL_INTERVAL)
 
 
-def read(bmc: Bmc, clock: Callable[[], float]) -> PowerReading:
+def read_power(bmc: Bmc, clock: Callable[[], float]) -> PowerReading:
     """Query a BMC. If it does not respond, return a reading of unknown power."""
     try:
         return bmc.status()
@@ -64,21 +64,21 @@ def read(bmc: Bmc, clock: Callable[[], float]) -> PowerReading:
         return PowerReading(clock(), Power.UNKNOWN, error.message)
 
 
-def let_pass(first: PowerReading, *, clock: Callable[[], float], pause: Callable[[float], None]) -> None:
+def wait_between_readings(first: PowerReading, *, clock: Callable[[], float], pause: Callable[[float], None]) -> None:
     """Wait until a new reading would count as separate from *first*."""
-    remaining = first.at + BMC_APART + _MARGIN - clock()
+    remaining = first.at + MIN_BMC_INTERVAL + _MARGIN - clock()
     if remaining > 0:
-        pause(min(remaining, BMC_APART + _MARGIN))
+        pause(min(remaining, MIN_BMC_INTERVAL + _MARGIN))
 
 
-def proven_off(readings: list[PowerReading]) -> bool:
+def is_confirmed_off(readings: list[PowerReading]) -> bool:
     """Check that the latest consecutive readings are all "off", and span enough time."""
-    return proven(readings, Power.OFF)
+    return is_power_confirmed(readings, Power.OFF)
 
 
-def proven(readings: list[PowerReading], wanted: Power) -> bool:
+def is_power_confirmed(readings: list[PowerReading], wanted: Power) -> bool:
     """Check that the latest consecutive readings are all *wanted*, and span enough time."""
     times: list[float] = []
     for reading in readings:
         times = [*times, reading.at] if reading.power is wanted else []
-    return len(times) > 1 and times[-1] - times[0] >= BMC_APART
+    return len(times) > 1 and times[-1] - times[0] >= MIN_BMC_INTERVAL

@@ -7,12 +7,12 @@ from rich.table import Table
 from rich.text import Text
 
 from pvefleet.core.bmc import Power
-from pvefleet.core.evidence import EvidenceReport, Proof, Rung, Sign
+from pvefleet.core.evidence import EvidenceReport, LevelAssessment, ProbeSign, Proof
 from pvefleet.evidence.checks import LEVEL_NAMES, probe_name
 from pvefleet.views.console import indented
 from pvefleet.views.findings import print_findings
 
-_SIGN = {Sign.ALIVE: "bad", Sign.SILENT: "good", Sign.UNKNOWN: "unseen"}
+_SIGN = {ProbeSign.ALIVE: "bad", ProbeSign.SILENT: "good", ProbeSign.UNKNOWN: "unseen"}
 _POWER = {Power.ON: "bad", Power.OFF: "good", Power.UNKNOWN: "unseen"}
 _INDENT = 5
 
@@ -24,12 +24,12 @@ def print_evidence(report: EvidenceReport, console: Console) -> None:
     console.print(Text.assemble(("Evidence  ", "title"), _verdict(proof)))
     console.print()
     for rung in proof.rungs:
-        _print_rung(rung, console, alive=proof.alive)
+        _print_level(rung, console, alive=proof.alive)
     console.print()
-    _print_looks(report, console)
+    _print_probes(report, console)
     if proof.findings:
         console.print()
-        print_findings(proof.findings, console, well="")
+        print_findings(proof.findings, console, if_none="")
 
 
 def _verdict(proof: Proof) -> Text:
@@ -42,7 +42,7 @@ def _verdict(proof: Proof) -> Text:
     )
 
 
-def _print_rung(rung: Rung, console: Console, *, alive: bool) -> None:
+def _print_level(rung: LevelAssessment, console: Console, *, alive: bool) -> None:
     mark = ("yes", "good") if rung.holds else ("no ", "unseen")
     console.print(Text.assemble((f"{rung.level.value:<{_INDENT}}", "title"), mark, f"  {rung.why}"))
     if not (rung.holds or alive):
@@ -50,12 +50,12 @@ def _print_rung(rung: Rung, console: Console, *, alive: bool) -> None:
             console.print(indented(Text(line, "unseen"), _INDENT + 5))
 
 
-def _print_looks(report: EvidenceReport, console: Console) -> None:
+def _print_probes(report: EvidenceReport, console: Console) -> None:
     table = Table(box=None, pad_edge=False, header_style="title", padding=(0, 2, 0, 0))
     for head in ("FROM", "PROBE", "TO", "RESULT", ""):
         table.add_column(head, no_wrap=head != "")
     for probe in report.looks:
-        sign = Text("no response" if probe.sign is Sign.SILENT else probe.sign.value, _SIGN[probe.sign])
+        sign = Text("no response" if probe.sign is ProbeSign.SILENT else probe.sign.value, _SIGN[probe.sign])
         table.add_row(Text(probe.vantage), Text(probe_name(probe.way)), Text(probe.place), sign, Text(probe.why))
     for reading in report.power:
         power = Text(reading.power.value, _POWER[reading.power])

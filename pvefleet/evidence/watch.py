@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 UNASKED = 60.0
 """Seconds after the last request at which the background queries stop."""
-GIVEN_UP = 30.0
+QUERY_TIMEOUT = 30.0
 """Seconds after which a query is abandoned and its result ignored, because this host may have been suspended."""
 
 
@@ -23,7 +23,7 @@ class _Answer(Generic[T]):
     value: T
 
 
-class Watch(Generic[T]):
+class BackgroundQuery(Generic[T]):
     """Runs one query repeatedly, each time in a daemon thread.
 
     Args:
@@ -35,43 +35,43 @@ class Watch(Generic[T]):
 
     def __init__(
         self,
-        ask: Callable[[], T],
+        query: Callable[[], T],
         *,
         clock: Callable[[], float],
         every: float,
-        at_once: int = 1,
+        max_parallel: int = 1,
         kept: int = 1,
     ) -> None:
-        self._ask = ask
+        self._query = query
         self._clock = clock
         self._every = every
-        self._at_once = at_once
+        self._max_parallel = max_parallel
         self._kept = kept
-        self._news = threading.Condition()
+        self._updated = threading.Condition()
         self._ended = threading.Event()
         self._answers: list[_Answer[T]] = []
-        self._under_way = 0
-        self._wanted = 0.0
+        self._running = 0
+        self._last_request = 0.0
         self._since = 0.0
-        self._works = False
+        self._active = False
 
-    def wake(self, *, for_good: bool = False) -> None:
-        """Start or extend the queries: for :data:`UNASKED` seconds, or with *for_good* until :meth:`stop`."""
-        with self._news:
+    def wake(self, *, until_stopped: bool = False) -> None:
+        """Start or extend the queries: for :data:`UNASKED` seconds, or with *until_stopped* until :meth:`stop`."""
+        with self._updated:
             now = self._clock()
-            self._wanted = inf if for_good else max(self._wanted, now)
-            if not self._works:
+            self._last_request = inf if until_stopped else max(self._last_request, now)
+            if not self._active:
                 # Results from before a gap say nothing about what happened during the gap.
-                self._works, self._answers, self._since = True, [], now
+                self._active, self._answers, self._since = True, [], now
                 threading.Thread(target=self._work, name="watch", daemon=True).start()
 
     def stop(self) -> None:
         """Start no more queries."""
         self._ended.set()
 
-    def left(self, takes: float) -> float:
+    def seconds_until_result(self, takes: float) -> float:
         """Return the seconds until the first result if a query *takes* that long, or 0 if there is a result."""
-        with self._news:
+        with self._updated:
             return 0.0 if self._answers else max(0.0, self._since + takes - self._clock())
 
     def latest(self, *, since: float, until: float) -> tuple[T, ...]:
@@ -79,8 +79,8 @@ class Watch(Generic[T]):
 
         The newest result must have arrived at *since* or later. Wait for it until the time *until*.
         """
-        with self._news:
-            in_time = self._news.wait_for(
+        with self._updated:
+            in_time = self._updated.wait_for(
                 lambda: len(self._answers) == self._kept and self._answers[-1].ended >= since,
                 timeout=max(0.0, until - self._clock()),
             )
@@ -88,12 +88,12 @@ class Watch(Generic[T]):
 
     def _work(self) -> None:
         while not self._ended.is_set():
-            with self._news:
-                if self._clock() > self._wanted + UNASKED:
-                    self._works = False
+            with self._updated:
+                if self._clock() > self._last_request + UNASKED:
+                    self._active = False
                     return
-                free = self._under_way < self._at_once
-                self._under_way += free
+                free = self._running < self._max_parallel
+                self._running += free
             if free:
                 threading.Thread(target=self._once, name="watching", daemon=True).start()
             self._ended.wait(self._every)
@@ -101,13 +101,13 @@ class Watch(Generic[T]):
     def _once(self) -> None:
         began = self._clock()
         try:
-            value = self._ask()
+            value = self._query()
         finally:
-            with self._news:
-                self._under_way -= 1
+            with self._updated:
+                self._running -= 1
         ended = self._clock()
-        with self._news:
+        with self._updated:
             newer = not self._answers or began > self._answers[-1].began
-            if newer and ended - began < GIVEN_UP:
+            if newer and ended - began < QUERY_TIMEOUT:
                 self._answers = [*self._answers, _Answer(began, ended, value)][-self._kept :]
-                self._news.notify_all()
+                self._updated.notify_all()

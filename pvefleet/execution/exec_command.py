@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pvefleet.core.errors import UsageError
-from pvefleet.core.inventory import MOST_SECONDS
+from pvefleet.core.inventory import MAX_TIMEOUT_SECONDS
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.program import PROGRAM
 from pvefleet.execution.report import ExecReport, exec_report
@@ -22,8 +22,8 @@ def execute(fleet: Fleet, command: str, seconds: str) -> ExecReport:
         limit = float(seconds) if seconds else fleet.policy.command_seconds
     except ValueError:
         limit = 0.0
-    if not 0 < limit <= MOST_SECONDS:
-        raise UsageError(f"--timeout must be more than 0 and at most {MOST_SECONDS} seconds, not {seconds!r}")
+    if not 0 < limit <= MAX_TIMEOUT_SECONDS:
+        raise UsageError(f"--timeout must be more than 0 and at most {MAX_TIMEOUT_SECONDS} seconds, not {seconds!r}")
 
     def work(node: Node) -> CommandResult:
         return node.run(("/bin/sh", "-c", text), timeout=limit)

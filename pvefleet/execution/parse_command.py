@@ -25,7 +25,7 @@ class Parsed:
     exit_code: ExitCode = ExitCode.OK
 
 
-def parsed(name: str) -> Parsed:
+def parse_stdin(name: str) -> Parsed:
     """Parse standard input with the parser called *name*."""
     if name not in parsers.names():
         matches = get_close_matches(name, parsers.names(), 1)

@@ -7,16 +7,16 @@ import signal
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING, NoReturn
 
-from pvefleet.app.node_inventory import own_cluster
+from pvefleet.app.node_inventory import read_local_cluster
 from pvefleet.core.errors import NodeError, NotUnderstood, UsageError
-from pvefleet.core.inventory import Inventory, NodeEntry, meant
+from pvefleet.core.inventory import Inventory, NodeEntry, matching_nodes
 from pvefleet.core.node import Node
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.views.live_line import given_away
-from pvefleet.views.present import present_aside
+from pvefleet.views.live_line import release_terminal
+from pvefleet.views.present import present_note
 
 if TYPE_CHECKING:
-    from pvefleet.fleet.ssh.openssh import Stop
+    from pvefleet.fleet.ssh.openssh import Hop
 
 
 def open_shell(fleet: Fleet, node: str) -> NoReturn:
@@ -28,11 +28,11 @@ def open_shell(fleet: Fleet, node: str) -> NoReturn:
     from pvefleet.fleet.ssh.openssh import ssh_argv
 
     (entry,) = fleet.targets
-    with fleet.waits.answers([entry.name]):
-        way = _way(fleet, inventory, entry)
+    with fleet.waits.waiting_for([entry.name]):
+        way = _working_route(fleet, inventory, entry)
     through = "".join(f" via {stop.name}" for stop in reversed(way[:-1]))
-    present_aside(f"connecting to {entry.name} at {way[-1].endpoint}{through}")
-    given_away()
+    present_note(f"connecting to {entry.name} at {way[-1].endpoint}{through}")
+    release_terminal()
     # Python ignores SIGPIPE, and ssh would inherit that setting.
     signal.signal(signal.SIGPIPE, signal.SIG_DFL)
     try:
@@ -42,22 +42,22 @@ def open_shell(fleet: Fleet, node: str) -> NoReturn:
         raise UsageError(f"cannot start ssh: {error.strerror}", hint=hint) from error
 
 
-def _way(fleet: Fleet, inventory: Inventory, entry: NodeEntry) -> tuple[Stop, ...]:
+def _working_route(fleet: Fleet, inventory: Inventory, entry: NodeEntry) -> tuple[Hop, ...]:
     """Return the hops of a route on which a login currently works."""
-    if fleet.stands_on:
-        from pvefleet.fleet.ssh.openssh import stops
+    if fleet.origin_node:
+        from pvefleet.fleet.ssh.openssh import hops_to
 
         with closing(fleet.connect_again(entry)) as node:
             node.run(("true",), timeout=5.0)
-            return stops(entry.name, inventory, {entry.name: node.via})
-    from pvefleet.fleet.ssh.way import way_to
+            return hops_to(entry.name, inventory, {entry.name: node.via})
+    from pvefleet.fleet.ssh.working_route import find_working_route
 
     seconds = fleet.policy.connect_seconds
-    return way_to(entry, inventory, peers=fleet.entries, passphrase=fleet.passphrase, seconds=seconds)
+    return find_working_route(entry, inventory, peers=fleet.entries, passphrase=fleet.passphrase, seconds=seconds)
 
 
-def _address(here: Node, name: str) -> str:
+def _address(local: Node, name: str) -> str:
     """Return the address of node *name* in the local corosync.conf, or else *name*. Node names may not resolve."""
     with suppress(NodeError, NotUnderstood):
-        return next((entry.endpoint.host for entry in meant(name, own_cluster(here).nodes)), name)
+        return next((entry.endpoint.host for entry in matching_nodes(name, read_local_cluster(local).nodes)), name)
     return name

@@ -6,75 +6,77 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from typing import Any
 
-from pvefleet.app.change import ChangeOptions, RepeatedChange, change
+from pvefleet.app.change import ChangeOptions, RepeatedChange, run_change
 from pvefleet.cluster import departure
 from pvefleet.cluster import expected_votes as expected
 from pvefleet.core.errors import PvefleetError, Refused
 from pvefleet.core.program import PROGRAM
-from pvefleet.expected_votes.procedure import Expected
-from pvefleet.facts.departure import EVIDENCE
+from pvefleet.expected_votes.procedure import SetExpectedVotes
+from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.skipped_node import among
-from pvefleet.views.present import present_aside
+from pvefleet.fleet.skipped_node import restrict_to_polled_nodes
+from pvefleet.views.present import present_note
 
-_EVERY = 2.0
+_POLL_INTERVAL = 2.0
 """Seconds between polls of the remaining nodes."""
-_TRIES = 5
+_MAX_REFUSALS = 5
 """The limit of consecutive refusals. A node may briefly look unhealthy while corosync reloads."""
 
 
 @dataclass(frozen=True, slots=True)
-class KeptVotes(RepeatedChange):
+class HoldExpectedVotes(RepeatedChange):
     """A request to hold expected votes for as long as the command runs."""
 
-    procedure: Expected
+    procedure: SetExpectedVotes
 
     def run(self, fleet: Fleet, options: ChangeOptions) -> Any:
-        return keep(fleet, self, options)
+        return hold_expected_votes(fleet, self, options)
 
 
-def keep(fleet: Fleet, held: KeptVotes, options: ChangeOptions) -> Any:
+def hold_expected_votes(fleet: Fleet, request: HoldExpectedVotes, options: ChangeOptions) -> Any:
     """Set expected votes, and set them again after each reset, with new evidence that the other nodes are down.
 
     The operator's statements must remain true while this runs. It ends normally when an offline node rejoins. It ends
     with an error if the nodes are no longer confirmed down, or if one of them rejoined between two polls: a node that
     is isolated again looks the same as one that is off, but the statement about it is no longer true.
     """
-    first = change(fleet, held.procedure, options)
+    first = run_change(fleet, request.procedure, options)
     if options.plan or first.exit_code:
         return first
-    return _reports(
-        fleet, held.procedure, replace(options, yes=True, confirm=held.procedure.confirmation_text(None)), first
+    return _hold_loop(
+        fleet, request.procedure, replace(options, yes=True, confirm=request.procedure.confirmation_text(None)), first
     )
 
 
-def _reports(fleet: Fleet, procedure: Expected, options: ChangeOptions, first: Any) -> Iterator[Any]:
+def _hold_loop(fleet: Fleet, procedure: SetExpectedVotes, options: ChangeOptions, first: Any) -> Iterator[Any]:
     yield first
     facts = fleet.facts(EVIDENCE)
-    names = expected.present(facts)
-    offline_since = {name: departure.died_at(facts, name) for name in expected.absent(facts)}
-    survivors = among(fleet, replace(facts, nodes=tuple(node for node in facts.nodes if node.name in names)))
-    present_aside(f"holding expected votes at {procedure.votes} on {', '.join(names)}; press Ctrl-C to stop")
+    names = expected.online_nodes(facts)
+    offline_since = {name: departure.left_membership_at(facts, name) for name in expected.offline_nodes(facts)}
+    survivors = restrict_to_polled_nodes(
+        fleet, replace(facts, nodes=tuple(node for node in facts.nodes if node.name in names))
+    )
+    present_note(f"holding expected votes at {procedure.votes} on {', '.join(names)}; press Ctrl-C to stop")
     refusals = 0
     while True:
-        fleet.environment.pause(_EVERY)
+        fleet.environment.pause(_POLL_INTERVAL)
         facts = survivors.facts(EVIDENCE)
-        if rejoined := [name for name in expected.present(facts) if name not in names]:
-            present_aside(f"stopped holding expected votes: {', '.join(rejoined)} rejoined the cluster")
+        if rejoined := [name for name in expected.online_nodes(facts) if name not in names]:
+            present_note(f"stopped holding expected votes: {', '.join(rejoined)} rejoined the cluster")
             return
-        if not expected.dropped(facts, votes=procedure.votes):
+        if not expected.were_expected_votes_reset(facts, votes=procedure.votes):
             refusals = 0
             continue
         for name, departure_time in offline_since.items():
-            verdict = departure.still_away(facts, lost=name, since=departure_time or 0)
+            verdict = departure.is_still_offline(facts, lost=name, since=departure_time or 0)
             if not verdict.met:
                 hint = f"check the cluster before you continue: {PROGRAM} cluster.status"
                 raise Refused(f"stopped holding expected votes: {verdict.why}", hint=hint)
         try:
-            report = change(fleet, procedure, options)
+            report = run_change(fleet, procedure, options)
         except PvefleetError:
             refusals += 1
-            if refusals == _TRIES:
+            if refusals == _MAX_REFUSALS:
                 raise
             continue
         yield report

@@ -20,17 +20,17 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
-from pvefleet.evidence.checks import sentence
+from pvefleet.evidence.checks import off_statement
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.departure import EVIDENCE
 from pvefleet.facts.ha import HA
+from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.facts.section import Section
 
 _COMMAND_SECONDS = 10.0
 _LOCK_SECONDS = 60
 """Proxmox VE aborts any operation that holds one of its cluster locks for this many seconds."""
 
-_EXPECT = f"""\
+_SET_VOTES_SCRIPT = f"""\
 set -u
 lock=/etc/pve/priv/lock/file-corosync_conf
 age() {{ echo "$(($(date +%s) - $(timeout 5 stat -c %Y "$lock" 2>/dev/null || date +%s)))"; }}
@@ -61,13 +61,13 @@ class Premise:
 
 
 @dataclass(frozen=True, slots=True)
-class Expected(Procedure[Premise]):
+class SetExpectedVotes(Procedure[Premise]):
     """Lower expected votes. *off* says how each node is known to be off, if no BMC can confirm it."""
 
     name: ClassVar[str] = "cluster.expected"
     reads: ClassVar[frozenset[Section]] = frozenset({HA, EVIDENCE})
     premise_type: ClassVar[type[Premise]] = Premise
-    members_alone: ClassVar[bool] = True
+    members_only: ClassVar[bool] = True
 
     votes: int
     off: tuple[tuple[str, str], ...] = ()
@@ -82,15 +82,15 @@ class Expected(Procedure[Premise]):
 
     @property
     def operator_statements(self) -> Mapping[str, OperatorStatement]:
-        return {node: OperatorStatement(sentence(node), how) for node, how in self.off}
+        return {node: OperatorStatement(off_statement(node), how) for node, how in self.off}
 
     def confirmation_text(self, premise: Premise | None) -> str:  # noqa: ARG002
         """Return the statement that the nodes are off, or the number of votes if their BMCs confirm it."""
-        return ", ".join(sentence(node) for node, _ in self.off) or f"expected {self.votes}"
+        return ", ".join(off_statement(node) for node, _ in self.off) or f"expected {self.votes}"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield a finding for each doubt about an offline node, and for a number that corosync would reject."""
-        yield from expected.expected_findings(facts, self.votes)
+        yield from expected.expected_votes_findings(facts, self.votes)
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         """Return the guests of the offline nodes, and what is at risk if one of those nodes is still running."""
@@ -106,10 +106,10 @@ class Expected(Procedure[Premise]):
         return (*lines, f"worst case: split brain and data loss if any of these nodes still runs: {offline}")
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        status, timers = expected.view(facts), cluster_timers(facts)
+        status, timers = expected.main_quorum_status(facts), cluster_timers(facts)
         if status is None or timers is None:
             raise Refused("could not read the corosync membership on any node")
-        present, absent = expected.present(facts), expected.absent(facts)
+        present, absent = expected.online_nodes(facts), expected.offline_nodes(facts)
         return Premise(present, absent, status.expected_votes, status.quorate, timers.rejoin)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
@@ -121,14 +121,14 @@ class Expected(Procedure[Premise]):
                     title=f"{self.summary} (was {premise.before}) on {', '.join(premise.present)}",
                     reads=self.reads,
                     gate=(
-                        partial(expected.members_are, names=premise.present),
-                        partial(expected.absent_proven, names=premise.absent),
+                        partial(expected.has_exact_members, names=premise.present),
+                        partial(expected.are_confirmed_down, names=premise.absent),
                     ),
                     act=(self._command(premise),),
-                    done=(partial(expected.expects, votes=self.votes, names=premise.present),),
+                    done=(partial(expected.has_expected_votes, votes=self.votes, names=premise.present),),
                     settled=(
-                        partial(expected.quorate, names=premise.present),
-                        *(partial(cluster_health.pmxcfs_writable, node=name) for name in premise.present),
+                        partial(expected.are_nodes_quorate, names=premise.present),
+                        *(partial(cluster_health.is_pmxcfs_writable, node=name) for name in premise.present),
                     ),
                     timeout=premise.within,
                     undo=restore_step(premise.present[0], premise.before, premise.present, premise.within),
@@ -144,7 +144,7 @@ class Expected(Procedure[Premise]):
         alone = "alone" if len(premise.present) == 1 else ""
         return Command(
             node,
-            ("/bin/sh", "-c", _EXPECT, "pvefleet-expect", str(self.votes), alone),
+            ("/bin/sh", "-c", _SET_VOTES_SCRIPT, "pvefleet-expect", str(self.votes), alone),
             _LOCK_SECONDS + 3 * _COMMAND_SECONDS,
             note=f"{' '.join(native)}; also removes a stale corosync.conf lock left by pvecm delnode",
         )
@@ -171,13 +171,13 @@ class RestorePremise:
 
 
 @dataclass(frozen=True, slots=True)
-class RestoreExpected(Procedure[RestorePremise]):
+class RestoreExpectedVotes(Procedure[RestorePremise]):
     """Make corosync recalculate expected votes from the nodelist."""
 
     name: ClassVar[str] = "cluster.expected-restore"
     reads: ClassVar[frozenset[Section]] = frozenset()
     premise_type: ClassVar[type[RestorePremise]] = RestorePremise
-    members_alone: ClassVar[bool] = True
+    members_only: ClassVar[bool] = True
 
     @property
     def summary(self) -> str:
@@ -199,23 +199,23 @@ class RestoreExpected(Procedure[RestorePremise]):
         configured, timers = expected.configured_votes(facts), cluster_timers(facts)
         if configured is None or timers is None:
             raise Refused("could not read the configured votes from corosync.conf on any node")
-        if not expected.present(facts):
+        if not expected.online_nodes(facts):
             hint = f"check the nodes: {PROGRAM} cluster.status"
             raise Refused("could not read the corosync membership on any node", hint=hint)
-        return RestorePremise(expected.present(facts), configured, timers.rejoin)
+        return RestorePremise(expected.online_nodes(facts), configured, timers.rejoin)
 
     def lanes(self, premise: RestorePremise) -> Iterator[Lane]:
         yield Lane((restore_step(premise.present[0], premise.configured, premise.present, premise.within),))
 
 
-def restore_step(node: str, votes: int, present: tuple[str, ...], within: float) -> Step:
+def restore_step(node: str, votes: int, present: tuple[str, ...], timeout: float) -> Step:
     """Return the step that reloads corosync on *node*, which recalculates expected votes from the nodelist."""
     return Step(
         id="restore-expected",
         title=f"reload corosync to restore expected votes to {votes}",
-        gate=(expected.all_back, cluster_health.one_config, cluster_health.all_links_connected),
+        gate=(expected.all_nodes_online, cluster_health.all_run_same_config, cluster_health.all_links_connected),
         act=(Command(node, ("corosync-cfgtool", "-R"), timeout=_COMMAND_SECONDS),),
-        done=(partial(expected.expects, votes=votes, names=present),),
-        settled=(partial(expected.quorate, names=present),),
-        timeout=within,
+        done=(partial(expected.has_expected_votes, votes=votes, names=present),),
+        settled=(partial(expected.are_nodes_quorate, names=present),),
+        timeout=timeout,
     )

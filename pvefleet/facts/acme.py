@@ -19,7 +19,7 @@ STANDALONE = "standalone"
 
 
 @dataclass(frozen=True, slots=True)
-class Plugin:
+class AcmePlugin:
     """An ACME plugin, which validates a domain.
 
     Attributes:
@@ -40,32 +40,32 @@ class AcmeFacts:
     Attributes:
         settings: the ACME lines of the node's configuration, in the form that ``pvenode config set`` accepts.
         accounts: the directory URL of each account, by account name.
-        ended: the status of the node's last certificate order; empty if there was none.
+        last_order_status: the status of the node's last certificate order; empty if there was none.
     """
 
     settings: Mapping[str, str] = field(default_factory=dict)
     accounts: Mapping[str, str] = field(default_factory=dict)
-    plugins: tuple[Plugin, ...] = ()
-    ended: str = ""
+    plugins: tuple[AcmePlugin, ...] = ()
+    last_order_status: str = ""
 
     @property
     def account(self) -> str:
         """The account with which the node orders certificates."""
-        return _values(self.settings.get("acme", "")).get("account", "default")
+        return _properties(self.settings.get("acme", "")).get("account", "default")
 
     @property
     def domains(self) -> Mapping[str, str]:
         """The domains that the node orders a certificate for, each with its plugin."""
-        plain = _values(self.settings.get("acme", "")).get("domains", "")
+        plain = _properties(self.settings.get("acme", "")).get("domains", "")
         found = dict.fromkeys((domain for domain in plain.split(";") if domain), STANDALONE)
         for key, value in sorted(self.settings.items()):
             if key != "acme":
                 first, *more = value.split(",")
-                found[first.removeprefix("domain=")] = _values(",".join(more)).get("plugin", STANDALONE)
+                found[first.removeprefix("domain=")] = _properties(",".join(more)).get("plugin", STANDALONE)
         return found
 
 
-def _values(text: str) -> dict[str, str]:
+def _properties(text: str) -> dict[str, str]:
     return dict(part.partition("=")[::2] for part in text.split(",") if "=" in part)
 
 
@@ -87,18 +87,18 @@ SOURCES = (
 )
 
 
-def acme(answers: Answers) -> Seen[AcmeFacts]:
+def parse_acme(answers: Answers) -> Seen[AcmeFacts]:
     """Return the node's ACME configuration and the status of its last order."""
-    orders = answers.read("acme-orders", "/var/log/pve/tasks/index", _ended).value or ""
+    orders = answers.read("acme-orders", "/var/log/pve/tasks/index", _order_status).value or ""
     return answers.read("acme", "/etc/pve/priv/acme", lambda text: _parse(text, orders))
 
 
-def _ended(text: str) -> str:
+def _order_status(text: str) -> str:
     return next((task.status or "" for task in task_index.read(text)), "") if text else ""
 
 
 def _parse(text: str, ended: str) -> AcmeFacts:
-    settings, accounts, plugins = {}, {}, [Plugin(STANDALONE, STANDALONE)]
+    settings, accounts, plugins = {}, {}, [AcmePlugin(STANDALONE, STANDALONE)]
     for line in text.splitlines():
         label, _, rest = line.partition(" ")
         first, _, more = rest.partition(" ")
@@ -107,13 +107,13 @@ def _parse(text: str, ended: str) -> AcmeFacts:
         elif label == "account":
             accounts[first] = more
         elif label == "plugin" and more != STANDALONE:
-            plugins.append(Plugin(more, first))
+            plugins.append(AcmePlugin(more, first))
         elif label == "api" and len(plugins) > 1:
-            plugins[-1] = Plugin(plugins[-1].name, plugins[-1].kind, rest)
+            plugins[-1] = AcmePlugin(plugins[-1].name, plugins[-1].kind, rest)
         elif label != "plugin":
             raise ParseError("acme", "unexpected line", excerpt=line)
     return AcmeFacts(settings, accounts, tuple(plugins), ended)
 
 
-ACME = ParsedSection("acme", SOURCES, acme)
+ACME = ParsedSection("acme", SOURCES, parse_acme)
 """ACME accounts and plugins, and the domains for which the node orders certificates."""

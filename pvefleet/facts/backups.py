@@ -9,7 +9,7 @@ from datetime import datetime
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source, scaled
+from pvefleet.facts.sources import Answers, Source, scaled_timeout
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,7 +43,7 @@ echo "zone $(unset TZ; date +%z)"
 all=$(pvesm status --content backup) || exit
 printf '%s\\n' "$all" | while read -r name _ status _; do
   case $status in
-  active) timeout {scaled(15)} pvesm list "$name" --content backup </dev/null || echo "unread $name" ;;
+  active) timeout {scaled_timeout(15)} pvesm list "$name" --content backup </dev/null || echo "unread $name" ;;
   inactive) echo "unread $name" ;;
   esac
 done
@@ -56,7 +56,7 @@ _FILE = re.compile(r"/vzdump-(?:qemu|lxc)-(\d+)-(\d{4}_\d\d_\d\d-\d\d_\d\d_\d\d)
 _SERVER = re.compile(r":backup/(?:vm|ct)/(\d+)/(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ)$")
 
 
-def backups(answers: Answers) -> Seen[Backups]:
+def parse_backups(answers: Answers) -> Seen[Backups]:
     """Return the backups on a node's storages. A renamed archive has no date and is omitted."""
     return answers.read(_NAME, "pvesm list", _parse)
 
@@ -81,5 +81,5 @@ def _parse(text: str) -> Backups:
     return Backups(tuple(found), tuple(line.partition(" ")[2] for line in lines if line.startswith("unread ")))
 
 
-BACKUPS = ParsedSection("backups", SOURCES, backups)
+BACKUPS = ParsedSection("backups", SOURCES, parse_backups)
 """The guest backups on each of the node's backup storages."""

@@ -17,7 +17,7 @@ PEERS = f"{FOLDER}/peers.json"
 LAST_SEEN = f"{FOLDER}/last-seen"
 """Holds, for each node, the last poll that read it successfully (``NAME.zip``) and a summary (``NAME.json``)."""
 UNIT = "pvefleet-blackbox"
-KEY_MARK = "pvefleet-agent:"
+KEY_COMMENT_PREFIX = "pvefleet-agent:"
 """Prefixes the node name in the comment of root's key, so that the agent can tell its lines from an operator's."""
 _FORMAT = 1
 
@@ -31,7 +31,7 @@ class Agent:
 
 
 @dataclass(frozen=True, slots=True)
-class LastCopy:
+class LastReplica:
     """A replication job and the time of its replica, in seconds since the epoch; 0 if the time is unknown."""
 
     job: str
@@ -46,7 +46,7 @@ class LastGuest:
     vmid: int
     name: str
     state: str
-    copies: tuple[LastCopy, ...]
+    copies: tuple[LastReplica, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +84,7 @@ def last_seen_source(names: Sequence[str]) -> Source:
     return Source("last-seen", f'for file in {files}; do [ ! -e "$file" ] || cat "$file"; done', 2)
 
 
-def agent(answers: Answers) -> Agent | None:
+def parse_agent(answers: Answers) -> Agent | None:
     """Return the node's agent, or None if none was found."""
 
     def parse(text: str) -> Agent | None:
@@ -94,14 +94,14 @@ def agent(answers: Answers) -> Agent | None:
     return answers.read("agent", FOLDER, parse).value
 
 
-def last_seen(answers: Answers) -> Seen[tuple[LastSeen, ...]] | None:
+def parse_last_seen(answers: Answers) -> Seen[tuple[LastSeen, ...]] | None:
     """Return the black box's records of other nodes, or None if they were not requested."""
     if "last-seen" not in answers.by_name:
         return None
-    return answers.read("last-seen", LAST_SEEN, lambda text: tuple(map(_gist, text.splitlines())))
+    return answers.read("last-seen", LAST_SEEN, lambda text: tuple(map(_summary, text.splitlines())))
 
 
-def _gist(line: str) -> LastSeen:
+def _summary(line: str) -> LastSeen:
     try:
         record = json.loads(line)
         if record["format"] != _FORMAT:
@@ -111,7 +111,7 @@ def _gist(line: str) -> LastSeen:
                 int(guest["vmid"]),
                 str(guest["name"]),
                 str(guest["state"]),
-                tuple(LastCopy(str(copy["job"]), str(copy["target"]), int(copy["of"])) for copy in guest["copies"]),
+                tuple(LastReplica(str(copy["job"]), str(copy["target"]), int(copy["of"])) for copy in guest["copies"]),
             )
             for guest in record["guests"]
         )
@@ -120,5 +120,5 @@ def _gist(line: str) -> LastSeen:
         raise ParseError("last-seen", "the record is corrupt", excerpt=line[:80]) from error
 
 
-BLACK_BOX = ParsedSection("black-box", SOURCES, last_seen, notes_only=True)
+BLACK_BOX = ParsedSection("black-box", SOURCES, parse_last_seen, notes_only=True)
 """The agent and, after a follow-up poll, its black box's records of nodes that cannot report their guests now."""

@@ -71,7 +71,7 @@ for one in osd/*/whoami mon/*/store.db; do
 done"""
 
 
-def _asked(mark: str, command: str) -> str:
+def _if_daemons_exist(mark: str, command: str) -> str:
     """Return shell text that runs *command* if the node has daemons matching *mark*, with their IDs in ``$@``."""
     return f"""for one in /var/lib/ceph/{mark}; do
   [ -e "$one" ] || exit 0
@@ -82,21 +82,23 @@ exec ceph {command}"""
 
 
 _OSDS, _MONITORS = "osd/*/whoami", "mon/*/store.db"
-_HERE = Source("ceph-daemons", _DAEMONS, 2, quick=True)
+_DAEMONS_SOURCE = Source("ceph-daemons", _DAEMONS, 2, quick=True)
 SOURCES = (
-    _HERE,
-    Source("ceph-status", _asked(_MONITORS, "status --format json"), _SECONDS, needs_pmxcfs=True),
-    Source("ceph-osds", _asked(_MONITORS, "osd dump --format json"), _SECONDS, needs_pmxcfs=True),
-    Source("ceph-noout", _asked(_MONITORS, f"config-key get {NOOUT_KEY}"), _SECONDS, needs_pmxcfs=True),
+    _DAEMONS_SOURCE,
+    Source("ceph-status", _if_daemons_exist(_MONITORS, "status --format json"), _SECONDS, needs_pmxcfs=True),
+    Source("ceph-osds", _if_daemons_exist(_MONITORS, "osd dump --format json"), _SECONDS, needs_pmxcfs=True),
+    Source("ceph-noout", _if_daemons_exist(_MONITORS, f"config-key get {NOOUT_KEY}"), _SECONDS, needs_pmxcfs=True),
 )
 STOP_SOURCES = (
-    _HERE,
-    Source("ceph-stop-osds", _asked(_OSDS, 'osd ok-to-stop "$@" --format json'), _SECONDS, needs_pmxcfs=True),
-    Source("ceph-stop-monitors", _asked(_MONITORS, 'mon ok-to-stop "$@" 2>&1'), _SECONDS, needs_pmxcfs=True),
+    _DAEMONS_SOURCE,
+    Source(
+        "ceph-stop-osds", _if_daemons_exist(_OSDS, 'osd ok-to-stop "$@" --format json'), _SECONDS, needs_pmxcfs=True
+    ),
+    Source("ceph-stop-monitors", _if_daemons_exist(_MONITORS, 'mon ok-to-stop "$@" 2>&1'), _SECONDS, needs_pmxcfs=True),
 )
 
 
-def ceph(answers: Answers) -> CephFacts:
+def parse_ceph(answers: Answers) -> CephFacts:
     """Return what the node reports about Ceph."""
     daemons = _daemons(answers)
     if daemons.value and not daemons.value.monitors:
@@ -117,7 +119,7 @@ def _noout_by(answers: Answers) -> Seen[str]:
     return answers.read("ceph-noout", command, str.strip)
 
 
-def ceph_stop(answers: Answers) -> CephStop:
+def parse_ceph_stop(answers: Answers) -> CephStop:
     """Return whether the node's Ceph daemons can be stopped."""
     daemons, refused = _daemons(answers).value, (0, _BUSY, _UNKNOWN)
     osds = answers.read("ceph-stop-osds", "ceph osd ok-to-stop", ceph_osd_ok_to_stop.read, exits=refused)
@@ -158,7 +160,7 @@ def _refusal(text: str) -> str:
     raise ParseError("ceph mon ok-to-stop", "unrecognized result", excerpt=output[:80])
 
 
-CEPH = ParsedSection("ceph", SOURCES, ceph)
+CEPH = ParsedSection("ceph", SOURCES, parse_ceph)
 """Ceph's monitors, OSDs, placement groups and flags. Ceph is queried only on nodes that run a Ceph daemon."""
-CEPH_STOP = ParsedSection("ceph-stop", STOP_SOURCES, ceph_stop)
+CEPH_STOP = ParsedSection("ceph-stop", STOP_SOURCES, parse_ceph_stop)
 """Whether Ceph reports that each node's OSDs and monitors can be stopped now."""

@@ -11,9 +11,9 @@ from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
-AUTHORITY = "/etc/pve/pve-root-ca.pem"
-NODE = "/etc/pve/local/pve-ssl.pem"
-CUSTOM = "/etc/pve/local/pveproxy-ssl.pem"
+CA_CERTIFICATE = "/etc/pve/pve-root-ca.pem"
+NODE_CERTIFICATE = "/etc/pve/local/pve-ssl.pem"
+CUSTOM_CERTIFICATE = "/etc/pve/local/pveproxy-ssl.pem"
 """A custom or ACME certificate. If it exists, pveproxy serves it instead of the node certificate."""
 
 
@@ -23,14 +23,14 @@ class Certificate:
 
     Attributes:
         path: the file, whether or not it exists; empty for a served certificate.
-        ends: the expiry time, in seconds since the epoch.
+        expires_at: the expiry time, in seconds since the epoch.
         fingerprint: SHA-256, in the form that ``pvecm add --fingerprint`` accepts.
         names: the DNS names and IP addresses for which the certificate is valid.
     """
 
     path: str
     subject: str = ""
-    ends: float | None = None
+    expires_at: float | None = None
     issuer: str = ""
     fingerprint: str = ""
     names: tuple[str, ...] = ()
@@ -50,15 +50,15 @@ class CertificateFacts:
             (
                 certificate
                 for certificate in self.files.value or ()
-                if certificate.path == path and certificate.ends is not None
+                if certificate.path == path and certificate.expires_at is not None
             ),
             None,
         )
 
     @property
-    def meant(self) -> Certificate | None:
+    def expected(self) -> Certificate | None:
         """The certificate that pveproxy should serve."""
-        return self.file(CUSTOM) or self.file(NODE)
+        return self.file(CUSTOM_CERTIFICATE) or self.file(NODE_CERTIFICATE)
 
 
 _SHOW = "openssl x509 -noout -subject -issuer -enddate -fingerprint -sha256 -ext subjectAltName -nameopt RFC2253"
@@ -67,9 +67,9 @@ _NAMES = ("DNS:", "IP Address:")
 
 # The custom certificate is optional, so its absence is not reported.
 _READ = f"""
-for f in {CUSTOM} {NODE} {AUTHORITY}; do
+for f in {CUSTOM_CERTIFICATE} {NODE_CERTIFICATE} {CA_CERTIFICATE}; do
   if [ -e "$f" ]; then echo "file=$f"; {_SHOW} -in "$f" || exit
-  elif [ "$f" != {CUSTOM} ]; then echo "missing=$f"; fi
+  elif [ "$f" != {CUSTOM_CERTIFICATE} ]; then echo "missing=$f"; fi
 done
 """
 # pveproxy listens on all addresses unless LISTEN_IP is set.
@@ -81,8 +81,8 @@ pem=$(openssl s_client -connect "$at:8006" </dev/null 2>/dev/null | openssl x509
 printf '%s\n' "$pem" | {_SHOW}
 """
 _VERIFY = f"""
-[ -e {AUTHORITY} ] && [ -e {NODE} ] || {{ echo 'a certificate is missing' >&2; exit 3; }}
-if openssl verify -no_check_time -CAfile {AUTHORITY} {NODE} >/dev/null 2>&1; then echo yes; else echo no; fi
+[ -e {CA_CERTIFICATE} ] && [ -e {NODE_CERTIFICATE} ] || {{ echo 'a certificate is missing' >&2; exit 3; }}
+if openssl verify -no_check_time -CAfile {CA_CERTIFICATE} {NODE_CERTIFICATE} >/dev/null 2>&1; then echo yes; else echo no; fi
 """
 SOURCES = (
     Source("certificates", _READ, 4, needs_pmxcfs=True),
@@ -91,7 +91,7 @@ SOURCES = (
 )
 
 
-def certificates(answers: Answers) -> CertificateFacts:
+def parse_certificates(answers: Answers) -> CertificateFacts:
     """Return the node's certificates."""
     return CertificateFacts(
         files=answers.read("certificates", "openssl x509", _files),
@@ -135,5 +135,5 @@ def _signed(text: str) -> bool:
     return text.strip() == "yes"
 
 
-CERTIFICATES = ParsedSection("certificates", SOURCES, certificates)
+CERTIFICATES = ParsedSection("certificates", SOURCES, parse_certificates)
 """The node's certificates, the cluster CA, and the certificate that pveproxy serves."""

@@ -10,7 +10,7 @@ from math import ceil
 from pvefleet.core.errors import OutcomeUnknown, TimedOut
 from pvefleet.core.inventory import SLOW_NODE_SECONDS, NodeEntry
 from pvefleet.core.node import Node, Outcome
-from pvefleet.core.remote_files import script
+from pvefleet.core.remote_files import run_script
 from pvefleet.facts import (
     black_box,
     corosync,
@@ -30,19 +30,19 @@ from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guest_marks import GUEST_MARKS
 from pvefleet.facts.section import ParsedSection, PollAnswers, Section
 from pvefleet.facts.sources import (
-    Alike,
     Answer,
     Answers,
     BrokenOff,
+    ParseCache,
     Source,
-    compose,
-    decode,
+    compose_script,
+    decode_answers,
     extend_timeouts,
     script_seconds,
 )
 
-_READ_ANYWAY = frozenset({guests.NAMES, guest_marks.NAME})
-"""Sources that GUEST_CONFIGS makes redundant; see :func:`pvefleet.facts.guest_configs.own`."""
+_REDUNDANT_WITH_CONFIGS = frozenset({guests.NAMES, guest_marks.NAME})
+"""Sources that GUEST_CONFIGS makes redundant; see :func:`pvefleet.facts.guest_configs.own_files`."""
 _MAX_START_SECONDS = 10
 """A busy node gets one extra second per unit of slowdown, up to this, to start the sources and send the answers."""
 
@@ -69,11 +69,11 @@ def facts_script(
     sources: Sequence[Source], probe: Source = pmxcfs.PROBE, sections: frozenset[Section] = frozenset()
 ) -> FactsScript:
     """Return the script for :func:`read_node` that runs *sources* with the timeouts of an idle node."""
-    text = compose(sources, probe, defer_if_busy=True)
+    text = compose_script(sources, probe, defer_if_busy=True)
     return FactsScript(sections, text, script_seconds(sources, probe), tuple(sources), probe)
 
 
-def question(*sections: Section) -> FactsScript:
+def script_for_sections(*sections: Section) -> FactsScript:
     """Return the script for *sections* and BASE.
 
     BASE is omitted if QUORUM replaces it, or if only GUEST_MARKS is requested, with or without TASKS.
@@ -84,10 +84,10 @@ def question(*sections: Section) -> FactsScript:
     ordered = sorted(wanted, key=lambda section: (section is not BASE, section is not QUORUM, section.name))
     candidates = [source for section in ordered for source in section.sources]
     if GUEST_CONFIGS in wanted:
-        candidates = [source for source in candidates if source.name not in _READ_ANYWAY]
+        candidates = [source for source in candidates if source.name not in _REDUNDANT_WITH_CONFIGS]
     if {GUEST_CONFIGS, QUORUM} <= wanted:
         # Callers that request QUORUM change guests, and do not compare the nodes' copies of the configurations.
-        candidates.append(guest_configs.ONCE)
+        candidates.append(guest_configs.NO_DUPLICATES_SOURCE)
     sources = list({source.name: source for source in candidates}.values())
     return facts_script(sources, sections=wanted)
 
@@ -111,7 +111,7 @@ OnBusy = Callable[[str, float], None]
 
 def read_node(
     node: Node,
-    asked: FactsScript,
+    poll_script: FactsScript,
     *,
     nonce: str,
     clock: Callable[[], float],
@@ -124,19 +124,21 @@ def read_node(
     busy while a source timed out. A single script could not do this: it would need the longest timeout on every node,
     including one that has just frozen.
     """
-    first = _run(node, asked.script, asked.seconds, nonce, clock)
+    first = _run(node, poll_script.script, poll_script.seconds, nonce, clock)
     samples = first.answers.load_samples
     sample = load.highest(samples)
     slowdown = ceil(sample.slowdown) if sample and sample.is_busy else 1
     deferred = first.answers.by_name.keys() == {load.NAME}
     if not deferred and (slowdown == 1 or not any(answer.timed_out for answer in first.answers.by_name.values())):
         return first
-    sources, probe = extend_timeouts(asked.sources, asked.probe, slowdown=slowdown, max_seconds=slow_node_seconds)
+    sources, probe = extend_timeouts(
+        poll_script.sources, poll_script.probe, slowdown=slowdown, max_seconds=slow_node_seconds
+    )
     seconds = script_seconds(sources, probe) + min(slowdown - 1, _MAX_START_SECONDS)
     if slowdown > 1:
         on_busy(node.name, seconds)
     try:
-        second = _run(node, compose(sources, probe, slowdown=slowdown), seconds, nonce, clock)
+        second = _run(node, compose_script(sources, probe, slowdown=slowdown), seconds, nonce, clock)
     except TimedOut:
         if sample is None or not sample.is_overloaded:
             raise
@@ -151,10 +153,10 @@ def _with_answers(reading: NodeReading, answers: Mapping[str, Answer]) -> NodeRe
 
 def _run(node: Node, text: str, seconds: float, nonce: str, clock: Callable[[], float]) -> NodeReading:
     sent = clock()
-    result = script(node, text, nonce, timeout=seconds)
+    result = run_script(node, text, nonce, timeout=seconds)
     received = clock()
     try:
-        return NodeReading(decode(result.stdout, nonce), sent, received)
+        return NodeReading(decode_answers(result.stdout, nonce), sent, received)
     except BrokenOff as broken:
         error_lines = result.error_text.strip().splitlines()
         reason = error_lines[-1] if error_lines else f"the script exited with status {result.exit}"
@@ -179,9 +181,9 @@ class RawFacts:
     not_recorded: tuple[str, ...] = ()
 
 
-def look_at(
+def poll_nodes(
     entries: Sequence[NodeEntry],
-    asked: FactsScript,
+    poll_script: FactsScript,
     fan_out: FanOut,
     *,
     cluster: str,
@@ -195,30 +197,44 @@ def look_at(
 ) -> RawFacts:
     """Poll every node and return the raw answers and errors. *entries* must be in the order of *fan_out*'s nodes."""
     outcomes = fan_out(
-        partial(read_node, asked=asked, nonce=nonce, clock=clock, slow_node_seconds=slow_node_seconds, on_busy=on_busy)
+        partial(
+            read_node,
+            poll_script=poll_script,
+            nonce=nonce,
+            clock=clock,
+            slow_node_seconds=slow_node_seconds,
+            on_busy=on_busy,
+        )
     )
     names = tuple((entry.name, entry.pve_name) for entry in entries)
-    return RawFacts(cluster, taken_at, clock_limit, here, asked.sections, names, tuple(outcomes))
+    return RawFacts(cluster, taken_at, clock_limit, here, poll_script.sections, names, tuple(outcomes))
 
 
-def assemble(look: RawFacts) -> ClusterFacts:
+def assemble(raw_facts: RawFacts) -> ClusterFacts:
     """Parse the answers of a poll into facts. A source without a value gets a problem that says why."""
-    alike = Alike()
+    alike = ParseCache()
     nodes = tuple(
-        _facts(name, pve_name, look.sections, outcome, alike)
-        for (name, pve_name), outcome in zip(look.nodes, look.outcomes, strict=True)
+        _node_facts(name, pve_name, raw_facts.sections, outcome, alike)
+        for (name, pve_name), outcome in zip(raw_facts.nodes, raw_facts.outcomes, strict=True)
     )
-    return ClusterFacts(look.cluster, look.taken_at, nodes, look.clock_limit, look.here, not_recorded=look.not_recorded)
+    return ClusterFacts(
+        raw_facts.cluster,
+        raw_facts.taken_at,
+        nodes,
+        raw_facts.clock_limit,
+        raw_facts.here,
+        not_recorded=raw_facts.not_recorded,
+    )
 
 
-def _facts(
-    name: str, pve_name: str, sections: frozenset[Section], outcome: Outcome[NodeReading], alike: Alike
+def _node_facts(
+    name: str, pve_name: str, sections: frozenset[Section], outcome: Outcome[NodeReading], alike: ParseCache
 ) -> NodeFacts:
     reading, error = outcome.value, outcome.error
     if reading is None:
         error = error or TimedOut(name, f"reading {name} timed out", seconds=outcome.seconds)
     else:
-        error = machine.not_root(reading.answers, name)
+        error = machine.error_unless_root(reading.answers, name)
     if reading is None or error:
         # Every observation then carries the node's error as its problem.
         reading = NodeReading(Answers({}, 0.0, 0.0, missing=str(error)), 0.0, 0.0)
@@ -230,7 +246,7 @@ def _facts(
         via=outcome.via,
         error=error,
         seconds=outcome.seconds,
-        machine=machine.machine(answers, sent=reading.sent, received=reading.received),
+        machine=machine.parse_machine(answers, sent=reading.sent, received=reading.received),
         version=machine.version(answers),
         fingerprint=fingerprint.fingerprint(answers),
         quorum=corosync.quorum(answers),
@@ -244,7 +260,7 @@ def _facts(
         members=pmxcfs.members(answers),
         guests_owned=pmxcfs.guests_owned(answers, alike),
         folders=pmxcfs.folders(answers),
-        agent=black_box.agent(answers),
+        agent=black_box.parse_agent(answers),
         agent_lookup=answers.read("agent", black_box.FOLDER, str) if "agent" in answers.by_name else None,
         host_key_known=health.host_key_known(answers),
         load=load.highest(answers.load_samples),

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, fields, replace
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, TypeVar, cast
 
-from pvefleet.core.fingerprint import UNSAID, ClusterFingerprint, of_nodes
+from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterFingerprint, majority_fingerprint
 from pvefleet.facts.observation import Composite
 from pvefleet.facts.section import ParsedSection, PollAnswers, Section, SectionNotRequested
 
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from pvefleet.facts.certificates import CertificateFacts
     from pvefleet.facts.corosync import CorosyncFacts, CorosyncStart
     from pvefleet.facts.database import Database
-    from pvefleet.facts.departure import Formation
     from pvefleet.facts.detached import DetachedTask
     from pvefleet.facts.fallback import FallbackFacts
     from pvefleet.facts.guest_configs import GuestFacts
@@ -41,6 +40,7 @@ if TYPE_CHECKING:
     from pvefleet.facts.held_run import HeldRun
     from pvefleet.facts.load import Load
     from pvefleet.facts.machine import Machine
+    from pvefleet.facts.memberships import Formation
     from pvefleet.facts.mentions import Mentions
     from pvefleet.facts.next_boot import NextBoot
     from pvefleet.facts.observation import Seen
@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from pvefleet.facts.preflight import PreflightFacts
     from pvefleet.facts.qnetd import QnetdFacts
     from pvefleet.facts.replication import ReplicationFacts
-    from pvefleet.facts.room import RoomFacts
+    from pvefleet.facts.room import CapacityFacts
     from pvefleet.facts.volumes import StorageVolumes
     from pvefleet.facts.zfs import ZfsFacts
 
@@ -88,7 +88,7 @@ class GuestProcesses:
     vms: frozenset[int]
     containers: frozenset[int]
 
-    def of(self, kind: str) -> frozenset[int]:
+    def of_type(self, kind: str) -> frozenset[int]:
         """Return the VMIDs of type *kind*, which is ``qemu`` or ``lxc``."""
         return self.vms if kind == "qemu" else self.containers
 
@@ -148,7 +148,7 @@ class NodeFacts(Composite):
     """The source of *agent*. If it has a problem, it is unknown whether the node has the agent."""
     host_key_known: Seen[bool] | None = None
     """Whether the other nodes know one of this node's host keys."""
-    fingerprint: ClusterFingerprint = UNSAID
+    fingerprint: ClusterFingerprint = UNKNOWN_FINGERPRINT
     """Identifies the cluster that the node is in."""
     load: Load | None = None
     """The highest load that was sampled during the poll; None if it is unknown, as in an older recording."""
@@ -179,7 +179,7 @@ class NodeFacts(Composite):
     zfs: ClassVar[_Shorthand[ZfsFacts]] = _Shorthand("zfs")
     volumes: ClassVar[_Shorthand[Seen[tuple[StorageVolumes, ...]]]] = _Shorthand("volumes")
     backups: ClassVar[_Shorthand[Seen[Backups]]] = _Shorthand("backups")
-    room: ClassVar[_Shorthand[RoomFacts]] = _Shorthand("room", "storages")
+    room: ClassVar[_Shorthand[CapacityFacts]] = _Shorthand("room", "storages")
     machine_states: ClassVar[_Shorthand[Seen[Mapping[int, str]]]] = _Shorthand("machine-states")
     formations: ClassVar[_Shorthand[Seen[tuple[Formation, ...]]]] = _Shorthand("evidence")
     snapshot_sizes: ClassVar[_Shorthand[Seen[Mapping[str, int]]]] = _Shorthand("snapshot-sizes")
@@ -264,4 +264,4 @@ class ClusterFacts:
         quorate_first = sorted(
             self.responding_nodes, key=lambda node: not (node.quorum.value and node.quorum.value.quorate)
         )
-        return of_nodes([node.fingerprint for node in quorate_first])
+        return majority_fingerprint([node.fingerprint for node in quorate_first])

@@ -26,7 +26,7 @@ from pvefleet.facts.health import ConfigTest
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.room import free_bytes
 from pvefleet.facts.section import ParsedSection, Section
-from pvefleet.facts.sources import Answers, Source, read_once, scaled
+from pvefleet.facts.sources import Answers, Source, read_once, scaled_timeout
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,14 +42,14 @@ class CorosyncStart:
 
     Attributes:
         authkey: SHA-256 of ``/etc/corosync/authkey``, in hex.
-        room: free bytes on the fullest file system on which corosync and pmxcfs keep their files.
-        shared: free bytes in ``/dev/shm``, through which all clients talk to corosync.
+        free_disk: free bytes on the fullest file system on which corosync and pmxcfs keep their files.
+        free_shm: free bytes in ``/dev/shm``, through which all clients talk to corosync.
     """
 
     conf_test: Seen[ConfigTest]
     authkey: Seen[str]
-    room: Seen[int]
-    shared: Seen[int]
+    free_disk: Seen[int]
+    free_shm: Seen[int]
 
 
 _NO_DEVICE = 97
@@ -60,11 +60,11 @@ _SETTINGS = ("logging.", "nodelist.", "quorum.")
 """Prefixes of cmap keys. corosync-cmapctl makes two requests per key, and a nodelist of 16 nodes has a hundred keys."""
 
 # Field 22 of stat is the 20th after the command name, which may contain spaces. The PID file may be stale.
-_TICK = """
+_START_TICK = """
 read -r pid </run/corosync.pid && read -r name <"/proc/$pid/comm" && [ "$name" = corosync ] &&
   read -r stat <"/proc/$pid/stat" && set -- ${stat##*) } && echo "${20}"
 """
-_ROOM = """
+_FREE_DISK = """
 df -P -B 1 /var/lib/corosync /var/lib/pve-cluster /etc/corosync |
   awk 'NR == 2 || (NR > 2 && $4 < least) {least = $4} END {print least}'
 """
@@ -76,7 +76,7 @@ QUORUM_SOURCES = (
     Source(
         "qdevice",
         f"grep -qs '^[[:space:]]*device[[:space:]]*[{{]' /etc/corosync/corosync.conf || exit {_NO_DEVICE}; "
-        f"timeout -k 1 {scaled(3)} corosync-qdevice-tool -s",
+        f"timeout -k 1 {scaled_timeout(3)} corosync-qdevice-tool -s",
         5,
         quick=True,
     ),
@@ -89,11 +89,11 @@ SOURCES = (
 )
 SETTINGS_SOURCES = (Source("cmap", f"corosync-cmapctl {' '.join((*_STATE, *_SETTINGS))}", 3),)
 REACH_SOURCES = (Source("reach", "corosync-cfgtool -n", 3),)
-PROCESS_SOURCES = (Source("corosync-start", _TICK, 2, quick=True),)
+PROCESS_SOURCES = (Source("corosync-start", _START_TICK, 2, quick=True),)
 START_SOURCES = (
     health.CONF_TEST,
     health.AUTHKEY,
-    Source("corosync-room", _ROOM, 2, quick=True),
+    Source("corosync-room", _FREE_DISK, 2, quick=True),
     Source("corosync-shared", "df -P -B 1 /dev/shm | awk 'NR == 2 {print $4}'", 2, quick=True),
 )
 
@@ -140,22 +140,22 @@ def conf_cluster(answers: Answers) -> Seen[ConfFile]:
     return answers.read("conf-cluster", "/etc/pve/corosync.conf", _conf, absent=_NO_FILE)
 
 
-def process(answers: Answers) -> CorosyncFacts:
+def parse_process(answers: Answers) -> CorosyncFacts:
     """Return the start time of the running corosync process."""
-    return CorosyncFacts(answers.read("corosync-start", "/run/corosync.pid", _tick, absent=("No such file",)))
+    return CorosyncFacts(answers.read("corosync-start", "/run/corosync.pid", _start_tick, absent=("No such file",)))
 
 
-def next_start(answers: Answers) -> CorosyncStart:
+def parse_restart_facts(answers: Answers) -> CorosyncStart:
     """Return the result of ``corosync -t``, the digest of the authkey, and the free space."""
     return CorosyncStart(
         conf_test=health.conf_test(answers),
         authkey=health.authkey(answers),
-        room=answers.read("corosync-room", "df", free_bytes),
-        shared=answers.read("corosync-shared", "df /dev/shm", free_bytes),
+        free_disk=answers.read("corosync-room", "df", free_bytes),
+        free_shm=answers.read("corosync-shared", "df /dev/shm", free_bytes),
     )
 
 
-def _tick(text: str) -> int:
+def _start_tick(text: str) -> int:
     if not text.strip().isdigit():
         raise ParseError("corosync-start", "expected the start time of the process", excerpt=text[:80])
     return int(text)
@@ -171,7 +171,7 @@ SETTINGS = Section("settings", SETTINGS_SOURCES)
 """All of corosync's runtime settings. BASE has only the totem settings and the values derived from them."""
 REACH = Section("reach", REACH_SOURCES, notes_only=True)
 """The MTU of corosync's links, for reports. EVIDENCE reads the same source as one more sign of life."""
-COROSYNC = ParsedSection("corosync", PROCESS_SOURCES, process)
+COROSYNC = ParsedSection("corosync", PROCESS_SOURCES, parse_process)
 """The start time of the corosync process, which shows whether corosync was restarted."""
-COROSYNC_START = ParsedSection("corosync-start", START_SOURCES, next_start)
+COROSYNC_START = ParsedSection("corosync-start", START_SOURCES, parse_restart_facts)
 """Whether corosync could restart with its current configuration, authkey and free disk space."""

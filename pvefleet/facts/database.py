@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Alike, Answers, Source
+from pvefleet.facts.sources import Answers, ParseCache, Source
 
 
 @dataclass(frozen=True, slots=True)
-class Written:
+class LastWrite:
     """The last write to a file: the resulting database version, and seconds since the epoch by the writer's clock."""
 
     version: int
@@ -24,8 +24,8 @@ class Written:
 class Database:
     """One copy of the cluster configuration: its latest write, and that of each file by path below /etc/pve."""
 
-    last: Written
-    files: Mapping[str, Written]
+    last: LastWrite
+    files: Mapping[str, LastWrite]
 
 
 PATH = "/var/lib/pve-cluster/config.db"
@@ -46,14 +46,14 @@ for row in rows:
 SOURCES = (Source("database", f"python3 -I -S -c {shlex.quote(_READ)}", 8),)
 
 
-def database(answers: Answers, alike: Alike) -> Seen[Database]:
+def parse_database(answers: Answers, alike: ParseCache) -> Seen[Database]:
     """Return the versions and write times in the node's config.db."""
-    return answers.read("database", PATH, alike.once(_parse), absent=(_ABSENT,))
+    return answers.read("database", PATH, alike.cached(_parse), absent=(_ABSENT,))
 
 
 def _parse(text: str) -> Database:
     parents: dict[int, tuple[int, str]] = {}
-    writes: dict[int, Written] = {}
+    writes: dict[int, LastWrite] = {}
     last = None
     for line in text.splitlines():
         try:
@@ -62,25 +62,25 @@ def _parse(text: str) -> Database:
         except ValueError:
             raise ParseError("config.db", "expected five numbers and a name", excerpt=line[:80]) from None
         if inode == _ROOT:
-            last = Written(version, at)
+            last = LastWrite(version, at)
             continue
         parents[inode] = (parent, name)
         if kind == _FILE:
-            writes[inode] = Written(version, at)
+            writes[inode] = LastWrite(version, at)
     if last is None:
         raise ParseError("config.db", "the database version is missing")
     return Database(last, {_path(inode, parents): write for inode, write in writes.items()})
 
 
-def _path(inode: int, above: dict[int, tuple[int, str]]) -> str:
+def _path(inode: int, parents: dict[int, tuple[int, str]]) -> str:
     parts: list[str] = []
     while inode != _ROOT:
-        if inode not in above or len(parts) > len(above):
+        if inode not in parents or len(parts) > len(parents):
             raise ParseError("config.db", f"inode {inode} has no parent directory")
-        inode, name = above[inode]
+        inode, name = parents[inode]
         parts.append(name)
     return "/".join(reversed(parts))
 
 
-DATABASE = ParsedSection("database", SOURCES, lambda answers: database(answers, answers.alike))
+DATABASE = ParsedSection("database", SOURCES, lambda answers: parse_database(answers, answers.alike))
 """The node's on-disk copy of /etc/pve: its version, and when each file was last written."""

@@ -7,7 +7,7 @@ from itertools import pairwise
 
 from parsers import task_log
 from parsers.errors import ParseError
-from pvefleet.core import failure_words
+from pvefleet.core import failure_reason
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
@@ -28,17 +28,17 @@ class DetachedTask:
         exit: None while the command runs, and if it was killed or the node rebooted.
         upid: the UPID of the Proxmox VE task that the command started; empty if there is none.
         status: the final status of that task, such as ``OK`` or an error; None if it has not ended.
-        said: the last line of output.
-        why: the line that explains a failure; empty if there is none.
+        last_line: the last line of output.
+        failure_line: the line that explains a failure; empty if there is none.
     """
 
     name: str
-    runs: bool
+    running: bool
     exit: int | None
     upid: str
     status: str | None
-    said: str
-    why: str = ""
+    last_line: str
+    failure_line: str = ""
 
     @property
     def failure(self) -> str:
@@ -46,13 +46,17 @@ class DetachedTask:
 
         The status of the Proxmox VE task takes precedence if there is one, because exit statuses are unreliable.
         """
-        if self.runs:
+        if self.running:
             return ""
         if self.status is not None:
-            return "" if self.status == "OK" or self.status.startswith("WARNINGS:") else self.why or self.status
+            return (
+                "" if self.status == "OK" or self.status.startswith("WARNINGS:") else self.failure_line or self.status
+            )
         if self.upid or self.exit is None:
             return "the task was interrupted"
-        return "" if self.exit == 0 else f"{self.why or self.said or 'no output'} (exit status {self.exit})"
+        return (
+            "" if self.exit == 0 else f"{self.failure_line or self.last_line or 'no output'} (exit status {self.exit})"
+        )
 
 
 _NAME = "detached-tasks"
@@ -61,7 +65,7 @@ _LINES = 40
 
 # Hundreds of queued tasks may be polled repeatedly on a busy node. `read` costs one system call per character, so the
 # script uses the fact that most of the tasks share one worker process.
-_OF_MANY = f"""\
+_QUEUED_TASKS = f"""\
 nl='
 '
 seen= IFS=$nl
@@ -110,10 +114,10 @@ for began in */began; do
 done
 """
 
-SOURCES = (Source(_NAME, f"cd {FOLDER} 2>/dev/null || exit 0\n{_OF_MANY}{_UNITS}", 4),)
+SOURCES = (Source(_NAME, f"cd {FOLDER} 2>/dev/null || exit 0\n{_QUEUED_TASKS}{_UNITS}", 4),)
 
 
-def detached(answers: Answers) -> Seen[tuple[DetachedTask, ...]]:
+def parse_detached_tasks(answers: Answers) -> Seen[tuple[DetachedTask, ...]]:
     """Return the node's detached tasks, including those that have ended."""
     return answers.read(_NAME, FOLDER, _parse)
 
@@ -136,22 +140,22 @@ def _task(lines: list[str]) -> DetachedTask:
     upid = found.get("upid", "")
     return DetachedTask(
         name=found["task"],
-        runs=not exit_ and found["unit"] in ("active", "activating", "deactivating"),
+        running=not exit_ and found["unit"] in ("active", "activating", "deactivating"),
         # An exit file truncated by a full disk counts as unknown, and must not hide the other tasks.
         exit=int(exit_) if exit_.isdecimal() else None,
         upid=upid,
         status=log.status if upid else None,
-        said=next((line.strip() for line in reversed(log.lines) if line.strip()), ""),
-        why=_why(printed, exit_, upid),
+        last_line=next((line.strip() for line in reversed(log.lines) if line.strip()), ""),
+        failure_line=_failure_line(printed, exit_, upid),
     )
 
 
-def _why(printed: list[str], exit_: str, upid: str) -> str:
+def _failure_line(printed: list[str], exit_: str, upid: str) -> str:
     """Return the line that explains a task's failure. For a Proxmox VE task, its status is the fallback."""
     if upid:
-        return failure_words.error(printed)
-    return failure_words.reason(printed) if exit_ not in ("", "0") else ""
+        return failure_reason.first_error(printed)
+    return failure_reason.failure_reason(printed) if exit_ not in ("", "0") else ""
 
 
-TASKS = ParsedSection("tasks", SOURCES, detached)
+TASKS = ParsedSection("tasks", SOURCES, parse_detached_tasks)
 """Native commands that were started detached on the node, and their results."""

@@ -26,35 +26,35 @@ class FallbackFacts:
         version: the config_version of the guarded change; None if nothing is staged.
         new, revert: SHA-256 of the staged files, in hex; empty for a missing file.
         test: the result of ``corosync -t`` for the new file on this node: ``ok`` or the error; empty if not tested.
-        left: seconds until the revert starts; None if it is not armed.
+        seconds_left: seconds until the revert starts; None if it is not armed.
         timer, service: the units' states according to ``systemctl is-active``.
-        drops: whether ``cluster.test-link`` is dropping a link's packets.
+        drops_packets: whether ``cluster.test-link`` is dropping a link's packets.
     """
 
     version: int | None
     new: str
     revert: str
     test: str
-    left: float | None
+    seconds_left: float | None
     timer: str
     service: str
     files: tuple[str, ...]
-    drops: bool = False
+    drops_packets: bool = False
 
     @property
     def armed(self) -> bool:
         """Whether the revert will start at its deadline."""
-        return self.left is not None and self.timer == "active"
+        return self.seconds_left is not None and self.timer == "active"
 
     @property
-    def acts(self) -> bool:
+    def is_running(self) -> bool:
         """Whether the revert is running now."""
         return self.service in ("active", "activating")
 
     @property
-    def gone(self) -> bool:
+    def is_removed(self) -> bool:
         """Whether all files of the revert are removed and neither unit is active."""
-        return not self.files and self.timer != "active" and not self.acts
+        return not self.files and self.timer != "active" and not self.is_running
 
 
 _NAME = "fallback"
@@ -78,7 +78,7 @@ done
 SOURCES = (Source(_NAME, _READ, 4),)
 
 
-def fallback(answers: Answers) -> Seen[FallbackFacts]:
+def parse_fallback(answers: Answers) -> Seen[FallbackFacts]:
     """Return the state of the node's automatic revert."""
     return answers.read(_NAME, FOLDER, _parse)
 
@@ -95,19 +95,19 @@ def _parse(text: str) -> FallbackFacts:
     if "timer" not in found or "service" not in found:
         raise ParseError(_NAME, "the state of the revert timer or service is missing", excerpt=text[:80])
     return FallbackFacts(
-        version=_whole(found.get("version")),
+        version=_integer(found.get("version")),
         new=found.get("new", ""),
         revert=found.get("revert", ""),
         test=found.get("test", ""),
-        left=_whole(found.get("left")),
+        seconds_left=_integer(found.get("left")),
         timer=found["timer"],
         service=found["service"],
         files=tuple(files),
-        drops="drops" in found,
+        drops_packets="drops" in found,
     )
 
 
-def _whole(text: str | None) -> int | None:
+def _integer(text: str | None) -> int | None:
     if text is None:
         return None
     try:
@@ -116,5 +116,5 @@ def _whole(text: str | None) -> int | None:
         raise ParseError(_NAME, "expected an integer", excerpt=text[:80]) from error
 
 
-FALLBACK = ParsedSection("fallback", SOURCES, fallback)
+FALLBACK = ParsedSection("fallback", SOURCES, parse_fallback)
 """The files and timers that are staged or armed to restore an old corosync.conf automatically."""

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from pvefleet.core.fingerprint import ClusterFingerprint
 from pvefleet.facts import health
-from pvefleet.facts.certificates import AUTHORITY
+from pvefleet.facts.certificates import CA_CERTIFICATE
 from pvefleet.facts.sources import Answers, Source
 
-SOURCES = (health.AUTHKEY, Source("authority", f"sha256sum {AUTHORITY}", 2, needs_pmxcfs=True, quick=True))
+SOURCES = (health.AUTHKEY, Source("authority", f"sha256sum {CA_CERTIFICATE}", 2, needs_pmxcfs=True, quick=True))
 
 
 def fingerprint(answers: Answers) -> ClusterFingerprint:
     """Return the node's cluster fingerprint. Digests that were not requested or could not be read are empty."""
-    authority = answers.read("authority", AUTHORITY, health.digest).value
+    authority = answers.read("authority", CA_CERTIFICATE, health.digest).value
     return ClusterFingerprint(health.authkey(answers).value or "", (authority,) if authority else ())

@@ -4,9 +4,9 @@ Each node reads the files of its own guests. Two nodes, the *speakers*, read the
 online members with the lowest IDs in their ``.members``. This covers the guests of a dead node, reads a file at most
 three times in a cluster of any size, and tolerates the failure of one speaker. A node whose ``.members`` lists no
 members (it is standalone, or the format is unknown) reads everything. If files are still missing, because neither
-speaker was reached or a member list is stale, :mod:`pvefleet.facts.second_look` reads everything from one node.
+speaker was reached or a member list is stale, :mod:`pvefleet.facts.follow_up_poll` reads everything from one node.
 
-Callers that do not compare the nodes' copies use :data:`ONCE`, with which the speakers skip the files that other
+Callers that do not compare the nodes' copies use :data:`NO_DUPLICATES_SOURCE`, with which the speakers skip the files that other
 members read.
 """
 
@@ -121,7 +121,7 @@ echo "$scope $own"
 exec tar -c --use-compress-program='gzip -1' -f - -- $found
 """
 
-_THERE = """\
+_EXIT_IF_MISSING = """\
 there() {
   # A missing file counts as empty only if its directory could be listed and does not contain it.
   [ ! -e "$1/$2" ] || return 0
@@ -131,17 +131,17 @@ there() {
 """
 _POOLS = f"""\
 cd /etc/pve || exit 3
-{_THERE}there . user.cfg
+{_EXIT_IF_MISSING}there . user.cfg
 grep '^pool:' user.cfg || [ $? = 1 ]"""
 _RESOURCES = f"""\
 cd /etc/pve || exit 3
-{_THERE}there . ha
+{_EXIT_IF_MISSING}there . ha
 there ha resources.cfg
 cat ha/resources.cfg"""
 
 # The file lists tasks that died with their node until the next task starts, so only live tasks are printed.
 LIVE_TASKS = f"""\
-{_THERE}path=/var/log
+{_EXIT_IF_MISSING}path=/var/log
 for name in pve tasks active; do there "$path" "$name"; path=$path/$name; done
 tasks=$(cat "$path") || exit 3
 echo "$tasks" | while read -r upid saved ended; do
@@ -156,7 +156,7 @@ echo "$tasks" | while read -r upid saved ended; do
 done
 """
 
-TASKS = Source("guest-tasks", LIVE_TASKS, 3, quick=True)
+TASKS_SOURCE = Source("guest-tasks", LIVE_TASKS, 3, quick=True)
 
 
 def _source(name: str, *, online: str = _ONLINE, speaker: str = _ALL_NODES) -> Source:
@@ -168,11 +168,11 @@ SOURCES = (
     _source(_NAME),
     Source("guest-pools", _POOLS, 3, needs_pmxcfs=True, quick=True),
     Source("guest-ha", _RESOURCES, 3, needs_pmxcfs=True, quick=True),
-    TASKS,
+    TASKS_SOURCE,
 )
-ONCE = _source(_NAME, speaker=_ALL_BUT_MEMBERS)
+NO_DUPLICATES_SOURCE = _source(_NAME, speaker=_ALL_BUT_MEMBERS)
 """Replaces ``guest-configs``, and reads only the files of offline nodes more than once."""
-EVERYTHING = _source("guest-configs-all", online="online=\n")
+ALL_NODES_SOURCE = _source("guest-configs-all", online="online=\n")
 """Reads the files of all nodes from one node. Its answer replaces that of ``guest-configs``."""
 
 _TYPES = {"qemu-server": "qemu", "lxc": "lxc"}
@@ -181,11 +181,11 @@ _MEMBER = re.compile(rf"nodes/([A-Za-z0-9.-]+)/(qemu-server|lxc)/({_VMID.pattern
 _LINE = re.compile(r"\./(qemu-server|lxc)/([^/]*?)\.conf(?::(.*))?")
 _REPLACED = "the file was replaced while it was being read"
 _GZIP_HEADER = 10
-_MOST_BYTES = 1 << 29
+_MAX_BYTES = 1 << 29
 """pmxcfs holds at most 128 MiB, and tar adds at most two blocks to each file."""
 
 
-def guest_facts(answers: Answers) -> GuestFacts:
+def parse_guest_facts(answers: Answers) -> GuestFacts:
     """Return everything that a node reports about the cluster's guests."""
     return GuestFacts(
         files=files(answers),
@@ -205,7 +205,7 @@ def files(answers: Answers) -> Seen[ConfigFiles]:
     return answers.read_archive(_NAME, _FILES, _files)
 
 
-def own(answers: Answers, name: str, wanted: str) -> Seen[tuple[OwnFile, ...]]:
+def own_files(answers: Answers, name: str, wanted: str) -> Seen[tuple[OwnFile, ...]]:
     """Return the node's own configuration files from the source *name*, which prints the lines that match *wanted*.
 
     If the poll reads the complete files anyway, they are used and that source is not run: with thousands of guests,
@@ -216,7 +216,7 @@ def own(answers: Answers, name: str, wanted: str) -> Seen[tuple[OwnFile, ...]]:
     return answers.read_archive(_NAME, _FILES, lambda stdout: _own_files(stdout, re.compile(wanted.encode())))
 
 
-def rewritten(stdout: bytes, change: Callable[[bytes], bytes]) -> bytes:
+def rewrite_archive(stdout: bytes, change: Callable[[bytes], bytes]) -> bytes:
     """Return an answer of ``guest-configs`` with *change* applied to each file, as recordings do to hide passwords.
 
     An incomplete archive loses its content and remains incomplete.
@@ -320,7 +320,7 @@ def _members(archive: bytes) -> list[tarfile.TarInfo]:
 def _unpacked(packed: bytes) -> bytes:
     stream = zlib.decompressobj(wbits=31)
     try:
-        archive = stream.decompress(packed, _MOST_BYTES)
+        archive = stream.decompress(packed, _MAX_BYTES)
     except zlib.error as error:
         raise ParseError("guest_configs", f"the archive is corrupt: {error}") from error
     if not stream.eof:
@@ -340,5 +340,5 @@ def _parsed(content: bytes) -> tuple[GuestConf | None, str]:
         return None, f"{place}{error.reason}: {error.excerpt.strip()!r}"
 
 
-GUEST_CONFIGS = ParsedSection("guest-configs", SOURCES, guest_facts)
+GUEST_CONFIGS = ParsedSection("guest-configs", SOURCES, parse_guest_facts)
 """The configuration file of every guest in the cluster, with snapshots, including guests of offline nodes."""

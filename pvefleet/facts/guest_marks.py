@@ -54,11 +54,11 @@ _SYNCING = f"grep -s '\"pid\"' {STATE} || exit 0\n{PROCESSES}"
 SOURCES = (
     Source(NAME, _MARKS, 6, needs_pmxcfs=True),
     Source("guest-syncs", _SYNCING, 3, quick=True),
-    guest_configs.TASKS,
+    guest_configs.TASKS_SOURCE,
 )
 
 
-def guest_marks(answers: Answers) -> GuestMarks:
+def parse_guest_marks(answers: Answers) -> GuestMarks:
     """Return the locks, snapshots and tasks of a node's own guests."""
     return GuestMarks(
         guests=_marked(answers),
@@ -68,7 +68,7 @@ def guest_marks(answers: Answers) -> GuestMarks:
 
 
 def _marked(answers: Answers) -> Seen[tuple[MarkedGuest, ...]]:
-    files = guest_configs.own(answers, NAME, _MARKED)
+    files = guest_configs.own_files(answers, NAME, _MARKED)
     if files.value is None:
         return Seen(files.source, problem=files.problem)
     return Seen(files.source, tuple(_guest(file) for file in files.value))
@@ -99,7 +99,7 @@ def _syncing(text: str) -> frozenset[int]:
     )
 
 
-GUEST_MARKS = ParsedSection("guest-marks", SOURCES, guest_marks)
+GUEST_MARKS = ParsedSection("guest-marks", SOURCES, parse_guest_marks)
 """Locks, snapshots and active tasks of the node's own guests, for steps that wait for hundreds of guests.
 
 If it is requested alone or only with TASKS, the poll omits BASE, which costs more than both together.

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from parsers import task_index
 from parsers.errors import ParseError
-from pvefleet.core import failure_words
+from pvefleet.core import failure_reason
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
@@ -66,7 +66,7 @@ class GuestTasks:
     tasks: tuple[GuestTask, ...]
 
 
-def guest_tasks(answers: Answers) -> Seen[GuestTasks]:
+def parse_guest_tasks(answers: Answers) -> Seen[GuestTasks]:
     """Return the node's recent tasks that start, stop or move guests."""
     return answers.read(_NAME, _FOLDER, lambda text: GuestTasks(answers.ended, _parse(text)))
 
@@ -97,12 +97,12 @@ def _parse(text: str) -> tuple[GuestTask, ...]:
 
 def _errors(log: list[str], status: str) -> tuple[str, ...]:
     """Return the lines that explain a failure. The status alone is often only "QEMU exited with code 1"."""
-    summary = failure_words.error(log) or status
+    summary = failure_reason.first_error(log) or status
     lines = [_TIMESTAMP.sub("", line, count=1).strip() for line in log]
     before_summary = next((lines[:at] for at, line in enumerate(lines) if summary in line), lines)
     causes = [line for line in before_summary if _PROBLEM.search(line) or line.startswith("kvm: ")]
     return (*list(dict.fromkeys(causes))[: _MAX_ERROR_LINES - 1], summary)
 
 
-GUEST_TASKS = ParsedSection("guest-tasks", SOURCES, guest_tasks)
+GUEST_TASKS = ParsedSection("guest-tasks", SOURCES, parse_guest_tasks)
 """The node's recent tasks that start, stop or migrate guests, with the error lines of failed tasks."""

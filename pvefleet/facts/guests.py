@@ -70,7 +70,7 @@ def processes(answers: Answers) -> Seen[GuestProcesses]:
 
 def guests_here(answers: Answers) -> Seen[LocalGuests]:
     """Return the guests whose configuration the node owns, as ``qm list`` and ``pct list`` do."""
-    files = guest_configs.own(answers, NAMES, _NAMED)
+    files = guest_configs.own_files(answers, NAMES, _NAMED)
     running = processes(answers)
     if files.value is None:
         return Seen(files.source, problem=files.problem)
@@ -78,7 +78,7 @@ def guests_here(answers: Answers) -> Seen[LocalGuests]:
         return Seen(running.source, problem=running.problem)
     vms, containers = (
         tuple(
-            LocalGuest(file.vmid, _name(file), "running" if file.vmid in running.value.of(kind) else "stopped")
+            LocalGuest(file.vmid, _name(file), "running" if file.vmid in running.value.of_type(kind) else "stopped")
             for file in sorted(files.value, key=lambda file: file.vmid)
             if file.type == kind
         )

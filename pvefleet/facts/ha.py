@@ -56,7 +56,7 @@ class HaFiles:
     Attributes:
         clock: the node's time when the files were read, in seconds since the epoch.
         present: the names of the files in ``/etc/pve/ha``.
-        agents: each ``lrm_status``, by the node's name in the cluster.
+        lrms: each ``lrm_status``, by the node's name in the cluster.
         digests: SHA-256 of each existing configuration file, by file name.
     """
 
@@ -67,7 +67,7 @@ class HaFiles:
     rules: Seen[tuple[HaRule, ...]]
     manager: Seen[ManagerStatus]
     commands: Seen[CrmCommands]
-    agents: tuple[tuple[str, Seen[LrmStatus]], ...]
+    lrms: tuple[tuple[str, Seen[LrmStatus]], ...]
     options: HaOptions
     digests: tuple[tuple[str, str], ...]
 
@@ -75,7 +75,7 @@ class HaFiles:
     def observations(self) -> tuple[Seen[Any], ...]:
         """The observations of all files whose content is read."""
         single = (self.resources, self.groups, self.rules, self.manager, self.commands)
-        return (*single, *(seen for _, seen in self.agents))
+        return (*single, *(seen for _, seen in self.lrms))
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +104,7 @@ class HaUnits:
 
 
 @dataclass(frozen=True, slots=True)
-class Moving:
+class RunningMigration:
     """A migration in progress on a node. *since* is its start in seconds since the epoch by the node's clock."""
 
     vmid: int
@@ -135,7 +135,7 @@ class HaFacts:
     files: Seen[HaFiles]
     watchdog: Seen[Watchdog]
     units: Seen[HaUnits]
-    moving: Seen[tuple[Moving, ...]]
+    moving: Seen[tuple[RunningMigration, ...]]
     failovers: Seen[tuple[HaFailover, ...]] | None = None
 
 
@@ -194,21 +194,23 @@ HISTORY_SOURCES = (
 )
 
 _INACTIVE, _NO_UNIT = 3, 4
-_MOVES = frozenset({"qmigrate", "vzmigrate"})
+_MIGRATION_TYPES = frozenset({"qmigrate", "vzmigrate"})
 _RECOVERED = re.compile(
     r"(?P<at>\d+\.\d+) .*: recover service '(?P<sid>[^']+)' from fenced node '(?P<source>[^']+)' "
     r"to node '(?P<target>[^']+)'"
 )
 
 
-def ha(answers: Answers, *, history: bool) -> HaFacts:
+def parse_ha(answers: Answers, *, history: bool) -> HaFacts:
     """Return everything that a node reports about HA; past failovers only if *history* is set."""
     return HaFacts(
         clock=answers.ended,
         files=files(answers),
         watchdog=answers.read("ha-watchdog", "/run/watchdog-mux.active", _watchdog),
         units=answers.read("ha-units", "systemctl is-active watchdog-mux", _units, exits=(0, 1, _INACTIVE, _NO_UNIT)),
-        moving=answers.read("ha-tasks", "/var/log/pve/tasks/active", _moving, absent=("No such file or directory",)),
+        moving=answers.read(
+            "ha-tasks", "/var/log/pve/tasks/active", _running_migrations, absent=("No such file or directory",)
+        ),
         failovers=_failovers(answers) if history else None,
     )
 
@@ -254,7 +256,7 @@ def _files(stdout: bytes) -> HaFiles:
             f"{_ROOT}/ha/crm_commands",
             CrmCommands(tuple(filter(None, commands.text.splitlines())), commands.changed_at),
         ),
-        agents=tuple(
+        lrms=tuple(
             (name.split("/")[1], _seen(stored, name, lrm_status.read))
             for name in sorted(stored)
             if name.startswith("nodes/")
@@ -325,11 +327,11 @@ def _units(text: str) -> HaUnits:
     return HaUnits(*states)
 
 
-def _moving(text: str) -> tuple[Moving, ...]:
+def _running_migrations(text: str) -> tuple[RunningMigration, ...]:
     return tuple(
-        Moving(int(task.upid.id), task.upid.starttime)
+        RunningMigration(int(task.upid.id), task.upid.starttime)
         for task in task_index.read(text)
-        if task.endtime is None and task.upid.type in _MOVES and task.upid.id.isdigit()
+        if task.endtime is None and task.upid.type in _MIGRATION_TYPES and task.upid.id.isdigit()
     )
 
 
@@ -349,5 +351,5 @@ def _failovers(answers: Answers) -> Seen[tuple[HaFailover, ...]]:
 
 HA_HISTORY = Section("ha-history", HISTORY_SOURCES)
 """Adds the recent failovers from each CRM's journal to HA. It has no effect without HA."""
-HA = ParsedSection("ha", SOURCES, lambda answers: ha(answers, history=HA_HISTORY in answers.sections))
+HA = ParsedSection("ha", SOURCES, lambda answers: parse_ha(answers, history=HA_HISTORY in answers.sections))
 """HA resources, rules and groups, the state of the CRM and of every LRM, and the watchdog's marker files."""

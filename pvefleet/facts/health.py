@@ -18,11 +18,11 @@ class ConfigTest:
     """The result of ``corosync -t``: whether corosync could restart with the node's file, and if not, the error."""
 
     valid: bool
-    said: str
+    error: str
 
 
 @dataclass(frozen=True, slots=True)
-class Resolved:
+class ResolvedName:
     """The addresses to which a name resolves on a node, in order; empty if it does not resolve."""
 
     name: str
@@ -36,13 +36,13 @@ class LinkDrop:
     Attributes:
         peer: the node ID of the other end.
         at: when the link went down; None in a recording whose log has no timestamps.
-        back: when the link came up again; None if the log does not show that.
+        recovered_at: when the link came up again; None if the log does not show that.
     """
 
     peer: int
     link: int
     at: float | None = None
-    back: float | None = None
+    recovered_at: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +68,7 @@ class HealthFacts:
     conf_test: Seen[ConfigTest]
     corosync_version: Seen[str]
     authkey: Seen[str]
-    names: Seen[tuple[Resolved, ...]]
+    names: Seen[tuple[ResolvedName, ...]]
     units: Seen[tuple[tuple[str, str], ...]]
     trouble: Seen[LinkTrouble]
     knet: Seen[tuple[KnetLink, ...]]
@@ -127,7 +127,7 @@ SOURCES = (
 )
 
 
-def health(answers: Answers) -> HealthFacts:
+def parse_health(answers: Answers) -> HealthFacts:
     """Return the health facts of one node."""
     return HealthFacts(
         conf_test=conf_test(answers),
@@ -164,7 +164,7 @@ def corosync_version(answers: Answers) -> Seen[str]:
     return answers.read("corosync-version", "corosync -v", _version)
 
 
-def names(answers: Answers) -> Seen[tuple[Resolved, ...]]:
+def names(answers: Answers) -> Seen[tuple[ResolvedName, ...]]:
     """Return how the node resolves its own name, which comes first, and the names in its nodelist."""
     return answers.read("names", "getent ahosts", _names)
 
@@ -209,11 +209,11 @@ def digest(text: str) -> str:
     return match[1]
 
 
-def _names(text: str) -> tuple[Resolved, ...]:
+def _names(text: str) -> tuple[ResolvedName, ...]:
     rows = [line.split() for line in text.splitlines()]
     if not rows or not all(rows):
         raise ParseError("getent", "expected a hostname on each line", excerpt=text[:80])
-    unique = {name: Resolved(name, tuple(addresses)) for name, *addresses in rows}
+    unique = {name: ResolvedName(name, tuple(addresses)) for name, *addresses in rows}
     return tuple(unique.values())
 
 
@@ -239,7 +239,7 @@ def _trouble(text: str) -> LinkTrouble:
                 drops.append(LinkDrop(*link, at))
             elif link in down:
                 index = down.pop(link)
-                drops[index] = replace(drops[index], back=at)
+                drops[index] = replace(drops[index], recovered_at=at)
         elif "Retransmit List" in line:
             retransmits += 1
         elif at is not None:
@@ -263,5 +263,5 @@ def _synchronised(text: str) -> bool:
 
 HOST_KEY = Section("host-key", (HOST_KEY_SOURCE,))
 """Whether the other nodes know one of this node's host keys. Replication and migration depend on that."""
-HEALTH = ParsedSection("health", SOURCES, health)
+HEALTH = ParsedSection("health", SOURCES, parse_health)
 """Additional facts for ``cluster.check``: keys, time synchronization, name resolution, services and sshd."""

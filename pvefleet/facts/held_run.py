@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from parsers.errors import ParseError
-from pvefleet.core.fingerprint import UNSAID, ClusterFingerprint, read_fingerprint
+from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterFingerprint, read_fingerprint
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
@@ -30,15 +30,15 @@ class HeldRun:
         nodes: the nodes on which the run holds a lease until it ends.
         state: the latest state of the run in its journal, such as ``paused``; ``taken`` while a process drives it.
         at: when that state was recorded, as UTC ISO 8601 text.
-        quiet: seconds since anything about the run was written on this node.
-        acts: whether one of the run's commands is running on the node now.
+        idle_seconds: seconds since anything about the run was written on this node.
+        has_running_command: whether one of the run's commands is running on the node now.
     """
 
     run: str
     owner: str
-    quiet: float
-    acts: bool = False
-    cluster: ClusterFingerprint = UNSAID
+    idle_seconds: float
+    has_running_command: bool = False
+    cluster: ClusterFingerprint = UNKNOWN_FINGERPRINT
     procedure: str = ""
     started: str = ""
     nodes: tuple[str, ...] = ()
@@ -77,7 +77,7 @@ echo "quiet $(($(date +%s) - $(stat -c %Y "$last")))"
 SOURCES = (Source(_NAME, _READ, 3, quick=True),)
 
 
-def held_run(answers: Answers) -> Seen[HeldRun | None]:
+def parse_held_run(answers: Answers) -> Seen[HeldRun | None]:
     """Return the run that holds the node's lease. The value is None if the lease is free."""
     return answers.read(_NAME, f"{FOLDER}/lease", _parse)
 
@@ -93,8 +93,8 @@ def _parse(text: str) -> HeldRun | None:
     return HeldRun(
         run=run,
         owner=owner,
-        quiet=float(found["quiet"]),
-        acts="acts" in found,
+        idle_seconds=float(found["quiet"]),
+        has_running_command="acts" in found,
         cluster=read_fingerprint(cluster),
         procedure=str(header.get("procedure", "")),
         started=str(header.get("started", "")),
@@ -113,5 +113,5 @@ def _object(text: str) -> dict[str, Any]:
     return {}
 
 
-RUNS = ParsedSection("runs", SOURCES, held_run, notes_only=True)
+RUNS = ParsedSection("runs", SOURCES, parse_held_run, notes_only=True)
 """The run that holds the node's lease."""

@@ -19,7 +19,7 @@ class Machine:
     Attributes:
         clock: the node's time when it was read, since the epoch.
         clock_offset: the best estimate of the node's clock minus the local clock.
-        clock_doubt: the maximum error of that estimate, which is half of the round trip.
+        clock_uncertainty: the maximum error of that estimate, which is half of the round trip.
     """
 
     hostname: str
@@ -27,7 +27,7 @@ class Machine:
     uptime: float
     clock: float
     clock_offset: float
-    clock_doubt: float
+    clock_uncertainty: float
 
 
 # pveversion loads half of Proxmox VE's Perl modules, 0.4 s of CPU time, to print a version that is in one small file.
@@ -50,7 +50,7 @@ SOURCES = (
 )
 
 
-def machine(answers: Answers, *, sent: float, received: float) -> Seen[Machine]:
+def parse_machine(answers: Answers, *, sent: float, received: float) -> Seen[Machine]:
     """Return the node's identity and clock.
 
     The local clock was read before the script was *sent* and after its last byte was *received*, and the node's clock
@@ -70,7 +70,7 @@ def machine(answers: Answers, *, sent: float, received: float) -> Seen[Machine]:
     return answers.read("machine", "/proc", parse)
 
 
-def not_root(answers: Answers, name: str) -> Unreachable | None:
+def error_unless_root(answers: Answers, name: str) -> Unreachable | None:
     """Return an error if the login on node *name* is not root; None if it is, or if a recording lacks the UID.
 
     Only root can read Proxmox VE's files, corosync and the guests, so another user would get misleading facts.

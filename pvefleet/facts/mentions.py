@@ -25,7 +25,7 @@ class Mention:
     section: str
     text: str
 
-    def names(self, pve_name: str) -> bool:
+    def names_node(self, pve_name: str) -> bool:
         """Return whether the line contains *pve_name*, other than as part of a longer name."""
         return re.search(rf"(?<![A-Za-z0-9-]){re.escape(pve_name)}(?![A-Za-z0-9-])", self.text) is not None
 
@@ -34,7 +34,7 @@ class Mention:
 class Mentions:
     """Everything in /etc/pve that names nodes: the directories in ``nodes``, and lines of the configuration."""
 
-    folders: tuple[str, ...]
+    directories: tuple[str, ...]
     lines: tuple[Mention, ...]
 
 
@@ -70,7 +70,7 @@ SOURCES = (
 )
 
 
-def mentions(answers: Answers) -> Seen[Mentions]:
+def parse_mentions(answers: Answers) -> Seen[Mentions]:
     """Return the references to nodes in this node's copy of the cluster configuration."""
     return answers.read("mentions", "/etc/pve", _mentions)
 
@@ -94,5 +94,5 @@ def _mentions(text: str) -> Mentions:
     return Mentions(tuple(folders), tuple(lines))
 
 
-MENTIONS = ParsedSection("mentions", SOURCES, lambda answers: (mentions(answers), ceph_services(answers)))
+MENTIONS = ParsedSection("mentions", SOURCES, lambda answers: (parse_mentions(answers), ceph_services(answers)))
 """Every line of the cluster's configuration that names a node, and the Ceph services on the nodes."""

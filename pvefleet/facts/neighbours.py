@@ -32,7 +32,7 @@ SOURCES = (
     Source("host-keys", _HOST_KEYS, 2, needs_pmxcfs=True, quick=True),
     Source("bmc", _BMC, 4),
 )
-QUESTION = facts_script(SOURCES)
+SCRIPT = facts_script(SOURCES)
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,8 +70,8 @@ class Neighbours:
     bmc: str = ""
 
 
-def neighbours(reading: NodeReading, asked: str) -> Neighbours:
-    """Parse the reading of the node that was contacted under the name *asked*.
+def parse_neighbours(reading: NodeReading, contacted_as: str) -> Neighbours:
+    """Parse the reading of the node that was contacted under the name *contacted_as*.
 
     Raises:
         Refused: the host is not a Proxmox VE node.
@@ -80,23 +80,23 @@ def neighbours(reading: NodeReading, asked: str) -> Neighbours:
         TimedOut: reading its hostname or its corosync.conf timed out, so its cluster is unknown.
     """
     answers = reading.answers
-    if error := machine.not_root(answers, asked):
+    if error := machine.error_unless_root(answers, contacted_as):
         raise error
     if machine.version(answers).kind is ProblemKind.ABSENT:
         hint = "specify the address of a cluster node"
-        raise Refused(f"{asked} is not a Proxmox VE node: pveversion was not found", hint=hint)
-    host = machine.machine(answers, sent=reading.sent, received=reading.received)
-    _require_no_timeout(asked, reading, host)
+        raise Refused(f"{contacted_as} is not a Proxmox VE node: pveversion was not found", hint=hint)
+    host = machine.parse_machine(answers, sent=reading.sent, received=reading.received)
+    _require_no_timeout(contacted_as, reading, host)
     if host.value is None:
-        raise NotUnderstood(f"the hostname of {asked} could not be read")
+        raise NotUnderstood(f"the hostname of {contacted_as} could not be read")
     name = node_name(host.value.hostname)
     files = (corosync.conf_cluster(answers), corosync.conf_local(answers))
     confs = [seen.value.conf for seen in files if seen.value]
     if not confs:
-        _require_no_timeout(asked, reading, *files)
+        _require_no_timeout(contacted_as, reading, *files)
         for problem in (seen.problem for seen in files if seen.problem):
             if problem.kind is ProblemKind.NOT_UNDERSTOOD:
-                raise NotUnderstood(f"corosync.conf on {asked} could not be parsed: {problem.message}")
+                raise NotUnderstood(f"corosync.conf on {contacted_as} could not be parsed: {problem.message}")
         return Neighbours(name, bmc=_bmc(answers))
     conf = max(confs, key=lambda candidate: candidate.config_version)
     members = pmxcfs.members(answers).value

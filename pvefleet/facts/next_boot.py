@@ -19,23 +19,23 @@ class NextBoot:
         running: the running kernel.
         installed: all installed kernels.
         pinned: the kernel chosen with ``proxmox-boot-tool kernel pin``; empty if there is none.
-        asked_from_here: whether the SSH client runs on the node itself, and so would end with a reboot.
+        client_is_on_node: whether the SSH client runs on the node itself, and so would end with a reboot.
     """
 
     running: str
     installed: tuple[str, ...] = ()
     pinned: str = ""
-    asked_from_here: bool = False
+    client_is_on_node: bool = False
 
     @property
     def kernel(self) -> str:
         """The kernel that would be booted: the pinned one if it is installed, otherwise the newest."""
         if self.pinned in self.installed:
             return self.pinned
-        return max(self.installed, key=age, default=self.running)
+        return max(self.installed, key=kernel_sort_key, default=self.running)
 
 
-def age(kernel: str) -> tuple[int, ...]:
+def kernel_sort_key(kernel: str) -> tuple[int, ...]:
     """Return a key that sorts kernels by version: ``6.8.12-9-pve`` before ``6.14.11-4-pve``."""
     return tuple(map(int, re.findall(r"[0-9]+", kernel)))
 
@@ -54,7 +54,7 @@ true
 SOURCES = (Source("next-boot", _READ, 2, quick=True),)
 
 
-def next_boot(answers: Answers) -> Seen[NextBoot]:
+def parse_next_boot(answers: Answers) -> Seen[NextBoot]:
     """Return the node's kernels, and whether the SSH session comes from the node itself."""
     return answers.read("next-boot", "/boot", _parse)
 
@@ -73,5 +73,5 @@ def _parse(text: str) -> NextBoot:
     )
 
 
-NEXT_BOOT = ParsedSection("next-boot", SOURCES, next_boot, notes_only=True)
+NEXT_BOOT = ParsedSection("next-boot", SOURCES, parse_next_boot, notes_only=True)
 """The running kernel, the bootable kernels, and whether pvefleet itself is running on the node."""

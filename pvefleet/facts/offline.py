@@ -19,7 +19,7 @@ from pvefleet.facts import file_limits as limits
 from pvefleet.facts import recording
 from pvefleet.facts.cluster import NodeReading, RawFacts
 from pvefleet.facts.observation import NOT_KEPT
-from pvefleet.facts.recording import Asked
+from pvefleet.facts.recording import RecordedOptions
 from pvefleet.facts.sources import Answer, Answers
 
 _PVE = "etc/pve/"
@@ -32,15 +32,15 @@ _MAX_MANIFEST = 5_000_000
 _TYPES = {"qemu-server": "qemu", "lxc": "lxc"}
 
 
-def load(path: Path) -> tuple[RawFacts, Asked, str]:
+def load(path: Path) -> tuple[RawFacts, RecordedOptions, str]:
     """Return the raw facts in *path*, the options with which they were recorded, and a description of the file."""
     try:
         box = path / "blackbox.zip" if (path / "blackbox.zip").exists() else path
         if zipfile.is_zipfile(box):
             with limits.open_zip(box) as archive:
                 inside = zipfile.Path(archive)
-                return recording.load(inside, frozenset()), recording.asked(inside), "black box"
-        raw_facts = _of_backup(_files(path))
+                return recording.load(inside, frozenset()), recording.recorded_options(inside), "black box"
+        raw_facts = _facts_from_backup(_files(path))
     except OSError as error:
         raise UsageError(f"cannot read {path}: {error.strerror or error}") from error
     except (
@@ -56,7 +56,7 @@ def load(path: Path) -> tuple[RawFacts, Asked, str]:
         hint = "decrypt the file first, with the openssl command that cluster.backup printed"
         message = f"{path} is incomplete, or is not a black box or the configuration backup of a node"
         raise UsageError(message, hint=hint if path.suffix == ".enc" else "") from error
-    return raw_facts, Asked(raw_facts.nodes), f"backup of {raw_facts.here}"
+    return raw_facts, RecordedOptions(raw_facts.nodes), f"backup of {raw_facts.here}"
 
 
 def _files(path: Path) -> dict[str, bytes]:
@@ -86,14 +86,14 @@ def _needed_files(path: Path) -> Iterator[tuple[str, int, Callable[[], bytes]]]:
             yield name, member.size, content.read
 
 
-def _of_backup(files: Mapping[str, bytes]) -> RawFacts:
+def _facts_from_backup(files: Mapping[str, bytes]) -> RawFacts:
     manifest = limits.json_object(files["manifest.json"])
     if manifest["format"] != 1:
         raise UsageError(f"cannot read the backup: it was created by a newer pvefleet (format {manifest['format']})")
     made = datetime.strptime(manifest["name"][:15], "%Y%m%d-%H%M%S").replace(tzinfo=UTC)
     node, at = str(manifest["node"]), made.timestamp()
     pve = {name.removeprefix(_PVE): data for name, data in files.items() if name.startswith(_PVE)}
-    outputs = {"conf-local": files.get("etc/corosync/corosync.conf"), **dict(_said(pve, node, int(at)))}
+    outputs = {"conf-local": files.get("etc/corosync/corosync.conf"), **dict(_source_outputs(pve, node, int(at)))}
     outputs["pveversion"] = str(manifest["pve"]).encode() or None
     answers = Answers(
         {name: Answer(0, data, b"") for name, data in outputs.items() if data is not None}, at, at, missing=NOT_KEPT
@@ -102,7 +102,7 @@ def _of_backup(files: Mapping[str, bytes]) -> RawFacts:
     return RawFacts("", f"{made:%Y-%m-%dT%H:%M:%SZ}", 1.0, node, frozenset(), ((node, node),), (outcome,))
 
 
-def _said(pve: Mapping[str, bytes], node: str, at: int) -> Iterator[tuple[str, bytes | None]]:
+def _source_outputs(pve: Mapping[str, bytes], node: str, at: int) -> Iterator[tuple[str, bytes | None]]:
     """Yield the name of each source that reads only /etc/pve, and the output that it would have printed."""
     guests = [found for found in map(_GUEST.fullmatch, pve) if found]
     owners = {match[3]: {"node": match[1], "type": _TYPES[match[2]], "version": 1} for match in guests}

@@ -11,10 +11,10 @@ from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
-BASE = "/var/lib/pvefleet"
-LISTS_READ = f"{BASE}/package-lists"
+STATE_DIRECTORY = "/var/lib/pvefleet"
+LISTS_READ = f"{STATE_DIRECTORY}/package-lists"
 """Counts pvefleet's runs of ``apt-get update``. It is written right after each of them."""
-UPGRADED = f"{BASE}/packages-upgraded"
+UPGRADED = f"{STATE_DIRECTORY}/packages-upgraded"
 """Holds the value of that counter at the last upgrade that left no package to upgrade."""
 
 
@@ -55,12 +55,12 @@ SOURCES = (Source("packages", _STATE, 10, needs_pmxcfs=True),)
 UPGRADE_SOURCES = (Source("upgrade", "apt-get -s dist-upgrade", _SECONDS),)
 
 
-def packages(answers: Answers) -> Seen[PackageState]:
+def parse_packages(answers: Answers) -> Seen[PackageState]:
     """Return the state of the node's packages."""
     return answers.read("packages", "/var/lib/dpkg", _parse)
 
 
-def upgrade(answers: Answers) -> Seen[Upgrade]:
+def parse_upgrade(answers: Answers) -> Seen[Upgrade]:
     """Return what an upgrade would do, according to the node's current package lists."""
     return answers.read("upgrade", "apt-get -s dist-upgrade", apt_get_s.read)
 
@@ -79,7 +79,7 @@ def _parse(text: str) -> PackageState:
     return PackageState(numbers[0], numbers[1], tuple(by_label["half"]), tuple(sorted(by_label["kept"])))
 
 
-PACKAGES = ParsedSection("packages", SOURCES, packages)
+PACKAGES = ParsedSection("packages", SOURCES, parse_packages)
 """The state of the node's packages: upgrades by pvefleet, half-installed packages and kept configuration files."""
-UPGRADE = ParsedSection("upgrade", UPGRADE_SOURCES, upgrade)
+UPGRADE = ParsedSection("upgrade", UPGRADE_SOURCES, parse_upgrade)
 """What an upgrade of all packages would do. It costs a second of CPU time."""

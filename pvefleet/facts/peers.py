@@ -31,13 +31,13 @@ class Contact:
     host_keys: tuple[str, ...] = ()
 
 
-def contacts(node: Node, nonce: str) -> dict[str, Contact]:
+def read_contacts(node: Node, nonce: str) -> dict[str, Contact]:
     """Return each member's contact by name, from /etc/pve on *node* or, failing that, from its agent's copy."""
     try:
         answers = read_node(node, facts_script(_SOURCES), nonce=nonce, clock=lambda: 0.0).answers
     except NodeError:
         return {}
-    copy = _copied(answers.by_name["copy"].stdout)
+    copy = _parse_agent_copy(answers.by_name["copy"].stdout)
     members = answers.read("members", "/etc/pve/.members", pmxcfs_members.read).value
     if members is None or not members.nodes:
         return copy
@@ -50,12 +50,12 @@ def contacts(node: Node, nonce: str) -> dict[str, Contact]:
     return found
 
 
-def as_copy(known: dict[str, Contact]) -> str:
+def serialize_contacts(known: dict[str, Contact]) -> str:
     """Serialize *known* as the agent's copy."""
     return json.dumps({name: asdict(contact) for name, contact in known.items()}, indent=1)
 
 
-def _copied(text: bytes) -> dict[str, Contact]:
+def _parse_agent_copy(text: bytes) -> dict[str, Contact]:
     with suppress(ValueError, KeyError, TypeError, AttributeError):
         return {name: Contact(entry["address"], tuple(entry["host_keys"])) for name, entry in json.loads(text).items()}
     return {}

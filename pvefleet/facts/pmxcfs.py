@@ -9,7 +9,7 @@ from parsers.errors import ParseError
 from parsers.pmxcfs_members import Members
 from parsers.pmxcfs_vmlist import VmList
 from pvefleet.facts.observation import Seen
-from pvefleet.facts.sources import Alike, Answers, Source, read_generated
+from pvefleet.facts.sources import Answers, ParseCache, Source, read_generated
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +63,6 @@ def folders(answers: Answers) -> Seen[tuple[str, ...]] | None:
     return answers.read(FOLDERS.name, "/etc/pve/nodes", lambda text: tuple(text.split()))
 
 
-def guests_owned(answers: Answers, alike: Alike) -> Seen[VmList]:
+def guests_owned(answers: Answers, alike: ParseCache) -> Seen[VmList]:
     """Return ``/etc/pve/.vmlist``: every guest of the cluster with the node that owns its config."""
-    return answers.read("vmlist", "/etc/pve/.vmlist", alike.once(pmxcfs_vmlist.read))
+    return answers.read("vmlist", "/etc/pve/.vmlist", alike.cached(pmxcfs_vmlist.read))

@@ -13,7 +13,7 @@ from parsers.ip_addr import Interface
 from parsers.storage_cfg import Storage
 from parsers.task_index import Task
 from pvefleet.facts import guest_configs, health, replication
-from pvefleet.facts.health import Resolved
+from pvefleet.facts.health import ResolvedName
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.room import free_bytes
 from pvefleet.facts.section import ParsedSection
@@ -64,7 +64,7 @@ class PreflightFacts:
         free: free bytes on the disk that holds the pmxcfs database.
     """
 
-    names: Seen[tuple[Resolved, ...]]
+    names: Seen[tuple[ResolvedName, ...]]
     interfaces: Seen[tuple[Interface, ...]]
     corosync_version: Seen[str]
     authkey: Seen[str]
@@ -127,15 +127,15 @@ SOURCES = (
     health.NTP,
     Source("ssh-keys", _KEY_FILES, 2, needs_pmxcfs=True, quick=True),
     Source("cluster-files", _CLUSTER_FILES, 2, needs_pmxcfs=True, quick=True),
-    replication.STORAGES,
+    replication.STORAGES_SOURCE,
     Source("api-fingerprint", _CERTIFICATE, 3, needs_pmxcfs=True, quick=True),
     Source("free", "df -P -B 1 /var/lib/pve-cluster | awk 'NR == 2 {print $4}'", 2, quick=True),
-    guest_configs.TASKS,
+    guest_configs.TASKS_SOURCE,
     health.HOST_KEY_SOURCE,
 )
 
 
-def preflight(answers: Answers) -> PreflightFacts:
+def parse_preflight(answers: Answers) -> PreflightFacts:
     """Return the state of the node before a cluster is created or a node joins."""
     return PreflightFacts(
         names=health.names(answers),
@@ -192,5 +192,5 @@ def _fingerprint(text: str) -> str:
         raise ParseError("pve-ssl.pem", f"invalid certificate: {error}", excerpt=text[:80]) from error
 
 
-PREFLIGHT = ParsedSection("preflight", SOURCES, preflight)
+PREFLIGHT = ParsedSection("preflight", SOURCES, parse_preflight)
 """What a node needs to join a cluster or accept a new node: names, addresses, keys, storages and leftovers."""

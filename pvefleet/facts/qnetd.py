@@ -9,7 +9,7 @@ from parsers import corosync_qnetd_tool
 from parsers.corosync_qnetd_tool import QnetdCluster
 from parsers.errors import ParseError
 from pvefleet.core.node import Node, Outcome
-from pvefleet.core.remote_files import script
+from pvefleet.core.remote_files import run_script
 from pvefleet.facts.section import Section
 
 
@@ -31,8 +31,8 @@ class QnetdSide:
     Attributes:
         leftovers: whether the node has keys and certificates of a QDevice.
         is_server: whether the server's address is one of the node's own.
-        reaches: whether the node can connect to the server's port.
-        refused: why the node's root cannot log in to the server; empty if the login works.
+        can_connect: whether the node can connect to the server's port.
+        login_error: why the node's root cannot log in to the server; empty if the login works.
         guests: the VMIDs of the cluster's guests that have one of the server's MAC addresses.
     """
 
@@ -41,8 +41,8 @@ class QnetdSide:
     leftovers: bool = False
     runs: bool = False
     is_server: bool = False
-    reaches: bool = False
-    refused: str = ""
+    can_connect: bool = False
+    login_error: str = ""
     server: QnetdServer | None = None
     guests: tuple[int, ...] = ()
 
@@ -67,7 +67,7 @@ class QnetdFacts:
 SECONDS = 30.0
 """The timeout of the whole script. A server that is powered off costs each node 10 s."""
 PORT = 5403
-KEYS_ON_THEIR_WAY = "/etc/pve/qdevice-net-node.p12"
+KEY_TRANSFER_FILE = "/etc/pve/qdevice-net-node.p12"
 """The file in which ``pvecm`` passes the cluster's private key to the other nodes. An interrupted setup leaves it."""
 
 # The output may include a login banner, so every line of this script begins with "server".
@@ -88,7 +88,7 @@ set -u
 export LC_ALL=C.UTF-8
 server=$1
 if command -v corosync-qdevice-net-certutil >/dev/null; then echo installed; fi
-if [ -e /etc/corosync/qdevice/net/nssdb ] || [ -e {KEYS_ON_THEIR_WAY} ]; then echo leftovers; fi
+if [ -e /etc/corosync/qdevice/net/nssdb ] || [ -e {KEY_TRANSFER_FILE} ]; then echo leftovers; fi
 if systemctl is-active --quiet corosync-qdevice; then echo runs; fi
 [ -n "$server" ] || exit 0
 if ip -o addr show | grep -qF " $server/"; then echo is-server; fi
@@ -109,16 +109,16 @@ FanOut = Callable[[Callable[[Node], QnetdSide]], Sequence[Outcome[QnetdSide]]]
 """Runs a function on many nodes in parallel."""
 
 
-def look(address: str, fan_out: FanOut) -> QnetdFacts:
+def probe_qnetd(address: str, fan_out: FanOut) -> QnetdFacts:
     """Probe the server at *address* from every node. If *address* is empty, read only the nodes' own state."""
 
     def ask(node: Node) -> QnetdSide:
-        return side(node.name, script(node, _ASK, address, timeout=SECONDS).text)
+        return parse_side(node.name, run_script(node, _ASK, address, timeout=SECONDS).text)
 
     return QnetdFacts(address, tuple(outcome.value for outcome in fan_out(ask) if outcome.value is not None))
 
 
-def side(node: str, text: str) -> QnetdSide:
+def parse_side(node: str, text: str) -> QnetdSide:
     """Parse the script's output on *node*."""
     rows = [line.partition(" ") for line in text.splitlines()]
     labels = {label for label, _, _ in rows}
@@ -135,8 +135,8 @@ def side(node: str, text: str) -> QnetdSide:
         leftovers="leftovers" in labels,
         runs="runs" in labels,
         is_server="is-server" in labels,
-        reaches="reaches" in labels,
-        refused=refused,
+        can_connect="reaches" in labels,
+        login_error=refused,
         server=server,
         guests=tuple(sorted({int(rest) for label, _, rest in rows if label == "guest"})),
     )

@@ -5,19 +5,19 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-_MOST = 2000
-_SAID = r"primary component|Members\[|starting up|exiting"
+_MAX_LINES = 2000
+_PATTERN = r"primary component|Members\[|starting up|exiting"
 _LINE = re.compile(r"(\d+)\.\d+ (.*)")
 _MEMBERS = re.compile(r"\[QUORUM\] Members\[(\d+)\]")
 
 
-def command(until: int) -> tuple[str, ...]:
+def journal_command(until: int) -> tuple[str, ...]:
     """Return the command that prints the relevant journal lines up to the time *until*, newest first."""
     journal = ("journalctl", "-q", "--no-pager", "-o", "short-unix", "-u", "corosync")
-    return (*journal, "--until", f"@{until}", "-g", _SAID, "-r", "-n", str(_MOST))
+    return (*journal, "--until", f"@{until}", "-g", _PATTERN, "-r", "-n", str(_MAX_LINES))
 
 
-def changes(text: str) -> Iterator[tuple[int, bool | None, int | None]]:
+def quorum_changes(text: str) -> Iterator[tuple[int, bool | None, int | None]]:
     """Yield the time, the quorum state and the number of members for each change, oldest first.
 
     The quorum state is None if corosync has ended. The number of members is None as well if corosync ended without

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from pvefleet.core.errors import NodeError, OutcomeUnknown, TimedOut, Unreachable, UnreachableReason, UsageError
-from pvefleet.core.fingerprint import of_nodes
+from pvefleet.core.fingerprint import majority_fingerprint
 from pvefleet.core.node import Outcome
 from pvefleet.core.node_name import names_in_cluster
 from pvefleet.facts import file_limits as limits
@@ -43,7 +43,7 @@ _BROKEN = (ValueError, KeyError, TypeError, AttributeError, OverflowError)
 
 
 @dataclass(frozen=True, slots=True)
-class Asked:
+class RecordedOptions:
     """The settings from the command line and hosts.toml on which a recorded report depends.
 
     Attributes:
@@ -57,7 +57,7 @@ class Asked:
     rpo_seconds: float | None = None
 
 
-def begin(folder: Path) -> None:
+def create_directory(folder: Path) -> None:
     """Create the directory for a recording, accessible only to its owner. It must be new or empty."""
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     if any(folder.iterdir()):
@@ -74,44 +74,45 @@ def write_file(file: Path, data: bytes) -> None:
     file.write_bytes(data)
 
 
-def save(look: RawFacts, folder: Path, *, named: Sequence[str] = (), rpo_seconds: float | None = None) -> None:
-    """Write *look* to *folder*, which must be new or empty. See :class:`Asked` for the other arguments."""
+def save(raw_facts: RawFacts, folder: Path, *, named: Sequence[str] = (), rpo_seconds: float | None = None) -> None:
+    """Write *raw_facts* to *folder*, which must be new or empty. See :class:`RecordedOptions` for the other arguments."""
     try:
-        begin(folder)
-        for name, data in _files(look, named, rpo_seconds).items():
+        create_directory(folder)
+        for name, data in _files(raw_facts, named, rpo_seconds).items():
             write_file(folder / name, data)
     except OSError as error:
         raise UsageError(f"cannot record to {folder}: {error.strerror or error}") from error
 
 
-def packed(look: RawFacts, *, rpo_seconds: float | None) -> bytes:
+def as_zip(raw_facts: RawFacts, *, rpo_seconds: float | None) -> bytes:
     """Return the files of a recording as a ZIP archive."""
     import zipfile
 
     out = io.BytesIO()
     with zipfile.ZipFile(out, "w", zipfile.ZIP_DEFLATED) as archive:
-        for name, data in _files(look, (), rpo_seconds).items():
+        for name, data in _files(raw_facts, (), rpo_seconds).items():
             archive.writestr(name, data)
     return out.getvalue()
 
 
-def _files(look: RawFacts, named: Sequence[str], rpo_seconds: float | None) -> dict[str, bytes]:
+def _files(raw_facts: RawFacts, named: Sequence[str], rpo_seconds: float | None) -> dict[str, bytes]:
     """Return the files of a recording by their paths, the frame last."""
     files: dict[str, bytes] = {}
     redactor = Redactor()
     nodes = [
-        _save_node(files, redactor, *names, outcome) for names, outcome in zip(look.nodes, look.outcomes, strict=True)
+        _save_node(files, redactor, *names, outcome)
+        for names, outcome in zip(raw_facts.nodes, raw_facts.outcomes, strict=True)
     ]
     frame = {
         "format": _FORMAT,
-        "cluster": look.cluster,
-        "fingerprint": of_nodes(
-            [fingerprint(outcome.value.answers) for outcome in look.outcomes if outcome.value]
+        "cluster": raw_facts.cluster,
+        "fingerprint": majority_fingerprint(
+            [fingerprint(outcome.value.answers) for outcome in raw_facts.outcomes if outcome.value]
         ).text,
-        "taken_at": look.taken_at,
-        "clock_limit": look.clock_limit,
-        "here": look.here,
-        "sections": sorted(section.name for section in look.sections),
+        "taken_at": raw_facts.taken_at,
+        "clock_limit": raw_facts.clock_limit,
+        "here": raw_facts.here,
+        "sections": sorted(section.name for section in raw_facts.sections),
         "named": list(named),
         "rpo_seconds": rpo_seconds,
         "nodes": nodes,
@@ -119,13 +120,13 @@ def _files(look: RawFacts, named: Sequence[str], rpo_seconds: float | None) -> d
     return files | {_FRAME: json.dumps(frame, indent=2).encode() + b"\n"}
 
 
-def asked(folder: Folder) -> Asked:
+def recorded_options(folder: Folder) -> RecordedOptions:
     """Return the settings with which *folder* was recorded, or the defaults if it does not contain a poll."""
     if not (folder / _FRAME).exists():
-        return Asked()
+        return RecordedOptions()
     try:
         frame = limits.read_frame(folder / _FRAME)
-        return Asked(
+        return RecordedOptions(
             nodes=_nodes(frame),
             named=tuple(str(name) for name in frame.get("named", ())),
             rpo_seconds=None if frame.get("rpo_seconds") is None else float(frame["rpo_seconds"]),
@@ -136,7 +137,7 @@ def asked(folder: Folder) -> Asked:
         raise UsageError(f"{folder} is not a valid recording: {error}") from error
 
 
-def add(folder: Path, node: str, source: str, data: bytes) -> None:
+def add_output(folder: Path, node: str, source: str, data: bytes) -> None:
     """Add the output of one more command on *node* to a recording."""
     try:
         write_file(folder / node / f"{source}.out", without_password_lines(data))
@@ -144,8 +145,8 @@ def add(folder: Path, node: str, source: str, data: bytes) -> None:
         raise UsageError(f"cannot record to {folder}: {error.strerror or error}") from error
 
 
-def added(folder: Path, node: str, source: str) -> bytes | None:
-    """Return the output that :func:`add` saved, or None."""
+def added_output(folder: Path, node: str, source: str) -> bytes | None:
+    """Return the output that :func:`add_output` saved, or None."""
     place = folder / node / f"{source}.out"
     limits.require_at_most(limits.size_of(place), limits.MAX_UNPACKED, place)
     return limits.read(place) if place.exists() else None
@@ -224,7 +225,7 @@ def _load_node(folder: Folder, frame: dict[str, Any]) -> Outcome[NodeReading]:
     name = str(frame["name"])
     if "/" in name or name.startswith("."):
         raise ValueError(f"{name!r} is not a valid node name")
-    error = error_of(name, frame["error"]) if "error" in frame else None
+    error = error_from_frame(name, frame["error"]) if "error" in frame else None
     reading = None
     if "exits" in frame:
         place = folder / name
@@ -268,7 +269,7 @@ def error_frame(error: NodeError) -> dict[str, Any]:
     return frame
 
 
-def error_of(name: str, frame: dict[str, Any]) -> NodeError:
+def error_from_frame(name: str, frame: dict[str, Any]) -> NodeError:
     """Rebuild the error that :func:`error_frame` serialized as *frame*."""
     message, hint = str(frame["message"]), str(frame["hint"])
     if frame["kind"] == "Unreachable":

@@ -52,7 +52,7 @@ class Redactor:
         self._placeholders: dict[bytes, bytes] = {}
         self._done: dict[tuple[str, bytes], bytes] = {}
         self._by_source: Mapping[str, Callable[[bytes], bytes]] = {
-            guest_configs.SOURCES[0].name: lambda data: guest_configs.rewritten(data, self._guest_config),
+            guest_configs.SOURCES[0].name: lambda data: guest_configs.rewrite_archive(data, self._guest_config),
             "replication-storages": self._storage_config,
             "guest-pools": lambda data: _POOL_COMMENT.sub(self._replace_value, data),
             "ssh-keys": lambda data: _KEY_OPTIONS.sub(self._replace_value, data),

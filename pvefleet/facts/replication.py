@@ -117,7 +117,7 @@ _ABSENT = 44
 """The exit status of a source that listed the directory and did not find the file."""
 
 
-def _listed(path: str, then: str) -> str:
+def _if_exists(path: str, then: str) -> str:
     """Return shell text that runs *then* if *path* exists, and exits with _ABSENT if it provably does not.
 
     A failed read is not proof. Every parent directory must be accessible, and the listing of one must lack the next
@@ -175,41 +175,43 @@ $list
 END
 """
 
-STORAGES = Source("replication-storages", _listed(_STORAGES, read_once(_STORAGES)), 3, needs_pmxcfs=True, quick=True)
+STORAGES_SOURCE = Source(
+    "replication-storages", _if_exists(_STORAGES, read_once(_STORAGES)), 3, needs_pmxcfs=True, quick=True
+)
 CONFIG_SOURCES = (
     Source(
         "replication-cfg",
-        _listed(CONFIG, f"stat -c %Y {CONFIG} && {read_once(CONFIG)}"),
+        _if_exists(CONFIG, f"stat -c %Y {CONFIG} && {read_once(CONFIG)}"),
         3,
         needs_pmxcfs=True,
         quick=True,
     ),
-    STORAGES,
+    STORAGES_SOURCE,
 )
 SOURCES = (
     *CONFIG_SOURCES,
-    Source("replication-state", _listed(STATE, f"cat {STATE}"), 3, quick=True),
+    Source("replication-state", _if_exists(STATE, f"cat {STATE}"), 3, quick=True),
     Source("replication-running", f"[ -r {STATE} ] || exit 0\n{PROCESSES}", 3, quick=True),
-    Source("replication-logs", _listed(LOGS, _TAILS), 5),
+    Source("replication-logs", _if_exists(LOGS, _TAILS), 5),
     Source("replication-held", _HELD, 4),
     Source("replication-disks", _DISKS, 4),
-    Source("replication-zone", _listed(_ZONE, f"readlink -f {_ZONE} && base64 -w 0 {_ZONE}"), 2, quick=True),
+    Source("replication-zone", _if_exists(_ZONE, f"readlink -f {_ZONE} && base64 -w 0 {_ZONE}"), 2, quick=True),
 )
 
 _LOG_LINE = re.compile(r"(?P<job>[1-9][0-9]{2,8}-[0-9]{1,9})\t(?P<line>.*)")
 
 
-def replication(answers: Answers) -> ReplicationFacts:
+def parse_replication(answers: Answers) -> ReplicationFacts:
     """Return everything that a node reports about replication. Without /etc/localtime, its scheduler uses UTC."""
     return ReplicationFacts(
         clock=answers.ended,
-        zone=_file(answers, "replication-zone", _ZONE, _zone, without=NodeZone("UTC", UTC)),
-        jobs=_file(answers, "replication-cfg", CONFIG, _jobs, without=JobsFile((), "", None)),
-        states=_file(answers, "replication-state", STATE, replication_state.read, without=()),
+        zone=_file(answers, "replication-zone", _ZONE, _zone, default=NodeZone("UTC", UTC)),
+        jobs=_file(answers, "replication-cfg", CONFIG, _jobs, default=JobsFile((), "", None)),
+        states=_file(answers, "replication-state", STATE, replication_state.read, default=()),
         running=answers.read("replication-running", "/proc/PID/stat", processes),
-        logs=_file(answers, "replication-logs", LOGS, _logs, without=()),
+        logs=_file(answers, "replication-logs", LOGS, _logs, default=()),
         storages=storages(answers),
-        held=held(answers),
+        held=held_snapshots(answers),
         disks=answers.read(
             "replication-disks", "zfs list", lambda text: frozenset(text.splitlines()), absent=zfs.ABSENT
         ),
@@ -221,16 +223,16 @@ def storages(answers: Answers) -> Seen[tuple[Storage, ...]]:
     return answers.read("replication-storages", _STORAGES, _storages, exits=(0, _ABSENT))
 
 
-def held(answers: Answers) -> Seen[tuple[HeldSnapshot, ...]]:
+def held_snapshots(answers: Answers) -> Seen[tuple[HeldSnapshot, ...]]:
     """Return the replication snapshots in the node's pools."""
     return answers.read("replication-held", "zfs list -t snapshot", _held, absent=zfs.ABSENT)
 
 
-def _file(answers: Answers, name: str, path: str, parser: Callable[[str], T], *, without: T) -> Seen[T]:
-    """Return the parsed file, or *without* if a directory listing proves that the file does not exist."""
+def _file(answers: Answers, name: str, path: str, parser: Callable[[str], T], *, default: T) -> Seen[T]:
+    """Return the parsed file, or *default* if a directory listing proves that the file does not exist."""
 
     def parse(text: str) -> T:
-        return without if answers.by_name[name].exit == _ABSENT else parser(text)
+        return default if answers.by_name[name].exit == _ABSENT else parser(text)
 
     return answers.read(name, path, parse, exits=(0, _ABSENT))
 
@@ -292,7 +294,7 @@ def _held(text: str) -> tuple[HeldSnapshot, ...]:
     return tuple(HeldSnapshot(dataset, name) for dataset, _, name in names)
 
 
-REPLICATION_CONFIG = ParsedSection("replication-config", CONFIG_SOURCES, replication)
+REPLICATION_CONFIG = ParsedSection("replication-config", CONFIG_SOURCES, parse_replication)
 """The cheap part of REPLICATION: the configuration of replication jobs and storages."""
-REPLICATION = ParsedSection("replication", SOURCES, replication)
+REPLICATION = ParsedSection("replication", SOURCES, parse_replication)
 """The replication jobs, and the state of the jobs that the node runs."""

@@ -24,7 +24,7 @@ from pvefleet.facts.sources import Answers, Source, read_once
 
 
 @dataclass(frozen=True, slots=True)
-class Machinery:
+class HostResources:
     """The memory, CPUs and bridges of a node. Sizes are in bytes.
 
     Attributes:
@@ -60,10 +60,10 @@ class DeviceMapping:
 
 
 @dataclass(frozen=True, slots=True)
-class RoomFacts:
+class CapacityFacts:
     """A node's capacity for guests. If one storage hangs, the state of all storages is unknown."""
 
-    machinery: Seen[Machinery]
+    machinery: Seen[HostResources]
     storages: Seen[tuple[StorageStatus, ...]]
     mappings: Seen[tuple[DeviceMapping, ...]]
     qemu: Seen[Qemu]
@@ -108,9 +108,9 @@ SOURCES = (
 )
 
 
-def room(answers: Answers) -> RoomFacts:
+def parse_capacity(answers: Answers) -> CapacityFacts:
     """Return a node's capacity for guests. If only STORAGES was requested, the other fields are not read."""
-    return RoomFacts(
+    return CapacityFacts(
         machinery=answers.read("room-machinery", "/proc/meminfo, /proc/cpuinfo, ip link", _machinery),
         storages=answers.read("room-storages", "pvesm status", pvesm_status.read),
         mappings=answers.read("room-mappings", "/etc/pve/mapping", _mappings),
@@ -120,14 +120,14 @@ def room(answers: Answers) -> RoomFacts:
     )
 
 
-def _machinery(text: str) -> Machinery:
+def _machinery(text: str) -> HostResources:
     lines = [line.partition(" ") for line in text.splitlines()]
     numbers = {key: int(value) for key, _, value in lines if value.isdecimal()}
     missing = {"memory", "available", "cpus"} - numbers.keys()
     if missing:
         raise ParseError("room", f"{', '.join(sorted(missing))} is missing", excerpt=text[:80])
     cache = max(0, numbers.get("arc-size", 0) - numbers.get("arc-c_min", 0))
-    return Machinery(
+    return HostResources(
         memory=numbers["memory"],
         free=min(numbers["memory"], numbers["available"] + cache),
         cpus=numbers["cpus"],
@@ -164,7 +164,7 @@ def free_bytes(text: str) -> int:
     return int(text)
 
 
-ROOM = ParsedSection("room", SOURCES, room)
+ROOM = ParsedSection("room", SOURCES, parse_capacity)
 """The node's capacity for guests: memory, CPUs, bridges and available storages."""
-STORAGES = ParsedSection("storages", STORAGE_SOURCES, room)
+STORAGES = ParsedSection("storages", STORAGE_SOURCES, parse_capacity)
 """Only the storage part of ROOM: which storages are available on the node, and how full they are."""

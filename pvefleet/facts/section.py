@@ -15,7 +15,7 @@ from functools import cache
 from importlib import import_module
 from typing import Generic, TypeVar
 
-from pvefleet.facts.sources import Alike, Answers, Source
+from pvefleet.facts.sources import Answers, ParseCache, Source
 
 T_co = TypeVar("T_co", covariant=True)
 
@@ -62,10 +62,10 @@ class PollAnswers(Answers):
     """One node's answers, with the sections that the poll requested and the parser cache that all its nodes share."""
 
     sections: frozenset[Section] = frozenset()
-    alike: Alike = field(default_factory=Alike)
+    alike: ParseCache = field(default_factory=ParseCache)
 
     @classmethod
-    def from_answers(cls, answers: Answers, sections: frozenset[Section], alike: Alike) -> PollAnswers:
+    def from_answers(cls, answers: Answers, sections: frozenset[Section], alike: ParseCache) -> PollAnswers:
         """Return *answers* with the context of their poll."""
         values = {attribute.name: getattr(answers, attribute.name) for attribute in fields(Answers)}
         return cls(**values, sections=sections, alike=alike)

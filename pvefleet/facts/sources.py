@@ -18,7 +18,7 @@ from functools import cache, partial
 from typing import TypeVar
 
 from parsers.errors import ParseError
-from pvefleet.core.remote_files import READ_WHOLE
+from pvefleet.core.remote_files import SINGLE_READ
 from pvefleet.facts import load
 from pvefleet.facts.observation import Problem, ProblemKind, Seen
 
@@ -30,9 +30,9 @@ _TAR_CHANGED = 1
 _EXPIRED = 124
 _TIMED_OUT = frozenset({_EXPIRED, 137})
 _NOT_FOUND = 127
-_TOO_MUCH = 153
+_OUTPUT_LIMIT_EXCEEDED = 153
 """Exit status after SIGXFSZ: the output exceeded its size limit. Answers are buffered in the node's memory."""
-_MOST_BLOCKS = 200_000
+_MAX_OUTPUT_BLOCKS = 200_000
 """Output limit per source: about 100 MB, in sh's blocks of 512 bytes. Real answers are far smaller."""
 
 
@@ -71,14 +71,14 @@ class Answer:
         return not self.skipped and (self.exit is None or self.exit in _TIMED_OUT)
 
 
-def scaled(seconds: int) -> str:
+def scaled_timeout(seconds: int) -> str:
     """Return shell text for a timeout inside a source. Like the source's own timeout, it grows with the node's load."""
     return f"$(({seconds} * ${{slowdown:-1}}))"
 
 
 def read_once(path: str) -> str:
     """Return shell text that prints the current content of a file in /etc/pve, without mixing two versions."""
-    return f"{READ_WHOLE} if={shlex.quote(path)}"
+    return f"{SINGLE_READ} if={shlex.quote(path)}"
 
 
 def read_generated(path: str) -> str:
@@ -96,8 +96,8 @@ _HEAD = f"""\
 set -u
 umask 077
 ulimit -c 0
-ulimit -f {_MOST_BLOCKS}
-flood={_TOO_MUCH}
+ulimit -f {_MAX_OUTPUT_BLOCKS}
+flood={_OUTPUT_LIMIT_EXCEEDED}
 export LC_ALL=C.UTF-8 TZ=UTC
 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 nonce=$1
@@ -170,7 +170,7 @@ _SHARED_TIMEOUT_RATIO = 1.25
 """A source shares the ``timeout`` process of another source whose timeout is at most this many times as long."""
 
 
-def compose(sources: Sequence[Source], probe: Source, *, defer_if_busy: bool = False, slowdown: int = 1) -> str:
+def compose_script(sources: Sequence[Source], probe: Source, *, defer_if_busy: bool = False, slowdown: int = 1) -> str:
     """Return the script that runs *sources* in parallel. Its ``$1`` is the nonce that delimits the answers.
 
     *probe* checks that /etc/pve responds. It runs like any other source. Sources with ``needs_pmxcfs`` wait for the
@@ -178,7 +178,7 @@ def compose(sources: Sequence[Source], probe: Source, *, defer_if_busy: bool = F
 
     Args:
         defer_if_busy: on a node that may be busy, start no source and report only the load.
-        slowdown: the factor for timeouts inside the sources; see :func:`scaled`.
+        slowdown: the factor for timeouts inside the sources; see :func:`scaled_timeout`.
     """
     all_sources = (probe, *sources)
     names = [source.name for source in all_sources]
@@ -248,7 +248,7 @@ def _subshell(source: Source) -> str:
     return f'(\n{source.shell}\n) >"$_answers/{source.name}.out" 2>"$_answers/{source.name}.err"'
 
 
-class Alike:
+class ParseCache:
     """A cache that parses and stores identical output from several nodes only once.
 
     With thousands of guests, sixteen copies of the guest list would cost sixteen times the time and memory.
@@ -257,7 +257,7 @@ class Alike:
     def __init__(self) -> None:
         self._parsed = cache(lambda parser, text: parser(text))
 
-    def once(self, parser: Callable[[str], T]) -> Callable[[str], T]:
+    def cached(self, parser: Callable[[str], T]) -> Callable[[str], T]:
         """Return a caching version of *parser*, which returns the same object for a text that it has parsed before."""
         return partial(self._parsed, parser)
 
@@ -300,7 +300,7 @@ class Answers:
             return Seen(source, problem=Problem(ProblemKind.SKIPPED, "/etc/pve is unavailable"))
         if answer.timed_out:
             return Seen(source, problem=Problem(ProblemKind.TIMED_OUT, f"{source} timed out"))
-        if answer.exit == _TOO_MUCH:
+        if answer.exit == _OUTPUT_LIMIT_EXCEEDED:
             return Seen(source, problem=Problem(ProblemKind.FAILED, f"{source} exceeded the output size limit"))
         stderr = answer.stderr.decode("utf-8", "replace").strip()
         if answer.exit not in exits:
@@ -322,7 +322,7 @@ class BrokenOff(ValueError):
     """The script's output is incomplete: its end marker is missing."""
 
 
-def decode(output: bytes, nonce: str) -> Answers:
+def decode_answers(output: bytes, nonce: str) -> Answers:
     """Split the composed script's *output* into answers. Raise :class:`BrokenOff` if the end marker is missing."""
     parts = re.split(rb"\n@" + re.escape(nonce.encode()) + rb" ([^\n]*)\n", output)
     headers = [head.decode("ascii", "replace").split() for head in parts[1::2]]

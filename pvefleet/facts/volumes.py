@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
-from pvefleet.facts.sources import Answers, Source, scaled
+from pvefleet.facts.sources import Answers, Source, scaled_timeout
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,16 +20,16 @@ class StorageVolumes:
 
     Attributes:
         type: ``dir``, ``lvmthin``, ``rbd`` and so on.
-        whole: whether the storage was read completely.
+        complete: whether the storage was read completely.
         names: the volumes by their native names, such as ``100/vm-100-disk-0.qcow2`` or ``snap_vm-100-disk-0_before``.
-        inside: the internal snapshots of qcow2 files, each as file name and snapshot name.
+        internal_snapshots: the internal snapshots of qcow2 files, each as file name and snapshot name.
     """
 
     storage: str
     type: str
-    whole: bool
+    complete: bool
     names: tuple[str, ...]
-    inside: tuple[tuple[str, str], ...]
+    internal_snapshots: tuple[tuple[str, str], ...]
 
 
 _NAME = "volumes"
@@ -69,17 +69,17 @@ local={_LOCAL}
 [ -d "$local/images" ] || local=
 files() {{
   # An unmounted share has no such directory, and must not be mistaken for a storage without snapshots.
-  found=$(cd "$1/images" && timeout {scaled(5)} find . -mindepth 2 -maxdepth 2 -printf '%P\\n') || return
+  found=$(cd "$1/images" && timeout {scaled_timeout(5)} find . -mindepth 2 -maxdepth 2 -printf '%P\\n') || return
   [ -n "$found" ] || return 0
   echo "$found" | sed 's/^/name\\t/'
   [ -z "$2" ] || return 0
   echo "$found" | {{ grep '\\.qcow2$' || :; }} | while read -r file; do
-    tags=$(timeout {scaled(5)} qemu-img snapshot -U -l "$1/images/$file") || exit
+    tags=$(timeout {scaled_timeout(5)} qemu-img snapshot -U -l "$1/images/$file") || exit
     echo "$tags" | awk -v file="$file" 'NR > 2 {{print "inside\\t" file "\\t" $2}}'
   done
 }}
 logical() {{
-  found=$(timeout {scaled(5)} lvs --noheadings -o lv_name ${{2:+-S "pool_lv=$2"}} "$1") || return
+  found=$(timeout {scaled_timeout(5)} lvs --noheadings -o lv_name ${{2:+-S "pool_lv=$2"}} "$1") || return
   echo "$found" | sed -n 's/^ *\\([^ ]\\)/name\\t\\1/p'
 }}
 ceph() {{
@@ -89,7 +89,7 @@ ceph() {{
   [ -z "$within" ] || set -- "$@" --namespace "$within"
   [ -z "$monitors" ] || set -- "$@" -m "$monitors"
   [ ! -r "$key" ] || set -- "$@" -n "client.$user" --keyring "$key"
-  found=$(timeout {scaled(5)} rbd "$@" ls -l) || return
+  found=$(timeout {scaled_timeout(5)} rbd "$@" ls -l) || return
   echo "$found" | awk 'NR > 1 {{print "name\\t" $1}}'
 }}
 printf '%s\\n' "$config" | awk -v own="$own" -v implied="$local" '{_STORAGES}' |
@@ -109,7 +109,7 @@ exit 0
 SOURCES = (Source(_NAME, _READ, 20, needs_pmxcfs=True),)
 
 
-def volumes(answers: Answers) -> Seen[tuple[StorageVolumes, ...]]:
+def parse_volumes(answers: Answers) -> Seen[tuple[StorageVolumes, ...]]:
     """Return the volumes on each storage of a node, except ZFS storages and types that never hold a snapshot."""
     return answers.read(_NAME, "storages", _parse)
 
@@ -128,13 +128,13 @@ def _parse(text: str) -> tuple[StorageVolumes, ...]:
         StorageVolumes(
             storage,
             type_,
-            whole=["whole"] in rows,
+            complete=["whole"] in rows,
             names=tuple(row[1] for row in rows if row[0] == "name"),
-            inside=tuple((row[1], row[2]) for row in rows if row[0] == "inside"),
+            internal_snapshots=tuple((row[1], row[2]) for row in rows if row[0] == "inside"),
         )
         for storage, type_, rows in found
     )
 
 
-VOLUMES = ParsedSection("volumes", SOURCES, volumes)
+VOLUMES = ParsedSection("volumes", SOURCES, parse_volumes)
 """Volumes and snapshots on non-ZFS storages that support snapshots. Expensive; used to find orphans."""

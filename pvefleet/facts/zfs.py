@@ -78,7 +78,7 @@ _SNAPSHOTS = ("name", "guid", "creation", "createtxg")
 
 # Other tools keep tens of thousands of snapshots of other datasets. The list must be complete before it is filtered, so
 # that a truncated list is not mistaken for a replica without snapshots.
-_OF_GUESTS = f"""\
+_GUEST_SNAPSHOTS = f"""\
 list=$(zfs list -Hp -t snapshot -s createtxg -o {",".join(_SNAPSHOTS)}) || exit
 printf '%s\\n' "$list" | grep -E '/(vm|base|subvol|basevol)-[0-9]+-[^/@]*@' || [ $? = 1 ]
 """
@@ -92,12 +92,12 @@ printf '%s\\n' "$list" | grep -E '/((vm|base|subvol|basevol)-[0-9]+-[^/@]*@|vm-[
 SIZE_SOURCES = (Source("snapshot-sizes", _SIZES, _SECONDS),)
 SOURCES = (
     Source("zfs-datasets", f"zfs list -Hp -t filesystem,volume -o {','.join(_DATASETS)}", _SECONDS),
-    Source("zfs-snapshots", _OF_GUESTS, _SECONDS),
+    Source("zfs-snapshots", _GUEST_SNAPSHOTS, _SECONDS),
     Source("storage-version", "dpkg-query -W -f '${Version}' libpve-storage-perl", 3, quick=True),
 )
 
 
-def zfs(answers: Answers) -> ZfsFacts:
+def parse_zfs(answers: Answers) -> ZfsFacts:
     """Return the datasets and guest snapshots in a node's pools."""
     return ZfsFacts(
         datasets=answers.read("zfs-datasets", "zfs list", _datasets, absent=ABSENT),
@@ -106,7 +106,7 @@ def zfs(answers: Answers) -> ZfsFacts:
     )
 
 
-def sizes(answers: Answers) -> Seen[Mapping[str, int]]:
+def parse_snapshot_sizes(answers: Answers) -> Seen[Mapping[str, int]]:
     """Return the bytes that deleting each guest snapshot would free, and the size of each saved VM state."""
 
     def parse(text: str) -> Mapping[str, int]:
@@ -150,7 +150,7 @@ def _snapshots(text: str) -> tuple[VolumeSnapshot, ...]:
     return tuple(found)
 
 
-ZFS = ParsedSection("zfs", SOURCES, zfs)
+ZFS = ParsedSection("zfs", SOURCES, parse_zfs)
 """The datasets of the node's pools, and the snapshots of guest volumes."""
-SNAPSHOT_SIZES = ParsedSection("snapshot-sizes", SIZE_SOURCES, sizes)
+SNAPSHOT_SIZES = ParsedSection("snapshot-sizes", SIZE_SOURCES, parse_snapshot_sizes)
 """Bytes used by each ZFS snapshot of a guest volume and by each saved VM state, by full name."""

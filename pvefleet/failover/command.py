@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from pvefleet.core.errors import UsageError
-from pvefleet.core.inventory import key_of
-from pvefleet.core.node_name import hint_at
+from pvefleet.core.inventory import node_key
+from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.evidence.liveness_monitor import LivenessMonitor, Monitored
 from pvefleet.fleet.fleet import Fleet
 
@@ -23,7 +23,7 @@ def failover(
 ) -> Monitored:
     """Return the failover procedure. The check for signs of life takes longest, so it is started first.
 
-    *off* holds ``NODE=REASON`` statements for when no BMC can prove that the node is off. :func:`moment` parses *died*.
+    *off* holds ``NODE=REASON`` statements for when no BMC can prove that the node is off. :func:`parse_failure_time` parses *died*.
     """
     lost = listed_node(fleet, "lost", lost, "specify the node that is down")
     to = listed_node(fleet, "to", to) if to else ""
@@ -32,21 +32,21 @@ def failover(
     monitor = LivenessMonitor(fleet, (lost,))
     monitor.begin([entry for entry in fleet.entries if entry.name == lost])
 
-    from pvefleet.expected_votes.command import stated_off
-    from pvefleet.failover.checks import Start, Wish
+    from pvefleet.expected_votes.command import parse_off_statements
+    from pvefleet.failover.decide import FailoverOptions, StartPolicy
     from pvefleet.failover.procedure import Failover
     from pvefleet.guests.selector import parse
 
-    if start not in set(Start):
-        raise UsageError(f"invalid value {start!r} for --start; use one of: {', '.join(Start)}")
+    if start not in set(StartPolicy):
+        raise UsageError(f"invalid value {start!r} for --start; use one of: {', '.join(StartPolicy)}")
     parse(guests)
-    went_off = moment(died, now=fleet.environment.clock()) if died else None
-    wish = Wish(lost, to, guests, Start(start), fleet.policy.rpo_seconds, went_off)
+    went_off = parse_failure_time(died, now=fleet.environment.clock()) if died else None
+    wish = FailoverOptions(lost, to, guests, StartPolicy(start), fleet.policy.rpo_seconds, went_off)
     begun = "".join(filter(str.isdigit, fleet.environment.timestamp()))
-    return Monitored(Failover(wish, stated_off(fleet, off), begun=begun), monitor)
+    return Monitored(Failover(wish, parse_off_statements(fleet, off), begun=begun), monitor)
 
 
-def moment(text: str, *, now: float) -> float:
+def parse_failure_time(text: str, *, now: float) -> float:
     """Return the Unix time of the end of the minute that *text* names, in the local time zone.
 
     *text* is ``2026-11-18 03:10``, or ``03:10`` for the most recent such time.
@@ -74,10 +74,10 @@ def salvage(fleet: Fleet, *, node: str, guests: str) -> Salvage:
     return Salvage(node, guests)
 
 
-def listed_node(fleet: Fleet, option: str, name: str, question: str = "") -> str:
-    """Return the hosts.toml name of the node passed as ``--option``. *question* is the error text if it is missing."""
-    names, key = [entry.name for entry in fleet.entries], key_of(name, fleet.entries)
+def listed_node(fleet: Fleet, option: str, name: str, missing_message: str = "") -> str:
+    """Return the hosts.toml name of the node passed as ``--option``. *missing_message* is the error text if it is missing."""
+    names, key = [entry.name for entry in fleet.entries], node_key(name, fleet.entries)
     if key not in names:
-        what = f"node {name} is not listed for this cluster in hosts.toml" if name else question
-        raise UsageError(f"--{option}: {what}", hint=hint_at(name, names))
+        what = f"node {name} is not listed for this cluster in hosts.toml" if name else missing_message
+        raise UsageError(f"--{option}: {what}", hint=unknown_node_hint(name, names))
     return key

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from pvefleet.failover.decision import Relocated
 from pvefleet.guests.downtime import data_loss_line, impact_line
-from pvefleet.guests.guest_marks import WORDS
+from pvefleet.guests.guest_marks import TYPE_LABELS
 
 
 def accepted_loss(guests: Sequence[Relocated]) -> str:
@@ -31,7 +31,7 @@ def accepted_loss_of_0_2(guests: Sequence[Relocated], *, lower_bound: bool) -> s
 def worst_loss(guests: Sequence[Relocated], last_write: int) -> str:
     """Describe the data loss if the guests kept writing until *last_write*, in seconds since the epoch."""
     seconds = {
-        f"{WORDS[guest.type]} {guest.vmid}": max(0, last_write - guest.moment)
+        f"{TYPE_LABELS[guest.type]} {guest.vmid}": max(0, last_write - guest.moment)
         for guest in guests
         if guest.moment is not None
     }

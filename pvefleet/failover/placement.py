@@ -10,40 +10,40 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache
 
-from pvefleet.evidence.last_moment import LastMoment
+from pvefleet.evidence.last_write import LastWriteBounds
 from pvefleet.failover.decision import Decision, NotMoved, Rejected, Relocated, Risk
 from pvefleet.findings.failover import (
-    COPY_AFTER_LOSS,
-    COPY_WRITTEN_TO,
-    DEVICE_OF_LOST_NODE,
-    DISKS_OF_DIFFERENT_MOMENTS,
+    DATA_LOSS_EXCEEDS_RPO,
+    DEVICE_OF_FAILED_NODE,
+    DISK_TIMES_DIFFER,
     FILE_MISSING_ON_TARGET,
-    LOSS_TOO_GREAT,
-    NO_ROOM_FOR_GUEST,
-    NO_ROOM_FOR_NEWEST_COPY,
+    NO_CAPACITY_AT_NEWEST_REPLICA,
+    NO_CAPACITY_FOR_GUEST,
+    REPLICA_DATED_AFTER_FAILURE,
+    REPLICA_MODIFIED,
 )
-from pvefleet.guests.copies import NONE, Copy, copy_of, stale
 from pvefleet.guests.fit import Doubt, Fit, Need
-from pvefleet.guests.guest_needs import FREED_BY_DEATH, Needs
+from pvefleet.guests.needs import LOCKS_OF_DEAD_TASKS, Needs
 from pvefleet.guests.node_fit import can_start
+from pvefleet.guests.replicas import NO_REPLICA, Replica, outdated_config_notes, replica_of
 from pvefleet.guests.target_node import TargetNode
 
-_MUCH_OLDER = 900
+_MAX_REPLICA_LAG = 900
 """The default interval of a replication job, in seconds. A greater difference between replicas is no accident."""
-_UNASKED = "--to selects another node"
+_EXCLUDED_BY_TO = "--to selects another node"
 
 
 @dataclass(frozen=True, slots=True)
-class Terms:
+class PlacementTerms:
     """The inputs for placement: when the guests last wrote, and the seconds that each may lose (None for any)."""
 
-    end: LastMoment
-    most_lost: float | None
+    end: LastWriteBounds
+    max_data_loss: float | None
     starts: Callable[[Needs], bool]
     accepted: Collection[str] = ()
 
 
-def place_all(guests: Sequence[Needs], places: Sequence[TargetNode], terms: Terms) -> Decision:
+def place_guests(guests: Sequence[Needs], places: Sequence[TargetNode], terms: PlacementTerms) -> Decision:
     """Return where each guest goes, or why it stays. The capacity of each guest is reserved on its target."""
 
     def start_order(guest: Needs) -> tuple[bool, int, int]:
@@ -59,8 +59,8 @@ def place_all(guests: Sequence[Needs], places: Sequence[TargetNode], terms: Term
 @dataclass(slots=True)
 class _Offer:
     place: TargetNode
-    copy: Copy
-    crowded: str
+    copy: Replica
+    capacity_problem: str
     fit: Fit
     """The devices and files without which the guest stays off on the node, and what could not be checked there."""
 
@@ -68,17 +68,23 @@ class _Offer:
     def rank(self) -> tuple[bool, int, bool, bool, int]:
         """The lowest rank wins. A newer replica outranks a doubt: a slow source must not cost data."""
         fit = self.fit
-        return bool(self.crowded), -(self.copy.moment or 0), bool(fit.obstacles), bool(fit.doubts), self.place.guests
+        return (
+            bool(self.capacity_problem),
+            -(self.copy.synced_at or 0),
+            bool(fit.obstacles),
+            bool(fit.doubts),
+            self.place.guests,
+        )
 
 
 def _place(
-    guest: Needs, places: Sequence[TargetNode], terms: Terms, doubts: dict[int, list[Doubt]]
+    guest: Needs, places: Sequence[TargetNode], terms: PlacementTerms, doubts: dict[int, list[Doubt]]
 ) -> Relocated | NotMoved:
-    why = _stuck(guest)
+    why = _why_unmovable(guest)
     if why:
         return NotMoved(guest.vmid, guest.type, guest.name, why)
     found, rejected = _offers(guest, places, start=terms.starts(guest))
-    offers = [offer for offer in found if offer.place.asked]
+    offers = [offer for offer in found if offer.place.allowed]
     for place in places:
         if guest.disks and place.pool is None and guest.vmid in place.replicas:
             doubts[guest.vmid].append(Doubt(place.name, "the ZFS replicas"))
@@ -86,45 +92,48 @@ def _place(
         if offer.fit.doubts:
             doubts[guest.vmid] += offer.fit.doubts
     if not offers:
-        rejected += [Rejected(offer.place.name, _UNASKED) for offer in found]
+        rejected += [Rejected(offer.place.name, _EXCLUDED_BY_TO) for offer in found]
         return NotMoved(guest.vmid, guest.type, guest.name, "no other node can run the guest", tuple(rejected))
     best = min(offers, key=lambda offer: offer.rank)
     rejected += [_passed_over(offer, best) for offer in found if offer is not best]
-    risks = (*_risks(guest, best, terms), *_overflow(best, offers))
+    risks = (*_risks(guest, best, terms), *_newer_replica_risks(best, offers))
     unaccepted = tuple(risk for risk in risks if f"{risk.code}:{guest.vmid}" not in terms.accepted)
     if unaccepted:
         return NotMoved(guest.vmid, guest.type, guest.name, unaccepted[0].why, tuple(rejected), unaccepted)
     start = terms.starts(guest) and not best.fit.obstacles
-    best.place.take(guest, start=start)
+    best.place.reserve(guest, start=start)
     return Relocated(
         vmid=guest.vmid,
         type=guest.type,
         name=guest.name,
         target=best.place.name,
-        moment=best.copy.moment,
-        lost=_lost(best.copy, terms.end),
+        moment=best.copy.synced_at,
+        lost=_data_loss(best.copy, terms.end),
         disks=tuple(disk.dataset for disk in guest.disks),
         snapshot=best.copy.snapshot,
-        back=tuple(dict.fromkeys((*best.copy.behind, *best.copy.written))),
+        back=tuple(dict.fromkeys((*best.copy.newer_datasets, *best.copy.modified_datasets))),
         start=start,
         order=guest.startup.order,
         pause=guest.startup.pause,
         unlock=guest.lock,
         rejected=tuple(rejected),
         risks=risks,
-        stale=(*(stale(guest, best.place.pool) if best.place.pool else ()), *_missing_files(guest, best.place)),
+        stale=(
+            *(outdated_config_notes(guest, best.place.pool) if best.place.pool else ()),
+            *_missing_files(guest, best.place),
+        ),
         media=guest.media,
-        lost_at_most=_lost_at_most(best.copy, terms.end),
+        lost_at_most=_max_data_loss(best.copy, terms.end),
     )
 
 
-def _stuck(guest: Needs) -> str:
+def _why_unmovable(guest: Needs) -> str:
     """Return why the guest cannot run on any other node, or an empty string."""
     if guest.template:
         return "the guest is a template"
-    if guest.lock and guest.lock not in FREED_BY_DEATH:
+    if guest.lock and guest.lock not in LOCKS_OF_DEAD_TASKS:
         return f"the guest is locked ({guest.lock}) and may be only partially created or destroyed"
-    return guest.bound[0] if guest.bound else ""
+    return guest.node_bound[0] if guest.node_bound else ""
 
 
 def _missing_files(guest: Needs, target: TargetNode) -> Iterator[str]:
@@ -141,39 +150,39 @@ def _offers(guest: Needs, places: Sequence[TargetNode], *, start: bool) -> tuple
     for place in places:
         # Most nodes have no replica of most guests, which is cheap to detect.
         if wanted and place.pool is not None and place.pool.datasets.keys().isdisjoint(wanted):
-            if place.asked:
+            if place.allowed:
                 rejected.append(_without_replica(place.name))
             continue
         if not guest.disks:
-            copy = Copy()
+            copy = Replica()
         elif place.pool is None:
-            copy = Copy("the node's ZFS pools could not be read")
+            copy = Replica("the node's ZFS pools could not be read")
         else:
-            copy = copy_of(guest.disks, place.pool, left=guest.vmid in place.left)
+            copy = replica_of(guest.disks, place.pool, replication_disabled=guest.vmid in place.replication_disabled)
         # The start step ejects an ISO image that the node does not have.
         fit = can_start(guest, place).without(Need.MEDIUM)
         required = fit.without(Need.DEVICE, Need.FILE)
-        why = copy.lacks or (required.why if required.obstacles else "")
-        if why and place.asked:
+        why = copy.problem or (required.why if required.obstacles else "")
+        if why and place.allowed:
             rejected.append(Rejected(place.name, why))
         elif not why:
-            crowded = place.crowded(guest, start=start and not fit.obstacles)
+            crowded = place.capacity_problem(guest, start=start and not fit.obstacles)
             offers.append(_Offer(place, copy, crowded, fit if start else required))
     return offers, rejected
 
 
 @cache
 def _without_replica(node: str) -> Rejected:
-    return Rejected(node, NONE.lacks)
+    return Rejected(node, NO_REPLICA.problem)
 
 
 def _passed_over(offer: _Offer, best: _Offer) -> Rejected:
     """Return why a node that could also run the guest was not chosen."""
-    newer = (offer.copy.moment or 0) - (best.copy.moment or 0)
-    if not offer.place.asked:
-        why = _UNASKED
-    elif offer.crowded and not best.crowded:
-        why = offer.crowded
+    newer = (offer.copy.synced_at or 0) - (best.copy.synced_at or 0)
+    if not offer.place.allowed:
+        why = _EXCLUDED_BY_TO
+    elif offer.capacity_problem and not best.capacity_problem:
+        why = offer.capacity_problem
     elif newer >= 0 and offer.fit.why:
         why = offer.fit.why
     else:
@@ -181,61 +190,63 @@ def _passed_over(offer: _Offer, best: _Offer) -> Rejected:
     return Rejected(offer.place.name, why, max(0, newer))
 
 
-def _lost(copy: Copy, end: LastMoment) -> int | None:
+def _data_loss(copy: Replica, end: LastWriteBounds) -> int | None:
     """Return the seconds of writes that a replica lacks, or None if its timestamp is implausible.
 
     The result is an upper bound if it is known when the node stopped, and otherwise a lower bound.
     """
-    if copy.moment is None:
+    if copy.synced_at is None:
         return 0
-    if copy.moment > end.gone:
+    if copy.synced_at > end.gone:
         return None
-    return end.gone - copy.moment if end.latest == end.gone else max(0, end.alive - (copy.taken or copy.moment))
+    return (
+        end.gone - copy.synced_at if end.latest == end.gone else max(0, end.alive - (copy.taken_at or copy.synced_at))
+    )
 
 
-def _lost_at_most(copy: Copy, end: LastMoment) -> int | None:
+def _max_data_loss(copy: Replica, end: LastWriteBounds) -> int | None:
     """Return the seconds lost if the node kept running after it left the cluster; None if that does not apply."""
-    if copy.moment is None or copy.moment > end.gone or end.latest == end.gone:
+    if copy.synced_at is None or copy.synced_at > end.gone or end.latest == end.gone:
         return None
-    return end.latest - copy.moment
+    return end.latest - copy.synced_at
 
 
-def _risks(guest: Needs, best: _Offer, terms: Terms) -> Iterator[Risk]:
-    lost, at_most = _lost(best.copy, terms.end), _lost_at_most(best.copy, terms.end)
+def _risks(guest: Needs, best: _Offer, terms: PlacementTerms) -> Iterator[Risk]:
+    lost, at_most = _data_loss(best.copy, terms.end), _max_data_loss(best.copy, terms.end)
     if lost is None:
-        ahead = (best.copy.moment or 0) - terms.end.gone
+        ahead = (best.copy.synced_at or 0) - terms.end.gone
         known = f"the replica's timestamp is {ahead} s later than the node's failure"
         why = known if terms.end.gone else "the time of the node's failure is unknown"
-        yield Risk(COPY_AFTER_LOSS, f"{why}, so the data loss cannot be calculated")
-    elif terms.most_lost is not None and (at_most or lost) > terms.most_lost:
+        yield Risk(REPLICA_DATED_AFTER_FAILURE, f"{why}, so the data loss cannot be calculated")
+    elif terms.max_data_loss is not None and (at_most or lost) > terms.max_data_loss:
         more = f" (up to {at_most} s if its node kept running after it left the cluster)" if at_most else ""
-        why = f"the guest would lose {lost} s of writes{more}, but the RPO is {terms.most_lost:.0f} s"
-        yield Risk(LOSS_TOO_GREAT, why)
-    if guest.shared and best.copy.moment is not None:
+        why = f"the guest would lose {lost} s of writes{more}, but the RPO is {terms.max_data_loss:.0f} s"
+        yield Risk(DATA_LOSS_EXCEEDS_RPO, why)
+    if guest.shared_disks and best.copy.synced_at is not None:
         lacks = f"the last {lost} s of writes" if lost else "the writes since the last replication"
         yield Risk(
-            DISKS_OF_DIFFERENT_MOMENTS,
-            f"the replicated disks lack {lacks}, but the disks on shared storage ({_names(guest.shared)}) are current",
+            DISK_TIMES_DIFFER,
+            f"the replicated disks lack {lacks}, but the disks on shared storage ({_names(guest.shared_disks)}) are current",
         )
-    if best.copy.written:
-        yield Risk(COPY_WRITTEN_TO, f"the replica on {best.place.name} was modified after the last replication")
-    if best.crowded:
-        yield Risk(NO_ROOM_FOR_GUEST, f"not enough capacity on {best.place.name}: {best.crowded}")
-    for need, code in ((Need.DEVICE, DEVICE_OF_LOST_NODE), (Need.FILE, FILE_MISSING_ON_TARGET)):
+    if best.copy.modified_datasets:
+        yield Risk(REPLICA_MODIFIED, f"the replica on {best.place.name} was modified after the last replication")
+    if best.capacity_problem:
+        yield Risk(NO_CAPACITY_FOR_GUEST, f"not enough capacity on {best.place.name}: {best.capacity_problem}")
+    for need, code in ((Need.DEVICE, DEVICE_OF_FAILED_NODE), (Need.FILE, FILE_MISSING_ON_TARGET)):
         if why := next((obstacle.why for obstacle in best.fit.obstacles if obstacle.need is need), ""):
             yield Risk(code, why)
 
 
-def _overflow(best: _Offer, offers: Sequence[_Offer]) -> Iterator[Risk]:
+def _newer_replica_risks(best: _Offer, offers: Sequence[_Offer]) -> Iterator[Risk]:
     """Yield a risk if a much newer replica is not used because its node lacks capacity."""
     if len(offers) == 1:
         return
-    newest = max(offers, key=lambda offer: offer.copy.moment or 0)
-    older = (newest.copy.moment or 0) - (best.copy.moment or 0)
-    if older > _MUCH_OLDER:
+    newest = max(offers, key=lambda offer: offer.copy.synced_at or 0)
+    older = (newest.copy.synced_at or 0) - (best.copy.synced_at or 0)
+    if older > _MAX_REPLICA_LAG:
         yield Risk(
-            NO_ROOM_FOR_NEWEST_COPY,
-            f"{newest.place.name} has a replica that is {older} s newer, but not enough capacity: {newest.crowded}",
+            NO_CAPACITY_AT_NEWEST_REPLICA,
+            f"{newest.place.name} has a replica that is {older} s newer, but not enough capacity: {newest.capacity_problem}",
         )
 
 

@@ -13,7 +13,7 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster import departure
-from pvefleet.cluster.black_box import remembered
+from pvefleet.cluster.black_box import last_seen_findings
 from pvefleet.cluster.run import GuestMove
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
@@ -22,30 +22,39 @@ from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, Procedure, SafetyCritical, Step
 from pvefleet.engine.special_hosts import SpecialHosts
-from pvefleet.evidence.checks import sentence
+from pvefleet.evidence.checks import off_statement
 from pvefleet.facts.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.departure import EVIDENCE
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
+from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.facts.mentions import MENTIONS
 from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.room import ROOM
 from pvefleet.facts.section import Section
 from pvefleet.facts.zfs import ZFS
-from pvefleet.failover import data_loss, failover_findings, failover_jobs
-from pvefleet.failover.checks import Wish, decide, last_possible_write
+from pvefleet.failover import data_loss
+from pvefleet.failover import findings as failover_findings
+from pvefleet.failover import jobs as failover_jobs
+from pvefleet.failover.decide import FailoverOptions, decide_failover, last_possible_write
 from pvefleet.failover.decision import Decision, Relocated
 from pvefleet.failover.start_steps import health_step, start_steps
-from pvefleet.failover.takeover_steps import Handover, back_step, release_step, switch_step, take_step, unlock_step
-from pvefleet.findings.failover import MEMBER_UNREAD
+from pvefleet.failover.takeover_steps import (
+    Takeover,
+    move_configs_step,
+    release_from_ha_step,
+    rollback_step,
+    toggle_jobs_step,
+    unlock_step,
+)
+from pvefleet.findings.failover import MEMBER_UNREACHABLE
 from pvefleet.guests import gates
 from pvefleet.guests.downtime import impact_line
-from pvefleet.guests.guest_inventory import guest_inventory
-from pvefleet.ha import ha_commands
-from pvefleet.ha.ha_commands import GivenUp
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.ha import release_guests
+from pvefleet.ha.release_guests import ResourceInError
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +80,7 @@ class Premise:
     held: tuple[str, ...]
     released: tuple[tuple[str, str], ...]
     forced: bool
-    given_up: tuple[GivenUp, ...] = ()
+    given_up: tuple[ResourceInError, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,10 +111,10 @@ class Failover(Procedure[Premise]):
         }
     )
     premise_type: ClassVar[type[Premise]] = Premise
-    per_guest_codes: ClassVar[frozenset[str]] = failover_findings.OF_ONE_GUEST
+    per_guest_codes: ClassVar[frozenset[str]] = failover_findings.PER_GUEST_CODES
     """Findings that block only one guest, and never the others."""
 
-    wish: Wish
+    wish: FailoverOptions
     off: tuple[tuple[str, str], ...] = ()
     accepted: tuple[str, ...] = ()
     begun: str = ""
@@ -114,7 +123,7 @@ class Failover(Procedure[Premise]):
     def summary(self) -> str:
         return f"fail over the guests of {self.wish.lost}"
 
-    def summary_of(self, premise: Premise) -> str:
+    def detailed_summary(self, premise: Premise) -> str:
         return f"fail over {count(len(premise.going), 'guest')} from {self.wish.lost}"
 
     @property
@@ -123,7 +132,7 @@ class Failover(Procedure[Premise]):
 
     @property
     def operator_statements(self) -> Mapping[str, OperatorStatement]:
-        return {node: OperatorStatement(sentence(node), how) for node, how in self.off}
+        return {node: OperatorStatement(off_statement(node), how) for node, how in self.off}
 
     @property
     def special_hosts(self) -> SpecialHosts:
@@ -133,7 +142,7 @@ class Failover(Procedure[Premise]):
     @property
     def node_confirmation(self) -> str:
         """The operator's statements, or else the node's name. :meth:`confirmation_text` adds the data loss."""
-        return ", ".join(sentence(node) for node, _ in self.off) or self.wish.lost
+        return ", ".join(off_statement(node) for node, _ in self.off) or self.wish.lost
 
     def confirmation_text(self, premise: Premise | None) -> str:
         """Return the text to type: the node, and whether data is lost. The amount is shown above the prompt."""
@@ -143,7 +152,7 @@ class Failover(Procedure[Premise]):
 
     def alternative_confirmations(self, premise: Premise) -> tuple[str, ...]:
         """Return the text of release 0.2.0, which has the seconds of data loss."""
-        lower_bound = any(map(self._or_more, premise.going))
+        lower_bound = any(map(self._loss_is_lower_bound, premise.going))
         return (f"{self.node_confirmation}, {data_loss.accepted_loss_of_0_2(premise.going, lower_bound=lower_bound)}",)
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
@@ -159,13 +168,13 @@ class Failover(Procedure[Premise]):
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         yield from failover_findings.failover_findings(facts, self.wish)
-        yield from remembered(facts)
+        yield from last_seen_findings(facts)
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         return failover_findings.guest_moves(facts, self._decide(facts), self.wish.lost)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        members, since = gates.speaking(facts), departure.died_at(facts, self.wish.lost)
+        members, since = gates.quorate_nodes(facts), departure.left_membership_at(facts, self.wish.lost)
         if not members or since is None:
             raise Refused(f"no quorate node reports when {self.wish.lost} left the corosync membership")
         decision = self._decide(facts)
@@ -173,7 +182,7 @@ class Failover(Procedure[Premise]):
             raise Refused(f"no guest of {self.wish.lost} can be failed over")
         # Drop the details that only the plan shows. Free memory and the time change with every poll.
         going = tuple(replace(guest, rejected=(), risks=(), lost_at_most=None) for guest in decision.going)
-        jobs = failover_jobs.jobs_around(facts, going)
+        jobs = failover_jobs.jobs_to_disable(facts, going)
         return Premise(
             through=members[0].name,
             pve_names={node.name: node.pve_name for node in facts.nodes},
@@ -182,9 +191,11 @@ class Failover(Procedure[Premise]):
             staying=tuple(guest.vmid for guest in decision.staying),
             stopped=jobs.stopped,
             held=jobs.held,
-            released=tuple((guest.ha, ha_commands.wanted(facts, sid=guest.ha)) for guest in going if guest.ha),
-            forced=failover_jobs.forced_quorum(facts),
-            given_up=ha_commands.given_up(facts, sids=[guest.ha for guest in going if guest.ha]),
+            released=tuple(
+                (guest.ha, release_guests.requested_state(facts, sid=guest.ha)) for guest in going if guest.ha
+            ),
+            forced=failover_jobs.is_quorum_forced(facts),
+            given_up=release_guests.resources_in_error(facts, sids=[guest.ha for guest in going if guest.ha]),
         )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
@@ -193,17 +204,17 @@ class Failover(Procedure[Premise]):
 
     def moved(self, premise: Premise) -> tuple[GuestMove, ...]:
         return tuple(
-            replace(failover_findings.moved(guest, self.wish.lost), or_more=self._or_more(guest))
+            replace(failover_findings.failover_row(guest, self.wish.lost), or_more=self._loss_is_lower_bound(guest))
             for guest in premise.going
         )
 
     def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
         lost = self.wish.lost
-        lines = list(ha_commands.afterwards(dict(premise.released), premise.given_up))
+        lines = list(release_guests.re_add_notes(dict(premise.released), premise.given_up))
         if any(guest.start for guest in premise.going):
             lines.append("to check that a guest has booted, run on its node: qm agent VMID ping, or pct exec VMID true")
         if premise.staying:
-            staying = gates.numbers(premise.staying)
+            staying = gates.format_vmids(premise.staying)
             lines.append(f"left on {lost} and down, unless recovered by HA: {staying}")
         if premise.forced:
             lines.append(
@@ -218,32 +229,32 @@ class Failover(Procedure[Premise]):
         lines.append(f"then fail back the guests: {PROGRAM} guest.failback --to {lost}")
         return tuple(lines)
 
-    def _or_more(self, guest: Relocated) -> bool:
+    def _loss_is_lower_bound(self, guest: Relocated) -> bool:
         """Return whether the loss is a lower bound: the guest uses a replica, and its node may have kept running."""
         return guest.moment is not None and self.wish.died is None
 
     def _decide(self, facts: ClusterFacts) -> Decision:
-        return decide(facts, self.wish, frozenset(self.accepted))
+        return decide_failover(facts, self.wish, frozenset(self.accepted))
 
     def _steps(self, premise: Premise) -> Iterator[Step]:
         lost, going, through = self.wish.lost, premise.going, premise.through
         risks = [key.partition(":") for key in self.accepted]
-        unreachable = tuple(name for code, _, name in risks if code == MEMBER_UNREAD)
-        handover = Handover(lost, through, premise.pve_names, premise.since, self.begun, unreachable)
+        unreachable = tuple(name for code, _, name in risks if code == MEMBER_UNREACHABLE)
+        handover = Takeover(lost, through, premise.pve_names, premise.since, self.begun, unreachable)
         if premise.stopped:
             # The undo enables the jobs only if their guests are back on the failed node.
-            home = partial(gates.still_on, node=lost, vmids=tuple(guest.vmid for guest in going))
-            back = switch_step("jobs/stop/back", premise.stopped, on=True, through=through, gate=(home,))
-            yield replace(switch_step("jobs/stop", premise.stopped, on=False, through=through), undo=back)
+            home = partial(gates.still_owns, node=lost, vmids=tuple(guest.vmid for guest in going))
+            back = toggle_jobs_step("jobs/stop/back", premise.stopped, on=True, through=through, gate=(home,))
+            yield replace(toggle_jobs_step("jobs/stop", premise.stopped, on=False, through=through), undo=back)
         if premise.held:
-            yield switch_step("jobs/hold", premise.held, on=False, through=through, until="jobs/resume")
+            yield toggle_jobs_step("jobs/hold", premise.held, on=False, through=through, restored_by="jobs/resume")
         if premise.released:
-            yield release_step(premise.released, handover, premise.given_up)
+            yield release_from_ha_step(premise.released, handover, premise.given_up)
         for target in dict.fromkeys(guest.target for guest in going if guest.back):
-            yield back_step(target, [guest for guest in going if guest.back and guest.target == target], handover)
-        yield take_step(going, handover)
+            yield rollback_step(target, [guest for guest in going if guest.back and guest.target == target], handover)
+        yield move_configs_step(going, handover)
         if premise.held:
-            yield switch_step("jobs/resume", premise.held, on=True, through=through)
+            yield toggle_jobs_step("jobs/resume", premise.held, on=True, through=through)
         if locked := [guest for guest in going if guest.unlock]:
             yield unlock_step(locked, handover)
         yield from start_steps(going, handover)

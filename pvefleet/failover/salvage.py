@@ -23,17 +23,17 @@ from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.section import Section
 from pvefleet.facts.zfs import ZFS
 from pvefleet.guests import gates
-from pvefleet.guests.copies import moment_of
-from pvefleet.guests.guest_inventory import guest_inventory
-from pvefleet.guests.guest_list import universe
-from pvefleet.guests.last_copy import lacking_disks
-from pvefleet.guests.replica_tail import Pool, copied_volumes, pool_of, tails_between
-from pvefleet.guests.replication_jobs import copies_to, known_view, view_of_record
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.last_copy import disks_missing_on_owner
+from pvefleet.guests.listing import selector_scope
+from pvefleet.guests.replicas import replication_time_of
+from pvefleet.guests.replication_jobs import effective_target, quorate_view, require_quorate_view
 from pvefleet.guests.selector import parse, select
-from pvefleet.replication.replication_steps import COPY_READS
+from pvefleet.guests.unreplicated_data import Pool, pool_of, replicated_datasets, target_only_data_in_pools
+from pvefleet.replication.steps import REPLICA_READS
 
 _SECONDS = 30.0
-_WITHIN = 20.0
+_TIMEOUT = 20.0
 
 # A guest that is owned by this node, or running on it, is using its disks.
 _RENAME = f"""\
@@ -47,7 +47,7 @@ exit "${{failed:-0}}"
 
 
 @dataclass(frozen=True, slots=True)
-class Leftover:
+class SalvagedVolume:
     """A volume to save: its present name, which the next replica would also use, and its new name *aside*."""
 
     vmid: int
@@ -55,36 +55,36 @@ class Leftover:
     aside: str
 
 
-def leftovers(facts: ClusterFacts, node: str, selector: str) -> tuple[Leftover, ...]:
+def volumes_to_salvage(facts: ClusterFacts, node: str, selector: str) -> tuple[SalvagedVolume, ...]:
     """Return all volumes on *node* of each guest with unreplicated data there. A guest's volumes belong together."""
-    view, pool = view_of_record(facts), pool_of(facts, node)
+    view, pool = quorate_view(facts), pool_of(facts, node)
     if view is None or pool is None or view.storages is None:
         return ()
-    chosen = frozenset(select(parse(selector), universe(facts, guest_inventory(facts))).vmids)
+    chosen = frozenset(select(parse(selector), selector_scope(facts, guest_inventory(facts))).vmids)
     pools = {member.name: pool_of(facts, member.name) for member in facts.responding_nodes}
     # The old disks remain even if their job has been deleted or names no source.
-    leading = {job.guest: job.id for job in view.jobs if copies_to(view, job) == node}
+    leading = {job.guest: job.id for job in view.jobs if effective_target(view, job) == node}
     # HA leaves the job of a recovered guest enabled. The guest did run on the node, so even a small write counts.
     displaced = {guest.job.id for guest in displaced_guests(facts, node)}
     jobs = tuple(replace(job, disabled=True) if job.id in displaced else job for job in view.jobs)
     strict = replace(view, jobs=jobs)
-    found: list[Leftover] = []
+    found: list[SalvagedVolume] = []
     for vmid, (owner, _) in sorted((view.guests or {}).items()):
         owner_pool = pools.get(owner)
         # If the owner lacks the disks, these volumes are the guest's last copy and must keep their names.
-        if vmid not in chosen or owner == node or owner_pool is None or lacking_disks(facts, vmid):
+        if vmid not in chosen or owner == node or owner_pool is None or disks_missing_on_owner(facts, vmid):
             continue
-        if tails_between(strict, leading.get(vmid, f"{vmid}-0"), (owner, owner_pool), (node, pool)):
-            volumes = copied_volumes(vmid, view.configs[vmid], view.storages).values()
-            found += [_leftover(vmid, dataset, pool) for dataset in volumes if dataset in pool.datasets]
+        if target_only_data_in_pools(strict, leading.get(vmid, f"{vmid}-0"), (owner, owner_pool), (node, pool)):
+            volumes = replicated_datasets(vmid, view.configs[vmid], view.storages).values()
+            found += [_salvaged_volume(vmid, dataset, pool) for dataset in volumes if dataset in pool.datasets]
     return tuple(found)
 
 
-def _leftover(vmid: int, dataset: str, pool: Pool) -> Leftover:
+def _salvaged_volume(vmid: int, dataset: str, pool: Pool) -> SalvagedVolume:
     """Return a volume with its new name, which belongs to no guest and differs for each outage of the node."""
     parent, _, name = dataset.rpartition("/")
-    last = max((moment_of(snapshot.name) or 0 for snapshot in pool.snapshots.get(dataset, ())), default=0)
-    return Leftover(vmid, dataset, f"{parent}/salvage-{last}-{name}")
+    last = max((replication_time_of(snapshot.name) or 0 for snapshot in pool.snapshots.get(dataset, ())), default=0)
+    return SalvagedVolume(vmid, dataset, f"{parent}/salvage-{last}-{name}")
 
 
 def _unread(facts: ClusterFacts) -> str:
@@ -98,17 +98,17 @@ def _unread(facts: ClusterFacts) -> str:
 
 def _require_sources(facts: ClusterFacts, node: str, selector: str) -> None:
     """Refuse if a selected guest has volumes on *node* that cannot be compared with those on its owner."""
-    view, pool = known_view(facts), pool_of(facts, node)
+    view, pool = require_quorate_view(facts), pool_of(facts, node)
     if view.storages is None or view.guests is None:
         missing = "storage.cfg" if view.storages is None else "the guest list"
         raise Refused(
             f"cannot check {node} for unreplicated data: {missing} could not be read", hint=f"{PROGRAM} cluster.check"
         )
-    chosen = frozenset(select(parse(selector), universe(facts, guest_inventory(facts))).vmids)
+    chosen = frozenset(select(parse(selector), selector_scope(facts, guest_inventory(facts))).vmids)
     readable = {other.name for other in facts.responding_nodes if pool_of(facts, other.name)}
     for job in view.jobs if pool else ():
         owner = view.node_of(job.guest)
-        if job.guest not in chosen or owner in ("", node) or copies_to(view, job) != node:
+        if job.guest not in chosen or owner in ("", node) or effective_target(view, job) != node:
             continue
         if job.guest not in view.configs or owner not in readable:
             missing = "its configuration" if owner in readable else owner
@@ -120,7 +120,7 @@ def _require_sources(facts: ClusterFacts, node: str, selector: str) -> None:
             )
 
 
-def set_aside(facts: ClusterFacts, *, node: str, volumes: Sequence[Leftover]) -> Verdict:
+def volumes_are_renamed(facts: ClusterFacts, *, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
     """Check that all volumes exist under their new names."""
     pool = pool_of(facts, node)
     if pool is None:
@@ -129,7 +129,7 @@ def set_aside(facts: ClusterFacts, *, node: str, volumes: Sequence[Leftover]) ->
     return unmet(f"ZFS volume {missing[0]} does not exist on {node}") if missing else MET
 
 
-def back_in_place(facts: ClusterFacts, *, node: str, volumes: Sequence[Leftover]) -> Verdict:
+def volumes_are_restored(facts: ClusterFacts, *, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
     """Check that all volumes have their original names again."""
     pool = pool_of(facts, node)
     if pool is None:
@@ -140,7 +140,7 @@ def back_in_place(facts: ClusterFacts, *, node: str, volumes: Sequence[Leftover]
     return unmet(f"ZFS volume {missing[0]} on {node} has not been renamed back") if missing else MET
 
 
-def without(facts: ClusterFacts, *, node: str, datasets: Sequence[str]) -> Verdict:
+def datasets_are_absent(facts: ClusterFacts, *, node: str, datasets: Sequence[str]) -> Verdict:
     """Check that none of these datasets exists on *node*."""
     pool = pool_of(facts, node)
     if pool is None:
@@ -153,7 +153,7 @@ def without(facts: ClusterFacts, *, node: str, datasets: Sequence[str]) -> Verdi
 class Premise:
     """The volumes that the plan renames."""
 
-    volumes: tuple[Leftover, ...]
+    volumes: tuple[SalvagedVolume, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,7 +161,7 @@ class Salvage(Procedure[Premise]):
     """Rename the volumes on a returned node that hold unreplicated data of the selected guests."""
 
     name: ClassVar[str] = "guest.salvage"
-    reads: ClassVar[frozenset[Section]] = frozenset({GUESTS, *COPY_READS})
+    reads: ClassVar[frozenset[Section]] = frozenset({GUESTS, *REPLICA_READS})
     stops_all: ClassVar[bool] = False
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} guest.list"
@@ -191,7 +191,7 @@ class Salvage(Procedure[Premise]):
 
     def premise(self, facts: ClusterFacts) -> Premise:
         _require_sources(facts, self.node, self.guests)
-        volumes = leftovers(facts, self.node, self.guests)
+        volumes = volumes_to_salvage(facts, self.node, self.guests)
         if not volumes:
             if unread := _unread(facts):
                 raise Refused(
@@ -202,30 +202,30 @@ class Salvage(Procedure[Premise]):
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         for vmid in dict.fromkeys(volume.vmid for volume in premise.volumes):
-            yield Lane((self._aside(vmid, tuple(volume for volume in premise.volumes if volume.vmid == vmid)),))
+            yield Lane((self._rename_step(vmid, tuple(volume for volume in premise.volumes if volume.vmid == vmid)),))
 
-    def _aside(self, vmid: int, volumes: tuple[Leftover, ...]) -> Step:
+    def _rename_step(self, vmid: int, volumes: tuple[SalvagedVolume, ...]) -> Step:
         back = Step(
             id=f"back/{vmid}",
             title=f"restore the names of the old disks of guest {vmid} on {self.node}",
             reads=frozenset({ZFS}),
-            gate=(partial(without, node=self.node, datasets=tuple(volume.dataset for volume in volumes)),),
+            gate=(partial(datasets_are_absent, node=self.node, datasets=tuple(volume.dataset for volume in volumes)),),
             act=(self._rename(vmid, [(volume.aside, volume.dataset) for volume in volumes]),),
-            done=(partial(back_in_place, node=self.node, volumes=volumes),),
-            timeout=_WITHIN,
+            done=(partial(volumes_are_restored, node=self.node, volumes=volumes),),
+            timeout=_TIMEOUT,
         )
         return Step(
             id=f"aside/{vmid}",
             title=f"rename the old disks of guest {vmid} on {self.node} to protect them from replication",
             reads=frozenset({ZFS, GUESTS}),
             gate=(
-                partial(gates.speaks, node=self.node),
-                partial(gates.taken, node=self.node, vmids=(vmid,)),
+                partial(gates.is_quorate_and_owners_agree, node=self.node),
+                partial(gates.no_longer_owns, node=self.node, vmids=(vmid,)),
                 partial(gates.does_not_run, node=self.node, vmid=vmid),
             ),
             act=(self._rename(vmid, [(volume.dataset, volume.aside) for volume in volumes]),),
-            done=(partial(set_aside, node=self.node, volumes=volumes),),
-            timeout=_WITHIN,
+            done=(partial(volumes_are_renamed, node=self.node, volumes=volumes),),
+            timeout=_TIMEOUT,
             undo=back,
         )
 

@@ -10,17 +10,17 @@ from pvefleet.engine import detached
 from pvefleet.engine.procedure import Queued, Step
 from pvefleet.facts.detached import FOLDER, TASKS
 from pvefleet.facts.guests import GUESTS, MACHINE_STATES
-from pvefleet.failover import takeover
+from pvefleet.failover import takeover_checks
 from pvefleet.failover.decision import Relocated
-from pvefleet.failover.from_copy import promise_of
-from pvefleet.failover.takeover_steps import PROOF, VIEWS_SECONDS, Handover, numbers
+from pvefleet.failover.from_replica import promise_of
+from pvefleet.failover.takeover_steps import EVIDENCE_READS, PROPAGATION_SECONDS, Takeover, format_guests
 from pvefleet.guests import guest_state, start_stop
 from pvefleet.guests.guest_lanes import PlacedGuest
-from pvefleet.replication.replication_steps import WITHIN
+from pvefleet.replication.steps import STEP_TIMEOUT
 
 _START_SECONDS = 360.0
 """Proxmox VE itself waits 300 s for a missing volume."""
-HOLD = 5.0
+STABLE_SECONDS = 5.0
 """Seconds for which all started guests must keep running."""
 
 # Remove the task records of earlier failovers, and eject missing ISO images, which would prevent the start.
@@ -39,13 +39,13 @@ fi
 
 # A queued start can wait for minutes. It is cancelled if the failed node is a member again by then. If the membership
 # cannot be read, the node is not assumed to be offline.
-_BACK_AGAIN = """\
+_NODE_HAS_REJOINED = """\
 timeout 5 grep -q '"{0}": *{{ *"id": *[0-9]*, *"online": *1' /etc/pve/.members
 case $? in 0) echo "{0} has rejoined the cluster" ;; 1) ;; *) exit 1 ;; esac
 """
 
 
-def start_steps(guests: Sequence[Relocated], handover: Handover) -> tuple[Step, ...]:
+def start_steps(guests: Sequence[Relocated], handover: Takeover) -> tuple[Step, ...]:
     """Return one start step for each startup order. The last step also verifies the result for all guests.
 
     A guest that was not moved or does not start does not block later guests, and is reported only by the last step.
@@ -55,17 +55,17 @@ def start_steps(guests: Sequence[Relocated], handover: Handover) -> tuple[Step, 
     for guest in guests:
         if guest.start:
             groups.setdefault(guest.order, []).append(guest)
-    proof = partial(takeover.all_through, guests=tuple(guests), lost=handover.lost, key=handover.key)
+    proof = partial(takeover_checks.all_failed_over, guests=tuple(guests), lost=handover.lost, key=handover.key)
     steps = [
         _start_step("last" if order is None else str(order), groups[order], handover)
         for order in sorted(groups, key=lambda position: (position is None, position or 0))
     ]
     if not steps:
         reads = frozenset({GUESTS, TASKS})
-        title = f"verify that {numbers(guests)} {'was' if len(guests) == 1 else 'were'} moved"
-        last = Step(id="through", title=title, reads=reads, gate=(), act=(), done=(proof,), timeout=WITHIN)
+        title = f"verify that {format_guests(guests)} {'was' if len(guests) == 1 else 'were'} moved"
+        last = Step(id="through", title=title, reads=reads, gate=(), act=(), done=(proof,), timeout=STEP_TIMEOUT)
         return (last,)
-    steps[-1] = replace(steps[-1], settled=(proof,), stable_for=max(HOLD, steps[-1].stable_for))
+    steps[-1] = replace(steps[-1], settled=(proof,), stable_for=max(STABLE_SECONDS, steps[-1].stable_for))
     return tuple(steps)
 
 
@@ -77,21 +77,21 @@ def health_step(guests: Sequence[Relocated]) -> Step:
         return step
     return replace(
         step,
-        title=f"{step.title}, and that {numbers(vms)} can access {'its' if len(vms) == 1 else 'their'} disks",
+        title=f"{step.title}, and that {format_guests(vms)} can access {'its' if len(vms) == 1 else 'their'} disks",
         reads=step.reads | {MACHINE_STATES},
         allow_cached_facts=True,
-        done=(*step.done, partial(takeover.machines_work, guests=vms)),
-        timeout=VIEWS_SECONDS,
+        done=(*step.done, partial(takeover_checks.vms_running_in_qemu, guests=vms)),
+        timeout=PROPAGATION_SECONDS,
     )
 
 
-def _start(guest: Relocated, handover: Handover, timeout: float) -> start_stop.GuestStart:
+def _start(guest: Relocated, handover: Takeover, timeout: float) -> start_stop.GuestStart:
     """Return the start of one guest. Only its new node can tell which media are missing, so the plan names all."""
     queued = Queued(
-        takeover.task_name("start", guest, handover.key),
+        takeover_checks.task_name("start", guest, handover.key),
         timeout,
         start_stop.MAX_PARALLEL,
-        unless=_BACK_AGAIN.format(handover.pve_names[handover.lost]),
+        unless=_NODE_HAS_REJOINED.format(handover.pve_names[handover.lost]),
         keep_record=True,
     )
     notes = [f"if {medium} is missing: qm set {guest.vmid} --{drive} none,media=cdrom" for drive, medium in guest.media]
@@ -99,24 +99,24 @@ def _start(guest: Relocated, handover: Handover, timeout: float) -> start_stop.G
     return start_stop.start_after_script(place, _PREPARE_START, handover.key, notes=notes, queued=queued)
 
 
-def _start_step(order: str, guests: Sequence[Relocated], handover: Handover) -> Step:
+def _start_step(order: str, guests: Sequence[Relocated], handover: Takeover) -> Step:
     timeout = _START_SECONDS * len(guests)
     step = start_stop.start_step(
         [_start(guest, handover, timeout) for guest in guests],
         id=f"start/{order}",
-        title=f"start {numbers(guests)} on {', '.join(sorted({guest.target for guest in guests}))}",
+        title=f"start {format_guests(guests)} on {', '.join(sorted({guest.target for guest in guests}))}",
         gate=(
-            partial(takeover.down_or_back, node=handover.lost),
-            partial(takeover.gone_or_failed, guests=tuple(guests), lost=handover.lost, key=handover.key),
+            partial(takeover_checks.is_down_or_rejoined, node=handover.lost),
+            partial(takeover_checks.moved_or_failed, guests=tuple(guests), lost=handover.lost, key=handover.key),
         ),
         previous_owner=handover.lost,
-        done=(partial(takeover.tried, guests=tuple(guests), key=handover.key),),
+        done=(partial(takeover_checks.starts_have_ended, guests=tuple(guests), key=handover.key),),
     )
     return replace(
         step,
-        gate_reads=PROOF,
+        gate_reads=EVIDENCE_READS,
         parallel=True,
-        watch=tuple(detached.queue_ended(node) for node in dict.fromkeys(guest.target for guest in guests)),
+        watch=tuple(detached.watch_queue(node) for node in dict.fromkeys(guest.target for guest in guests)),
         timeout=timeout,
         stable_for=float(max(guest.pause for guest in guests)),
     )

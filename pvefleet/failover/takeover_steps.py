@@ -17,34 +17,34 @@ from pvefleet.cluster.verdict import Check
 from pvefleet.core.formatting import listed
 from pvefleet.engine import attempts
 from pvefleet.engine.procedure import REFUSED, Command, Step
-from pvefleet.facts.departure import EVIDENCE
 from pvefleet.facts.detached import FOLDER, TASKS
 from pvefleet.facts.guest_marks import GUEST_MARKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
+from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.facts.zfs import ZFS
-from pvefleet.failover import takeover
+from pvefleet.failover import takeover_checks
 from pvefleet.failover.decision import Relocated
 from pvefleet.guests import gates, replication_jobs
 from pvefleet.guests.guest_lanes import PROGRAMS
-from pvefleet.ha import ha_commands
-from pvefleet.ha.ha_commands import GivenUp
-from pvefleet.replication.replication_steps import COMMAND_SECONDS, WITHIN
+from pvefleet.ha import release_guests
+from pvefleet.ha.release_guests import ResourceInError
+from pvefleet.replication.steps import COMMAND_TIMEOUT, STEP_TIMEOUT
 
-PROOF = frozenset({HA, EVIDENCE})
+EVIDENCE_READS = frozenset({HA, EVIDENCE})
 """The sections needed to confirm that a node is down."""
-FOLDERS = {"qemu": "qemu-server", "lxc": "lxc"}
+CONFIG_DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
 """The directory in which a node keeps the configurations of each guest type."""
 _MOVE_SECONDS = 5.0
 """A rename in /etc/pve takes milliseconds, but it waits for the other nodes if the cluster is under load."""
-VIEWS_SECONDS = 15.0
+PROPAGATION_SECONDS = 15.0
 """Seconds until every node sees a change in /etc/pve."""
 _ROLLBACK_SECONDS = 60.0
 
 # A guest that HA should have released but still manages may be started only by HA. If resources.cfg cannot be read, the
 # guest counts as managed.
-_HELD = """\
+_IS_HELD_BY_HA = """\
 held() {
   [ -n "$1" ] && [ -e /etc/pve/ha/resources.cfg ] || return 1
   timeout 5 awk -v sid="$1" '
@@ -59,7 +59,7 @@ held() {
 # seconds between rejoining and starting its guests, while the move follows the check immediately.
 _MOVE = f"""\
 set -u
-{attempts.NOTE}{_HELD}
+{attempts.RECORD_FUNCTION}{_IS_HELD_BY_HA}
 cd /etc/pve/nodes || exit
 away=$1 moved=
 shift
@@ -97,8 +97,8 @@ done
 exit "${{failed:-0}}"
 """
 
-_BACK = f"""\
-{_HELD}
+_ROLLBACK = f"""\
+{_IS_HELD_BY_HA}
 id=$1 sid=$2
 shift 2
 if held "$sid"; then echo "HA still manages $sid"; exit 1; fi
@@ -107,33 +107,33 @@ for snapshot; do zfs rollback -r "$snapshot" || exit; done
 """
 
 
-def switch_step(
-    name: str, jobs: Sequence[str], *, on: bool, through: str, gate: tuple[Check, ...] = (), until: str = ""
+def toggle_jobs_step(
+    name: str, jobs: Sequence[str], *, on: bool, through: str, gate: tuple[Check, ...] = (), restored_by: str = ""
 ) -> Step:
     """Return the step that enables or disables replication jobs. *through* is a quorate node."""
-    verb, check = ("enable", replication_jobs.enabled) if on else ("disable", replication_jobs.disabled)
+    verb, check = ("enable", replication_jobs.job_is_enabled) if on else ("disable", replication_jobs.job_is_disabled)
     return Step(
         id=name,
         title=f"{verb} {'replication job' if len(jobs) == 1 else 'replication jobs'} {listed(jobs)}",
         reads=frozenset({REPLICATION_CONFIG}),
-        gate=(partial(cluster_health.pmxcfs_writable, node=through), *gate),
+        gate=(partial(cluster_health.is_pmxcfs_writable, node=through), *gate),
         # Disabling is always safe, because a disabled job overwrites nothing.
         allow_cached_facts=not on,
-        act=tuple(Command(through, ("pvesr", verb, job), COMMAND_SECONDS) for job in jobs),
+        act=tuple(Command(through, ("pvesr", verb, job), COMMAND_TIMEOUT) for job in jobs),
         done=tuple(partial(check, job=job) for job in jobs),
-        timeout=WITHIN,
-        restored_by=until,
+        timeout=STEP_TIMEOUT,
+        restored_by=restored_by,
     )
 
 
 @dataclass(frozen=True, slots=True)
-class Handover:
+class Takeover:
     """The failed node whose guests are taken over, and the context that all steps of the failover share.
 
     Attributes:
         since: the Unix time at which the node failed.
         begun: distinguishes this failover from an earlier one of the same node.
-        unheard: the unreachable members that the operator has accepted, so that no gate waits for them.
+        unreachable: the unreachable members that the operator has accepted, so that no gate waits for them.
     """
 
     lost: str
@@ -141,7 +141,7 @@ class Handover:
     pve_names: Mapping[str, str]
     since: int
     begun: str = ""
-    unheard: tuple[str, ...] = ()
+    unreachable: tuple[str, ...] = ()
 
     @property
     def key(self) -> str:
@@ -165,7 +165,7 @@ class Handover:
         """Return the command that moves the guests' configurations to their target nodes, or *back*."""
         arguments, shown = [], []
         for guest in guests:
-            path = f"{FOLDERS[guest.type]}/{guest.vmid}.conf"
+            path = f"{CONFIG_DIRECTORIES[guest.type]}/{guest.vmid}.conf"
             direction = (self.pve_names[self.lost], self.pve_names[guest.target])
             direction = (direction[1], direction[0]) if back else direction
             arguments += [
@@ -184,38 +184,40 @@ class Handover:
         )
 
 
-def release_step(released: Sequence[tuple[str, str]], handover: Handover, given_up: Sequence[GivenUp] = ()) -> Step:
+def release_from_ha_step(
+    released: Sequence[tuple[str, str]], handover: Takeover, given_up: Sequence[ResourceInError] = ()
+) -> Step:
     """Return the step that releases guests from HA, which would not allow them to be moved or started by hand.
 
     A guest that HA does not release stays where it is. *released* holds the service IDs with their requested states,
     which the undo restores. *given_up* are the resources in the HA state ``error``.
     """
     sids = tuple(sid for sid, _ in released)
-    writable = partial(cluster_health.pmxcfs_writable, node=handover.through)
-    home = partial(gates.still_on, node=handover.lost, vmids=tuple(int(sid.partition(":")[2]) for sid in sids))
+    writable = partial(cluster_health.is_pmxcfs_writable, node=handover.through)
+    home = partial(gates.still_owns, node=handover.lost, vmids=tuple(int(sid.partition(":")[2]) for sid in sids))
     back = Step(
         id="ha/back",
         title=f"return {listed(sids)} to HA management",
         reads=frozenset({HA}),
         gate=(writable, home),
-        act=ha_commands.look_after(handover.through, dict(released), given_up),
-        done=tuple(partial(ha_commands.has_state, sid=sid, state=state) for sid, state in released),
-        timeout=WITHIN,
+        act=release_guests.restore_commands(handover.through, dict(released), given_up),
+        done=tuple(partial(release_guests.has_requested_state, sid=sid, state=state) for sid, state in released),
+        timeout=STEP_TIMEOUT,
     )
     return Step(
         id="ha/ignore",
-        title=f"set the HA state of {listed(sids)} to ignored{ha_commands.told(given_up)}",
+        title=f"set the HA state of {listed(sids)} to ignored{release_guests.error_state_note(given_up)}",
         reads=frozenset({HA, TASKS}),
-        gate_reads=PROOF,
-        gate=(writable, partial(expected.absent_proven, names=(handover.lost,))),
-        act=(ha_commands.ignore(handover.through, sids, given_up, key=handover.key),),
-        done=(partial(takeover.left_by_ha, sids=sids, key=handover.key),),
-        timeout=WITHIN,
+        gate_reads=EVIDENCE_READS,
+        gate=(writable, partial(expected.are_confirmed_down, names=(handover.lost,))),
+        act=(release_guests.ignore_command(handover.through, sids, given_up, key=handover.key),),
+        done=(partial(takeover_checks.ignored_by_ha_or_failed, sids=sids, key=handover.key),),
+        timeout=STEP_TIMEOUT,
         undo=back,
     )
 
 
-def back_step(node: str, guests: Sequence[Relocated], handover: Handover) -> Step:
+def rollback_step(node: str, guests: Sequence[Relocated], handover: Takeover) -> Step:
     """Return the step that rolls each guest's disks back to the latest snapshot that all of them share.
 
     A guest whose rollback fails stays where it is and does not block the others.
@@ -223,99 +225,106 @@ def back_step(node: str, guests: Sequence[Relocated], handover: Handover) -> Ste
     vmids = tuple(guest.vmid for guest in guests)
     return Step(
         id=f"back/{node}",
-        title=f"roll back the disks of {numbers(guests)} on {node} to their last common snapshot",
+        title=f"roll back the disks of {format_guests(guests)} on {node} to their last common snapshot",
         reads=frozenset({ZFS, TASKS}),
-        gate_reads=PROOF,
+        gate_reads=EVIDENCE_READS,
         gate=(
-            partial(expected.absent_proven, names=(handover.lost,)),
-            partial(departure.still_away, lost=handover.lost, since=handover.since),
-            partial(gates.still_on, node=handover.lost, vmids=vmids),
+            partial(expected.are_confirmed_down, names=(handover.lost,)),
+            partial(departure.is_still_offline, lost=handover.lost, since=handover.since),
+            partial(gates.still_owns, node=handover.lost, vmids=vmids),
         ),
         act=tuple(_roll_back(guest, handover) for guest in guests),
-        done=(partial(takeover.taken_back, node=node, guests=tuple(guests), lost=handover.lost, key=handover.key),),
-        timeout=VIEWS_SECONDS,
+        done=(
+            partial(
+                takeover_checks.disks_rolled_back, node=node, guests=tuple(guests), lost=handover.lost, key=handover.key
+            ),
+        ),
+        timeout=PROPAGATION_SECONDS,
     )
 
 
-def _roll_back(guest: Relocated, handover: Handover) -> Command:
+def _roll_back(guest: Relocated, handover: Takeover) -> Command:
     snapshots = [f"{dataset}@{guest.snapshot}" for dataset in guest.back]
-    return attempts.attempt(
+    return attempts.recorded_command(
         guest.target,
-        takeover.task_name("back", guest, handover.key),
-        ("/bin/sh", "-c", _BACK, "pvefleet-back", str(guest.vmid), guest.ha, *snapshots),
+        takeover_checks.task_name("back", guest, handover.key),
+        ("/bin/sh", "-c", _ROLLBACK, "pvefleet-back", str(guest.vmid), guest.ha, *snapshots),
         seconds=_ROLLBACK_SECONDS * len(snapshots),
         note="; ".join(f"zfs rollback -r {full}" for full in snapshots),
     )
 
 
-def take_step(guests: Sequence[Relocated], handover: Handover) -> Step:
+def move_configs_step(guests: Sequence[Relocated], handover: Takeover) -> Step:
     """Return the step that moves the guests' configurations, which makes the target nodes their owners."""
     targets = sorted({guest.target for guest in guests})
     return Step(
         id="take",
-        title=f"move the configuration of {numbers(guests)} from {handover.lost} to {', '.join(targets)}",
+        title=f"move the configuration of {format_guests(guests)} from {handover.lost} to {', '.join(targets)}",
         reads=frozenset({GUESTS, TASKS}),
-        gate_reads=PROOF,
+        gate_reads=EVIDENCE_READS,
         gate=(
-            partial(expected.absent_proven, names=(handover.lost,)),
-            partial(departure.still_away, lost=handover.lost, since=handover.since),
-            partial(cluster_health.pmxcfs_writable, node=handover.through),
-            partial(gates.all_heard, but=handover.unheard),
-            partial(takeover.not_elsewhere, lost=handover.lost, guests=tuple(guests)),
+            partial(expected.are_confirmed_down, names=(handover.lost,)),
+            partial(departure.is_still_offline, lost=handover.lost, since=handover.since),
+            partial(cluster_health.is_pmxcfs_writable, node=handover.through),
+            partial(gates.all_members_responded, except_nodes=handover.unreachable),
+            partial(takeover_checks.owned_by_source_or_target, lost=handover.lost, guests=tuple(guests)),
             partial(gates.runs_nowhere_else, guests=tuple(guests)),
         ),
         act=tuple(handover.take(guests)),
-        done=(partial(takeover.gone_or_failed, guests=tuple(guests), lost=handover.lost, key=handover.key),),
-        timeout=VIEWS_SECONDS,
+        done=(partial(takeover_checks.moved_or_failed, guests=tuple(guests), lost=handover.lost, key=handover.key),),
+        timeout=PROPAGATION_SECONDS,
         undo=_give_back_step(guests, handover),
     )
 
 
-def _give_back_step(guests: Sequence[Relocated], handover: Handover) -> Step:
+def _give_back_step(guests: Sequence[Relocated], handover: Takeover) -> Step:
     """Return the step that moves the configurations back, provided that no guest has written on its new node.
 
     No start may be pending either: a start task continues even if the process that began it has ended.
     """
-    starts = [(guest.target, takeover.task_name("start", guest, handover.key)) for guest in guests if guest.start]
+    starts = [
+        (guest.target, takeover_checks.task_name("start", guest, handover.key)) for guest in guests if guest.start
+    ]
     return Step(
         id="take/back",
-        title=f"move the configuration of {numbers(guests)} back to {handover.lost}",
+        title=f"move the configuration of {format_guests(guests)} back to {handover.lost}",
         reads=frozenset({GUESTS}),
         gate_reads=frozenset({ZFS, TASKS}),
         gate=(
-            partial(cluster_health.pmxcfs_writable, node=handover.through),
-            *(partial(detached_rules.idle, node=node, task=name) for node, name in starts),
-            partial(takeover.untouched, guests=tuple(guests), lost=handover.lost),
+            partial(cluster_health.is_pmxcfs_writable, node=handover.through),
+            *(partial(detached_rules.is_not_running, node=node, task=name) for node, name in starts),
+            partial(takeover_checks.never_ran_on_target, guests=tuple(guests), lost=handover.lost),
         ),
         act=(handover.move(guests, back=True),),
-        done=(partial(gates.still_on, node=handover.lost, vmids=tuple(guest.vmid for guest in guests)),),
-        timeout=VIEWS_SECONDS,
+        done=(partial(gates.still_owns, node=handover.lost, vmids=tuple(guest.vmid for guest in guests)),),
+        timeout=PROPAGATION_SECONDS,
     )
 
 
-def unlock_step(guests: Sequence[Relocated], handover: Handover) -> Step:
+def unlock_step(guests: Sequence[Relocated], handover: Takeover) -> Step:
     """Return the step that removes the locks of tasks that died with the node."""
     return Step(
         id="unlock",
-        title=f"remove the stale lock from {numbers(guests)}",
+        title=f"remove the stale lock from {format_guests(guests)}",
         reads=frozenset({GUEST_MARKS, TASKS}),
         gate=(),
         act=tuple(
-            attempts.attempt(
+            attempts.recorded_command(
                 guest.target,
-                takeover.task_name("unlock", guest, handover.key),
+                takeover_checks.task_name("unlock", guest, handover.key),
                 (PROGRAMS[guest.type], "unlock", str(guest.vmid)),
-                seconds=COMMAND_SECONDS,
+                seconds=COMMAND_TIMEOUT,
             )
             for guest in guests
         ),
         done=tuple(
-            partial(takeover.unlocked_or_failed, guest=guest, lost=handover.lost, key=handover.key) for guest in guests
+            partial(takeover_checks.unlocked_or_failed, guest=guest, lost=handover.lost, key=handover.key)
+            for guest in guests
         ),
-        timeout=VIEWS_SECONDS,
+        timeout=PROPAGATION_SECONDS,
     )
 
 
-def numbers(guests: Sequence[Relocated]) -> str:
+def format_guests(guests: Sequence[Relocated]) -> str:
     """Format the guests' VMIDs for a message: ``guest 101`` or ``guests 101, 100``."""
-    return gates.numbers([guest.vmid for guest in guests])
+    return gates.format_vmids([guest.vmid for guest in guests])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pvefleet.findings.kind import Kind
 
-ORDER_UNTRIED = Kind(
+ACME_ORDER_UNTESTED = Kind(
     "ACM-W-0001",
     "ACME order has not been tested against the staging directory",
     "Let's Encrypt rate-limits failed validations: after five within an hour, it rejects the account's orders for "
@@ -15,7 +15,7 @@ ORDER_UNTRIED = Kind(
     acceptable=True,
 )
 
-ORDER_LACKS_PARTS = Kind(
+ACME_ACCOUNT_OR_PLUGIN_MISSING = Kind(
     "ACM-W-0002",
     "ACME account or plugin does not exist",
     "The node's ACME settings refer to an account or plugin that the cluster does not have, so all certificate orders "
@@ -24,7 +24,7 @@ ORDER_LACKS_PARTS = Kind(
     acceptable=True,
 )
 
-ORDER_FAILED = Kind(
+ACME_ORDER_FAILED = Kind(
     "ACM-W-0003",
     "last ACME order failed",
     "The node's most recent ACME certificate order or renewal failed. Proxmox VE attempts a renewal once a day, "

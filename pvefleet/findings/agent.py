@@ -2,7 +2,7 @@
 
 from pvefleet.findings.kind import Kind
 
-BLACK_BOX_KNEW = Kind(
+BLACK_BOX_GUEST_STATES = Kind(
     "AGT-I-0001",
     "last known guest states from the black box",
     "The node cannot report its guests now, so their states are taken from the black box, the agent's periodic "
@@ -11,7 +11,7 @@ BLACK_BOX_KNEW = Kind(
     "`pvefleet node.ssh {node} -- /usr/local/sbin/pvefleet guest.list --offline {file}`",
 )
 
-AGENT_OF_ANOTHER_VERSION = Kind(
+AGENT_VERSION_DIFFERS = Kind(
     "AGT-I-0002",
     "agent has a different pvefleet version",
     "Commands typed on the node's console use the pvefleet version that is installed on the node. An older version "
@@ -19,7 +19,7 @@ AGENT_OF_ANOTHER_VERSION = Kind(
     "Install this version on {subject}: `pvefleet node.install {subject}`",
 )
 
-BLACK_BOX_UNUSABLE = Kind(
+BLACK_BOX_STALE = Kind(
     "AGT-W-0003",
     "black box is not being updated",
     "The agent should record the cluster's state in the node's black box every five minutes. The timer may be "

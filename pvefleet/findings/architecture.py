@@ -33,7 +33,7 @@ SINGLE_LINK = Kind(
     acceptable=True,
 )
 
-QDEVICE_VOTES_DO_NOT_FIT = Kind(
+QDEVICE_VOTES_MISMATCH = Kind(
     "ARC-W-0004",
     "QDevice votes do not match the number of nodes",
     "The ffsplit algorithm needs one QDevice vote and an even number of nodes; lms needs one vote fewer than there "
@@ -52,7 +52,7 @@ UNUSUALLY_MANY_NODES = Kind(
     acceptable=True,
 )
 
-RECOVERY_TOO_SLOW_FOR_HA = Kind(
+TIMEOUTS_NEAR_HA_LIMIT = Kind(
     "ARC-W-0006",
     "corosync timeouts may be too long for HA",
     "After a node failure, corosync needs the token timeout plus the consensus timeout to form a new membership. That "
@@ -62,7 +62,7 @@ RECOVERY_TOO_SLOW_FOR_HA = Kind(
     acceptable=True,
 )
 
-COROSYNC_AMONG_GUESTS = Kind(
+NO_DEDICATED_COROSYNC_NETWORK = Kind(
     "ARC-I-0007",
     "corosync has no dedicated network",
     "All corosync links use bridges that also carry guest traffic. If guests saturate them, corosync loses packets, "

@@ -96,7 +96,7 @@ CATALOGUE: tuple[Kind, ...] = tuple(kind for area in _AREAS for kind in kinds_in
 _BY_CODE = {kind.code: kind for kind in CATALOGUE}
 
 
-def kind_of(code: str) -> Kind:
+def kind_by_code(code: str) -> Kind:
     """Return the kind of finding with this code.
 
     Raises:
@@ -105,6 +105,6 @@ def kind_of(code: str) -> Kind:
     return _BY_CODE[code]
 
 
-def singly(code: str) -> bool:
+def requires_subject_to_accept(code: str) -> bool:
     """Check that a risk with this code must be accepted for each subject separately."""
-    return code in _BY_CODE and _BY_CODE[code].singly
+    return code in _BY_CODE and _BY_CODE[code].per_subject

@@ -11,7 +11,7 @@ CEPH_NEEDS_NODE = Kind(
     "detail`",
 )
 
-NOOUT_STANDS = Kind(
+NOOUT_STILL_SET = Kind(
     "CEP-W-0002",
     "Ceph noout flag is still set",
     "A pvefleet run set the noout flag and ended without clearing it. If an OSD fails now, Ceph does not mark it out "
@@ -28,7 +28,7 @@ OSD_DOWN = Kind(
     "Follow the runbook for a failed Ceph disk: `pvefleet runbook.show ceph-dead-disk --set osd={subject}`",
 )
 
-OSDS_AWAY = Kind(
+OSDS_DOWN_WITH_NODE = Kind(
     "CEP-W-0004",
     "Ceph OSDs are down together with their node",
     "The data on these OSDs has one replica fewer. After ten minutes Ceph rebuilds the missing replicas, provided "

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pvefleet.findings.kind import Kind
 
-CERTIFICATE_ENDS_SOON = Kind(
+CERTIFICATE_EXPIRES_SOON = Kind(
     "CRT-W-0001",
     "certificate expires soon",
     "The certificate expires within 30 days. For a node certificate (pve-ssl.pem), the threshold is 13 days, because "
@@ -13,7 +13,7 @@ CERTIFICATE_ENDS_SOON = Kind(
     acceptable=True,
 )
 
-CERTIFICATE_ENDED = Kind(
+CERTIFICATE_EXPIRED = Kind(
     "CRT-E-0002",
     "certificate has expired or is about to expire",
     "The certificate has expired or expires within 7 days. An expired certificate breaks joins, API access and "
@@ -31,7 +31,7 @@ CERTIFICATE_MISSING = Kind(
     acceptable=True,
 )
 
-AUTHORITY_ENDS_SOON = Kind(
+CA_EXPIRES_SOON = Kind(
     "CRT-W-0004",
     "cluster CA certificate expires soon",
     "The cluster CA expires within 60 days. Proxmox VE never renews the CA, and stops signing certificates when less "
@@ -41,7 +41,7 @@ AUTHORITY_ENDS_SOON = Kind(
     acceptable=True,
 )
 
-OTHER_CERTIFICATE_SERVED = Kind(
+SERVED_CERTIFICATE_DIFFERS = Kind(
     "CRT-W-0005",
     "pveproxy serves a certificate that differs from its certificate file",
     "pveproxy reads its certificate only when it starts or reloads. Until then, joins and API clients that expect the "
@@ -50,7 +50,7 @@ OTHER_CERTIFICATE_SERVED = Kind(
     acceptable=True,
 )
 
-CERTIFICATE_OF_OTHER_AUTHORITY = Kind(
+CERTIFICATE_NOT_SIGNED_BY_CA = Kind(
     "CRT-W-0006",
     "node certificate is not signed by the cluster CA",
     "The certificate was issued by a previous CA or by another cluster. Other nodes do not trust it, and Proxmox VE "

@@ -2,7 +2,7 @@
 
 from pvefleet.findings.kind import Kind
 
-LINK_CHANGE_UNDER_WATCHDOG = Kind(
+LINK_CHANGE_WATCHDOG_ARMED = Kind(
     "CHG-W-0001",
     "corosync link change while the HA watchdog is armed",
     "If the new links do not work, the cluster loses quorum until the automatic rollback on each node restores the "
@@ -12,7 +12,7 @@ LINK_CHANGE_UNDER_WATCHDOG = Kind(
     acceptable=True,
 )
 
-OTHER_FALLBACK_SET = Kind(
+OTHER_ROLLBACK_PENDING = Kind(
     "CHG-E-0002",
     "automatic rollback of another change is pending",
     "Another change has scheduled an automatic rollback on a node, which may restore an old corosync.conf when its "
@@ -21,7 +21,7 @@ OTHER_FALLBACK_SET = Kind(
     "`pvefleet run.list`",
 )
 
-NODE_NOT_IN_CLUSTER_ANY_MORE = Kind(
+NODE_WAS_REMOVED = Kind(
     "CHG-E-0003",
     "node was removed from the cluster",
     "The corosync.conf of the other nodes does not list this node. A newer corosync.conf would not make the node a "
@@ -61,7 +61,7 @@ NO_OTHER_LINK = Kind(
     "Repair the other links first, or add a link. Show the links: `pvefleet cluster.links`",
 )
 
-LINK_CUT_UNDER_WATCHDOG = Kind(
+LINK_TEST_WATCHDOG_ARMED = Kind(
     "CHG-W-0008",
     "corosync link test while the HA watchdog is armed",
     "If no other link takes over, the node loses quorum until the tested link is unblocked. A node with an armed HA "

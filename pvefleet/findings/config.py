@@ -79,7 +79,7 @@ AUTHKEYS_DIFFER = Kind(
     "/etc/corosync/authkey`. Then restart corosync: `pvefleet -H {node} cluster.restart-corosync`",
 )
 
-REMOVED_NODE_UP = Kind(
+REMOVED_NODE_RUNNING = Kind(
     "CFG-E-0009",
     "removed node is still running",
     "The node still has the cluster's authkey, corosync.conf and a copy of /etc/pve. The cluster ignores the node, "
@@ -87,7 +87,7 @@ REMOVED_NODE_UP = Kind(
     "Shut down {subject}, or reset it to a standalone node: `pvefleet -H {subject} cluster.reset`",
 )
 
-LEFT_NODE_IN_ETC_PVE = Kind(
+REMOVED_NODE_DIRECTORY = Kind(
     "CFG-W-0010",
     "removed node still has a directory in /etc/pve",
     "The node is no longer in the corosync nodelist. pvecm delnode leaves its directory in /etc/pve/nodes, so the web "

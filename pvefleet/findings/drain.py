@@ -2,7 +2,7 @@
 
 from pvefleet.findings.kind import Kind
 
-GUESTS_CANNOT_LEAVE = Kind(
+GUESTS_CANNOT_MIGRATE = Kind(
     "DRN-E-0001",
     "running guests cannot be migrated off the node",
     "The plan shows the blocker for each guest, such as a local device or ISO image, snapshots on a local disk, a "
@@ -11,7 +11,7 @@ GUESTS_CANNOT_LEAVE = Kind(
     "Resolve the blocker that the plan shows for each guest. Then check again: `pvefleet node.drain {subject} --plan`",
 )
 
-HA_TAKES_NO_ORDERS = Kind(
+HA_NOT_PROCESSING_COMMANDS = Kind(
     "DRN-E-0002",
     "HA is not processing commands",
     "HA is disarmed, or no CRM is active. ha-manager still exits with 0, but the command is lost or stays queued "
@@ -19,7 +19,7 @@ HA_TAKES_NO_ORDERS = Kind(
     "Check the HA status: `pvefleet ha.status`",
 )
 
-REBOOT_COSTS_QUORUM = Kind(
+REBOOT_LOSES_QUORUM = Kind(
     "DRN-W-0003",
     "the cluster loses quorum while the node is down",
     "The cluster has two nodes and no voting QDevice. While one node is down, /etc/pve is read-only on the other. "
@@ -28,7 +28,7 @@ REBOOT_COSTS_QUORUM = Kind(
     acceptable=True,
 )
 
-NODE_HAS_CEPH = Kind(
+CEPH_STATUS_UNKNOWN = Kind(
     "DRN-W-0004",
     "the node runs Ceph services, and the Ceph status is unknown",
     "The node's monitors and OSDs go down with the node. Ceph does not respond, so it is unknown whether they can be "
@@ -37,14 +37,14 @@ NODE_HAS_CEPH = Kind(
     acceptable=True,
 )
 
-STANDS_ON_NODE = Kind(
+RUNNING_ON_TARGET_NODE = Kind(
     "DRN-E-0005",
     "the command is running on the node that it would shut down",
     "The command would stop with the node and could not verify the result.",
     "Run the command on another node or on a workstation: `pvefleet node.shutdown {subject}`",
 )
 
-GUESTS_GO_ALONG = Kind(
+OTHER_RESOURCES_MIGRATE_TOO = Kind(
     "DRN-I-0006",
     "other HA resources are migrated as well",
     "A positive resource affinity rule keeps these HA resources on the same node, so HA migrates all of them, one at "
@@ -52,7 +52,7 @@ GUESTS_GO_ALONG = Kind(
     "Show the HA rules: `pvefleet ha.rules`",
 )
 
-GUEST_IN_THE_WAY = Kind(
+AFFINITY_BLOCKS_MIGRATION = Kind(
     "DRN-E-0007",
     "a resource affinity rule blocks the migration",
     "A negative resource affinity rule keeps two HA resources apart, and the other resource is on the target node. "
@@ -61,7 +61,7 @@ GUEST_IN_THE_WAY = Kind(
     "`pvefleet ha.rules`",
 )
 
-HA_WOULD_MOVE_IT_BACK = Kind(
+HA_WOULD_MIGRATE_BACK = Kind(
     "DRN-W-0008",
     "HA would migrate the guest back",
     "An HA rule or group prefers another node. HA performs the migration, then moves the guest away again in its next "

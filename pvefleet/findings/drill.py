@@ -2,7 +2,7 @@
 
 from pvefleet.findings.kind import Kind
 
-NO_WAY_BACK = Kind(
+GUEST_WOULD_BE_LOST = Kind(
     "DRL-E-0001",
     "guest would be lost if its node failed",
     "No other node has access to the guest's disks, a replica of the disks, or a backup.",
@@ -10,14 +10,14 @@ NO_WAY_BACK = Kind(
     "`pvefleet replication.create {subject} {node}`",
 )
 
-TOO_OLD = Kind(
+RPO_EXCEEDED = Kind(
     "DRL-W-0002",
     "data loss would exceed the RPO",
     "The replica or backup from which the guest would be recovered is older than rpo_seconds in hosts.toml.",
     "Replicate or back up the guest more often. Check its replication jobs: `pvefleet replication.status {subject}`",
 )
 
-FAR_TOO_OLD = Kind(
+RPO_EXCEEDED_TWICE = Kind(
     "DRL-E-0003",
     "data loss would exceed twice the RPO",
     "The replica or backup from which the guest would be recovered is more than twice as old as rpo_seconds in "
@@ -25,7 +25,7 @@ FAR_TOO_OLD = Kind(
     "Replicate or back up the guest more often. Check its replication jobs: `pvefleet replication.status {subject}`",
 )
 
-HINDERED = Kind(
+RECOVERY_BLOCKED = Kind(
     "DRL-W-0004",
     "recovery of the guest is blocked or uncertain",
     "If the guest's node failed, an operator would have to remove a blocker or accept a risk before the guest could "
@@ -33,7 +33,7 @@ HINDERED = Kind(
     "Resolve the cause before a node fails, then repeat the drill: `pvefleet runbook.drill --lost {node}`",
 )
 
-TOO_SLOW = Kind(
+RTO_EXCEEDED = Kind(
     "DRL-W-0005",
     "recovery time would exceed the RTO",
     "Recovering the guest would take longer than rto_seconds in hosts.toml.",

@@ -16,7 +16,7 @@ SIGN_OF_LIFE = Kind(
     "`pvefleet node.power {subject} off`",
 )
 
-SILENCE_UNPROVEN = Kind(
+NOT_CONFIRMED_UNRESPONSIVE = Kind(
     "EVD-E-0002",
     "node is not confirmed unresponsive",
     "A node counts as unresponsive only if all probes fail from two hosts with a working network: this workstation "
@@ -40,7 +40,7 @@ OFF_BUT_ALIVE = Kind(
     "Compare the serial number and UUID that the BMC reports with those on {subject}: `dmidecode -t system`",
 )
 
-OTHER_MACHINES_BMC = Kind(
+BMC_OF_ANOTHER_SERVER = Kind(
     "EVD-E-0005",
     "BMC belongs to another server",
     "The BMC that hosts.toml configures for this node reports a different host name. A power-off through this BMC "
@@ -49,7 +49,7 @@ OTHER_MACHINES_BMC = Kind(
     "again: `pvefleet node.power {subject} status`",
 )
 
-MEMBER_WITH_QUORUM = Kind(
+POWER_OFF_OF_QUORATE_MEMBER = Kind(
     "EVD-E-0006",
     "node to be powered off is a quorate member",
     "The node is running and is a member of the quorate partition. A power-off stops its guests without a shutdown.",
@@ -58,7 +58,7 @@ MEMBER_WITH_QUORUM = Kind(
     acceptable=True,
 )
 
-OTHERS_WOULD_LOSE_QUORUM = Kind(
+POWER_OFF_LOSES_QUORUM = Kind(
     "EVD-E-0007",
     "remaining nodes would lose quorum",
     "Without this node's vote, the rest of the cluster is not quorate: /etc/pve becomes read-only, guests cannot be "
@@ -68,7 +68,7 @@ OTHERS_WOULD_LOSE_QUORUM = Kind(
     acceptable=True,
 )
 
-CHANGE_UNDER_WAY = Kind(
+RUN_IN_PROGRESS_ON_NODE = Kind(
     "EVD-W-0008",
     "a run is in progress on the node",
     "A pvefleet run holds the node's lease and may be in the middle of a step. A power-off does not wait for the "

@@ -2,7 +2,7 @@
 
 from pvefleet.findings.kind import Kind
 
-MEMBERS_UNKNOWN = Kind(
+MEMBERSHIP_UNKNOWN = Kind(
     "EXP-E-0001",
     "cluster membership is unknown",
     "No node reported the corosync membership, so it is unknown which nodes are offline and how many votes are "
@@ -11,7 +11,7 @@ MEMBERS_UNKNOWN = Kind(
     "cluster.nodes`",
 )
 
-MEMBERS_SEEN_DIFFERENTLY = Kind(
+MEMBERSHIPS_DIFFER = Kind(
     "EXP-E-0002",
     "nodes report different memberships",
     "The cluster is partitioned and nodes are running on both sides. Lowering expected votes on one side would cause "
@@ -20,14 +20,14 @@ MEMBERS_SEEN_DIFFERENTLY = Kind(
     "links: `pvefleet cluster.links`",
 )
 
-AWAY_NODE_NOT_LOOKED_FOR = Kind(
+OFFLINE_NODE_NOT_CHECKED = Kind(
     "EXP-E-0003",
     "offline node was not checked",
     "The node is not listed in hosts.toml, so it cannot be confirmed down.",
     "Add {subject} to hosts.toml. Then confirm that it is down: `pvefleet node.evidence {subject}`",
 )
 
-NO_NODE_AWAY = Kind(
+NO_NODE_OFFLINE = Kind(
     "EXP-E-0004",
     "no node is offline",
     "Expected votes are lowered to compensate for nodes that are down. All nodes are online, so there is no reason to "
@@ -35,7 +35,7 @@ NO_NODE_AWAY = Kind(
     "Check the cluster status: `pvefleet cluster.status`",
 )
 
-POSSIBLE_VOTES = Kind(
+EXPECTED_VOTES_RANGE = Kind(
     "EXP-I-0005",
     "valid range of expected votes",
     "Corosync rejects a value below the number of votes present. A value so high that the votes present are not a "

@@ -2,7 +2,7 @@
 
 from pvefleet.findings.kind import Kind
 
-LOST_NODE_LIVES = Kind(
+FAILED_NODE_STILL_RUNNING = Kind(
     "FOV-E-0001",
     "the node to fail over is still running",
     "If a guest is started on another node while its own node still runs it, two instances use the same addresses and "
@@ -12,7 +12,7 @@ LOST_NODE_LIVES = Kind(
     "`pvefleet node.power {subject} off`",
 )
 
-LOST_NODE_NOT_LOOKED_FOR = Kind(
+FAILED_NODE_NOT_CHECKED = Kind(
     "FOV-E-0002",
     "the node could not be checked for signs of life",
     "The node is missing from the corosync nodelist or from hosts.toml, so it cannot be confirmed down.",
@@ -36,7 +36,7 @@ NODES_DISAGREE = Kind(
     "`pvefleet cluster.status`",
 )
 
-LOSS_TOO_GREAT = Kind(
+DATA_LOSS_EXCEEDS_RPO = Kind(
     "FOV-W-0010",
     "a guest's data loss would exceed the RPO",
     "The newest usable replica is, or may be, older than rpo_seconds in hosts.toml. If the node was only isolated at "
@@ -47,7 +47,7 @@ LOSS_TOO_GREAT = Kind(
     acceptable=True,
 )
 
-COPY_WRITTEN_TO = Kind(
+REPLICA_MODIFIED = Kind(
     "FOV-W-0011",
     "a guest's replica was modified",
     "The guest was started from this replica, or the replica was mounted. The failover rolls the disks back to the "
@@ -57,7 +57,7 @@ COPY_WRITTEN_TO = Kind(
     acceptable=True,
 )
 
-NO_ROOM_FOR_GUEST = Kind(
+NO_CAPACITY_FOR_GUEST = Kind(
     "FOV-W-0012",
     "not enough capacity for a guest",
     "The nodes that have a replica do not have enough free memory for all the guests that would move to them, or "
@@ -67,7 +67,7 @@ NO_ROOM_FOR_GUEST = Kind(
     acceptable=True,
 )
 
-DEVICE_OF_LOST_NODE = Kind(
+DEVICE_OF_FAILED_NODE = Kind(
     "FOV-W-0013",
     "a guest uses a device of the failed node",
     "The guest cannot start on another node with its current configuration.",
@@ -76,7 +76,7 @@ DEVICE_OF_LOST_NODE = Kind(
     acceptable=True,
 )
 
-HA_DOES_NOTHING = Kind(
+HA_NOT_RECOVERING = Kind(
     "FOV-W-0014",
     "HA is not recovering an HA resource",
     "HA normally recovers this guest. However, HA is disarmed, no CRM is active, or the HA resource is disabled, in "
@@ -86,7 +86,7 @@ HA_DOES_NOTHING = Kind(
     acceptable=True,
 )
 
-COPIES_OF_DIFFERENT_MOMENTS = Kind(
+REPLICA_TIMES_DIFFER = Kind(
     "FOV-I-0015",
     "the guests' replicas are from different points in time",
     "Each guest loses the data written after its own last replication. An application that spans several guests may "
@@ -95,7 +95,7 @@ COPIES_OF_DIFFERENT_MOMENTS = Kind(
     "`pvefleet replication.status`",
 )
 
-CONFIGURATION_NAMES_LOST_NODE = Kind(
+CONFIG_REFERS_TO_FAILED_NODE = Kind(
     "FOV-I-0016",
     "the cluster configuration still refers to the failed node",
     "A failover does not change backup jobs, storages or HA rules that refer to the failed node.",
@@ -103,7 +103,7 @@ CONFIGURATION_NAMES_LOST_NODE = Kind(
     "`pvefleet cluster.remove {subject} --dead --plan`",
 )
 
-WRITES_NOBODY_ELSE_HAS = Kind(
+UNREPLICATED_DATA = Kind(
     "FOV-W-0020",
     "a node has unreplicated data of a guest",
     "The guest ran on this node until the node failed. The next replication to the node, including the one that "
@@ -114,7 +114,7 @@ WRITES_NOBODY_ELSE_HAS = Kind(
     per_subject=True,
 )
 
-COPY_AFTER_LOSS = Kind(
+REPLICA_DATED_AFTER_FAILURE = Kind(
     "FOV-W-0021",
     "a replica's timestamp is later than the node's failure",
     "The failed node's clock was ahead, and replication snapshots are named by that clock. The replicas are older "
@@ -125,7 +125,7 @@ COPY_AFTER_LOSS = Kind(
     acceptable=True,
 )
 
-NO_ROOM_FOR_NEWEST_COPY = Kind(
+NO_CAPACITY_AT_NEWEST_REPLICA = Kind(
     "FOV-W-0022",
     "the node with a guest's newest replica has no capacity",
     "Another node has capacity, but its replica is much older. All data written between the two replicas would be "
@@ -136,7 +136,7 @@ NO_ROOM_FOR_NEWEST_COPY = Kind(
     acceptable=True,
 )
 
-NODE_MAY_HAVE_RUN_ON = Kind(
+NODE_MAY_HAVE_KEPT_RUNNING = Kind(
     "FOV-I-0023",
     "the node may have kept running after it left the cluster",
     "The other nodes only know when the node left the corosync membership. If it was isolated rather than down, its "
@@ -145,7 +145,7 @@ NODE_MAY_HAVE_RUN_ON = Kind(
     "that minute: `pvefleet guest.failover {subject} --plan`",
 )
 
-MEMBER_UNREAD = Kind(
+MEMBER_UNREACHABLE = Kind(
     "FOV-W-0024",
     "a cluster member is unreachable",
     "The node is a corosync member but does not respond over SSH. It may already be running one of the guests, or "
@@ -155,7 +155,7 @@ MEMBER_UNREAD = Kind(
     acceptable=True,
 )
 
-DISKS_OF_DIFFERENT_MOMENTS = Kind(
+DISK_TIMES_DIFFER = Kind(
     "FOV-W-0025",
     "a guest's disks are from different points in time",
     "The guest's disks on shared storage are current, but its replicated disks lack the latest writes. A database or "
@@ -176,7 +176,7 @@ TARGET_NOT_VERIFIED = Kind(
     acceptable=True,
 )
 
-MIGRATION_NOT_PLANNED = Kind(
+MIGRATION_FACTS_UNREAD = Kind(
     "FOV-E-0027",
     "information required for a migration could not be read",
     "Without this information it is unknown whether the guest can leave its node safely. The guest is neither "

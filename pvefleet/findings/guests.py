@@ -20,7 +20,7 @@ RUNS_ON_SEVERAL_NODES = Kind(
     "Stop one instance now, and keep the disks of both. To keep the instance on {owner}, run on {node}: `{stop}`",
 )
 
-GUEST_CONF_NOT_UNDERSTOOD = Kind(
+GUEST_CONF_INVALID = Kind(
     "GST-W-0003",
     "a guest's configuration has invalid lines",
     "The configuration file has lines in a format that Proxmox VE does not write. Proxmox VE ignores such lines, and "
@@ -28,7 +28,7 @@ GUEST_CONF_NOT_UNDERSTOOD = Kind(
     "Correct the line with qm set or pct set. Show the configuration file on {node}: `cat {file}`",
 )
 
-LOCK_LEFT_BEHIND = Kind(
+STALE_GUEST_LOCK = Kind(
     "GST-W-0004",
     "a guest has a stale lock",
     "The task that locked the guest is no longer running: it was killed, it failed, or its node went down. The guest "
@@ -76,7 +76,7 @@ GUEST_CONFS_DIFFER = Kind(
     acceptable=True,
 )
 
-GUESTS_CHANGED_MEANWHILE = Kind(
+GUESTS_CHANGED_DURING_POLL = Kind(
     "GST-I-0009",
     "guests changed while the nodes were being read",
     "Nodes in the same partition returned different data for these guests. Usually a task changed the guests between "
@@ -96,7 +96,7 @@ GUESTS_OF_FORMER_NODE = Kind(
     acceptable=True,
 )
 
-GUESTS_LEFT_OUT_UNKNOWN = Kind(
+GUESTS_SKIPPED_BY_UNKNOWN_TERM = Kind(
     "GST-I-0011",
     "guests were skipped because a selector term could not be evaluated",
     "The selector uses a property (name, state, tag or pool) that could not be read for these guests. Such a term "
@@ -123,7 +123,7 @@ GUESTS_OUTSIDE_CLUSTER = Kind(
     "List the node's guests: `pvefleet -H {subject} guest.list`",
 )
 
-GUESTS_LEFT_OUT_OUTSIDE = Kind(
+GUESTS_SKIPPED_OUTSIDE_CLUSTER = Kind(
     "GST-I-0014",
     "guests were skipped because their node is outside the cluster",
     "The cluster still has these guests' configuration files under a node that was removed or reinstalled and is no "
@@ -131,7 +131,7 @@ GUESTS_LEFT_OUT_OUTSIDE = Kind(
     "List the guests and the recommended fix: `pvefleet guest.list`",
 )
 
-OUTSIDER_RUNS_GUEST = Kind(
+GUEST_RUNS_OUTSIDE_CLUSTER = Kind(
     "GST-E-0015",
     "a node outside the cluster is running one of the cluster's guests",
     "The UUID or MAC address shows that it is the same guest, left running when the node was removed or reinstalled. "
@@ -140,7 +140,7 @@ OUTSIDER_RUNS_GUEST = Kind(
     "{node}: `{stop}`",
 )
 
-SNAPSHOT_HALF_MADE = Kind(
+SNAPSHOT_INCOMPLETE = Kind(
     "SNP-W-0001",
     "a snapshot is incomplete",
     "Creating or deleting the snapshot was interrupted. The snapshot may exist on all, some or none of the guest's "
@@ -150,7 +150,7 @@ SNAPSHOT_HALF_MADE = Kind(
     acceptable=True,
 )
 
-SNAPSHOT_MAYBE_HALF_MADE = Kind(
+SNAPSHOT_MAY_BE_INCOMPLETE = Kind(
     "SNP-I-0002",
     "a snapshot is incomplete or still in progress",
     "The snapshot is not complete, and the node that owns the guest could not be read. It is unknown whether a task "
@@ -179,7 +179,7 @@ BACKUP_SNAPSHOT_LEFT = Kind(
     acceptable=True,
 )
 
-SNAPSHOTS_FROM_FUTURE = Kind(
+SNAPSHOTS_DATED_IN_FUTURE = Kind(
     "SNP-I-0005",
     "snapshots have timestamps in the future",
     "Either a clock was ahead when the snapshots were taken, or the clock used to read them is behind. Snapshot ages "

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pvefleet.findings.kind import Kind
 
-HA_WITHOUT_MANAGER = Kind(
+NO_CRM_MASTER = Kind(
     "HAV-E-0001",
     "no active CRM master",
     "HA resources are configured, but no CRM master is updating the HA status, so HA starts, migrates and recovers "
@@ -13,7 +13,7 @@ HA_WITHOUT_MANAGER = Kind(
     "--unit pve-ha-crm --since 15m`",
 )
 
-HA_AGENT_SILENT = Kind(
+LRM_UNRESPONSIVE = Kind(
     "HAV-E-0002",
     "LRM is unresponsive",
     "The LRM of a cluster member is not updating its status. The node's HA resources are not monitored, and HA "
@@ -39,7 +39,7 @@ HA_GUEST_IN_RECOVERY = Kind(
     "options: `pvefleet ha.recover {guest}`",
 )
 
-FENCING_LATE = Kind(
+FENCING_OVERDUE = Kind(
     "HAV-E-0005",
     "fencing is overdue",
     "HA resources have been waiting for their failed node to be fenced for longer than fencing normally takes.",
@@ -55,7 +55,7 @@ WATCHDOG_WITHOUT_QUORUM = Kind(
     "corosync links: `pvefleet cluster.links`",
 )
 
-HA_AGENT_LOST_LOCK = Kind(
+LRM_LOST_LOCK = Kind(
     "HAV-E-0007",
     "LRM has lost its agent lock",
     "The LRM could not renew its lock although the node is quorate. The watchdog is about to reset the node.",
@@ -82,7 +82,7 @@ IN_MAINTENANCE = Kind(
     acceptable=True,
 )
 
-HA_AGENT_STOPPING = Kind(
+LRM_STOPPING = Kind(
     "HAV-W-0010",
     "LRM is stopping",
     "The LRM is in restart or shutdown mode. In restart mode, the node's HA resources are frozen and not recovered. "
@@ -100,7 +100,7 @@ HA_GUESTS_FROZEN = Kind(
     acceptable=True,
 )
 
-HA_FAILOVER_UNDER_WAY = Kind(
+HA_FAILOVER_IN_PROGRESS = Kind(
     "HAV-W-0012",
     "HA failover in progress",
     "The HA resources of a failed node are waiting for the node to be fenced. Fencing takes about two minutes, or "
@@ -109,7 +109,7 @@ HA_FAILOVER_UNDER_WAY = Kind(
     acceptable=True,
 )
 
-HA_MIGRATION_LONG = Kind(
+HA_MIGRATION_TOO_LONG = Kind(
     "HAV-W-0013",
     "HA migration is taking too long",
     "HA has been migrating the guest for more than 30 minutes.",
@@ -127,7 +127,7 @@ HA_GUEST_MISSING = Kind(
     acceptable=True,
 )
 
-HA_GUEST_ELSEWHERE = Kind(
+HA_GUEST_ON_WRONG_NODE = Kind(
     "HAV-W-0015",
     "guest is not on the node that the CRM expects",
     "The guest's configuration file is on a different node than the CRM has recorded, because the file was moved "
@@ -146,7 +146,7 @@ RULE_VIOLATED = Kind(
     acceptable=True,
 )
 
-RULE_NAMES_UNKNOWN_NODE = Kind(
+RULE_LISTS_UNKNOWN_NODE = Kind(
     "HAV-W-0017",
     "HA rule lists an unknown node",
     "An HA rule or group lists a node that is not in the cluster: the node was removed, or its name is misspelled. "
@@ -155,7 +155,7 @@ RULE_NAMES_UNKNOWN_NODE = Kind(
     acceptable=True,
 )
 
-RULE_NAMES_GUEST_OUTSIDE_HA = Kind(
+RULE_LISTS_NON_HA_GUEST = Kind(
     "HAV-W-0018",
     "HA rule lists a guest that is not an HA resource",
     "An HA rule has no effect on a guest that is not an HA resource.",
@@ -163,7 +163,7 @@ RULE_NAMES_GUEST_OUTSIDE_HA = Kind(
     acceptable=True,
 )
 
-RULE_NOT_FOLLOWED = Kind(
+CONFLICTING_RULE_IGNORED = Kind(
     "HAV-W-0019",
     "CRM ignores a conflicting HA rule",
     "The rule cannot be satisfied, on its own or in combination with another rule, so the CRM ignores it.",
@@ -201,7 +201,7 @@ GROUPS_NOT_MIGRATED = Kind(
     acceptable=True,
 )
 
-RULES_BESIDE_OLD_NODES = Kind(
+RULES_WITH_PVE8_NODE = Kind(
     "HAV-W-0023",
     "HA rules exist while a node runs Proxmox VE 8",
     "HA rules are configured, but a node still runs Proxmox VE 8. A CRM master on that node ignores all rules.",
@@ -219,7 +219,7 @@ GROUP_MISSING = Kind(
     acceptable=True,
 )
 
-HA_ORDERS_NOT_TAKEN = Kind(
+CRM_COMMANDS_NOT_PROCESSED = Kind(
     "HAV-W-0025",
     "CRM commands are not being processed",
     "Commands have been in the CRM queue for longer than one CRM cycle, although ha-manager reported success when it "
@@ -228,7 +228,7 @@ HA_ORDERS_NOT_TAKEN = Kind(
     acceptable=True,
 )
 
-HA_REPORT_FROM_FUTURE = Kind(
+HA_STATUS_DATED_IN_FUTURE = Kind(
     "HAV-W-0026",
     "HA status timestamp is in the future",
     "The timestamp of a CRM or LRM status is ahead of the clock that it is compared with. With such a time drift, HA "
@@ -245,7 +245,7 @@ HA_DAEMON_DOWN = Kind(
     acceptable=True,
 )
 
-HA_AGENT_WITHOUT_WATCHDOG = Kind(
+LRM_WITHOUT_WATCHDOG = Kind(
     "HAV-W-0028",
     "LRM is active without a watchdog",
     "The LRM reports that it is active, but the watchdog is not armed. The node would not self-fence, so its guests "
@@ -262,7 +262,7 @@ HA_CONFIGURATIONS_DIFFER = Kind(
     "journalctl -u pve-cluster -n 50`",
 )
 
-IDLE_HA_AGENT_SILENT = Kind(
+IDLE_LRM_UNRESPONSIVE = Kind(
     "HAV-W-0030",
     "LRM is unresponsive on a node without HA resources",
     "The LRM is not updating its status, so HA cannot start a guest on the node.",
@@ -279,7 +279,7 @@ IGNORED_BY_HA = Kind(
     acceptable=True,
 )
 
-FENCE_CFG_THERE = Kind(
+FENCE_CFG_UNUSED = Kind(
     "HAV-I-0032",
     "unused fence.cfg exists",
     "Proxmox VE fences only by watchdog and never uses fence.cfg. Anyone who can read /etc/pve can read the passwords "
@@ -312,7 +312,7 @@ RULE_LOSES_GUEST = Kind(
     "Review the remaining rules: `pvefleet ha.rules`",
 )
 
-RULE_WOULD_BE_DROPPED = Kind(
+RULE_WOULD_CONFLICT = Kind(
     "HAV-E-0036",
     "HA rule would conflict",
     "The rule could not be satisfied, on its own or in combination with other rules. Proxmox VE rejects some such "
@@ -320,7 +320,7 @@ RULE_WOULD_BE_DROPPED = Kind(
     "Resolve the conflict first. List the existing rules: `pvefleet ha.rules`",
 )
 
-NODES_ALIKE = Kind(
+NODE_PRIORITIES_EQUALIZED = Kind(
     "HAV-I-0037",
     "preferred nodes get equal priority",
     "A resource in a resource affinity rule can have preferred nodes, but all of those nodes must have the same "
@@ -337,7 +337,7 @@ GUESTS_WITHOUT_NODE = Kind(
     "rules: `pvefleet ha.rules`",
 )
 
-NODE_TOO_SMALL = Kind(
+NODE_WOULD_RUN_OUT_OF_MEMORY = Kind(
     "HAV-W-0039",
     "node would run out of memory",
     "In the simulated scenario, the guests that HA moves to the node need more memory than is available. Some guests "
@@ -346,7 +346,7 @@ NODE_TOO_SMALL = Kind(
     "@node-{subject}`",
 )
 
-REST_WITHOUT_QUORUM = Kind(
+REMAINING_NODES_LOSE_QUORUM = Kind(
     "HAV-E-0040",
     "remaining nodes would lose quorum",
     "Without quorum, HA would start no guests, and every node with HA resources would reset itself (self-fence) "
@@ -364,7 +364,7 @@ HARDWARE_WATCHDOG_UNUSED = Kind(
     acceptable=True,
 )
 
-RULE_MOVES_UNFIT_GUEST = Kind(
+RULE_MOVES_GUEST_TO_UNFIT_NODE = Kind(
     "HAV-W-0042",
     "HA would move a guest to a node where it cannot migrate or start",
     "HA does not check disks, devices, bridges or files before it moves a guest, and it retries a failed migration "

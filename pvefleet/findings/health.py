@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pvefleet.findings.kind import Kind
 
-CLOCK_OFF = Kind(
+CLOCK_OUT_OF_SYNC = Kind(
     "CLK-W-0001",
     "node clock is out of sync",
     "The node's clock differs from the clock of the host running pvefleet by more than the policy allows. Log "
@@ -22,7 +22,7 @@ PVE_VERSIONS_DIFFER = Kind(
     acceptable=True,
 )
 
-CLOCK_NOT_KEPT = Kind(
+NTP_NOT_SYNCHRONIZED = Kind(
     "CLK-W-0002",
     "clock is not synchronized by NTP",
     "The kernel reports that the node's clock is not synchronized, so the clock will drift.",
@@ -38,7 +38,7 @@ COROSYNC_VERSIONS_DIFFER = Kind(
     acceptable=True,
 )
 
-OWN_NAME_RESOLVES_WRONG = Kind(
+HOSTNAME_RESOLVES_WRONG = Kind(
     "NAM-W-0001",
     "hostname does not resolve to the node's own address",
     "pve-cluster does not start if the hostname resolves to a loopback address or does not resolve. Other nodes may "
@@ -65,7 +65,7 @@ SERVICE_DOWN = Kind(
     acceptable=True,
 )
 
-HA_SWITCHED_OFF = Kind(
+HA_SERVICES_STOPPED = Kind(
     "SVC-I-0002",
     "HA services are stopped",
     "The HA services are not running. This has no effect as long as no HA resource is configured.",

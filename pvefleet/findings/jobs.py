@@ -2,7 +2,7 @@
 
 from pvefleet.findings.kind import Kind
 
-NOTHING_TO_COPY = Kind(
+NOTHING_TO_REPLICATE = Kind(
     "JOB-E-0001",
     "guest has no volumes to replicate",
     "Only volumes on local ZFS storage can be replicated. The guest has none, or all are excluded with replicate=0.",
@@ -18,7 +18,7 @@ TARGET_WITHOUT_STORAGE = Kind(
     "`zpool list; pvesm status`",
 )
 
-COPIES_DO_NOT_FIT = Kind(
+NO_SPACE_FOR_REPLICAS = Kind(
     "JOB-E-0003",
     "not enough space for the replicas on the target",
     "The first run sends all data, including snapshots, and reserves as much space as on the source. A full pool "
@@ -35,7 +35,7 @@ TARGET_HAS_OTHER_VOLUME = Kind(
     "Check what the volume contains, then rename it on {node}: `zfs rename {dataset} {aside}`",
 )
 
-RUN_TAKES_DATA_AWAY = Kind(
+REPLICATION_OVERWRITES_DATA = Kind(
     "JOB-E-0005",
     "next replication would overwrite data on the target",
     "The target has data or snapshots that the source does not have, because the guest ran on the target or that "
@@ -47,7 +47,7 @@ RUN_TAKES_DATA_AWAY = Kind(
     per_subject=True,
 )
 
-COPY_MAY_NOT_WORK = Kind(
+REPLICATION_CHECKS_INCOMPLETE = Kind(
     "JOB-W-0006",
     "replication pre-checks could not be completed",
     "The guest's configuration or a node's ZFS pools could not be read. It is unknown whether the target has the "
@@ -64,7 +64,7 @@ JOB_SCHEDULE = Kind(
     "Explain the schedule and show more runs: `pvefleet replication.explain-schedule {schedule}`",
 )
 
-NOBODY_REMOVES_JOB = Kind(
+JOB_CANNOT_BE_REMOVED_NOW = Kind(
     "JOB-E-0008",
     "replication job cannot be removed now",
     "The scheduler on the guest's node removes a job and its replica. Without that node or the target node, the job "
@@ -73,14 +73,14 @@ NOBODY_REMOVES_JOB = Kind(
     "without any cleanup: `pvefleet replication.delete {subject} --forget`",
 )
 
-FATE_OF_COPY = Kind(
+JOB_REMOVAL_EFFECT = Kind(
     "JOB-I-0009",
     "effect of the job's removal on its replica",
     "Removing a replication job also deletes its replica, unless --keep or --forget is given.",
     "List all replicas: `pvefleet replication.status`",
 )
 
-JOB_WOULD_NOT_RUN = Kind(
+JOB_CANNOT_RUN_NOW = Kind(
     "JOB-E-0010",
     "replication job cannot run now",
     "The job is disabled or being removed, its target is offline, or the guest's node is not quorate. The scheduler "
@@ -88,7 +88,7 @@ JOB_WOULD_NOT_RUN = Kind(
     "Check the state of the job: `pvefleet replication.status`",
 )
 
-JOBS_NOT_ASKED_FOR = Kind(
+JOBS_NOT_DECLARED = Kind(
     "JOB-I-0011",
     "replication jobs are not declared in the file",
     "The file given to replication.apply does not declare these jobs. They are left unchanged.",
@@ -96,7 +96,7 @@ JOBS_NOT_ASKED_FOR = Kind(
     "`pvefleet replication.list`",
 )
 
-LAST_COPY_WOULD_GO = Kind(
+LAST_COPY_WOULD_BE_DELETED = Kind(
     "JOB-E-0012",
     "the last copy of a guest's data would be deleted",
     "No other node is confirmed to have this state of the guest's disks: the other nodes lack the disks, could not "
@@ -105,7 +105,7 @@ LAST_COPY_WOULD_GO = Kind(
     "`pvefleet replication.status --guests {subject}`",
 )
 
-ENCRYPTED_NOT_SENDABLE = Kind(
+ENCRYPTED_DISK_NOT_REPLICABLE = Kind(
     "JOB-E-0013",
     "encrypted disk cannot be replicated",
     "With libpve-storage-perl older than 9.1.3, a source node cannot send a disk from an encrypted ZFS dataset, so "

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pvefleet.findings.kind import Kind
 
-JOIN_TAKEN_UP = Kind(
+JOIN_WILL_RESUME = Kind(
     "JOI-I-0001",
     "incomplete join will be resumed",
     "The node is in the corosync nodelist but is not a member. The join either removes the stale entry and starts "
@@ -12,7 +12,7 @@ JOIN_TAKEN_UP = Kind(
     "No other action is needed. Run the join: `pvefleet -H {subject} cluster.join`",
 )
 
-ONLY_MEMBER_MAY_RESET = Kind(
+ONLY_MEMBER_MAY_SELF_FENCE = Kind(
     "JOI-W-0002",
     "the only member would self-fence if the second node did not come online",
     "A single-node cluster is not quorate from the moment a second node is added to the nodelist until that node is "
@@ -22,7 +22,7 @@ ONLY_MEMBER_MAY_RESET = Kind(
     acceptable=True,
 )
 
-OWN_KEY_UNKNOWN = Kind(
+LOGIN_PUBLIC_KEY_UNKNOWN = Kind(
     "JOI-W-0003",
     "public key of the SSH login is unknown",
     "After a join, the node accepts the cluster's authorized keys instead of its own. Your login key is normally "

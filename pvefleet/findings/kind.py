@@ -13,7 +13,7 @@ _SEVERITY = {"E": Severity.CRITICAL, "W": Severity.WARNING, "I": Severity.INFO}
 _PLACEHOLDER = re.compile(r"\{([a-z]+)\}")
 _COMMAND = re.compile(r"`([^`]+)`")
 
-Named = str | int | Sequence[str]
+PlaceholderValue = str | int | Sequence[str]
 """The value of a placeholder in a fix: one command line argument, or several."""
 
 
@@ -26,21 +26,27 @@ class Kind(str):
         fix: what to do next, ending in a command to paste. Each command is enclosed in backticks, as in Markdown.
             ``{subject}`` is the finding's subject; other placeholders are keyword arguments of :meth:`finding`.
         acceptable: whether an operator may accept the risk with ``--accept``.
-        singly: whether the risk must be accepted for each subject separately, as permanent data loss must.
+        per_subject: whether the risk must be accepted for each subject separately, as permanent data loss must.
     """
 
     name: str
     meaning: str
     fix: str
     acceptable: bool
-    singly: bool
+    per_subject: bool
 
     def __new__(
         cls, code: str, name: str, meaning: str, fix: str, *, acceptable: bool = False, per_subject: bool = False
     ) -> Kind:
         """Return the kind with this code."""
         kind = super().__new__(cls, code)
-        kind.name, kind.meaning, kind.fix, kind.acceptable, kind.singly = name, meaning, fix, acceptable, per_subject
+        kind.name, kind.meaning, kind.fix, kind.acceptable, kind.per_subject = (
+            name,
+            meaning,
+            fix,
+            acceptable,
+            per_subject,
+        )
         return kind
 
     @property
@@ -54,19 +60,19 @@ class Kind(str):
         return _SEVERITY[self.split("-")[1]]
 
     @property
-    def usual_fix(self) -> str:
+    def generic_fix(self) -> str:
         """The generic fix, with placeholders in capitals: ``{subject}`` becomes SUBJECT."""
-        return _filled(_plain(self.fix), {})
+        return _fill_placeholders(_plain_text(self.fix), {})
 
     @property
-    def usual_commands(self) -> tuple[str, ...]:
-        """The commands in :attr:`usual_fix`."""
+    def generic_commands(self) -> tuple[str, ...]:
+        """The commands in :attr:`generic_fix`."""
         return _commands(self.fix, {})
 
     @property
     def markdown_fix(self) -> str:
         """The fix for the manual, with commands as code and the program called pvefleet."""
-        return _filled(self.fix, {})
+        return _fill_placeholders(self.fix, {})
 
     def finding(
         self,
@@ -76,7 +82,7 @@ class Kind(str):
         *,
         fix: str = "",
         affected: Iterable[object] = (),
-        **names: Named,
+        **names: PlaceholderValue,
     ) -> Finding:
         """Return a finding of this kind.
 
@@ -88,22 +94,22 @@ class Kind(str):
             affected: the VMIDs or systemd units that the finding covers.
             names: the values for the placeholders of the fix, other than ``{subject}``.
         """
-        values = {name: _pasted(value) for name, value in {"subject": subject, **names}.items()}
+        values = {name: _shell_quoted(value) for name, value in {"subject": subject, **names}.items()}
         template = fix or self.fix
-        text, commands = _filled(_plain(template), values), _commands(template, values)
+        text, commands = _fill_placeholders(_plain_text(template), values), _commands(template, values)
         covered = tuple(map(str, affected))
         return Finding(
             self.code, self.severity, subject, message, tuple(evidence), text, self.acceptable, commands, covered
         )
 
-    def retold(self, text: str, fix: str) -> str:
+    def translate_fix(self, text: str, fix: str) -> str:
         """Return *text*, a translation of the kind's fix, filled with the placeholder values of a finding's *fix*.
 
         If *fix* does not match the kind's template, it is returned unchanged.
         """
         names: list[str] = []
         pattern = ""
-        for index, part in enumerate(_PLACEHOLDER.split(_plain(self.fix))):
+        for index, part in enumerate(_PLACEHOLDER.split(_plain_text(self.fix))):
             if index % 2 == 0:
                 pattern += re.escape(part)
             elif part in names:
@@ -112,24 +118,24 @@ class Kind(str):
                 names.append(part)
                 pattern += f"(?P<{part}>.*?)"
         match = re.fullmatch(pattern, fix, re.DOTALL)
-        return _filled(_plain(text), match.groupdict()) if match else fix
+        return _fill_placeholders(_plain_text(text), match.groupdict()) if match else fix
 
 
-def _plain(template: str) -> str:
+def _plain_text(template: str) -> str:
     """Return a fix template without backticks, and with the name that the program was started with."""
     return _COMMAND.sub(r"\1", with_program_name(template))
 
 
 def _commands(template: str, names: Mapping[str, str]) -> tuple[str, ...]:
-    return tuple(_filled(command, names) for command in _COMMAND.findall(with_program_name(template)))
+    return tuple(_fill_placeholders(command, names) for command in _COMMAND.findall(with_program_name(template)))
 
 
-def _filled(text: str, names: Mapping[str, str]) -> str:
+def _fill_placeholders(text: str, names: Mapping[str, str]) -> str:
     """Replace the placeholders in *text* with *names*. A placeholder without a value becomes its name in capitals."""
     return _PLACEHOLDER.sub(lambda match: names.get(match[1], match[1].upper()), text)
 
 
-def _pasted(value: Named) -> str:
+def _shell_quoted(value: PlaceholderValue) -> str:
     """Return *value* as shell arguments, quoted where necessary, so that the fix can be pasted."""
     if isinstance(value, str | int):
         return shlex.quote(str(value)) if value != "" else ""

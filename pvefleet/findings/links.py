@@ -22,7 +22,7 @@ LINK_FLAPPED = Kind(
     acceptable=True,
 )
 
-LINK_SLOW = Kind(
+LINK_HIGH_LATENCY = Kind(
     "LNK-W-0003",
     "corosync link has high latency",
     "The average round-trip time is above 5 ms. Corosync needs an uncongested, low-latency network.",
@@ -31,7 +31,7 @@ LINK_SLOW = Kind(
     acceptable=True,
 )
 
-LINK_PACKETS_SMALL = Kind(
+LINK_LOW_MTU = Kind(
     "LNK-W-0004",
     "corosync link has a low MTU",
     "The path MTU is lower than on other links, or path MTU discovery has not finished. A common cause is an MTU "

@@ -13,7 +13,7 @@ NODE_DOWN = Kind(
     "guest.failover {subject} --plan`",
 )
 
-NODE_SEEN_BY_PEERS_ONLY = Kind(
+UNREACHABLE_BUT_MEMBER = Kind(
     "NOD-W-0002",
     "node is unreachable over SSH but still a cluster member",
     "At least one other node has the node in its corosync membership, but the SSH connection to the node fails.",
@@ -74,7 +74,7 @@ GATEWAY_FAILED = Kind(
     "node: `pvefleet -H {subject} cluster.nodes`",
 )
 
-ANSWER_BROKE_OFF = Kind(
+RESPONSE_INCOMPLETE = Kind(
     "NOD-W-0009",
     "node's response was incomplete",
     "The node was reachable, but its response was interrupted before it was complete.",
@@ -82,7 +82,7 @@ ANSWER_BROKE_OFF = Kind(
     acceptable=True,
 )
 
-NODE_UNKNOWN = Kind(
+NODE_STATE_UNKNOWN = Kind(
     "NOD-W-0010",
     "node is unreachable and its state is unknown",
     "SSH login failed on all of the node's addresses, and no other node could report whether the node is a cluster "
@@ -91,7 +91,7 @@ NODE_UNKNOWN = Kind(
     "cluster.nodes`",
 )
 
-ANOTHER_MACHINE = Kind(
+HOSTNAME_MISMATCH = Kind(
     "NOD-E-0011",
     "hostname does not match hosts.toml",
     "The host at the node's address reports a different hostname than hosts.toml expects. The comparison ignores the "
@@ -100,7 +100,7 @@ ANOTHER_MACHINE = Kind(
     "without the domain. Then check again: `pvefleet -H {subject} cluster.nodes`",
 )
 
-NO_MEMBER_BUT_ANSWERS = Kind(
+NOT_MEMBER_BUT_RESPONDS = Kind(
     "NOD-E-0012",
     "node is not a cluster member but responds on the network",
     "SSH login fails and the node is not in the corosync membership of any reachable node, but its address still "
@@ -119,7 +119,7 @@ LOGIN_NOT_ROOT = Kind(
     "-H {subject} cluster.nodes`",
 )
 
-PEERS_KNOW_OLD_HOST_KEY = Kind(
+CLUSTER_HOST_KEY_OUTDATED = Kind(
     "NOD-W-0014",
     "cluster has an outdated SSH host key for the node",
     "The node was reinstalled or its host keys were regenerated. Replication, migration and consoles to the node "

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pvefleet.findings.kind import Kind
 
-OUTPUT_NOT_UNDERSTOOD = Kind(
+OUTPUT_UNPARSABLE = Kind(
     "OUT-E-0001",
     "output could not be parsed",
     "A command on the node printed output in a format that pvefleet does not recognize. The output was not used.",
@@ -12,7 +12,7 @@ OUTPUT_NOT_UNDERSTOOD = Kind(
     "--record pvefleet-report`",
 )
 
-SOURCE_SILENT = Kind(
+SOURCE_UNREAD = Kind(
     "OUT-W-0002",
     "command or file could not be read",
     "A command failed or a file could not be read on the node. Results that depend on it are shown as unknown.",
@@ -21,7 +21,7 @@ SOURCE_SILENT = Kind(
     acceptable=True,
 )
 
-SOURCE_NOT_KEPT = Kind(
+SOURCE_NOT_RECORDED = Kind(
     "OUT-W-0003",
     "saved data is incomplete for this report",
     "A backup contains only the configuration, and a black box omits data that is expensive to collect. A recording "

@@ -18,7 +18,7 @@ PMXCFS_HANGS = Kind(
     "Restart pmxcfs on {subject}: `systemctl restart pve-cluster`",
 )
 
-PMXCFS_APART = Kind(
+PMXCFS_DISCONNECTED = Kind(
     "PMX-W-0004",
     "pmxcfs is disconnected from the other nodes",
     "The node is a corosync member, but pmxcfs on the other nodes lists it as offline. Changes to /etc/pve are not "
@@ -36,7 +36,7 @@ PMXCFS_READ_ONLY = Kind(
     acceptable=True,
 )
 
-APART_WOULD_TAKE_BACK = Kind(
+ISOLATED_NODE_WOULD_OVERWRITE = Kind(
     "PMX-E-0005",
     "isolated node would overwrite the cluster's /etc/pve",
     "The node's copy of /etc/pve has a higher version because it was changed in isolation, with lowered expected "
@@ -48,7 +48,7 @@ APART_WOULD_TAKE_BACK = Kind(
     "pve-cluster`",
 )
 
-APART_WOULD_LOSE_WRITES = Kind(
+ISOLATED_NODE_LOSES_CHANGES = Kind(
     "PMX-W-0006",
     "isolated node would lose its changes to /etc/pve",
     "/etc/pve was changed on the node while it was isolated, but the cluster's copy has a higher version and will "

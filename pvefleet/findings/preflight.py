@@ -25,7 +25,7 @@ CLUSTER_NAME_TAKEN = Kind(
     "Join the existing cluster instead: `pvefleet -H {node} cluster.join`",
 )
 
-NODE_SAYS_TOO_LITTLE = Kind(
+NODE_FACTS_UNREAD = Kind(
     "PFL-E-0004",
     "required node information could not be read",
     "The node, or a data source on the node, could not be read, so it is unknown whether the node can be part of a "
@@ -33,7 +33,7 @@ NODE_SAYS_TOO_LITTLE = Kind(
     "Check why {subject} could not be read: `pvefleet -H {subject} cluster.nodes`",
 )
 
-LITTLE_ROOM_FOR_PMXCFS = Kind(
+LOW_SPACE_FOR_PMXCFS = Kind(
     "PFL-W-0005",
     "low disk space for the pmxcfs database",
     "A join keeps a backup of the node's old pmxcfs database next to the new database, which grows with the cluster.",
@@ -41,7 +41,7 @@ LITTLE_ROOM_FOR_PMXCFS = Kind(
     acceptable=True,
 )
 
-JOIN_BROKE_OFF = Kind(
+JOIN_INCOMPLETE = Kind(
     "PFL-E-0006",
     "incomplete cluster join",
     "The node is in the corosync nodelist and its vote is counted, but the node does not have the cluster's "
@@ -49,7 +49,7 @@ JOIN_BROKE_OFF = Kind(
     "Repeat the join, which first removes the stale nodelist entry: `pvefleet -H {subject} cluster.join`",
 )
 
-AWAY_FROM_ITS_CLUSTER = Kind(
+IN_CLUSTER_BUT_OFFLINE = Kind(
     "PFL-E-0007",
     "node is already in the cluster but offline",
     "The node is in the corosync nodelist and has the cluster's configuration files. Corosync on the node must be "
@@ -81,7 +81,7 @@ JOINING_NAME_RESOLVES_WRONG = Kind(
     "Correct the entry for the hostname and remove any 127.0.1.1 entry on {subject}: `nano /etc/hosts`",
 )
 
-LINK_ADDRESS_DOES_NOT_FIT = Kind(
+LINK_ADDRESS_INVALID = Kind(
     "PFL-E-0011",
     "corosync link address is missing or invalid",
     "Each node needs its own address on every corosync link of the cluster, and must not have an address for any "
@@ -89,7 +89,7 @@ LINK_ADDRESS_DOES_NOT_FIT = Kind(
     "Correct the links of {node} in hosts.toml, then repeat the pre-checks: `pvefleet -H {node} cluster.preflight`",
 )
 
-GUESTS_OF_NAMESAKE = Kind(
+GUESTS_UNDER_SAME_NODE_NAME = Kind(
     "PFL-W-0012",
     "cluster has guests of a former node with the same name",
     "The joining node would own all guests under /etc/pve/nodes/NAME in the cluster, although it may not have their "
@@ -99,7 +99,7 @@ GUESTS_OF_NAMESAKE = Kind(
     acceptable=True,
 )
 
-OWN_CONFIGURATION_REPLACED = Kind(
+LOCAL_CONFIG_REPLACED = Kind(
     "PFL-W-0013",
     "join replaces the node's local configuration",
     "The join replaces the node's storage definitions, jobs, users and firewall rules with those of the cluster. If "
@@ -123,14 +123,14 @@ BRIDGE_MISSING = Kind(
     "Create the bridge on {subject}: `nano /etc/network/interfaces && ifreload -a`",
 )
 
-OTHER_MAJOR_RELEASE = Kind(
+MAJOR_VERSION_MISMATCH = Kind(
     "PFL-E-0016",
     "Proxmox VE major versions differ",
     "Mixed major versions are supported only while a cluster is being upgraded.",
     "Upgrade or reinstall the node with the older version first. List the versions: `pvefleet cluster.nodes`",
 )
 
-OTHER_PVE_VERSION = Kind(
+PVE_VERSION_MISMATCH = Kind(
     "PFL-W-0017",
     "Proxmox VE versions differ",
     "The join works, but guest migration is supported only from older to newer versions.",
@@ -169,7 +169,7 @@ CLUSTER_HAS_QDEVICE = Kind(
     "Let the join remove the QDevice and set it up again: `pvefleet -H {nodes} cluster.join --redo-qdevice`",
 )
 
-NO_QUORUM_UNTIL_SECOND = Kind(
+NO_QUORUM_UNTIL_SECOND_NODE = Kind(
     "PFL-W-0022",
     "cluster is not quorate until the second node is online",
     "This is unavoidable when a cluster grows from one node to two: quorum needs two votes as soon as the second node "
@@ -203,7 +203,7 @@ SSH_PORT_CLOSED = Kind(
     "Check the firewalls and routes, and list the listening ports: `pvefleet -H {nodes} cluster.exec -- ss -tln`",
 )
 
-COROSYNC_PACKETS_LOST = Kind(
+COROSYNC_UDP_BLOCKED = Kind(
     "PFL-E-0026",
     "corosync UDP traffic is blocked",
     "The node would be added to the nodelist but never come online, and the join would wait for quorum indefinitely.",
@@ -219,7 +219,7 @@ API_PORT_CLOSED = Kind(
     "systemctl status pveproxy`",
 )
 
-FULL_PACKETS_LOST = Kind(
+MTU_MISMATCH = Kind(
     "PFL-W-0028",
     "MTU mismatch between nodes",
     "The path between the nodes has a smaller MTU than their interfaces. Corosync adapts to this, but storage and "
@@ -229,7 +229,7 @@ FULL_PACKETS_LOST = Kind(
     acceptable=True,
 )
 
-NETWORK_SLOW = Kind(
+LATENCY_TOO_HIGH = Kind(
     "PFL-W-0029",
     "network latency is too high for corosync",
     "Corosync works well with a latency of up to 5 ms between all nodes. At 10 ms or more, a cluster of more than "
@@ -246,7 +246,7 @@ NETWORK_UNMEASURED = Kind(
     "Allow ICMP echo between the nodes, then repeat the pre-checks: `pvefleet -H {nodes} cluster.preflight`",
 )
 
-NAME_MEANS_ANOTHER = Kind(
+NAME_RESOLVES_WRONG_ON_PEER = Kind(
     "PFL-W-0031",
     "hostname resolves incorrectly on another node",
     "Proxmox VE finds nodes through the cluster's member list, but scripts, consoles and operators rely on name "
@@ -262,7 +262,7 @@ SSH_KEYS_NOT_EXCHANGED = Kind(
     "The join exchanges the keys. Preview the join: `pvefleet -H {nodes} cluster.join --plan`",
 )
 
-REACH_UNKNOWN = Kind(
+CONNECTIVITY_TEST_NOT_RUN = Kind(
     "PFL-W-0033",
     "connectivity test could not run on a node",
     "It is unknown whether traffic from this node reaches the other nodes.",
@@ -278,7 +278,7 @@ NO_CLUSTER_YET = Kind(
     "Create the cluster: `pvefleet -H {subject} cluster.create {cluster}`",
 )
 
-COROSYNC_PACKETS_UNKNOWN = Kind(
+COROSYNC_TEST_INCONCLUSIVE = Kind(
     "PFL-W-0035",
     "corosync connectivity test was inconclusive",
     "The test did not run on both nodes at the same time, because one node was slow to start it.",
@@ -294,7 +294,7 @@ ACCEPTANCE_TEST_FAILS = Kind(
     acceptable=True,
 )
 
-CLUSTER_MAYBE_THERE = Kind(
+CLUSTER_MAY_EXIST = Kind(
     "PFL-E-0037",
     "cluster may already exist",
     "The membership of a node that hosts.toml lists for this cluster could not be read. A second cluster with the "
@@ -304,7 +304,7 @@ CLUSTER_MAYBE_THERE = Kind(
     acceptable=True,
 )
 
-OTHER_COROSYNC_VERSION = Kind(
+COROSYNC_VERSION_MISMATCH = Kind(
     "PFL-W-0038",
     "corosync versions differ",
     "The join works, but changes to corosync.conf are refused until all nodes run the same corosync version.",
@@ -326,7 +326,7 @@ TASKS_RUNNING = Kind(
     "Wait for the tasks to finish. List them on {subject}: `pvenode task list --source active`",
 )
 
-PACKETS_LOST = Kind(
+PACKET_LOSS = Kind(
     "PFL-W-0041",
     "packet loss on a corosync link",
     "Corosync retransmits lost packets, and declares a node failed if packets are lost too often.",

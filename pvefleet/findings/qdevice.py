@@ -13,7 +13,7 @@ ODD_NUMBER_OF_NODES = Kind(
     "cluster.preflight`",
 )
 
-NODE_AWAY_FROM_QDEVICE_SETUP = Kind(
+OFFLINE_NODE_BLOCKS_QDEVICE = Kind(
     "QNT-E-0002",
     "offline node blocks the QDevice change",
     "Proxmox VE sets up and removes a QDevice on all nodes at once, and refuses to do so while a node is offline.",
@@ -52,7 +52,7 @@ QNETD_NOT_RUNNING = Kind(
     "--now corosync-qnetd`",
 )
 
-QNETD_OUT_OF_REACH = Kind(
+QNETD_UNREACHABLE = Kind(
     "QNT-E-0007",
     "node cannot reach the QNetd server",
     "The node must connect to TCP port 5403 on the QNetd server. Otherwise it does not get the QDevice vote that the "
@@ -70,7 +70,7 @@ QNETD_IN_CLUSTER = Kind(
     "`pvefleet cluster.qdevice-setup IP --install`",
 )
 
-QNETD_KNOWS_NAMESAKE = Kind(
+QNETD_HAS_UNKNOWN_CLIENT = Kind(
     "QNT-W-0009",
     "QNetd server has an unknown client with this cluster's name",
     "QNetd identifies clusters by name and nodes by ID. A removed node that is still running, or another cluster with "
@@ -105,7 +105,7 @@ QDEVICE_LEFTOVERS = Kind(
     "Remove the leftovers: `pvefleet cluster.qdevice-remove`",
 )
 
-QNETD_CERTIFICATE_THERE = Kind(
+QNETD_CERTIFICATE_EXISTS = Kind(
     "QNT-W-0013",
     "QNetd server already has a certificate for this cluster name",
     "This cluster has no QDevice, so the certificate belongs to an earlier QDevice or to another cluster with the "

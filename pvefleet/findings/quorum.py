@@ -13,7 +13,7 @@ QUORUM_LOST = Kind(
     "every missing node is confirmed down, lower expected votes: `pvefleet cluster.expected {votes}`",
 )
 
-CLUSTER_SPLIT = Kind(
+CLUSTER_PARTITIONED = Kind(
     "QUO-E-0002",
     "cluster is partitioned",
     "The nodes report different corosync memberships.",
@@ -21,7 +21,7 @@ CLUSTER_SPLIT = Kind(
     "partitions merge: `pvefleet cluster.compare`. Find the failed links: `pvefleet cluster.links`",
 )
 
-EXPECTED_VOTES_SET_BY_HAND = Kind(
+EXPECTED_VOTES_SET_MANUALLY = Kind(
     "QUO-W-0003",
     "expected votes were set manually",
     "Expected votes differ from the sum of the votes in the nodelist because pvecm expected was run. The setting "
@@ -32,7 +32,7 @@ EXPECTED_VOTES_SET_BY_HAND = Kind(
     acceptable=True,
 )
 
-DIFFERENT_RINGS = Kind(
+RING_IDS_DIFFER = Kind(
     "QUO-W-0004",
     "nodes in one partition report different ring IDs",
     "The nodes report the same members but different corosync ring IDs. Either the membership changed while they were "
@@ -86,7 +86,7 @@ COROSYNC_NOT_RUNNING = Kind(
     "corosync; journalctl -u corosync -n 50`",
 )
 
-COROSYNC_SILENT = Kind(
+COROSYNC_UNRESPONSIVE = Kind(
     "COR-E-0002",
     "corosync is unresponsive",
     "The corosync process exists, but its command-line tools hang. The process is frozen or starved of CPU time.",

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from pvefleet.findings.kind import Kind
 
-KERNEL_WAITS = Kind(
+NEWER_KERNEL_INSTALLED = Kind(
     "RBT-I-0001",
     "a newer kernel is installed but not running",
     "The new kernel's fixes take effect only after the node is rebooted.",
     "At a convenient time, reboot the nodes one at a time: `pvefleet node.reboot {nodes}`",
 )
 
-GOES_ON_ELSEWHERE = Kind(
+RESUME_FROM_ANOTHER_HOST = Kind(
     "RBT-I-0002",
     "the reboot must be resumed from another host",
     "The command is running on this node, or connects to the cluster through it. The node is drained last, and the "
@@ -35,7 +35,7 @@ UPGRADE_IS_MAJOR = Kind(
     "repositories on {subject}: `apt update; apt policy pve-manager ceph-common`",
 )
 
-PACKAGES_HALF_DONE = Kind(
+PACKAGES_PARTLY_INSTALLED = Kind(
     "RBT-E-0005",
     "packages are only partially installed",
     "dpkg was interrupted, for example by a power failure, a full disk or an operator. No upgrade is possible until "
@@ -43,14 +43,14 @@ PACKAGES_HALF_DONE = Kind(
     "Complete the installation on {subject}: `dpkg --configure -a && apt --fix-broken install`",
 )
 
-UPGRADE_NOT_KNOWN = Kind(
+UPGRADE_NOT_SIMULATED = Kind(
     "RBT-E-0006",
     "the upgrade could not be simulated",
     "Without apt's simulation it is unknown whether the upgrade would remove Proxmox VE.",
     "Run the simulation on {subject}: `apt -s full-upgrade`",
 )
 
-PACKAGES_GO = Kind(
+UPGRADE_REMOVES_PACKAGES = Kind(
     "RBT-I-0007",
     "an upgrade would remove packages",
     "Other packages replace these packages or conflict with them. Proxmox VE itself stays installed.",

@@ -2,7 +2,7 @@
 
 from pvefleet.findings.kind import Kind
 
-NOT_A_NODE_OF_CLUSTER = Kind(
+NODE_NOT_IN_CLUSTER = Kind(
     "REM-E-0001",
     "node is not in the cluster",
     "Neither the corosync nodelist nor /etc/pve refers to the node. The node was already removed or has never joined.",
@@ -18,7 +18,7 @@ LEAVING_NODE_HAS_GUESTS = Kind(
     "guest.migrate --guests @node-{subject} --to {target}`",
 )
 
-REPLICATION_TARGET_LEAVES = Kind(
+LEAVING_NODE_IS_REPLICA_TARGET = Kind(
     "REM-E-0003",
     "node to be removed is a replication target",
     "A replication job cannot be deleted cleanly after its target node has left the cluster. Note that migrating a "
@@ -35,7 +35,7 @@ CEPH_ON_LEAVING_NODE = Kind(
     "{name}). Start on {subject}: `ceph osd out $(ceph osd ls-tree {name})`",
 )
 
-CONFIGURATION_NAMES_NODE = Kind(
+CONFIG_REFERS_TO_LEAVING_NODE = Kind(
     "REM-W-0005",
     "cluster configuration refers to the node to be removed",
     "These settings are not changed: the removal deletes only the node's directory and SSH keys from /etc/pve.",
@@ -52,7 +52,7 @@ MUST_NOT_BOOT_AGAIN = Kind(
     "configuration: `pvefleet -H {subject} cluster.reset`",
 )
 
-OFF_UNPROVABLE = Kind(
+POWER_OFF_UNVERIFIABLE = Kind(
     "REM-E-0007",
     "power-off of the node cannot be verified",
     "A node must be powered off before it is removed, and hosts.toml lists no management controller (BMC) that could "
@@ -61,7 +61,7 @@ OFF_UNPROVABLE = Kind(
     "--dead --off {subject}='how you checked'`",
 )
 
-NODE_DOES_NOT_TAKE_PART = Kind(
+LEAVING_NODE_UNREACHABLE = Kind(
     "REM-E-0008",
     "node to be removed is unreachable or offline",
     "The node is unreachable or not in the corosync membership, so it cannot be shut down in a controlled way.",
@@ -75,7 +75,7 @@ NODE_NOT_DEAD = Kind(
     "Remove the node without --dead: `pvefleet cluster.remove {subject}`",
 )
 
-GUESTS_STAY_BEHIND = Kind(
+GUESTS_REMAIN_ON_REMOVED_NODE = Kind(
     "REM-W-0010",
     "guests remain assigned to the removed node",
     "The guest configurations are kept in the directory of the removed node. HA recovers HA guests after it has "
@@ -84,7 +84,7 @@ GUESTS_STAY_BEHIND = Kind(
     "node that has its disks. To avoid this, fail over the guests first: `pvefleet guest.failover {subject} --plan`",
 )
 
-QDEVICE_GOES_TOO = Kind(
+QDEVICE_REMOVED_WITH_NODE = Kind(
     "REM-W-0011",
     "QDevice must be removed with the node",
     "Proxmox VE requires the QDevice to be removed whenever the number of nodes changes, because its votes are "
@@ -103,14 +103,14 @@ NODE_WOULD_MISS_CHANGE = Kind(
     acceptable=True,
 )
 
-NOBODY_LEFT = Kind(
+NO_MEMBER_WOULD_REMAIN = Kind(
     "REM-E-0013",
     "no cluster member would remain",
     "The last node of a cluster cannot be removed from it.",
     "To make {subject} a standalone node, reset it: `pvefleet -H {subject} cluster.reset`",
 )
 
-WATCHDOG_WOULD_FIRE = Kind(
+REMAINING_NODE_WOULD_SELF_FENCE = Kind(
     "REM-E-0014",
     "remaining node would self-fence during the removal",
     "The remaining nodes are not quorate from the time the node is powered off until it is removed from the nodelist. "

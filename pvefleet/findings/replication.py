@@ -21,7 +21,7 @@ REPLICATION_FAILED = Kind(
     acceptable=True,
 )
 
-REPLICATION_LATE = Kind(
+REPLICATION_OVERDUE = Kind(
     "REP-W-0003",
     "replication job is overdue",
     "A run is overdue but has not failed. The scheduler is waiting for a guest lock (backup, migration or rollback), "
@@ -30,7 +30,7 @@ REPLICATION_LATE = Kind(
     acceptable=True,
 )
 
-NO_COPY_YET = Kind(
+NO_REPLICA_YET = Kind(
     "REP-W-0004",
     "replication job has never succeeded",
     "The job has not completed a run yet. Any volumes of the guest on the target node come from an earlier job.",
@@ -47,7 +47,7 @@ JOB_DISABLED = Kind(
     acceptable=True,
 )
 
-JOB_NOT_REMOVABLE = Kind(
+JOB_REMOVAL_STUCK = Kind(
     "REP-W-0006",
     "removal of a replication job is stuck",
     "The job was marked for removal some time ago but still exists. Removal requires the scheduler on the guest's "
@@ -57,7 +57,7 @@ JOB_NOT_REMOVABLE = Kind(
     acceptable=True,
 )
 
-JOB_CANNOT_RUN = Kind(
+JOB_CAN_NEVER_RUN = Kind(
     "REP-E-0007",
     "replication job can never run",
     "The job's configuration prevents every run: the target is the guest's own node or is not a cluster node, or "
@@ -101,7 +101,7 @@ JOBS_DIFFER = Kind(
     acceptable=True,
 )
 
-COPY_TOO_OLD = Kind(
+REPLICA_OLDER_THAN_RPO = Kind(
     "REP-W-0012",
     "replica is older than the RPO",
     "If the source node failed now, more data would be lost than rpo_seconds in hosts.toml allows.",
@@ -110,7 +110,7 @@ COPY_TOO_OLD = Kind(
     acceptable=True,
 )
 
-REPLICATION_STANDS_STILL = Kind(
+REPLICATION_STALLED = Kind(
     "REP-W-0013",
     "replication on a node has stalled",
     "All replication jobs of this node are overdue, and none has failed. The scheduler is not running, or hangs in "
@@ -119,7 +119,7 @@ REPLICATION_STANDS_STILL = Kind(
     acceptable=True,
 )
 
-REPLICATION_WAITS_FOR_NODE = Kind(
+REPLICATION_TARGET_OFFLINE = Kind(
     "REP-I-0014",
     "replication target is offline",
     "The scheduler tries each job once, then waits until the target node is back online.",
@@ -127,7 +127,7 @@ REPLICATION_WAITS_FOR_NODE = Kind(
     "`pvefleet replication.delete {job} --forget`",
 )
 
-REPLICATION_UNSEEN = Kind(
+REPLICATION_STATE_UNKNOWN = Kind(
     "REP-I-0015",
     "replication state of a node is unknown",
     "The source node of these jobs could not be read. The age of each replica is taken from the snapshots on its "
@@ -152,7 +152,7 @@ JOB_BEING_REMOVED = Kind(
     "Check the progress: `pvefleet replication.status`",
 )
 
-COPY_LACKS_VOLUME = Kind(
+VOLUME_EXCLUDED = Kind(
     "REP-W-0018",
     "volume is excluded from replication",
     "A local volume of the guest has replicate=0. After a failover, the guest cannot start because the volume is "
@@ -170,7 +170,7 @@ NOT_REPLICATED = Kind(
     acceptable=True,
 )
 
-HA_NODE_WITHOUT_COPY = Kind(
+HA_NODE_WITHOUT_REPLICA = Kind(
     "REP-W-0020",
     "HA may recover a guest on a node without a replica",
     "When the guest's node fails, HA chooses any node that the HA rules allow. The guest cannot start on a node that "
@@ -180,7 +180,7 @@ HA_NODE_WITHOUT_COPY = Kind(
     acceptable=True,
 )
 
-COPY_FROM_FUTURE = Kind(
+REPLICA_DATED_IN_FUTURE = Kind(
     "REP-W-0021",
     "last replication is dated in the future",
     "The time of the last run is ahead of the source node's clock, so the clock was set back. Runs fail with 'start "
@@ -189,7 +189,7 @@ COPY_FROM_FUTURE = Kind(
     acceptable=True,
 )
 
-JOBS_UNSEEN = Kind(
+JOBS_UNKNOWN = Kind(
     "REP-W-0022",
     "replication jobs are unknown",
     "replication.cfg could not be read on any node, so the list of jobs is unknown. The replicas are shown as "
@@ -214,7 +214,7 @@ VOLUME_NOT_REPLICABLE = Kind(
     "`{change}`",
 )
 
-COPY_FAR_TOO_OLD = Kind(
+REPLICA_OLDER_THAN_TWICE_RPO = Kind(
     "REP-E-0025",
     "replica is more than twice as old as the RPO",
     "The job has missed more than one run. If the source node failed now, the data loss would be more than twice "
@@ -223,7 +223,7 @@ COPY_FAR_TOO_OLD = Kind(
     "`pvefleet replication.run {subject}`",
 )
 
-DISKS_GONE_COPIES_LEFT = Kind(
+ONLY_REPLICAS_REMAIN = Kind(
     "REP-E-0026",
     "guest's disks are missing, and only replicas remain",
     "The guest's node does not have the disks in the guest's configuration: the node was reinstalled, or its pool "

@@ -2,7 +2,7 @@
 
 from pvefleet.findings.kind import Kind
 
-RESTART_UNDER_WATCHDOG = Kind(
+RESTART_WATCHDOG_ARMED = Kind(
     "RST-W-0001",
     "corosync restart with an armed HA watchdog",
     "While corosync restarts, the LRM on this node cannot renew its lock. If this lasts a minute, the node "
@@ -12,7 +12,7 @@ RESTART_UNDER_WATCHDOG = Kind(
     acceptable=True,
 )
 
-RESTART_COSTS_QUORUM = Kind(
+RESTART_LOSES_QUORUM = Kind(
     "RST-W-0002",
     "corosync restart causes a brief loss of quorum",
     "In a two-node cluster without a QDevice, restarting corosync on one node leaves the other node without quorum, "

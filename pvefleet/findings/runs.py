@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pvefleet.findings.kind import Kind
 
-CHANGE_NOT_OVER = Kind(
+RUN_UNFINISHED = Kind(
     "RUN-W-0001",
     "unfinished run",
     "A pvefleet run stopped midway, was paused, or lost its process. Until the run is closed, no other change can "
@@ -13,14 +13,14 @@ CHANGE_NOT_OVER = Kind(
     "Resume the run: `pvefleet run.resume {subject}`. Or undo the run: `pvefleet run.undo {subject}`",
 )
 
-CHANGE_AT_WORK = Kind(
+RUN_IN_PROGRESS = Kind(
     "RUN-I-0002",
     "run in progress",
     "An operator is changing the cluster with pvefleet. Other changes must wait until this run has finished.",
     "Show the progress of the run: `pvefleet run.show {subject}`",
 )
 
-LEASE_LEFT = Kind(
+STALE_LEASE = Kind(
     "RUN-W-0003",
     "stale run lease",
     "A node still holds the lease (the lock) of a pvefleet run, because the node was offline when the run finished or "

@@ -16,14 +16,14 @@ NODE_UNREAD = Kind(
     "Boot {subject} and check that it is reachable: `pvefleet -H {subject} cluster.nodes`",
 )
 
-NOTHING_TO_SEPARATE = Kind(
+ALREADY_STANDALONE = Kind(
     "SEP-E-0003",
     "node is already standalone",
     "The node is not in a cluster and has no leftover cluster configuration, so there is nothing to reset.",
     "The node is ready to join a cluster: `pvefleet -H {subject} cluster.join`",
 )
 
-GUESTS_RUN_HERE = Kind(
+GUESTS_STILL_RUNNING = Kind(
     "SEP-E-0004",
     "guests are running on the node to be reset",
     "The cluster may be running the same guests, or may start them at any time. Both instances would write to the "
@@ -31,7 +31,7 @@ GUESTS_RUN_HERE = Kind(
     "Shut down the guests on {subject}. List them: `pvefleet -H {subject} guest.list`",
 )
 
-KEEPS_GUESTS = Kind(
+RESET_KEEPS_GUESTS = Kind(
     "SEP-W-0005",
     "node keeps its guest configurations after the reset",
     "The cluster may have the same guests. Starting a guest on both sides corrupts its disks if they are shared, and "
@@ -41,7 +41,7 @@ KEEPS_GUESTS = Kind(
     acceptable=True,
 )
 
-KEEPS_CLUSTER_CONFIGURATION = Kind(
+RESET_CHANGES_CONFIG = Kind(
     "SEP-W-0006",
     "reset removes or disables part of the node's configuration",
     "The HA and replication configuration is deleted from the node. Otherwise, HA would recover other nodes' guests "
@@ -58,7 +58,7 @@ ARMED_WITHOUT_QUORUM = Kind(
     "Wait until {subject} has rebooted, then check it: `pvefleet -H {subject} cluster.nodes`",
 )
 
-STILL_LISTED = Kind(
+STILL_IN_NODELIST = Kind(
     "SEP-W-0008",
     "node to be reset is still in the corosync nodelist",
     "The reset also removes the node from the cluster's nodelist. To keep the node in the cluster, repair its "
@@ -66,7 +66,7 @@ STILL_LISTED = Kind(
     "To keep {subject} in the cluster, bring it back into the membership: `pvefleet cluster.refresh-node {subject}`",
 )
 
-LAST_CONFIGURATIONS_WOULD_GO = Kind(
+RESET_DELETES_LAST_CONFIGS = Kind(
     "SEP-E-0009",
     "reset would delete the only copy of guest configurations",
     "The reset deletes the directories of all other nodes from /etc/pve/nodes, and these guests were not found on any "

@@ -2,7 +2,7 @@
 
 from pvefleet.findings.kind import Kind
 
-SITE_NODE_SILENT = Kind(
+SITE_NODE_UNREACHABLE = Kind(
     "SIT-W-0001",
     "a node is unreachable",
     "It is unknown whether the node is powered on and which guests it is running. The run skips this node.",
@@ -11,7 +11,7 @@ SITE_NODE_SILENT = Kind(
     acceptable=True,
 )
 
-SITE_AT_WORK = Kind(
+SITE_TASKS_RUNNING = Kind(
     "SIT-E-0002",
     "tasks are still running",
     "The shutdown would interrupt a backup, a migration or another task. A guest that such a task has locked cannot "
@@ -27,7 +27,7 @@ SITE_GUEST_LOCKED = Kind(
     "Remove the lock: `pvefleet snapshot.unlock {subject}`",
 )
 
-SITE_HA_GAVE_UP = Kind(
+SITE_HA_RESOURCE_IN_ERROR = Kind(
     "SIT-W-0004",
     "an HA resource is in the error state",
     "HA does not start a resource in the error state, so the guest stays stopped after the cluster is started again.",
@@ -44,14 +44,14 @@ SITE_HA_FROZEN = Kind(
     "The shutdown disarms HA in ignore mode by itself. Arm HA first: `pvefleet ha.arm`",
 )
 
-SITE_NOT_RECORDED = Kind(
+SITE_SHUTDOWN_NOT_RECORDED = Kind(
     "SIT-I-0006",
     "no cluster shutdown is recorded",
     "It is unknown which guests were running before. Only the guests with onboot: 1 are started.",
     "List the guests and their states: `pvefleet guest.list`",
 )
 
-SITE_CEPH_UNWELL = Kind(
+SITE_CEPH_UNHEALTHY = Kind(
     "SIT-W-0007",
     "Ceph is not healthy",
     "Ceph does not respond, or some of its data is degraded. Any failure during the shutdown or the next start would "

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pvefleet.findings.kind import Kind
 
-TEMPLATES_LEFT_OUT = Kind(
+TEMPLATES_SKIPPED = Kind(
     "SNT-I-0001",
     "templates are skipped",
     "Snapshots cannot be taken of a template, because its disks no longer change.",
@@ -12,14 +12,14 @@ TEMPLATES_LEFT_OUT = Kind(
     "`pvefleet guest.list --guests {guests}`",
 )
 
-GUESTS_WAITED_FOR = Kind(
+GUESTS_LOCKED_BY_TASK = Kind(
     "SNT-I-0002",
     "guests are locked by a running task",
     "Each of these guests is processed when its task has finished. The other guests are not delayed.",
     "Use --wait to set the timeout. Show the locks: `pvefleet guest.list --guests {guests}`",
 )
 
-GUESTS_LOCKED = Kind(
+GUESTS_HAVE_STALE_LOCK = Kind(
     "SNT-W-0003",
     "guests have a stale lock",
     "The task that locked these guests is no longer running. The operation fails for them until the lock is "
@@ -28,7 +28,7 @@ GUESTS_LOCKED = Kind(
     "`pvefleet snapshot.unlock {guest}`",
 )
 
-NODES_NOT_CHANGEABLE = Kind(
+NODES_UNREAD_OR_READ_ONLY = Kind(
     "SNT-W-0004",
     "guests are on an unreadable or read-only node",
     "The node could not be read, or its /etc/pve is read-only. Unless the node recovers soon, the operation fails "
@@ -65,7 +65,7 @@ REPLICATION_RUNS_FIRST = Kind(
     "`pvefleet replication.log --job {subject}`",
 )
 
-REPLICATION_CANNOT_RUN_FIRST = Kind(
+REPLICATION_BLOCKS_DELETION = Kind(
     "SNT-W-0009",
     "replication job blocks the deletion of snapshots",
     "The job has lost its own snapshot, so Proxmox VE refuses to delete the guest's snapshots until the job has "
@@ -74,7 +74,7 @@ REPLICATION_CANNOT_RUN_FIRST = Kind(
     "`pvefleet replication.delete {subject}`",
 )
 
-LOCK_NOT_LEFT_BY_TASK = Kind(
+LOCK_IS_NOT_STALE = Kind(
     "SNT-E-0010",
     "lock is not a stale task lock",
     "This lock records a state of the guest, such as hibernation. Without the lock, Proxmox VE would start the "
@@ -82,7 +82,7 @@ LOCK_NOT_LEFT_BY_TASK = Kind(
     "To resume a hibernated VM, start it on {node}: `qm start {subject}`",
 )
 
-GUEST_IN_WORK = Kind(
+LOCK_HELD_BY_TASK = Kind(
     "SNT-E-0011",
     "guest's lock is held by a running task",
     "Without the lock, two tasks could modify the same disks at the same time.",
@@ -97,7 +97,7 @@ LOCK_USE_UNKNOWN = Kind(
     "Restore access to the node, or confirm that it is down: `pvefleet node.evidence {node}`",
 )
 
-ROLLBACK_BROKE_OFF = Kind(
+ROLLBACK_INTERRUPTED = Kind(
     "SNT-W-0013",
     "snapshot rollback was interrupted",
     "Some of the guest's disks may have been rolled back and others not, so the disks may be inconsistent with each "
@@ -114,7 +114,7 @@ GUEST_NOT_LOCKED = Kind(
     "Nothing needs to be done. Show the guest: `pvefleet guest.list --guests {subject}`",
 )
 
-GUEST_STOPPED_HARD = Kind(
+ROLLBACK_STOPS_GUEST = Kind(
     "SNT-I-0015",
     "rollback stops the guest without a shutdown",
     "A rollback stops a running guest as if its power were cut. If the snapshot includes RAM, the guest resumes from "
@@ -122,7 +122,7 @@ GUEST_STOPPED_HARD = Kind(
     "If the guest needs a clean shutdown, shut it down first on {node}: `{program} shutdown {subject}`",
 )
 
-NEWER_SNAPSHOTS_GO = Kind(
+ROLLBACK_DELETES_SNAPSHOTS = Kind(
     "SNT-W-0016",
     "rollback deletes newer snapshots",
     "ZFS and snapshot volume chains can only roll back to the most recent snapshot of a disk. Newer snapshots are "
@@ -132,7 +132,7 @@ NEWER_SNAPSHOTS_GO = Kind(
     acceptable=True,
 )
 
-FOREIGN_SNAPSHOTS_IN_WAY = Kind(
+UNMANAGED_SNAPSHOTS_BLOCK = Kind(
     "SNT-E-0017",
     "unmanaged ZFS snapshots block the rollback",
     "The disks have newer snapshots that are not in the guest's configuration: another tool created them, or they "
@@ -140,14 +140,14 @@ FOREIGN_SNAPSHOTS_IN_WAY = Kind(
     "List these snapshots with the commands that delete them: `pvefleet snapshot.orphans --guests {subject}`",
 )
 
-NO_WAY_BACK = Kind(
+ROLLBACK_IMPOSSIBLE = Kind(
     "SNT-E-0018",
     "cannot roll back to this snapshot",
     "The snapshot is incomplete, or is missing on one of the guest's disks.",
     "Choose another snapshot: `pvefleet snapshot.list --guests {subject}`",
 )
 
-COPIES_GO_BACK = Kind(
+REPLICAS_ROLLED_BACK = Kind(
     "SNT-I-0019",
     "replicas are rolled back too",
     "Newer replication snapshots are deleted. The replication job is run after the rollback and brings the replica "
@@ -155,7 +155,7 @@ COPIES_GO_BACK = Kind(
     "Nothing needs to be done. Check the replicas afterwards: `pvefleet replication.status`",
 )
 
-REPLICATION_DOES_NOT_FOLLOW = Kind(
+REPLICA_NOT_ROLLED_BACK = Kind(
     "SNT-W-0020",
     "replica is not updated after the rollback",
     "The replication job cannot run, so the replica keeps the state from before the rollback, and the next run may "
@@ -172,14 +172,14 @@ STORAGE_NEARLY_FULL = Kind(
     acceptable=True,
 )
 
-ROLLBACK_ONLY_STOPS_GUEST = Kind(
+ROLLBACK_WOULD_STOP_AND_FAIL = Kind(
     "SNT-E-0022",
     "rollback would stop the guest and then fail",
     "Proxmox VE stops the guest first, and only then finds that it cannot write the guest's configuration.",
     "Restore quorum on the guest's node first. Check the cluster: `pvefleet cluster.status`",
 )
 
-MEMORY_STOPS_REPLICATION = Kind(
+SAVED_RAM_BREAKS_REPLICATION = Kind(
     "SNT-W-0023",
     "saving RAM would break the VM's replication",
     "The saved RAM is a separate volume that must be replicated too. It would be placed on a storage that does not "
@@ -189,7 +189,7 @@ MEMORY_STOPS_REPLICATION = Kind(
     acceptable=True,
 )
 
-MACHINES_STAND_STILL = Kind(
+VMS_PAUSE_DURING_DELETION = Kind(
     "SNT-I-0024",
     "VMs pause while their snapshots are deleted",
     "These VMs have qcow2 disks with internal snapshots. QEMU blocks a VM until the snapshot is deleted. The more "
@@ -198,7 +198,7 @@ MACHINES_STAND_STILL = Kind(
     "`pvefleet guest.list --guests {guests}`",
 )
 
-STORAGE_ROOM_UNKNOWN = Kind(
+FREE_SPACE_UNKNOWN = Kind(
     "SNT-W-0025",
     "free space of a storage is unknown",
     "On one node, pvesm status did not respond or reported the storage as inactive. A single unresponsive storage "
@@ -226,7 +226,7 @@ SNAPSHOTS_UNKNOWN = Kind(
     "`pvefleet guest.list --guests {guests}`",
 )
 
-ROLLBACK_OBSTACLES_UNKNOWN = Kind(
+ROLLBACK_BLOCKERS_UNKNOWN = Kind(
     "SNT-E-0028",
     "unknown whether newer snapshots block the rollback",
     "The snapshots on the guest's disks could not be read. ZFS can only roll back to the most recent snapshot, and "
@@ -234,7 +234,7 @@ ROLLBACK_OBSTACLES_UNKNOWN = Kind(
     "Check the ZFS pools on {node}: `zpool status`",
 )
 
-HA_START_UNKNOWN = Kind(
+HA_RESOURCES_UNKNOWN = Kind(
     "SNT-E-0029",
     "unknown whether the guest is an HA resource",
     "HA would start an HA resource in the middle of a rollback, so the resource is set to 'ignored' beforehand. The "
@@ -258,7 +258,7 @@ GUEST_WITHOUT_DISKS = Kind(
     "`pvefleet replication.status --guests {subject}`",
 )
 
-NO_SNAPSHOT_POSSIBLE = Kind(
+SNAPSHOTS_UNSUPPORTED = Kind(
     "SNT-W-0032",
     "guests do not support snapshots",
     "Proxmox VE takes a snapshot only if all disks support it. These guests have a bind mount, a host device, a disk "
@@ -284,7 +284,7 @@ GUEST_INCOMPLETE = Kind(
     "The guest must be created again. After unlocking, destroy it on {node}: `{program} destroy {subject}`",
 )
 
-GUESTS_LEFT_OUT_RUN_STATE = Kind(
+GUESTS_SKIPPED_STATUS_UNKNOWN = Kind(
     "SNT-I-0005",
     "guests with unknown status are skipped",
     "--only-running selects only guests that are known to be running.",

@@ -9,7 +9,7 @@ DISK_FULL = Kind(
     "Follow the runbook for a full disk: `pvefleet runbook.show disk-full --set node={subject}`",
 )
 
-STORAGE_SILENT = Kind(
+STORAGE_NOT_ONLINE = Kind(
     "STO-W-0002",
     "storage is not online",
     "Guests with disks on this storage hang or fail to start, and the web interface may show entire nodes with "

@@ -13,7 +13,7 @@ CONSENSUS_TOO_SHORT = Kind(
     "consensus=`",
 )
 
-CONSENSUS_TOO_SHORT_FOR_MORE = Kind(
+CONSENSUS_TOO_SHORT_TO_GROW = Kind(
     "TOT-E-0002",
     "corosync consensus timeout is too short for an additional node",
     "The consensus timeout is long enough now, but it is a fixed value, and each additional node increases the token "
@@ -22,14 +22,14 @@ CONSENSUS_TOO_SHORT_FOR_MORE = Kind(
     acceptable=True,
 )
 
-CONSENSUS_SET_BY_HAND = Kind(
+CONSENSUS_SET_EXPLICITLY = Kind(
     "TOT-I-0003",
     "corosync consensus timeout is set explicitly",
     "A fixed consensus timeout does not follow the token timeout, which changes whenever a node is added or removed.",
     "Unset consensus unless you need a fixed value: `pvefleet cluster.set-totem --set consensus=`",
 )
 
-LOSS_TOO_SLOW_FOR_HA = Kind(
+TIMEOUTS_TOO_LONG_FOR_HA = Kind(
     "TOT-E-0004",
     "corosync timeouts are too long for HA",
     "The token and consensus timeouts add up to 30 s or more, and HA is in use. A node with an armed watchdog "
@@ -40,7 +40,7 @@ LOSS_TOO_SLOW_FOR_HA = Kind(
     acceptable=True,
 )
 
-TIMERS_REFUSED = Kind(
+TIMERS_REJECTED = Kind(
     "TOT-E-0005",
     "corosync would reject the timer values",
     "With these values, a configuration reload would fail, and corosync would not start after a restart.",
@@ -56,7 +56,7 @@ TOKEN_VERY_SHORT = Kind(
     acceptable=True,
 )
 
-LINK_LOSS_SHOWS_LATE = Kind(
+LINK_FAILURE_DETECTED_LATE = Kind(
     "TOT-W-0007",
     "corosync link failure would be detected too late",
     "The token times out before knet marks a failed link as down, so a redundant link cannot prevent a membership "
@@ -66,14 +66,14 @@ LINK_LOSS_SHOWS_LATE = Kind(
     acceptable=True,
 )
 
-TOTEM_WAITS_FOR_RESTART = Kind(
+SETTING_REQUIRES_RESTART = Kind(
     "TOT-I-0008",
     "setting requires a corosync restart",
     "The setting is written to corosync.conf, but corosync reads it only at startup.",
     "Restart corosync on one node at a time: `pvefleet cluster.restart-corosync`",
 )
 
-LINK_TIMERS_LATE = Kind(
+LINK_TIMERS_NEED_RELOAD = Kind(
     "TOT-I-0009",
     "corosync link timers need a second reload",
     "If the knet ping timers are not set explicitly, corosync derives them before it reads the new token timeout, so "
@@ -90,7 +90,7 @@ TOTEM_UNCHANGED = Kind(
     "No action is needed. Show the current settings: `pvefleet cluster.corosync`",
 )
 
-TOKEN_SET_ALONG = Kind(
+TOKEN_ADJUSTED = Kind(
     "TOT-I-0011",
     "token setting is adjusted automatically",
     "Corosync adds token_coefficient only for nodes that have an address on link 0. When link 0 is added or removed, "
@@ -115,7 +115,7 @@ TOKEN_CHANGES = Kind(
     "token_coefficient=125`",
 )
 
-VERSION_WOULD_NOT_GROW = Kind(
+VERSION_WOULD_NOT_INCREASE = Kind(
     "EDT-E-0001",
     "config_version would not increase",
     "pmxcfs rejects a corosync.conf with a lower config_version and reports this only in its log. Reusing the current "
@@ -124,7 +124,7 @@ VERSION_WOULD_NOT_GROW = Kind(
     "`pvefleet cluster.corosync`",
 )
 
-EDIT_TOUCHES_MORE = Kind(
+EDIT_CHANGES_UNRELATED_PARTS = Kind(
     "EDT-E-0002",
     "edit would change unrelated parts of corosync.conf",
     "Nodes, node IDs, names, votes and the quorum section may be changed only by their dedicated commands.",
@@ -148,7 +148,7 @@ LINKS_WOULD_DIFFER = Kind(
     "Specify an address for every node. Show the current links: `pvefleet cluster.links`",
 )
 
-CONF_NOT_READ_AS_MEANT = Kind(
+CONF_WOULD_BE_MISPARSED = Kind(
     "EDT-E-0005",
     "corosync.conf would not be parsed as intended",
     "Corosync and Proxmox VE use different parsers. Syntax that only one of them accepts causes a failure at the next "
@@ -164,7 +164,7 @@ NO_SUCH_LINK = Kind(
     "List the existing links: `pvefleet cluster.links`",
 )
 
-ADDRESSES_DO_NOT_FIT_NODES = Kind(
+ADDRESSES_DO_NOT_MATCH_NODES = Kind(
     "EDT-E-0007",
     "link addresses do not match the cluster's nodes",
     "A corosync link needs exactly one address for each node of the cluster.",
@@ -180,7 +180,7 @@ NOT_A_LINK_ADDRESS = Kind(
     "Use an address that is configured on the node. List the addresses on {subject}: `ip -brief address`",
 )
 
-ADDRESS_USED_TWICE = Kind(
+DUPLICATE_LINK_ADDRESS = Kind(
     "EDT-E-0009",
     "duplicate corosync link address",
     "If two nodes or two links share an address, corosync starts but does not work.",
@@ -201,7 +201,7 @@ MIXED_ADDRESS_FAMILIES = Kind(
     "Use one address family for the link. Show the current links: `pvefleet cluster.links`",
 )
 
-ADDRESS_SILENT = Kind(
+ADDRESS_NO_PING_REPLY = Kind(
     "EDT-E-0012",
     "new link address does not reply to ping",
     "A node could not ping another node's address on the new link. The link may still work if only ICMP is filtered. "
@@ -224,7 +224,7 @@ QDEVICE_NEEDS_LINK_0 = Kind(
     "Remove the QDevice before the change, and set it up again afterwards: `pvefleet cluster.qdevice-remove`",
 )
 
-LINK_0_GONE = Kind(
+NO_LINK_0 = Kind(
     "EDT-I-0015",
     "cluster would have no corosync link 0",
     "Corosync works without link 0, but a QDevice cannot be set up, and older tools expect ring0_addr.",
@@ -239,7 +239,7 @@ RELOAD_ACROSS_VERSIONS = Kind(
     acceptable=True,
 )
 
-RUNS_WITH_OTHER_VALUES = Kind(
+RUNNING_SETTINGS_DIFFER = Kind(
     "DRF-W-0001",
     "running corosync settings differ from corosync.conf",
     "Corosync is running with values that differ from its configuration file. This can happen even if the "
@@ -248,7 +248,7 @@ RUNS_WITH_OTHER_VALUES = Kind(
     acceptable=True,
 )
 
-VALUES_WAIT_FOR_RESTART = Kind(
+RESTART_PENDING = Kind(
     "DRF-W-0002",
     "corosync restart is pending",
     "corosync.conf has changed settings that corosync reads only at startup.",
@@ -264,7 +264,7 @@ SAME_VERSION_OTHER_CONTENT = Kind(
     "differences: `pvefleet cluster.corosync`",
 )
 
-RELOAD_REFUSED = Kind(
+RELOAD_REJECTED = Kind(
     "DRF-W-0004",
     "corosync rejected the last configuration reload",
     "Corosync keeps its previous settings, so the running configuration may differ from corosync.conf.",
@@ -289,7 +289,7 @@ QUORUM_WOULD_BE_LOST = Kind(
     "Restore the missing votes first. Check the nodes and the QDevice: `pvefleet cluster.status`",
 )
 
-VOTES_NOT_SEEN = Kind(
+QUORUM_STATUS_UNREAD = Kind(
     "VOT-E-0002",
     "quorum status of a node could not be read",
     "The effect on quorum is calculated from every node's own status. A node that could not be read might be the node "
@@ -297,7 +297,7 @@ VOTES_NOT_SEEN = Kind(
     "Restore access to {subject} first. Check why it could not be read: `pvefleet cluster.status`",
 )
 
-DIFFERENT_MEMBERS_SEEN = Kind(
+MEMBERSHIP_DISPUTED = Kind(
     "VOT-E-0003",
     "nodes disagree on the corosync membership",
     "The effect on quorum cannot be calculated while the nodes report different members.",
@@ -312,7 +312,7 @@ WOULD_WAIT_FOR_ALL = Kind(
     "Bring the offline nodes back first. Check the nodes: `pvefleet cluster.status`",
 )
 
-UNKNOWN_VOTING_RULES = Kind(
+UNSUPPORTED_VOTEQUORUM_OPTION = Kind(
     "VOT-E-0005",
     "unsupported votequorum option",
     "votequorum is running with an option for which pvefleet cannot calculate the effect on quorum.",

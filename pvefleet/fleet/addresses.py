@@ -22,10 +22,10 @@ def parse_endpoint(text: str, default_port: int) -> Endpoint:
         host, port = bracketed.group(1), bracketed.group(2)
         if not is_ip(host) or ":" not in host:
             raise ValueError(f"[{host}] is not an IPv6 address")
-        return Endpoint(host, default_port if port is None else _port(port))
+        return Endpoint(host, default_port if port is None else _parse_port(port))
     host, colon, port = text.partition(":")
     check_host(host)
-    return Endpoint(host, _port(port) if colon else default_port)
+    return Endpoint(host, _parse_port(port) if colon else default_port)
 
 
 def check_host(text: str) -> None:
@@ -54,7 +54,7 @@ def check_port(number: int) -> None:
         raise ValueError(f"{number} is not a TCP port (1 to 65535)")
 
 
-def _port(text: str) -> int:
+def _parse_port(text: str) -> int:
     if not (text.isascii() and text.isdigit() and len(text) <= 5):
         raise ValueError(f"{text!r} is not a TCP port (1 to 65535)")
     number = int(text)
@@ -62,7 +62,7 @@ def _port(text: str) -> int:
     return number
 
 
-def outer_addresses(entry: NodeEntry) -> tuple[Endpoint, ...]:
+def direct_addresses(entry: NodeEntry) -> tuple[Endpoint, ...]:
     """Return the addresses at which this host may reach *entry*, in the order in which to try them.
 
     The link addresses come last. They are omitted if the node's address is a loopback address: the node is then behind
@@ -75,7 +75,7 @@ def outer_addresses(entry: NodeEntry) -> tuple[Endpoint, ...]:
     return tuple(dict.fromkeys((*configured, *links)))
 
 
-def inner_addresses(entry: NodeEntry) -> tuple[Endpoint, ...]:
+def addresses_from_peers(entry: NodeEntry) -> tuple[Endpoint, ...]:
     """Return the addresses at which another node of the cluster may reach *entry*, link addresses first."""
     port = SSH_PORT if entry.endpoint.is_loopback else entry.endpoint.port
     links = tuple(Endpoint(address, port) for _, address in entry.links)

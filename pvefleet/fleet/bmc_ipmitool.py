@@ -11,8 +11,8 @@ from pvefleet.core.node import CommandResult
 from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.local import LocalNode
 
-_SECONDS = 12.0
-_ONCE = ("-N", "2", "-R", "2")
+_TIMEOUT = 12.0
+_RETRY_OPTIONS = ("-N", "2", "-R", "2")
 """The timeout per packet and the number of attempts, chosen so that ipmitool gives up before pvefleet does."""
 
 _STATES = {"Chassis Power is on": Power.ON, "Chassis Power is off": Power.OFF}
@@ -45,13 +45,13 @@ class IpmitoolBmc:
 
     def off(self) -> None:
         """Run ``chassis power off``; see :meth:`pvefleet.core.bmc.Bmc.off`."""
-        self._order("off")
+        self._set_power("off")
 
     def on(self) -> None:
         """Run ``chassis power on``; see :meth:`pvefleet.core.bmc.Bmc.on`."""
-        self._order("on")
+        self._set_power("on")
 
-    def _order(self, action: str) -> None:
+    def _set_power(self, action: str) -> None:
         try:
             self._run(action)
         except TimedOut as error:
@@ -61,12 +61,12 @@ class IpmitoolBmc:
 
     def _run(self, action: str) -> CommandResult:
         target_options = ("-H", self._entry.endpoint.host, "-p", str(self._entry.endpoint.port), "-U", self._entry.user)
-        argv = ("ipmitool", "-I", "lanplus", *target_options, "-E", *_ONCE, "chassis", "power", action)
+        argv = ("ipmitool", "-I", "lanplus", *target_options, "-E", *_RETRY_OPTIONS, "chassis", "power", action)
         if self._secret is None:
             self._secret = self._password()
         environment = {"PATH": self._path, "LC_ALL": "C.UTF-8", "HOME": "/", "IPMI_PASSWORD": self._secret}
         try:
-            result = LocalNode("this workstation", environment, log_arguments=True).run(argv, timeout=_SECONDS)
+            result = LocalNode("this workstation", environment, log_arguments=True).run(argv, timeout=_TIMEOUT)
         except Unreachable as error:
             raise BmcError(self.node, f"cannot start ipmitool: {error.message}") from error
         if result.exit == 0:

@@ -24,13 +24,13 @@ from pvefleet.core.inventory import BmcEntry
 from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.debug_log import call_logged
 
-_SECONDS = 8.0
+_TIMEOUT = 8.0
 """The timeout of one request, from the first packet to the last byte. BMCs are slow."""
 
-_MOST = 1 << 20
+_MAX_RESPONSE_BYTES = 1 << 20
 _REDIRECTS = {"GET": (301, 302, 307, 308), "POST": (307, 308)}
 """The HTTP statuses, by method, that redirect a request unchanged and mean that it had no effect."""
-_MOST_REDIRECTS = 5
+_MAX_REDIRECTS = 5
 _ID = "@odata.id"
 _HTTPS = 443
 _RESET = "#ComputerSystem.Reset"
@@ -47,7 +47,7 @@ class RedfishBmc:
         password: Callable[[], str],
         clock: Callable[[], float],
         *,
-        seconds: float = _SECONDS,
+        seconds: float = _TIMEOUT,
     ) -> None:
         self.node = node
         self.where = f"redfish {entry.endpoint}"
@@ -79,30 +79,32 @@ class RedfishBmc:
         """Request ``On``; see :meth:`pvefleet.core.bmc.Bmc.on`. Some BMCs support only ``ForceOn``."""
         self._reset(("On", "ForceOn"), "does not support powering on")
 
-    def _reset(self, words: Sequence[str], problem: str) -> None:
-        """Request the first reset type in *words* that the BMC supports."""
+    def _reset(self, reset_types: Sequence[str], problem: str) -> None:
+        """Request the first reset type in *reset_types* that the BMC supports."""
         action = _table(_table(self._system(), "Actions"), _RESET)
         target = action.get("target")
         if not isinstance(target, str) or not target.startswith("/"):
-            raise self._problem("does not provide the Redfish action ComputerSystem.Reset")
+            raise self._error("does not provide the Redfish action ComputerSystem.Reset")
         allowed = action.get("ResetType@Redfish.AllowableValues")
         reset_type = next(
-            (candidate for candidate in words if not isinstance(allowed, list) or candidate in allowed), ""
+            (candidate for candidate in reset_types if not isinstance(allowed, list) or candidate in allowed), ""
         )
         if not reset_type:
-            raise self._problem(f"{problem}; supported reset types: {', '.join(map(str, allowed or ()))}")
-        self._ask("POST", target, {"ResetType": reset_type})
+            raise self._error(f"{problem}; supported reset types: {', '.join(map(str, allowed or ()))}")
+        self._request_json("POST", target, {"ResetType": reset_type})
 
     def _system(self) -> Mapping[str, Any]:
         if not self._path:
-            systems = _text(_table(self._ask("GET", "/redfish/v1/"), "Systems"), _ID)
+            systems = _text(_table(self._request_json("GET", "/redfish/v1/"), "Systems"), _ID)
             if not systems.startswith("/"):
-                raise self._problem("does not list any Redfish systems")
-            members = self._ask("GET", systems).get("Members")
-            self._path = self._chosen([_text(member, _ID) for member in members or () if isinstance(member, dict)])
-        return self._ask("GET", self._path)
+                raise self._error("does not list any Redfish systems")
+            members = self._request_json("GET", systems).get("Members")
+            self._path = self._select_system(
+                [_text(member, _ID) for member in members or () if isinstance(member, dict)]
+            )
+        return self._request_json("GET", self._path)
 
-    def _chosen(self, paths: Sequence[str]) -> str:
+    def _select_system(self, paths: Sequence[str]) -> str:
         """Return the path of the system that hosts.toml names, or of the only system."""
         by_id = {path.rstrip("/").rpartition("/")[2]: path for path in paths if path.startswith("/")}
         wanted = self._entry.system
@@ -115,18 +117,18 @@ class RedfishBmc:
         problem = f"has no system {wanted} (available: {known})"
         if not wanted:
             problem = f"manages {len(by_id)} systems ({known}), but exactly one was expected"
-        raise self._problem(problem, hint)
+        raise self._error(problem, hint)
 
-    def _ask(self, method: str, path: str, body: Mapping[str, str] | None = None) -> Mapping[str, Any]:
+    def _request_json(self, method: str, path: str, body: Mapping[str, str] | None = None) -> Mapping[str, Any]:
         """Send a request and follow redirects. Return the response's JSON object, which is empty without a body."""
-        for _ in range(1 + _MOST_REDIRECTS):
+        for _ in range(1 + _MAX_REDIRECTS):
             status, content, location = self._request(method, path, body)
             if not location or status not in _REDIRECTS[method]:
-                return self._understood(status, content, path)
-            path = self._followed(path, location)
-        raise self._problem(f"sent too many HTTP redirects, the last one to {path}")
+                return self._parse_response(status, content, path)
+            path = self._redirect_path(path, location)
+        raise self._error(f"sent too many HTTP redirects, the last one to {path}")
 
-    def _followed(self, path: str, location: str) -> str:
+    def _redirect_path(self, path: str, location: str) -> str:
         """Return the path that a redirect points to. Raise BmcError if it leads away from this BMC."""
         endpoint = self._entry.endpoint
         host = f"[{endpoint.host}]" if ":" in endpoint.host else endpoint.host
@@ -137,7 +139,7 @@ class RedfishBmc:
             origin = ("", None, 0)
         if origin != ("https", endpoint.host.lower(), endpoint.port) or url.username is not None:
             hint = "if that is the correct address of the BMC, set it in hosts.toml"
-            raise self._problem(f"redirects to another address, which was not followed: {location[:200]}", hint)
+            raise self._error(f"redirects to another address, which was not followed: {location[:200]}", hint)
         return f"{url.path}?{url.query}" if url.query else url.path or "/"
 
     def _request(self, method: str, path: str, body: Mapping[str, str] | None) -> tuple[int, bytes, str]:
@@ -153,56 +155,58 @@ class RedfishBmc:
         try:
             connection = _PinnedConnection(self._entry, self._seconds)
         except OSError as error:
-            raise self._problem(
-                f"cannot be verified: cannot load CA file {self._entry.cafile}: {_why(error)}"
+            raise self._error(
+                f"cannot be verified: cannot load CA file {self._entry.cafile}: {_describe_error(error)}"
             ) from error
         headers = {"Accept": "application/json", "Authorization": self._login, "Connection": "close"}
         if body is not None:
             headers["Content-Type"] = "application/json"
-        with self._limited(connection):
+        with self._with_timeout(connection):
             try:
                 connection.connect()
             except ssl.SSLCertVerificationError as error:
                 hint = "verify the certificate on the BMC's console, then set fingerprint or cafile in hosts.toml"
-                raise self._problem(f"failed TLS certificate verification: {_distrust(error)}", hint) from error
+                raise self._error(
+                    f"failed TLS certificate verification: {_verification_failure(error)}", hint
+                ) from error
             except (OSError, http.client.HTTPException) as error:
-                raise self._problem(f"did not respond: {connection.why(error)}") from error
+                raise self._error(f"did not respond: {connection.describe_error(error)}") from error
             try:
                 connection.request(method, path, body=None if body is None else json.dumps(body), headers=headers)
                 response = connection.getresponse()
-                return response.status, response.read(_MOST), response.getheader("Location", "")
+                return response.status, response.read(_MAX_RESPONSE_BYTES), response.getheader("Location", "")
             except (OSError, http.client.HTTPException) as error:
                 if method != "GET":
                     message = (
-                        f"the BMC of {self.node} did not confirm the power command ({connection.why(error)}); "
+                        f"the BMC of {self.node} did not confirm the power command ({connection.describe_error(error)}); "
                         "it may or may not have taken effect"
                     )
                     hint = f"check the power state: {PROGRAM} node.power {self.node} status"
                     raise OutcomeUnknown(self.node, message, hint=hint) from error
-                raise self._problem(f"did not respond: {connection.why(error)}") from error
+                raise self._error(f"did not respond: {connection.describe_error(error)}") from error
 
-    def _understood(self, status: int, content: bytes, path: str) -> Mapping[str, Any]:
+    def _parse_response(self, status: int, content: bytes, path: str) -> Mapping[str, Any]:
         if status in (401, 403):
             hint = "check the BMC user and password in hosts.toml, and the user's privileges on the BMC"
-            raise self._problem("rejected the login", hint)
+            raise self._error("rejected the login", hint)
         try:
             document = json.loads(content) if content.strip() else {}
         except ValueError as error:
-            raise self._problem(f"returned invalid JSON for {path} (HTTP {status})") from error
+            raise self._error(f"returned invalid JSON for {path} (HTTP {status})") from error
         if not 200 <= status < 300:
             detail = _text(_table(document, "error"), "message")[:200] if isinstance(document, dict) else ""
-            raise self._problem(f"returned HTTP {status} for {path}" + (f": {detail}" if detail else ""))
+            raise self._error(f"returned HTTP {status} for {path}" + (f": {detail}" if detail else ""))
         if not isinstance(document, dict):
-            raise self._problem(f"did not return a JSON object for {path}")
+            raise self._error(f"did not return a JSON object for {path}")
         return document
 
-    def _problem(self, what: str, hint: str = "") -> BmcError:
-        return BmcError(self.node, f"the BMC of {self.node} ({self.where}) {what}", hint=hint)
+    def _error(self, problem: str, hint: str = "") -> BmcError:
+        return BmcError(self.node, f"the BMC of {self.node} ({self.where}) {problem}", hint=hint)
 
     @contextmanager
-    def _limited(self, connection: _PinnedConnection) -> Iterator[None]:
+    def _with_timeout(self, connection: _PinnedConnection) -> Iterator[None]:
         """Close *connection* at the timeout, even if it is blocked, and in any case when the context exits."""
-        alarm = threading.Timer(self._seconds, connection.give_up)
+        alarm = threading.Timer(self._seconds, connection.abort)
         alarm.daemon = True
         alarm.start()
         try:
@@ -222,7 +226,7 @@ class _PinnedConnection(http.client.HTTPSConnection):
             context.verify_mode = ssl.CERT_NONE
         super().__init__(entry.endpoint.host, entry.endpoint.port, timeout=seconds, context=context)
         self._fingerprint = entry.fingerprint
-        self._given_up = False
+        self._aborted = False
 
     def connect(self) -> None:
         super().connect()
@@ -233,23 +237,23 @@ class _PinnedConnection(http.client.HTTPSConnection):
             self.close()
             raise ssl.SSLCertVerificationError(f"unexpected fingerprint SHA256:{fingerprint}")
 
-    def give_up(self) -> None:
+    def abort(self) -> None:
         """Shut down the socket, which wakes any thread that reads from it or writes to it."""
-        self._given_up = True
+        self._aborted = True
         with suppress(OSError, AttributeError):
             self.sock.shutdown(socket.SHUT_RDWR)
 
-    def why(self, error: Exception) -> str:
+    def describe_error(self, error: Exception) -> str:
         """Return a short description of *error*, which occurred on this connection."""
-        return "timed out" if self._given_up or isinstance(error, TimeoutError) else _why(error)
+        return "timed out" if self._aborted or isinstance(error, TimeoutError) else _describe_error(error)
 
 
-def _distrust(error: ssl.SSLCertVerificationError) -> str:
+def _verification_failure(error: ssl.SSLCertVerificationError) -> str:
     # OpenSSL's errors have verify_message. The error for a wrong fingerprint has its text as the last argument.
     return str(getattr(error, "verify_message", "") or error.args[-1])
 
 
-def _why(error: Exception) -> str:
+def _describe_error(error: Exception) -> str:
     return str(getattr(error, "strerror", "") or error) or type(error).__name__
 
 

@@ -7,7 +7,7 @@ from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
 from types import ModuleType
 
-from pvefleet.fleet.places import project_root
+from pvefleet.fleet.paths import project_root
 
 
 def import_bundled(directory: str, name: str) -> ModuleType:

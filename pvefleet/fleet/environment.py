@@ -15,12 +15,12 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from pvefleet.core.errors import UsageError
-from pvefleet.fleet.places import typed_path
+from pvefleet.fleet.paths import expand_path
 
 _NODE_STATE = "/var/lib/pvefleet/operator"
 """The state directory for runs that are started on a node. It is separate from the node's copies of run journals."""
-_STEADY = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-_BEGAN = time.time() - time.clock_gettime(_STEADY)
+_MONOTONIC_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+_MONOTONIC_OFFSET = time.time() - time.clock_gettime(_MONOTONIC_CLOCK)
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +42,7 @@ class Environment:
 
         The value is close to that of :meth:`clock` until the system clock is set.
         """
-        return _BEGAN + time.clock_gettime(_STEADY)
+        return _MONOTONIC_OFFSET + time.clock_gettime(_MONOTONIC_CLOCK)
 
     def pause(self, seconds: float) -> None:
         """Sleep for *seconds*. An interrupt ends the sleep."""
@@ -67,15 +67,15 @@ class Environment:
         except (KeyError, OSError):
             return str(os.getuid())
 
-    def executable(self, name: str) -> bool:
+    def has_program(self, name: str) -> bool:
         """Check whether a program called *name* exists in the directories where Proxmox VE installs its programs."""
         return any((Path(directory) / name).exists() for directory in ("/usr/bin", "/usr/sbin"))
 
-    def state_folder(self) -> Path:
+    def state_directory(self) -> Path:
         """Return the local directory for persistent state: ``PVEFLEET_STATE``, or else the user's state directory."""
         configured = self.variables.get("PVEFLEET_STATE")
         if configured:
-            return typed_path(configured).absolute()
+            return expand_path(configured).absolute()
         from platformdirs import user_state_path
 
         with suppress(RuntimeError):  # newer versions of platformdirs raise this if the user has no home directory
@@ -87,7 +87,7 @@ class Environment:
         )
 
 
-def current() -> Environment:
+def current_environment() -> Environment:
     """Return the environment of this process."""
     return Environment(dict(os.environ), sys.stdin.isatty() and sys.stderr.isatty())
 

@@ -22,12 +22,12 @@ def fan_out(
     *,
     limit: int,
     seconds: float,
-    heard: Callable[[Outcome[T]], None] = lambda _: None,
+    on_outcome: Callable[[Outcome[T]], None] = lambda _: None,
 ) -> tuple[Outcome[T], ...]:
     """Call *work* for every node, each in its own thread, with at most *limit* nodes at a time.
 
     A node that has not finished *seconds* after its own start is abandoned, and the next node starts. The abandoned
-    thread is a daemon, so it does not keep the process from exiting. *heard* is called with each outcome as it arrives.
+    thread is a daemon, so it does not keep the process from exiting. *on_outcome* is called with each outcome as it arrives.
 
     Returns:
         One outcome per node, in the order given. An exception from *work* becomes that node's error: a NodeError is
@@ -46,20 +46,20 @@ def fan_out(
             index, node = waiting.pop()
             heapq.heappush(running, (time.monotonic() + seconds, index))
             threading.Thread(
-                target=_one, args=(index, node, work, finished), name=f"fan-out-{node.name}", daemon=True
+                target=_run_on_node, args=(index, node, work, finished), name=f"fan-out-{node.name}", daemon=True
             ).start()
         try:
             index, outcome = finished.get(timeout=max(0.0, running[0][0] - time.monotonic()))
         except queue.Empty:
             index = running[0][1]
-            outcome = _given_up(nodes[index], seconds)
+            outcome = _timeout_outcome(nodes[index], seconds)
         if index not in outcomes:
             outcomes[index] = outcome
-            heard(outcome)
+            on_outcome(outcome)
     return tuple(outcomes[index] for index in range(len(nodes)))
 
 
-def beside(work: Callable[[], T]) -> Callable[[], T]:
+def start_in_background(work: Callable[[], T]) -> Callable[[], T]:
     """Start *work* in a daemon thread. Return a function that waits for its result."""
     future: Future[T] = Future()
 
@@ -73,8 +73,8 @@ def beside(work: Callable[[], T]) -> Callable[[], T]:
     return future.result
 
 
-def _one(
-    number: int, node: Node, work: Callable[[Node], T], finished: queue.SimpleQueue[tuple[int, Outcome[T]]]
+def _run_on_node(
+    index: int, node: Node, work: Callable[[Node], T], finished: queue.SimpleQueue[tuple[int, Outcome[T]]]
 ) -> None:
     start = time.monotonic()
     value: T | None = None
@@ -90,9 +90,9 @@ def _one(
     except Exception as problem:
         error = NodeError(node.name, f"internal error (a bug in pvefleet): {type(problem).__name__}: {problem}")
         error.__cause__ = problem
-    finished.put((number, Outcome(node.name, value, error, time.monotonic() - start, node.via)))
+    finished.put((index, Outcome(node.name, value, error, time.monotonic() - start, node.via)))
 
 
-def _given_up(node: Node, seconds: float) -> Outcome[T]:
+def _timeout_outcome(node: Node, seconds: float) -> Outcome[T]:
     error = TimedOut(node.name, f"the request to {node.name} timed out after {seconds:g} s", seconds=seconds)
     return Outcome(node.name, None, error, seconds, node.via)

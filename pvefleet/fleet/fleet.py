@@ -13,7 +13,7 @@ from pvefleet.core.node import Node, Outcome, close_all
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.fleet.environment import Environment
-from pvefleet.fleet.waiting import Waits
+from pvefleet.fleet.waiting import WaitTracker
 
 if TYPE_CHECKING:
     from pvefleet.facts.cluster import FactsScript, NodeReading, RawFacts
@@ -34,7 +34,7 @@ class Fleet:
         entries: all nodes of the cluster.
         nodes: a Node for each entry, in the same order. A node connects only when it runs its first command.
         here: the name of the local node if only that node is used (``inv`` on a node), else empty.
-        stands_on: the name of the local node if it reaches the other nodes with the system's ``ssh``, else empty.
+        origin_node: the name of the local node if it reaches the other nodes with the system's ``ssh``, else empty.
         inventory: from hosts.toml, or from a node's own cluster configuration. None if no other node is contacted.
         clusters: the fleet of each cluster, for a task that covers all clusters in hosts.toml.
         named: whether the targets were named with ``-H``.
@@ -55,18 +55,18 @@ class Fleet:
     here: str = ""
     inventory: Inventory | None = None
     named: bool = False
-    stands_on: str = ""
+    origin_node: str = ""
     clusters: tuple[Fleet, ...] = ()
     remainder: str = ""
     passphrase: Callable[[Path], str | None] = field(default=lambda _: None, repr=False)
     record: Path | None = None
     replay: Path | None = None
     offline: RawFacts | None = field(default=None, repr=False)
-    waits: Waits = field(default_factory=Waits, repr=False, compare=False)
+    waits: WaitTracker = field(default_factory=WaitTracker, repr=False, compare=False)
     _open: Callable[[Sequence[NodeEntry]], tuple[Node, ...]] | None = field(default=None, repr=False)
 
     @property
-    def nodes_named(self) -> tuple[str, ...]:
+    def selected_node_names(self) -> tuple[str, ...]:
         """The names of the nodes given with ``-H``. Empty if the targets are the whole cluster."""
         is_whole_cluster = not self.named or set(self.targets) == set(self.entries)
         return () if is_whole_cluster else tuple(entry.name for entry in self.targets)
@@ -90,8 +90,8 @@ class Fleet:
         from pvefleet.fleet.fanout import fan_out
 
         limit = self.policy.connect_seconds + seconds + _MARGIN
-        with self.waits.answers([node.name for node in nodes]) as heard:
-            return fan_out(nodes, work, limit=self.policy.parallel, seconds=limit, heard=heard)
+        with self.waits.waiting_for([node.name for node in nodes]) as heard:
+            return fan_out(nodes, work, limit=self.policy.parallel, seconds=limit, on_outcome=heard)
 
     def facts(self, *sections: Section) -> ClusterFacts:
         """Collect BASE and *sections* from every node of the cluster, with one script and one round trip per node."""
@@ -102,22 +102,22 @@ class Fleet:
             return cluster.assemble(replace(self.offline, sections=frozenset({BASE, *sections})))
         if self.replay is not None:
             return cluster.assemble(recording.load(self.replay, frozenset(sections)))
-        raw, facts = self.look(*sections)
+        raw, facts = self.poll(*sections)
         if self.record is not None:
             named = [entry.name for entry in self.targets] if self.named else []
             recording.save(raw, self.record, named=named, rpo_seconds=self.policy.rpo_seconds)
         return facts
 
-    def look(self, *sections: Section) -> tuple[RawFacts, ClusterFacts]:
+    def poll(self, *sections: Section) -> tuple[RawFacts, ClusterFacts]:
         """Poll the nodes. Return their raw output and the facts parsed from it."""
-        from pvefleet.facts import cluster, second_look
+        from pvefleet.facts import cluster, follow_up_poll
 
-        facts_script, slow_node_seconds = cluster.question(*sections), self.policy.slow_node_seconds
+        facts_script, slow_node_seconds = cluster.script_for_sections(*sections), self.policy.slow_node_seconds
 
         def on_all(work: Callable[[Node], cluster.NodeReading]) -> Sequence[Outcome[cluster.NodeReading]]:
             return self.fan_out(work, nodes=self.nodes, seconds=facts_script.max_seconds(slow_node_seconds))
 
-        raw = cluster.look_at(
+        raw = cluster.poll_nodes(
             self.entries,
             facts_script,
             on_all,
@@ -132,27 +132,27 @@ class Fleet:
         )
         facts = cluster.assemble(raw)
 
-        def ask(names: Sequence[str], question: cluster.FactsScript) -> second_look.Readings:
+        def ask(names: Sequence[str], question: cluster.FactsScript) -> follow_up_poll.Readings:
             return self.read_nodes(question, [node for node in self.nodes if node.name in names])
 
-        completed = second_look.complete(raw, facts, lambda name, question: ask([name], question)[0])
-        completed = second_look.with_black_boxes(completed, facts, ask)
+        completed = follow_up_poll.with_missing_configs(raw, facts, lambda name, question: ask([name], question)[0])
+        completed = follow_up_poll.with_black_boxes(completed, facts, ask)
         return completed, facts if completed is raw else cluster.assemble(completed)
 
-    def read_nodes(self, question: FactsScript, nodes: Sequence[Node]) -> tuple[Outcome[NodeReading], ...]:
+    def read_nodes(self, facts_script: FactsScript, nodes: Sequence[Node]) -> tuple[Outcome[NodeReading], ...]:
         """Run a facts script on *nodes* in parallel, with timeouts that follow each node's load."""
         from pvefleet.facts.cluster import read_node
 
         slow_node_seconds = self.policy.slow_node_seconds
         read = partial(
             read_node,
-            asked=question,
+            poll_script=facts_script,
             nonce=self.environment.nonce(),
             clock=self.environment.clock,
             slow_node_seconds=slow_node_seconds,
             on_busy=self.waits.note_busy,
         )
-        return self.fan_out(read, nodes=nodes, seconds=question.max_seconds(slow_node_seconds))
+        return self.fan_out(read, nodes=nodes, seconds=facts_script.max_seconds(slow_node_seconds))
 
     def close(self) -> None:
         """Close every connection."""

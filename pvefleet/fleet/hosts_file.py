@@ -12,12 +12,12 @@ from pathlib import Path
 
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.inventory import Inventory
-from pvefleet.fleet.hosts_editing import CannotEditError, Change, edited
+from pvefleet.fleet.hosts_editing import CannotEditError, HostsChange, apply_changes
 from pvefleet.fleet.hosts_schema import SchemaError
-from pvefleet.fleet.inventory import built, load
+from pvefleet.fleet.inventory import build_inventory, load_inventory
 from pvefleet.fleet.toml_file import read_toml, toml_text
 
-_MARK = b"\xef\xbb\xbf"
+_BOM = b"\xef\xbb\xbf"
 """The byte order mark, which editors on Windows write at the start of a file."""
 
 
@@ -47,15 +47,15 @@ class HostsFile:
                     f"cannot write {file}: permission denied", hint="use a writable file: PVEFLEET_HOSTS=~/hosts.toml"
                 )
 
-    def changed(self, changes: Sequence[Change]) -> tuple[str, Inventory]:
+    def with_changes(self, changes: Sequence[HostsChange]) -> tuple[str, Inventory]:
         """Return the text with *changes* applied, and the inventory that it defines.
 
         Raises:
             Refused: the changes cannot be applied, or would make the file invalid.
         """
         try:
-            text = edited(self.text, changes)
-            return text, built(self.path, tomllib.loads(text))
+            text = apply_changes(self.text, changes)
+            return text, build_inventory(self.path, tomllib.loads(text))
         except CannotEditError as error:
             message = f"cannot edit {self.path} automatically without changing the rest of the file"
             raise Refused(message, hint=f"add this setting manually: {error}") from error
@@ -96,7 +96,7 @@ class HostsFile:
     def _encoded(self, text: str) -> bytes:
         data = self.data or b""
         line_ending = re.search(rb"\r\n?|\n", data)
-        bom = _MARK if data.startswith(_MARK) else b""
+        bom = _BOM if data.startswith(_BOM) else b""
         return bom + text.encode().replace(b"\n", line_ending[0] if line_ending else b"\n")
 
 
@@ -110,4 +110,6 @@ def read_hosts_file(path: Path) -> HostsFile:
     if not path.exists():
         return HostsFile(path, None, "", empty)
     document = read_toml(path)
-    return HostsFile(path, path.read_bytes(), toml_text(path), load(path) if "clusters" in document else empty)
+    return HostsFile(
+        path, path.read_bytes(), toml_text(path), load_inventory(path) if "clusters" in document else empty
+    )

@@ -13,18 +13,23 @@ from functools import partial
 from typing import Any, Literal, TypeVar
 
 from pvefleet.core.evidence import Level
-from pvefleet.core.inventory import MOST_SECONDS, PasswordSource, Policy, SnapshotPolicy
+from pvefleet.core.inventory import MAX_TIMEOUT_SECONDS, PasswordSource, Policy, SnapshotPolicy
 from pvefleet.fleet.addresses import check_host, parse_endpoint
 
 T = TypeVar("T")
 Keys = tuple[str, ...]
 """The path of keys to a value."""
 
-_TOP_LINK = 7
+_MAX_LINK = 7
 """corosync supports links 0 to 7."""
-_MOST = {"connect_seconds": MOST_SECONDS, "command_seconds": MOST_SECONDS, "poll_seconds": 5, "slow_node_seconds": 600}
+_POLICY_MAXIMUMS = {
+    "connect_seconds": MAX_TIMEOUT_SECONDS,
+    "command_seconds": MAX_TIMEOUT_SECONDS,
+    "poll_seconds": 5,
+    "slow_node_seconds": 600,
+}
 """The policy values that have their own maximum."""
-_NEVER = 1_000_000_000
+_DEFAULT_MAXIMUM = 1_000_000_000
 """The maximum of all other policy values: about 30 years in seconds, which in effect means never."""
 
 
@@ -116,7 +121,7 @@ def decode_as(kind: type[T], document: dict[str, Any]) -> T:
     return table
 
 
-def checked(keys: Keys, check: Callable[..., T], *args: object) -> T:
+def check_value(keys: Keys, check: Callable[..., T], *args: object) -> T:
     """Return ``check(*args)``. Convert its ValueError into a SchemaError for the value at *keys*."""
     try:
         return check(*args)
@@ -125,7 +130,7 @@ def checked(keys: Keys, check: Callable[..., T], *args: object) -> T:
         raise SchemaError(keys, str(error), hint) from error
 
 
-def similar(name: str, candidates: Iterable[str]) -> str:
+def suggest_similar(name: str, candidates: Iterable[str]) -> str:
     """Return ``did you mean NAME?`` for the closest of *candidates*, or an empty string if none is close."""
     close = difflib.get_close_matches(name, list(candidates), n=1, cutoff=0.6)
     return f"did you mean {close[0]}?" if close else ""
@@ -163,7 +168,7 @@ def _table(kind: type[Any], value: object, keys: Keys, **stated: object) -> Any:
 def _refuse_unknown(table: dict[str, Any], known: Iterable[str], keys: Keys) -> None:
     if others := table.keys() - set(known):
         extra = min(others)
-        hint = similar(extra, known) or f"known keys: {', '.join(known)}"
+        hint = suggest_similar(extra, known) or f"known keys: {', '.join(known)}"
         raise SchemaError((*keys, extra), "unknown key", hint, known=known)
 
 
@@ -173,7 +178,7 @@ def _tables(read: Callable[[Any, Keys], T], value: object, keys: Keys) -> dict[s
     return {name: read(item, (*keys, name)) for name, item in value.items()}
 
 
-def _plain(kind: type, wanted: str, value: object, keys: Keys) -> object:
+def _scalar(kind: type, wanted: str, value: object, keys: Keys) -> object:
     if kind is float and type(value) is int:
         return float(value)
     if type(value) is not kind:
@@ -181,7 +186,7 @@ def _plain(kind: type, wanted: str, value: object, keys: Keys) -> object:
     return value
 
 
-def _texts(value: object, keys: Keys) -> tuple[str, ...]:
+def _strings(value: object, keys: Keys) -> tuple[str, ...]:
     if not isinstance(value, list):
         raise _wrong_type(value, "a list", keys)
     for item in value:
@@ -200,9 +205,9 @@ def _links(value: object, keys: Keys) -> tuple[tuple[int, str], ...]:
     for number, address in value.items():
         if not isinstance(address, str):
             raise _wrong_type(address, "quoted addresses", keys)
-        if not (number.isascii() and number.isdigit() and int(number) <= _TOP_LINK):
-            raise SchemaError((*keys, number), f"a corosync link number must be between 0 and {_TOP_LINK}")
-        checked((*keys, number), check_host, address)
+        if not (number.isascii() and number.isdigit() and int(number) <= _MAX_LINK):
+            raise SchemaError((*keys, number), f"a corosync link number must be between 0 and {_MAX_LINK}")
+        check_value((*keys, number), check_host, address)
         if address in links.values():
             raise SchemaError((*keys, number), f"{address} is already used by another link")
         links[int(number)] = address
@@ -219,7 +224,7 @@ def _password(value: object, keys: Keys) -> PasswordSource:
         )
     _refuse_unknown(value, ("env", "file", "command"), keys)
     if "command" in value:
-        command = _texts(value["command"], (*keys, "command"))
+        command = _strings(value["command"], (*keys, "command"))
         if not command:
             hint = 'give a program and its arguments, such as ["pass", "show", "bmc"]'
             raise SchemaError((*keys, "command"), "must not be empty", hint)
@@ -236,7 +241,7 @@ def _policy(value: object, keys: Keys) -> Policy:
     for name, number in _numbers(policy):
         if not 0 < number < math.inf:
             raise SchemaError((*keys, name), "must be greater than 0")
-        if number > (maximum := _MOST.get(name, _NEVER)):
+        if number > (maximum := _POLICY_MAXIMUMS.get(name, _DEFAULT_MAXIMUM)):
             raise SchemaError((*keys, name), f"must be at most {maximum}")
     return policy
 
@@ -269,12 +274,12 @@ def _numbers(policy: Policy | SnapshotPolicy) -> Iterator[tuple[str, float]]:
 
 
 _READERS: dict[str, Callable[[Any, Keys], Any]] = {
-    "str": partial(_plain, str, "a quoted string"),
-    "bool": partial(_plain, bool, "true or false"),
-    "int": partial(_plain, int, "an integer"),
-    "float": partial(_plain, float, "a number"),
-    "tuple[str, ...]": _texts,
-    "dict[str, tuple[str, ...]]": partial(_tables, _texts),
+    "str": partial(_scalar, str, "a quoted string"),
+    "bool": partial(_scalar, bool, "true or false"),
+    "int": partial(_scalar, int, "an integer"),
+    "float": partial(_scalar, float, "a number"),
+    "tuple[str, ...]": _strings,
+    "dict[str, tuple[str, ...]]": partial(_tables, _strings),
     "dict[str, GatewayTable]": partial(_tables, partial(_table, GatewayTable)),
     "dict[str, ClusterTable]": partial(_tables, partial(_table, ClusterTable)),
     "Policy": _policy,

@@ -18,9 +18,9 @@ from pvefleet.core.inventory import (
     Inventory,
     NodeEntry,
     PasswordSource,
-    meant,
+    matching_nodes,
 )
-from pvefleet.core.node_name import hint_at, names_in_cluster
+from pvefleet.core.node_name import names_in_cluster, unknown_node_hint
 from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.addresses import check_port, parse_endpoint
 from pvefleet.fleet.hosts_schema import (
@@ -30,9 +30,9 @@ from pvefleet.fleet.hosts_schema import (
     Keys,
     NodeTable,
     SchemaError,
-    checked,
+    check_value,
     decode,
-    similar,
+    suggest_similar,
 )
 from pvefleet.fleet.toml_file import read_toml
 
@@ -44,7 +44,7 @@ _FINGERPRINT = re.compile(r"(?:sha256[:=])?((?:[0-9a-f]{2}:?){31}[0-9a-f]{2})\Z"
 _PVE_NAME = "pve_name is the output of uname -n on the node, up to the first dot"
 
 
-def load(path: Path) -> Inventory:
+def load_inventory(path: Path) -> Inventory:
     """Read and validate a hosts.toml. Relative paths in it are relative to its directory.
 
     Raises:
@@ -54,24 +54,24 @@ def load(path: Path) -> Inventory:
     path = path.absolute()
     document = _parse(path)
     try:
-        return built(path, document)
+        return build_inventory(path, document)
     except SchemaError as problem:
-        from pvefleet.fleet.hosts_mistakes import explained
+        from pvefleet.fleet.hosts_errors import explain_schema_error
 
-        message, hint = explained(path, problem, partial(built, path))
+        message, hint = explain_schema_error(path, problem, partial(build_inventory, path))
         raise InventoryError(message, hint=hint) from problem
 
 
-def built(path: Path, document: dict[str, Any]) -> Inventory:
+def build_inventory(path: Path, document: dict[str, Any]) -> Inventory:
     """Return the inventory that *document*, read from *path*, defines. Raise SchemaError for the first error."""
     return _Builder(path, decode(document)).build()
 
 
-def select(inventory: Inventory, names: Sequence[str], *, guess: bool = True) -> tuple[NodeEntry, ...]:
+def select_nodes(inventory: Inventory, names: Sequence[str], *, guess: bool = True) -> tuple[NodeEntry, ...]:
     """Return the nodes that *names* refer to, in the order given and without duplicates.
 
     Args:
-        names: node names as accepted by :func:`~pvefleet.core.inventory.meant`, and ``@group``. Surrounding whitespace
+        names: node names as accepted by :func:`~pvefleet.core.inventory.matching_nodes`, and ``@group``. Surrounding whitespace
             and empty names are ignored.
         guess: suggest a similar name for an unknown name. This must be False for a command that could take a node down.
 
@@ -84,16 +84,16 @@ def select(inventory: Inventory, names: Sequence[str], *, guess: bool = True) ->
     for name in (given.strip() for given in names):
         if name.startswith("@"):
             if name[1:] not in groups:
-                hint = _other_name(name[1:], groups, "@", guess=guess)
+                hint = _name_hint(name[1:], groups, "@", guess=guess)
                 raise UsageError(f"group {name} is not defined in {inventory.path}", hint=hint)
             wanted.update((member, nodes[member]) for member in groups[name[1:]])
         elif name:
-            found = meant(name, inventory.nodes)
+            found = matching_nodes(name, inventory.nodes)
             if len(found) > 1:
                 choices = " or ".join(node.name for node in found)
                 raise UsageError(f"{name} matches {len(found)} nodes in {inventory.path}", hint=f"specify {choices}")
             if not found:
-                hint = _unknown_node(name, nodes, groups, guess=guess)
+                hint = _unknown_node_hint(name, nodes, groups, guess=guess)
                 raise UsageError(f"node {name!r} is not defined in {inventory.path}", hint=hint)
             wanted[found[0].name] = found[0]
     if names and not wanted:
@@ -101,20 +101,20 @@ def select(inventory: Inventory, names: Sequence[str], *, guess: bool = True) ->
     return tuple(wanted.values())
 
 
-def _unknown_node(name: str, nodes: Iterable[str], groups: Iterable[str], *, guess: bool) -> str:
+def _unknown_node_hint(name: str, nodes: Iterable[str], groups: Iterable[str], *, guess: bool) -> str:
     if name in groups:
         return f"{name} is a cluster or a group: use @{name}"
     if "@" in name or ":" in name:
         return "use a node name from hosts.toml; the user, address and port are configured in that file"
-    return _other_name(name, nodes, "", guess=guess)
+    return _name_hint(name, nodes, "", guess=guess)
 
 
-def _other_name(name: str, known: Iterable[str], sign: str, *, guess: bool = True) -> str:
-    names = [sign + other for other in known]
+def _name_hint(name: str, known: Iterable[str], prefix: str, *, guess: bool = True) -> str:
+    names = [prefix + other for other in known]
     if not names:
         return "hosts.toml does not define any"
-    nearest = similar(sign + name, names) if guess else ""
-    return hint_at(sign + name, names, otherwise=nearest)
+    nearest = suggest_similar(prefix + name, names) if guess else ""
+    return unknown_node_hint(prefix + name, names, otherwise=nearest)
 
 
 def _parse(path: Path) -> dict[str, Any]:
@@ -155,14 +155,14 @@ class _Builder:
     def _gateway(self, name: str) -> GatewayEntry:
         table, keys = self._table.gateways[name], ("gateways", name)
         _check_name(keys, name, "gateway")
-        checked((*keys, "port"), check_port, table.port)
-        endpoint = checked((*keys, "address"), parse_endpoint, table.address, table.port)
+        check_value((*keys, "port"), check_port, table.port)
+        endpoint = check_value((*keys, "address"), parse_endpoint, table.address, table.port)
         return GatewayEntry(name, endpoint, _user((*keys, "user"), table.user), self._identity(keys, table.identity))
 
     def _cluster(self, name: str, table: ClusterTable) -> ClusterEntry:
         keys = ("clusters", name)
         _check_name(keys, name, "cluster")
-        checked((*keys, "port"), check_port, table.port)
+        check_value((*keys, "port"), check_port, table.port)
         _user((*keys, "user"), table.user)
         self._check_gateway((*keys, "gateway"), table.gateway)
         if not table.nodes:
@@ -193,11 +193,11 @@ class _Builder:
             hint = "rename the node or the gateway, because SSH host keys are stored by name"
             raise SchemaError(keys, "a gateway already has this name", hint, other=("gateways", alias))
         port = shared.port if table.port is None else table.port
-        checked((*keys, "port"), check_port, port)
+        check_value((*keys, "port"), check_port, port)
         gateway = shared.gateway if table.gateway is None else table.gateway
         self._check_gateway((*keys, "gateway"), gateway)
-        endpoints = [checked((*keys, "address"), parse_endpoint, table.address, port)]
-        endpoints += [checked((*keys, "alternatives"), parse_endpoint, text, port) for text in table.alternatives]
+        endpoints = [check_value((*keys, "address"), parse_endpoint, table.address, port)]
+        endpoints += [check_value((*keys, "alternatives"), parse_endpoint, text, port) for text in table.alternatives]
         for endpoint in endpoints:
             other = self._endpoints.setdefault((gateway, endpoint), alias)
             if other != alias:
@@ -227,7 +227,7 @@ class _Builder:
         kind = _BMC_TYPES.get(table.type)
         if kind is None:
             raise SchemaError((*keys, "type"), f"unknown BMC type {table.type!r}", 'use "ipmitool" or "redfish"')
-        endpoint = checked((*keys, "address"), parse_endpoint, table.address, _BMC_PORTS[kind])
+        endpoint = check_value((*keys, "address"), parse_endpoint, table.address, _BMC_PORTS[kind])
         if not table.user or table.user.startswith("-"):
             raise SchemaError((*keys, "user"), f"{table.user!r} is not a valid user name")
         for name in ("cafile", "fingerprint", "system"):
@@ -261,12 +261,12 @@ class _Builder:
             raise SchemaError(keys, "the group is empty", "add node names, or remove the group")
         for member in members:
             if member not in self._owners:
-                raise SchemaError(keys, f"node {member!r} is not defined", _other_name(member, self._owners, ""))
+                raise SchemaError(keys, f"node {member!r} is not defined", _name_hint(member, self._owners, ""))
         return tuple(dict.fromkeys(members))
 
     def _check_gateway(self, keys: Keys, name: str) -> None:
         if name and name not in self._table.gateways:
-            raise SchemaError(keys, f"gateway {name!r} is not defined", _other_name(name, self._table.gateways, ""))
+            raise SchemaError(keys, f"gateway {name!r} is not defined", _name_hint(name, self._table.gateways, ""))
 
     def _identity(self, keys: Keys, text: str | None) -> Path | None:
         return None if text is None else self._file((*keys, "identity"), text)
@@ -280,9 +280,9 @@ class _Builder:
             raise SchemaError(keys, f"cannot expand {text.split('/')[0]}: no such home directory") from error
 
 
-def _check_name(keys: Keys, name: str, what: str) -> None:
+def _check_name(keys: Keys, name: str, kind: str) -> None:
     if not _NAME.match(name):
-        reason = f"{name!r} is not a valid {what} name"
+        reason = f"{name!r} is not a valid {kind} name"
         raise SchemaError(keys, reason, "use only letters, digits, dots, hyphens and underscores")
 
 

@@ -7,8 +7,8 @@ import pwd
 import time
 
 from pvefleet.core.errors import TimedOut, Unreachable, UnreachableReason
-from pvefleet.core.node import LOCALLY, CommandResult, printed_too_much
-from pvefleet.fleet.child import Child
+from pvefleet.core.node import VIA_LOCAL, CommandResult, output_limit_error
+from pvefleet.fleet.child_process import ChildProcess
 from pvefleet.fleet.debug_log import run_logged
 
 
@@ -23,7 +23,7 @@ class LocalNode:
 
     def __init__(self, name: str, environment: dict[str, str] | None = None, *, log_arguments: bool = False) -> None:
         self.name = name
-        self.via = LOCALLY
+        self.via = VIA_LOCAL
         self._environment = _login_environment() if environment is None else environment
         self._log_arguments = log_arguments or environment is None
 
@@ -39,7 +39,7 @@ class LocalNode:
 
     def _run(self, argv: tuple[str, ...], timeout: float, stdin: bytes) -> CommandResult:
         try:
-            child = Child(argv, stdin, self._environment)
+            child = ChildProcess(argv, stdin, self._environment)
         except (FileNotFoundError, NotADirectoryError, PermissionError) as error:
             missing = not isinstance(error, PermissionError)
             return CommandResult(127 if missing else 126, b"", f"{argv[0]}: {error.strerror}\n".encode())
@@ -47,11 +47,11 @@ class LocalNode:
             message = f"cannot start a process on {self.name}: {error.strerror}"
             raise Unreachable(self.name, message, reason=UnreachableReason.NO_SESSION) from error
         try:
-            if child.ends_by(time.monotonic() + timeout):
+            if child.wait_until_done(time.monotonic() + timeout):
                 return child.result()
-            if child.floods:
+            if child.exceeded_output_limit:
                 child.stop()
-                raise printed_too_much(self.name, argv[0])
+                raise output_limit_error(self.name, argv[0])
             raise self._timed_out(argv, timeout, child)
         finally:
             child.abandon()
@@ -59,7 +59,7 @@ class LocalNode:
     def close(self) -> None:
         """Do nothing, because there is no connection."""
 
-    def _timed_out(self, argv: tuple[str, ...], timeout: float, child: Child) -> TimedOut:
+    def _timed_out(self, argv: tuple[str, ...], timeout: float, child: ChildProcess) -> TimedOut:
         command = f"{argv[0]} on {self.name}"
         if child.exited:
             message = f"{command} exited, but a child process kept its output open for {timeout:g} s"

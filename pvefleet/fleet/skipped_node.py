@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from pvefleet.cluster.removal import listed
+from pvefleet.cluster.removal import is_in_nodelist
 from pvefleet.core.errors import NodeError, NodeUnfit, Unreachable, UnreachableReason
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -28,17 +28,17 @@ class SkippedNode:
         """Do nothing, because there is no connection."""
 
 
-def unlisted(name: str) -> Node:
+def unlisted_node(name: str) -> Node:
     """Return a placeholder for a node that is not in hosts.toml and therefore has no address."""
     return SkippedNode(name, _not_tried(name, f"hosts.toml does not list {name}"))
 
 
-def away_node(name: str, why: str) -> Node:
+def unresponsive_node(name: str, reason: str) -> Node:
     """Return a placeholder for a node that did not respond, so that it is not waited for again."""
-    return SkippedNode(name, Unreachable(name, why, reason=UnreachableReason.TIMEOUT))
+    return SkippedNode(name, Unreachable(name, reason, reason=UnreachableReason.TIMEOUT))
 
 
-def among(fleet: Fleet, facts: ClusterFacts) -> Fleet:
+def restrict_to_polled_nodes(fleet: Fleet, facts: ClusterFacts) -> Fleet:
     """Return *fleet* restricted to the nodes that *facts* cover."""
     names = {node.name for node in facts.nodes}
     return replace(
@@ -48,25 +48,25 @@ def among(fleet: Fleet, facts: ClusterFacts) -> Fleet:
     )
 
 
-def without_gone(fleet: Fleet, parting: Sequence[str], facts: ClusterFacts) -> Fleet:
-    """Return *fleet* with those of the *parting* nodes skipped that a run has already removed from the cluster.
+def skip_removed_nodes(fleet: Fleet, departing: Sequence[str], facts: ClusterFacts) -> Fleet:
+    """Return *fleet* with those of the *departing* nodes skipped that a run has already removed from the cluster.
 
     *facts* are from the latest poll. A node counts as removed if it is unresponsive and not in the nodelist.
     """
-    return without_silent(fleet, [name for name in parting if not listed(facts, name)], facts)
+    return skip_unresponsive_nodes(fleet, [name for name in departing if not is_in_nodelist(facts, name)], facts)
 
 
-def without_silent(fleet: Fleet, names: Sequence[str], facts: ClusterFacts) -> Fleet:
+def skip_unresponsive_nodes(fleet: Fleet, names: Sequence[str], facts: ClusterFacts) -> Fleet:
     """Return *fleet* with those of the nodes in *names* skipped that could not be read in the latest poll."""
     return _skipping(fleet, {node.name: node.error for node in facts.nodes if node.name in names and node.error})
 
 
-def without_unfit(fleet: Fleet, unfit: NodeUnfit) -> Fleet:
+def skip_unfit_node(fleet: Fleet, unfit: NodeUnfit) -> Fleet:
     """Return *fleet* with the node skipped that the error *unfit* refers to."""
     return _skipping(fleet, {unfit.node: _not_tried(unfit.node, f"{unfit.node} was skipped: {unfit.message}")})
 
 
-def without_login(fleet: Fleet, names: Sequence[str]) -> Fleet:
+def skip_direct_logins(fleet: Fleet, names: Sequence[str]) -> Fleet:
     """Return *fleet* without SSH logins to those of the nodes in *names* that are not behind a gateway.
 
     A login to a dead node takes seconds to time out. The evidence probes check the same addresses in parallel, and any
@@ -76,8 +76,8 @@ def without_login(fleet: Fleet, names: Sequence[str]) -> Fleet:
     return _skipping(fleet, {name: _not_tried(name, f"no SSH login to {name} was attempted") for name in direct})
 
 
-def _not_tried(name: str, why: str) -> Unreachable:
-    return Unreachable(name, why, reason=UnreachableReason.NOT_TRIED)
+def _not_tried(name: str, reason: str) -> Unreachable:
+    return Unreachable(name, reason, reason=UnreachableReason.NOT_TRIED)
 
 
 def _skipping(fleet: Fleet, errors: Mapping[str, NodeError]) -> Fleet:

@@ -13,12 +13,12 @@ from typing import Any
 
 from pvefleet.core.errors import UsageError
 
-_MOST_BYTES = 10_000_000
-_DEEPEST = 100
-_LARGEST = 2**63
+_MAX_BYTES = 10_000_000
+_MAX_DEPTH = 100
+_INTEGER_LIMIT = 2**63
 """TOML integers have 64 bits."""
-_MOST_DIGITS = 1000
-_NUMBER = re.compile(rf"\d{{{_MOST_DIGITS}}}")
+_MAX_DIGITS = 1000
+_NUMBER = re.compile(rf"\d{{{_MAX_DIGITS}}}")
 """Matches an oversized number inside a string, such as an age or a list of guests."""
 
 
@@ -32,7 +32,7 @@ def read_toml(path: Path) -> dict[str, Any]:
     try:
         tables = tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        raise _no_toml(path, text, str(error)) from error
+        raise _syntax_error(path, text, str(error)) from error
     except RecursionError as error:
         raise _too_deep(path) from error
     except ValueError as error:
@@ -41,25 +41,27 @@ def read_toml(path: Path) -> dict[str, Any]:
         line = text[: longest.start()].count("\n") + 1
         key = text.split("\n")[line - 1].partition("=")[0].strip()
         raise UsageError(f"{path}: line {line}: {key}: number is too large ({len(longest[0])} digits)") from error
-    _check(path, tables)
+    _check_limits(path, tables)
     return tables
 
 
-def _no_toml(path: Path, text: str, error: str) -> UsageError:
+def _syntax_error(path: Path, text: str, error: str) -> UsageError:
     """Return the error for invalid TOML, with the line number (found here or taken from *error*) and a correction."""
     from pvefleet.fleet import toml_lines
 
     reason, _, position = error.rpartition(" (at ")
     found = re.match(r"line (\d+)", position)
-    small = len(text) < toml_lines.MOST
-    if small and (duplicate := toml_lines.twice(text)):
+    small = len(text) < toml_lines.MAX_CHARACTERS
+    if small and (duplicate := toml_lines.find_duplicate(text)):
         first, second, name = duplicate
         message = f"{path}: lines {first} and {second}: {name} is defined twice"
         return UsageError(message, hint="remove or rename one of the definitions")
-    line = (small and toml_lines.broken(text)) or (int(found[1]) if found else text.rstrip().count("\n") + 1)
+    line = (small and toml_lines.first_invalid_line(text)) or (
+        int(found[1]) if found else text.rstrip().count("\n") + 1
+    )
     line_text = text.split("\n")[line - 1]
-    hints = [_looks_alike(line_text)]
-    if correction := toml_lines.meant(line_text):
+    hints = [_lookalike_hint(line_text)]
+    if correction := toml_lines.suggest_line(line_text):
         hints.append(f"change line {line} to: {correction}")
     elif line_text.startswith("```"):
         hints.append("remove this line: it is a Markdown code fence, not TOML")
@@ -71,13 +73,13 @@ def toml_text(path: Path) -> str:
     """Return the text of a TOML file with its line endings converted to LF."""
     try:
         with path.expanduser().open("rb") as file:
-            data = file.read(_MOST_BYTES + 1)
+            data = file.read(_MAX_BYTES + 1)
     except FileNotFoundError as error:
         raise UsageError(f"{path}: no such file") from error
     except (OSError, RuntimeError) as error:
         raise UsageError(f"{path}: could not be read: {getattr(error, 'strerror', error)}") from error
-    if len(data) > _MOST_BYTES:
-        message = f"{path}: file is larger than {_MOST_BYTES // 1_000_000} MB"
+    if len(data) > _MAX_BYTES:
+        message = f"{path}: file is larger than {_MAX_BYTES // 1_000_000} MB"
         raise UsageError(message, hint="check that this is the correct file")
     try:
         # Editors on Windows write a byte order mark.
@@ -87,28 +89,28 @@ def toml_text(path: Path) -> str:
         raise UsageError(f"{path}: line {line}: not UTF-8 text", hint="save the file as UTF-8") from error
 
 
-def _check(path: Path, tables: dict[str, Any]) -> None:
+def _check_limits(path: Path, tables: dict[str, Any]) -> None:
     pending: list[tuple[tuple[str, ...], Any]] = [((), tables)]
     while pending:
         keys, value = pending.pop()
-        if len(keys) > _DEEPEST:
+        if len(keys) > _MAX_DEPTH:
             raise _too_deep(path, keys[0])
         if isinstance(value, dict):
             pending += [((*keys, key), item) for key, item in value.items()]
         elif isinstance(value, list):
             pending += [((*keys, str(number)), item) for number, item in enumerate(value, 1)]
-        elif isinstance(value, int) and not -_LARGEST <= value < _LARGEST:
+        elif isinstance(value, int) and not -_INTEGER_LIMIT <= value < _INTEGER_LIMIT:
             raise UsageError(f"{path}: {'.'.join(keys)}: number does not fit in 64 bits")
-        elif isinstance(value, str) and len(value) > _MOST_DIGITS and _NUMBER.search(value):
-            raise UsageError(f"{path}: {'.'.join(keys)}: number has more than {_MOST_DIGITS} digits")
+        elif isinstance(value, str) and len(value) > _MAX_DIGITS and _NUMBER.search(value):
+            raise UsageError(f"{path}: {'.'.join(keys)}: number has more than {_MAX_DIGITS} digits")
 
 
 def _too_deep(path: Path, key: str = "") -> UsageError:
     where = f"{path}: {key}" if key else path
-    return UsageError(f"{where}: tables or lists are nested more than {_DEEPEST} levels deep")
+    return UsageError(f"{where}: tables or lists are nested more than {_MAX_DEPTH} levels deep")
 
 
-def _looks_alike(line: str) -> str:
+def _lookalike_hint(line: str) -> str:
     """Return a hint if *line* contains a typographic space or quote, as pasted from a word processor or web page."""
     import unicodedata
 

@@ -12,16 +12,16 @@ from typing import Any
 
 Keys = tuple[str, ...]
 
-MOST = 100_000
+MAX_CHARACTERS = 100_000
 """The maximum number of characters to analyze. A larger file would take seconds."""
 _BARE = re.compile(r"[A-Za-z0-9_-]+\Z")
 _ASSIGNED = re.compile(r"""(?:"[^"\n]*"|'[^'\n]*'|[^"'=\n])+(?==)""")
 """Matches the key before the equals sign of an assignment."""
 _UNFINISHED = "(at end of document)"
 """The text in a tomllib error which shows that a list or string continues on the next line."""
-_MEANT = re.compile(r"""([\w.-]+|"[^"]+")(?:\s*[=:]|\s)[\s=:]*([^\s=:].*)""")
-_STRAIGHT = {"Zs": " ", "Cf": ""}
-_WORDS = {"true": "true", "yes": "true", "on": "true", "false": "false", "no": "false", "off": "false"}
+_LOOSE_ASSIGNMENT = re.compile(r"""([\w.-]+|"[^"]+")(?:\s*[=:]|\s)[\s=:]*([^\s=:].*)""")
+_ASCII_REPLACEMENTS = {"Zs": " ", "Cf": ""}
+_BOOLEANS = {"true": "true", "yes": "true", "on": "true", "false": "false", "no": "false", "off": "false"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,23 +54,23 @@ def statements(text: str) -> Iterator[Statement]:
     array_lengths: Counter[Keys] = Counter()
     first = 0
     while first < len(lines):
-        last = _end(lines, first)
+        last = _statement_end(lines, first)
         source = "\n".join(lines[first:last])
         parsed = tomllib.loads(source)
         if source.lstrip().startswith("["):
-            table = tuple(_down(parsed))
+            table = tuple(_key_path(parsed))
             if source.lstrip().startswith("[["):
                 array_lengths[table] += 1
                 table = (*table, str(array_lengths[table] - 1))
             yield Statement(first + 1, last, (), table)
         elif parsed:
             assigned = _ASSIGNED.match(source)
-            keys = tuple(_down(tomllib.loads(f"{assigned[0]}=0"))) if assigned else ()
-            yield Statement(first + 1, last, table, keys, at(parsed, keys))
+            keys = tuple(_key_path(tomllib.loads(f"{assigned[0]}=0"))) if assigned else ()
+            yield Statement(first + 1, last, table, keys, value_at(parsed, keys))
         first = last
 
 
-def _end(lines: Sequence[str], first: int) -> int:
+def _statement_end(lines: Sequence[str], first: int) -> int:
     """Return the index after the last line of the statement that starts at index *first*."""
     for last in range(first + 1, len(lines) + 1):
         try:
@@ -83,7 +83,7 @@ def _end(lines: Sequence[str], first: int) -> int:
     raise ValueError(first + 1)
 
 
-def _down(table: Any) -> Iterator[str]:
+def _key_path(table: Any) -> Iterator[str]:
     while table:
         if isinstance(table, list):
             table = table[0]
@@ -92,7 +92,7 @@ def _down(table: Any) -> Iterator[str]:
         yield key
 
 
-def broken(text: str) -> int:
+def first_invalid_line(text: str) -> int:
     """Return the line number of the first statement that is not valid TOML by itself, or 0 if there is none."""
     try:
         for _ in statements(text):
@@ -102,7 +102,7 @@ def broken(text: str) -> int:
     return 0
 
 
-def twice(text: str) -> tuple[int, int, str] | None:
+def find_duplicate(text: str) -> tuple[int, int, str] | None:
     """Return the two line numbers and the name of the first key or table that is defined twice, or None."""
     seen: dict[Keys, Statement] = {}
     try:
@@ -116,7 +116,7 @@ def twice(text: str) -> tuple[int, int, str] | None:
     return None
 
 
-def at(value: Any, keys: Keys) -> Any:
+def value_at(value: Any, keys: Keys) -> Any:
     """Return the item at the path *keys* in *value*, or None if it does not exist."""
     for key in keys:
         if isinstance(value, list) and key.isdecimal() and int(key) < len(value):
@@ -149,23 +149,23 @@ def value_text(value: Any) -> str:
     return str(value)
 
 
-def meant(line: str) -> str:
+def suggest_line(line: str) -> str:
     """Return a correction for an invalid TOML line, or an empty string if none can be guessed.
 
     A line that may contain a password gets no correction, so that the password is not repeated.
     """
-    plain = straight(line).strip()
+    plain = to_plain_ascii(line).strip()
     if "pass" in plain.lower():
         return ""
     corrected = ""
     if "=" not in plain and (plain.startswith("[") or plain.endswith("]")):
         corrected = f"[{plain.strip('[]:;, ')}]"
-    elif parts := _MEANT.fullmatch(plain):
-        corrected = f"{parts[1]} = {_value_meant(parts[2])}"
+    elif parts := _LOOSE_ASSIGNMENT.fullmatch(plain):
+        corrected = f"{parts[1]} = {_suggest_value(parts[2])}"
     return corrected if corrected and _is_toml(corrected) else ""
 
 
-def straight(line: str) -> str:
+def to_plain_ascii(line: str) -> str:
     """Replace typographic spaces and quotes in *line* with their ASCII equivalents."""
     import unicodedata
 
@@ -173,23 +173,23 @@ def straight(line: str) -> str:
         kind = "" if character.isascii() else unicodedata.category(character)
         if kind in ("Pi", "Pf", "Ps"):
             return "'" if "SINGLE" in unicodedata.name(character, "") else '"'
-        return _STRAIGHT.get(kind, character)
+        return _ASCII_REPLACEMENTS.get(kind, character)
 
     return "".join(map(replace_character, line))
 
 
-def _value_meant(text: str) -> str:
+def _suggest_value(text: str) -> str:
     if _is_toml(f"a = {text}"):
         return text
     text = text.partition(" #")[0].strip(" ;,")
     if text.startswith("[") or text.endswith("]") or ("," in text and '"' not in text):
-        return f"[{', '.join(_value_meant(item.strip()) for item in text.strip('[]').split(',') if item.strip())}]"
+        return f"[{', '.join(_suggest_value(item.strip()) for item in text.strip('[]').split(',') if item.strip())}]"
     if text.isascii() and text.isdigit():
         return str(int(text))
     if text.startswith("{") or _is_toml(f"a = {text}"):
         return text
     text = text.strip("\"' ")
-    return text if '"' in text else _WORDS.get(text.lower()) or value_text(text)
+    return text if '"' in text else _BOOLEANS.get(text.lower()) or value_text(text)
 
 
 def _is_toml(text: str) -> bool:

@@ -13,40 +13,40 @@ from pvefleet.core.node import Outcome
 
 
 @dataclass(frozen=True, slots=True)
-class Waiting:
+class WaitSnapshot:
     """A snapshot of what a command is waiting for. Nodes are listed by name, in the order of their first request.
 
     Attributes:
         asked: all nodes that have been sent a request.
         answered: nodes that have answered their latest request. An unreachable node is neither here nor in *awaited*.
         awaited: nodes with a pending request.
-        sought: nodes that may be down and are being probed for signs of life.
+        probed: nodes that may be down and are being probed for signs of life.
         busy: awaited nodes that are busy, each with its extended timeout in seconds.
     """
 
     asked: tuple[str, ...] = ()
     answered: tuple[str, ...] = ()
     awaited: tuple[str, ...] = ()
-    sought: tuple[str, ...] = ()
+    probed: tuple[str, ...] = ()
     busy: tuple[tuple[str, float], ...] = ()
 
 
-class Waits:
+class WaitTracker:
     """The pending requests of one command. Several threads may wait for the same node.
 
     *reached* are nodes that are being connected in advance, before any request is sent to them.
     """
 
     def __init__(self, reached: Sequence[str] = ()) -> None:
-        self._reached = tuple(reached)
+        self._connecting = tuple(reached)
         self._lock = threading.Lock()
         self._answered: dict[str, bool] = {}
         self._awaited: Counter[str] = Counter()
-        self._sought: Counter[str] = Counter()
+        self._probed: Counter[str] = Counter()
         self._busy: dict[str, float] = {}
 
     @contextmanager
-    def answers(self, names: Sequence[str]) -> Iterator[Callable[[Outcome[Any]], None]]:
+    def waiting_for(self, names: Sequence[str]) -> Iterator[Callable[[Outcome[Any]], None]]:
         """Mark *names* as awaited until the yielded function receives a node's outcome, or the context exits."""
         pending = Counter(names)
 
@@ -73,25 +73,25 @@ class Waits:
             self._busy[name] = seconds
 
     @contextmanager
-    def signs_of_life(self, names: Sequence[str]) -> Iterator[None]:
+    def probing(self, names: Sequence[str]) -> Iterator[None]:
         """Mark *names* as being probed for signs of life until the context exits."""
         sought = Counter(names)
         with self._lock:
-            self._sought += sought
+            self._probed += sought
         try:
             yield
         finally:
             with self._lock:
-                self._sought -= sought
+                self._probed -= sought
 
-    def now(self) -> Waiting:
+    def now(self) -> WaitSnapshot:
         """Return a snapshot of the current state."""
         with self._lock:
-            sought = tuple(self._sought)
+            sought = tuple(self._probed)
             if not self._answered:
-                return Waiting(self._reached, awaited=self._reached, sought=sought)
+                return WaitSnapshot(self._connecting, awaited=self._connecting, probed=sought)
             asked = tuple(self._answered)
             awaited = tuple(name for name in asked if self._awaited[name] > 0)
             answered = tuple(name for name in asked if self._answered[name] and name not in awaited)
             busy = tuple((name, self._busy[name]) for name in awaited if name in self._busy)
-            return Waiting(asked, answered, awaited, sought, busy)
+            return WaitSnapshot(asked, answered, awaited, sought, busy)

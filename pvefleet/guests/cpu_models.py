@@ -45,17 +45,17 @@ _MODELS = {
 }
 _VARIANT = re.compile(r"(?:-noTSX|-IBRS|-IBPB|-v[0-9]+)+")
 """Suffixes for variants of a model with added mitigations or removed features."""
-_TRANSACTIONS = frozenset(
+_MODELS_WITH_TSX = frozenset(
     {"Haswell", "Broadwell", "Skylake-Client", "Skylake-Server", "Cascadelake-Server", "Icelake-Server"}
 )
 """Models whose first version has TSX, which newer microcode disables on the physical CPUs."""
 
 
 @lru_cache(maxsize=256)
-def flags_of(model: str) -> frozenset[str]:
+def required_cpu_flags(model: str) -> frozenset[str]:
     """Return the host CPU flags that *model* requires; none for an unknown model or one that adapts to the host."""
     if model in _MODELS:
-        return _MODELS[model] | ({"hle", "rtm"} if model in _TRANSACTIONS else frozenset())
+        return _MODELS[model] | ({"hle", "rtm"} if model in _MODELS_WITH_TSX else frozenset())
     family = _VARIANT.sub("", model)
-    tsx_flags = {"hle", "rtm"} if model == f"{family}-IBRS" and family in _TRANSACTIONS else frozenset[str]()
+    tsx_flags = {"hle", "rtm"} if model == f"{family}-IBRS" and family in _MODELS_WITH_TSX else frozenset[str]()
     return _MODELS.get(family, frozenset()) | tsx_flags

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 from typing import Protocol
 
 from pvefleet.core.formatting import listed, span
-from pvefleet.guests.guest_marks import WORDS
+from pvefleet.guests.guest_marks import TYPE_LABELS
 
 _EXACT_SECONDS = 600
 
@@ -33,7 +33,7 @@ class Migrated(Affected, Protocol):
 
 def impact_line(effect: str, guests: Iterable[Affected]) -> tuple[str, ...]:
     """Return one line with *effect* and the guests that it applies to, or no line if there are no guests."""
-    labels = [f"{WORDS[kind]} {vmid}" for vmid, kind in sorted({(guest.vmid, guest.type) for guest in guests})]
+    labels = [f"{TYPE_LABELS[kind]} {vmid}" for vmid, kind in sorted({(guest.vmid, guest.type) for guest in guests})]
     return (f"{effect}: {listed(labels)}",) if labels else ()
 
 

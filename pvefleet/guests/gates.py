@@ -10,15 +10,15 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Protocol
 
 from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.ha_view import ha_view
+from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts, GuestProcesses, NodeFacts
-from pvefleet.guests.guest_marks import marked
+from pvefleet.guests.guest_marks import marked_guest
 
 
-class Moved(Protocol):
+class TargetedGuest(Protocol):
     """A guest and the node that it is moved to or started on."""
 
     @property
@@ -34,22 +34,24 @@ class Moved(Protocol):
         """The node's name in hosts.toml."""
 
 
-def speaking(facts: ClusterFacts) -> tuple[NodeFacts, ...]:
+def quorate_nodes(facts: ClusterFacts) -> tuple[NodeFacts, ...]:
     """Return the responding nodes of the quorate partition. Only their data is authoritative."""
     main = membership(facts).main
     return tuple(node for node in facts.responding_nodes if main and main.quorate and node.name in main.viewers)
 
 
-def takers(facts: ClusterFacts) -> tuple[str, ...]:
+def eligible_target_nodes(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the nodes that can receive guests, HA or not: quorate, available to HA and not in maintenance."""
-    ha = ha_view(facts, membership(facts))
-    usable = set(ha.available or ()) - set(ha.manager.maintenance_requested if ha.manager else ())
+    ha = build_ha_model(facts, membership(facts))
+    usable = set(ha.available_nodes or ()) - set(ha.manager.maintenance_requested if ha.manager else ())
     return tuple(
-        node.name for node in speaking(facts) if node.name in usable and ha.node_states.get(node.name) != "maintenance"
+        node.name
+        for node in quorate_nodes(facts)
+        if node.name in usable and ha.node_states.get(node.name) != "maintenance"
     )
 
 
-def unheard(facts: ClusterFacts) -> tuple[str, ...]:
+def unresponsive_members(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the members of the main partition that did not respond. They may run a guest or hold its replica."""
     members = membership(facts)
     heard = {node.name for node in facts.responding_nodes}
@@ -57,16 +59,16 @@ def unheard(facts: ClusterFacts) -> tuple[str, ...]:
     return tuple(name for name in names if name not in heard)
 
 
-def all_heard(facts: ClusterFacts, *, but: Collection[str]) -> Verdict:
-    """Check that every cluster member has responded, except for the nodes in *but*."""
-    unresponsive = [name for name in unheard(facts) if name not in but]
+def all_members_responded(facts: ClusterFacts, *, except_nodes: Collection[str]) -> Verdict:
+    """Check that every cluster member has responded, except for the nodes in *except_nodes*."""
+    unresponsive = [name for name in unresponsive_members(facts) if name not in except_nodes]
     return unmet(f"cluster member {', '.join(unresponsive)} is unreachable") if unresponsive else MET
 
 
 @cached_per_facts
-def owners(facts: ClusterFacts) -> Mapping[int, str] | None:
+def guest_owners(facts: ClusterFacts) -> Mapping[int, str] | None:
     """Return each guest's owner by its hosts.toml name; None unless all quorate nodes report the same owners."""
-    lists = [node.guests_owned.value for node in speaking(facts)]
+    lists = [node.guests_owned.value for node in quorate_nodes(facts)]
     # The version counter of a configuration is local to each node, so it is left out of the comparison.
     reported = [
         {guest.vmid: (guest.node, guest.type) for guest in owned.guests} for owned in lists if owned is not None
@@ -80,46 +82,46 @@ def owners(facts: ClusterFacts) -> Mapping[int, str] | None:
 OWNERS_DISAGREE = unmet("the quorate nodes do not all report the same guest ownership")
 
 
-def still_on(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
+def still_owns(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
     """Check that *node* still owns all of these guests."""
-    known = owners(facts)
+    known = guest_owners(facts)
     if known is None:
         return OWNERS_DISAGREE
     moved = [vmid for vmid in vmids if known.get(vmid) != node]
-    return unmet(f"{node} no longer owns {numbers(moved)}") if moved else MET
+    return unmet(f"{node} no longer owns {format_vmids(moved)}") if moved else MET
 
 
-def taken(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
+def no_longer_owns(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
     """Check that *node* no longer owns any of these guests, regardless of their new owner."""
-    known = owners(facts)
+    known = guest_owners(facts)
     if known is None:
         return OWNERS_DISAGREE
     left = [vmid for vmid in vmids if known.get(vmid) == node]
-    return unmet(f"{node} still owns {numbers(left)}") if left else MET
+    return unmet(f"{node} still owns {format_vmids(left)}") if left else MET
 
 
-def runs_nowhere_else(facts: ClusterFacts, *, guests: Iterable[Moved], but: str = "") -> Verdict:
+def runs_nowhere_else(facts: ClusterFacts, *, guests: Iterable[TargetedGuest], previous_owner: str = "") -> Verdict:
     """Check that no responding node other than its target is running one of these guests.
 
-    A guest that the node *but* still owns is skipped: that node may run it, and no other node starts it.
+    A guest that the node *previous_owner* still owns is skipped: that node may run it, and no other node starts it.
     """
-    known = (owners(facts) or {}) if but else {}
+    known = (guest_owners(facts) or {}) if previous_owner else {}
     for guest in guests:
-        if but and known.get(guest.vmid) == but:
+        if previous_owner and known.get(guest.vmid) == previous_owner:
             continue
         for node in facts.responding_nodes:
             running = node.guest_processes.value if node.guest_processes else None
             if running is None:
                 return unmet(f"the running guests on {node.name} could not be read")
-            if node.name != guest.target and guest.vmid in running.of(guest.type):
+            if node.name != guest.target and guest.vmid in running.of_type(guest.type):
                 return unmet(f"guest {guest.vmid} is running on {node.name}")
     return MET
 
 
-def running(facts: ClusterFacts, guest: Moved) -> bool:
+def is_running_on_target(facts: ClusterFacts, guest: TargetedGuest) -> bool:
     """Return whether the guest is known to be running on its target node."""
     found = _processes(facts, guest.target)
-    return found is not None and guest.vmid in found.of(guest.type)
+    return found is not None and guest.vmid in found.of_type(guest.type)
 
 
 def _processes(facts: ClusterFacts, node: str) -> GuestProcesses | None:
@@ -139,15 +141,15 @@ def has_quorum(facts: ClusterFacts, *, node: str) -> Verdict:
         return unmet(f"{node} could not be read")
     return (
         MET
-        if any(member.name == node for member in speaking(facts))
+        if any(member.name == node for member in quorate_nodes(facts))
         else unmet(f"{node} is not a quorate cluster member")
     )
 
 
-def speaks(facts: ClusterFacts, *, node: str) -> Verdict:
+def is_quorate_and_owners_agree(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that *node* is quorate and that all quorate nodes agree on which node owns each guest."""
     member = has_quorum(facts, node=node)
-    return OWNERS_DISAGREE if member.met and owners(facts) is None else member
+    return OWNERS_DISAGREE if member.met and guest_owners(facts) is None else member
 
 
 def does_not_run(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
@@ -166,26 +168,26 @@ def runs_on(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
     return MET if vmid in found.vms | found.containers else unmet(f"guest {vmid} is not running yet")
 
 
-def arrived(facts: ClusterFacts, *, guest: Moved, runs: bool) -> Verdict:
+def arrived_on_target(facts: ClusterFacts, *, guest: TargetedGuest, runs: bool) -> Verdict:
     """Check that the target node owns the guest, that the guest is unlocked and, with *runs*, that it is running."""
-    known = owners(facts)
+    known = guest_owners(facts)
     if known is None or known.get(guest.vmid) != guest.target:
         return unmet(f"guest {guest.vmid} is not on {guest.target} yet") if known else OWNERS_DISAGREE
-    free = unlocked(facts, guest=guest)
+    free = is_unlocked_on_target(facts, guest=guest)
     if not free.met:
         return free
-    return unmet(f"guest {guest.vmid} is not running yet") if runs and not running(facts, guest) else MET
+    return unmet(f"guest {guest.vmid} is not running yet") if runs and not is_running_on_target(facts, guest) else MET
 
 
-def unlocked(facts: ClusterFacts, *, guest: Moved) -> Verdict:
+def is_unlocked_on_target(facts: ClusterFacts, *, guest: TargetedGuest) -> Verdict:
     """Check that the guest has no lock on its target node."""
-    found = marked(facts, node=guest.target, vmid=guest.vmid)
+    found = marked_guest(facts, node=guest.target, vmid=guest.vmid)
     if found is None or found.conf is None:
         return unmet(f"the configuration of guest {guest.vmid} could not be read on {guest.target}")
     lock = found.conf.get("lock")
     return unmet(f"guest {guest.vmid} is locked ({lock})") if lock else MET
 
 
-def numbers(vmids: Sequence[int]) -> str:
+def format_vmids(vmids: Sequence[int]) -> str:
     """Format VMIDs for a message: ``guest 101`` or ``guests 101, 100``."""
     return f"{'guest' if len(vmids) == 1 else 'guests'} {listed(vmids)}"

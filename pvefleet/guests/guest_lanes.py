@@ -9,16 +9,16 @@ from pvefleet.engine.procedure import Command, Lane, Queued, Step, Use
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.guest_marks import GUEST_MARKS
-from pvefleet.guests.guest_inventory import Guest
-from pvefleet.guests.guest_marks import WORDS
-from pvefleet.guests.guest_storages import shared_storages
+from pvefleet.guests.guest_marks import TYPE_LABELS
+from pvefleet.guests.inventory import Guest
+from pvefleet.guests.storages import shared_storages
 
 READS = frozenset({GUEST_MARKS, TASKS})
 """The sections that the checks of such steps read. They are polled often, so the set is small."""
 TASK_SECONDS = 4 * 3600.0
 """The timeout of one task. It can be long, because a failure is noticed at once and no other task waits."""
 BEGIN_SECONDS = 20.0
-_AHEAD = 100
+_QUEUE_AHEAD = 100
 """How many tasks are queued on a node in advance, so that the next one starts without waiting for a poll."""
 PROGRAMS = {"qemu": "qm", "lxc": "pct"}
 
@@ -41,32 +41,32 @@ class PlacedGuest:
     shared: tuple[str, ...] = ()
 
     @property
-    def shown(self) -> str:
+    def label(self) -> str:
         """The guest's label in a plan: ``VM 100 on pve01``."""
-        return f"{WORDS[self.type]} {self.vmid} on {self.node}"
+        return f"{TYPE_LABELS[self.type]} {self.vmid} on {self.node}"
 
     @property
     def task(self) -> str:
         """The name of the guest's background task. There is only one name, so only one task runs at a time."""
         return f"guest-{self.vmid}"
 
-    def command(self, *words: str, most: int) -> Command:
-        """Return a ``qm`` or ``pct`` command as a background task. At most *most* tasks run on the node at once."""
-        argv = (PROGRAMS[self.type], words[0], str(self.vmid), *words[1:])
-        return Command(self.node, argv, BEGIN_SECONDS, queued=Queued(self.task, TASK_SECONDS, most))
+    def command(self, *arguments: str, max_parallel: int) -> Command:
+        """Return a ``qm`` or ``pct`` command as a background task. At most *max_parallel* tasks run on the node at once."""
+        argv = (PROGRAMS[self.type], arguments[0], str(self.vmid), *arguments[1:])
+        return Command(self.node, argv, BEGIN_SECONDS, queued=Queued(self.task, TASK_SECONDS, max_parallel))
 
-    def queue(self, argv: Sequence[str], *, most: int, mend: Sequence[str], note: str) -> Command:
+    def queue(self, argv: Sequence[str], *, max_parallel: int, on_failure: Sequence[str], note: str) -> Command:
         """Return *argv* as the guest's background task, which does not start if the run is paused first.
 
-        The plan shows *note* in place of *argv*. *mend* becomes ``on_failure`` of :class:`Queued`.
+        The plan shows *note* in place of *argv*. *on_failure* becomes ``on_failure`` of :class:`Queued`.
         """
-        queued = Queued(self.task, TASK_SECONDS, most, revocable=True, on_failure=tuple(mend))
+        queued = Queued(self.task, TASK_SECONDS, max_parallel, revocable=True, on_failure=tuple(on_failure))
         return Command(self.node, tuple(argv), BEGIN_SECONDS, note=note, queued=queued)
 
-    def lane(self, steps: Sequence[Step], limits: Limits, *, ahead: int = _AHEAD) -> Lane:
+    def lane(self, steps: Sequence[Step], limits: Limits, *, ahead: int = _QUEUE_AHEAD) -> Lane:
         """Return the lane for the guest's steps. Up to *ahead* lanes beyond *limits* start and queue on the node."""
         storages = (Use(f"storage:{name}", limits.storage) for name in self.shared)
-        return Lane(tuple(steps), (Use(f"node:{self.node}", limits.node + ahead), *storages), ahead=True)
+        return Lane(tuple(steps), (Use(f"node:{self.node}", limits.node + ahead), *storages), queued=True)
 
 
 def place_of(facts: ClusterFacts, guest: Guest) -> PlacedGuest:

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from functools import partial
 
-from pvefleet.cluster.status import GuestState
+from pvefleet.cluster.status_report import GuestState
 from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
 from pvefleet.core.formatting import count, listed
 from pvefleet.engine.procedure import Step
@@ -18,8 +18,8 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_tasks import GUEST_TASKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
-from pvefleet.guests.guest_inventory import Guest
-from pvefleet.guests.guest_state_deviations import Deviation, GuestPromise, Outlook, deviations
+from pvefleet.guests.inventory import Guest
+from pvefleet.guests.state_deviations import Deviation, GuestPromise, Outlook, deviations
 
 __all__ = ["GuestPromise"]
 
@@ -31,7 +31,7 @@ _TRANSITION_TIMEOUT = 4 * 3600.0
 _MAX_EXPLAINED = 5
 
 
-def unchanged(guests: Iterable[Guest], *, same_node: bool = False) -> tuple[GuestPromise, ...]:
+def promise_unchanged(guests: Iterable[Guest], *, same_node: bool = False) -> tuple[GuestPromise, ...]:
     """Promise that guests keep their present state. No promise is made for a guest whose state is unknown."""
     return tuple(
         GuestPromise(guest.vmid, guest.type, guest.state is GuestState.RUNNING, guest.node if same_node else "")

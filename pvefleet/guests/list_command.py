@@ -8,7 +8,7 @@ from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.section import Section
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.guests.guest_list import guest_list
+from pvefleet.guests.listing import guest_list
 from pvefleet.guests.report import GuestListReport
 from pvefleet.guests.selector import Selector, TermKind, parse
 
@@ -17,10 +17,10 @@ def list_guests(fleet: Fleet, text: str) -> GuestListReport:
     """Return the guests that the selector *text* selects. ``-H`` limits them to the named nodes."""
     selector = parse(text)
     facts = fleet.facts(GUESTS, GUEST_CONFIGS, BLACK_BOX)
-    return guest_list(facts, selector, fleet.nodes_named)
+    return guest_list(facts, selector, fleet.selected_node_names)
 
 
 def read_for_selector(fleet: Fleet, selector: Selector, *sections: Section) -> ClusterFacts:
     """Read *sections*, and also the run state of the guests if *selector* depends on it."""
-    states = [GUESTS] if selector.asks_for(TermKind.RUNNING, TermKind.STOPPED) else []
+    states = [GUESTS] if selector.has_term(TermKind.RUNNING, TermKind.STOPPED) else []
     return fleet.facts(*sections, *states)

@@ -16,21 +16,21 @@ from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import span
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.findings.replication import DISKS_GONE_COPIES_LEFT
-from pvefleet.guests.copies import latest_common
-from pvefleet.guests.replica_tail import copied_volumes
-from pvefleet.guests.replication_cover import local_disks
+from pvefleet.findings.replication import ONLY_REPLICAS_REMAIN
+from pvefleet.guests.replicas import latest_common_snapshot
+from pvefleet.guests.replication_coverage import local_disks
 from pvefleet.guests.replication_view import ReplicationView
-from pvefleet.guests.snapshot_disks import view
+from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.guests.unreplicated_data import replicated_datasets
 
-_OF_GUEST = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-disk-[^/]*$")
-_HALF = frozenset({"create", "destroyed"})
+_GUEST_DATASET = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-disk-[^/]*$")
+_TRANSITIONAL_LOCKS = frozenset({"create", "destroyed"})
 """The locks of guests whose disks are being created or removed."""
 
 
 def disks_of(vmid: int, conf: GuestConf, storages: Mapping[str, Storage]) -> frozenset[str]:
     """Return the datasets of the guest's disks that are in use and are replicated."""
-    copied = copied_volumes(vmid, conf, storages)
+    copied = replicated_datasets(vmid, conf, storages)
     return frozenset(
         copied[volume.name]
         for volume in local_disks(conf, storages)
@@ -39,11 +39,11 @@ def disks_of(vmid: int, conf: GuestConf, storages: Mapping[str, Storage]) -> fro
 
 
 @dataclass(frozen=True, slots=True)
-class Held:
+class RemainingReplica:
     """A replica on *node*, with the Unix time of the latest snapshot that all its disks share, if there is one."""
 
     node: str
-    moment: int | None
+    synced_at: int | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,20 +52,20 @@ class WithoutDisks:
 
     Attributes:
         missing: the missing datasets.
-        unseen: the pools that are missing entirely, because a disk has failed or the pool was not imported.
-        copies: the replicas on other nodes, newest first.
+        missing_pools: the pools that are missing entirely, because a disk has failed or the pool was not imported.
+        replicas: the replicas on other nodes, newest first.
     """
 
     vmid: int
     node: str
     missing: tuple[str, ...]
-    unseen: tuple[str, ...]
-    copies: tuple[Held, ...]
+    missing_pools: tuple[str, ...]
+    replicas: tuple[RemainingReplica, ...]
 
     def age(self, view: ReplicationView) -> float | None:
         """Return the age in seconds of the newest usable replica, or None if none is usable."""
-        best = self.copies[0]
-        return None if best.moment is None else view.owners[best.node].clock - best.moment
+        best = self.replicas[0]
+        return None if best.synced_at is None else view.owners[best.node].clock - best.synced_at
 
 
 def without_disks(view: ReplicationView) -> Mapping[int, WithoutDisks]:
@@ -76,11 +76,11 @@ def without_disks(view: ReplicationView) -> Mapping[int, WithoutDisks]:
     for vmid, conf in view.configs.items():
         node = view.node_of(vmid)
         owner = view.owners.get(node)
-        if owner is None or owner.disks is None or conf.get("lock") in _HALF:
+        if owner is None or owner.disks is None or conf.get("lock") in _TRANSITIONAL_LOCKS:
             continue
         disks = disks_of(vmid, conf, view.storages)
         missing = disks - owner.disks
-        if missing and (copies := tuple(_copies(view, node, disks, missing))):
+        if missing and (copies := tuple(_remaining_replicas(view, node, disks, missing))):
             pools = {name.partition("/")[0] for name in missing} - owner.disks
             found[vmid] = WithoutDisks(vmid, node, tuple(sorted(missing)), tuple(sorted(pools)), copies)
     return found
@@ -89,29 +89,31 @@ def without_disks(view: ReplicationView) -> Mapping[int, WithoutDisks]:
 @cached_per_facts
 def guests_without_disks(facts: ClusterFacts) -> Mapping[int, WithoutDisks]:
     """Return the cached result of :func:`without_disks` for *facts*."""
-    return without_disks(view(facts))
+    return without_disks(cached_replication_view(facts))
 
 
-def _copies(view: ReplicationView, owner: str, disks: frozenset[str], missing: frozenset[str]) -> list[Held]:
+def _remaining_replicas(
+    view: ReplicationView, owner: str, disks: frozenset[str], missing: frozenset[str]
+) -> list[RemainingReplica]:
     found = []
     for node in view.owners.values():
         # A disk without replication snapshots is not a replica: a migration may just have created it.
-        if node.name != owner and node.disks is not None and not missing.isdisjoint(node.held or ()):
-            moments = [(node.held or {}).get(name, frozenset()) for name in disks]
-            latest = latest_common(moments) if disks <= node.disks else None
-            found.append(Held(node.name, latest[0] if latest else None))
-    return sorted(found, key=lambda replica: (-(replica.moment or 0), replica.node))
+        if node.name != owner and node.disks is not None and not missing.isdisjoint(node.replication_snapshots or ()):
+            moments = [(node.replication_snapshots or {}).get(name, frozenset()) for name in disks]
+            latest = latest_common_snapshot(moments) if disks <= node.disks else None
+            found.append(RemainingReplica(node.name, latest[0] if latest else None))
+    return sorted(found, key=lambda replica: (-(replica.synced_at or 0), replica.node))
 
 
-def unsure(view: ReplicationView) -> bool:
+def may_have_lost_disks(view: ReplicationView) -> bool:
     """Return whether a replica has a disk that the owner lacks, for a guest whose configuration was not read.
 
     Only the configuration shows whether that disk is still in use.
     """
     jobs = {job.guest for job in view.jobs} - view.configs.keys()
     for node in view.owners.values():
-        for name in node.held or () if jobs else ():
-            match = _OF_GUEST.search(name)
+        for name in node.replication_snapshots or () if jobs else ():
+            match = _GUEST_DATASET.search(name)
             if match is not None and (vmid := int(match[1])) in jobs:
                 owner = view.owners.get(view.node_of(vmid))
                 if owner is not None and owner.disks is not None and name not in owner.disks:
@@ -119,10 +121,10 @@ def unsure(view: ReplicationView) -> bool:
     return False
 
 
-def of_guest(names: Iterable[str], vmid: int) -> Iterator[str]:
+def datasets_of_guest(names: Iterable[str], vmid: int) -> Iterator[str]:
     """Yield the datasets among *names* whose name contains the guest's VMID."""
     for name in names:
-        match = _OF_GUEST.search(name)
+        match = _GUEST_DATASET.search(name)
         if match is not None and int(match[1]) == vmid:
             yield name
 
@@ -135,23 +137,21 @@ def lost_disk_findings(
     *failing* maps a VMID to the error that its replication jobs report.
     """
     for guest in lost:
-        age, best = guest.age(view), guest.copies[0]
+        age, best = guest.age(view), guest.replicas[0]
         evidence = [f"missing on {guest.node}: {', '.join(guest.missing)}"]
         evidence += [
             f"{guest.node} has no ZFS pool {pool}; check with zpool import whether it can be imported"
-            for pool in guest.unseen
+            for pool in guest.missing_pools
         ]
-        for copy in guest.copies:
+        for copy in guest.replicas:
             old = "incomplete, or its disks have no replication snapshot in common"
-            if copy.moment is not None:
-                old = f"{span(view.owners[copy.node].clock - copy.moment)} old"
+            if copy.synced_at is not None:
+                old = f"{span(view.owners[copy.node].clock - copy.synced_at)} old"
             evidence.append(f"replica on {copy.node}: {old}")
         if guest.vmid in failing:
             evidence.append(failing[guest.vmid])
         left = f"only an incomplete replica remains on {best.node}"
         if age is not None:
-            left = (
-                f"the {'newest' if len(guest.copies) > 1 else 'only'} replica is on {best.node} and is {span(age)} old"
-            )
+            left = f"the {'newest' if len(guest.replicas) > 1 else 'only'} replica is on {best.node} and is {span(age)} old"
         message = f"the disks of guest {guest.vmid} are missing on {guest.node}: {left}"
-        yield DISKS_GONE_COPIES_LEFT.finding(str(guest.vmid), message, evidence, node=best.node)
+        yield ONLY_REPLICAS_REMAIN.finding(str(guest.vmid), message, evidence, node=best.node)

@@ -15,9 +15,9 @@ from functools import lru_cache
 from parsers.guest_conf import GuestConf, Options
 from parsers.storage_cfg import Storage
 from pvefleet.core.program import PROGRAM
-from pvefleet.guests.copies import bytes_of
 from pvefleet.guests.fit import Doubt, Obstacle
-from pvefleet.guests.replication_cover import REPLICABLE, dataset_of, is_shared, words_of
+from pvefleet.guests.replicas import bytes_of
+from pvefleet.guests.replication_coverage import REPLICABLE, dataset_of, is_shared, split_properties
 from pvefleet.guests.target_node import TargetNode
 
 _DRIVE = re.compile(r"(?:(?:ide|sata|scsi|virtio|mp|unused)[0-9]+|efidisk0|tpmstate0|rootfs|vmstate)")
@@ -25,7 +25,7 @@ _BASE = re.compile(r":(?:[0-9]+/)?((?:base|basevol)-[0-9]+-[^/]+)/")
 """The template's base volume, which precedes a linked clone's own volume in its name."""
 _OWNER = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]+)-")
 _CLOUD_INIT = re.compile(r"vm-[0-9]+-cloudinit")
-_TYPES = frozenset({"dir", "btrfs", "zfspool", "lvmthin", "lvm"})
+_MIGRATABLE_TYPES = frozenset({"dir", "btrfs", "zfspool", "lvmthin", "lvm"})
 """The types of local storage whose volumes can be migrated."""
 _OFF = frozenset({"0", "no", "off", "false"})
 
@@ -48,20 +48,20 @@ class _Volume:
 
     Attributes:
         key: the first option that refers to the volume.
-        medium: every reference is a CD-ROM.
+        is_cdrom: every reference is a CD-ROM.
         shared, replicated: at least one reference has this property.
         attached: the current configuration refers to it, and not only a snapshot or a pending change.
-        memory: the volume holds a RAM state.
+        is_ram_state: the volume holds a RAM state.
         snapshots: the snapshots that refer to it.
     """
 
     name: str
     key: str
-    medium: bool = True
+    is_cdrom: bool = True
     shared: bool = False
     replicated: bool = False
     attached: bool = False
-    memory: bool = False
+    is_ram_state: bool = False
     snapshots: list[str] = field(default_factory=list)
 
 
@@ -88,16 +88,16 @@ def sent_by_zfs(guest: MigratingGuest, storages: Mapping[str, Storage]) -> Itera
         storage = storages.get(volume.name.partition(":")[0])
         if storage is None or storage.type != REPLICABLE or is_shared(storage):
             continue
-        generated = volume.key == "tpmstate0" or volume.medium
+        generated = volume.key == "tpmstate0" or volume.is_cdrom
         live = guest.type == "qemu" and guest.running and volume.attached and not generated
         if not live or (guest.job and volume.replicated):
             yield dataset_of(volume.name, storages)
 
 
-def sent_whole(conf: GuestConf, storages: Mapping[str, Storage]) -> Iterator[tuple[str, int]]:
+def fully_copied_disks(conf: GuestConf, storages: Mapping[str, Storage]) -> Iterator[tuple[str, int]]:
     """Yield the storage and the maximum size in bytes of each local disk on a file or LVM storage."""
     for key, value in conf.options:
-        first, properties = words_of(value)
+        first, properties = split_properties(value)
         storage = storages.get(first.partition(":")[0])
         if not _is_drive(key) or storage is None or is_shared(storage) or storage.type == REPLICABLE:
             continue
@@ -119,14 +119,14 @@ def _add(found: dict[str, _Volume], options: Options, *, attached: bool = False,
     for key, value in options:
         if not _is_drive(key):
             continue
-        first, properties = words_of(value)
+        first, properties = split_properties(value)
         name = first.removeprefix("volume=").removeprefix("file=")
         volume = found.setdefault(name, _Volume(name, f"{key} of snapshot {snapshot}" if snapshot else key))
-        volume.medium &= properties.get("media") == "cdrom"
+        volume.is_cdrom &= properties.get("media") == "cdrom"
         volume.shared |= properties.get("shared", "0").lower() not in _OFF
         volume.replicated |= properties.get("replicate", "1").lower() not in _OFF
         volume.attached |= attached
-        volume.memory |= key == "vmstate"
+        volume.is_ram_state |= key == "vmstate"
         if snapshot:
             volume.snapshots.append(snapshot)
 
@@ -136,47 +136,47 @@ def _is_drive(key: str) -> bool:
     return _DRIVE.fullmatch(key) is not None
 
 
-def _obstacle(guest: MigratingGuest, volume: _Volume, storages: Mapping[str, Storage], there: TargetNode) -> str:
+def _obstacle(guest: MigratingGuest, volume: _Volume, storages: Mapping[str, Storage], target: TargetNode) -> str:
     """Return why a volume blocks the migration, or an empty string if it does not."""
     key, name = volume.key, volume.name
     eject = f"; eject it: qm set {guest.vmid} --{key} none,media=cdrom" if volume.attached else ""
     if name.startswith("/"):
         bound = not volume.shared and (guest.type == "qemu" or volume.attached)
-        return f"{key} uses the host path {name}" if bound else _unreplicated(guest, volume, name)
+        return f"{key} uses the host path {name}" if bound else _replication_obstacle(guest, volume, name)
     if name == "cdrom":
         return f"{key} uses the disc in the host's CD/DVD drive{eject}"
     storage = storages.get(name.partition(":")[0])
     if storage is None:
         return ""
-    if there.storages is not None and storage.id not in there.storages:
-        return f"{key} is on storage {storage.id}, which is not active on {there.name}"
+    if target.storages is not None and storage.id not in target.storages:
+        return f"{key} is on storage {storage.id}, which is not active on {target.name}"
     if is_shared(storage):
         return ""
-    if volume.medium and not _CLOUD_INIT.search(name):
+    if volume.is_cdrom and not _CLOUD_INIT.search(name):
         return f"{key} holds an ISO image on local storage, which blocks migration{eject}"
-    return _local(guest, volume, storage, there.name)
+    return _local_obstacle(guest, volume, storage, target.name)
 
 
-def _local(guest: MigratingGuest, volume: _Volume, storage: Storage, target: str) -> str:
+def _local_obstacle(guest: MigratingGuest, volume: _Volume, storage: Storage, target: str) -> str:
     """Return why a volume on local storage cannot be migrated, or an empty string."""
     key, name, kind = volume.key, volume.name, storage.type
-    if kind not in _TYPES:
+    if kind not in _MIGRATABLE_TYPES:
         return f"disk {key} is on storage {storage.id}, whose type {kind} does not support migration"
     if base := _BASE.search(name):
         return f"disk {key} is a linked clone of {base[1]} and cannot be migrated without this base image"
-    if volume.medium or volume.memory:
+    if volume.is_cdrom or volume.is_ram_state:
         return ""
     owner = _OWNER.match(name.rpartition("/")[2].rpartition(":")[2])
     if owner and int(owner[1]) != guest.vmid:
         return f"disk {key} belongs to guest {owner[1]}"
     if guest.clones:
         return f"the template has linked clones on local storage: {', '.join(map(str, guest.clones))}"
-    if kind != REPLICABLE and (why := _unreplicated(guest, volume, storage.id)):
+    if kind != REPLICABLE and (why := _replication_obstacle(guest, volume, storage.id)):
         return why
-    return _snapshots(guest, volume, storage, target)
+    return _snapshot_obstacle(guest, volume, storage, target)
 
 
-def _snapshots(guest: MigratingGuest, volume: _Volume, storage: Storage, target: str) -> str:
+def _snapshot_obstacle(guest: MigratingGuest, volume: _Volume, storage: Storage, target: str) -> str:
     """Return why a volume's snapshots or its qcow2 format block the migration, or an empty string."""
     key, kind, qcow2 = volume.key, storage.type, volume.name.endswith(".qcow2")
     copied_in_full = not (guest.job and volume.replicated and kind == REPLICABLE)
@@ -194,7 +194,7 @@ def _snapshots(guest: MigratingGuest, volume: _Volume, storage: Storage, target:
     return ""
 
 
-def _unreplicated(guest: MigratingGuest, volume: _Volume, where: str) -> str:
+def _replication_obstacle(guest: MigratingGuest, volume: _Volume, where: str) -> str:
     """Return an obstacle if the volume makes the replication run fail with which the migration begins."""
     if not (guest.job and volume.replicated):
         return ""

@@ -16,16 +16,16 @@ from dataclasses import dataclass, field
 from parsers.guest_conf import GuestConf
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.status import GuestState
+from pvefleet.cluster.status_report import GuestState
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_prerequisites import Version, pinned_version
 from pvefleet.guests.fit import Doubt, Fit, Need, Obstacle
-from pvefleet.guests.guest_inventory import Guest, guest_inventory
-from pvefleet.guests.guest_needs import Mapped, NeededFile, Needs, devices, needs
+from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.migration_volumes import MigratingGuest, cloned_from, volume_reasons
-from pvefleet.guests.replication_cover import words_of
-from pvefleet.guests.replication_jobs import copies_to
-from pvefleet.guests.snapshot_disks import view
+from pvefleet.guests.needs import MappedDevice, NeededFile, Needs, needs_from_config, passthrough_devices
+from pvefleet.guests.replication_coverage import split_properties
+from pvefleet.guests.replication_jobs import effective_target
+from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.guests.target_node import TargetNode, target_node
 
 _Reasons = Iterator[Obstacle | Doubt]
@@ -41,7 +41,7 @@ def can_start(guest: Needs, node: TargetNode) -> Fit:
     """Check that *node* has everything that the guest needs to start, apart from its local disks."""
     # Thousands of guests have the same few requirements.
     key = (
-        *(guest.storages, guest.bridges, guest.cpus, guest.flags, guest.machine),
+        *(guest.storages, guest.bridges, guest.cpus, guest.cpu_flags, guest.machine),
         *(guest.devices, guest.mapped, guest.files, guest.host_paths),
     )
     if key not in node.fits:
@@ -59,9 +59,9 @@ def can_recover(facts: ClusterFacts, guest: Guest, node: str, *, starts: bool = 
     wanted = needs_of(facts, guest)
     if isinstance(wanted, Doubt):
         return Fit(doubts=(wanted,))
-    reasons: list[Obstacle | Doubt] = [Obstacle(why) for why in wanted.bound]
+    reasons: list[Obstacle | Doubt] = [Obstacle(why) for why in wanted.node_bound]
     job = _index(facts).jobs.get((guest.vmid, node))
-    if wanted.disks and view(facts).file is None:
+    if wanted.disks and cached_replication_view(facts).file is None:
         reasons.append(Doubt(node, "replication.cfg", essential=True))
     elif wanted.disks and (job is None or job.remove_job):
         reasons.append(Obstacle(f"{node} has no replica of the guest's disks"))
@@ -78,10 +78,10 @@ def can_migrate(
         by_ha: HA migrates the guest, which it does with ``--force``.
         runs: treat the guest as running even if it is stopped now, because HA is about to start it.
     """
-    wanted, replication = needs_of(facts, guest), view(facts)
+    wanted, replication = needs_of(facts, guest), cached_replication_view(facts)
     if isinstance(wanted, Doubt):
         return Fit(doubts=(wanted,))
-    if (wanted.disks or wanted.bound) and replication.file is None:
+    if (wanted.disks or wanted.node_bound) and replication.file is None:
         return Fit(doubts=(Doubt(node, "replication.cfg", essential=True),))
     running = runs or guest.state is GuestState.RUNNING
     migrating, target = migrating_guest(facts, guest, node, live=live and running), target_node(facts, node)
@@ -112,7 +112,7 @@ def migrating_guest(facts: ClusterFacts, guest: Guest, node: str, *, live: bool)
 
 def needs_of(facts: ClusterFacts, guest: Guest) -> Needs | Doubt:
     """Return what the guest needs, or the source without which that is unknown."""
-    storages = view(facts).storages
+    storages = cached_replication_view(facts).storages
     if guest.conf is None:
         problem = f" ({guest.problem})" if guest.problem else ""
         return Doubt(guest.node, f"the configuration of guest {guest.vmid}{problem}", essential=True)
@@ -121,7 +121,7 @@ def needs_of(facts: ClusterFacts, guest: Guest) -> Needs | Doubt:
     known = _index(facts).needs
     # A drain also asks about a guest as it will be once its ISO images are ejected.
     if guest.vmid not in known or known[guest.vmid][0] is not guest.conf:
-        known[guest.vmid] = guest.conf, needs(guest.vmid, guest.type, guest.conf, storages)
+        known[guest.vmid] = guest.conf, needs_from_config(guest.vmid, guest.type, guest.conf, storages)
     return known[guest.vmid][1]
 
 
@@ -141,7 +141,7 @@ class _Index:
 
 @cached_per_facts
 def _index(facts: ClusterFacts) -> _Index:
-    replication = view(facts)
+    replication = cached_replication_view(facts)
     clones: dict[tuple[int, str], list[int]] = defaultdict(list)
     guests = guest_inventory(facts).guests
     template_nodes = {guest.node for guest in guests if guest.conf and guest.conf.get("template")}
@@ -149,7 +149,7 @@ def _index(facts: ClusterFacts) -> _Index:
         if guest.conf and guest.node in template_nodes:
             for template in cloned_from(guest.conf) - {guest.vmid}:
                 clones[template, guest.node].append(guest.vmid)
-    return _Index({(job.guest, copies_to(replication, job)): job for job in replication.jobs}, clones)
+    return _Index({(job.guest, effective_target(replication, job)): job for job in replication.jobs}, clones)
 
 
 def _start_reasons(guest: Needs, node: TargetNode) -> _Reasons:
@@ -180,11 +180,11 @@ def _node_reasons(guest: Needs, node: TargetNode) -> _Reasons:
         yield Obstacle(f"{node.name} has no bridge {_names(missing)}")
     if guest.cpus > node.machinery.cpus:
         yield Obstacle(f"the VM has {guest.cpus} vCPUs, but {node.name} has only {node.machinery.cpus} CPUs")
-    if lacking := guest.flags - node.machinery.flags:
+    if lacking := guest.cpu_flags - node.machinery.flags:
         yield Obstacle(f"the CPU of {node.name} lacks flags that the VM's CPU type requires: {_names(lacking)}")
 
 
-def _mapping_reasons(mapped: Iterable[Mapped], node: TargetNode) -> _Reasons:
+def _mapping_reasons(mapped: Iterable[MappedDevice], node: TargetNode) -> _Reasons:
     for device in mapped:
         if node.mapped is None:
             yield Doubt(node.name, "/etc/pve/mapping", Need.DEVICE)
@@ -221,7 +221,7 @@ def _machine_reasons(machine: Version, node: TargetNode) -> _Reasons:
 
 def _device_reasons(vm: MigratingGuest, target: TargetNode, *, by_ha: bool) -> _Reasons:
     """Check the devices for which ``qm migrate`` refuses a VM. Pending devices do not count."""
-    own, mapped = devices(vm.conf.options)
+    own, mapped = passthrough_devices(vm.conf.options)
     yield from (Obstacle(why, Need.DEVICE) for why in own)
     yield from _mapping_reasons(mapped, target)
     if vm.conf.get("ivshmem") and (vm.running or not by_ha):
@@ -239,7 +239,7 @@ def _device_reasons(vm: MigratingGuest, target: TargetNode, *, by_ha: bool) -> _
 
 def _live_reasons(vm: MigratingGuest, source: TargetNode, target: TargetNode) -> _Reasons:
     """Check that the target can continue the running VM with the same CPU and machine version."""
-    cpu = words_of(vm.conf.get("cpu") or "")[0].removeprefix("cputype=")
+    cpu = split_properties(vm.conf.get("cpu") or "")[0].removeprefix("cputype=")
     if cpu in _HOST_CPU_TYPES and source.machinery is None:
         yield Doubt(source.name, _HARDWARE)
     elif cpu in _HOST_CPU_TYPES and source.machinery and target.machinery:
@@ -261,7 +261,7 @@ def _live_reasons(vm: MigratingGuest, source: TargetNode, target: TargetNode) ->
         yield Doubt(target.name, _QEMU_VERSION)
     elif at_most is None or target.qemu.installed < at_most:
         yield unread
-    if words_of(f",{vm.conf.get('vga') or ''}")[1].get("clipboard") == "vnc":
+    if split_properties(f",{vm.conf.get('vga') or ''}")[1].get("clipboard") == "vnc":
         if at_most is not None and at_most < _CLIPBOARD_MIGRATES_SINCE:
             since = _dotted(_CLIPBOARD_MIGRATES_SINCE)
             yield Obstacle(f"a VM with clipboard=vnc cannot live-migrate before machine version {since}")

@@ -53,7 +53,7 @@ class Owner:
         states, running: the state of its jobs, and the runs in progress, by guest and target.
         logs: the last lines of each job's latest log.
         members: the nodes in its corosync membership.
-        held: the replication snapshots in its pools, by dataset.
+        replication_snapshots: the replication snapshots in its pools, by dataset.
         disks: the names of its pools and of the guest disks in them.
     """
 
@@ -65,7 +65,7 @@ class Owner:
     logs: Mapping[str, tuple[str, ...]] | None
     quorate: bool | None
     members: frozenset[str] | None
-    held: Mapping[str, frozenset[str]] | None
+    replication_snapshots: Mapping[str, frozenset[str]] | None
     disks: frozenset[str] | None = None
 
 
@@ -74,7 +74,7 @@ class ReplicationView:
     """Replication according to one node's copy of replication.cfg. All node names are those of hosts.toml.
 
     Attributes:
-        speaker: the node whose copy is used; empty if no copy was read.
+        read_from: the node whose copy is used; empty if no copy was read.
         clock: that node's Unix time.
         file: that copy; None if no copy was read.
         jobs: its jobs, sorted by guest and job number.
@@ -86,7 +86,7 @@ class ReplicationView:
         listed: the nodes in hosts.toml; all nodes if pvefleet runs locally on a node without hosts.toml.
     """
 
-    speaker: str
+    read_from: str
     clock: float
     file: JobsFile | None
     jobs: tuple[ReplicationJob, ...]
@@ -106,14 +106,14 @@ class ReplicationView:
 def replication_view(facts: ClusterFacts, members: Membership) -> ReplicationView:
     """Return the view of replication. It has no jobs if no copy of replication.cfg was read."""
     aliases = {node.pve_name: node.name for node in facts.nodes}
-    ordered = _speakers(facts, members)
+    ordered = _nodes_by_authority(facts, members)
     authority = next((node for node in ordered if node.replication and node.replication.jobs.value), None)
     file = authority.replication.jobs.value if authority and authority.replication else None
     jobs = tuple(_renamed(job, aliases) for job in file.jobs) if file else ()
     configs = _configs(ordered)
     peers = frozenset(peer.name for peer in members.peers)
     return ReplicationView(
-        speaker=authority.name if authority else "",
+        read_from=authority.name if authority else "",
         clock=authority.replication.clock if authority and authority.replication else 0.0,
         file=file,
         jobs=tuple(sorted(jobs, key=lambda job: (job.guest, job.number))),
@@ -129,7 +129,7 @@ def replication_view(facts: ClusterFacts, members: Membership) -> ReplicationVie
     )
 
 
-def _speakers(facts: ClusterFacts, members: Membership) -> tuple[NodeFacts, ...]:
+def _nodes_by_authority(facts: ClusterFacts, members: Membership) -> tuple[NodeFacts, ...]:
     """Return the responding nodes in order of authority, with the quorate partition first."""
     rank = {name: number for number, part in enumerate(members.partitions) for name in part.viewers}
     return tuple(sorted(facts.responding_nodes, key=lambda node: rank.get(node.name, len(rank))))
@@ -192,7 +192,7 @@ def _owner(node: NodeFacts, members: Membership, aliases: Mapping[str, str]) -> 
         logs={log.job: log.lines for log in own.logs.value} if own.logs.value is not None else None,
         quorate=quorum.quorate if quorum else None,
         members=frozenset(members.name_of(member.nodeid) for member in quorum.members) if quorum else None,
-        held=_by_dataset(own.held.value) if own.held.value is not None else None,
+        replication_snapshots=_by_dataset(own.held.value) if own.held.value is not None else None,
         disks=frozenset() if has_no_zfs(own.disks) else own.disks.value,
     )
 

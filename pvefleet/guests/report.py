@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from pvefleet.cluster.node_standing import Standing
 from pvefleet.cluster.report import ClusterReport
-from pvefleet.cluster.standing_checks import Standing
-from pvefleet.cluster.status import GuestState
+from pvefleet.cluster.status_report import GuestState
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +63,7 @@ class GuestListReport(ClusterReport):
             cluster's.
     """
 
-    about = "guests"
+    scope = "guests"
 
     selector: str
     guests_total: int

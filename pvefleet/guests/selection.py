@@ -5,49 +5,51 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from pvefleet.cluster.status import GuestState
+from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.errors import UsageError
 from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.guest_inventory import Guest
-from pvefleet.guests.guest_list import choose
+from pvefleet.guests.inventory import Guest
+from pvefleet.guests.listing import match_guests
 from pvefleet.guests.selector import parse
 
 
 @dataclass(frozen=True, slots=True)
-class Meant:
+class SelectedGuests:
     """The guests that a selector matches, grouped by whether a change applies to them.
 
     Attributes:
         guests: the guests to change.
         templates: templates, which are skipped.
-        unclear: guests whose run state is unknown, if only running guests were requested.
-        astray: guests of the cluster whose node is outside the cluster. They are skipped.
+        state_unknown: guests whose run state is unknown, if only running guests were requested.
+        on_outside_nodes: guests of the cluster whose node is outside the cluster. They are skipped.
         outside: guests of nodes outside the cluster that match the selector but are not selected.
     """
 
     guests: tuple[Guest, ...]
     templates: tuple[Guest, ...]
-    unclear: tuple[Guest, ...]
-    astray: tuple[Guest, ...] = ()
+    state_unknown: tuple[Guest, ...]
+    on_outside_nodes: tuple[Guest, ...] = ()
     outside: tuple[Guest, ...] = ()
 
 
-def meant(facts: ClusterFacts, selector: str, on: Sequence[str], *, only_running: bool = False) -> Meant:
+def select_guests(
+    facts: ClusterFacts, selector: str, on: Sequence[str], *, only_running: bool = False
+) -> SelectedGuests:
     """Return the guests that *selector* selects on the nodes *on*, or on all nodes if *on* is empty."""
-    chosen = choose(facts, parse(selector), on)
+    chosen = match_guests(facts, parse(selector), on)
     astray = tuple(guest for guest in chosen.guests if guest.outside and guest.node not in on)
     guests = [guest for guest in chosen.guests if guest not in astray] if astray else chosen.guests
     templates = tuple(guest for guest in guests if guest.conf and guest.conf.get("template") == "1")
     rest = [guest for guest in guests if guest not in templates]
     unclear = [guest for guest in rest if only_running and guest.state is GuestState.UNKNOWN]
     wanted = [guest for guest in rest if not only_running or guest.state is GuestState.RUNNING]
-    return Meant(tuple(wanted), templates, tuple(unclear), astray, chosen.outside)
+    return SelectedGuests(tuple(wanted), templates, tuple(unclear), astray, chosen.outside)
 
 
-def only(facts: ClusterFacts, selector: str) -> Guest:
+def select_single_guest(facts: ClusterFacts, selector: str) -> Guest:
     """Return the guest that *selector* selects. Raise a UsageError unless it selects exactly one."""
-    guests = choose(facts, parse(selector)).guests
+    guests = match_guests(facts, parse(selector)).guests
     if len(guests) != 1:
         raise UsageError(f"{selector!r} selects {count(len(guests), 'guest')}, but this command needs exactly one")
     return guests[0]

@@ -24,9 +24,9 @@ from pvefleet.core.formatting import count
 _DIGITS = re.compile(r"[0-9]+")
 _RANGE = re.compile(r"([0-9]+)-([0-9]+)")
 _NAME = re.compile(r"[A-Za-z0-9*?](?:[A-Za-z0-9.*?_-]*[A-Za-z0-9*?])?")
-_MOST_ID = 999_999_999
-EVERYBODY = "@all"
-_WORDS = (EVERYBODY, "@running", "@stopped")
+_MAX_VMID = 999_999_999
+ALL_GUESTS = "@all"
+_KEYWORDS = (ALL_GUESTS, "@running", "@stopped")
 _GROUPS = ("@node-", "@tag-", "@pool-")
 HINT = (
     "select guests with 100, 100-120, web01, web*, @all, @running, @stopped, @node-X, @tag-X or @pool-X; a leading - "
@@ -73,7 +73,7 @@ class Selector:
     text: str
     terms: tuple[Term, ...]
 
-    def asks_for(self, *kinds: TermKind) -> bool:
+    def has_term(self, *kinds: TermKind) -> bool:
         """Return whether any term is of one of these kinds."""
         return any(term.kind in kinds for term in self.terms)
 
@@ -97,7 +97,7 @@ class Candidate:
 
 
 @dataclass(frozen=True, slots=True)
-class Universe:
+class SelectorScope:
     """The existing guests, and the node and pool names that terms may use.
 
     Attributes:
@@ -116,11 +116,11 @@ class Selection:
 
     Attributes:
         vmids: the selected guests, sorted.
-        unsure: guests that were skipped because of unknown data, each with the term that might have matched.
+        uncertain: guests that were skipped because of unknown data, each with the term that might have matched.
     """
 
     vmids: tuple[int, ...]
-    unsure: tuple[tuple[int, str], ...]
+    uncertain: tuple[tuple[int, str], ...]
 
 
 class SelectorError(UsageError):
@@ -138,7 +138,7 @@ def parse(text: str) -> Selector:
     return Selector(text, terms)
 
 
-def select(selector: Selector, universe: Universe) -> Selection:
+def select(selector: Selector, universe: SelectorScope) -> Selection:
     """Return the guests that *selector* selects. For several selectors, reuse one :class:`Lookup` instead."""
     return Lookup(universe).select(selector)
 
@@ -165,7 +165,7 @@ def _term(piece: str, text: str) -> Term:
 
 
 def _group(piece: str, body: str, excludes: bool) -> Term:
-    if body in _WORDS:
+    if body in _KEYWORDS:
         return Term(piece, TermKind(body[1:]), excludes=excludes)
     for prefix in _GROUPS:
         value = body.removeprefix(prefix)
@@ -173,7 +173,7 @@ def _group(piece: str, body: str, excludes: bool) -> Term:
             if "*" in value or "?" in value:
                 raise SelectorError(f"{piece!r}: wildcards are only supported in guest names")
             return Term(piece, TermKind(prefix[1:-1]), value, excludes=excludes)
-    guess = get_close_matches(body, (*_WORDS, *_GROUPS), 1)
+    guess = get_close_matches(body, (*_KEYWORDS, *_GROUPS), 1)
     hint = f"did you mean {guess[0]}{'X' if guess[0].endswith('-') else ''}?" if guess else HINT
     raise SelectorError(f"{piece!r} is not a valid guest group", hint=hint)
 
@@ -181,8 +181,8 @@ def _group(piece: str, body: str, excludes: bool) -> Term:
 def _number(digits: str, piece: str) -> int:
     if digits.startswith("0"):
         raise SelectorError(f"{piece!r}: a VMID cannot have a leading zero")
-    if len(digits) > len(str(_MOST_ID)):
-        raise SelectorError(f"{piece!r}: the highest valid VMID is {_MOST_ID}")
+    if len(digits) > len(str(_MAX_VMID)):
+        raise SelectorError(f"{piece!r}: the highest valid VMID is {_MAX_VMID}")
     return int(digits)
 
 
@@ -205,7 +205,7 @@ class _Index:
 class Lookup:
     """Evaluates selectors with indexes. Except for name patterns, the cost is proportional to the result."""
 
-    def __init__(self, universe: Universe) -> None:
+    def __init__(self, universe: SelectorScope) -> None:
         self._universe = universe
         self._guests = universe.guests
         self._nodes = dict(universe.nodes)
@@ -265,7 +265,7 @@ class Lookup:
         if not found and term.first == term.last:
             if not self._guests:
                 raise SelectorError(f"guest {term.first} was not found: no reachable node reports any guests")
-            near = get_close_matches(str(term.first), [str(guest.vmid) for guest in self._guests[:_MOST_GUESSED]], 3)
+            near = get_close_matches(str(term.first), [str(guest.vmid) for guest in self._guests[:_MAX_COMPARED]], 3)
             raise SelectorError(f"guest {term.first} does not exist", hint=_did_you_mean(near))
         return set(found), set()
 
@@ -314,7 +314,7 @@ class Lookup:
 
     def _similar(self, term: Term) -> str:
         for group in (f"@{term.value}", f"@{term.value}-"):
-            if group in _WORDS or group in _GROUPS:
+            if group in _KEYWORDS or group in _GROUPS:
                 return f"did you mean {group}{'X' if group.endswith('-') else ''}?"
         if term.value in self._nodes:
             return f"did you mean @node-{term.value}?"
@@ -327,12 +327,12 @@ class Lookup:
         return f"{count(len(unknown), 'guest')} could not be checked against the selector: {shown}"
 
 
-_MOST_GUESSED = 2000
+_MAX_COMPARED = 2000
 """The maximum number of names that are compared for a suggestion. Each comparison is quadratic in their length."""
 
 
 def _guess(term: Term, known: Iterable[str]) -> str:
-    names = sorted(known)[:_MOST_GUESSED]
+    names = sorted(known)[:_MAX_COMPARED]
     near = get_close_matches(term.value, names, 3)
     if near:
         return _did_you_mean([f"{term.text.removesuffix(term.value)}{name}" for name in near])

@@ -55,7 +55,7 @@ class GuestStart:
 
 def plain_start(guest: PlacedGuest, *, max_parallel: int = MAX_PARALLEL) -> GuestStart:
     """Return a plain ``qm start`` or ``pct start``."""
-    return GuestStart(guest.vmid, guest.type, guest.node, guest.task, guest.command("start", most=max_parallel))
+    return GuestStart(guest.vmid, guest.type, guest.node, guest.task, guest.command("start", max_parallel=max_parallel))
 
 
 def start_after_boot(guest: PlacedGuest, *, task: str) -> GuestStart:
@@ -92,7 +92,7 @@ def start_step(
     """Return the step that starts guests and verifies that they are running and that their tasks have succeeded.
 
     Args:
-        gate: the caller's own gates, which are checked first. Usually :func:`pvefleet.guests.gates.still_on`.
+        gate: the caller's own gates, which are checked first. Usually :func:`pvefleet.guests.gates.still_owns`.
         reads: the sections that the caller's checks need.
         done: checks that replace the whole verification, for example to continue after one guest has failed.
         previous_owner: the node from which the guests are taken over. It may run the guests that it still owns.
@@ -100,7 +100,7 @@ def start_step(
         check_earlier_tasks: add the gates that no task of an earlier attempt is still running.
     """
     tasks = [(start.target, start.task) for start in starts]
-    nowhere_else = partial(gates.runs_nowhere_else, guests=tuple(starts), but=previous_owner)
+    nowhere_else = partial(gates.runs_nowhere_else, guests=tuple(starts), previous_owner=previous_owner)
     return Step(
         id=id,
         title=title,
@@ -143,7 +143,7 @@ def stop_step(
         reads=READS | reads,
         gate=(*gate, *_idle(tasks)),
         act=tuple(
-            guest.command("shutdown", "--timeout", str(timeout), *options, most=MAX_PARALLEL)
+            guest.command("shutdown", "--timeout", str(timeout), *options, max_parallel=MAX_PARALLEL)
             for guest, timeout in timeouts.items()
         ),
         done=tuple(done) or tuple(partial(gates.does_not_run, node=guest.node, vmid=guest.vmid) for guest in timeouts),
@@ -163,11 +163,11 @@ def _scripted_start(
 
 
 def _idle(tasks: Iterable[tuple[str, str]]) -> tuple[Check, ...]:
-    return tuple(partial(detached_tasks.idle, node=node, task=task) for node, task in tasks)
+    return tuple(partial(detached_tasks.is_not_running, node=node, task=task) for node, task in tasks)
 
 
 def _succeeded(tasks: Iterable[tuple[str, str]]) -> tuple[Check, ...]:
-    return tuple(partial(detached_tasks.none_left, node=node, task=task) for node, task in tasks)
+    return tuple(partial(detached_tasks.queued_task_succeeded, node=node, task=task) for node, task in tasks)
 
 
 def _longest_queue(tasks: Iterable[tuple[str, str]]) -> int:

@@ -9,12 +9,12 @@ from dataclasses import dataclass, field
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_prerequisites import LocalFiles, Qemu
-from pvefleet.facts.room import Machinery
+from pvefleet.facts.room import HostResources
 from pvefleet.guests.fit import Fit
-from pvefleet.guests.guest_needs import Needs
-from pvefleet.guests.replica_tail import Pool, pool_of
+from pvefleet.guests.needs import Needs
+from pvefleet.guests.unreplicated_data import Pool, pool_of
 
-_LEAST_RESERVE = 2**30
+_MIN_RESERVE = 2**30
 _RESERVE = 0.05
 """The fraction of its memory and of each pool that a node keeps in reserve."""
 _GROWTH = 0.05
@@ -32,15 +32,15 @@ class TargetNode:
         host_paths: for each source of a raw ``lxc.mount.entry`` in the cluster, whether it exists on the node.
         memory: the memory that remains for guests, in bytes.
         space: the space that remains in each pool, in bytes.
-        left: the guests whose replication to the node is disabled. Its volumes of them may be newer than any replica.
-        asked: guests may be placed on the node. Otherwise only its replicas are reported.
+        replication_disabled: the guests whose replication to the node is disabled. Its volumes of them may be newer than any replica.
+        allowed: guests may be placed on the node. Otherwise only its replicas are reported.
         replicas: the guests that have a replication job to the node.
         fits: the answers that :func:`pvefleet.guests.node_fit.can_start` has given for the node.
     """
 
     name: str
     pool: Pool | None
-    machinery: Machinery | None
+    machinery: HostResources | None
     storages: frozenset[str] | None
     mapped: Mapping[tuple[str, str], bool] | None = None
     qemu: Qemu | None = None
@@ -49,20 +49,20 @@ class TargetNode:
     memory: float = 0.0
     space: dict[str, float] = field(default_factory=dict)
     guests: int = 0
-    left: frozenset[int] = frozenset()
-    asked: bool = True
+    replication_disabled: frozenset[int] = frozenset()
+    allowed: bool = True
     replicas: frozenset[int] = frozenset()
     fits: dict[tuple[object, ...], Fit] = field(init=False, default_factory=dict)
 
     def __post_init__(self) -> None:
         """Subtract the reserves from the free memory and pool space."""
         if self.machinery is not None:
-            self.memory = self.machinery.free - max(_LEAST_RESERVE, _RESERVE * self.machinery.memory)
+            self.memory = self.machinery.free - max(_MIN_RESERVE, _RESERVE * self.machinery.memory)
         for name, top in (self.pool.datasets if self.pool else {}).items():
             if "/" not in name:
                 self.space[name] = top.available - _RESERVE * (top.used + top.available)
 
-    def crowded(self, guest: Needs, *, start: bool, source: Pool | None = None) -> str:
+    def capacity_problem(self, guest: Needs, *, start: bool, source: Pool | None = None) -> str:
         """Return why the node lacks capacity for the guest; empty if it has enough or the capacity was not read.
 
         With *source*, disks that have no replica on the node are copied in full from that pool.
@@ -70,22 +70,22 @@ class TargetNode:
         if start and self.machinery is not None and guest.memory > self.memory:
             free, needed = max(0.0, self.memory) / _GIB, guest.memory / _GIB
             return f"the guest needs {needed:.1f} GiB of memory, but only {free:.1f} GiB is available"
-        for pool, bytes_ in self._taken(guest, source).items():
+        for pool, bytes_ in self._space_needed(guest, source).items():
             remaining = self.space.get(pool, 0.0)
             if self.pool is not None and bytes_ > remaining:
                 free, needed = max(0.0, remaining) / _GIB, bytes_ / _GIB
                 return f"the guest needs {needed:.1f} GiB in ZFS pool {pool}, but only {free:.1f} GiB is available"
         return ""
 
-    def take(self, guest: Needs, *, start: bool, source: Pool | None = None) -> None:
-        """Subtract the guest's memory and space from the capacity. The arguments are as for :meth:`crowded`."""
+    def reserve(self, guest: Needs, *, start: bool, source: Pool | None = None) -> None:
+        """Subtract the guest's memory and space from the capacity. The arguments are as for :meth:`capacity_problem`."""
         self.guests += 1
         if start:
             self.memory -= guest.memory
-        for pool, bytes_ in self._taken(guest, source).items():
+        for pool, bytes_ in self._space_needed(guest, source).items():
             self.space[pool] = self.space.get(pool, 0.0) - bytes_
 
-    def _taken(self, guest: Needs, source: Pool | None) -> dict[str, float]:
+    def _space_needed(self, guest: Needs, source: Pool | None) -> dict[str, float]:
         """Return the space that the guest needs in each pool: growth, plus the full size of disks without a replica."""
         taken: dict[str, float] = {}
         for disk in guest.disks:

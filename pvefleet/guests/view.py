@@ -7,11 +7,11 @@ from collections.abc import Sequence
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.cluster.status import GuestState
+from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.formatting import count
 from pvefleet.guests.report import GuestListReport, ListedGuest
-from pvefleet.views.console import shows_all
-from pvefleet.views.heading import print_wrong, read_text
+from pvefleet.views.console import shows_all_columns
+from pvefleet.views.heading import print_report_findings, read_text
 from pvefleet.views.rows import Cell, Column, print_rows
 
 _UNKNOWN: Cell = ("?", "unseen")
@@ -24,16 +24,16 @@ _STYLE = {
 }
 _COLUMNS = (
     Column("VMID", right=True),
-    Column("TYPE", gives=2, drops=True),
+    Column("TYPE", shrink_order=2, hide_if_cut=True),
     Column("NAME"),
     Column("NODE"),
     Column("STATE"),
-    Column("MEMORY", right=True, gives=4, drops=True),
-    Column("CPU", right=True, gives=5, drops=True),
-    Column("SNAPS", right=True, gives=3, drops=True),
-    Column("NOTES", gives=1),
-    Column("TAGS", gives=6, free=True),
-    Column("POOL", gives=7, free=True),
+    Column("MEMORY", right=True, shrink_order=4, hide_if_cut=True),
+    Column("CPU", right=True, shrink_order=5, hide_if_cut=True),
+    Column("SNAPS", right=True, shrink_order=3, hide_if_cut=True),
+    Column("NOTES", shrink_order=1),
+    Column("TAGS", shrink_order=6, free_text=True),
+    Column("POOL", shrink_order=7, free_text=True),
 )
 _DETAILS = (Column("CONFIG FROM"),)
 
@@ -48,11 +48,11 @@ def print_guest_list(report: GuestListReport, console: Console) -> None:
         console.print(Text("Guests on nodes outside the cluster", "title"))
         _print_guests(report.outside, console)
         console.print()
-    print_wrong(report, console)
+    print_report_findings(report, console)
 
 
 def _print_guests(guests: Sequence[ListedGuest], console: Console) -> None:
-    columns = _COLUMNS + (_DETAILS if shows_all(console) else ())
+    columns = _COLUMNS + (_DETAILS if shows_all_columns(console) else ())
     print_rows(columns, [_row(guest)[: len(columns)] for guest in guests], console)
 
 

@@ -21,12 +21,12 @@ from pvefleet.facts.volumes import StorageVolumes
 _DISK = r"(?:vm|base|subvol|basevol)-[0-9]+-[^_/@]+"
 _FORMAT = re.compile(r"\.(?:raw|qcow2|vmdk|subvol)$")
 _PLAIN = re.compile(_DISK)
-_BESIDE = (
+_SNAPSHOT_VOLUMES = (
     re.compile(rf"snap_(?P<disk>{_DISK}?)_(?P<name>[^/]+)"),
     re.compile(rf"snap-(?P<name>[^/]+)-(?P<disk>{_DISK})"),
     re.compile(rf"(?P<disk>{_DISK})@(?P<name>[^/]+)"),
 )
-MEMORY = re.compile(r"vm-([0-9]+)-state-([^/@]+)")
+RAM_STATE_NAME = re.compile(r"vm-([0-9]+)-state-([^/@]+)")
 """The name of a volume that holds a VM's RAM state. The groups are the VMID and the snapshot name."""
 _OWNER = re.compile(r"[a-z]+-([0-9]+)-")
 
@@ -45,7 +45,7 @@ class DiskSnapshot:
     inside: bool = False
 
 
-def disk_of(volume: str) -> str:
+def disk_name(volume: str) -> str:
     """Return a volume's name without its directory and format: ``vm-100-disk-0``."""
     return _FORMAT.sub("", volume.rpartition("/")[2])
 
@@ -56,27 +56,27 @@ def owner_of(disk: str) -> int:
     return int(match[1]) if match else 0
 
 
-def disks(held: StorageVolumes) -> Mapping[str, tuple[DiskSnapshot, ...]]:
+def snapshots_by_disk(held: StorageVolumes) -> Mapping[str, tuple[DiskSnapshot, ...]]:
     """Return the guest disks of a storage with their snapshots. A deleted disk may have left snapshots behind."""
     found: dict[str, list[DiskSnapshot]] = {}
     for name in held.names:
-        short = disk_of(name)
-        match = next(filter(None, (form.fullmatch(short) for form in _BESIDE)), None)
+        short = disk_name(name)
+        match = next(filter(None, (form.fullmatch(short) for form in _SNAPSHOT_VOLUMES)), None)
         if match is not None:
             found.setdefault(match["disk"], []).append(DiskSnapshot(match["name"], name))
         elif _PLAIN.fullmatch(short):
             found.setdefault(short, [])
-    for name, tag in held.inside:
-        found.setdefault(disk_of(name), []).append(DiskSnapshot(tag, name, inside=True))
+    for name, tag in held.internal_snapshots:
+        found.setdefault(disk_name(name), []).append(DiskSnapshot(tag, name, inside=True))
     return {disk: tuple(snapshots) for disk, snapshots in found.items()}
 
 
-def memory(held: StorageVolumes) -> Iterator[tuple[int, str, str]]:
+def ram_states(held: StorageVolumes) -> Iterator[tuple[int, str, str]]:
     """Yield the VMID, the snapshot name and the volume name of each RAM state on a storage.
 
     A hibernated VM also has such a volume.
     """
     for name in held.names:
-        match = MEMORY.fullmatch(disk_of(name))
+        match = RAM_STATE_NAME.fullmatch(disk_name(name))
         if match is not None:
             yield int(match[1]), match[2], name

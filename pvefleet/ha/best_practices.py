@@ -11,107 +11,113 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from dataclasses import dataclass, replace
 
 from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.ha_view import HaView, ha_view
+from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import Membership
-from pvefleet.cluster.node_health import unanswered
+from pvefleet.cluster.node_health import unread_source_findings
 from pvefleet.cluster.quorum import quorum_row
-from pvefleet.cluster.status import GuestState
+from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed, size
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.findings.ha import GUEST_BOUND_TO_ITS_NODE, NODE_TOO_SMALL
-from pvefleet.findings.kind import Named
+from pvefleet.findings.ha import GUEST_BOUND_TO_ITS_NODE, NODE_WOULD_RUN_OUT_OF_MEMORY
+from pvefleet.findings.kind import PlaceholderValue
 from pvefleet.guests.fit import Doubt, doubt_findings
-from pvefleet.guests.guest_inventory import guest_inventory
-from pvefleet.guests.guest_needs import Needs, needs
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.node_fit import can_start
-from pvefleet.guests.replication_cover import is_shared, local_disks
-from pvefleet.guests.snapshot_disks import view
+from pvefleet.guests.replication_coverage import is_shared, local_disks
+from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.guests.target_node import target_node
-from pvefleet.ha.estimate import estimate, fit_of, size_of
-from pvefleet.ha.forecast import Outcome
-from pvefleet.ha.ha_conflicts import shortened
-from pvefleet.ha.ha_placement import held
+from pvefleet.ha.estimate import check_target_fit, estimate_placement, guest_size
+from pvefleet.ha.forecast import PredictedOutcome
 from pvefleet.ha.hardware_watchdog import watchdog_findings
+from pvefleet.ha.rule_compliance import allowed_nodes_by_sid
+from pvefleet.ha.rule_conflicts import abbreviate_names
 from pvefleet.ha.rule_request import sid_of
 
-_STARTS = frozenset({None, "enabled", "started"})
+_STARTED_STATES = frozenset({None, "enabled", "started"})
 """The requested states in which HA keeps a guest running."""
-_MOST_LISTED = 40
+_MAX_EVIDENCE_LINES = 40
 """The maximum number of guests in the evidence of one finding."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Protected:
+class _StartedResource:
     """An HA resource whose requested state is ``started``.
 
     Attributes:
-        others: the other nodes on which its rules allow HA to start it.
-        copies: the nodes to which its disks are replicated.
+        other_nodes: the other nodes on which its rules allow HA to start it.
+        replica_nodes: the nodes to which its disks are replicated.
     """
 
     sid: str
     guest: Guest
-    wants: Needs
-    others: frozenset[str]
-    copies: frozenset[str]
+    needs: Needs
+    other_nodes: frozenset[str]
+    replica_nodes: frozenset[str]
 
     @property
-    def alone(self) -> tuple[str, ...]:
+    def blockers(self) -> tuple[str, ...]:
         """Why the guest cannot leave its node. A replica that only some nodes lack is a replication finding."""
         unreplicated = (
-            [] if self.copies else [f"disk {disk.key} is local and not replicated" for disk in self.wants.disks]
+            [] if self.replica_nodes else [f"disk {disk.key} is local and not replicated" for disk in self.needs.disks]
         )
-        return *self.wants.bound, *unreplicated, *self.wants.devices
+        return *self.needs.node_bound, *unreplicated, *self.needs.devices
 
 
-def best_practices(facts: ClusterFacts, members: Membership, *, reported: Collection[int] = ()) -> Iterator[Finding]:
+def best_practice_findings(
+    facts: ClusterFacts, members: Membership, *, reported: Collection[int] = ()
+) -> Iterator[Finding]:
     """Yield findings for anything that would prevent a recovery after a node failure.
 
     Requires HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG and ROOM; data that was not read is not judged. Guests are
     checked only if HA keeps them running. *reported* contains the IDs of guests that the caller has already reported
     as unable to leave their node.
     """
-    ha = ha_view(facts, members)
+    ha = build_ha_model(facts, members)
     yield from watchdog_findings(ha)
-    protected = tuple(_protected(facts, ha))
+    protected = tuple(_started_resources(facts, ha))
     if protected:
-        yield from _room(facts, members, ha, protected)
-        yield from _alone(facts, [resource for resource in protected if resource.guest.vmid not in reported])
-        yield from _storages(facts, protected)
-        yield from _devices(facts, protected)
-        yield from _other_needs(facts, protected)
+        yield from _memory_findings(facts, members, ha, protected)
+        yield from _pinned_guest_findings(
+            facts, [resource for resource in protected if resource.guest.vmid not in reported]
+        )
+        yield from _storage_findings(facts, protected)
+        yield from _mapping_findings(facts, protected)
+        yield from _other_requirement_findings(facts, protected)
         for node in facts.responding_nodes:
             if node.room:
-                yield from unanswered(node, (node.room.machinery, node.room.storages, node.room.mappings))
+                yield from unread_source_findings(node, (node.room.machinery, node.room.storages, node.room.mappings))
 
 
-def _protected(facts: ClusterFacts, ha: HaView) -> Iterator[_Protected]:
-    storages = view(facts).storages
+def _started_resources(facts: ClusterFacts, ha: HaModel) -> Iterator[_StartedResource]:
+    storages = cached_replication_view(facts).storages
     if not ha.resources or storages is None:
         return
     nodes = frozenset(node for node in ha.nodes if ha.node_states.get(node) != "gone")
-    allowed = held(ha)
+    allowed = allowed_nodes_by_sid(ha)
     replica_nodes: dict[int, set[str]] = defaultdict(set)
-    for job in view(facts).jobs:
+    for job in cached_replication_view(facts).jobs:
         if job.remove_job is None:
             replica_nodes[job.guest].add(job.target)
     for guest in guest_inventory(facts).guests:
         sid = sid_of(guest)
         resource = ha.resources.get(sid)
-        if resource is None or resource.state not in _STARTS or guest.conf is None or guest.outside:
+        if resource is None or resource.state not in _STARTED_STATES or guest.conf is None or guest.outside:
             continue
-        requirements = needs(guest.vmid, guest.type, guest.conf, storages)
+        requirements = needs_from_config(guest.vmid, guest.type, guest.conf, storages)
         other_nodes = (allowed.get(sid, nodes) & nodes) - {guest.node}
-        yield _Protected(sid, guest, requirements, other_nodes, frozenset(replica_nodes.get(guest.vmid, ())))
+        yield _StartedResource(sid, guest, requirements, other_nodes, frozenset(replica_nodes.get(guest.vmid, ())))
 
 
-def _room(facts: ClusterFacts, members: Membership, ha: HaView, protected: Sequence[_Protected]) -> Iterator[Finding]:
+def _memory_findings(
+    facts: ClusterFacts, members: Membership, ha: HaModel, protected: Sequence[_StartedResource]
+) -> Iterator[Finding]:
     """Yield a finding for each node that lacks the memory for what HA would recover there, as ``ha.what-if`` does.
 
     The check is skipped if a node is offline or in maintenance, or if HA is disarmed. These have their own findings.
     """
-    all_online = all(lrm.member and ha.node_states.get(lrm.name, "online") == "online" for lrm in ha.agents)
+    all_online = all(lrm.member and ha.node_states.get(lrm.name, "online") == "online" for lrm in ha.lrms)
     free = {
         node.name: node.room.machinery.value.free
         for node in facts.responding_nodes
@@ -119,7 +125,7 @@ def _room(facts: ClusterFacts, members: Membership, ha: HaView, protected: Seque
     }
     if not all_online or not free or (ha.manager and ha.manager.disarm):
         return
-    nodes, quorum = ha.available or frozenset(), quorum_row(facts, members)
+    nodes, quorum = ha.available_nodes or frozenset(), quorum_row(facts, members)
     votes = {peer.name: peer.votes for peer in members.peers}
     failing: dict[str, list[str]] = defaultdict(list)
     peak: Counter[str] = Counter()
@@ -127,10 +133,12 @@ def _room(facts: ClusterFacts, members: Membership, ha: HaView, protected: Seque
         if quorum.total is None or quorum.needed is None or quorum.total - votes.get(lost, 0) < quorum.needed:
             continue  # Without quorum HA would start nothing. The vote count has its own finding.
         survivors = nodes - {lost}
-        displaced_memory = sum(size_of(resource.guest).memory for resource in protected if resource.guest.node == lost)
+        displaced_memory = sum(
+            guest_size(resource.guest).memory for resource in protected if resource.guest.node == lost
+        )
         if displaced_memory <= min((free.get(node, 0) for node in survivors), default=0):
             continue  # Every other node has enough memory for all of these guests.
-        demand = _arriving(facts, estimate(facts, ha, lost=frozenset({lost})).outcomes, protected)
+        demand = _additional_memory(facts, estimate_placement(facts, ha, lost=frozenset({lost})).outcomes, protected)
         for node in sorted(survivors & free.keys()):
             if demand[node] > free[node]:
                 failing[node].append(lost)
@@ -142,58 +150,62 @@ def _room(facts: ClusterFacts, members: Membership, ha: HaView, protected: Seque
             "Free memory on {subject}, or make some guests prefer another node. Simulate the failure: "
             "`pvefleet ha.what-if --lost {lost}`"
         )
-        yield NODE_TOO_SMALL.finding(node, f"if {cause} failed, {effect}", fix=fix, lost=lost_nodes[0])
+        yield NODE_WOULD_RUN_OUT_OF_MEMORY.finding(node, f"if {cause} failed, {effect}", fix=fix, lost=lost_nodes[0])
 
 
-def _arriving(facts: ClusterFacts, outcomes: Mapping[str, Outcome], protected: Sequence[_Protected]) -> Counter[str]:
+def _additional_memory(
+    facts: ClusterFacts, outcomes: Mapping[str, PredictedOutcome], protected: Sequence[_StartedResource]
+) -> Counter[str]:
     """Return the additional memory that each node would have to provide."""
     demand: Counter[str] = Counter()
     for resource in protected:
         outcome = outcomes.get(resource.sid)
         if outcome is None or not outcome.runs or outcome.target in ("", outcome.source):
             continue
-        if not fit_of(facts, resource.guest, outcome).obstacles:
-            demand[outcome.target] += size_of(resource.guest).memory
+        if not check_target_fit(facts, resource.guest, outcome).obstacles:
+            demand[outcome.target] += guest_size(resource.guest).memory
             if resource.guest.state is GuestState.RUNNING:
-                demand[outcome.source] -= size_of(resource.guest).memory
+                demand[outcome.source] -= guest_size(resource.guest).memory
     return demand
 
 
-def _alone(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[Finding]:
+def _pinned_guest_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
     """Yield a finding for the guests that can start only on their current node although their rules allow others."""
-    pinned = [resource for resource in protected if resource.others and resource.alone]
+    pinned = [resource for resource in protected if resource.other_nodes and resource.blockers]
     if pinned:
-        fix, names = next(filter(None, (_way_out(facts, resource) for resource in pinned)), ("", {}))
+        fix, names = next(filter(None, (_fix_for_pinned_guest(facts, resource) for resource in pinned)), ("", {}))
         message = f"{count(len(pinned), 'HA resource')} cannot start on another node: {_names(pinned)}"
         evidence = [
-            f"{resource.sid} {resource.guest.name or ''}".rstrip() + f": {'; '.join(resource.alone)}"
+            f"{resource.sid} {resource.guest.name or ''}".rstrip() + f": {'; '.join(resource.blockers)}"
             for resource in pinned
         ]
         subject = facts.cluster or facts.here or "cluster"
         vmids = [resource.guest.vmid for resource in pinned]
-        yield GUEST_BOUND_TO_ITS_NODE.finding(subject, message, _some(evidence), fix=fix, affected=vmids, **names)
+        yield GUEST_BOUND_TO_ITS_NODE.finding(subject, message, _truncate(evidence), fix=fix, affected=vmids, **names)
 
 
-def _way_out(facts: ClusterFacts, one: _Protected) -> tuple[str, dict[str, Named]] | None:
+def _fix_for_pinned_guest(
+    facts: ClusterFacts, resource: _StartedResource
+) -> tuple[str, dict[str, PlaceholderValue]] | None:
     """Return a fix for one guest and the values for its placeholders, or None if no fix is known."""
-    vmid, node, conf = one.guest.vmid, one.guest.node, one.guest.conf
-    if one.wants.devices:
+    vmid, node, conf = resource.guest.vmid, resource.guest.node, resource.guest.conf
+    if resource.needs.devices:
         fix = (
             "If the guest needs a device that only {node} has, restrict it to that node. HA then waits for the node "
             "after a failure: `pvefleet ha.add-rule {name} --guests {guest} --prefer {node} --strict`"
         )
         return fix, {"name": f"home-{vmid}", "guest": vmid, "node": node}
-    storages, working = view(facts).storages or {}, _working(facts)
+    storages, working = cached_replication_view(facts).storages or {}, _active_storages(facts)
     disks = list(local_disks(conf, storages)) if conf else []
-    if not one.wants.bound:
+    if not resource.needs.node_bound:
         used = {disk.name.partition(":")[0] for disk in disks}
-        target = next((other for other in sorted(one.others) if used <= working.get(other, frozenset())), "")
+        target = next((other for other in sorted(resource.other_nodes) if used <= working.get(other, frozenset())), "")
         fix = (
             "Move the disks to shared storage, or replicate them to every node on which HA may start the guest: "
             "`pvefleet replication.create {guest} {node}`"
         )
         return (fix, {"guest": vmid, "node": target}) if target else None
-    is_vm = one.guest.type == "qemu"
+    is_vm = resource.guest.type == "qemu"
     content = "images" if is_vm else "rootdir"
     shared = (
         storage.id
@@ -201,7 +213,8 @@ def _way_out(facts: ClusterFacts, one: _Protected) -> tuple[str, dict[str, Named
         if is_shared(storage) and content in (storage.content or ("images",))
     )
     shared_storage = next(
-        (name for name in shared if all(name in working.get(member, ()) for member in (node, *one.others))), ""
+        (name for name in shared if all(name in working.get(member, ()) for member in (node, *resource.other_nodes))),
+        "",
     )
     disk = next((disk.key for disk in disks if not disk.name.startswith("/")), "")
     if not shared_storage or not disk:
@@ -211,7 +224,7 @@ def _way_out(facts: ClusterFacts, one: _Protected) -> tuple[str, dict[str, Named
     return fix, {"node": node, "change": (*move, str(vmid), disk, shared_storage, "--delete", "1")}
 
 
-def _working(facts: ClusterFacts) -> Mapping[str, frozenset[str]]:
+def _active_storages(facts: ClusterFacts) -> Mapping[str, frozenset[str]]:
     """Return the active storages of each node that reported its storage status."""
     return {
         node.name: frozenset(storage.name for storage in node.room.storages.value if storage.status == "active")
@@ -220,15 +233,15 @@ def _working(facts: ClusterFacts) -> Mapping[str, frozenset[str]]:
     }
 
 
-def _storages(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[Finding]:
+def _storage_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
     """Yield a finding for each storage that is not enabled or not active on a node where HA may start its guests."""
     aliases = {node.pve_name: node.name for node in facts.nodes}
-    configured, working = view(facts).storages or {}, _working(facts)
-    for name, users in _users(protected, lambda resource: resource.wants.storages):
+    configured, working = cached_replication_view(facts).storages or {}, _active_storages(facts)
+    for name, users in _group_by_use(protected, lambda resource: resource.needs.storages):
         storage = configured.get(name)
         if storage is None or storage.disabled:
             continue
-        needed_on = frozenset(node for resource in users for node in resource.others)
+        needed_on = frozenset(node for resource in users for node in resource.other_nodes)
         enabled_on = frozenset(aliases.get(node, node) for node in storage.nodes) or needed_on
         if left_out := needed_on - enabled_on:
             nodes = [*storage.nodes, *(node.pve_name for node in facts.nodes if node.name in left_out)]
@@ -238,7 +251,7 @@ def _storages(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[
             )
             yield GUEST_BOUND_TO_ITS_NODE.finding(
                 name,
-                f"storage {name} is not enabled on {_where(left_out, users)}",
+                f"storage {name} is not enabled on {_describe_affected(left_out, users)}",
                 fix=fix,
                 node=users[0].guest.node,
                 nodes=",".join(nodes),
@@ -246,23 +259,23 @@ def _storages(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[
         if down := [node for node in sorted(needed_on & enabled_on) if node in working and name not in working[node]]:
             yield GUEST_BOUND_TO_ITS_NODE.finding(
                 name,
-                f"storage {name} is not active on {_where(down, users)}",
+                f"storage {name} is not active on {_describe_affected(down, users)}",
                 fix="Check the storage on {node}: `pvesm status --storage {subject}; journalctl -u pvestatd -n 50`",
                 node=down[0],
             )
 
 
-def _devices(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[Finding]:
+def _mapping_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
     """Yield a finding for each resource mapping that has no device on a node where HA may start its guests."""
     aliases = {node.pve_name: node.name for node in facts.nodes}
     mappings = next(
         (node.room.mappings.value for node in facts.responding_nodes if node.room and node.room.mappings.value), ()
     )
     mapped_nodes = {mapping.name: frozenset(aliases.get(node, node) for node in mapping.nodes) for mapping in mappings}
-    for name, users in _users(protected, lambda resource: [device.name for device in resource.wants.mapped]):
+    for name, users in _group_by_use(protected, lambda resource: [device.name for device in resource.needs.mapped]):
         available_on = mapped_nodes.get(name)
         if available_on and (
-            missing_on := frozenset(node for resource in users for node in resource.others) - available_on
+            missing_on := frozenset(node for resource in users for node in resource.other_nodes) - available_on
         ):
             fix = (
                 "Add a device of each missing node to the mapping, or restrict the guests to the nodes that have one: "
@@ -270,15 +283,15 @@ def _devices(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[F
             )
             yield GUEST_BOUND_TO_ITS_NODE.finding(
                 name,
-                f"resource mapping {name} has no device on {_where(missing_on, users)}",
+                f"resource mapping {name} has no device on {_describe_affected(missing_on, users)}",
                 fix=fix,
                 name=f"with-{name}",
-                guests=",".join(str(resource.guest.vmid) for resource in users if resource.others & missing_on),
+                guests=",".join(str(resource.guest.vmid) for resource in users if resource.other_nodes & missing_on),
                 nodes="/".join(sorted(available_on)),
             )
 
 
-def _other_needs(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterator[Finding]:
+def _other_requirement_findings(facts: ClusterFacts, protected: Sequence[_StartedResource]) -> Iterator[Finding]:
     """Yield the nodes that lack a bridge, a file, a CPU feature or the QEMU version for a guest that HA may start."""
     nodes = {
         node.name: target_node(facts, node.name)
@@ -289,8 +302,8 @@ def _other_needs(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterat
     unfit: dict[str, dict[str, str]] = defaultdict(dict)
     for guest in protected:
         # Storages and devices have their own findings, with a specific fix.
-        requirements = replace(guest.wants, storages=frozenset(), devices=(), mapped=())
-        for name in sorted(guest.others & nodes.keys()):
+        requirements = replace(guest.needs, storages=frozenset(), devices=(), mapped=())
+        for name in sorted(guest.other_nodes & nodes.keys()):
             fit = can_start(requirements, nodes[name])
             if fit.obstacles:
                 unfit[name][guest.sid] = fit.why
@@ -301,34 +314,34 @@ def _other_needs(facts: ClusterFacts, protected: Sequence[_Protected]) -> Iterat
         "`pvefleet ha.rules`"
     )
     for name, reasons in sorted(unfit.items()):
-        message = f"HA may start {shortened(list(reasons))} on {name}, where the start would fail"
+        message = f"HA may start {abbreviate_names(list(reasons))} on {name}, where the start would fail"
         evidence = [f"{sid}: {reason}" for sid, reason in reasons.items()]
         vmids = [resource.guest.vmid for resource in protected if resource.sid in reasons]
-        yield GUEST_BOUND_TO_ITS_NODE.finding(name, message, _some(evidence), fix=fix, affected=vmids)
+        yield GUEST_BOUND_TO_ITS_NODE.finding(name, message, _truncate(evidence), fix=fix, affected=vmids)
     yield from doubt_findings(doubts, report=True)
 
 
-def _users(
-    protected: Sequence[_Protected], uses: Callable[[_Protected], Iterable[str]]
-) -> Sequence[tuple[str, Sequence[_Protected]]]:
+def _group_by_use(
+    protected: Sequence[_StartedResource], uses: Callable[[_StartedResource], Iterable[str]]
+) -> Sequence[tuple[str, Sequence[_StartedResource]]]:
     """Return each name that *uses* yields, sorted, with the resources that use it."""
-    users: dict[str, list[_Protected]] = defaultdict(list)
+    users: dict[str, list[_StartedResource]] = defaultdict(list)
     for resource in protected:
         for name in uses(resource):
             users[name].append(resource)
     return sorted(users.items())
 
 
-def _where(nodes: Collection[str], users: Sequence[_Protected]) -> str:
+def _describe_affected(nodes: Collection[str], users: Sequence[_StartedResource]) -> str:
     """Describe *nodes* and the guests that HA may start on them."""
-    affected = [resource for resource in users if resource.others.intersection(nodes)]
+    affected = [resource for resource in users if resource.other_nodes.intersection(nodes)]
     return f"{listed(sorted(nodes))}, where HA may start {_names(affected)}"
 
 
-def _names(guests: Sequence[_Protected]) -> str:
-    return shortened([resource.sid for resource in guests])
+def _names(guests: Sequence[_StartedResource]) -> str:
+    return abbreviate_names([resource.sid for resource in guests])
 
 
-def _some(lines: Sequence[str]) -> list[str]:
-    omitted = len(lines) - _MOST_LISTED
-    return [*lines[:_MOST_LISTED], *([f"and {omitted} more"] if omitted > 0 else [])]
+def _truncate(lines: Sequence[str]) -> list[str]:
+    omitted = len(lines) - _MAX_EVIDENCE_LINES
+    return [*lines[:_MAX_EVIDENCE_LINES], *([f"and {omitted} more"] if omitted > 0 else [])]

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from pvefleet.cluster.ha_status import (
+from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.ha_report import (
     FailoverRow,
     HaGroupsReport,
     HaReport,
@@ -14,32 +15,31 @@ from pvefleet.cluster.ha_status import (
     HaSummary,
     RuleKind,
 )
-from pvefleet.cluster.ha_view import HaView, ha_view
 from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.node_health import node_findings
 from pvefleet.cluster.quorum import corosync_findings, quorum_findings, quorum_row
-from pvefleet.cluster.reach import unread_nodes
-from pvefleet.cluster.report_fields import by_severity, common
+from pvefleet.cluster.report_fields import common_fields, sort_by_severity
+from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.ha.ha_findings import agent_findings, manager_findings, service_findings
-from pvefleet.ha.ha_placement import Judged, judge
-from pvefleet.ha.ha_rows import group_rows, manager_row, node_rows, rule_rows, service_rows, summary
-from pvefleet.ha.ha_rule_findings import copy_findings, group_findings, rule_findings, source_findings
+from pvefleet.ha.report_rows import group_rows, manager_row, node_rows, rule_rows, service_rows, summarize_ha
+from pvefleet.ha.rule_compliance import RuleEvaluation, evaluate_rules
+from pvefleet.ha.rule_findings import group_findings, ha_file_findings, ha_source_findings, rule_findings
+from pvefleet.ha.status_findings import lrm_findings, manager_findings, resource_findings
 
 
 def ha_report(facts: ClusterFacts) -> HaReport:
     """Return the report of ``ha.status``. Requires the HA section, and HA_HISTORY for the last failover."""
     members = membership(facts)
-    view = ha_view(facts, members)
-    judged = judge(view)
+    view = build_ha_model(facts, members)
+    judged = evaluate_rules(view)
     services = service_rows(facts, view, judged)
-    findings = [*_around(facts, members), *_of_ha(facts, members, view, judged, services)]
+    findings = [*_underlying_findings(facts, members), *_all_ha_findings(facts, members, view, judged, services)]
     last, journal_nodes = _last_failover(facts)
     return HaReport(
-        **common(facts, findings),
+        **common_fields(facts, findings),
         quorum=quorum_row(facts, members),
-        summary=summary(view, services),
+        summary=summarize_ha(view, services),
         manager=manager_row(view),
         last_failover=last,
         failovers_seen=journal_nodes,
@@ -53,14 +53,14 @@ def ha_report(facts: ClusterFacts) -> HaReport:
 def ha_rules_report(facts: ClusterFacts) -> HaRulesReport:
     """Return the report of ``ha.rules``."""
     members = membership(facts)
-    view = ha_view(facts, members)
-    judged = judge(view)
+    view = build_ha_model(facts, members)
+    judged = evaluate_rules(view)
     rules = [evaluation for evaluation in judged if evaluation.constraint.kind is not RuleKind.GROUP]
     services = service_rows(facts, view, rules)
-    findings = [*_around(facts, members), *_of_rules(facts, members, view, rules)]
+    findings = [*_underlying_findings(facts, members), *_rule_and_file_findings(facts, members, view, rules)]
     return HaRulesReport(
-        **common(facts, findings),
-        seen_by=view.speaker,
+        **common_fields(facts, findings),
+        seen_by=view.source_node,
         rules=rule_rows(judged),
         services=tuple(row for row in services if row.placements),
     )
@@ -69,15 +69,15 @@ def ha_rules_report(facts: ClusterFacts) -> HaRulesReport:
 def ha_groups_report(facts: ClusterFacts) -> HaGroupsReport:
     """Return the report of ``ha.groups``."""
     members = membership(facts)
-    view = ha_view(facts, members)
-    judged = judge(view)
+    view = build_ha_model(facts, members)
+    judged = evaluate_rules(view)
     groups = [evaluation for evaluation in judged if evaluation.constraint.kind is RuleKind.GROUP]
     services = service_rows(facts, view, groups)
-    findings = [*_around(facts, members), *_of_rules(facts, members, view, groups)]
-    supports_rules = view.all_know_rules
+    findings = [*_underlying_findings(facts, members), *_rule_and_file_findings(facts, members, view, groups)]
+    supports_rules = view.all_support_rules
     return HaGroupsReport(
-        **common(facts, findings),
-        seen_by=view.speaker,
+        **common_fields(facts, findings),
+        seen_by=view.source_node,
         migrated=None if view.groups is None or supports_rules is None else supports_rules and not view.groups,
         groups=group_rows(judged),
         services=tuple(row for row in services if row.placements),
@@ -86,47 +86,49 @@ def ha_groups_report(facts: ClusterFacts) -> HaGroupsReport:
 
 def ha_summary(facts: ClusterFacts, members: Membership) -> HaSummary:
     """Return the one-line summary of HA for a cluster-wide report."""
-    view = ha_view(facts, members)
-    return summary(view, service_rows(facts, view, judge(view)))
+    view = build_ha_model(facts, members)
+    return summarize_ha(view, service_rows(facts, view, evaluate_rules(view)))
 
 
 def ha_findings(facts: ClusterFacts, members: Membership) -> tuple[Finding, ...]:
     """Return only the findings about HA, for a report that already has those about nodes, quorum and pmxcfs."""
-    view = ha_view(facts, members)
-    judged = judge(view)
-    return by_severity(_of_ha(facts, members, view, judged, service_rows(facts, view, judged)))
+    view = build_ha_model(facts, members)
+    judged = evaluate_rules(view)
+    return sort_by_severity(_all_ha_findings(facts, members, view, judged, service_rows(facts, view, judged)))
 
 
-def _of_ha(
+def _all_ha_findings(
     facts: ClusterFacts,
     members: Membership,
-    view: HaView,
-    judged: tuple[Judged, ...],
+    view: HaModel,
+    evaluations: tuple[RuleEvaluation, ...],
     services: tuple[HaServiceRow, ...],
 ) -> list[Finding]:
     subject = facts.cluster or facts.here or "cluster"
     return [
         *manager_findings(view, subject),
-        *agent_findings(view),
-        *service_findings(view, judged, services, subject),
-        *_of_rules(facts, members, view, judged),
+        *lrm_findings(view),
+        *resource_findings(view, evaluations, services, subject),
+        *_rule_and_file_findings(facts, members, view, evaluations),
     ]
 
 
-def _of_rules(facts: ClusterFacts, members: Membership, view: HaView, judged: Sequence[Judged]) -> list[Finding]:
+def _rule_and_file_findings(
+    facts: ClusterFacts, members: Membership, view: HaModel, evaluations: Sequence[RuleEvaluation]
+) -> list[Finding]:
     return [
-        *rule_findings(view, judged, members),
+        *rule_findings(view, evaluations, members),
         *group_findings(view, facts.cluster or facts.here or "cluster"),
-        *copy_findings(facts, view),
-        *source_findings(facts, view),
+        *ha_file_findings(facts, view),
+        *ha_source_findings(facts, view),
     ]
 
 
-def _around(facts: ClusterFacts, members: Membership) -> list[Finding]:
+def _underlying_findings(facts: ClusterFacts, members: Membership) -> list[Finding]:
     """Return the findings about what HA depends on: quorum, unreachable nodes, corosync, pmxcfs, clocks, versions."""
     return [
         *quorum_findings(facts, members),
-        *unread_nodes(facts, members),
+        *unreachable_node_findings(facts, members),
         *corosync_findings(facts),
         *node_findings(facts),
     ]

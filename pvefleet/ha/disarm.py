@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
-from pvefleet.cluster.ha_view import HaView, ha_view
+from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.stopped_agents import is_told
+from pvefleet.cluster.stopped_ha_services import is_natively_disarmed
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
@@ -16,18 +16,18 @@ from pvefleet.core.formatting import named
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Lane, Procedure
-from pvefleet.evidence.checks import sentence
+from pvefleet.evidence.checks import off_statement
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.corosync import COROSYNC
-from pvefleet.facts.departure import EVIDENCE
 from pvefleet.facts.ha import HA
+from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.facts.section import Section
 from pvefleet.guests import guest_state
-from pvefleet.guests.guest_inventory import guest_inventory
 from pvefleet.guests.guest_state import GuestPromise
-from pvefleet.ha import disarmed_ha, impact, kept_states, stopped_ha
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.ha import disarm_steps, impact, saved_states, systemd_services
 from pvefleet.ha.forced_stop import shutdown_warning
-from pvefleet.ha.guest_steps import IGNORED, STARTED, settings_of, writer
+from pvefleet.ha.resource_steps import IGNORED, STARTED, ha_manager_node, settings_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +39,7 @@ class Premise:
         used: whether there are any HA resources.
         disarmed: whether HA is disarmed or disarming.
         frozen: the frozen resources on offline nodes. HA does not recover them after it is armed.
-        services: the nodes in the order in which their HA services are stopped, if HA is disarmed by that method.
+        service_nodes: the nodes in the order in which their HA services are stopped, if HA is disarmed by that method.
         waiting: the queued commands that the CRM runs when it starts again.
         promises: the guests that HA starts or stops once it is armed.
     """
@@ -48,7 +48,7 @@ class Premise:
     used: bool
     disarmed: bool
     frozen: tuple[str, ...] = ()
-    services: tuple[str, ...] = field(default=(), metadata=stored_as("services"))
+    service_nodes: tuple[str, ...] = field(default=(), metadata=stored_as("services"))
     waiting: tuple[str, ...] = ()
     promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
 
@@ -76,11 +76,11 @@ class DisarmHa(_SwitchHa):
     def summary(self) -> str:
         return "disarm HA"
 
-    def summary_of(self, premise: Premise) -> str:
+    def detailed_summary(self, premise: Premise) -> str:
         """Return the summary, and mention the stopped services if the CRM does not support ``disarm-ha``."""
-        if not premise.services:
+        if not premise.service_nodes:
             return self.summary
-        nodes = named(premise.services, "node")
+        nodes = named(premise.service_nodes, "node")
         return f"disarm HA by stopping the LRM and CRM on {nodes}; guests keep running without HA protection"
 
     @property
@@ -89,10 +89,12 @@ class DisarmHa(_SwitchHa):
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Record the current state of HA, and whether it must be disarmed by stopping its services."""
-        view = _view(facts)
-        disarmed = is_told(view) or stopped_ha.stopped(facts).met
-        services = () if disarmed or stopped_ha.can_be_told(facts) else stopped_ha.order(facts)
-        return Premise(writer(facts, view), view.used, disarmed, services=services)
+        view = _require_ha_model(facts)
+        disarmed = is_natively_disarmed(view) or systemd_services.are_ha_services_stopped(facts).met
+        services = (
+            () if disarmed or systemd_services.all_support_disarm(facts) else systemd_services.service_stop_order(facts)
+        )
+        return Premise(ha_manager_node(facts, view), view.has_resources, disarmed, service_nodes=services)
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """State that the guests lose their HA protection."""
@@ -101,7 +103,7 @@ class DisarmHa(_SwitchHa):
     def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
         """Explain how to arm HA again, and what to avoid until then."""
         notes = (f"HA recovers no guests until you arm it again: {PROGRAM} ha.arm",)
-        if not premise.services or self.mode == "ignore":
+        if not premise.service_nodes or self.mode == "ignore":
             return notes
         return (
             *notes,
@@ -120,8 +122,8 @@ class DisarmHa(_SwitchHa):
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield the step that disarms HA; nothing if HA is already disarmed or has no resources."""
         if premise.used and not premise.disarmed:
-            step = disarmed_ha.disarm_step(premise.through, self.mode, stops=premise.services)
-            rearm = disarmed_ha.arm_step(premise.through, starts=premise.services)
+            step = disarm_steps.disarm_step(premise.through, self.mode, stop_services_on=premise.service_nodes)
+            rearm = disarm_steps.arm_step(premise.through, start_services_on=premise.service_nodes)
             yield Lane((replace(step, temporary=True, undo=rearm),))
 
 
@@ -130,19 +132,19 @@ class ArmHa(_SwitchHa):
     """Arm HA again, once every node is online or confirmed down.
 
     Attributes:
-        off: pairs of a node and the operator's statement of how it is known to be off, if no BMC can confirm that.
+        stated_off: pairs of a node and the operator's statement of how it is known to be off, if no BMC can confirm that.
     """
 
     name: ClassVar[str] = "ha.arm"
     reads: ClassVar[frozenset[Section]] = _SwitchHa.reads | guest_state.READS | {EVIDENCE}
 
-    off: tuple[tuple[str, str], ...] = field(default=(), metadata=stored_as("off"))
+    stated_off: tuple[tuple[str, str], ...] = field(default=(), metadata=stored_as("off"))
 
     @property
     def summary(self) -> str:
         return "arm HA"
 
-    def summary_of(self, premise: Premise) -> str:
+    def detailed_summary(self, premise: Premise) -> str:
         """Return the summary, with the queued commands and shutdowns that HA carries out as soon as it is armed."""
         queued = f"; the CRM then runs its queued commands: {', '.join(premise.waiting)}" if premise.waiting else ""
         stopped = [promise for promise in premise.promises if not promise.running]
@@ -159,32 +161,34 @@ class ArmHa(_SwitchHa):
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Record how HA was disarmed: by the CRM command, or by stopping its services on at least some nodes."""
-        view = _view(facts)
-        natively_disarmed = is_told(view)
-        services_stopped = bool(stopped_ha.resting(facts, view)) or kept_states.are_kept(view)
-        services = stopped_ha.order(facts) if services_stopped and not natively_disarmed else ()
+        view = _require_ha_model(facts)
+        natively_disarmed = is_natively_disarmed(view)
+        services_stopped = bool(systemd_services.nodes_with_stopped_lrm(facts, view)) or saved_states.has_saved_states(
+            view
+        )
+        services = systemd_services.service_stop_order(facts) if services_stopped and not natively_disarmed else ()
         queue = view.files.commands.value if services and view.files else None
         return Premise(
-            writer(facts, view),
-            view.used,
+            ha_manager_node(facts, view),
+            view.has_resources,
             disarmed=natively_disarmed or bool(services),
-            frozen=disarmed_ha.left_frozen(facts, view),
-            services=services,
+            frozen=disarm_steps.frozen_on_offline_nodes(facts, view),
+            service_nodes=services,
             waiting=queue.lines if queue else (),
             promises=tuple(_pending_changes(facts, view)),
         )
 
     @property
     def operator_statements(self) -> Mapping[str, OperatorStatement]:
-        return {node: OperatorStatement(sentence(node), how) for node, how in self.off}
+        return {node: OperatorStatement(off_statement(node), how) for node, how in self.stated_off}
 
     def confirmation_text(self, premise: Premise | None) -> str:  # noqa: ARG002
         """Return the text that the operator must type to confirm that the nodes are off."""
-        return ", ".join(sentence(node) for node, _ in self.off)
+        return ", ".join(off_statement(node) for node, _ in self.stated_off)
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Name the guests that HA starts or shuts down as soon as it is armed."""
-        return impact.of_state_changes(
+        return impact.state_change_impact(
             starting=[promise.sid for promise in premise.promises if promise.running],
             stopping=[promise.sid for promise in premise.promises if not promise.running],
         )
@@ -202,13 +206,13 @@ class ArmHa(_SwitchHa):
         """Yield the step that arms HA and the verification of its guests; nothing if HA is armed."""
         if premise.disarmed:
             # Fail immediately instead of waiting for an offline node: the operator wants the answer now.
-            step = disarmed_ha.arm_step(premise.through, starts=premise.services)
+            step = disarm_steps.arm_step(premise.through, start_services_on=premise.service_nodes)
             yield Lane((replace(step, gate_timeout=0.0, atomic=True), *guest_state.verification_step(premise.promises)))
 
 
-def _pending_changes(facts: ClusterFacts, view: HaView) -> Iterator[GuestPromise]:
+def _pending_changes(facts: ClusterFacts, view: HaModel) -> Iterator[GuestPromise]:
     """Yield the requested state of each HA resource that is known to differ from it. HA skips resources in error."""
-    for present in guest_state.unchanged(guest_inventory(facts).guests):
+    for present in guest_state.promise_unchanged(guest_inventory(facts).guests):
         resource, service = (view.resources or {}).get(present.sid), view.services.get(present.sid)
         if resource is None or resource.state == IGNORED or (service and service.state == "error"):
             continue
@@ -216,8 +220,8 @@ def _pending_changes(facts: ClusterFacts, view: HaView) -> Iterator[GuestPromise
             yield replace(present, running=not present.running)
 
 
-def _view(facts: ClusterFacts) -> HaView:
-    view = ha_view(facts, membership(facts))
+def _require_ha_model(facts: ClusterFacts) -> HaModel:
+    view = build_ha_model(facts, membership(facts))
     if view.files is None:
         raise Refused("the HA configuration (/etc/pve/ha) could not be read on any node")
     return view

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from pvefleet.ha.ha_shutdown import HA_SHUTDOWN_TIMEOUT
+from pvefleet.ha.shutdown_finding import HA_SHUTDOWN_TIMEOUT
 
 _WARNINGS = {
     "vm": f"HA stops a VM by force after {HA_SHUTDOWN_TIMEOUT} s",

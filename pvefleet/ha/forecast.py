@@ -10,14 +10,20 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from parsers.ha_resources_cfg import HaResource
-from pvefleet.cluster.ha_view import HaView
-from pvefleet.ha.node_choice import Bonds, Load, Wish, choose, obstacles
+from pvefleet.cluster.ha_model import HaModel
+from pvefleet.ha.node_selection import (
+    NodeLoads,
+    PlacementConstraints,
+    PlacementRequest,
+    select_node,
+    why_no_node_is_eligible,
+)
 
-_MOST_ROUNDS = 20
+_MAX_ROUNDS = 20
 _ALIVE = frozenset({"online", "maintenance"})
 
 
-class Fate(StrEnum):
+class OutcomeKind(StrEnum):
     """The kind of outcome that is predicted for a guest."""
 
     STAYS = "stays"
@@ -32,21 +38,21 @@ class Fate(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
-class Outcome:
+class PredictedOutcome:
     """The predicted outcome for one HA resource.
 
     Attributes:
         source: the current node.
         target: the final node; empty if the guest ends up on no online node.
         runs: whether the guest is running in the end.
-        why: the reason why the guest cannot reach the node where it should run.
+        reason: the reason why the guest cannot reach the node where it should run.
     """
 
-    fate: Fate
+    kind: OutcomeKind
     source: str
     target: str
     runs: bool
-    why: str = ""
+    reason: str = ""
 
 
 @dataclass(slots=True)
@@ -59,13 +65,15 @@ class _Service:
     state: str
     starts: bool
     failback: bool
-    home: str | None
+    maintenance_node: str | None
     target: str | None = None
     recovered: bool = False
     stuck: bool = False
 
 
-def forecast(view: HaView, bonds: Bonds, load: Load, *, drained: frozenset[str] = frozenset()) -> Mapping[str, Outcome]:
+def simulate_crm(
+    view: HaModel, constraints: PlacementConstraints, load: NodeLoads, *, drained: frozenset[str] = frozenset()
+) -> Mapping[str, PredictedOutcome]:
     """Return the predicted outcome of every resource that the CRM manages, by resource ID.
 
     Args:
@@ -73,20 +81,20 @@ def forecast(view: HaView, bonds: Bonds, load: Load, *, drained: frozenset[str] 
         drained: the nodes that stay online but must not run any guest.
     """
     alive = load.online | drained
-    services = {service.sid: service for service in _services(view, bonds, alive)}
+    services = {service.sid: service for service in _initial_services(view, constraints, alive)}
     _keep_stopped_in_maintenance(view, tuple(services.values()))
     for service in services.values():
-        _count(service, load)
+        _update_load(service, load)
     order = [services[sid] for sid in sorted(services)]
-    _come_to_rest(order, bonds, load, drained)
+    _run_until_stable(order, constraints, load, drained)
     # Fencing takes a minute, by which time the moves on other nodes have finished.
     for service in order:
         service.state = "recovery" if service.state == "fence" else service.state
-    _come_to_rest(order, bonds, load, drained)
-    return {service.sid: _outcome(service, bonds, load, drained) for service in order}
+    _run_until_stable(order, constraints, load, drained)
+    return {service.sid: _outcome(service, constraints, load, drained) for service in order}
 
 
-def _keep_stopped_in_maintenance(view: HaView, services: Sequence[_Service]) -> None:
+def _keep_stopped_in_maintenance(view: HaModel, services: Sequence[_Service]) -> None:
     """Leave stopped guests on a node that goes down in maintenance, unless another guest causes it to be fenced."""
 
     def is_stopped(service: _Service) -> bool:
@@ -100,15 +108,17 @@ def _keep_stopped_in_maintenance(view: HaView, services: Sequence[_Service]) -> 
             service.state = "stopped"
 
 
-def _come_to_rest(order: Sequence[_Service], bonds: Bonds, load: Load, drained: frozenset[str]) -> None:
-    for _ in range(_MOST_ROUNDS):
-        while any([_next(service, bonds, load, drained) for service in order]):  # noqa: C419 - must not short-circuit
+def _run_until_stable(
+    order: Sequence[_Service], constraints: PlacementConstraints, load: NodeLoads, drained: frozenset[str]
+) -> None:
+    for _ in range(_MAX_ROUNDS):
+        while any([_decide_next_state(service, constraints, load, drained) for service in order]):  # noqa: C419 - must not short-circuit
             pass
-        if not any([_arrived(service, load) for service in order]):  # noqa: C419
+        if not any([_complete_pending_action(service, load) for service in order]):  # noqa: C419
             return
 
 
-def _services(view: HaView, bonds: Bonds, alive: frozenset[str]) -> Iterator[_Service]:
+def _initial_services(view: HaModel, constraints: PlacementConstraints, alive: frozenset[str]) -> Iterator[_Service]:
     for sid, resource in (view.resources or {}).items():
         known = view.services.get(sid)
         owner = view.owner(resource.vmid)
@@ -128,14 +138,14 @@ def _services(view: HaView, bonds: Bonds, alive: frozenset[str]) -> Iterator[_Se
             sid=sid,
             source=node,
             node=node,
-            state=_at_rest(state, resource, node in alive),
+            state=_initial_state(state, resource, node in alive),
             starts=resource.state in (None, "enabled", "started"),
-            failback=bonds.failback.get(sid, resource.failback is not False),
-            home=known.maintenance_node if known else None,
+            failback=constraints.failback.get(sid, resource.failback is not False),
+            maintenance_node=known.maintenance_node if known else None,
         )
 
 
-def _at_rest(state: str, resource: HaResource, alive: bool) -> str:
+def _initial_state(state: str, resource: HaResource, alive: bool) -> str:
     if resource.state == "disabled" and state != "freeze":
         return "stopped"
     if state in ("error", "freeze"):
@@ -147,47 +157,65 @@ def _at_rest(state: str, resource: HaResource, alive: bool) -> str:
     return "stopped" if resource.state == "stopped" else "started"
 
 
-def _count(one: _Service, load: Load) -> None:
-    load.put(one.sid, *(() if one.state == "stopped" else (one.node, one.target)))
+def _update_load(service: _Service, load: NodeLoads) -> None:
+    load.place(service.sid, *(() if service.state == "stopped" else (service.node, service.target)))
 
 
-def _next(one: _Service, bonds: Bonds, load: Load, drained: frozenset[str]) -> bool:
+def _decide_next_state(
+    service: _Service, constraints: PlacementConstraints, load: NodeLoads, drained: frozenset[str]
+) -> bool:
     """Simulate the CRM's next decision about a resource. Return whether its state changed."""
-    if one.state not in ("started", "recovery"):
+    if service.state not in ("started", "recovery"):
         return False
-    recovering = one.state == "recovery"
-    home = one.node if one.node in drained else one.home
-    target = choose(Wish(one.sid, one.node, home, one.failback, recovering), bonds, load)
-    one.stuck = target is None
-    if target is None or (target == one.node and not recovering):
+    recovering = service.state == "recovery"
+    home = service.node if service.node in drained else service.maintenance_node
+    target = select_node(
+        PlacementRequest(service.sid, service.node, home, service.failback, recovering), constraints, load
+    )
+    service.stuck = target is None
+    if target is None or (target == service.node and not recovering):
         return False
     if recovering:
-        one.node, one.recovered = target, True
-        one.state = "started" if one.starts else "request_stop"
+        service.node, service.recovered = target, True
+        service.state = "started" if service.starts else "request_stop"
     else:
-        one.target, one.state = target, "migrate"
-        one.home = None if home == target else home
-    _count(one, load)
+        service.target, service.state = target, "migrate"
+        service.maintenance_node = None if home == target else home
+    _update_load(service, load)
     return True
 
 
-def _arrived(one: _Service, load: Load) -> bool:
+def _complete_pending_action(service: _Service, load: NodeLoads) -> bool:
     """Simulate the LRM completing a pending migration or stop. Return whether one was pending."""
-    if one.state == "migrate":
-        one.node, one.target, one.state = one.target or one.node, None, "started"
-    elif one.state == "request_stop":
-        one.state = "stopped"
+    if service.state == "migrate":
+        service.node, service.target, service.state = service.target or service.node, None, "started"
+    elif service.state == "request_stop":
+        service.state = "stopped"
     else:
         return False
-    _count(one, load)
+    _update_load(service, load)
     return True
 
 
-def _outcome(one: _Service, bonds: Bonds, load: Load, drained: frozenset[str]) -> Outcome:
-    final_node = one.node if one.node in load.online | drained else ""
-    if one.stuck:
-        return Outcome(Fate.STUCK, one.source, final_node, one.state == "started", obstacles(one.sid, bonds, load))
-    if one.node not in load.online:
-        return Outcome(Fate.LEFT, one.source, final_node, runs=False)
-    fate = Fate.RECOVERED if one.recovered else Fate.STAYS if one.node == one.source else Fate.MOVES
-    return Outcome(fate, one.source, one.node, one.state == "started")
+def _outcome(
+    service: _Service, constraints: PlacementConstraints, load: NodeLoads, drained: frozenset[str]
+) -> PredictedOutcome:
+    final_node = service.node if service.node in load.online | drained else ""
+    if service.stuck:
+        return PredictedOutcome(
+            OutcomeKind.STUCK,
+            service.source,
+            final_node,
+            service.state == "started",
+            why_no_node_is_eligible(service.sid, constraints, load),
+        )
+    if service.node not in load.online:
+        return PredictedOutcome(OutcomeKind.LEFT, service.source, final_node, runs=False)
+    fate = (
+        OutcomeKind.RECOVERED
+        if service.recovered
+        else OutcomeKind.STAYS
+        if service.node == service.source
+        else OutcomeKind.MOVES
+    )
+    return PredictedOutcome(fate, service.source, service.node, service.state == "started")

@@ -6,14 +6,14 @@ import re
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime
 
-SECONDS = 6.0
-_MOST = 8
+JOURNAL_TIMEOUT = 6.0
+_MAX_MESSAGES = 8
 _LINE = re.compile(r"(?P<at>\d+\.\d+) \S+ [^:]+: (?P<message>.*)")
-_WRONG = re.compile(r"error|fail|unable|wrong|no recovery node|end task (?!.*: OK$)", re.IGNORECASE)
+_ERROR_PATTERN = re.compile(r"error|fail|unable|wrong|no recovery node|end task (?!.*: OK$)", re.IGNORECASE)
 """Matches messages that report a problem. The "end task" line of a failed task ends with the error instead of OK."""
 
 
-def argv(sid: str) -> tuple[str, ...]:
+def journalctl_argv(sid: str) -> tuple[str, ...]:
     """Return the command that prints the newest HA messages about a guest. Any node may have been the master."""
     pattern = rf"\b{sid}\b|:{sid.partition(':')[2]}:"
     units = ("-u", "pve-ha-crm", "-u", "pve-ha-lrm")
@@ -33,18 +33,18 @@ def argv(sid: str) -> tuple[str, ...]:
     )
 
 
-def troubles(said: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the most recent error messages, oldest first. *said* maps each node to its journal output."""
-    entries = sorted(set(_told(said)))
-    return tuple(f"{_when(at)} {node} {message}" for at, node, message in entries[-_MOST:])
+def recent_errors(journals: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the most recent error messages, oldest first. *journals* maps each node to its journal output."""
+    entries = sorted(set(_error_entries(journals)))
+    return tuple(f"{_format_timestamp(at)} {node} {message}" for at, node, message in entries[-_MAX_MESSAGES:])
 
 
-def _told(said: Mapping[str, str]) -> Iterable[tuple[float, str, str]]:
-    for node, text in said.items():
+def _error_entries(journals: Mapping[str, str]) -> Iterable[tuple[float, str, str]]:
+    for node, text in journals.items():
         for line in filter(None, map(_LINE.match, text.splitlines())):
-            if _WRONG.search(line["message"]):
+            if _ERROR_PATTERN.search(line["message"]):
                 yield float(line["at"]), node, line["message"]
 
 
-def _when(at: float) -> str:
+def _format_timestamp(at: float) -> str:
     return datetime.fromtimestamp(int(at), tz=UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

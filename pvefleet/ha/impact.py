@@ -7,12 +7,12 @@ from collections.abc import Sequence
 from pvefleet.cluster.run import GuestMove
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.guest_inventory import guest_inventory
+from pvefleet.guests.inventory import guest_inventory
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.rule_request import sid_of
 
 
-def of_state_changes(*, starting: Sequence[str] = (), stopping: Sequence[str] = ()) -> tuple[str, ...]:
+def state_change_impact(*, starting: Sequence[str] = (), stopping: Sequence[str] = ()) -> tuple[str, ...]:
     """Return the impact of starting and stopping these HA resources."""
     lines = [f"HA starts {listed(starting)}"] if starting else []
     if stopping:
@@ -20,7 +20,7 @@ def of_state_changes(*, starting: Sequence[str] = (), stopping: Sequence[str] = 
     return tuple(lines)
 
 
-def of_moves(facts: ClusterFacts, moves: Sequence[GuestMove]) -> tuple[str, ...]:
+def move_impact(facts: ClusterFacts, moves: Sequence[GuestMove]) -> tuple[str, ...]:
     """Return the impact of the moves that follow a change of rules or groups."""
     guests = {guest.vmid: guest for guest in guest_inventory(facts).guests}
     moving = [guests[move.guest] for move in moves if move.target and move.starts]

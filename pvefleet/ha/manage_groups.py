@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
-from pvefleet.cluster.ha_view import HaView, ha_view
+from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.run import GuestMove
 from pvefleet.core.errors import UsageError
@@ -18,11 +18,11 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.ha import HA_GUEST_IN_ERROR, RULE_LOSES_GUEST
 from pvefleet.guests.guest_state import GuestPromise
-from pvefleet.ha import estimate, guest_steps, impact, rule_moves, rule_steps
-from pvefleet.ha.guest_steps import HaGuest, HaSettings, settings_of
+from pvefleet.ha import estimate, impact, resource_steps, rule_moves, rule_steps
 from pvefleet.ha.manage_rules import READS
-from pvefleet.ha.rule_request import RuleWish, wished_group, wished_guests
-from pvefleet.ha.rule_settings import RuleSettings, groups, require_groups, with_group
+from pvefleet.ha.resource_steps import HaSettings, ResourceChange, settings_of
+from pvefleet.ha.rule_request import RuleRequest, requested_group, requested_members
+from pvefleet.ha.rule_settings import RuleSettings, configured_groups, require_group_support, with_group
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +39,7 @@ class Premise:
     through: str
     before: RuleSettings | None
     after: RuleSettings | None
-    guests: tuple[HaGuest, ...]
+    guests: tuple[ResourceChange, ...]
     promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
 
 
@@ -52,8 +52,8 @@ class _ManageGroup(Procedure[Premise]):
 
     group: str
 
-    def after(
-        self, facts: ClusterFacts, ha: HaView, before: RuleSettings | None, members: Collection[str]
+    def new_settings(
+        self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None, members: Collection[str]
     ) -> tuple[RuleSettings | None, Collection[str]]:
         """Return the group's new settings (None to remove it) and its members. Raise if the change is invalid."""
         raise NotImplementedError
@@ -70,63 +70,69 @@ class _ManageGroup(Procedure[Premise]):
             if old not in ("", self.group):
                 message = f"{guest.sid} will leave HA group {old}, because a resource can be in only one group"
                 yield RULE_LOSES_GUEST.finding(old, message)
-        yield from estimate.move_findings(facts, *self._views(facts))
+        yield from estimate.move_findings(facts, *self._models(facts))
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Record the group's current and new settings, and the resources that the change affects."""
-        return replace(self._change(facts)[1], promises=rule_moves.promises_of(facts, self.guest_moves(facts)))
+        return replace(self._change(facts)[1], promises=rule_moves.promises_for_moves(facts, self.guest_moves(facts)))
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a step for the group and one for its members, ordered so that no resource refers to a missing group."""
         steps = []
         if premise.before != premise.after:
-            steps.append(rule_steps.change(self.group, premise.before, premise.after, through=premise.through))
+            steps.append(
+                rule_steps.change_rule_step(self.group, premise.before, premise.after, through=premise.through)
+            )
         if premise.guests:
             names = ", ".join(guest.shown for guest in premise.guests)
             title = f"update the members of HA group {self.group}: {names}"
             steps.append(
-                guest_steps.change(premise.guests, through=premise.through, id=f"members/{self.group}", title=title)
+                resource_steps.change_resources_step(
+                    premise.guests, through=premise.through, id=f"members/{self.group}", title=title
+                )
             )
         if len(steps) == 1:
             # A single step that fails leaves nothing half done, so the run releases its lease.
             steps = [replace(steps[0], atomic=True)]
         if steps:
-            yield Lane(rule_moves.verified(steps if premise.after else steps[::-1], premise.promises))
+            yield Lane(rule_moves.with_move_verification(steps if premise.after else steps[::-1], premise.promises))
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Name the guests that HA moves because of the change."""
-        return impact.of_moves(facts, self.guest_moves(facts))
+        return impact.move_impact(facts, self.guest_moves(facts))
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         """Return the guests that HA would move because of the change."""
-        return estimate.moves(facts, *self._views(facts))
+        return estimate.predicted_moves(facts, *self._models(facts))
 
-    def _views(self, facts: ClusterFacts) -> tuple[HaView, HaView]:
+    def _models(self, facts: ClusterFacts) -> tuple[HaModel, HaModel]:
         """Return the HA model before and after the change."""
         ha, premise = self._change(facts)
         members = {guest.sid: _group_of(guest.after) for guest in premise.guests}
         return ha, with_group(facts, ha, self.group, premise.after, members)
 
-    def _change(self, facts: ClusterFacts) -> tuple[HaView, Premise]:
-        ha = ha_view(facts, membership(facts))
-        require_groups(ha, self.group)
-        before = groups(ha).get(self.group)
+    def _change(self, facts: ClusterFacts) -> tuple[HaModel, Premise]:
+        ha = build_ha_model(facts, membership(facts))
+        require_group_support(ha, self.group)
+        before = configured_groups(ha).get(self.group)
         resources = ha.resources or {}
         members = frozenset(sid for sid, resource in resources.items() if resource.group == self.group)
-        after, wanted = self.after(facts, ha, before, members)
+        after, wanted = self.new_settings(facts, ha, before, members)
         changed = sorted(members.symmetric_difference(wanted))
-        guests = tuple(_moved(sid, settings_of(resources[sid]), self.group if sid in wanted else "") for sid in changed)
-        return ha, Premise(guest_steps.writer(facts, ha), before, after, guests)
+        guests = tuple(
+            _group_change(sid, settings_of(resources[sid]), self.group if sid in wanted else "") for sid in changed
+        )
+        return ha, Premise(resource_steps.ha_manager_node(facts, ha), before, after, guests)
 
 
 def _group_of(settings: HaSettings | None) -> str:
     return dict(settings.options).get("group", "") if settings else ""
 
 
-def _moved(sid: str, before: HaSettings, group: str) -> HaGuest:
+def _group_change(sid: str, before: HaSettings, group: str) -> ResourceChange:
     options = dict(before.options) | {"group": group}
     after = replace(before, options=tuple(sorted((name, value) for name, value in options.items() if value)))
-    return HaGuest(sid, sid, before, after)
+    return ResourceChange(sid, sid, before, after)
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,21 +141,21 @@ class AddGroup(_ManageGroup):
 
     name: ClassVar[str] = "ha.add-group"
 
-    wish: RuleWish = field(metadata=stored_as("wish"))
+    request: RuleRequest = field(metadata=stored_as("wish"))
 
     @property
     def summary(self) -> str:
         return f"create HA group {self.group}"
 
-    def after(
-        self, facts: ClusterFacts, ha: HaView, before: RuleSettings | None, members: Collection[str]
+    def new_settings(
+        self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None, members: Collection[str]
     ) -> tuple[RuleSettings | None, Collection[str]]:
         """Return the new group. If a group of this name exists, it must have the same settings."""
-        after = wished_group(facts, self.wish, None)
+        after = requested_group(facts, self.request, None)
         if before not in (None, after):
             hint = f"to change the group, use: {PROGRAM} ha.set-group {self.group}"
             raise UsageError(f"HA group {self.group} already exists with different settings", hint=hint)
-        return after, wished_guests(facts, ha, self.wish, members)
+        return after, requested_members(facts, ha, self.request, members)
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,17 +164,17 @@ class SetGroup(_ManageGroup):
 
     name: ClassVar[str] = "ha.set-group"
 
-    wish: RuleWish = field(metadata=stored_as("wish"))
+    request: RuleRequest = field(metadata=stored_as("wish"))
 
     @property
     def summary(self) -> str:
         return f"change HA group {self.group}"
 
-    def after(
-        self, facts: ClusterFacts, ha: HaView, before: RuleSettings | None, members: Collection[str]
+    def new_settings(
+        self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None, members: Collection[str]
     ) -> tuple[RuleSettings | None, Collection[str]]:
-        _require(self.group, ha, before)
-        return wished_group(facts, self.wish, before), wished_guests(facts, ha, self.wish, members)
+        _require_group_exists(self.group, ha, before)
+        return requested_group(facts, self.request, before), requested_members(facts, ha, self.request, members)
 
 
 @dataclass(frozen=True, slots=True)
@@ -181,19 +187,19 @@ class RemoveGroup(_ManageGroup):
     def summary(self) -> str:
         return f"remove HA group {self.group}"
 
-    def after(
+    def new_settings(
         self,
         facts: ClusterFacts,  # noqa: ARG002
-        ha: HaView,
+        ha: HaModel,
         before: RuleSettings | None,
         members: Collection[str],  # noqa: ARG002
     ) -> tuple[RuleSettings | None, Collection[str]]:
-        _require(self.group, ha, before)
+        _require_group_exists(self.group, ha, before)
         return None, ()
 
 
-def _require(group: str, ha: HaView, before: RuleSettings | None) -> None:
+def _require_group_exists(group: str, ha: HaModel, before: RuleSettings | None) -> None:
     if before is None:
-        names = ", ".join(sorted(groups(ha)))
+        names = ", ".join(sorted(configured_groups(ha)))
         hint = f"existing groups: {names}" if names else "the cluster has no HA groups"
         raise UsageError(f"HA group {group} does not exist", hint=hint)

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import ClassVar
 
-from pvefleet.cluster.ha_view import HaView, ha_view
+from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.run import GuestMove
 from pvefleet.core.errors import UsageError
@@ -22,17 +22,17 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.facts.room import ROOM
 from pvefleet.facts.section import Section
-from pvefleet.findings.ha import NODES_ALIKE, RULE_WITHOUT_NODE, RULE_WOULD_BE_DROPPED
+from pvefleet.findings.ha import NODE_PRIORITIES_EQUALIZED, RULE_WITHOUT_NODE, RULE_WOULD_CONFLICT
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.ha import estimate, impact, rule_moves, rule_steps
-from pvefleet.ha.guest_steps import writer
-from pvefleet.ha.ha_conflicts import shortened
-from pvefleet.ha.ha_placement import followed, judge
-from pvefleet.ha.ha_rule_findings import rule_findings
-from pvefleet.ha.rule_request import RuleWish, wished_rule
-from pvefleet.ha.rule_settings import RuleSettings, require_rules, rules, with_rules
+from pvefleet.ha.resource_steps import ha_manager_node
+from pvefleet.ha.rule_compliance import evaluate_rules, resolve_rules
+from pvefleet.ha.rule_conflicts import abbreviate_names
+from pvefleet.ha.rule_findings import rule_findings
+from pvefleet.ha.rule_request import RuleRequest, requested_rule
+from pvefleet.ha.rule_settings import RuleSettings, configured_rules, require_rule_support, with_rules
 
-_MOST_RULES = 4
+_MAX_RULES = 4
 READS = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM})
 
 
@@ -43,14 +43,14 @@ class Premise:
     Attributes:
         through: the node on which ``ha-manager`` runs.
         before, after: the rule's current and new settings; None if the rule does not exist.
-        strange: the guests in the rule that are not HA resources.
+        unmanaged: the guests in the rule that are not HA resources.
         promises: the final state of the guests that HA moves because of the change.
     """
 
     through: str
     before: RuleSettings | None
     after: RuleSettings | None
-    strange: tuple[str, ...] = field(default=(), metadata=stored_as("strange"))
+    unmanaged: tuple[str, ...] = field(default=(), metadata=stored_as("strange"))
     promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
 
 
@@ -63,7 +63,7 @@ class _ManageRule(Procedure[Premise]):
 
     rule: str
 
-    def after(self, facts: ClusterFacts, ha: HaView, before: RuleSettings | None) -> RuleSettings | None:
+    def new_settings(self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
         """Return the rule's new settings, or None to remove it. Raise if the change is invalid."""
         raise NotImplementedError
 
@@ -74,7 +74,7 @@ class _ManageRule(Procedure[Premise]):
         yield from conflict_findings(ha, changed, self.rule if after else "")
         yield from (
             finding
-            for finding in rule_findings(changed, judge(changed), membership(facts))
+            for finding in rule_findings(changed, evaluate_rules(changed), membership(facts))
             if finding.code == RULE_WITHOUT_NODE and finding.subject == self.rule
         )
         yield from estimate.move_findings(facts, ha, changed)
@@ -84,52 +84,56 @@ class _ManageRule(Procedure[Premise]):
         ha, before, after = self._change(facts)
         unmanaged = tuple(sid for sid in (before.guests if before else ()) if sid not in (ha.resources or {}))
         return Premise(
-            writer(facts, ha), before, after, unmanaged, rule_moves.promises_of(facts, self.guest_moves(facts))
+            ha_manager_node(facts, ha),
+            before,
+            after,
+            unmanaged,
+            rule_moves.promises_for_moves(facts, self.guest_moves(facts)),
         )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield the change and its verification; nothing if the rule already has the requested settings."""
         if premise.before != premise.after:
-            step = rule_steps.change(
+            step = rule_steps.change_rule_step(
                 self.rule,
                 premise.before,
                 premise.after,
                 through=premise.through,
-                strange=premise.strange,
+                unmanaged=premise.unmanaged,
                 atomic=True,
             )
-            yield Lane(rule_moves.verified((step,), premise.promises))
+            yield Lane(rule_moves.with_move_verification((step,), premise.promises))
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Name the guests that HA moves because of the change."""
-        return impact.of_moves(facts, self.guest_moves(facts))
+        return impact.move_impact(facts, self.guest_moves(facts))
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         """Return the guests that HA would move because of the change."""
         ha, _, after = self._change(facts)
-        return estimate.moves(facts, ha, with_rules(facts, ha, {self.rule: after}))
+        return estimate.predicted_moves(facts, ha, with_rules(facts, ha, {self.rule: after}))
 
-    def _change(self, facts: ClusterFacts) -> tuple[HaView, RuleSettings | None, RuleSettings | None]:
-        ha = ha_view(facts, membership(facts))
-        require_rules(ha, self.rule)
-        before = rules(ha).get(self.rule)
-        return ha, before, self.after(facts, ha, before)
+    def _change(self, facts: ClusterFacts) -> tuple[HaModel, RuleSettings | None, RuleSettings | None]:
+        ha = build_ha_model(facts, membership(facts))
+        require_rule_support(ha, self.rule)
+        before = configured_rules(ha).get(self.rule)
+        return ha, before, self.new_settings(facts, ha, before)
 
 
-def conflict_findings(now: HaView, then: HaView, rule: str = "") -> Iterator[Finding]:
+def conflict_findings(current: HaModel, changed: HaModel, rule: str = "") -> Iterator[Finding]:
     """Yield a finding if the CRM would drop any further rule, or *rule* at all. ``ha-manager`` refuses such changes."""
-    _, before, _ = followed(now)
-    all_rules, dropped, _ = followed(then)
+    _, before, _ = resolve_rules(current)
+    all_rules, dropped, _ = resolve_rules(changed)
     conflicting = [
         constraint
         for constraint in all_rules
         if constraint.key in dropped and (constraint.key not in before or constraint.name == rule)
     ]
     if conflicting:
-        names = shortened([constraint.name for constraint in conflicting])
+        names = abbreviate_names([constraint.name for constraint in conflicting])
         evidence = [
             f"{constraint.name}: {reason}"
-            for constraint in conflicting[:_MOST_RULES]
+            for constraint in conflicting[:_MAX_RULES]
             for reason in dropped[constraint.key]
         ]
         ranked = [
@@ -140,30 +144,30 @@ def conflict_findings(now: HaView, then: HaView, rule: str = "") -> Iterator[Fin
         evidence += [
             f"give all nodes equal priority: {PROGRAM} ha.set-rule {constraint.name} "
             f"--prefer {'/'.join(node.node for node in constraint.nodes)}"
-            for constraint in ranked[:_MOST_RULES]
+            for constraint in ranked[:_MAX_RULES]
         ]
         message = (
             f"the CRM would ignore HA {'rule' if len(conflicting) == 1 else 'rules'} {names} because of a conflict"
         )
-        yield RULE_WOULD_BE_DROPPED.finding(rule or conflicting[0].name, message, evidence)
+        yield RULE_WOULD_CONFLICT.finding(rule or conflicting[0].name, message, evidence)
 
 
 @dataclass(frozen=True, slots=True)
 class _WriteRule(_ManageRule):
     """The base class of procedures that create or change a rule."""
 
-    wish: RuleWish = field(metadata=stored_as("wish"))
+    request: RuleRequest = field(metadata=stored_as("wish"))
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Also yield a finding if the operator ranked the nodes but they must all get the same priority."""
         yield from _ManageRule.findings(self, facts)
         _, _, after = self._change(facts)
-        if len(self.wish.prefer) > 1 and after and not any(priority for _, priority in after.nodes):
+        if len(self.request.prefer) > 1 and after and not any(priority for _, priority in after.nodes):
             message = (
                 f"all nodes of HA rule {self.rule} get equal priority, because one of its resources is in a resource "
                 "affinity rule"
             )
-            yield NODES_ALIKE.finding(self.rule, message)
+            yield NODE_PRIORITIES_EQUALIZED.finding(self.rule, message)
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,9 +180,9 @@ class AddRule(_WriteRule):
     def summary(self) -> str:
         return f"create HA rule {self.rule}"
 
-    def after(self, facts: ClusterFacts, ha: HaView, before: RuleSettings | None) -> RuleSettings | None:
+    def new_settings(self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
         """Return the new rule. If a rule of this name exists, it must have the same settings."""
-        after = wished_rule(facts, ha, self.rule, self.wish, None)
+        after = requested_rule(facts, ha, self.rule, self.request, None)
         if before not in (None, after):
             hint = f"to change the rule, use: {PROGRAM} ha.set-rule {self.rule}"
             raise UsageError(f"HA rule {self.rule} already exists with different settings", hint=hint)
@@ -195,8 +199,8 @@ class SetRule(_WriteRule):
     def summary(self) -> str:
         return f"change HA rule {self.rule}"
 
-    def after(self, facts: ClusterFacts, ha: HaView, before: RuleSettings | None) -> RuleSettings | None:
-        return wished_rule(facts, ha, self.rule, self.wish, _there(ha, self.rule, before))
+    def new_settings(self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:
+        return requested_rule(facts, ha, self.rule, self.request, _require_rule_exists(ha, self.rule, before))
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,14 +213,14 @@ class RemoveRule(_ManageRule):
     def summary(self) -> str:
         return f"remove HA rule {self.rule}"
 
-    def after(self, facts: ClusterFacts, ha: HaView, before: RuleSettings | None) -> RuleSettings | None:  # noqa: ARG002
-        _there(ha, self.rule, before)
+    def new_settings(self, facts: ClusterFacts, ha: HaModel, before: RuleSettings | None) -> RuleSettings | None:  # noqa: ARG002
+        _require_rule_exists(ha, self.rule, before)
         return None
 
 
-def _there(ha: HaView, rule: str, before: RuleSettings | None) -> RuleSettings:
+def _require_rule_exists(ha: HaModel, rule: str, before: RuleSettings | None) -> RuleSettings:
     if before is None:
-        names = ", ".join(sorted(rules(ha)))
+        names = ", ".join(sorted(configured_rules(ha)))
         hint = f"existing rules: {names}" if names else "the cluster has no HA rules"
         raise UsageError(f"HA rule {rule} does not exist", hint=hint)
     return before

@@ -8,7 +8,7 @@ from pvefleet.cluster.report import ClusterReport
 
 
 @dataclass(frozen=True, slots=True)
-class Way:
+class HaRecoveryMethod:
     """A recovery method.
 
     Attributes:
@@ -44,9 +44,9 @@ class RecoverReport(ClusterReport):
     running: bool | None
     reasons: tuple[str, ...]
     journal: tuple[str, ...]
-    ways: tuple[Way, ...]
+    ways: tuple[HaRecoveryMethod, ...]
 
     @property
-    def besides(self) -> str:
+    def other_problem(self) -> str:
         """The resource's problem. The report's findings cover only the nodes."""
         return f"{self.guest} is in {self.state} state" if self.ways else ""

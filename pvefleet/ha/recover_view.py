@@ -13,7 +13,7 @@ from pvefleet.views.console import indented
 from pvefleet.views.findings import print_findings
 from pvefleet.views.heading import print_heading
 from pvefleet.views.prompt import ask_text
-from pvefleet.views.untrusted_text import cleaned
+from pvefleet.views.untrusted_text import sanitized
 
 _RUNS = {True: "running", False: "stopped", None: "power state unknown"}
 _INDENT = 9
@@ -38,12 +38,12 @@ def print_recover(report: RecoverReport, console: Console) -> None:
         console.print(indented(Text(method.command, "hint"), _INDENT), soft_wrap=True)
     if report.findings:
         console.print()
-        print_findings(report.findings, console, well="")
+        print_findings(report.findings, console, if_none="")
 
 
-def ask_way(report: RecoverReport) -> str:
+def ask_recovery_method(report: RecoverReport) -> str:
     """Show the recovery methods on standard error and return the name that is typed; empty to cancel."""
-    print_recover(cleaned(report), console_on(sys.stderr))
+    print_recover(sanitized(report), console_on(sys.stderr))
     return ask_text(
         f"Recovery option ({', '.join(method.name for method in report.ways if method.name)}; Enter cancels): "
     )

@@ -7,8 +7,8 @@ from dataclasses import dataclass, replace
 
 from parsers.ha_groups_cfg import HaGroup
 from parsers.ha_rules_cfg import HaRule
-from pvefleet.cluster.ha_status import RuleKind
-from pvefleet.cluster.ha_view import RULES_SINCE, HaView
+from pvefleet.cluster.ha_model import FIRST_VERSION_WITH_RULES, HaModel
+from pvefleet.cluster.ha_report import RuleKind
 from pvefleet.core.errors import Refused
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -38,23 +38,23 @@ class RuleSettings:
         return replace(self, options=tuple(sorted(merged.items())))
 
 
-def rules(view: HaView) -> Mapping[str, RuleSettings]:
+def configured_rules(view: HaModel) -> Mapping[str, RuleSettings]:
     """Return the settings of every rule by name. Raise Refused if the rules were not read."""
     entries = view.files.rules.value if view.files else None
     if entries is None:
         raise Refused("the HA rules could not be read")
-    return {rule.id: _of_rule(rule) for rule in entries}
+    return {rule.id: _rule_settings(rule) for rule in entries}
 
 
-def groups(view: HaView) -> Mapping[str, RuleSettings]:
+def configured_groups(view: HaModel) -> Mapping[str, RuleSettings]:
     """Return the settings of every group by name. Raise Refused if the groups were not read."""
     entries = view.files.groups.value if view.files else None
     if entries is None:
         raise Refused("the HA groups could not be read")
-    return {group.name: _of_group(group) for group in entries}
+    return {group.name: _group_settings(group) for group in entries}
 
 
-def _of_rule(rule: HaRule) -> RuleSettings:
+def _rule_settings(rule: HaRule) -> RuleSettings:
     is_default = rule.type == RuleKind.NODE_AFFINITY and rule.affinity == POSITIVE
     options = dict(rule.extra) | {
         "strict": "1" if rule.strict else "",
@@ -65,7 +65,7 @@ def _of_rule(rule: HaRule) -> RuleSettings:
     return RuleSettings(rule.type, tuple(sorted(set(rule.resources))), _nodes(rule.nodes)).with_options(options)
 
 
-def _of_group(group: HaGroup) -> RuleSettings:
+def _group_settings(group: HaGroup) -> RuleSettings:
     options = dict(group.extra) | {
         "restricted": "1" if group.restricted else "",
         "nofailback": "1" if group.nofailback else "",
@@ -78,15 +78,15 @@ def _nodes(nodes: tuple[tuple[str, int | None], ...]) -> tuple[tuple[str, int], 
     return tuple(sorted((node, priority or 0) for node, priority in nodes))
 
 
-def with_rules(facts: ClusterFacts, view: HaView, changes: Mapping[str, RuleSettings | None]) -> HaView:
+def with_rules(facts: ClusterFacts, view: HaModel, changes: Mapping[str, RuleSettings | None]) -> HaModel:
     """Return the HA model with these rules added or replaced. None removes the rule of that name."""
     aliases = {node.pve_name: node.name for node in facts.nodes}
     kept = tuple(rule for rule in view.rules or () if rule.id not in changes)
-    new = (_rule(name, settings, aliases) for name, settings in changes.items() if settings)
+    new = (_to_ha_rule(name, settings, aliases) for name, settings in changes.items() if settings)
     return replace(view, rules=(*kept, *new))
 
 
-def _rule(name: str, settings: RuleSettings, aliases: Mapping[str, str]) -> HaRule:
+def _to_ha_rule(name: str, settings: RuleSettings, aliases: Mapping[str, str]) -> HaRule:
     options = dict(settings.options)
     return HaRule(
         id=name,
@@ -101,8 +101,8 @@ def _rule(name: str, settings: RuleSettings, aliases: Mapping[str, str]) -> HaRu
 
 
 def with_group(
-    facts: ClusterFacts, view: HaView, name: str, settings: RuleSettings | None, guests: Mapping[str, str]
-) -> HaView:
+    facts: ClusterFacts, view: HaModel, name: str, settings: RuleSettings | None, guests: Mapping[str, str]
+) -> HaModel:
     """Return the HA model with the group *name* set to *settings*, or removed if that is None.
 
     *guests* maps resource IDs to their new group. An empty name removes the resource from its group.
@@ -125,9 +125,9 @@ def with_group(
     return replace(view, groups=others, resources=resources)
 
 
-def require_rules(view: HaView, name: str) -> None:
+def require_rule_support(view: HaModel, name: str) -> None:
     """Raise Refused unless the cluster runs Proxmox VE 9 and its groups have been migrated to rules."""
-    if _old(view):
+    if _runs_pve_8(view):
         hint = f"use an HA group: {PROGRAM} ha.add-group {name} --prefer NODE"
         raise Refused("Proxmox VE 8 does not support HA rules", hint=hint)
     if view.groups:
@@ -136,19 +136,19 @@ def require_rules(view: HaView, name: str) -> None:
         raise Refused(f"cannot change HA rules until these HA groups are migrated to rules: {names}", hint=hint)
 
 
-def require_groups(view: HaView, name: str) -> None:
+def require_group_support(view: HaModel, name: str) -> None:
     """Raise Refused unless the cluster runs Proxmox VE 8."""
-    if not _old(view):
+    if not _runs_pve_8(view):
         hint = f"use a node affinity rule: {PROGRAM} ha.add-rule {name} --prefer NODE"
         raise Refused("Proxmox VE 9 has replaced HA groups with HA rules", hint=hint)
 
 
-def _old(view: HaView) -> bool:
+def _runs_pve_8(view: HaModel) -> bool:
     """Return whether the cluster runs Proxmox VE 8. Refuse mixed versions, because an old CRM ignores all rules."""
-    old = sorted(node for node, major in view.majors.items() if major < RULES_SINCE)
-    if not view.majors:
+    old = sorted(node for node, major in view.major_versions.items() if major < FIRST_VERSION_WITH_RULES)
+    if not view.major_versions:
         raise Refused("the Proxmox VE version could not be read on any node")
-    if old and len(old) < len(view.majors):
+    if old and len(old) < len(view.major_versions):
         message = f"cannot change HA rules or groups during an upgrade: Proxmox VE 8 still runs on {', '.join(old)}"
         raise Refused(message, hint="upgrade every node to Proxmox VE 9 first")
     return bool(old)

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.ha_status import RuleKind
-from pvefleet.cluster.ha_view import HaView, ha_view
+from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.ha_report import RuleKind
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused
@@ -16,22 +16,22 @@ from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HA
-from pvefleet.ha.ha_placement import followed
-from pvefleet.ha.rule_settings import NEGATIVE, POSITIVE, RuleSettings, groups, rules, with_rules
+from pvefleet.ha.rule_compliance import resolve_rules
+from pvefleet.ha.rule_settings import NEGATIVE, POSITIVE, RuleSettings, configured_groups, configured_rules, with_rules
 
 READS = frozenset({HA})
-_SECONDS = 30.0
+_COMMAND_TIMEOUT = 30.0
 """The timeout of each ``ha-manager`` call, which may wait 10 s for its lock."""
-_WITHIN = 30.0
-_LEAST: Mapping[str, int] = {RuleKind.RESOURCE_AFFINITY: 2, RuleKind.NODE_AFFINITY: 1}
+_STEP_TIMEOUT = 30.0
+_MIN_RESOURCES: Mapping[str, int] = {RuleKind.RESOURCE_AFFINITY: 2, RuleKind.NODE_AFFINITY: 1}
 """The minimum number of resources that ``ha-manager`` accepts for each type of rule."""
 
 
-def is_set(facts: ClusterFacts, *, name: str, wanted: RuleSettings | None, group: bool) -> Verdict:
+def has_rule_settings(facts: ClusterFacts, *, name: str, wanted: RuleSettings | None, group: bool) -> Verdict:
     """Check that the rule or group has the *wanted* settings or, if *wanted* is None, that it does not exist."""
-    view = ha_view(facts, membership(facts))
+    view = build_ha_model(facts, membership(facts))
     try:
-        current = (groups if group else rules)(view).get(name)
+        current = (configured_groups if group else configured_rules)(view).get(name)
     except Refused as refused:
         return unmet(refused.message)
     if current == wanted:
@@ -39,53 +39,53 @@ def is_set(facts: ClusterFacts, *, name: str, wanted: RuleSettings | None, group
     label = f"HA {'group' if group else 'rule'} {name}"
     if current is None:
         return unmet(f"{label} does not exist")
-    return unmet(f"{label} exists" if wanted is None else f"{label} is currently set to: {told(current)}")
+    return unmet(f"{label} exists" if wanted is None else f"{label} is currently set to: {describe_rule(current)}")
 
 
-def is_followed(facts: ClusterFacts, *, name: str) -> Verdict:
+def is_rule_applied(facts: ClusterFacts, *, name: str) -> Verdict:
     """Check that the CRM does not drop the rule, as it does with an enabled rule that conflicts with another."""
-    all_rules, dropped, _ = followed(ha_view(facts, membership(facts)))
+    all_rules, dropped, _ = resolve_rules(build_ha_model(facts, membership(facts)))
     for rule in all_rules:
         if rule.kind is not RuleKind.GROUP and rule.name == name and rule.key in dropped:
             return unmet(f"the CRM ignores HA rule {name}: {dropped[rule.key][0]}")
     return MET
 
 
-def change(
+def change_rule_step(
     name: str,
     before: RuleSettings | None,
     after: RuleSettings | None,
     *,
     through: str,
-    strange: Collection[str] = (),
+    unmanaged: Collection[str] = (),
     atomic: bool = False,
 ) -> Step:
     """Return the step that creates, changes or removes a rule or group, with an undo if one is possible.
 
     Args:
-        strange: the rule's guests that are not HA resources. ``ha-manager`` rejects a rule that lists one.
+        unmanaged: the rule's guests that are not HA resources. ``ha-manager`` rejects a rule that lists one.
         atomic: whether the step is complete without any other step.
     """
-    step = replace(_change(name, before, after, through), atomic=atomic)
+    step = replace(_change_step(name, before, after, through), atomic=atomic)
     restored = before
     if before and (after is None or after.guests != before.guests):
-        restored = replace(before, guests=tuple(sid for sid in before.guests if sid not in strange))
-        if len(restored.guests) < _LEAST.get(restored.type, 0):
+        restored = replace(before, guests=tuple(sid for sid in before.guests if sid not in unmanaged))
+        if len(restored.guests) < _MIN_RESOURCES.get(restored.type, 0):
             return step
-    return replace(step, undo=_change(name, after, restored, through, "/back"))
+    return replace(step, undo=_change_step(name, after, restored, through, "/back"))
 
 
 @dataclass(frozen=True, slots=True)
 class RuleChange:
-    """A change of a rule. *after* is None if it is removed; *strange* lists its guests that are not HA resources."""
+    """A change of a rule. *after* is None if it is removed; *unmanaged* lists its guests that are not HA resources."""
 
     name: str
     before: RuleSettings
     after: RuleSettings | None
-    strange: tuple[str, ...] = field(metadata=stored_as("strange"))
+    unmanaged: tuple[str, ...] = field(metadata=stored_as("strange"))
 
 
-def without_guests(facts: ClusterFacts, view: HaView, sids: Collection[str]) -> tuple[RuleChange, ...]:
+def rule_changes_for_removal(facts: ClusterFacts, view: HaModel, sids: Collection[str]) -> tuple[RuleChange, ...]:
     """Return the changes to the rules that are needed when the resources in *sids* are removed from HA.
 
     A rule with too few remaining resources is removed. A rule that the CRM would drop is left unchanged, because
@@ -94,40 +94,42 @@ def without_guests(facts: ClusterFacts, view: HaView, sids: Collection[str]) -> 
     """
     managed = frozenset(view.resources or ()).difference(sids)
     changes = []
-    for name, before in rules(view).items() if not view.groups else ():
+    for name, before in configured_rules(view).items() if not view.groups else ():
         if not frozenset(sids).isdisjoint(before.guests):
             remaining = tuple(sid for sid in before.guests if sid in managed)
-            after = replace(before, guests=remaining) if len(remaining) >= _LEAST.get(before.type, 1) else None
+            after = replace(before, guests=remaining) if len(remaining) >= _MIN_RESOURCES.get(before.type, 1) else None
             unmanaged = tuple(sid for sid in before.guests if sid not in (view.resources or {}))
             changes.append(RuleChange(name, before, after, unmanaged))
-    _, dropped, _ = followed(with_rules(facts, view, {rule.name: rule.after for rule in changes}))
+    _, dropped, _ = resolve_rules(with_rules(facts, view, {rule.name: rule.after for rule in changes}))
     names = {name for kind, name in dropped if kind is not RuleKind.GROUP}
     kept = (rule for rule in changes if rule.name not in names)
     return tuple(sorted(kept, key=lambda rule: (rule.before.type != RuleKind.RESOURCE_AFFINITY, rule.name)))
 
 
-def _change(name: str, before: RuleSettings | None, after: RuleSettings | None, through: str, suffix: str = "") -> Step:
+def _change_step(
+    name: str, before: RuleSettings | None, after: RuleSettings | None, through: str, suffix: str = ""
+) -> Step:
     group = (after or before or RuleSettings(RuleKind.GROUP, (), ())).type == RuleKind.GROUP
     noun = "group" if group else "rule"
     verb = "remove" if after is None else "create" if before is None else "change"
-    has_settings = partial(is_set, name=name, group=group)
+    has_settings = partial(has_rule_settings, name=name, group=group)
     return Step(
         id=f"{noun}/{name}{suffix}",
-        title=f"{verb} HA {noun} {name}{f': {told(after)}' if after else ''}",
+        title=f"{verb} HA {noun} {name}{f': {describe_rule(after)}' if after else ''}",
         reads=READS,
-        gate=(partial(cluster_health.pmxcfs_writable, node=through), partial(has_settings, wanted=before)),
-        act=(Command(through, _argv(name, before, after, group=group), _SECONDS),),
+        gate=(partial(cluster_health.is_pmxcfs_writable, node=through), partial(has_settings, wanted=before)),
+        act=(Command(through, _argv(name, before, after, group=group), _COMMAND_TIMEOUT),),
         done=(partial(has_settings, wanted=after),),
-        settled=() if group or after is None else (partial(is_followed, name=name),),
-        timeout=_WITHIN,
+        settled=() if group or after is None else (partial(is_rule_applied, name=name),),
+        timeout=_STEP_TIMEOUT,
     )
 
 
 def _argv(name: str, before: RuleSettings | None, after: RuleSettings | None, *, group: bool) -> tuple[str, ...]:
     if after is None:
         return ("ha-manager", "groupremove", name) if group else ("ha-manager", "rules", "remove", name)
-    current = _words(before) if before else {}
-    wanted = _words(after)
+    current = _ha_manager_options(before) if before else {}
+    wanted = _ha_manager_options(after)
     if "affinity" in current and "affinity" not in wanted:
         wanted["affinity"] = POSITIVE
     changed = tuple(f"--{option}={value}" for option, value in wanted.items() if current.get(option) != value)
@@ -137,14 +139,14 @@ def _argv(name: str, before: RuleSettings | None, after: RuleSettings | None, *,
     return (*head, *changed, *(("--delete", ",".join(deleted)) if deleted else ()))
 
 
-def _words(settings: RuleSettings) -> dict[str, str]:
+def _ha_manager_options(settings: RuleSettings) -> dict[str, str]:
     """Return the settings as options for ``ha-manager``."""
     guests = {"resources": ",".join(settings.guests)} if settings.guests else {}
     nodes = {"nodes": ",".join(f"{node}:{priority}" if priority else node for node, priority in settings.nodes)}
     return guests | (nodes if settings.nodes else {}) | dict(settings.options)
 
 
-def told(settings: RuleSettings) -> str:
+def describe_rule(settings: RuleSettings) -> str:
     """Return a clause that describes what a rule or group requires."""
     options = dict(settings.options)
     disabled_note = " (disabled)" if "disable" in options else ""
@@ -154,11 +156,11 @@ def told(settings: RuleSettings) -> str:
     guests = guests or "the group's resources"
     strict = bool({"strict", "restricted"} & options.keys())
     if options.get("affinity") == NEGATIVE:
-        return f"{'never run' if strict else 'avoid running'} {guests} on {_ranked(settings)}{disabled_note}"
-    return f"run {guests} {'only' if strict else 'preferably'} on {_ranked(settings)}{disabled_note}"
+        return f"{'never run' if strict else 'avoid running'} {guests} on {_describe_nodes(settings)}{disabled_note}"
+    return f"run {guests} {'only' if strict else 'preferably'} on {_describe_nodes(settings)}{disabled_note}"
 
 
-def _ranked(settings: RuleSettings) -> str:
+def _describe_nodes(settings: RuleSettings) -> str:
     """Describe the nodes by decreasing priority, joining those of equal priority with "or"."""
     classes: dict[int, list[str]] = {}
     for node, priority in settings.nodes:

@@ -6,7 +6,8 @@ from collections.abc import Sequence
 
 from rich.console import Console
 
-from pvefleet.cluster.ha_status import (
+from pvefleet.cluster.ha_report import (
+    Compliance,
     HaGroupRow,
     HaNodeRow,
     HaRuleRow,
@@ -14,16 +15,15 @@ from pvefleet.cluster.ha_status import (
     Maintenance,
     NodePriority,
     RuleKind,
-    Verdict,
 )
 from pvefleet.core.formatting import span
 from pvefleet.views.rows import Cell, Column, print_rows
 
-VERDICT_STYLE = {
-    Verdict.SATISFIED: "good",
-    Verdict.BEST_EFFORT: "warn",
-    Verdict.VIOLATED: "bad",
-    Verdict.IGNORED: "warn",
+COMPLIANCE_STYLE = {
+    Compliance.SATISFIED: "good",
+    Compliance.BEST_EFFORT: "warn",
+    Compliance.VIOLATED: "bad",
+    Compliance.IGNORED: "warn",
 }
 STATE_STYLE = {
     "started": "good",
@@ -40,7 +40,7 @@ _UNKNOWN = ("?", "unseen")
 _NOTHING = ("-", "unseen")
 
 
-def verdict_word(verdict: Verdict) -> str:
+def compliance_label(verdict: Compliance) -> str:
     """Return the display label for a verdict."""
     return verdict.value.replace("-", " ")
 
@@ -50,7 +50,7 @@ def state_label(state: str) -> str:
     return "unresponsive" if state == "silent" else state
 
 
-def ago(seconds: float) -> str:
+def format_age(seconds: float) -> str:
     """Format an age as "... ago", or as "... in the future" if it is negative."""
     return f"{span(seconds)} ago" if seconds >= 0 else f"{span(-seconds)} in the future"
 
@@ -61,25 +61,25 @@ def print_services(services: Sequence[HaServiceRow], console: Console) -> None:
         Column("RESOURCE"),
         Column("STATE"),
         Column("NODE"),
-        Column("REQUESTED", gives=2, drops=True),
-        Column("PLACEMENT", gives=1, drops=True),
-        Column("RULES", gives=3, free=True),
-        Column("MAX RESTART", right=True, gives=5, drops=True),
-        Column("MAX RELOCATE", right=True, gives=5, drops=True),
-        Column("FAILBACK", gives=6, drops=True),
-        Column("COMMENT", gives=4, free=True),
+        Column("REQUESTED", shrink_order=2, hide_if_cut=True),
+        Column("PLACEMENT", shrink_order=1, hide_if_cut=True),
+        Column("RULES", shrink_order=3, free_text=True),
+        Column("MAX RESTART", right=True, shrink_order=5, hide_if_cut=True),
+        Column("MAX RELOCATE", right=True, shrink_order=5, hide_if_cut=True),
+        Column("FAILBACK", shrink_order=6, hide_if_cut=True),
+        Column("COMMENT", shrink_order=4, free_text=True),
     ]
     rows: list[list[Cell]] = [
         [
             row.sid,
             (row.state, STATE_STYLE.get(row.state, "warn")),
-            _where(row),
+            _node_cell(row),
             row.requested or _NOTHING,
             _verdict(row.verdict),
             ", ".join(placement.name for placement in row.placements) or _NOTHING,
             _number(row.max_restart, _NOTHING),
             _number(row.max_relocate, _NOTHING),
-            _yes(row.failback),
+            _yes_or_no(row.failback),
             row.comment,
         ]
         for row in services
@@ -93,10 +93,12 @@ def print_rules(rules: Sequence[HaRuleRow], console: Console) -> None:
         Column("RULE"),
         Column("DEFINITION"),
         Column("PLACEMENT"),
-        Column("TYPE", gives=2, drops=True),
-        Column("COMMENT", gives=1, free=True),
+        Column("TYPE", shrink_order=2, hide_if_cut=True),
+        Column("COMMENT", shrink_order=1, free_text=True),
     ]
-    rows: list[list[Cell]] = [[row.name, _says(row), _verdict(row.verdict), row.type, row.comment] for row in rules]
+    rows: list[list[Cell]] = [
+        [row.name, _rule_definition(row), _verdict(row.verdict), row.type, row.comment] for row in rules
+    ]
     print_rows(columns, rows, console)
 
 
@@ -105,18 +107,18 @@ def print_groups(groups: Sequence[HaGroupRow], console: Console) -> None:
     columns = [
         Column("GROUP"),
         Column("NODES"),
-        Column("RESTRICTED", gives=1, drops=True),
-        Column("FAILBACK", gives=2, drops=True),
+        Column("RESTRICTED", shrink_order=1, hide_if_cut=True),
+        Column("FAILBACK", shrink_order=2, hide_if_cut=True),
         Column("RESOURCES", right=True),
         Column("PLACEMENT"),
-        Column("COMMENT", gives=3, free=True),
+        Column("COMMENT", shrink_order=3, free_text=True),
     ]
     rows: list[list[Cell]] = [
         [
             row.name,
             _nodes(row.nodes),
-            _yes(row.restricted),
-            _yes(not row.nofailback),
+            _yes_or_no(row.restricted),
+            _yes_or_no(not row.nofailback),
             str(len(row.resources)),
             _verdict(row.verdict),
             row.comment,
@@ -133,10 +135,10 @@ def print_placements(services: Sequence[HaServiceRow], console: Console, *, head
         Column("NODE"),
         Column(heading),
         Column("PLACEMENT"),
-        Column("REASON", gives=1, below=True),
+        Column("REASON", shrink_order=1, below=True),
     ]
     rows: list[list[Cell]] = [
-        [row.sid, _where(row), placement.name, _verdict(placement.verdict), (placement.reason, "unseen")]
+        [row.sid, _node_cell(row), placement.name, _verdict(placement.verdict), (placement.reason, "unseen")]
         for row in services
         for placement in row.placements
     ]
@@ -149,19 +151,19 @@ def print_nodes(nodes: Sequence[HaNodeRow], console: Console) -> None:
         Column("NODE"),
         Column("STATUS"),
         Column("LRM"),
-        Column("UPDATED", gives=4, drops=True),
-        Column("MAINTENANCE", gives=3, drops=True),
-        Column("RESOURCES", right=True, gives=2, drops=True),
-        Column("WATCHDOG", gives=1, drops=True),
-        Column("DRIVER", gives=6, free=True),
-        Column("SERVICES", gives=5, free=True),
+        Column("UPDATED", shrink_order=4, hide_if_cut=True),
+        Column("MAINTENANCE", shrink_order=3, hide_if_cut=True),
+        Column("RESOURCES", right=True, shrink_order=2, hide_if_cut=True),
+        Column("WATCHDOG", shrink_order=1, hide_if_cut=True),
+        Column("DRIVER", shrink_order=6, free_text=True),
+        Column("SERVICES", shrink_order=5, free_text=True),
     ]
     rows: list[list[Cell]] = [
         [
             row.name,
             _state(row),
-            (state_label(row.agent), _agent_style(row.agent)) if row.agent else _UNKNOWN,
-            _UNKNOWN if row.agent_age_seconds is None else ago(row.agent_age_seconds),
+            (state_label(row.agent), _lrm_style(row.agent)) if row.agent else _UNKNOWN,
+            _UNKNOWN if row.agent_age_seconds is None else format_age(row.agent_age_seconds),
             _maintenance(row.maintenance),
             _number(row.services, _UNKNOWN),
             _watchdog(row.watchdog_armed),
@@ -179,7 +181,7 @@ def _state(row: HaNodeRow) -> Cell:
     return row.state, "good" if row.state == "online" else "warn"
 
 
-def _where(row: HaServiceRow) -> Cell:
+def _node_cell(row: HaServiceRow) -> Cell:
     if row.node is None:
         return _NOTHING
     if row.target is None:
@@ -188,23 +190,23 @@ def _where(row: HaServiceRow) -> Cell:
     return f"{row.node} -> {row.target}{duration}"
 
 
-def _verdict(verdict: Verdict | None) -> Cell:
+def _verdict(verdict: Compliance | None) -> Cell:
     if verdict is None:
         return _NOTHING
-    if verdict is Verdict.UNKNOWN:
+    if verdict is Compliance.UNKNOWN:
         return _UNKNOWN
-    return verdict_word(verdict), VERDICT_STYLE.get(verdict, "unseen")
+    return compliance_label(verdict), COMPLIANCE_STYLE.get(verdict, "unseen")
 
 
-def _number(value: int | None, none: Cell) -> Cell:
-    return none if value is None else str(value)
+def _number(value: int | None, fallback: Cell) -> Cell:
+    return fallback if value is None else str(value)
 
 
-def _yes(value: bool | None) -> Cell:
+def _yes_or_no(value: bool | None) -> Cell:
     return _NOTHING if value is None else ("yes" if value else "no")
 
 
-def _says(row: HaRuleRow) -> str:
+def _rule_definition(row: HaRuleRow) -> str:
     guests = " ".join(row.resources)
     if row.kind is RuleKind.NODE_AFFINITY:
         strict, loose = (
@@ -222,8 +224,8 @@ def _nodes(nodes: Sequence[NodePriority]) -> str:
     return " ".join(f"{entry.node}:{entry.priority}" if entry.priority else entry.node for entry in nodes)
 
 
-def _agent_style(word: str) -> str:
-    return {"active": "good", "idle": "good"}.get(word, "bad" if word in ("silent", "lost_agent_lock") else "warn")
+def _lrm_style(state: str) -> str:
+    return {"active": "good", "idle": "good"}.get(state, "bad" if state in ("silent", "lost_agent_lock") else "warn")
 
 
 def _maintenance(state: Maintenance | None) -> Cell:

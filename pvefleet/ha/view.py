@@ -8,7 +8,8 @@ from collections.abc import Sequence
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.cluster.ha_status import (
+from pvefleet.cluster.ha_report import (
+    Compliance,
     HaGroupRow,
     HaGroupsReport,
     HaReport,
@@ -17,23 +18,22 @@ from pvefleet.cluster.ha_status import (
     HaState,
     HaSummary,
     ManagerState,
-    Verdict,
 )
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
 from pvefleet.ha.tables_view import (
+    COMPLIANCE_STYLE,
     STATE_STYLE,
-    VERDICT_STYLE,
-    ago,
+    compliance_label,
+    format_age,
     print_groups,
     print_nodes,
     print_placements,
     print_rules,
     print_services,
     state_label,
-    verdict_word,
 )
-from pvefleet.views.heading import print_heading, print_wrong, quorum_text
+from pvefleet.views.heading import print_heading, print_report_findings, quorum_text
 
 _HA_STYLE = {
     HaState.ARMED: "good",
@@ -41,7 +41,7 @@ _HA_STYLE = {
     HaState.DISARMED: "bad",
     HaState.UNKNOWN: "bad",
 }
-_HA_WORD = {
+_HA_LABEL = {
     HaState.NEVER_USED: "never used",
     HaState.IDLE: "idle (no HA resources)",
     HaState.DISARMED: "DISARMED",
@@ -49,8 +49,8 @@ _HA_WORD = {
     HaState.UNKNOWN: "unknown (could not be read on any node)",
 }
 _MANAGER_STYLE = {ManagerState.ACTIVE: "good", ManagerState.SILENT: "bad", ManagerState.UNKNOWN: "unseen"}
-_MOST_STATES = 4
-_MOST_REASONS = 8
+_MAX_STATES = 4
+_MAX_REASONS = 8
 
 
 def print_ha(report: HaReport, console: Console) -> None:
@@ -69,7 +69,7 @@ def print_ha(report: HaReport, console: Console) -> None:
     console.print()
     print_nodes(report.nodes, console)
     console.print()
-    print_wrong(report, console)
+    print_report_findings(report, console)
 
 
 def print_ha_rules(report: HaRulesReport, console: Console) -> None:
@@ -81,7 +81,7 @@ def print_ha_rules(report: HaRulesReport, console: Console) -> None:
     else:
         console.print("There are no HA rules." if report.seen_by else "The HA rules could not be read on any node.")
     console.print()
-    print_wrong(report, console)
+    print_report_findings(report, console)
 
 
 def print_ha_groups(report: HaGroupsReport, console: Console) -> None:
@@ -97,10 +97,10 @@ def print_ha_groups(report: HaGroupsReport, console: Console) -> None:
     else:
         console.print("There are no HA groups.")
     console.print()
-    print_wrong(report, console)
+    print_report_findings(report, console)
 
 
-def ha_text(summary: HaSummary) -> Text:
+def ha_summary_text(summary: HaSummary) -> Text:
     """Return the one-line summary of HA: its state, the master, the resources by state, and rule violations."""
     text = _state(summary)
     if summary.state in (HaState.UNKNOWN, HaState.NEVER_USED, HaState.IDLE):
@@ -117,10 +117,10 @@ def ha_text(summary: HaSummary) -> Text:
 
 def _print_reasons(rows: Sequence[HaGroupRow | HaRuleRow], console: Console) -> None:
     """Print the reasons for best-effort and unknown verdicts. Violated and dropped rules are reported as findings."""
-    unsure = [row for row in rows if row.verdict in (Verdict.BEST_EFFORT, Verdict.UNKNOWN)]
+    unsure = [row for row in rows if row.verdict in (Compliance.BEST_EFFORT, Compliance.UNKNOWN)]
     lines = [f"{row.name}: {reason}" for row in unsure for reason in row.reasons]
-    if len(lines) > _MOST_REASONS:
-        lines[_MOST_REASONS:] = [f"and {len(lines) - _MOST_REASONS} more; see ha.rules and ha.groups"]
+    if len(lines) > _MAX_REASONS:
+        lines[_MAX_REASONS:] = [f"and {len(lines) - _MAX_REASONS} more; see ha.rules and ha.groups"]
     for line in lines:
         console.print(Text(line, "unseen"))
 
@@ -147,7 +147,7 @@ def _print_head(report: HaReport, console: Console) -> None:
 
 def _state(summary: HaSummary) -> Text:
     mode = f" (resource mode: {summary.disarm_mode})" if summary.disarm_mode else ""
-    return Text(_HA_WORD.get(summary.state, summary.state.value) + mode, _HA_STYLE.get(summary.state, ""))
+    return Text(_HA_LABEL.get(summary.state, summary.state.value) + mode, _HA_STYLE.get(summary.state, ""))
 
 
 def _manager(node: str | None, state: ManagerState, seconds: float | None) -> Text:
@@ -156,26 +156,26 @@ def _manager(node: str | None, state: ManagerState, seconds: float | None) -> Te
     if node is None or seconds is None:
         return Text("none", "unseen")
     label = (state_label(state.value), _MANAGER_STYLE.get(state, ""))
-    return Text.assemble(f"{node} (", label, f", {ago(seconds)})")
+    return Text.assemble(f"{node} (", label, f", {format_age(seconds)})")
 
 
 def _counts(summary: HaSummary, total: str) -> Text:
     if summary.services is None:
         return Text("unknown", "unseen")
     text = Text(total)
-    for index, entry in enumerate(summary.states[:_MOST_STATES]):
+    for index, entry in enumerate(summary.states[:_MAX_STATES]):
         text.append(": " if index == 0 else ", ")
         text.append(f"{entry.count} {entry.state}", STATE_STYLE.get(entry.state, "warn"))
-    rest = sum(entry.count for entry in summary.states[_MOST_STATES:])
+    rest = sum(entry.count for entry in summary.states[_MAX_STATES:])
     if rest:
         text.append(f", {rest} other")
     return text
 
 
-def _verdicts(verdicts: Counter[Verdict]) -> Text:
+def _verdicts(verdicts: Counter[Compliance]) -> Text:
     parts = [
-        Text(f"{verdicts[verdict]} {verdict_word(verdict)}", VERDICT_STYLE.get(verdict, "unseen"))
-        for verdict in Verdict
+        Text(f"{verdicts[verdict]} {compliance_label(verdict)}", COMPLIANCE_STYLE.get(verdict, "unseen"))
+        for verdict in Compliance
         if verdicts[verdict]
     ]
     return Text(", ").join(parts)

@@ -7,33 +7,33 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 
 from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.ha_view import HaView, ha_view
+from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.quorum import quorum_row
-from pvefleet.cluster.reach import unread_nodes
-from pvefleet.cluster.report_fields import common
-from pvefleet.cluster.status import GuestState
+from pvefleet.cluster.report_fields import common_fields
+from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.cluster.unread_sources import require_read
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import size
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.findings.ha import GUESTS_WITHOUT_NODE, NODE_TOO_SMALL, REST_WITHOUT_QUORUM
+from pvefleet.findings.ha import GUESTS_WITHOUT_NODE, NODE_WOULD_RUN_OUT_OF_MEMORY, REMAINING_NODES_LOSE_QUORUM
 from pvefleet.guests.fit import Doubt, doubt_findings
-from pvefleet.guests.guest_inventory import guest_inventory
+from pvefleet.guests.inventory import guest_inventory
 from pvefleet.ha import estimate
-from pvefleet.ha.estimate import Estimate, size_of
-from pvefleet.ha.forecast import Fate, Outcome
-from pvefleet.ha.ha_conflicts import shortened
+from pvefleet.ha.estimate import Estimate, guest_size
+from pvefleet.ha.forecast import OutcomeKind, PredictedOutcome
 from pvefleet.ha.manage_rules import conflict_findings
-from pvefleet.ha.rule_request import RuleWish, known_nodes, sid_of, wished_rule
-from pvefleet.ha.rule_settings import require_rules, rules, with_rules
-from pvefleet.ha.rule_steps import told
-from pvefleet.ha.what_if_report import GuestFate, NodeFate, WhatIfReport
+from pvefleet.ha.rule_conflicts import abbreviate_names
+from pvefleet.ha.rule_request import RuleRequest, requested_rule, resolve_node_names, sid_of
+from pvefleet.ha.rule_settings import configured_rules, require_rule_support, with_rules
+from pvefleet.ha.rule_steps import describe_rule
+from pvefleet.ha.what_if_report import GuestForecast, NodeForecast, WhatIfReport
 
-_ESTIMATE = "assumes that nothing else fails, every guest starts, and no HA commands are issued"
-_BY = {
+_ASSUMPTIONS = "assumes that nothing else fails, every guest starts, and no HA commands are issued"
+_SCHEDULER_NOTES = {
     ("basic", "basic"): "the basic scheduler counts the guests on each node and ignores memory",
     ("static", "static"): "the static scheduler compares the configured memory and CPUs of the guests",
     (
@@ -46,50 +46,50 @@ _BY = {
 
 
 @dataclass(frozen=True, slots=True)
-class Supposition:
+class Scenario:
     """The scenario to simulate: nodes as the operator names them, and the name of a new rule (empty for none)."""
 
     lost: tuple[str, ...] = ()
     drained: tuple[str, ...] = ()
     rule: str = ""
-    wish: RuleWish = field(default_factory=RuleWish)
+    rule_request: RuleRequest = field(default_factory=RuleRequest)
 
 
-def what_if(facts: ClusterFacts, supposed: Supposition) -> WhatIfReport:
+def simulate_scenario(facts: ClusterFacts, scenario: Scenario) -> WhatIfReport:
     """Simulate the scenario. Requires the HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG and ROOM sections."""
     members = membership(facts)
-    current = simulated = ha_view(facts, members)
-    if facts.responding_nodes and (current.resources is None or current.available is None):
+    current = simulated = build_ha_model(facts, members)
+    if facts.responding_nodes and (current.resources is None or current.available_nodes is None):
         require_read(facts, "ha.files", "quorum", "members")
         raise Refused("the HA resources or the HA node states could not be read")
     aliases = {node.pve_name: node.name for node in facts.nodes}
     lost, drained = (
-        frozenset(aliases.get(node, node) for node in known_nodes(facts, names))
-        for names in (supposed.lost, supposed.drained)
+        frozenset(aliases.get(node, node) for node in resolve_node_names(facts, names))
+        for names in (scenario.lost, scenario.drained)
     )
-    findings = [*unread_nodes(facts, members)]
+    findings = [*unreachable_node_findings(facts, members)]
     rule = ""
-    if supposed.rule:
-        require_rules(current, supposed.rule)
-        if supposed.rule in rules(current):
-            raise UsageError(f"HA rule {supposed.rule} already exists", hint="choose another name for --add-rule")
-        settings = wished_rule(facts, current, supposed.rule, supposed.wish, None)
-        rule, simulated = told(settings), with_rules(facts, current, {supposed.rule: settings})
-        findings += conflict_findings(current, simulated, supposed.rule)
-    estimated = estimate.estimate(facts, simulated, lost=lost, drained=drained)
+    if scenario.rule:
+        require_rule_support(current, scenario.rule)
+        if scenario.rule in configured_rules(current):
+            raise UsageError(f"HA rule {scenario.rule} already exists", hint="choose another name for --add-rule")
+        settings = requested_rule(facts, current, scenario.rule, scenario.rule_request, None)
+        rule, simulated = describe_rule(settings), with_rules(facts, current, {scenario.rule: settings})
+        findings += conflict_findings(current, simulated, scenario.rule)
+    estimated = estimate.estimate_placement(facts, simulated, lost=lost, drained=drained)
     quorate = keeps_quorum(facts, lost)
-    fates = tuple(_fates(facts, simulated, estimated, lost, drained, quorate=quorate))
+    fates = tuple(_guest_outcomes(facts, simulated, estimated, lost, drained, quorate=quorate))
     guests = tuple(fate for fate, _ in fates)
     findings += doubt_findings({fate.vmid: doubts for fate, doubts in fates}, report=True)
-    nodes = tuple(_nodes(facts, simulated, guests, lost | drained))
+    nodes = tuple(_node_outcomes(facts, simulated, guests, lost | drained))
     findings += _findings(facts, guests, nodes, ", ".join(sorted(lost)), quorate=quorate)
     return WhatIfReport(
-        **common(facts, findings),
+        **common_fields(facts, findings),
         lost=tuple(sorted(lost)),
         drained=tuple(sorted(drained)),
         rule=rule,
-        scheduling=estimated.wanted,
-        estimate=tuple(_how(simulated, estimated)),
+        scheduling=estimated.configured_scheduler,
+        estimate=tuple(_estimate_notes(simulated, estimated)),
         guests=guests,
         nodes=nodes,
     )
@@ -105,51 +105,57 @@ def keeps_quorum(facts: ClusterFacts, lost: frozenset[str]) -> bool:
     return row.total - lost_votes >= row.needed
 
 
-def _fates(
+def _guest_outcomes(
     facts: ClusterFacts,
-    ha: HaView,
+    ha: HaModel,
     estimated: Estimate,
     lost: frozenset[str],
     drained: frozenset[str],
     *,
     quorate: bool,
-) -> Iterator[tuple[GuestFate, tuple[Doubt, ...]]]:
+) -> Iterator[tuple[GuestForecast, tuple[Doubt, ...]]]:
     for guest in guest_inventory(facts).guests:
         outcome = estimated.outcomes.get(sid_of(guest))
         if outcome is None and guest.node not in lost | drained:
             continue
-        fate = outcome or _beside_ha(guest, lost)
+        fate = outcome or _non_ha_outcome(guest, lost)
         doubts: tuple[Doubt, ...] = ()
         if outcome and not quorate:
-            fate = Outcome(Fate.STUCK, guest.node, "", runs=False, why="HA starts no guests without quorum")
-        elif outcome and (fit := estimate.fit_of(facts, guest, outcome)).obstacles:
-            fate = estimate.obstructed(guest, outcome, fit)
+            fate = PredictedOutcome(
+                OutcomeKind.STUCK, guest.node, "", runs=False, reason="HA starts no guests without quorum"
+            )
+        elif outcome and (fit := estimate.check_target_fit(facts, guest, outcome)).obstacles:
+            fate = estimate.outcome_of_failed_move(guest, outcome, fit)
         elif outcome:
             doubts = fit.doubts
-        row = GuestFate(
+        row = GuestForecast(
             sid=sid_of(guest),
             vmid=guest.vmid,
             name=guest.name or "",
             under_ha=sid_of(guest) in (ha.resources or {}),
             source=fate.source,
             target=fate.target or None,
-            fate=fate.fate,
+            fate=fate.kind,
             runs=fate.runs,
-            why=fate.why,
+            why=fate.reason,
             unknown=tuple(doubt.why for doubt in doubts),
         )
         yield row, doubts
 
 
-def _beside_ha(guest: Guest, lost: frozenset[str]) -> Outcome:
+def _non_ha_outcome(guest: Guest, lost: frozenset[str]) -> PredictedOutcome:
     runs = guest.state is GuestState.RUNNING
     if guest.node in lost:
         advice = f"fail over with {PROGRAM} guest.failover {guest.node}" if runs else ""
-        return Outcome(Fate.LEFT, guest.node, "", runs=False, why=advice)
-    return Outcome(Fate.LEFT, guest.node, guest.node, runs, why=f"move with {PROGRAM} guest.migrate" if runs else "")
+        return PredictedOutcome(OutcomeKind.LEFT, guest.node, "", runs=False, reason=advice)
+    return PredictedOutcome(
+        OutcomeKind.LEFT, guest.node, guest.node, runs, reason=f"move with {PROGRAM} guest.migrate" if runs else ""
+    )
 
 
-def _nodes(facts: ClusterFacts, ha: HaView, guests: Sequence[GuestFate], gone: frozenset[str]) -> Iterator[NodeFate]:
+def _node_outcomes(
+    facts: ClusterFacts, ha: HaModel, guests: Sequence[GuestForecast], unavailable: frozenset[str]
+) -> Iterator[NodeForecast]:
     known = {sid_of(guest): guest for guest in guest_inventory(facts).guests}
     running = {sid for sid, guest in known.items() if guest.state is GuestState.RUNNING}
     before = Counter(known[sid].node for sid in running)
@@ -159,16 +165,16 @@ def _nodes(facts: ClusterFacts, ha: HaView, guests: Sequence[GuestFate], gone: f
     arriving: Counter[str] = Counter()
     leaving: Counter[str] = Counter()
     for fate in guests:
-        guest_memory = size_of(known[fate.sid]).memory
+        guest_memory = guest_size(known[fate.sid]).memory
         if fate.runs and fate.target and fate.target != fate.source:
             arrivals[fate.target] += 1
             arriving[fate.target] += guest_memory
         if fate.sid in running and fate.target != fate.source:
             departures[fate.source] += 1
             leaving[fate.source] += guest_memory
-    for node in sorted((ha.available or frozenset()) - gone):
+    for node in sorted((ha.available_nodes or frozenset()) - unavailable):
         machinery = memory.get(node)
-        yield NodeFate(
+        yield NodeForecast(
             name=node,
             guests_before=before[node],
             guests_after=before[node] + arrivals[node] - departures[node],
@@ -179,28 +185,29 @@ def _nodes(facts: ClusterFacts, ha: HaView, guests: Sequence[GuestFate], gone: f
 
 
 def _findings(
-    facts: ClusterFacts, guests: Sequence[GuestFate], nodes: Sequence[NodeFate], lost: str, *, quorate: bool
+    facts: ClusterFacts, guests: Sequence[GuestForecast], nodes: Sequence[NodeForecast], lost: str, *, quorate: bool
 ) -> Iterator[Finding]:
     subject = facts.cluster or "cluster"
     if not quorate:
         message = f"without {lost}, the remaining nodes would lose quorum" if lost else "the cluster is not quorate"
-        yield REST_WITHOUT_QUORUM.finding(subject, message)
+        yield REMAINING_NODES_LOSE_QUORUM.finding(subject, message)
         return
-    stuck = [guest for guest in guests if guest.fate is Fate.STUCK]
+    stuck = [guest for guest in guests if guest.fate is OutcomeKind.STUCK]
     if stuck:
-        names = shortened([guest.sid for guest in stuck])
+        names = abbreviate_names([guest.sid for guest in stuck])
         yield GUESTS_WITHOUT_NODE.finding(subject, f"HA would find no suitable node for {names}")
     for node in nodes:
         if not node.fits and node.free is not None:
             needed = size(node.arriving - node.leaving)
             message = f"{node.name} would need {needed} more memory for its guests, but has {size(node.free)} free"
-            yield NODE_TOO_SMALL.finding(node.name, message)
+            yield NODE_WOULD_RUN_OUT_OF_MEMORY.finding(node.name, message)
 
 
-def _how(ha: HaView, estimated: Estimate) -> Iterator[str]:
-    yield _ESTIMATE
-    yield _BY.get(
-        (estimated.wanted, estimated.by), f"HA uses the {estimated.wanted} scheduler; this estimate counts guests"
+def _estimate_notes(ha: HaModel, estimated: Estimate) -> Iterator[str]:
+    yield _ASSUMPTIONS
+    yield _SCHEDULER_NOTES.get(
+        (estimated.configured_scheduler, estimated.simulated_scheduler),
+        f"HA uses the {estimated.configured_scheduler} scheduler; this estimate counts guests",
     )
     if ha.manager and ha.manager.disarm:
         yield "HA is disarmed and moves no guests until it is armed again"

@@ -9,26 +9,26 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.facts.room import ROOM
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.ha.rule_request import RuleWish
-from pvefleet.ha.rules_command import add
-from pvefleet.ha.what_if import Supposition, what_if
+from pvefleet.ha.rule_request import RuleRequest
+from pvefleet.ha.rules_command import add_rule
+from pvefleet.ha.what_if import Scenario, simulate_scenario
 from pvefleet.ha.what_if_report import WhatIfReport
 
 _READS = (HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM)
 
 
-def suppose(fleet: Fleet, *, lost: str, drain: str, rule: str, wish: RuleWish) -> WhatIfReport:
+def run_what_if(fleet: Fleet, *, lost: str, drain: str, rule: str, request: RuleRequest) -> WhatIfReport:
     """Return the report of ``ha.what-if``. Raise UsageError if no scenario is specified."""
     if not (lost or drain or rule):
         hint = "pass --lost NODE, --drain NODE, or --add-rule NAME with the rule's options"
         raise UsageError("no scenario to simulate was specified", hint=hint)
     if rule:
-        add(rule, wish)
-    elif wish != RuleWish():
+        add_rule(rule, request)
+    elif request != RuleRequest():
         raise UsageError("rule options require --add-rule", hint="pass --add-rule NAME, or omit the rule options")
-    scenario = Supposition(_names(lost), _names(drain), rule, wish)
-    return what_if(fleet.facts(*_READS), scenario)
+    scenario = Scenario(_split_names(lost), _split_names(drain), rule, request)
+    return simulate_scenario(fleet.facts(*_READS), scenario)
 
 
-def _names(text: str) -> tuple[str, ...]:
+def _split_names(text: str) -> tuple[str, ...]:
     return tuple(name.strip() for name in text.split(",")) if text else ()

@@ -5,11 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from pvefleet.cluster.report import ClusterReport
-from pvefleet.ha.forecast import Fate
+from pvefleet.ha.forecast import OutcomeKind
 
 
 @dataclass(frozen=True, slots=True)
-class GuestFate:
+class GuestForecast:
     """The predicted outcome for one guest.
 
     Attributes:
@@ -19,7 +19,7 @@ class GuestFate:
         under_ha: whether the guest is an HA resource. HA takes no action for some of those either.
         source: the guest's current node.
         target: the node on which the guest would end up; None if that is no online node.
-        fate: see :class:`Fate`.
+        fate: see :class:`OutcomeKind`.
         runs: whether the guest would be running.
         why: what blocks the guest's move, or the command that the operator would have to run; otherwise empty.
         unknown: the sources that were not read. If there are any, *fate* and *runs* only state what HA would try.
@@ -31,14 +31,14 @@ class GuestFate:
     under_ha: bool
     source: str
     target: str | None
-    fate: Fate
+    fate: OutcomeKind
     runs: bool
     why: str
     unknown: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class NodeFate:
+class NodeForecast:
     """The predicted load of a remaining node.
 
     Attributes:
@@ -78,5 +78,5 @@ class WhatIfReport(ClusterReport):
     rule: str
     scheduling: str
     estimate: tuple[str, ...]
-    guests: tuple[GuestFate, ...]
-    nodes: tuple[NodeFate, ...]
+    guests: tuple[GuestForecast, ...]
+    nodes: tuple[NodeForecast, ...]

@@ -8,9 +8,9 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.core.formatting import compact_size, count
-from pvefleet.ha.forecast import Fate
-from pvefleet.ha.what_if_report import GuestFate, NodeFate, WhatIfReport
-from pvefleet.views.heading import print_heading, print_wrong
+from pvefleet.ha.forecast import OutcomeKind
+from pvefleet.ha.what_if_report import GuestForecast, NodeForecast, WhatIfReport
+from pvefleet.views.heading import print_heading, print_report_findings
 from pvefleet.views.rows import Cell, Column, print_rows
 
 _NOWHERE = ("-", "unseen")
@@ -25,46 +25,45 @@ def print_what_if(report: WhatIfReport, console: Console) -> None:
     print_heading(report, lines, console)
     console.print()
     wide = console.width >= _ALL_COLUMNS
-    shown = [guest for guest in report.guests if wide or guest.fate is not Fate.STAYS]
+    shown = [guest for guest in report.guests if wide or guest.fate is not OutcomeKind.STAYS]
     _print_guests(shown, console)
     if others := len(report.guests) - len(shown):
         console.print(Text(f"{count(others, 'other HA resource')} would not move.", "unseen"))
     _print_nodes(report.nodes, console)
     console.print()
-    print_wrong(report, console)
+    print_report_findings(report, console)
 
 
-def _print_guests(guests: Sequence[GuestFate], console: Console) -> None:
+def _print_guests(guests: Sequence[GuestForecast], console: Console) -> None:
     columns = [Column("GUEST"), Column("FROM"), Column("TO"), Column("OUTCOME")]
     rows: list[list[Cell]] = [
-        [f"{guest.sid} {guest.name}".rstrip(), guest.source, guest.target or _NOWHERE, _what(guest)] for guest in guests
+        [f"{guest.sid} {guest.name}".rstrip(), guest.source, guest.target or _NOWHERE, _outcome_cell(guest)]
+        for guest in guests
     ]
     if rows:
         print_rows(columns, rows, console)
 
 
-def _what(one: GuestFate) -> Cell:
-    if one.fate is Fate.STUCK:
-        return f"{'cannot move' if one.runs else 'stays down'}: {one.why}", "bad"
-    if one.fate is Fate.LEFT:
-        label = (
-            f"{'down' if one.target is None else 'not moved'} ({'no HA action' if one.under_ha else 'non-HA guest'})"
-        )
-        return f"{label}: {one.why}" if one.why else label, "warn" if one.why else "unseen"
-    if one.fate is Fate.STAYS:
+def _outcome_cell(guest: GuestForecast) -> Cell:
+    if guest.fate is OutcomeKind.STUCK:
+        return f"{'cannot move' if guest.runs else 'stays down'}: {guest.why}", "bad"
+    if guest.fate is OutcomeKind.LEFT:
+        label = f"{'down' if guest.target is None else 'not moved'} ({'no HA action' if guest.under_ha else 'non-HA guest'})"
+        return f"{label}: {guest.why}" if guest.why else label, "warn" if guest.why else "unseen"
+    if guest.fate is OutcomeKind.STAYS:
         return "not moved", "unseen"
-    if one.unknown:
-        return f"unknown: {one.unknown[0]}", "warn"
-    if not one.runs:
+    if guest.unknown:
+        return f"unknown: {guest.unknown[0]}", "warn"
+    if not guest.runs:
         return "moved, stays stopped", ""
-    if one.fate is Fate.RECOVERED:
+    if guest.fate is OutcomeKind.RECOVERED:
         return "recovered by HA", "good"
-    return ("restarted on the target" if one.sid.startswith("ct:") else "live-migrated"), "good"
+    return ("restarted on the target" if guest.sid.startswith("ct:") else "live-migrated"), "good"
 
 
-def _print_nodes(nodes: Sequence[NodeFate], console: Console) -> None:
+def _print_nodes(nodes: Sequence[NodeForecast], console: Console) -> None:
     columns = [
-        Column("NODE", gives=1),
+        Column("NODE", shrink_order=1),
         Column("GUESTS NOW", right=True),
         Column("GUESTS AFTER", right=True),
         Column("MEMORY CHANGE", right=True),
@@ -75,7 +74,7 @@ def _print_nodes(nodes: Sequence[NodeFate], console: Console) -> None:
             node.name,
             str(node.guests_before),
             str(node.guests_after),
-            _change(node),
+            _memory_change_cell(node),
             ("?", "unseen") if node.free is None else compact_size(node.free),
         ]
         for node in nodes
@@ -85,7 +84,7 @@ def _print_nodes(nodes: Sequence[NodeFate], console: Console) -> None:
         print_rows(columns, rows, console)
 
 
-def _change(one: NodeFate) -> Cell:
-    delta = one.arriving - one.leaving
+def _memory_change_cell(node: NodeForecast) -> Cell:
+    delta = node.arriving - node.leaving
     text = f"{'+' if delta >= 0 else '-'}{compact_size(abs(delta))}" if delta else "-"
-    return text, "bad" if not one.fits else "" if delta else "unseen"
+    return text, "bad" if not node.fits else "" if delta else "unseen"

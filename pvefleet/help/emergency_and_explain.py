@@ -20,7 +20,7 @@ class EmergencyCommand:
     purpose: str
 
 
-_FOR_AN_EMERGENCY = tuple(
+_EMERGENCY_COMMANDS = tuple(
     EmergencyCommand(f"{PROGRAM} {command}", purpose)
     for command, purpose in (
         ("cluster.status", "show quorum, node states and next steps"),
@@ -47,7 +47,7 @@ class EmergencyReport:
         exit_code: 0.
     """
 
-    commands: tuple[EmergencyCommand, ...] = _FOR_AN_EMERGENCY
+    commands: tuple[EmergencyCommand, ...] = _EMERGENCY_COMMANDS
     exit_code: ExitCode = ExitCode.OK
 
 
@@ -87,7 +87,7 @@ class ExplainReport:
     exit_code: ExitCode = ExitCode.OK
 
 
-def explained(code: str) -> ExplainReport:
+def explain_code(code: str) -> ExplainReport:
     """Return the descriptions of the findings whose code starts with *code*.
 
     Raises:
@@ -99,10 +99,10 @@ def explained(code: str) -> ExplainReport:
         similar = get_close_matches(prefix, CATALOGUE, 1)
         hint = f"did you mean {similar[0]}?" if similar else f"a prefix lists all matching codes: {PROGRAM} explain QUO"
         raise UsageError(f"unknown finding code {code!r}", hint=hint)
-    return ExplainReport(tuple(map(_explained, kinds)))
+    return ExplainReport(tuple(map(_describe_kind, kinds)))
 
 
-def _explained(kind: Kind) -> ExplainedKind:
+def _describe_kind(kind: Kind) -> ExplainedKind:
     return ExplainedKind(
-        kind.code, kind.name, kind.severity, kind.acceptable, kind.meaning, kind.usual_fix, kind.usual_commands
+        kind.code, kind.name, kind.severity, kind.acceptable, kind.meaning, kind.generic_fix, kind.generic_commands
     )

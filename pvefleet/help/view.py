@@ -14,11 +14,11 @@ from pvefleet.app.task_list import TaskHelpReport, TaskListReport
 from pvefleet.core.finding import Severity, fix_parts
 from pvefleet.core.program import PROGRAM
 from pvefleet.help.emergency_and_explain import EmergencyReport, ExplainReport
-from pvefleet.views.console import print_led
+from pvefleet.views.console import print_labeled
 from pvefleet.views.rows import Cell, Column, print_rows
 
 _STYLE = {Severity.CRITICAL: "bad", Severity.WARNING: "warn", Severity.INFO: "hint"}
-_WIDEST = 80
+_MAX_WIDTH = 80
 """The maximum width of a help page: longer lines are hard to read."""
 _PURPOSE = (
     "pvefleet operates Proxmox VE clusters over SSH with their native commands, even when the web interface and the "
@@ -28,26 +28,26 @@ _PURPOSE = (
 
 def print_overview(report: OverviewReport, console: Console) -> None:
     """Print the main help page."""
-    console.width = min(console.width, _WIDEST)
-    print_led("", "hint", Text(_PURPOSE), console)
+    console.width = min(console.width, _MAX_WIDTH)
+    print_labeled("", "hint", Text(_PURPOSE), console)
     console.print(f"\nUsage: {PROGRAM} COMMAND [ARGUMENTS] [OPTIONS]")
     console.print('Write a command with a space or a dot: "node reboot" or "node.reboot".\n')
     console.print(Text("Start here:", "title"))
-    _print_named(console, report.first_commands)
+    _print_definitions(console, report.first_commands)
     console.print(Text("Commands by subject:", "title"))
     width = max(len(subject.name) for subject in report.subjects)
     for subject in report.subjects:
-        print_led(f"  {subject.name:<{width}}  ", "hint", Text(subject.description), console)
-        print_led(" " * (width + 6), "hint", Text(", ".join(subject.verbs), "hint"), console)
+        print_labeled(f"  {subject.name:<{width}}  ", "hint", Text(subject.description), console)
+        print_labeled(" " * (width + 6), "hint", Text(", ".join(subject.verbs), "hint"), console)
     console.print(Text("\nOther commands:", "title"))
-    _print_named(console, report.other_commands)
+    _print_definitions(console, report.other_commands)
     console.print(Text("Common options:", "title"))
-    _print_named(console, report.options)
+    _print_definitions(console, report.options)
     console.print(Text("Exit codes:", "title"))
     cells = [f"{code:>3}  {meaning}" for code, meaning in report.exit_codes]
     half = (len(cells) + 1) // 2
     for left, right in zip_longest(cells[:half], cells[half:], fillvalue=""):
-        console.print(f"{left:<{_WIDEST // 2}}{right}".rstrip())
+        console.print(f"{left:<{_MAX_WIDTH // 2}}{right}".rstrip())
     console.print(f"\nDescribe the commands of a subject: {PROGRAM} help node")
     console.print(f"Show the options of a command:      {PROGRAM} help node reboot")
 
@@ -62,14 +62,14 @@ def print_emergency(report: EmergencyReport, console: Console) -> None:
             console.print(Text.assemble("  ", (f"{entry.command:<{width}}", "hint"), f"  {entry.purpose}"))
         else:
             console.print(Text(f"  {entry.command}", "hint"), soft_wrap=True)
-            print_led("      ", "hint", Text(entry.purpose), console)
+            print_labeled("      ", "hint", Text(entry.purpose), console)
     console.print("\nEvery change shows its plan and asks for confirmation first.")
     console.print(f"List all commands: {PROGRAM} help")
 
 
 def print_task_list(report: TaskListReport, console: Console) -> None:
     """Print the tasks, and below them the groups that have their own list."""
-    _print_named(console, report.tasks, report.groups)
+    _print_definitions(console, report.tasks, report.groups)
     if report.groups:
         console.print(f"List the commands of a group:  {report.program} help {report.groups[0][0]}")
     console.print(f"Show the options of a command: {report.program} help {report.tasks[0][0]}")
@@ -82,16 +82,16 @@ def print_task_help(report: TaskHelpReport, console: Console) -> None:
         console.print(f"  {line}".rstrip(), soft_wrap=True)
     if report.options:
         console.print(Text("\nOptions:", "title"))
-        _print_named(console, report.options)
+        _print_definitions(console, report.options)
 
 
-def _print_named(console: Console, *tables: Sequence[tuple[str, str]]) -> None:
+def _print_definitions(console: Console, *tables: Sequence[tuple[str, str]]) -> None:
     """Print tables of names and descriptions with shared column widths, and an empty line after each table."""
     width = max(len(name) for rows in tables for name, _ in rows)
-    console.width = min(console.width, _WIDEST)
+    console.width = min(console.width, _MAX_WIDTH)
     for rows in filter(None, tables):
         for name, text in rows:
-            print_led(f"  {name:<{width}}  ", "hint", Text(text), console)
+            print_labeled(f"  {name:<{width}}  ", "hint", Text(text), console)
         console.print()
 
 
@@ -112,11 +112,11 @@ def print_explained(report: ExplainReport, console: Console) -> None:
         accepted = f"can be accepted with {accept}" if kind.acceptable else "cannot be accepted"
         console.print(Text.assemble((kind.code, _STYLE[kind.severity]), f"  {kind.name}"))
         console.print(Text(f"{kind.severity.value}, {accepted}\n", "unseen"))
-        print_led("", "hint", Text(kind.meaning), console)
+        print_labeled("", "hint", Text(kind.meaning), console)
         console.print()
         for number, (text, is_command) in enumerate(fix_parts(kind.fix, kind.commands)):
             lead = "     " if number else "fix: "
             if is_command:
                 console.print(Text(f"{lead}{'  ' if number else ''}{text}", "hint"), soft_wrap=True)
             else:
-                print_led(lead, "hint", Text(text), console)
+                print_labeled(lead, "hint", Text(text), console)

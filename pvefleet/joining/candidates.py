@@ -5,17 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from pvefleet.cluster.preflight import Candidate
+from pvefleet.cluster.preflight_report import Candidate
 from pvefleet.core.errors import UsageError
-from pvefleet.core.inventory import NodeEntry, key_of
+from pvefleet.core.inventory import NodeEntry, node_key
 from pvefleet.facts.cluster_facts import ClusterFacts
 
 NO_LINK = "none"
 """The ``--address`` value that removes a link from a node."""
-_FORM = "example: --address pve04:0=10.77.0.4"
+_ADDRESS_HINT = "example: --address pve04:0=10.77.0.4"
 
 
-def candidates(entries: Sequence[NodeEntry], addresses: Iterable[str] = (), *, votes: int = 1) -> tuple[Candidate, ...]:
+def select_candidates(
+    entries: Sequence[NodeEntry], addresses: Iterable[str] = (), *, votes: int = 1
+) -> tuple[Candidate, ...]:
     """Return *entries* as candidates, in the same order, with their links from hosts.toml.
 
     *addresses* are the ``--address`` values, each ``NODE:LINK=IP``. They override hosts.toml, and the address ``none``
@@ -25,11 +27,13 @@ def candidates(entries: Sequence[NodeEntry], addresses: Iterable[str] = (), *, v
     for text in addresses:
         node_and_link, equals, address = (part.strip() for part in text.partition("="))
         typed_name, colon, link = node_and_link.rpartition(":")
-        name = key_of(typed_name, entries)
+        name = node_key(typed_name, entries)
         if not equals or not colon or not address or not link.isdecimal():
-            raise UsageError(f"invalid --address {text!r}: expected NODE:LINK=IP", hint=_FORM)
+            raise UsageError(f"invalid --address {text!r}: expected NODE:LINK=IP", hint=_ADDRESS_HINT)
         if name not in links:
-            raise UsageError(f"--address: {name} is not one of the selected nodes ({', '.join(links)})", hint=_FORM)
+            raise UsageError(
+                f"--address: {name} is not one of the selected nodes ({', '.join(links)})", hint=_ADDRESS_HINT
+            )
         links[name][int(link)] = address
     return tuple(
         Candidate(name, tuple(pair for pair in sorted(node_links.items()) if pair[1] != NO_LINK), votes)
@@ -37,7 +41,7 @@ def candidates(entries: Sequence[NodeEntry], addresses: Iterable[str] = (), *, v
     )
 
 
-def with_own_address(facts: ClusterFacts, chosen: Sequence[Candidate]) -> tuple[Candidate, ...]:
+def with_default_link(facts: ClusterFacts, chosen: Sequence[Candidate]) -> tuple[Candidate, ...]:
     """Return *chosen* with a default link 0 for nodes without links: the node's resolved hostname, as in ``pvecm``."""
     names = {node.name: node.preflight.names.value for node in facts.responding_nodes if node.preflight}
     own_addresses = {name: resolved[0].addresses for name, resolved in names.items() if resolved}

@@ -15,20 +15,20 @@ from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster import removal
 from pvefleet.cluster.verdict import Check
 from pvefleet.core.formatting import count
-from pvefleet.corosync.fallback import LOCK
+from pvefleet.corosync.rollback_timer import LOCK_FUNCTIONS
 from pvefleet.engine.procedure import REFUSED, Command, Step
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.facts.section import Section
-from pvefleet.joining import checks as joining
+from pvefleet.joining import join_checks as joining
 
-_SECONDS = 240.0
+_TIMEOUT = 240.0
 """Timeout of the script. A delnode takes up to 18 s, and another process's stale lock expires within two minutes."""
 
 _DELNODE = f"""\
 set -u
 umask 077
-{LOCK}name=$1 votes=$2
+{LOCK_FUNCTIONS}name=$1 votes=$2
 writable() {{ [ "$(timeout 5 stat -c %A /etc/pve/local 2>/dev/null)" = lrwxr-xr-x ]; }}
 locked() {{ timeout 5 test -d "$lock"; }}
 listed() {{ timeout 5 grep -q "^[[:space:]]*name:[[:space:]]*$name\\$" /etc/pve/corosync.conf; }}
@@ -64,7 +64,7 @@ exit "$said"
 
 
 @dataclass(frozen=True, slots=True)
-class Leaving:
+class LeavingNode:
     """A node to remove from the nodelist, and the member that removes it.
 
     Attributes:
@@ -86,10 +86,10 @@ class Leaving:
 
 
 def delnode_step(
-    leaving: Leaving,
+    leaving: LeavingNode,
     *,
     gate: tuple[Check, ...],
-    within: float,
+    timeout: float,
     reads: frozenset[Section] = frozenset(),
 ) -> Step:
     """Return the step that removes a node from the nodelist.
@@ -110,18 +110,18 @@ def delnode_step(
             Command(
                 leaving.through,
                 ("/bin/sh", "-c", _DELNODE, "pvefleet-delnode", name, str(votes)),
-                _SECONDS,
+                _TIMEOUT,
                 note=f"{expect}; {native}; {expect}" if votes else native,
                 may_refuse=True,
             ),
         ),
-        done=(partial(removal.unlisted, pve_name=name, staying=leaving.staying),),
-        settled=(partial(removal.well, staying=leaving.staying),),
-        timeout=within,
+        done=(partial(removal.is_removed_from_nodelist, pve_name=name, staying=leaving.staying),),
+        settled=(partial(removal.are_remaining_nodes_healthy, staying=leaving.staying),),
+        timeout=timeout,
     )
 
 
-def clear_step(leaving: Leaving, *, within: float) -> Step:
+def clear_stale_entry_step(leaving: LeavingNode, *, timeout: float) -> Step:
     """Return the step that removes the stale nodelist entry of an incomplete join, so that the node can join again.
 
     The node itself must report that it is in no cluster, which proves that it cannot be part of any quorum.
@@ -131,18 +131,18 @@ def clear_step(leaving: Leaving, *, within: float) -> Step:
         leaving,
         reads=frozenset({PREFLIGHT, TASKS}),
         gate=(
-            partial(detached.idle, node=node, task=joining.TASK),
-            partial(joining.half_listed, node=node),
-            partial(joining.others_together, others=leaving.staying),
+            partial(detached.is_not_running, node=node, task=joining.JOIN_TASK),
+            partial(joining.has_stale_entry, node=node),
+            partial(joining.members_see_each_other, others=leaving.staying),
         ),
-        within=within,
+        timeout=timeout,
     )
     title = f"remove the stale nodelist entry that an incomplete join of {node} left behind"
-    done = (partial(joining.not_half_listed, node=node),)
+    done = (partial(joining.has_no_stale_entry, node=node),)
     return replace(step, id=f"clear/{node}", title=title, done=done, is_cleanup=True, allow_cached_facts=True)
 
 
-def unlist_step(leaving: Leaving, *, within: float) -> Step:
-    """Return a :func:`clear_step` that unblocks removing a QDevice. Without a QDevice, the join clears the entry."""
-    done = (partial(joining.frees_device, node=leaving.node, members=leaving.staying),)
-    return replace(clear_step(leaving, within=within), id=f"unlist/{leaving.node}", done=done)
+def clear_for_qdevice_step(leaving: LeavingNode, *, timeout: float) -> Step:
+    """Return a :func:`clear_stale_entry_step` that unblocks removing a QDevice. Without a QDevice, the join clears the entry."""
+    done = (partial(joining.allows_qdevice_removal, node=leaving.node, members=leaving.staying),)
+    return replace(clear_stale_entry_step(leaving, timeout=timeout), id=f"unlist/{leaving.node}", done=done)

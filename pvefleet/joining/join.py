@@ -16,17 +16,17 @@ from typing import ClassVar
 from parsers.corosync_conf import ConfQdevice
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster import detached_tasks as detached
-from pvefleet.cluster.preflight import Candidate, Pairs, Standing
-from pvefleet.cluster.qdevice import fits
-from pvefleet.cluster.standing_checks import cluster_conf, members, standing
-from pvefleet.cluster.timers import cluster_timers, configured, outlasting, timers
+from pvefleet.cluster.node_standing import cluster_conf, node_standing, restrict_to_nodelist
+from pvefleet.cluster.preflight_report import Candidate, Pairs, Standing
+from pvefleet.cluster.qdevice import algorithm_suits_node_count
+from pvefleet.cluster.timers import cluster_timers, configured_timers, derive_timeouts, max_timers
 from pvefleet.cluster.totem import Timers
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
-from pvefleet.engine.detached import ended
+from pvefleet.engine.detached import watch_task
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.detached import TASKS
@@ -34,14 +34,14 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.facts.section import Login, Section
 from pvefleet.findings.preflight import CLUSTER_HAS_QDEVICE
-from pvefleet.joining import checks as joining
-from pvefleet.joining import join_commands as commands
-from pvefleet.joining.checks import TASK
-from pvefleet.joining.delnode import Leaving, clear_step, delnode_step, unlist_step
-from pvefleet.joining.join_commands import bare, member_options
-from pvefleet.joining.restore_qdevice import able, drop_qdevice_step, restore_qdevice_step
+from pvefleet.joining import join_checks as joining
+from pvefleet.joining import join_scripts as commands
+from pvefleet.joining.delnode import LeavingNode, clear_for_qdevice_step, clear_stale_entry_step, delnode_step
+from pvefleet.joining.join_checks import JOIN_TASK
+from pvefleet.joining.join_scripts import key_without_comment, member_options
+from pvefleet.joining.qdevice_steps import remove_qdevice_step, restore_qdevice_step, setup_precheck_commands
 
-_LOOK = 5.0
+_POLL_TIMEOUT = 5.0
 _READS = frozenset({PREFLIGHT, TASKS})
 """Sections that all steps read, so that the facts that verify one step can be reused by the next step's gate."""
 
@@ -60,18 +60,18 @@ class Newcomer:
     Attributes:
         key: root's public SSH key, as an authorized_keys line.
         listed: whether the node is already in the nodelist.
-        inside: whether the node also has the cluster configuration, so that its join only needs to be completed.
+        has_cluster_conf: whether the node also has the cluster configuration, so that its join only needs to be completed.
     """
 
     candidate: Candidate
     pve_name: str
     key: str
     listed: bool
-    inside: bool = field(metadata=stored_as("inside"))
+    has_cluster_conf: bool = field(metadata=stored_as("inside"))
 
 
 @dataclass(frozen=True, slots=True)
-class Premise:
+class JoinPremise:
     """The facts on which the plan of a join depends.
 
     Attributes:
@@ -96,7 +96,7 @@ class Premise:
 
 
 @dataclass(frozen=True, slots=True)
-class Join(Procedure[Premise]):
+class JoinCluster(Procedure[JoinPremise]):
     """Join nodes to the cluster under which hosts.toml lists them.
 
     Attributes:
@@ -112,7 +112,7 @@ class Join(Procedure[Premise]):
     name: ClassVar[str] = "cluster.join"
     reads: ClassVar[frozenset[Section]] = _READS | {HA}
     keeps_backup: ClassVar[bool] = True
-    premise_type: ClassVar[type[Premise]] = Premise
+    premise_type: ClassVar[type[JoinPremise]] = JoinPremise
 
     joiners: tuple[Candidate, ...]
     through: str = ""
@@ -157,20 +157,20 @@ class Join(Procedure[Premise]):
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the findings of the complete preflight."""
-        for finding in joining.findings(facts, self.joiners, self.pairs, login=self.login):
+        for finding in joining.join_findings(facts, self.joiners, self.pairs, login=self.login):
             if not (self.redo_qdevice and finding.code == CLUSTER_HAS_QDEVICE):
                 yield finding
 
-    def premise(self, facts: ClusterFacts) -> Premise:
+    def premise(self, facts: ClusterFacts) -> JoinPremise:
         """Return the nodes to join and the member to contact. Refuse if a fact that the commands need is unknown."""
         record, current_timers = cluster_conf(facts), cluster_timers(facts)
-        pending = joining.outside(facts, self.joiners)
+        pending = joining.pending_joiners(facts, self.joiners)
         names = {joiner.name for joiner in pending}
-        existing = tuple(node for node in members(facts).nodes if node.name not in names)
+        existing = tuple(node for node in restrict_to_nodelist(facts).nodes if node.name not in names)
         if record is None or current_timers is None or not existing:
             raise Refused(f"no member of cluster {facts.cluster} could be read")
-        unreached = joining.unreached(facts, self.joiners, self.pairs) if self.transport is Transport.API else {}
-        seed = self._seed(existing, unreached)
+        unreached = joining.unreachable_apis(facts, self.joiners, self.pairs) if self.transport is Transport.API else {}
+        seed = self._choose_contact(existing, unreached)
         if seed.name in unreached:
             sources = ", ".join(unreached[seed.name])
             raise Refused(
@@ -185,126 +185,134 @@ class Join(Procedure[Premise]):
             )
         by_name = {node.name: node for node in facts.nodes}
         member_names = {node.pve_name for node in existing}
-        unsorted = (_newcomer(joiner, by_name[joiner.name], standing(facts, joiner.name)) for joiner in pending)
-        newcomers = tuple(sorted(unsorted, key=lambda newcomer: not newcomer.inside))
-        return Premise(
+        unsorted = (_newcomer(joiner, by_name[joiner.name], node_standing(facts, joiner.name)) for joiner in pending)
+        newcomers = tuple(sorted(unsorted, key=lambda newcomer: not newcomer.has_cluster_conf))
+        return JoinPremise(
             through=seed.name,
-            address=_address(seed),
+            address=_member_address(seed),
             host_keys=seed_facts.keys.value.host,
             fingerprint=seed_facts.fingerprint.value,
             members=tuple(node.name for node in existing),
             votes=sum(node.votes for node in record.conf.nodes if node.name in member_names),
             newcomers=newcomers,
-            device=self._device_in_the_way(record.conf.qdevice, newcomers, len(existing) + len(pending)),
-            timers=outlasting(current_timers, timers(configured(record.conf, len(existing) + len(pending)))),
+            device=self._blocking_qdevice(record.conf.qdevice, newcomers, len(existing) + len(pending)),
+            timers=max_timers(
+                current_timers, derive_timeouts(configured_timers(record.conf, len(existing) + len(pending)))
+            ),
         )
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: JoinPremise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Return the nodes whose /etc/pve is replaced."""
-        names = [newcomer.candidate.name for newcomer in premise.newcomers if not newcomer.inside]
+        names = [newcomer.candidate.name for newcomer in premise.newcomers if not newcomer.has_cluster_conf]
         return (f"/etc/pve on {listed(names)} is replaced with the cluster's configuration",) if names else ()
 
-    def _device_in_the_way(self, device: ConfQdevice | None, newcomers: Sequence[Newcomer], nodes: int) -> str:
+    def _blocking_qdevice(self, device: ConfQdevice | None, newcomers: Sequence[Newcomer], nodes: int) -> str:
         """Return the host of a QDevice that must be redone. Completing a listed node does not change the node count."""
         if device is None or not self.redo_qdevice:
             return ""
-        stays = fits(device, nodes) and all(newcomer.inside for newcomer in newcomers)
+        stays = algorithm_suits_node_count(device, nodes) and all(newcomer.has_cluster_conf for newcomer in newcomers)
         return "" if stays else device.host or ""
 
-    def _seed(self, there: tuple[NodeFacts, ...], unreached: Collection[str]) -> NodeFacts:
+    def _choose_contact(self, existing: tuple[NodeFacts, ...], unreached: Collection[str]) -> NodeFacts:
         """Return the member to contact: the requested one, else the first quorate one, else the first that responded.
 
         Among otherwise equal members, those in *unreached*, which a newcomer cannot reach, come last.
         """
-        alive = [node for node in there if node.responded and self.through in ("", node.name)]
+        alive = [node for node in existing if node.responded and self.through in ("", node.name)]
         alive.sort(key=lambda node: (not (node.quorum.value and node.quorum.value.quorate), node.name in unreached))
         if not alive:
-            if self.through and all(node.name != self.through for node in there):
+            if self.through and all(node.name != self.through for node in existing):
                 raise Refused(f"cannot join through {self.through}: that node is not a cluster member")
             raise Refused(f"{self.through} could not be read" if self.through else "no cluster member could be read")
         return alive[0]
 
-    def lanes(self, premise: Premise) -> Iterator[Lane]:
+    def lanes(self, premise: JoinPremise) -> Iterator[Lane]:
         """Yield a single lane, because one of two concurrent joins would wait forever."""
         if not premise.newcomers:
             return
-        before, after = self._device(premise)
+        before, after = self._qdevice_steps(premise)
         finish_steps: list[Step] = []
         join_steps: list[Step] = []
         staying, votes = premise.members, premise.votes
         for newcomer in premise.newcomers:
-            leaving = Leaving(newcomer.candidate.name, newcomer.pve_name, premise.through, staying, votes)
-            clear = clear_step(leaving, within=premise.timers.rejoin)
-            steps = (clear, self._join(premise, newcomer, leaving), self._finish(premise, leaving.node))
-            (finish_steps if newcomer.inside else join_steps).extend(steps)
+            leaving = LeavingNode(newcomer.candidate.name, newcomer.pve_name, premise.through, staying, votes)
+            clear = clear_stale_entry_step(leaving, timeout=premise.timers.rejoin)
+            steps = (clear, self._join_step(premise, newcomer, leaving), self._finish_step(premise, leaving.node))
+            (finish_steps if newcomer.has_cluster_conf else join_steps).extend(steps)
             staying, votes = (*staying, leaving.node), votes + newcomer.candidate.votes
-        keys = self._keys(premise)
+        keys = self._keys_step(premise)
         # Proxmox VE removes a QDevice only while all listed nodes are online, so complete their joins first.
         first = (keys, *finish_steps, *before) if finish_steps else (*before, keys)
         yield Lane((*first, *join_steps, *after))
 
-    def _keys(self, premise: Premise) -> Step:
+    def _keys_step(self, premise: JoinPremise) -> Step:
         """Return one step that authorizes the keys of all newcomers, which saves a poll of the cluster per node."""
         through, names = premise.through, [newcomer.candidate.name for newcomer in premise.newcomers]
         keys = {newcomer.candidate.name: newcomer.key for newcomer in premise.newcomers}
-        login_keys = {bare(self.login)} if self.login else set()
+        login_keys = {key_without_comment(self.login)} if self.login else set()
         return Step(
             id="keys",
             title=f"authorize the SSH keys of {listed(names)}{' and your own key' if self.login else ''} cluster-wide",
             reads=_READS,
-            gate=(partial(cluster_health.pmxcfs_writable, node=through),),
+            gate=(partial(cluster_health.is_pmxcfs_writable, node=through),),
             allow_cached_facts=True,
-            act=(commands.accept_keys(through, [*keys.values(), *filter(None, (self.login,))]),),
+            act=(commands.authorize_keys(through, [*keys.values(), *filter(None, (self.login,))]),),
             done=tuple(
-                partial(joining.let_in, node=name, through=through, keys=(bare(key), *login_keys))
+                partial(
+                    joining.keys_are_authorized,
+                    node=name,
+                    through=through,
+                    keys=(key_without_comment(key), *login_keys),
+                )
                 for name, key in keys.items()
             ),
-            timeout=_LOOK,
+            timeout=_POLL_TIMEOUT,
             undo=Step(
                 id="forget",
                 title=f"revoke the SSH keys of {listed(names)}, except for nodes that are cluster members",
                 reads=_READS,
-                gate=(partial(cluster_health.pmxcfs_writable, node=through),),
+                gate=(partial(cluster_health.is_pmxcfs_writable, node=through),),
                 act=tuple(
-                    commands.forget_key(through, newcomer.key, newcomer.pve_name) for newcomer in premise.newcomers
+                    commands.revoke_key(through, newcomer.key, newcomer.pve_name) for newcomer in premise.newcomers
                 ),
                 done=tuple(
-                    partial(joining.kept_out, node=name, through=through, key=bare(key)) for name, key in keys.items()
+                    partial(joining.key_is_revoked, node=name, through=through, key=key_without_comment(key))
+                    for name, key in keys.items()
                 ),
-                timeout=_LOOK,
+                timeout=_POLL_TIMEOUT,
             ),
         )
 
-    def _device(self, premise: Premise) -> tuple[tuple[Step, ...], tuple[Step, ...]]:
+    def _qdevice_steps(self, premise: JoinPremise) -> tuple[tuple[Step, ...], tuple[Step, ...]]:
         """Return the QDevice steps to run before and after the joins. An odd number of nodes needs no QDevice."""
         if not premise.device:
             return (), ()
         through, timeout = premise.through, premise.timers.rejoin
         joiners = [newcomer.candidate for newcomer in premise.newcomers]
-        inside = [newcomer.candidate for newcomer in premise.newcomers if newcomer.inside]
+        inside = [newcomer.candidate for newcomer in premise.newcomers if newcomer.has_cluster_conf]
         current_nodes = (*premise.members, *(candidate.name for candidate in inside))
         votes_before = premise.votes + sum(candidate.votes for candidate in inside)
         votes_after = premise.votes + sum(candidate.votes for candidate in joiners)
         # Expected votes still include the vote of the QDevice.
         cleared = tuple(
-            unlist_step(
-                Leaving(newcomer.candidate.name, newcomer.pve_name, through, current_nodes, votes_before + 1),
-                within=timeout,
+            clear_for_qdevice_step(
+                LeavingNode(newcomer.candidate.name, newcomer.pve_name, through, current_nodes, votes_before + 1),
+                timeout=timeout,
             )
             for newcomer in premise.newcomers
-            if newcomer.listed and not newcomer.inside
+            if newcomer.listed and not newcomer.has_cluster_conf
         )
         title = f"remove the QDevice on {premise.device} (new total: {count(votes_before, 'vote')})"
-        drop = drop_qdevice_step(through, current_nodes, within=timeout, title=title)
+        drop = remove_qdevice_step(through, current_nodes, timeout=timeout, title=title)
         all_nodes = (*premise.members, *(joiner.name for joiner in joiners))
-        drop = replace(drop, act=(*able(through, all_nodes, premise.device), *drop.act))
-        restore = restore_qdevice_step(through, premise.device, within=timeout)
+        drop = replace(drop, act=(*setup_precheck_commands(through, all_nodes, premise.device), *drop.act))
+        restore = restore_qdevice_step(through, premise.device, timeout=timeout)
         if len(all_nodes) % 2:
             return (*cleared, replace(drop, undo=restore)), ()
         renewed = replace(restore, title=f"{restore.title} (new total: {votes_after + 1} votes)")
         return (*cleared, replace(drop, restored_by=restore.id)), (renewed,)
 
-    def _join(self, premise: Premise, newcomer: Newcomer, leaving: Leaving) -> Step:
+    def _join_step(self, premise: JoinPremise, newcomer: Newcomer, leaving: LeavingNode) -> Step:
         """Return the step that joins a node. Its undo removes the node from the nodelist as described by *leaving*."""
         node = leaving.node
         votes = leaving.votes + newcomer.candidate.votes
@@ -313,68 +321,83 @@ class Join(Procedure[Premise]):
             leaving,
             reads=_READS,
             # If the join cost the members their quorum, restore it first. This is safe if they all see each other.
-            gate=(partial(joining.at_rest, node=node), partial(joining.others_together, others=leaving.staying)),
-            within=premise.timers.rejoin,
+            gate=(
+                partial(joining.no_join_running, node=node),
+                partial(joining.members_see_each_other, others=leaving.staying),
+            ),
+            timeout=premise.timers.rejoin,
         )
         return Step(
             id=f"join/{node}",
             title=f"join {node} to the cluster via {premise.through} (new total: {votes} votes, quorum: {quorum})",
             reads=_READS,
             gate=(
-                partial(detached.idle, node=node, task=TASK),
-                partial(joining.may_join, joiner=newcomer.candidate, accepted=self.accepted),
+                partial(detached.is_not_running, node=node, task=JOIN_TASK),
+                partial(joining.join_prechecks_pass, joiner=newcomer.candidate, accepted=self.accepted),
             ),
             allow_cached_facts=True,
-            act=self._commands(premise, newcomer.candidate),
-            done=(partial(joining.taken_in, node=node),),
-            settled=(partial(joining.come_up, node=node),),
-            watch=(ended(node, TASK),),
-            timeout=commands.JOIN_SECONDS + _LOOK,
+            act=self._join_commands(premise, newcomer.candidate),
+            done=(partial(joining.is_admitted, node=node),),
+            settled=(partial(joining.join_has_settled, node=node),),
+            watch=(watch_task(node, JOIN_TASK),),
+            timeout=commands.JOIN_TIMEOUT + _POLL_TIMEOUT,
             undo=replace(
                 unjoin,
                 title=f"remove {node} from the corosync nodelist, unless it is a working member",
-                gate_timeout=commands.JOIN_SECONDS,
-                done=(partial(joining.not_half_way, node=node),),
+                gate_timeout=commands.JOIN_TIMEOUT,
+                done=(partial(joining.is_member_or_unlisted, node=node),),
             ),
         )
 
-    def _commands(self, premise: Premise, candidate: Candidate) -> tuple[Command, ...]:
+    def _join_commands(self, premise: JoinPremise, candidate: Candidate) -> tuple[Command, ...]:
         node, address = candidate.name, premise.address
-        precheck, key = commands.look_again(premise.through), bare(self.login)
+        precheck, key = commands.check_member_ready(premise.through), key_without_comment(self.login)
         options = member_options(candidate)
         if self.transport is Transport.SSH:
             native = ("pvecm", "add", address, "--use_ssh", "1", *options)
-            return precheck, commands.know_host(node, address, premise.host_keys), commands.add(node, native, key=key)
+            return (
+                precheck,
+                commands.pin_and_test_login(node, address, premise.host_keys),
+                commands.start_join(node, native, key=key),
+            )
         native = ("pvecm", "add", address, "--fingerprint", premise.fingerprint, *options)
-        return precheck, commands.add(node, native, key=key, typed=f"Password of root on {premise.through}")
+        return precheck, commands.start_join(
+            node, native, key=key, stdin_prompt=f"Password of root on {premise.through}"
+        )
 
-    def _finish(self, premise: Premise, node: str) -> Step:
-        authorize_login = (commands.accept_keys(premise.through, (self.login,)),) if self.login else ()
+    def _finish_step(self, premise: JoinPremise, node: str) -> Step:
+        authorize_login = (commands.authorize_keys(premise.through, (self.login,)),) if self.login else ()
         return Step(
             id=f"finish/{node}",
             title=f"complete the join of {node}: update corosync.conf, certificates and SSH keys",
             # The node now uses the cluster's authorized_keys, so test the login again.
             reads=_READS | {Login(node)},
-            gate=(partial(joining.taken_in, node=node),),
+            gate=(partial(joining.is_admitted, node=node),),
             allow_cached_facts=True,
-            act=(commands.finish(node, premise.address, premise.host_keys, key=bare(self.login)), *authorize_login),
-            done=tuple(partial(check, node=node) for check in (joining.inside, joining.certified, joining.login_works)),
+            act=(
+                commands.finish_join(node, premise.address, premise.host_keys, key=key_without_comment(self.login)),
+                *authorize_login,
+            ),
+            done=tuple(
+                partial(check, node=node)
+                for check in (joining.is_full_member, joining.has_node_certificate, joining.login_works)
+            ),
             timeout=premise.timers.rejoin,
         )
 
 
-def _newcomer(candidate: Candidate, node: NodeFacts, place: Standing) -> Newcomer:
+def _newcomer(candidate: Candidate, node: NodeFacts, state: Standing) -> Newcomer:
     keys = node.preflight.keys.value if node.preflight else None
     if keys is None or not keys.user:
         raise Refused(
             f"root on {node.name} has no SSH key",
             hint=f"{PROGRAM} -H {node.name} cluster.exec -- pvecm updatecerts",
         )
-    inside = place in (Standing.MEMBER, Standing.AWAY)
-    return Newcomer(candidate, node.pve_name, keys.user, inside or place is Standing.HALF_JOINED, inside)
+    inside = state in (Standing.MEMBER, Standing.AWAY)
+    return Newcomer(candidate, node.pve_name, keys.user, inside or state is Standing.HALF_JOINED, inside)
 
 
-def _address(node: NodeFacts) -> str:
+def _member_address(node: NodeFacts) -> str:
     """Return a member's address: its resolved hostname, or else the address of its first corosync link."""
     member_list = node.members.value
     own_ip = (

@@ -6,27 +6,27 @@ from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from pvefleet.app.change import Informed
-from pvefleet.app.polling import begin
+from pvefleet.app.change import ProcedureWithFacts
+from pvefleet.app.polling import start_poll
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.standing_checks import cluster_conf, silent, without_newcomers
+from pvefleet.cluster.node_standing import cluster_conf, nodes_of_unknown_standing, without_unjoined_nodes
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.inventory import NodeEntry
-from pvefleet.core.node import LOCALLY
-from pvefleet.core.node_name import hint_at
+from pvefleet.core.node import VIA_LOCAL
+from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.program import PROGRAM
-from pvefleet.expected_votes.command import stated_off
+from pvefleet.expected_votes.command import parse_off_statements
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.joining.candidates import candidates, with_own_address
-from pvefleet.joining.create import Create
-from pvefleet.joining.join import Join, Transport
-from pvefleet.joining.preflight_command import ask_pairs, require_cluster
-from pvefleet.joining.remove_node import RemoveNode
-from pvefleet.joining.reset_node import ResetNode
+from pvefleet.joining.candidates import select_candidates, with_default_link
+from pvefleet.joining.create import CreateCluster
+from pvefleet.joining.join import JoinCluster, Transport
+from pvefleet.joining.preflight_command import require_cluster, run_connectivity_test
+from pvefleet.joining.remove import RemoveNode
+from pvefleet.joining.reset import ResetNode
 
 
-def create(fleet: Fleet, name: str, *, addresses: Sequence[str], votes: str) -> Informed:
+def create(fleet: Fleet, name: str, *, addresses: Sequence[str], votes: str) -> ProcedureWithFacts:
     """Return the procedure that creates a cluster on the single target node."""
     (target,) = fleet.targets
     if name != fleet.cluster:
@@ -34,10 +34,10 @@ def create(fleet: Fleet, name: str, *, addresses: Sequence[str], votes: str) -> 
             f"hosts.toml lists {target.name} under cluster {fleet.cluster}, not under {name}",
             hint=f"list the node under the cluster that you want to create: move it to [clusters.{name}.nodes]",
         )
-    chosen = candidates((target,), addresses, votes=_votes(votes, least=1))
-    polled = begin(fleet, Create.reads)()
-    (founder,) = with_own_address(polled.facts, chosen)
-    return Informed(Create(founder), polled)
+    chosen = select_candidates((target,), addresses, votes=_parse_votes(votes, minimum=1))
+    polled = start_poll(fleet, CreateCluster.reads)()
+    (founder,) = with_default_link(polled.facts, chosen)
+    return ProcedureWithFacts(CreateCluster(founder), polled)
 
 
 def join(
@@ -49,34 +49,36 @@ def join(
     transport: str,
     fingerprint: str,
     redo_qdevice: bool,
-) -> Informed:
+) -> ProcedureWithFacts:
     """Return the procedure that joins the target nodes to their cluster."""
     if transport not in tuple(Transport):
         raise UsageError(f"invalid --transport {transport!r}: expected {' or '.join(Transport)}")
     if fingerprint and transport != Transport.API:
         raise UsageError("--fingerprint applies only to a join through the API", hint="add --transport api")
     require_cluster(fleet, to)
-    polled = begin(fleet, Join.reads)()
+    polled = start_poll(fleet, JoinCluster.reads)()
     if cluster_conf(polled.facts) is None:
-        raise _no_cluster(fleet, polled.facts)
+        raise _no_cluster_error(fleet, polled.facts)
     # Ignore nodes in hosts.toml that have not joined yet and are not targets of this run.
-    facts = without_newcomers(polled.facts, but=[entry.name for entry in fleet.targets])
-    chosen = with_own_address(facts, candidates(fleet.targets, addresses, votes=_votes(votes, least=0)))
-    procedure = Join(
+    facts = without_unjoined_nodes(polled.facts, keep=[entry.name for entry in fleet.targets])
+    chosen = with_default_link(facts, select_candidates(fleet.targets, addresses, votes=_parse_votes(votes, minimum=0)))
+    procedure = JoinCluster(
         chosen,
         through="" if to == fleet.cluster else to,
         transport=Transport(transport),
         fingerprint=fingerprint,
-        login=_roots_key(fleet.targets[0]) if fleet.stands_on else _own_key(fleet.targets[0], facts),
+        login=_login_key_on_node(fleet.targets[0])
+        if fleet.origin_node
+        else _login_key_on_workstation(fleet.targets[0], facts),
         redo_qdevice=redo_qdevice,
-        pairs=ask_pairs(fleet, facts, chosen),
+        pairs=run_connectivity_test(fleet, facts, chosen),
     )
-    return Informed(procedure, replace(polled, facts=facts))
+    return ProcedureWithFacts(procedure, replace(polled, facts=facts))
 
 
-def _no_cluster(fleet: Fleet, facts: ClusterFacts) -> Refused:
+def _no_cluster_error(fleet: Fleet, facts: ClusterFacts) -> Refused:
     """Return the error for when no member was found. The cluster is known not to exist only if all nodes responded."""
-    unread = ", ".join(silent(facts))
+    unread = ", ".join(nodes_of_unknown_standing(facts))
     if unread:
         return Refused(
             f"no member of cluster {fleet.cluster} was found, and {unread} could not be read; no changes were made",
@@ -88,13 +90,13 @@ def _no_cluster(fleet: Fleet, facts: ClusterFacts) -> Refused:
     )
 
 
-def _votes(text: str, *, least: int) -> int:
-    if not text.isdecimal() or not least <= int(text) <= 255:
-        raise UsageError(f"invalid --votes {text!r}: expected a number from {least} to 255")
+def _parse_votes(text: str, *, minimum: int) -> int:
+    if not text.isdecimal() or not minimum <= int(text) <= 255:
+        raise UsageError(f"invalid --votes {text!r}: expected a number from {minimum} to 255")
     return int(text)
 
 
-def _roots_key(entry: NodeEntry) -> str:
+def _login_key_on_node(entry: NodeEntry) -> str:
     """Return the public key that pvefleet logs in with when it runs on a node; empty if it cannot be read."""
     try:
         return Path(f"{entry.identity or '/root/.ssh/id_rsa'}.pub").read_text(encoding="utf-8").strip()
@@ -102,12 +104,12 @@ def _roots_key(entry: NodeEntry) -> str:
         return ""
 
 
-def _own_key(entry: NodeEntry, facts: ClusterFacts) -> str:
+def _login_key_on_workstation(entry: NodeEntry, facts: ClusterFacts) -> str:
     """Return the public key that pvefleet logs in with from a workstation; empty if it cannot be determined."""
-    from pvefleet.fleet.ssh.identity import agent_keys, public_half
+    from pvefleet.fleet.ssh.identity import agent_keys, public_key_of
 
     if entry.identity is not None:
-        return public_half(entry.identity)
+        return public_key_of(entry.identity)
     # ssh-agent offers its keys in order, so the login used the first key that the node authorizes.
     node_keys = next(
         (node.preflight.keys.value for node in facts.responding_nodes if node.name == entry.name and node.preflight),
@@ -119,14 +121,14 @@ def _own_key(entry: NodeEntry, facts: ClusterFacts) -> str:
 def reset(fleet: Fleet) -> ResetNode:
     """Return the procedure that separates the target from its cluster without locking the operator out."""
     (target,) = fleet.targets
-    if fleet.target_nodes()[0].via == LOCALLY:
+    if fleet.target_nodes()[0].via == VIA_LOCAL:
         return ResetNode(target.name, login_keys=())
-    if fleet.stands_on:
-        lines = [_roots_key(target)]
+    if fleet.origin_node:
+        lines = [_login_key_on_node(target)]
     else:
-        from pvefleet.fleet.ssh.identity import default_public_keys, public_half
+        from pvefleet.fleet.ssh.identity import default_public_keys, public_key_of
 
-        lines = [public_half(target.identity)] if target.identity else list(default_public_keys())
+        lines = [public_key_of(target.identity)] if target.identity else list(default_public_keys())
     keys = {fields[1] for fields in map(str.split, lines) if fields[1:]}
     return ResetNode(target.name, login_keys=tuple(sorted(keys)) or None)
 
@@ -137,10 +139,10 @@ def remove(fleet: Fleet, *, dead: bool, off: Sequence[str], drain: bool = False)
     *off* has a ``NODE=HOW IT IS KNOWN`` entry for each node that the operator states is powered off.
     """
     names = tuple(entry.name for entry in fleet.targets)
-    if fleet.stands_on in names:
+    if fleet.origin_node in names:
         raise UsageError(
-            f"cannot remove {fleet.stands_on} while running on that node: it is powered off during the removal",
-            hint=f"run the removal from another node: {PROGRAM} cluster.remove {fleet.stands_on}",
+            f"cannot remove {fleet.origin_node} while running on that node: it is powered off during the removal",
+            hint=f"run the removal from another node: {PROGRAM} cluster.remove {fleet.origin_node}",
         )
     if off and not dead:
         raise UsageError("--off applies only to nodes that are down", hint="add --dead")
@@ -154,12 +156,12 @@ def remove(fleet: Fleet, *, dead: bool, off: Sequence[str], drain: bool = False)
         raise UsageError(
             "cannot use --drain with --dead: guests cannot be migrated from a node that is down", hint=hint
         )
-    _refuse_unknown(fleet)
+    _require_known_targets(fleet)
     provable = all(entry.bmc is not None for entry in fleet.targets)
-    return RemoveNode(names, dead, provable, stated_off(fleet, off), drain=drain)
+    return RemoveNode(names, dead, provable, parse_off_statements(fleet, off), drain=drain)
 
 
-def _refuse_unknown(fleet: Fleet) -> None:
+def _require_known_targets(fleet: Fleet) -> None:
     """Refuse a target missing from hosts.toml, unless it has left the cluster and is still in /etc/pve/nodes."""
     unlisted = [entry.name for entry in fleet.targets if not entry.endpoint.host]
     if not unlisted:
@@ -172,6 +174,6 @@ def _refuse_unknown(fleet: Fleet) -> None:
         if name in members:
             raise UsageError(f"{name} is in the cluster, but not in hosts.toml", hint=f"add {name} to hosts.toml first")
         if name not in directories:
-            hint = hint_at(name, (entry.name for entry in fleet.entries if entry.endpoint.host))
+            hint = unknown_node_hint(name, (entry.name for entry in fleet.entries if entry.endpoint.host))
             reason = "has no directory in /etc/pve/nodes" if listings else "/etc/pve/nodes could not be read"
             raise UsageError(f"node {name!r} is not in hosts.toml, and {reason}", hint=hint)

@@ -26,13 +26,13 @@ if TYPE_CHECKING:
     from typing import Any
 
 MAGIC = b"pvfl"
-ROUND = 0.2
+SEND_INTERVAL = 0.2
 """Seconds between two datagrams to the same destination."""
-FAREWELL, HURRY = 3, 0.03
+FINAL_ROUNDS, FAST_INTERVAL = 3, 0.03
 """The number of extra rounds that a node sends after its own results are complete, because its peers may still need
 them; and the interval in seconds between those rounds, which is also the delay before new results are sent."""
 PINGS = 5
-AT_ONCE = BoundedSemaphore(6)
+PING_SLOTS = BoundedSemaphore(6)
 """Limits concurrent pings. With more, the latency would reflect the load on this node."""
 SO_ATTACH_FILTER = 26
 
@@ -44,7 +44,7 @@ def main(text: str) -> None:
     began = monotonic()
     end = began + request["seconds"]
     ports = {
-        (peer["at"], port): BackgroundCall(connects, peer["host"], port)
+        (peer["at"], port): BackgroundCall(accepts_connection, peer["host"], port)
         for peer in request["peers"]
         for port in request["ports"]
     }
@@ -60,7 +60,7 @@ def main(text: str) -> None:
                         ping, local_end["address"], peer["links"][link], local_end["mtu"]
                     )
 
-    heard = exchange(request, request["listen"], start_pings)
+    heard = exchange_datagrams(request, request["listen"], start_pings)
     listened = monotonic() - began
     if not replies:
         start_pings()
@@ -70,9 +70,9 @@ def main(text: str) -> None:
         "seconds": monotonic() - began,
         "listened": listened,
         "heard": sorted(heard),
-        "ports": [[*key, value] for key, value in ended(ports)],
-        "names": [[key, value] for key, value in ended(names)],
-        "pings": [[*key, *value] for key, value in ended(replies)],
+        "ports": [[*key, value] for key, value in finished_results(ports)],
+        "names": [[key, value] for key, value in finished_results(names)],
+        "pings": [[*key, *value] for key, value in finished_results(replies)],
     }
     os.write(1, json.dumps(answer).encode())
     # Exit immediately, even if a thread still hangs.
@@ -82,23 +82,23 @@ def main(text: str) -> None:
 class BackgroundCall(Thread):
     """A slow call that runs in a daemon thread. ``answers`` holds its return value once it has succeeded."""
 
-    def __init__(self, work: Callable[..., Any], *words: Any) -> None:
+    def __init__(self, work: Callable[..., Any], *arguments: Any) -> None:
         super().__init__(daemon=True)
-        self.work, self.words = work, words
+        self.work, self.arguments = work, arguments
         self.answers: list[Any] = []
         self.start()
 
     def run(self) -> None:
         """Call the function and store its result."""
-        self.answers.append(self.work(*self.words))
+        self.answers.append(self.work(*self.arguments))
 
 
-def ended(questions: dict[Any, BackgroundCall]) -> list[tuple[Any, Any]]:
+def finished_results(calls: dict[Any, BackgroundCall]) -> list[tuple[Any, Any]]:
     """Return the key and result of each call that has finished successfully."""
-    return [(key, call.answers[0]) for key, call in questions.items() if call.answers]
+    return [(key, call.answers[0]) for key, call in calls.items() if call.answers]
 
 
-def connects(host: str, port: int) -> bool:
+def accepts_connection(host: str, port: int) -> bool:
     """Return whether *host* accepts a TCP connection on *port*."""
     try:
         socket.create_connection((host, port), timeout=3).close()
@@ -125,7 +125,7 @@ def ping(source: str, target: str, mtu: int) -> tuple[float | None, bool, int, i
     for size in (full, 56):
         # Root may use a short interval, so all pings together take about 50 ms.
         argv = f"ping -n -c {PINGS} -i 0.01 -w 1 -M do -s {size} -I {source} {target}".split()
-        with AT_ONCE:
+        with PING_SLOTS:
             output = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False).stdout
         replies = re.findall(r"icmp_seq=(\d+) .*time[=<]([\d.]+) ms", output)
         if replies:
@@ -137,31 +137,33 @@ def ping(source: str, target: str, mtu: int) -> tuple[float | None, bool, int, i
     return None, False, 0, PINGS
 
 
-def exchange(asked: dict[str, Any], seconds: float, learnt: Callable[[], None]) -> set[tuple[int, int]]:
+def exchange_datagrams(
+    request: dict[str, Any], seconds: float, on_complete: Callable[[], None]
+) -> set[tuple[int, int]]:
     """Repeatedly send a datagram to every peer on every link, and return the (peer, link) pairs that were received.
 
     Each datagram lists what its sender has received, so every node knows when its results are complete, which is
-    usually immediately. The node then calls *learnt* and keeps sending briefly for its peers. If datagrams are missing,
+    usually immediately. The node then calls *on_complete* and keeps sending briefly for its peers. If datagrams are missing,
     it stops after *seconds*, or after half of that time without progress.
     """
-    me, header = asked["me"], MAGIC + bytes.fromhex(asked["nonce"])
+    me, header = request["me"], MAGIC + bytes.fromhex(request["nonce"])
     links = {
-        (peer["at"], int(link)): (mouth(local_end["address"]), (peer["links"][link], local_end["port"]))
-        for peer in asked["peers"]
-        for link, local_end in asked["links"].items()
+        (peer["at"], int(link)): (open_sender(local_end["address"]), (peer["links"][link], local_end["port"]))
+        for peer in request["peers"]
+        for link, local_end in request["links"].items()
         if peer["listens"] and link in peer["links"]
     }
-    receivers = [ear(family) for family in sorted({sender.family for sender, _ in links.values()})]
+    receivers = [open_receiver(family) for family in sorted({sender.family for sender, _ in links.values()})]
     heard: set[tuple[int, int]] = set()
     heard_by: set[tuple[int, int]] = set()
-    rounds_left, next_send = FAREWELL, monotonic()
+    rounds_left, next_send = FINAL_ROUNDS, monotonic()
     end, last_progress = next_send + seconds, next_send
     while links and rounds_left and monotonic() < min(end, last_progress + seconds / 2):
         if monotonic() >= next_send:
             is_complete = heard >= links.keys() and heard_by >= links.keys()
-            if is_complete and rounds_left == FAREWELL:
-                learnt()
-            next_send += HURRY if is_complete else ROUND
+            if is_complete and rounds_left == FINAL_ROUNDS:
+                on_complete()
+            next_send += FAST_INTERVAL if is_complete else SEND_INTERVAL
             rounds_left -= is_complete
             received_list = bytes(number for pair in sorted(heard) for number in pair)
             for (_, link), (sender, address) in links.items():
@@ -180,7 +182,7 @@ def exchange(asked: dict[str, Any], seconds: float, learnt: Callable[[], None]) 
                 }
                 if len(heard) + len(heard_by) > before:
                     last_progress = monotonic()
-                    next_send = min(next_send, last_progress + HURRY)
+                    next_send = min(next_send, last_progress + FAST_INTERVAL)
     return heard & links.keys()
 
 
@@ -189,14 +191,14 @@ def family_of(address: str) -> int:
     return socket.AF_INET6 if ":" in address else socket.AF_INET
 
 
-def mouth(address: str) -> socket.socket:
+def open_sender(address: str) -> socket.socket:
     """Return a socket that sends from *address*."""
     sender = socket.socket(family_of(address), socket.SOCK_DGRAM)
     sender.bind((address, 0))
     return sender
 
 
-def ear(family: int) -> socket.socket:
+def open_receiver(family: int) -> socket.socket:
     """Return a raw socket that receives a copy of each test datagram that passes the firewall, on any UDP port.
 
     This includes datagrams for corosync's port, whether or not corosync has bound it.

@@ -14,38 +14,38 @@ from pvefleet.cluster import cluster_health
 from pvefleet.cluster.authkeys import authkey_findings
 from pvefleet.cluster.links import link_findings, link_rows
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.preflight import Candidate, Pairs, Standing
-from pvefleet.cluster.qdevice import device_votes
-from pvefleet.cluster.standing_checks import cluster_conf, members, silent, standing
+from pvefleet.cluster.node_standing import cluster_conf, node_standing, nodes_of_unknown_standing, restrict_to_nodelist
+from pvefleet.cluster.preflight_report import Candidate, Pairs, Standing
+from pvefleet.cluster.qdevice import configured_qdevice_votes
 from pvefleet.core.finding import Finding
 from pvefleet.corosync.link_edit import link_addresses, link_numbers
 from pvefleet.facts.cluster_facts import ClusterFacts, ConfFile, NodeFacts
 from pvefleet.facts.observation import Seen
 from pvefleet.findings.preflight import (
     ALREADY_A_MEMBER,
-    AWAY_FROM_ITS_CLUSTER,
     CLUSTER_HAS_QDEVICE,
     CLUSTER_INCOMPLETE,
-    CLUSTER_MAYBE_THERE,
+    CLUSTER_MAY_EXIST,
     CLUSTER_NAME_TAKEN,
     CLUSTER_WITHOUT_QUORUM,
     CLUSTER_WOULD_LOSE_QUORUM,
-    JOIN_BROKE_OFF,
+    IN_CLUSTER_BUT_OFFLINE,
+    JOIN_INCOMPLETE,
     MEMBERS_LINK_DOWN,
     NO_CLUSTER_YET,
-    NO_QUORUM_UNTIL_SECOND,
+    NO_QUORUM_UNTIL_SECOND_NODE,
     NO_SUCH_CLUSTER,
     NODELIST_BEING_CHANGED,
 )
-from pvefleet.joining import preflight_node, preflight_pairs
+from pvefleet.joining import preflight_network, preflight_node
 
 
-def findings(
+def preflight_findings(
     facts: ClusterFacts,
     *,
     joiners: Sequence[Candidate],
     pairs: Pairs | None = None,
-    before: Sequence[Candidate] = (),
+    returning: Sequence[Candidate] = (),
 ) -> Iterator[Finding]:
     """Yield the findings for joining *joiners*, one at a time, to the cluster under which hosts.toml lists them.
 
@@ -55,7 +55,7 @@ def findings(
         facts: all of that cluster's nodes in hosts.toml, with PREFLIGHT.
         joiners: the nodes to join, in order. Nodes that already belong to the cluster get no further checks.
         pairs: the connectivity test results. None if the test was not run; connectivity is then not checked.
-        before: nodes that return to the cluster before the joiners. The caller checks them.
+        returning: nodes that return to the cluster before the joiners. The caller checks them.
     """
     record = cluster_conf(facts)
     if record is None:
@@ -65,11 +65,11 @@ def findings(
         return
     pending = []
     for joiner in joiners:
-        state = standing(facts, joiner.name)
+        state = node_standing(facts, joiner.name)
         if state is Standing.MEMBER:
             yield ALREADY_A_MEMBER.finding(joiner.name, f"{joiner.name} is already a member of cluster {facts.cluster}")
         elif state is Standing.AWAY:
-            yield AWAY_FROM_ITS_CLUSTER.finding(
+            yield IN_CLUSTER_BUT_OFFLINE.finding(
                 joiner.name, f"{joiner.name} already belongs to cluster {facts.cluster}, but is offline in corosync"
             )
         else:
@@ -77,137 +77,146 @@ def findings(
     if not pending:
         return
     # The join first removes stale nodelist entries, so check everything else against the resulting nodelist.
-    listed = [joiner.name for joiner in pending if standing(facts, joiner.name) is Standing.HALF_JOINED]
+    listed = [joiner.name for joiner in pending if node_standing(facts, joiner.name) is Standing.HALF_JOINED]
     for name in listed:
         message = f"{name} is in the nodelist of cluster {facts.cluster}, but has not completed its join"
-        yield JOIN_BROKE_OFF.finding(name, message)
-    facts = unlisted(facts, listed)
+        yield JOIN_INCOMPLETE.finding(name, message)
+    facts = without_nodelist_entries(facts, listed)
     record = cluster_conf(facts) or record
-    cluster_facts = members(facts)
-    yield from _of_the_cluster(cluster_facts, record.conf, pending, before)
+    cluster_facts = restrict_to_nodelist(facts)
+    yield from _cluster_findings(cluster_facts, record.conf, pending, returning)
     links = {link: dict(link_addresses(record.conf, link)) for link in link_numbers(record.conf)}
-    yield from _one_after_another(facts, pending, cluster_facts.responding_nodes, links)
+    yield from _joiner_findings(facts, pending, cluster_facts.responding_nodes, links)
     if pairs is not None:
-        yield from preflight_pairs.findings(facts, pairs, [joiner.name for joiner in pending])
+        yield from preflight_network.network_findings(facts, pairs, [joiner.name for joiner in pending])
 
 
-def _of_the_cluster(
-    inside: ClusterFacts, conf: CorosyncConf, joiners: Sequence[Candidate], before: Sequence[Candidate]
+def _cluster_findings(
+    cluster_facts: ClusterFacts, conf: CorosyncConf, joiners: Sequence[Candidate], returning: Sequence[Candidate]
 ) -> Iterator[Finding]:
     """Yield why the cluster cannot accept *joiners*: it is incomplete, would lose quorum, or is being changed.
 
-    *inside* holds the facts of the cluster's nodes only. The votes of the returning nodes in *before* are counted.
+    *cluster_facts* holds the facts of the cluster's nodes only. The votes of the returning nodes in *returning* are counted.
     """
-    main = membership(inside).main
+    main = membership(cluster_facts).main
     if main is None or not main.quorate:
         problem = "is not quorate" if main else "may not be quorate: no member reported its quorum status"
-        yield CLUSTER_WITHOUT_QUORUM.finding(inside.cluster, f"cluster {inside.cluster} {problem}")
+        yield CLUSTER_WITHOUT_QUORUM.finding(cluster_facts.cluster, f"cluster {cluster_facts.cluster} {problem}")
         return
     # Additional nodelist entries have their own findings: an incomplete join, or a node missing from hosts.toml.
     checks = (
-        (cluster_health.all_nodes_are_members, cluster_health.one_config)
-        if len(inside.nodes) == len(conf.nodes)
+        (cluster_health.all_nodes_are_members, cluster_health.all_run_same_config)
+        if len(cluster_facts.nodes) == len(conf.nodes)
         else ()
     )
     for check in checks:
-        verdict = check(inside)
+        verdict = check(cluster_facts)
         if not verdict.met:
-            message = f"cluster {inside.cluster} is not ready for a join: {verdict.why}"
-            yield CLUSTER_INCOMPLETE.finding(inside.cluster, message)
+            message = f"cluster {cluster_facts.cluster} is not ready for a join: {verdict.why}"
+            yield CLUSTER_INCOMPLETE.finding(cluster_facts.cluster, message)
             return
     if conf.qdevice is not None:
         # The QDevice's votes were configured for the number of nodes before the join.
-        message = f"cluster {inside.cluster} has a QDevice ({conf.qdevice.host}), which must be removed for the join"
+        message = (
+            f"cluster {cluster_facts.cluster} has a QDevice ({conf.qdevice.host}), which must be removed for the join"
+        )
         joiner_names = ",".join(joiner.name for joiner in joiners)
-        yield CLUSTER_HAS_QDEVICE.finding(inside.cluster, message, nodes=joiner_names)
-    yield from _votes(inside, conf, joiners, before)
-    peers = membership(inside)
-    for down in link_findings(peers, link_rows(inside, peers)):
+        yield CLUSTER_HAS_QDEVICE.finding(cluster_facts.cluster, message, nodes=joiner_names)
+    yield from _quorum_findings(cluster_facts, conf, joiners, returning)
+    peers = membership(cluster_facts)
+    for down in link_findings(peers, link_rows(cluster_facts, peers)):
         # A join needs only the newcomer's links, so this is not a risk that the operator must accept.
         yield MEMBERS_LINK_DOWN.finding(down.subject, down.message, down.evidence)
-    yield from _authkeys(inside)
-    files = {node.name: node.preflight.files.value for node in inside.responding_nodes if node.preflight}
+    yield from _authkey_findings(cluster_facts)
+    files = {node.name: node.preflight.files.value for node in cluster_facts.responding_nodes if node.preflight}
     if any(state.locked for state in files.values() if state):
         evidence = [f"lock found on {', '.join(name for name, state in files.items() if state and state.locked)}"]
         message = "corosync.conf is locked: another process is changing the nodelist"
-        yield NODELIST_BEING_CHANGED.finding(inside.cluster, message, evidence)
+        yield NODELIST_BEING_CHANGED.finding(cluster_facts.cluster, message, evidence)
 
 
-def _votes(
-    inside: ClusterFacts, conf: CorosyncConf, joiners: Sequence[Candidate], before: Sequence[Candidate]
+def _quorum_findings(
+    cluster_facts: ClusterFacts, conf: CorosyncConf, joiners: Sequence[Candidate], returning: Sequence[Candidate]
 ) -> Iterator[Finding]:
     """Yield a finding if the members lack quorum between the nodelist change and the newcomer coming online."""
-    main = membership(inside).main
-    view = next((node.quorum.value for node in inside.responding_nodes if main and node.name in main.viewers), None)
+    main = membership(cluster_facts).main
+    view = next(
+        (node.quorum.value for node in cluster_facts.responding_nodes if main and node.name in main.viewers), None
+    )
     if view is None:
         return
-    returning_votes = sum(candidate.votes for candidate in before)
+    returning_votes = sum(candidate.votes for candidate in returning)
     present = view.total_votes + returning_votes
-    expected = sum(node.votes for node in conf.nodes) + (device_votes(conf) or 0) + returning_votes
+    expected = sum(node.votes for node in conf.nodes) + (configured_qdevice_votes(conf) or 0) + returning_votes
     for index, joiner in enumerate(joiners):
         needed = (expected + joiner.votes) // 2 + 1
         if present < needed:
-            first = len(conf.nodes) + len(before) + index == 1
+            first = len(conf.nodes) + len(returning) + index == 1
             message = (
-                f"cluster {inside.cluster} will not be quorate until {joiner.name} is online: "
+                f"cluster {cluster_facts.cluster} will not be quorate until {joiner.name} is online: "
                 f"{present} of {needed} required votes"
             )
-            yield (NO_QUORUM_UNTIL_SECOND if first else CLUSTER_WOULD_LOSE_QUORUM).finding(joiner.name, message)
+            yield (NO_QUORUM_UNTIL_SECOND_NODE if first else CLUSTER_WOULD_LOSE_QUORUM).finding(joiner.name, message)
         present, expected = present + joiner.votes, expected + joiner.votes
 
 
-def _authkeys(inside: ClusterFacts) -> Iterator[Finding]:
-    keys = {node.name: node.preflight.authkey.value or "none" for node in inside.responding_nodes if node.preflight}
-    yield from authkey_findings(inside.cluster, keys)
+def _authkey_findings(cluster_facts: ClusterFacts) -> Iterator[Finding]:
+    keys = {
+        node.name: node.preflight.authkey.value or "none" for node in cluster_facts.responding_nodes if node.preflight
+    }
+    yield from authkey_findings(cluster_facts.cluster, keys)
 
 
-def _one_after_another(
-    facts: ClusterFacts, joiners: Sequence[Candidate], inside: Sequence[NodeFacts], links: dict[int, dict[str, str]]
+def _joiner_findings(
+    facts: ClusterFacts,
+    joiners: Sequence[Candidate],
+    member_facts: Sequence[NodeFacts],
+    links: dict[int, dict[str, str]],
 ) -> Iterator[Finding]:
     """Yield the findings for each of *joiners*, treating the joiners before it as members."""
-    cluster_nodes = list(inside)
+    cluster_nodes = list(member_facts)
     for joiner in joiners:
-        yield from preflight_node.findings(facts, joiner)
-        yield from preflight_node.beside(facts, joiner, cluster_nodes, links)
+        yield from preflight_node.candidate_findings(facts, joiner)
+        yield from preflight_node.compatibility_findings(facts, joiner, cluster_nodes, links)
         cluster_nodes += [node for node in facts.responding_nodes if node.name == joiner.name]
         for link, address in joiner.links:
             if link in links:
                 links[link][joiner.name] = address
 
 
-def founding(facts: ClusterFacts, *, founder: Candidate, joiners: Sequence[Candidate] = ()) -> Iterator[Finding]:
+def create_findings(facts: ClusterFacts, *, founder: Candidate, joiners: Sequence[Candidate] = ()) -> Iterator[Finding]:
     """Yield the findings for creating a cluster on *founder*. The node may have guests, because it keeps them.
 
     *joiners* are the nodes that will join afterwards. They are checked separately.
     """
     if cluster_conf(facts) is not None:
-        member_names = ", ".join(node.name for node in members(facts).nodes)
+        member_names = ", ".join(node.name for node in restrict_to_nodelist(facts).nodes)
         message = f"a cluster named {facts.cluster} already exists"
         yield CLUSTER_NAME_TAKEN.finding(facts.cluster, message, [f"members: {member_names}"], node=founder.name)
     else:
         checked = {founder.name, *(joiner.name for joiner in joiners)}
-        for name in silent(facts):
+        for name in nodes_of_unknown_standing(facts):
             if name not in checked:
                 message = f"could not determine whether {name} is already in a cluster named {facts.cluster}"
-                yield CLUSTER_MAYBE_THERE.finding(name, message)
-    yield from preflight_node.findings(facts, founder, may_have_guests=True)
+                yield CLUSTER_MAY_EXIST.finding(name, message)
+    yield from preflight_node.candidate_findings(facts, founder, may_have_guests=True)
 
 
-def gathering(facts: ClusterFacts, *, candidates: Sequence[Candidate], pairs: Pairs) -> Iterator[Finding]:
+def new_cluster_findings(facts: ClusterFacts, *, candidates: Sequence[Candidate], pairs: Pairs) -> Iterator[Finding]:
     """Yield the findings for forming a cluster from standalone *candidates*. The first of them is the founder."""
     founder, *joiners = candidates
-    if not silent(facts):
+    if not nodes_of_unknown_standing(facts):
         message = f"cluster {facts.cluster} does not exist yet"
         yield NO_CLUSTER_YET.finding(founder.name, message, cluster=facts.cluster)
-    yield from founding(facts, founder=founder, joiners=joiners)
+    yield from create_findings(facts, founder=founder, joiners=joiners)
     first = [node for node in facts.responding_nodes if node.name == founder.name]
     links = {link: {founder.name: address} for link, address in founder.links}
-    yield from _one_after_another(facts, joiners, first, links)
+    yield from _joiner_findings(facts, joiners, first, links)
     # Use the same subjects as the later joins, so that a risk accepted now has the same identifier then.
-    yield from preflight_pairs.findings(facts, pairs, [joiner.name for joiner in joiners])
+    yield from preflight_network.network_findings(facts, pairs, [joiner.name for joiner in joiners])
 
 
-def unlisted(facts: ClusterFacts, names: Collection[str]) -> ClusterFacts:
+def without_nodelist_entries(facts: ClusterFacts, names: Collection[str]) -> ClusterFacts:
     """Return *facts* as they will be once the nodes *names* are removed from the nodelist, with quorum recalculated."""
     record = cluster_conf(facts)
     if record is None or not names:

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from pvefleet.cluster.preflight import Candidate, Pairs, PreflightReport, Standing, SuiteTest
-from pvefleet.cluster.standing_checks import members, standing
+from pvefleet.cluster.node_standing import node_standing, restrict_to_nodelist
+from pvefleet.cluster.preflight_report import Candidate, Pairs, PreflightReport, Standing, SuiteTest
 from pvefleet.core.errors import UsageError
-from pvefleet.core.inventory import key_of
+from pvefleet.core.inventory import node_key
 from pvefleet.core.node import Node, Outcome
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HA
 from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.joining import pairs
-from pvefleet.joining.candidates import candidates, with_own_address
-from pvefleet.joining.participants import completed, participants
+from pvefleet.joining import connectivity
+from pvefleet.joining.candidates import select_candidates, with_default_link
+from pvefleet.joining.connectivity_participants import select_participants, supplement_from_facts
 from pvefleet.joining.preflight_report import preflight_report
 
 
@@ -23,16 +23,18 @@ def preflight(fleet: Fleet, *, to: str, addresses: Sequence[str], suite: bool) -
     """Return the pre-check report for joining the targets to their cluster; without ``-H``, for all non-members."""
     require_cluster(fleet, to)
     facts = fleet.facts(PREFLIGHT, HA)
-    selected = [entry for entry in fleet.targets if fleet.named or standing(facts, entry.name) is not Standing.MEMBER]
-    chosen = with_own_address(facts, candidates(selected, addresses))
-    pairs_found = ask_pairs(fleet, facts, chosen)
+    selected = [
+        entry for entry in fleet.targets if fleet.named or node_standing(facts, entry.name) is not Standing.MEMBER
+    ]
+    chosen = with_default_link(facts, select_candidates(selected, addresses))
+    pairs_found = run_connectivity_test(fleet, facts, chosen)
     tests: tuple[SuiteTest, ...] = ()
     if suite:
         from pvefleet.status.acceptance_command import run_suite
 
         # Keep the order in which the nodes were given: if the cluster does not exist yet, the first is the founder.
         test_nodes = dict.fromkeys(
-            (*(candidate.name for candidate in chosen), *(node.name for node in members(facts).nodes))
+            (*(candidate.name for candidate in chosen), *(node.name for node in restrict_to_nodelist(facts).nodes))
         )
         responding = {node.name for node in facts.responding_nodes}
         tests = run_suite([name for name in test_nodes if name in responding])
@@ -41,7 +43,7 @@ def preflight(fleet: Fleet, *, to: str, addresses: Sequence[str], suite: bool) -
 
 def require_cluster(fleet: Fleet, to: str) -> None:
     """Refuse ``--to`` unless it names the targets' cluster in hosts.toml or one of that cluster's nodes."""
-    if to in ("", fleet.cluster) or key_of(to, fleet.entries) in {entry.name for entry in fleet.entries}:
+    if to in ("", fleet.cluster) or node_key(to, fleet.entries) in {entry.name for entry in fleet.entries}:
         return
     names = ", ".join(entry.name for entry in fleet.targets)
     raise UsageError(
@@ -50,16 +52,18 @@ def require_cluster(fleet: Fleet, to: str) -> None:
     )
 
 
-def ask_pairs(fleet: Fleet, facts: ClusterFacts, chosen: Sequence[Candidate]) -> Pairs:
+def run_connectivity_test(fleet: Fleet, facts: ClusterFacts, chosen: Sequence[Candidate]) -> Pairs:
     """Run the connectivity test between the members and *chosen*. *facts* must include PREFLIGHT."""
-    test_nodes = participants(facts, chosen)
+    test_nodes = select_participants(facts, chosen)
     if len(test_nodes) < 2:
         return Pairs(())
     connections = {node.name: node for node in fleet.nodes}
     nodes = [connections[participant.name] for participant in test_nodes]
 
-    def on_all(work: Callable[[Node], pairs.Heard]) -> Sequence[Outcome[pairs.Heard]]:
-        return fleet.fan_out(work, nodes=nodes, seconds=pairs.SECONDS)
+    def on_all(work: Callable[[Node], connectivity.ProbeResult]) -> Sequence[Outcome[connectivity.ProbeResult]]:
+        return fleet.fan_out(work, nodes=nodes, seconds=connectivity.TEST_TIMEOUT)
 
-    found = pairs.look(test_nodes, on_all, nonce=fleet.environment.nonce(), clock=fleet.environment.clock)
-    return completed(facts, found)
+    found = connectivity.probe_all_pairs(
+        test_nodes, on_all, nonce=fleet.environment.nonce(), clock=fleet.environment.clock
+    )
+    return supplement_from_facts(facts, found)

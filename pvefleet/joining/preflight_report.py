@@ -6,7 +6,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from pvefleet.cluster.identity import identity_findings
-from pvefleet.cluster.preflight import (
+from pvefleet.cluster.node_standing import cluster_conf, node_standing, restrict_to_nodelist
+from pvefleet.cluster.preflight_report import (
     Candidate,
     Pairs,
     PreflightReport,
@@ -15,15 +16,14 @@ from pvefleet.cluster.preflight import (
     SuiteOutcome,
     SuiteTest,
 )
-from pvefleet.cluster.report_fields import common
+from pvefleet.cluster.report_fields import common_fields
 from pvefleet.cluster.ssh_trust import host_key_findings
-from pvefleet.cluster.standing_checks import cluster_conf, members, standing
-from pvefleet.cluster.status import LinkAddress
+from pvefleet.cluster.status_report import LinkAddress
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, ConfFile, NodeFacts
 from pvefleet.findings.preflight import ACCEPTANCE_TEST_FAILS
-from pvefleet.joining import checks as joining
-from pvefleet.joining import preflight, preflight_pairs
+from pvefleet.joining import join_checks as joining
+from pvefleet.joining import preflight, preflight_network
 
 
 def preflight_report(
@@ -34,22 +34,26 @@ def preflight_report(
     chosen = {candidate.name: candidate.links for candidate in candidates}
     rows = [_row(facts, node, chosen, record) for node in facts.nodes]
     if record is None and candidates:
-        join_findings = list(preflight.gathering(facts, candidates=candidates, pairs=pairs))
+        join_findings = list(preflight.new_cluster_findings(facts, candidates=candidates, pairs=pairs))
     else:
-        join_findings = list(preflight.findings(facts, joiners=candidates, pairs=pairs))
+        join_findings = list(preflight.preflight_findings(facts, joiners=candidates, pairs=pairs))
         if all(row.standing is Standing.MEMBER for row in rows if row.name in chosen):
             # No node is joining, so check the network between the members instead.
-            join_findings += preflight_pairs.findings(facts, pairs, [row.name for row in rows])
+            join_findings += preflight_network.network_findings(facts, pairs, [row.name for row in rows])
     pending = [row.name for row in rows if row.comes]
     if len(pending) > (record is None):
         first = tuple(node for node in facts.nodes if node.name == pending[0])
-        join_findings += joining.only_member_armed(members(facts) if record else replace(facts, nodes=first))
+        join_findings += joining.sole_member_watchdog_findings(
+            restrict_to_nodelist(facts) if record else replace(facts, nodes=first)
+        )
     key_findings = (
-        [finding for node in members(facts).responding_nodes for finding in host_key_findings(node)] if record else []
+        [finding for node in restrict_to_nodelist(facts).responding_nodes for finding in host_key_findings(node)]
+        if record
+        else []
     )
-    findings = [*identity_findings(facts), *join_findings, *key_findings, *_failures(facts, suite)]
+    findings = [*identity_findings(facts), *join_findings, *key_findings, *_suite_findings(facts, suite)]
     return PreflightReport(
-        **common(facts, findings),
+        **common_fields(facts, findings),
         founder="" if record or not candidates else candidates[0].name,
         nodes=tuple(row for row in rows if row.comes or row.standing in (Standing.MEMBER, Standing.AWAY)),
         pairs=pairs.all,
@@ -57,7 +61,7 @@ def preflight_report(
     )
 
 
-def _failures(facts: ClusterFacts, suite: Sequence[SuiteTest]) -> Iterator[Finding]:
+def _suite_findings(facts: ClusterFacts, suite: Sequence[SuiteTest]) -> Iterator[Finding]:
     for test in suite:
         if test.outcome is SuiteOutcome.FAILED:
             where = test.node or f"cluster {facts.cluster}"
@@ -68,7 +72,7 @@ def _failures(facts: ClusterFacts, suite: Sequence[SuiteTest]) -> Iterator[Findi
 def _row(
     facts: ClusterFacts, node: NodeFacts, chosen: Mapping[str, tuple[tuple[int, str], ...]], record: ConfFile | None
 ) -> PreflightRow:
-    state = standing(facts, node.name)
+    state = node_standing(facts, node.name)
     listed = {entry.name: entry.addresses for entry in record.conf.nodes} if record else {}
     owned, machine = node.guests_owned.value, node.machine.value
     return PreflightRow(

@@ -9,14 +9,14 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from pvefleet.cluster.preflight import SLOW_MS, Pair, Path, PreflightReport, PreflightRow, Standing
+from pvefleet.cluster.preflight_report import SLOW_LINK_MS, Pair, Path, PreflightReport, PreflightRow, Standing
 from pvefleet.core.formatting import count
-from pvefleet.views.console import print_table, room
+from pvefleet.views.console import max_table_width, print_table
 from pvefleet.views.findings import print_findings
 from pvefleet.views.heading import print_heading
 from pvefleet.views.rows import Cell, Column, print_rows
 
-_STANDING = {
+_STATUS_CELLS = {
     Standing.MEMBER: ("member", "good"),
     Standing.AWAY: ("offline", "bad"),
     Standing.HALF_JOINED: ("join incomplete", "bad"),
@@ -25,9 +25,9 @@ _STANDING = {
     Standing.FOREIGN: ("other cluster", "bad"),
     Standing.UNREAD: ("unknown", "unseen"),
 }
-_UNSEEN = ("?", "unseen")
-_UNKNOWN = Text(*_UNSEEN)
-_ITSELF = Text("-", "unseen")
+_UNKNOWN_CELL = ("?", "unseen")
+_UNKNOWN = Text(*_UNKNOWN_CELL)
+_SAME_NODE = Text("-", "unseen")
 _GAP = 2
 
 
@@ -48,7 +48,7 @@ def print_preflight(report: PreflightReport, console: Console) -> None:
         summary = ", ".join(f"{number} {outcome}" for outcome, number in outcomes.items())
         console.print(Text.assemble(("TESTINFRA  ", "title"), summary))
     console.print()
-    print_findings(report.findings, console, well="All pre-checks passed.")
+    print_findings(report.findings, console, if_none="All pre-checks passed.")
 
 
 def _print_nodes(rows: Sequence[PreflightRow], console: Console) -> None:
@@ -56,9 +56,9 @@ def _print_nodes(rows: Sequence[PreflightRow], console: Console) -> None:
         Column("NODE"),
         Column("STATUS"),
         Column("VERSION"),
-        Column("CLOCK", right=True, gives=1, drops=True),
+        Column("CLOCK", right=True, shrink_order=1, hide_if_cut=True),
         Column("GUESTS", right=True),
-        Column("ADDRESSES", gives=2, drops=True),
+        Column("ADDRESSES", shrink_order=2, hide_if_cut=True),
     )
     print_rows(columns, [_cells(row) for row in rows], console)
 
@@ -68,11 +68,11 @@ def _cells(row: PreflightRow) -> tuple[Cell, ...]:
     guests = "-" if row.standing is Standing.MEMBER else None if row.guests is None else str(row.guests)
     return (
         row.name,
-        _STANDING[row.standing],
-        row.version or _UNSEEN,
-        _UNSEEN if clock is None else f"{clock:+.1f} s",
-        guests or _UNSEEN,
-        " ".join(link.address for link in row.addresses) or _UNSEEN,
+        _STATUS_CELLS[row.standing],
+        row.version or _UNKNOWN_CELL,
+        _UNKNOWN_CELL if clock is None else f"{clock:+.1f} s",
+        guests or _UNKNOWN_CELL,
+        " ".join(link.address for link in row.addresses) or _UNKNOWN_CELL,
     )
 
 
@@ -82,19 +82,19 @@ def _print_pairs(report: PreflightReport, console: Console) -> None:
     names = [row.name for row in report.nodes if any(row.name in ends for ends in pairs)]
     numbers = {name: str(number) for number, name in enumerate(names, 1)}
     first = max(map(len, names)) + _GAP
-    cells = {ends: _times(pair) for ends, pair in pairs.items()}
+    cells = {ends: _latency_cell(pair) for ends, pair in pairs.items()}
     width = max(*(cell.cell_len for cell in cells.values()), *map(len, names)) + _GAP
-    if first + len(names) * width <= room(console) + _GAP:
+    if first + len(names) * width <= max_table_width(console) + _GAP:
         _print_table(names, {name: name for name in names}, cells, console)
         console.print(Text("round-trip time per link in ms; x: corosync traffic blocked; *: see findings", "unseen"))
         return
     narrow = len(numbers[names[-1]]) + 1
-    if first + len(numbers[names[-1]]) + 1 + len(names) * narrow <= room(console) + 1:
-        signs = {ends: _sign(pair) for ends, pair in pairs.items()}
+    if first + len(numbers[names[-1]]) + 1 + len(names) * narrow <= max_table_width(console) + 1:
+        signs = {ends: _symbol_cell(pair) for ends, pair in pairs.items()}
         _print_table(names, numbers, signs, console, gap=1)
         console.print(Text("+: OK; x: corosync traffic blocked; *: see findings; ?: unknown", "unseen"))
         return
-    healthy = sum(_sign(pair).plain == "+" for pair in report.pairs)
+    healthy = sum(_symbol_cell(pair).plain == "+" for pair in report.pairs)
     console.print(
         Text.assemble(("CONNECTIVITY  ", "title"), f"{healthy} of {count(len(pairs), 'node-to-node path')} OK")
     )
@@ -113,20 +113,20 @@ def _print_table(
         table.add_column(heads[name], no_wrap=True)
     for source in names:
         label = source if heads[source] == source else f"{source} {heads[source]}"
-        row = [_ITSELF if source == target else cells.get((source, target), _UNKNOWN) for target in names]
+        row = [_SAME_NODE if source == target else cells.get((source, target), _UNKNOWN) for target in names]
         table.add_row(Text(label), *row)
     print_table(table, console)
 
 
-def _times(pair: Pair) -> Text:
+def _latency_cell(pair: Pair) -> Text:
     """Return a pair's round-trip time on each link, followed by an asterisk if a finding has more details."""
-    text = Text(" ").join([_time(path) for path in pair.paths])
-    if _is_odd(pair):
+    text = Text(" ").join([_latency_text(path) for path in pair.paths])
+    if _has_other_problem(pair):
         text.append("*", "warn")
     return text
 
 
-def _time(path: Path) -> Text:
+def _latency_text(path: Path) -> Text:
     if path.heard is False:
         return Text("x", "bad")
     if path.latency_ms is None:
@@ -134,17 +134,17 @@ def _time(path: Path) -> Text:
     return Text(f"{path.latency_ms:.1f}" if path.latency_ms < 100 else f"{path.latency_ms:.0f}", "good")
 
 
-def _sign(pair: Pair) -> Text:
+def _symbol_cell(pair: Pair) -> Text:
     if any(path.heard is False for path in pair.paths):
         return Text("x", "bad")
-    if _is_odd(pair):
+    if _has_other_problem(pair):
         return Text("*", "warn")
     unknown = pair.ssh is None or any(path.heard is None or path.latency_ms is None for path in pair.paths)
     return _UNKNOWN if unknown else Text("+", "good")
 
 
-def _is_odd(pair: Pair) -> bool:
+def _has_other_problem(pair: Pair) -> bool:
     """Return whether *pair* has a problem that its cell does not otherwise show."""
-    slow = any(path.latency_ms is not None and path.latency_ms >= SLOW_MS for path in pair.paths)
+    slow = any(path.latency_ms is not None and path.latency_ms >= SLOW_LINK_MS for path in pair.paths)
     lossy = any(path.latency_ms is not None and (path.lost or path.whole is False) for path in pair.paths)
     return slow or lossy or pair.ssh is False or pair.api is False

@@ -4,22 +4,22 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from pvefleet.app.polling import ask_qnetd
+from pvefleet.app.polling import query_qnetd
 from pvefleet.core.errors import UsageError
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.joining.qdevice import RemoveQdevice, SetUpQdevice
-from pvefleet.joining.qdevice_checks import QdeviceReport, qdevice_report
-from pvefleet.joining.qnetd import configured_host, ip_address
+from pvefleet.joining.qdevice_status import QdeviceReport, qdevice_report
+from pvefleet.joining.qnetd_checks import configured_qnetd_host, parse_qnetd_address
 
 
 def setup(host: str, *, install: bool) -> SetUpQdevice:
     """Return the procedure that sets up a QDevice with the QNetd server *host*."""
-    return SetUpQdevice(ip_address(host), install=install)
+    return SetUpQdevice(parse_qnetd_address(host), install=install)
 
 
 def remove(fleet: Fleet, *, purge_host: bool) -> RemoveQdevice:
     """Return the procedure that removes the cluster's QDevice."""
-    host = configured_host(fleet.facts())
+    host = configured_qnetd_host(fleet.facts())
     if purge_host and not host:
         raise UsageError(
             f"cannot use --purge-host: cluster {fleet.cluster} has no QDevice, so its QNetd server is unknown",
@@ -32,5 +32,5 @@ def status(fleet: Fleet) -> QdeviceReport:
     """Return the QDevice report. When a recording is replayed, the QNetd server is not queried."""
     facts = fleet.facts()
     if fleet.replay is None:
-        facts = replace(facts, qnetd=ask_qnetd(fleet, configured_host(facts)))
+        facts = replace(facts, qnetd=query_qnetd(fleet, configured_qnetd_host(facts)))
     return qdevice_report(facts)

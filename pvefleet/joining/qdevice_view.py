@@ -8,11 +8,11 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.core.program import PROGRAM
-from pvefleet.joining.qdevice_checks import QdeviceNodeRow, QdeviceReport
-from pvefleet.views.heading import print_heading, print_wrong, qdevice_text
+from pvefleet.joining.qdevice_status import QdeviceNodeRow, QdeviceReport
+from pvefleet.views.heading import print_heading, print_report_findings, qdevice_text
 from pvefleet.views.rows import Cell, Column, print_rows
 
-_UNSEEN: Cell = ("?", "unseen")
+_UNKNOWN: Cell = ("?", "unseen")
 
 
 def print_qdevice(report: QdeviceReport, console: Console) -> None:
@@ -33,17 +33,17 @@ def print_qdevice(report: QdeviceReport, console: Console) -> None:
         columns = [Column("NODE"), Column("STATE"), Column("VOTE"), Column("TCP 5403")]
         print_rows(columns, [_row(row, connected) for row in report.nodes], console)
     console.print()
-    print_wrong(report, console)
+    print_report_findings(report, console)
 
 
 def _row(row: QdeviceNodeRow, connected: Sequence[str]) -> list[Cell]:
     return [
         row.node,
         (row.state, "good" if row.node in connected else "bad"),
-        _yes(row.votes),
-        _yes(row.reaches),
+        _yes_no_cell(row.votes),
+        _yes_no_cell(row.reaches),
     ]
 
 
-def _yes(value: bool | None) -> Cell:
-    return _UNSEEN if value is None else ("yes", "good") if value else ("no", "bad")
+def _yes_no_cell(value: bool | None) -> Cell:
+    return _UNKNOWN if value is None else ("yes", "good") if value else ("no", "bad")

@@ -10,20 +10,20 @@ from pvefleet.core.errors import NodeError, UsageError
 from pvefleet.core.inventory import Endpoint, NodeEntry
 from pvefleet.core.node import Node
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.joining.join_commands import know_host
-from pvefleet.joining.qnetd import ip_address
-from pvefleet.trust.command import judge
+from pvefleet.joining.join_scripts import pin_and_test_login
+from pvefleet.joining.qnetd_checks import parse_qnetd_address
+from pvefleet.trust.command import verify_and_pin
 from pvefleet.trust.report import TrustReport, TrustRow, TrustState
 
 if TYPE_CHECKING:
     from pvefleet.fleet.ssh.known_hosts import HostKey
 
 _SSH_PORT = 22
-_SECONDS = 30.0
+_TIMEOUT = 30.0
 
 # Prints the user key that ssh offers first, and the server's host key of the most preferred type.
 # $2 has the types of the keys that are already pinned.
-_ASK = """\
+_READ_KEYS = """\
 for kind in rsa ecdsa ed25519; do
   [ ! -r "/root/.ssh/id_$kind.pub" ] || { sed 's/^/own /' "/root/.ssh/id_$kind.pub"; break; }
 done
@@ -33,7 +33,7 @@ for kind in $2 ed25519 ecdsa rsa; do
 done
 """
 
-_ACCEPT = """\
+_AUTHORIZE_KEYS = """\
 set -u
 umask 077
 file=/root/.ssh/authorized_keys
@@ -46,11 +46,11 @@ done
 
 
 @dataclass(frozen=True, slots=True)
-class _Told:
+class _NodeKeys:
     """The keys that a node reports: root's public key, and the host key that the server presented to it, if any."""
 
-    own: str
-    shown: HostKey | None
+    user_key: str
+    server_host_key: HostKey | None
 
 
 def trust_qnetd(fleet: Fleet, address: str, *, fingerprint: str, yes: bool) -> TrustReport:
@@ -64,11 +64,11 @@ def trust_qnetd(fleet: Fleet, address: str, *, fingerprint: str, yes: bool) -> T
     inventory = fleet.inventory
     if inventory is None:
         raise UsageError("cannot run cluster.trust on a node: host keys are stored on the workstation")
-    ip_address(address)
+    parse_qnetd_address(address)
     pinned_types = known_hosts.read(inventory.known_hosts).key_types(address)
     nodes = tuple(fleet.connect_again(entry) for entry in fleet.targets)
     try:
-        outcomes = fleet.fan_out(lambda node: _ask(node, address, pinned_types), nodes=nodes, seconds=_SECONDS)
+        outcomes = fleet.fan_out(lambda node: _read_keys(node, address, pinned_types), nodes=nodes, seconds=_TIMEOUT)
         keys_by_node = {outcome.node: outcome.value for outcome in outcomes if outcome.value is not None}
         unreachable = tuple(
             TrustRow(
@@ -77,7 +77,7 @@ def trust_qnetd(fleet: Fleet, address: str, *, fingerprint: str, yes: bool) -> T
             for outcome in outcomes
             if outcome.value is None
         )
-        host_keys = {keys.shown for keys in keys_by_node.values() if keys.shown}
+        host_keys = {keys.server_host_key for keys in keys_by_node.values() if keys.server_host_key}
         if len(host_keys) != 1:
             reason = (
                 "the QNetd server presents different host keys to different nodes"
@@ -87,17 +87,19 @@ def trust_qnetd(fleet: Fleet, address: str, *, fingerprint: str, yes: bool) -> T
             state = TrustState.CHANGED if host_keys else TrustState.UNREACHABLE
             return TrustReport(str(inventory.known_hosts), (TrustRow(address, state, "", "", reason), *unreachable))
         (key,) = host_keys
-        server = judge(fleet, inventory, f"{address}:{_SSH_PORT}", key, fingerprint=fingerprint, yes=yes)
+        server = verify_and_pin(fleet, inventory, f"{address}:{_SSH_PORT}", key, fingerprint=fingerprint, yes=yes)
         if server.state not in (TrustState.KNOWN, TrustState.ADDED):
             return TrustReport(str(inventory.known_hosts), (server,))
         pin = f"{key.type} {key.base64}"
         responding = [node for node in nodes if node.name in keys_by_node]
-        before = _prove(fleet, responding, address, pin)
+        before = _test_logins(fleet, responding, address, pin)
         new = [node for node in responding if before[node.name]]
-        refused = _accept(fleet, address, [keys_by_node[node.name].own for node in new]) if new else ""
-        after = _prove(fleet, new, address, pin)
+        refused = (
+            _authorize_on_server(fleet, address, [keys_by_node[node.name].user_key for node in new]) if new else ""
+        )
+        after = _test_logins(fleet, new, address, pin)
         rows = tuple(
-            _row(node.name, keys_by_node[node.name].own, before[node.name], after.get(node.name, ""), refused)
+            _row(node.name, keys_by_node[node.name].user_key, before[node.name], after.get(node.name, ""), refused)
             for node in responding
         )
     finally:
@@ -106,16 +108,18 @@ def trust_qnetd(fleet: Fleet, address: str, *, fingerprint: str, yes: bool) -> T
     return TrustReport(str(inventory.known_hosts), (server, *rows, *unreachable))
 
 
-def _ask(node: Node, address: str, pinned_types: Sequence[str]) -> _Told:
+def _read_keys(node: Node, address: str, pinned_types: Sequence[str]) -> _NodeKeys:
     from pvefleet.fleet.ssh.known_hosts import HostKey
 
-    output = node.run(("/bin/sh", "-c", _ASK, "pvefleet-ask", address, " ".join(pinned_types)), timeout=_SECONDS).text
+    output = node.run(
+        ("/bin/sh", "-c", _READ_KEYS, "pvefleet-ask", address, " ".join(pinned_types)), timeout=_TIMEOUT
+    ).text
     lines = dict(line.split(" ", 1) for line in output.splitlines() if " " in line)
     fields = lines.get("server", "").split()
-    return _Told(lines.get("own", ""), HostKey(address, fields[1], fields[2]) if len(fields) > 2 else None)
+    return _NodeKeys(lines.get("own", ""), HostKey(address, fields[1], fields[2]) if len(fields) > 2 else None)
 
 
-def _accept(fleet: Fleet, address: str, keys: Sequence[str]) -> str:
+def _authorize_on_server(fleet: Fleet, address: str, keys: Sequence[str]) -> str:
     """Authorize *keys* on the server. Return an error message, or an empty string on success."""
     template = fleet.targets[0]
     entry = NodeEntry(
@@ -128,7 +132,7 @@ def _accept(fleet: Fleet, address: str, keys: Sequence[str]) -> str:
     )
     server = fleet.connect_again(entry)
     try:
-        result = server.run(("/bin/sh", "-c", _ACCEPT, "pvefleet-accept", *keys), timeout=_SECONDS)
+        result = server.run(("/bin/sh", "-c", _AUTHORIZE_KEYS, "pvefleet-accept", *keys), timeout=_TIMEOUT)
     except NodeError as error:
         return error.message
     finally:
@@ -136,21 +140,21 @@ def _accept(fleet: Fleet, address: str, keys: Sequence[str]) -> str:
     return "" if result.exit == 0 else result.error_text.strip() or f"exit status {result.exit}"
 
 
-def _prove(fleet: Fleet, nodes: Sequence[Node], address: str, pin: str) -> dict[str, str]:
+def _test_logins(fleet: Fleet, nodes: Sequence[Node], address: str, pin: str) -> dict[str, str]:
     """Pin the server's host key on *nodes* and test root's login. Return each node's error, empty on success."""
 
     def work(node: Node) -> str:
-        result = node.run(know_host(node.name, address, (pin,)).argv, timeout=_SECONDS)
+        result = node.run(pin_and_test_login(node.name, address, (pin,)).argv, timeout=_TIMEOUT)
         return "" if result.exit == 0 else result.text.strip() or f"exit status {result.exit}"
 
-    outcomes = fleet.fan_out(work, nodes=nodes, seconds=_SECONDS)
+    outcomes = fleet.fan_out(work, nodes=nodes, seconds=_TIMEOUT)
     return {outcome.node: "no response" if outcome.value is None else outcome.value for outcome in outcomes}
 
 
-def _row(node: str, own: str, before: str, after: str, refused: str) -> TrustRow:
-    kind, _, rest = own.partition(" ")
+def _row(node: str, user_key: str, error_before: str, error_after: str, refused: str) -> TrustRow:
+    kind, _, rest = user_key.partition(" ")
     label = rest.partition(" ")[2]
-    if not after:
-        return TrustRow(node, TrustState.ADDED if before else TrustState.KNOWN, kind, label, "")
-    note = f"could not log in to the QNetd server to authorize the node's key: {refused}" if refused else after
+    if not error_after:
+        return TrustRow(node, TrustState.ADDED if error_before else TrustState.KNOWN, kind, label, "")
+    note = f"could not log in to the QNetd server to authorize the node's key: {refused}" if refused else error_after
     return TrustRow(node, TrustState.UNREACHABLE, kind, label, note)

@@ -11,12 +11,12 @@ from dataclasses import replace
 from typing import IO
 
 from pvefleet.core.errors import OutcomeUnknown, UsageError
-from pvefleet.core.node import MOST_PRINTED, Node, Outcome, printed_too_much
+from pvefleet.core.node import MAX_OUTPUT_BYTES, Node, Outcome, output_limit_error
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.remote_files import script
+from pvefleet.core.remote_files import run_script
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.logs import log_recording
-from pvefleet.logs.journals import LogAnswer, LogLook, NodeLog, Query, logs_report, understood
+from pvefleet.logs import recording
+from pvefleet.logs.journals import LogAnswer, LogPoll, LogQuery, NodeLog, logs_report, parse_log_answer
 from pvefleet.logs.report import LogsReport
 
 UNITS = ("corosync", "pve-cluster", "pve-ha-crm", "pve-ha-lrm", "watchdog-mux")
@@ -36,18 +36,18 @@ status=$({ {
 } | gzip -1 >&3; } 4>&1)
 exit "$status"
 """
-_PACKED = b"\x1f\x8b"
+_GZIP_MAGIC = b"\x1f\x8b"
 _POLL_SECONDS = 2.0
 _SINCE, _LINES = "1h", "500"
 """The defaults of ``--since`` and ``--lines``."""
-_MOST_LINES = 100_000
+_MAX_LINES = 100_000
 _AGE = re.compile(r"\d+\s*(?:s|sec|m|min|h|d|w)\Z")
-_MOMENT = re.compile(
+_TIMESTAMP = re.compile(
     r"(?:@\d+(?:\.\d+)?|today|yesterday|\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d)?)?|\d\d:\d\d(?::\d\d)?)\Z"
 )
 
 
-def query(*, unit: str, since: str, grep: str, lines: str) -> Query:
+def parse_query(*, unit: str, since: str, grep: str, lines: str) -> LogQuery:
     """Validate the command-line options and return the query. An empty option was not given."""
     chosen = bool(since or grep or lines)
     since, lines = since or _SINCE, lines or _LINES
@@ -57,52 +57,54 @@ def query(*, unit: str, since: str, grep: str, lines: str) -> Query:
             raise UsageError(f"--unit must be a list of systemd unit names, not {name!r}")
     if _AGE.match(since):
         when = f"-{since.replace(' ', '')}"
-    elif _MOMENT.match(since):
+    elif _TIMESTAMP.match(since):
         when = since.replace("T", " ")
     else:
         message = f"--since must be a duration (90s, 15m, 2h, 1d) or a date and time in UTC, not {since!r}"
         raise UsageError(message, hint="for example: --since 2h")
-    if not lines.isdecimal() or not 0 < int(lines) <= _MOST_LINES:
-        raise UsageError(f"--lines must be a number from 1 to {_MOST_LINES}, not {lines!r}")
-    return Query(units, when, grep, int(lines), chosen)
+    if not lines.isdecimal() or not 0 < int(lines) <= _MAX_LINES:
+        raise UsageError(f"--lines must be a number from 1 to {_MAX_LINES}, not {lines!r}")
+    return LogQuery(units, when, grep, int(lines), chosen)
 
 
-def _ask(node: Node, query: Query, clock: Callable[[], float]) -> LogAnswer:
+def _read_journal(node: Node, query: LogQuery, clock: Callable[[], float]) -> LogAnswer:
     sent = clock()
-    result = script(node, _SCRIPT, *query.arguments(), timeout=_SECONDS)
+    result = run_script(node, _SCRIPT, *query.arguments(), timeout=_SECONDS)
     received = clock()
     output: IO[bytes] = io.BytesIO(result.stdout)
     # Uncompressed output, for example after a login banner, is invalid. Keep it; parsing reports the error later.
-    if result.stdout.startswith(_PACKED):
+    if result.stdout.startswith(_GZIP_MAGIC):
         output = io.BufferedReader(gzip.GzipFile(fileobj=output))
         try:
-            length = output.seek(MOST_PRINTED + 1)
+            length = output.seek(MAX_OUTPUT_BYTES + 1)
         except (EOFError, OSError, zlib.error) as error:
             raise OutcomeUnknown(node.name, f"the journalctl output of {node.name} is incomplete: {error}") from error
-        if length > MOST_PRINTED:
-            raise printed_too_much(node.name, "journalctl")
+        if length > MAX_OUTPUT_BYTES:
+            raise output_limit_error(node.name, "journalctl")
         output.seek(0)
     return LogAnswer(result.exit, output, result.stderr, sent, received, newest_first=bool(query.grep))
 
 
-def look(fleet: Fleet, asked: Query) -> LogsReport:
+def read_logs(fleet: Fleet, query: LogQuery) -> LogsReport:
     """Read every target's journal once, or replay a recording, and return the merged messages."""
     if fleet.offline is not None:
         hint = f"read the logs from the live nodes: {PROGRAM} cluster.logs"
         raise UsageError("a black box or a configuration backup contains no system logs", hint=hint)
     if fleet.replay is not None:
-        poll = log_recording.load(fleet.replay, asked)
+        poll = recording.load(fleet.replay, query)
     else:
         clock = fleet.environment.clock
-        answers = fleet.fan_out(lambda node: _ask(node, asked, clock), nodes=fleet.target_nodes(), seconds=_SECONDS)
-        poll = LogLook(answers, fleet.cluster, fleet.environment.timestamp())
+        answers = fleet.fan_out(
+            lambda node: _read_journal(node, query, clock), nodes=fleet.target_nodes(), seconds=_SECONDS
+        )
+        poll = LogPoll(answers, fleet.cluster, fleet.environment.timestamp())
         if fleet.record is not None:
-            log_recording.save(asked, poll, fleet.record)
-    logs = [understood(answer) for answer in poll.answers]
-    return logs_report(asked, logs, cluster=poll.cluster, taken_at=poll.taken_at)
+            recording.save(query, poll, fleet.record)
+    logs = [parse_log_answer(answer) for answer in poll.answers]
+    return logs_report(query, logs, cluster=poll.cluster, taken_at=poll.taken_at)
 
 
-def follow(fleet: Fleet, asked: Query) -> Iterator[LogsReport]:
+def follow_logs(fleet: Fleet, query: LogQuery) -> Iterator[LogsReport]:
     """Yield reports with the messages that are new since the previous report, until the caller is interrupted."""
     if fleet.replay is not None or fleet.record is not None:
         raise UsageError("--follow cannot be combined with --record or --replay", hint="omit --follow")
@@ -110,13 +112,13 @@ def follow(fleet: Fleet, asked: Query) -> Iterator[LogsReport]:
     previous_errors: dict[str, str] = {}
 
     def work(node: Node) -> LogAnswer:
-        since = f"@{last[node.name][0] / 1e6:.6f}" if node.name in last else asked.since
-        return _ask(node, replace(asked, since=since), fleet.environment.clock)
+        since = f"@{last[node.name][0] / 1e6:.6f}" if node.name in last else query.since
+        return _read_journal(node, replace(query, since=since), fleet.environment.clock)
 
     while True:
         outcomes = fleet.fan_out(work, nodes=fleet.target_nodes(), seconds=_SECONDS)
-        logs = [_new(understood(outcome), last) for outcome in outcomes]
-        report = logs_report(asked, logs, cluster=fleet.cluster, taken_at=fleet.environment.timestamp())
+        logs = [_drop_shown_messages(parse_log_answer(outcome), last) for outcome in outcomes]
+        report = logs_report(query, logs, cluster=fleet.cluster, taken_at=fleet.environment.timestamp())
         yield replace(
             report,
             nodes=tuple(
@@ -125,11 +127,11 @@ def follow(fleet: Fleet, asked: Query) -> Iterator[LogsReport]:
         )
         previous_errors = {source.node: source.error for source in report.nodes}
         # All later messages are new, so none of them may be hidden.
-        asked = replace(asked, chosen=True)
+        query = replace(query, chosen=True)
         fleet.environment.pause(_POLL_SECONDS)
 
 
-def _new(outcome: Outcome[NodeLog], last: dict[str, tuple[int, frozenset[str]]]) -> Outcome[NodeLog]:
+def _drop_shown_messages(outcome: Outcome[NodeLog], last: dict[str, tuple[int, frozenset[str]]]) -> Outcome[NodeLog]:
     """Remove messages that were already shown. Those with the last timestamp are read again, and matched by text."""
     log = outcome.value
     if log is None:

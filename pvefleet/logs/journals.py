@@ -25,7 +25,7 @@ _BLOCK = 1000
 
 
 @dataclass(frozen=True, slots=True)
-class Query:
+class LogQuery:
     """Selects the newest *lines* messages of each node, *since* a time in systemd's syntax, such as ``-1h``.
 
     *chosen* is True if the operator specified how much to show. It does not affect what is read.
@@ -85,13 +85,13 @@ class LogAnswer:
 
     Attributes:
         output: the standard output of journalctl, positioned at its start.
-        complaint: the standard error of journalctl.
+        stderr: the standard error of journalctl.
         sent, received: the local time before and after the request, in seconds since the epoch.
     """
 
     exit: int
     output: IO[bytes]
-    complaint: bytes
+    stderr: bytes
     sent: float
     received: float
     newest_first: bool = False
@@ -105,7 +105,7 @@ class LogAnswer:
 
 
 @dataclass(frozen=True, slots=True)
-class LogLook:
+class LogPoll:
     """The responses of all nodes to one poll. In older recordings, *cluster* and *taken_at* are empty."""
 
     answers: Sequence[Outcome[LogAnswer]]
@@ -113,12 +113,12 @@ class LogLook:
     taken_at: str = ""
 
 
-def understood(outcome: Outcome[LogAnswer]) -> Outcome[NodeLog]:
+def parse_log_answer(outcome: Outcome[LogAnswer]) -> Outcome[NodeLog]:
     """Parse a node's messages. The outcome is an error if the node was unreachable or journalctl or parsing failed."""
     answer = outcome.value
     if answer is None:
         return Outcome(outcome.node, None, outcome.error, outcome.seconds, outcome.via)
-    stderr = answer.complaint.decode("utf-8", "replace").strip()
+    stderr = answer.stderr.decode("utf-8", "replace").strip()
     log, error = None, None
     with answer.output as output:
         lines = (line.decode("utf-8", "replace") for line in output)
@@ -145,9 +145,9 @@ def _message(entry: JournalEntry) -> Message:
 class _Merged:
     """The newest messages of each node in chronological order. They are decompressed during iteration."""
 
-    def __init__(self, logs: Sequence[tuple[str, NodeLog]], most: int) -> None:
+    def __init__(self, logs: Sequence[tuple[str, NodeLog]], max_lines: int) -> None:
         self._logs = logs
-        self._most = most
+        self._max_lines = max_lines
 
     def __iter__(self) -> Iterator[LogLine]:
         return merge(*(self._lines(node, log) for node, log in self._logs), key=attrgetter("when"))
@@ -155,12 +155,12 @@ class _Merged:
     def _lines(self, node: str, log: NodeLog) -> Iterator[LogLine]:
         # Do not correct an offset within the measurement error: the node's own timestamps then give a better order.
         shift = log.offset if abs(log.offset) > 0.5 else 0.0
-        for realtime, program, priority, text in islice(log, max(0, log.count - self._most), None):
+        for realtime, program, priority, text in islice(log, max(0, log.count - self._max_lines), None):
             yield LogLine(round(realtime / 1e6 - shift, 6), node, program, priority, text)
 
 
 def logs_report(
-    query: Query, outcomes: Sequence[Outcome[NodeLog]], *, cluster: str = "", taken_at: str = ""
+    query: LogQuery, outcomes: Sequence[Outcome[NodeLog]], *, cluster: str = "", taken_at: str = ""
 ) -> LogsReport:
     """Build a report with the messages of all nodes in chronological order."""
     sources = []

@@ -16,23 +16,23 @@ from pvefleet.views.untrusted_text import one_line
 
 _STYLE: dict[int | None, str] = {0: "bad", 1: "bad", 2: "bad", 3: "bad", 4: "warn"}
 """The style for each message priority."""
-_OF_NODES = ("cyan", "magenta", "green", "bright_blue", "bright_magenta", "bright_cyan")
+_NODE_COLORS = ("cyan", "magenta", "green", "bright_blue", "bright_magenta", "bright_cyan")
 """Node colors, assigned in the order of the nodes. Red and yellow are reserved for errors and warnings."""
-_AT_ONCE = 1000
-_END = 50
+_BATCH_SIZE = 1000
+_TAIL_LINES = 50
 """The number of messages that a terminal shows unless the operator specifies how much to show."""
 
 
 def print_logs(report: LogsReport, console: Console) -> Iterator[None]:
     """Print one unwrapped line per message, then notes about missing nodes and omitted messages."""
     width = max((len(source.node) for source in report.nodes), default=0)
-    colours = {source.node: colour for source, colour in zip(report.nodes, cycle(_OF_NODES), strict=False)}
+    colours = {source.node: colour for source, colour in zip(report.nodes, cycle(_NODE_COLORS), strict=False)}
     # Ask the file itself: rich treats a pipe as a terminal if FORCE_COLOR is set.
     brief = console.file.isatty() and not report.chosen
-    older = max(0, sum(source.lines for source in report.nodes) - _END) if brief else 0
+    older = max(0, sum(source.lines for source in report.nodes) - _TAIL_LINES) if brief else 0
     lines = iter(report.lines)
     errors = sum(1 for line in islice(lines, older) if _STYLE.get(line.priority) == "bad")
-    while batch := tuple(islice(lines, _AT_ONCE)):
+    while batch := tuple(islice(lines, _BATCH_SIZE)):
         # Use segments, because creating a rich Text for each message would take a minute.
         console.print(Segments(_segments(batch, width, colours, console)), soft_wrap=True)
         yield
@@ -66,7 +66,7 @@ def _timestamp(seconds: float) -> str:
 
 def _segments(lines: Sequence[LogLine], width: int, colours: Mapping[str, str], console: Console) -> Iterator[Segment]:
     plain = console.color_system is None
-    styles = {name: console.get_style(name) for name in ("unseen", *_OF_NODES, *_STYLE.values())}
+    styles = {name: console.get_style(name) for name in ("unseen", *_NODE_COLORS, *_STYLE.values())}
     for line in lines:
         when = _timestamp(line.when)
         node, program = f" {line.node:<{width}}", f" {one_line(line.program)}: "

@@ -11,15 +11,15 @@ from pvefleet.core.finding import Finding
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
-from pvefleet.failover.checks import sid
+from pvefleet.failover.decide import ha_sid
 from pvefleet.findings.drain import MIGRATION_WOULD_FAIL
 from pvefleet.guests.downtime import impact_line, migration_impact
-from pvefleet.guests.guest_inventory import guest_inventory
+from pvefleet.guests.inventory import guest_inventory
 from pvefleet.ha.forced_stop import shutdown_warning
-from pvefleet.ha.move_order import MIGRATE, RELOCATE, MoveOrder, Premise
+from pvefleet.ha.move_request import MIGRATE, RELOCATE, MoveRequest, Premise
 from pvefleet.migration.destination import READS, MigrationMode, destination
 
-_WHILE_OFF = (
+_RELOCATE_FIX = (
     "Relocate the guest instead, which stops it and starts it on the target: `pvefleet ha.relocate {guest} {to} --plan`"
 )
 
@@ -41,26 +41,29 @@ class _MoveGuest(Procedure[Premise]):
         return f"{self.verb} guest {self.guest} to {self.node}"
 
     @property
-    def _order(self) -> MoveOrder:
-        return MoveOrder(self.verb, self.guest, self.node)
+    def _order(self) -> MoveRequest:
+        return MoveRequest(self.verb, self.guest, self.node)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield HA's own objections, and the obstacles that HA does not check: disks, devices and capacity."""
         yield from self._order.findings(facts)
-        yield from ssh_trust.strangers(facts, {self.node})
-        target, movers = destination(facts, self.node, MigrationMode.MIGRATE), self._order.movers(facts)
+        yield from ssh_trust.target_host_key_findings(facts, {self.node})
+        target, movers = destination(facts, self.node, MigrationMode.MIGRATE), self._order.moving_sids(facts)
         for guest in guest_inventory(facts).guests:
-            if sid(guest) not in movers or guest.node == self.node:
+            if ha_sid(guest) not in movers or guest.node == self.node:
                 continue
             fit = target.fit(guest, by_ha=True, live=self.verb == MIGRATE)
             if fit.may_try:
-                target.take(guest)
+                target.reserve(guest)
             if not fit.why:
                 continue
-            fix = _WHILE_OFF if fit.obstacles and not target.fit(guest, by_ha=True, live=False).why else ""
+            fix = _RELOCATE_FIX if fit.obstacles and not target.fit(guest, by_ha=True, live=False).why else ""
             verdict = "cannot be moved" if fit.obstacles else "may fail to move"
-            message, names = f"{sid(guest)} {verdict} to {self.node}: {fit.why}", {"node": guest.node, "to": self.node}
-            yield MIGRATION_WOULD_FAIL.finding(sid(guest), message, (), fix=fix, guest=self.guest, **names)
+            message, names = (
+                f"{ha_sid(guest)} {verdict} to {self.node}: {fit.why}",
+                {"node": guest.node, "to": self.node},
+            )
+            yield MIGRATION_WOULD_FAIL.finding(ha_sid(guest), message, (), fix=fix, guest=self.guest, **names)
 
     def premise(self, facts: ClusterFacts) -> Premise:
         return self._order.premise(facts)

@@ -28,39 +28,39 @@ from pvefleet.facts.health import HOST_KEY
 from pvefleet.facts.room import ROOM
 from pvefleet.facts.section import Section
 from pvefleet.facts.zfs import ZFS
-from pvefleet.failover import from_copy, salvage
+from pvefleet.failover import from_replica, salvage
 from pvefleet.failover.data_loss import worst_loss
-from pvefleet.failover.from_copy import FromCopy
-from pvefleet.findings.failover import WRITES_NOBODY_ELSE_HAS
+from pvefleet.failover.from_replica import ReplicaRecovery
+from pvefleet.findings.failover import UNREPLICATED_DATA
 from pvefleet.guests import gates, guest_lanes, guest_marks, guest_state, last_copy
-from pvefleet.guests.copy_fit import WantedCopy, nothing_lost
 from pvefleet.guests.downtime import impact_line, migration_impact
 from pvefleet.guests.guest_lanes import TASK_SECONDS, Limits, PlacedGuest
-from pvefleet.guests.guest_marks import WORDS
-from pvefleet.guests.guest_startup import DEFAULT_SHUTDOWN_TIMEOUT
+from pvefleet.guests.guest_marks import TYPE_LABELS
 from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.guests.replica_fit import PlannedReplica, run_loses_no_data
 from pvefleet.guests.replication_view import JobPlace, replication_view
-from pvefleet.ha import move_order
-from pvefleet.ha.move_order import MIGRATE, MoveOrder
+from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
+from pvefleet.ha import move_request
+from pvefleet.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.migration.destination import Migration, MigrationMode
 from pvefleet.migration.plan import MigrationPlan, migration_plan
-from pvefleet.replication.replication_run import run_step
-from pvefleet.replication.replication_steps import COMMAND_SECONDS, COPY_READS, WITHIN, enable_step
+from pvefleet.replication.run import run_job_step
+from pvefleet.replication.steps import COMMAND_TIMEOUT, REPLICA_READS, STEP_TIMEOUT, enable_step
 
 _LIMITS = Limits(node=2)
 """How many guests leave a node at the same time. More would only share its network bandwidth."""
-_AHEAD = 16
+_QUEUE_AHEAD = 16
 """How many more guests may pass their gates and wait in the node's queue."""
 
 
-def continued(one: FromCopy) -> GuestMove:
+def recovery_row(recovery: ReplicaRecovery) -> GuestMove:
     """Return the row for a guest that is recovered from its replica. Later writes were lost with its disks."""
-    guest = one.guest
-    note = f"recovered from its replica because its disks are missing on {one.source}"
-    return GuestMove(guest.vmid, guest.name, one.source, guest.target, None, None, guest.start, note, ())
+    guest = recovery.guest
+    note = f"recovered from its replica because its disks are missing on {recovery.source}"
+    return GuestMove(guest.vmid, guest.name, recovery.source, guest.target, None, None, guest.start, note, ())
 
 
-def row_of(guest: Migration) -> GuestMove:
+def migration_row(guest: Migration) -> GuestMove:
     """Return the row for a guest that is migrated, which loses no data."""
     # A disk that is copied in full has no snapshot in common with the existing replicas.
     resync = f"the guest's replicas may need a full resync afterwards: {PROGRAM} replication.status"
@@ -88,39 +88,39 @@ class Premise:
 
     target: str
     trips: tuple[Migration, ...]
-    from_copies: tuple[FromCopy, ...] = ()
+    from_copies: tuple[ReplicaRecovery, ...] = ()
     names: Mapping[str, str] = field(default_factory=dict)
-    orders: tuple[move_order.Premise, ...] = ()
+    orders: tuple[move_request.Premise, ...] = ()
     going: tuple[int, ...] = ()
     spread: tuple[Migration, ...] = field(default=(), compare=False)
     takers: Mapping[str, str] = field(default_factory=dict, compare=False)
-    spread_orders: tuple[move_order.Premise, ...] = field(default=(), compare=False)
+    spread_orders: tuple[move_request.Premise, ...] = field(default=(), compare=False)
 
 
 def _replica_ids(premise: Premise) -> str:
     return ", ".join(str(replica.guest.vmid) for replica in premise.from_copies)
 
 
-def _meant(premise: Premise) -> list[str]:
+def _guest_labels(premise: Premise) -> list[str]:
     """Return the labels of the guests that move, such as ``VM 100``."""
     going = [(migration.type, migration.vmid) for migration in (*premise.trips, *premise.spread)]
     going += [(recovery.guest.type, recovery.guest.vmid) for recovery in premise.from_copies]
-    return [f"{WORDS[kind]} {vmid}" for kind, vmid in going]
+    return [f"{TYPE_LABELS[kind]} {vmid}" for kind, vmid in going]
 
 
 @dataclass(frozen=True, slots=True)
-class _Migrating(Procedure[Premise]):
+class _MigrationProcedure(Procedure[Premise]):
     """The base of the three migration procedures. *to* is the target node, and *guests* is the selector."""
 
-    reads: ClassVar[frozenset[Section]] = frozenset({GUESTS, HA, HOST_KEY, ROOM, *COPY_READS, *guest_lanes.READS})
+    reads: ClassVar[frozenset[Section]] = frozenset({GUESTS, HA, HOST_KEY, ROOM, *REPLICA_READS, *guest_lanes.READS})
     stops_all: ClassVar[bool] = False
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} guest.list"
-    per_guest_codes: ClassVar[frozenset[str]] = frozenset({WRITES_NOBODY_ELSE_HAS})
+    per_guest_codes: ClassVar[frozenset[str]] = frozenset({UNREPLICATED_DATA})
     mode: ClassVar[MigrationMode]
     action: ClassVar[str]
     """The template of the summary, with ``{guests}`` and ``{to}``."""
-    nobody: ClassVar[str] = "all selected guests are already on {to}"
+    nothing_to_move: ClassVar[str] = "all selected guests are already on {to}"
     """The reason for having nothing to do, if no guest moves and no guest is blocked."""
 
     to: str
@@ -132,14 +132,14 @@ class _Migrating(Procedure[Premise]):
         """The summary before the guests are known."""
         return self.action.format(guests="guests", to=self.to or "other nodes")
 
-    def summary_of(self, premise: Premise) -> str:
+    def detailed_summary(self, premise: Premise) -> str:
         """Return the summary with the guest's name, or with the number of guests."""
-        return self.action.format(guests=named(_meant(premise), "guest"), to=self.to or "other nodes")
+        return self.action.format(guests=named(_guest_labels(premise), "guest"), to=self.to or "other nodes")
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         plan = self._plan(facts)
         yield from plan.findings
-        yield from ssh_trust.strangers(facts, {guest.target for guest in plan.migrations})
+        yield from ssh_trust.target_host_key_findings(facts, {guest.target for guest in plan.migrations})
         yield from dict.fromkeys(finding for order in _orders(plan) for finding in order.findings(facts))
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
@@ -147,8 +147,8 @@ class _Migrating(Procedure[Premise]):
         return (
             *map(self._row, plan.migrations),
             *(
-                replace(continued(recovery), copy_age=int(now - (recovery.guest.moment or 0)))
-                for recovery in plan.from_copies
+                replace(recovery_row(recovery), copy_age=int(now - (recovery.guest.moment or 0)))
+                for recovery in plan.from_replicas
             ),
             *(GuestMove(guest.vmid, guest.name, "", "", None, None, False, guest.why, ()) for guest in plan.staying),
         )
@@ -171,7 +171,7 @@ class _Migrating(Procedure[Premise]):
         if replicas := [replica.guest for replica in premise.from_copies]:
             now = int(replication_view(facts, membership(facts)).clock)
             lines += (*impact_line("recovered from a replica", replicas), worst_loss(replicas, now))
-        discarded = (guest for guest in migrations if f"{WRITES_NOBODY_ELSE_HAS}:{guest.vmid}" in self.accepted)
+        discarded = (guest for guest in migrations if f"{UNREPLICATED_DATA}:{guest.vmid}" in self.accepted)
         lines += impact_line(f"unreplicated data on {self.to} is overwritten", discarded)
         return lines or impact_line("no downtime (already stopped)", migrations)
 
@@ -179,13 +179,13 @@ class _Migrating(Procedure[Premise]):
         plan = self._plan(facts)
         plan.require_complete()
         where = self.to or "another node"
-        if not plan.migrations and not plan.from_copies:
+        if not plan.migrations and not plan.from_replicas:
             if plan.staying:
                 raise Refused(f"none of the selected guests can be migrated to {where}", hint=f"{PROGRAM} guest.list")
-            raise NothingToDo(self.nobody.format(to=self.to))
+            raise NothingToDo(self.nothing_to_move.format(to=self.to))
         pve_names = {node.name: node.pve_name for node in facts.nodes}
-        names = {recovery.source: pve_names[recovery.source] for recovery in plan.from_copies}
-        orders: dict[str, move_order.Premise] = {}
+        names = {recovery.source: pve_names[recovery.source] for recovery in plan.from_replicas}
+        orders: dict[str, move_request.Premise] = {}
         for order in (request.premise(facts) for request in _orders(plan)):
             # One request moves all guests that a rule keeps together.
             if not any(order.sid in other.along for other in orders.values()):
@@ -195,7 +195,7 @@ class _Migrating(Procedure[Premise]):
             takers = {migration.target: pve_names[migration.target] for migration in plan.migrations}
             going = tuple(migration.vmid for migration in plan.migrations)
             return Premise("", (), going=going, spread=plan.migrations, takers=takers, spread_orders=ha_orders)
-        return Premise(pve_names[self.to], plan.migrations, plan.from_copies, names, ha_orders)
+        return Premise(pve_names[self.to], plan.migrations, plan.from_replicas, names, ha_orders)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a lane for each guest, then verify all guests: a guest can die while other guests still migrate."""
@@ -204,7 +204,7 @@ class _Migrating(Procedure[Premise]):
         if len(lanes) > 1:
             promises = (
                 *map(_promise, (*premise.trips, *premise.spread)),
-                *(from_copy.promise_of(replica.guest) for replica in premise.from_copies),
+                *(from_replica.promise_of(replica.guest) for replica in premise.from_copies),
             )
             yield Lane(guest_state.verification_step(promises), final=True)
 
@@ -213,21 +213,25 @@ class _Migrating(Procedure[Premise]):
         going = (*premise.trips, *premise.spread)
         targets = {migration.ha: migration.target for migration in going}
         for order in (*premise.orders, *premise.spread_orders):
-            yield from MoveOrder(MIGRATE, order.sid, targets[order.sid]).lanes(order)
+            yield from MoveRequest(MIGRATE, order.sid, targets[order.sid]).lanes(order)
         for guest in (migration for migration in going if not migration.ha):
             place = PlacedGuest(guest.vmid, guest.type, guest.source)
             target = premise.takers.get(guest.target, premise.target)
             steps = (*self._before(guest), self._move(guest, place, target))
-            yield place.lane(tuple(_unused(guest, step) for step in steps), _LIMITS, ahead=_AHEAD)
+            yield place.lane(
+                tuple(_unless_running_on_target(guest, step) for step in steps), _LIMITS, ahead=_QUEUE_AHEAD
+            )
         for recovery in premise.from_copies:
             place = PlacedGuest(recovery.guest.vmid, recovery.guest.type, recovery.guest.target)
             steps = tuple(
-                from_copy.steps(recovery, (premise.names[recovery.source], premise.target), most=_LIMITS.node)
+                from_replica.recovery_steps(
+                    recovery, (premise.names[recovery.source], premise.target), max_parallel=_LIMITS.node
+                )
             )
-            yield place.lane(steps, _LIMITS, ahead=_AHEAD)
+            yield place.lane(steps, _LIMITS, ahead=_QUEUE_AHEAD)
 
     def moved(self, premise: Premise) -> tuple[GuestMove, ...]:
-        return (*map(self._row, (*premise.trips, *premise.spread)), *map(continued, premise.from_copies))
+        return (*map(self._row, (*premise.trips, *premise.spread)), *map(recovery_row, premise.from_copies))
 
     def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
         """Return what remains to be done for guests that were recovered from a replica."""
@@ -243,7 +247,7 @@ class _Migrating(Procedure[Premise]):
 
     def _row(self, guest: Migration) -> GuestMove:
         """Return the row for a migrated guest. Switchover and failback show the data loss, and not the method."""
-        return replace(row_of(guest), how="")
+        return replace(migration_row(guest), how="")
 
     def _before(self, guest: Migration) -> Iterator[Step]:
         """Yield the steps before the move: remove blocking images, and update the replica on the target."""
@@ -252,16 +256,16 @@ class _Migrating(Procedure[Premise]):
         if not guest.job or self.mode is MigrationMode.MIGRATE:
             return
         if guest.off:
-            yield enable_step(guest.job, through=guest.source, gate=self._nothing_lost(guest), reads=COPY_READS)
-        yield run_step(JobPlace(guest.job, guest.source, guest.target), since=guest.begun, within=guest.within)
+            yield enable_step(guest.job, through=guest.source, gate=self._nothing_lost(guest), reads=REPLICA_READS)
+        yield run_job_step(JobPlace(guest.job, guest.source, guest.target), since=guest.begun, timeout=guest.within)
 
     def _nothing_lost(self, guest: Migration) -> tuple[Check, ...]:
         """Return the gates that protect unreplicated data on the target. A migration runs even a disabled job."""
         if not guest.job:
             return ()
-        if f"{WRITES_NOBODY_ELSE_HAS}:{guest.vmid}" in self.accepted:
-            return (partial(last_copy.nothing_last, going=((guest.vmid, guest.target),), overwritten=True),)
-        return (partial(nothing_lost, copy=WantedCopy(guest.job, guest.source, guest.target)),)
+        if f"{UNREPLICATED_DATA}:{guest.vmid}" in self.accepted:
+            return (partial(last_copy.no_last_copy_lost, removed=((guest.vmid, guest.target),), overwritten=True),)
+        return (partial(run_loses_no_data, copy=PlannedReplica(guest.job, guest.source, guest.target)),)
 
     def _move(self, guest: Migration, place: PlacedGuest, target: str) -> Step:
         online = ("--online", "1", "--with-local-disks", "1") if guest.type == "qemu" else ("--restart", "1")
@@ -270,25 +274,27 @@ class _Migrating(Procedure[Premise]):
         if guest.type == "lxc" and guest.shutdown_timeout != DEFAULT_SHUTDOWN_TIMEOUT:
             # pct migrate does not read the container's down= option.
             online = (*online, "--timeout", str(guest.shutdown_timeout))
-        has_left = partial(gates.taken, node=guest.source, vmids=(guest.vmid,))
-        task_ended = partial(first_unmet, (has_left, partial(detached.none_left, node=guest.source, task=place.task)))
+        has_left = partial(gates.no_longer_owns, node=guest.source, vmids=(guest.vmid,))
+        task_ended = partial(
+            first_unmet, (has_left, partial(detached.queued_task_succeeded, node=guest.source, task=place.task))
+        )
         return Step(
             id=f"move/{guest.vmid}",
-            title=f"migrate {WORDS[guest.type]} {guest.vmid} from {guest.source} to {guest.target}",
+            title=f"migrate {TYPE_LABELS[guest.type]} {guest.vmid} from {guest.source} to {guest.target}",
             reads=guest_state.READS | guest_lanes.READS,
-            gate_reads=COPY_READS,
+            gate_reads=REPLICA_READS,
             gate=(
-                partial(gates.speaks, node=guest.target),
+                partial(gates.is_quorate_and_owners_agree, node=guest.target),
                 *self._nothing_lost(guest),
-                partial(guest_marks.free, node=guest.source, vmid=guest.vmid),
-                partial(detached.idle, node=guest.source, task=place.task),
+                partial(guest_marks.is_free_to_change, node=guest.source, vmid=guest.vmid),
+                partial(detached.is_not_running, node=guest.source, task=place.task),
             ),
             gate_timeout=600.0,
-            act=(place.command("migrate", target, *(online if guest.running else ()), most=_LIMITS.node),),
+            act=(place.command("migrate", target, *(online if guest.running else ()), max_parallel=_LIMITS.node),),
             done=(has_left,),
             settled=(
                 partial(guest_state.as_promised_after_task, task_ended=task_ended, promise=_promise(guest)),
-                partial(gates.arrived, guest=guest, runs=guest.running),
+                partial(gates.arrived_on_target, guest=guest, runs=guest.running),
             ),
             timeout=TASK_SECONDS,
         )
@@ -298,12 +304,12 @@ def _promise(guest: Migration) -> GuestPromise:
     return GuestPromise(guest.vmid, guest.type, guest.running, guest.target)
 
 
-def _orders(plan: MigrationPlan) -> tuple[MoveOrder, ...]:
+def _orders(plan: MigrationPlan) -> tuple[MoveRequest, ...]:
     """Return the migration requests for HA."""
-    return tuple(MoveOrder(MIGRATE, migration.ha, migration.target) for migration in plan.migrations if migration.ha)
+    return tuple(MoveRequest(MIGRATE, migration.ha, migration.target) for migration in plan.migrations if migration.ha)
 
 
-def _unused(guest: Migration, step: Step) -> Step:
+def _unless_running_on_target(guest: Migration, step: Step) -> Step:
     """Add the gate that the guest is not running on its target, because the step writes to its disks there."""
     not_running = partial(gates.does_not_run, node=guest.target, vmid=guest.vmid)
     return replace(step, gate=(*step.gate, not_running), gate_reads=step.gate_reads | {GUESTS})
@@ -315,14 +321,14 @@ def _clear_step(guest: Migration) -> Step:
         title=f"remove the old cloud-init image of guest {guest.vmid} on {guest.target}",
         reads=frozenset({ZFS}),
         gate=(),
-        act=tuple(Command(guest.target, ("zfs", "destroy", name), COMMAND_SECONDS) for name in guest.in_the_way),
-        done=(partial(salvage.without, node=guest.target, datasets=guest.in_the_way),),
-        timeout=WITHIN,
+        act=tuple(Command(guest.target, ("zfs", "destroy", name), COMMAND_TIMEOUT) for name in guest.in_the_way),
+        done=(partial(salvage.datasets_are_absent, node=guest.target, datasets=guest.in_the_way),),
+        timeout=STEP_TIMEOUT,
     )
 
 
 @dataclass(frozen=True, slots=True)
-class Migrate(_Migrating):
+class Migrate(_MigrationProcedure):
     """Migrate guests, with or without a replica on the target. Without a target, use any node with capacity.
 
     No guest is migrated if a guest that was named explicitly cannot be migrated.
@@ -330,19 +336,19 @@ class Migrate(_Migrating):
 
     name: ClassVar[str] = "guest.migrate"
     mode: ClassVar[MigrationMode] = MigrationMode.MIGRATE
-    nobody: ClassVar[str] = "all selected guests are already on the target node"
+    nothing_to_move: ClassVar[str] = "all selected guests are already on the target node"
     action: ClassVar[str] = "migrate {guests} to {to}"
 
     def _plan(self, facts: ClusterFacts) -> MigrationPlan:
         return migration_plan(facts, self.guests, self.to, self.mode, self.accepted, with_ha=True)
 
     def _row(self, guest: Migration) -> GuestMove:
-        row = row_of(guest)
+        row = migration_row(guest)
         return replace(row, how=f"{row.how}, by HA") if guest.ha else row
 
 
 @dataclass(frozen=True, slots=True)
-class Switchover(_Migrating):
+class Switchover(_MigrationProcedure):
     """Migrate guests to the node that has their replicas, after updating the replicas."""
 
     name: ClassVar[str] = "guest.switchover"
@@ -352,13 +358,13 @@ class Switchover(_Migrating):
 
 
 @dataclass(frozen=True, slots=True)
-class Failback(_Migrating):
+class Failback(_MigrationProcedure):
     """Migrate guests back to a node that has returned."""
 
     name: ClassVar[str] = "guest.failback"
     depends_on: ClassVar[tuple[str, ...]] = ("replication.states",)
     mode: ClassVar[MigrationMode] = MigrationMode.FAILBACK
-    nobody: ClassVar[str] = (
+    nothing_to_move: ClassVar[str] = (
         "no guest needs to fail back to {to}: no guest on another node has a disabled replication job to {to}; select "
         "other guests with --guests"
     )

@@ -9,16 +9,16 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.failover.checks import sid
+from pvefleet.failover.decide import ha_sid
 from pvefleet.failover.decision import NotMoved
-from pvefleet.failover.from_copy import FromCopy
+from pvefleet.failover.from_replica import ReplicaRecovery
 from pvefleet.guests.fit import Doubt, Fit, doubt_findings
-from pvefleet.guests.gates import takers
-from pvefleet.guests.guest_inventory import Guest, guest_inventory
-from pvefleet.guests.guest_list import memory_mib, universe
-from pvefleet.guests.selector import EVERYBODY, parse, select
-from pvefleet.ha.ha_orders import carries_out, takes_orders
-from pvefleet.ha.move_order import MIGRATE, MoveOrder
+from pvefleet.guests.gates import eligible_target_nodes
+from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.listing import memory_mib, selector_scope
+from pvefleet.guests.selector import ALL_GUESTS, parse, select
+from pvefleet.ha.crm_commands import crm_accepts_commands, resource_accepts_commands
+from pvefleet.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.migration.destination import Destination, Migration, MigrationMode, destination
 
 
@@ -27,8 +27,8 @@ class MigrationPlan:
     """The guests that migrate, that stay, and that are recovered from a replica, each sorted by VMID.
 
     Attributes:
-        from_copies: the guests that are recovered from a replica because their node has lost their disks.
-        last_writes: one finding for each guest with unreplicated data on the target, whether accepted or not.
+        from_replicas: the guests that are recovered from a replica because their node has lost their disks.
+        unreplicated_data: one finding for each guest with unreplicated data on the target, whether accepted or not.
         doubts: the unread sources on which the choice of a target depends, by guest ID.
         left_behind: the staying guests for which the command must fail: the operator has named them, or it is unknown
             whether they can move.
@@ -36,19 +36,19 @@ class MigrationPlan:
 
     migrations: tuple[Migration, ...]
     staying: tuple[NotMoved, ...]
-    from_copies: tuple[FromCopy, ...] = ()
-    last_writes: tuple[Finding, ...] = ()
+    from_replicas: tuple[ReplicaRecovery, ...] = ()
+    unreplicated_data: tuple[Finding, ...] = ()
     doubts: Mapping[int, tuple[Doubt, ...]] = field(default_factory=dict)
     left_behind: tuple[NotMoved, ...] = ()
 
     @property
     def findings(self) -> tuple[Finding, ...]:
         """The risks of the plan that the operator can accept."""
-        return (*self.last_writes, *doubt_findings(self.doubts))
+        return (*self.unreplicated_data, *doubt_findings(self.doubts))
 
     def require_complete(self) -> None:
         """Raise Refused if the plan would move some guests and report success although it leaves others behind."""
-        going = [migration.vmid for migration in self.migrations] + [copy.guest.vmid for copy in self.from_copies]
+        going = [migration.vmid for migration in self.migrations] + [copy.guest.vmid for copy in self.from_replicas]
         if self.left_behind and going:
             guest = self.left_behind[0]
             raise Refused(
@@ -77,27 +77,29 @@ def migration_plan(
     inventory = guest_inventory(facts)
     if not inventory.known:
         raise Refused("the guest list could not be read on any node")
-    chosen = frozenset(select(parse(selector), universe(facts, inventory)).vmids)
-    only_off = mode is MigrationMode.FAILBACK and selector == EVERYBODY
-    names = (to,) if to else takers(facts)
-    nodes = [destination(facts, name, mode, only_off=only_off, accepted=accepted) for name in names]
+    chosen = frozenset(select(parse(selector), selector_scope(facts, inventory)).vmids)
+    only_off = mode is MigrationMode.FAILBACK and selector == ALL_GUESTS
+    names = (to,) if to else eligible_target_nodes(facts)
+    nodes = [destination(facts, name, mode, only_disabled_jobs=only_off, accepted=accepted) for name in names]
     migrations: list[Migration] = []
     staying: list[NotMoved] = []
-    from_copies: list[FromCopy] = []
+    from_copies: list[ReplicaRecovery] = []
     left_behind: list[NotMoved] = []
     doubts: dict[int, tuple[Doubt, ...]] = {}
     named, responding = (
         frozenset(term.strip() for term in selector.split(",")),
         {node.name for node in facts.responding_nodes},
     )
-    for guest in heaviest_first(
+    for guest in largest_first(
         candidate for candidate in inventory.guests if candidate.vmid in chosen and candidate.node != to
     ):
         if only_off and not any(guest.vmid in node.jobs for node in nodes):
             continue
-        by_ha = with_ha and takes_orders(facts).met and carries_out(facts, sid=sid(guest)).met
+        by_ha = with_ha and crm_accepts_commands(facts).met and resource_accepts_commands(facts, sid=ha_sid(guest)).met
         chooses = by_ha and not to
-        settled = _by_rules(facts, guest, nodes, migrations) if chooses else settle(guest, nodes, by_ha=by_ha)
+        settled = (
+            _place_by_ha_rules(facts, guest, nodes, migrations) if chooses else place_guest(guest, nodes, by_ha=by_ha)
+        )
         if isinstance(settled.result, str):
             staying.append(NotMoved(guest.vmid, guest.type, guest.name or "", settled.result))
             is_named = {str(guest.vmid), guest.name} & named or (mode is MigrationMode.FAILBACK and not only_off)
@@ -106,22 +108,22 @@ def migration_plan(
             continue
         if settled.doubts:
             doubts[guest.vmid] = settled.doubts
-        if isinstance(settled.result, FromCopy):
+        if isinstance(settled.result, ReplicaRecovery):
             from_copies.append(settled.result)
         else:
-            migrations.append(replace(settled.result, ha=sid(guest)) if by_ha else settled.result)
+            migrations.append(replace(settled.result, ha=ha_sid(guest)) if by_ha else settled.result)
     return MigrationPlan(
         tuple(sorted(migrations, key=lambda migration: migration.vmid)),
         tuple(sorted(staying, key=lambda guest: guest.vmid)),
         tuple(sorted(from_copies, key=lambda recovery: recovery.guest.vmid)),
-        tuple(found for node in nodes if to for _, found in sorted(node.last_writes.items())),
+        tuple(found for node in nodes if to for _, found in sorted(node.unreplicated_data.items())),
         doubts,
         tuple(sorted(left_behind, key=lambda guest: guest.vmid)),
     )
 
 
 @dataclass(frozen=True, slots=True)
-class Settled:
+class Placement:
     """How a guest moves, or why it stays.
 
     Attributes:
@@ -129,7 +131,7 @@ class Settled:
             known to be stuck.
     """
 
-    result: Migration | FromCopy | str
+    result: Migration | ReplicaRecovery | str
     doubts: tuple[Doubt, ...] = ()
 
 
@@ -138,21 +140,23 @@ def open_doubts(fits: Iterable[Fit]) -> tuple[Doubt, ...]:
     return tuple(dict.fromkeys(doubt for fit in fits if not fit.obstacles for doubt in fit.doubts))
 
 
-def _by_rules(facts: ClusterFacts, guest: Guest, nodes: Iterable[Destination], planned: Iterable[Migration]) -> Settled:
+def _place_by_ha_rules(
+    facts: ClusterFacts, guest: Guest, nodes: Iterable[Destination], planned: Iterable[Migration]
+) -> Placement:
     """Place an HA guest on a node that its rules allow, taking the already *planned* migrations into account."""
     orders = {migration.ha: migration.target for migration in planned if migration.ha}
     others = [node for node in nodes if node.to != guest.node]
-    objections = [MoveOrder(MIGRATE, sid(guest), node.to).objection(facts, orders) for node in others]
+    objections = [MoveRequest(MIGRATE, ha_sid(guest), node.to).rejection_reason(facts, orders) for node in others]
     allowed = [node for node, why in zip(others, objections, strict=True) if not why]
-    return Settled(objections[0]) if others and not allowed else settle(guest, allowed, by_ha=True)
+    return Placement(objections[0]) if others and not allowed else place_guest(guest, allowed, by_ha=True)
 
 
-def heaviest_first(guests: Iterable[Guest]) -> list[Guest]:
+def largest_first(guests: Iterable[Guest]) -> list[Guest]:
     """Sort guests by descending memory, so that small guests fill the capacity that large ones leave."""
     return sorted(guests, key=lambda guest: -(memory_mib(guest.conf) or 0) if guest.conf else 0)
 
 
-def settle(guest: Guest, nodes: Iterable[Destination], *, by_ha: bool = False) -> Settled:
+def place_guest(guest: Guest, nodes: Iterable[Destination], *, by_ha: bool = False) -> Placement:
     """Place a guest on a node that has its replica, else on the node with most free memory, or say why it stays.
 
     A node that is known to fit is preferred to a node with an unread source. The guest's capacity is reserved on the
@@ -163,12 +167,12 @@ def settle(guest: Guest, nodes: Iterable[Destination], *, by_ha: bool = False) -
     candidates = [(node, fit) for node, fit in fits if fit.may_try]
     if not candidates:
         undecided_first = sorted((fit for _, fit in fits), key=lambda fit: bool(fit.obstacles))
-        return Settled(undecided_first[0].why if fits else "no other quorate node is available as a target", doubts)
+        return Placement(undecided_first[0].why if fits else "no other quorate node is available as a target", doubts)
 
     def preference(candidate: tuple[Destination, Fit]) -> tuple[bool, bool, float]:
         node, fit = candidate
         return not fit.doubts, guest.vmid in node.jobs, node.place.memory if node.place else 0.0
 
     best, fit = max(candidates, key=preference)
-    best.take(guest)
-    return Settled(best.continues_from_replica(guest) or best.migration(guest, unverified=bool(fit.doubts)), doubts)
+    best.reserve(guest)
+    return Placement(best.continues_from_replica(guest) or best.migration(guest, unverified=bool(fit.doubts)), doubts)

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 
 from parsers.storage_cfg import Storage
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.guest_inventory import Guest
-from pvefleet.guests.migration_volumes import sent_whole
+from pvefleet.guests.inventory import Guest
+from pvefleet.guests.migration_volumes import fully_copied_disks
 
 GIB = 2**30
 
@@ -19,13 +19,13 @@ def free_space(facts: ClusterFacts, node: str) -> dict[str, int]:
     return {storage.name: storage.available * 1024 for storage in found or () if storage.status == "active"}
 
 
-def tight(guest: Guest, storages: Mapping[str, Storage], free: dict[str, int], to: str) -> str:
+def reserve_disk_space(guest: Guest, storages: Mapping[str, Storage], free: dict[str, int], to: str) -> str:
     """Subtract a guest's file and LVM disks from *free*, and return a warning if they would not fit when full.
 
     This is only a warning, because most disks are not full.
     """
     found = ""
-    for name, size in sent_whole(guest.conf, storages) if guest.conf else ():
+    for name, size in fully_copied_disks(guest.conf, storages) if guest.conf else ():
         if name in free:
             free[name] -= size
             if free[name] < 0:

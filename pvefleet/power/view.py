@@ -10,17 +10,17 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.evidence.power import PowerOutcome, PowerReport
-from pvefleet.findings.evidence import OTHERS_WOULD_LOSE_QUORUM
-from pvefleet.findings.quorum import EXPECTED_VOTES_SET_BY_HAND
+from pvefleet.findings.evidence import POWER_OFF_LOSES_QUORUM
+from pvefleet.findings.quorum import EXPECTED_VOTES_SET_MANUALLY
 from pvefleet.findings.removal import MUST_NOT_BOOT_AGAIN
-from pvefleet.views.console import print_led
+from pvefleet.views.console import print_labeled
 from pvefleet.views.findings import print_findings
 from pvefleet.views.heading import print_next
 from pvefleet.views.headline import Headline, Health, next_step
 from pvefleet.views.run import print_impact
 
 _STYLE = {Power.ON: "good", Power.OFF: "warn", Power.UNKNOWN: "unseen"}
-_SAYS = {
+_RESULT_TEXTS = {
     PowerOutcome.READ: "",
     PowerOutcome.WOULD: "the node would be powered off immediately, without a shutdown",
     PowerOutcome.ALREADY: "already powered off (confirmed twice by the BMC); no changes were made",
@@ -33,7 +33,7 @@ _SAYS = {
     PowerOutcome.ON: "powered on (confirmed twice by the BMC)",
     PowerOutcome.STILL_OFF: "the BMC accepted the command, but the node is still powered off: retry, or check on site",
 }
-_NEXT = {
+_NEXT_COMMANDS = {
     PowerOutcome.ALREADY: "node.evidence {node}",
     PowerOutcome.OFF: "node.evidence {node}",
     PowerOutcome.STILL_ON: "node.power {node} off",
@@ -43,7 +43,7 @@ _NEXT = {
     PowerOutcome.STILL_OFF: "node.power {node} on",
 }
 """The usual next command for each outcome. A plan ends with its confirmation text instead."""
-_MOST = 8
+_MAX_GUESTS = 8
 """The maximum number of guests that the plan lists."""
 
 
@@ -51,7 +51,7 @@ def print_power(report: PowerReport, console: Console) -> None:
     """Print the node, its BMC, the power state, and the findings that block the action."""
 
     def line(head: str, text: str | Text) -> None:
-        print_led(f"{head:<9}", "title", text if isinstance(text, Text) else Text(text), console)
+        print_labeled(f"{head:<9}", "title", text if isinstance(text, Text) else Text(text), console)
 
     line("Cluster", report.cluster)
     line("Node", report.node if report.node == report.pve_name else f"{report.node} ({report.pve_name})")
@@ -66,23 +66,23 @@ def print_power(report: PowerReport, console: Console) -> None:
     refused = report.exit_code is ExitCode.REFUSED
     impact = () if refused else _impact(report)
     if report.guests and not impact:
-        more = f" and {len(report.guests) - _MOST} more" if len(report.guests) > _MOST else ""
-        line("Guests", ", ".join(report.guests[:_MOST]) + more)
+        more = f" and {len(report.guests) - _MAX_GUESTS} more" if len(report.guests) > _MAX_GUESTS else ""
+        line("Guests", ", ".join(report.guests[:_MAX_GUESTS]) + more)
     if refused and report.outcome is not PowerOutcome.READ:
         line("Result", "refused; no changes were made")
-    elif _SAYS[report.outcome]:
-        line("Result", _SAYS[report.outcome])
+    elif _RESULT_TEXTS[report.outcome]:
+        line("Result", _RESULT_TEXTS[report.outcome])
     if report.note:
         line("Note", report.note)
     for risk in report.accepted:
         line("Accepted", f"{risk.code}:{risk.subject}: {risk.reason}")
     if report.confirmation and not refused:
         line("Confirm", f"type {report.confirmation!r}")
-    print_findings(report.findings, console, well="")
+    print_findings(report.findings, console, if_none="")
     if impact:
         console.print()
         print_impact(impact, console)
-    if next_command := _next(report, refused=refused):
+    if next_command := _next_command(report, refused=refused):
         console.print()
         print_next(Headline(Health.OK, report.cluster, "", next=next_command), console)
 
@@ -94,12 +94,12 @@ def _impact(report: PowerReport) -> tuple[str, ...]:
     lines = [f"running guests on {report.node} are stopped hard and lose unsaved data"]
     if report.guests:
         lines.append(f"guests on {report.node}: {listed(report.guests)}")
-    if any(finding.code == OTHERS_WOULD_LOSE_QUORUM for finding in report.findings):
+    if any(finding.code == POWER_OFF_LOSES_QUORUM for finding in report.findings):
         lines.append("the cluster loses quorum; nodes with active HA resources reset themselves")
     return tuple(lines)
 
 
-def _next(report: PowerReport, *, refused: bool) -> str:
+def _next_command(report: PowerReport, *, refused: bool) -> str:
     """Return the next command. It is printed separately, because a fix may be truncated or wrapped."""
     if refused:
         keys = report.refusals or tuple(
@@ -108,7 +108,7 @@ def _next(report: PowerReport, *, refused: bool) -> str:
         if f"{MUST_NOT_BOOT_AGAIN}:{report.node}" in keys:
             return f"{PROGRAM} explain {MUST_NOT_BOOT_AGAIN}"  # The command in this finding's fix is not the next step.
         return next_step([finding for finding in report.findings if f"{finding.code}:{finding.subject}" in keys])
-    if report.outcome is PowerOutcome.ON and any(risk.code == EXPECTED_VOTES_SET_BY_HAND for risk in report.accepted):
+    if report.outcome is PowerOutcome.ON and any(risk.code == EXPECTED_VOTES_SET_MANUALLY for risk in report.accepted):
         return f"{PROGRAM} cluster.compare"
-    task = _NEXT.get(report.outcome)
+    task = _NEXT_COMMANDS.get(report.outcome)
     return f"{PROGRAM} {task.format(node=report.node)}" if task else ""

@@ -5,19 +5,19 @@ from __future__ import annotations
 from functools import partial
 from pathlib import Path
 
-from pvefleet.app.consent import consent
+from pvefleet.app.consent import require_consent
 from pvefleet.app.registry import view_of
 from pvefleet.core.errors import TimedOut, UsageError
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.places import typed_path
+from pvefleet.fleet.paths import expand_path
 from pvefleet.prepare import local_key
 from pvefleet.prepare.local_key import LoginFiles
 from pvefleet.prepare.report import PrepareReport, PrepareRow, PrepareState
 from pvefleet.views.present import present_plan
 
-_LOOK_SECONDS = 20.0
-_MOST_BYTES = 1_000_000
+_INSPECT_TIMEOUT = 20.0
+_MAX_KEY_BYTES = 1_000_000
 _STOPS = frozenset({PrepareState.REVERTED, PrepareState.NEEDS_HANDS})
 
 
@@ -28,15 +28,15 @@ def prepare(fleet: Fleet, *, key_file: str, plan: bool, yes: bool) -> PrepareRep
     """
     keys = {entry.name: _public_key(entry, key_file) for entry in fleet.targets}
     label = ", ".join(sorted({_label(key) for key in keys.values()}))
-    current_settings = _look(fleet, keys)
-    plans = tuple(local_key.planned(settings) for settings in current_settings)
+    current_settings = _inspect_nodes(fleet, keys)
+    plans = tuple(local_key.plan_row(settings) for settings in current_settings)
     report = PrepareReport(fleet.cluster, label, plans, planned=True)
     changes = [row.node for row in plans if row.state is PrepareState.WOULD]
     if plan or not changes:
         return report
     present_plan(report, view_of)
     question = f"Change the sshd configuration on {', '.join(changes)} in cluster {fleet.cluster}?"
-    consent(question, yes=yes, environment=fleet.environment)
+    require_consent(question, yes=yes, environment=fleet.environment)
     rows: list[PrepareRow] = []
     for entry, node, settings in zip(fleet.targets, fleet.target_nodes(), current_settings, strict=True):
         if any(row.state in _STOPS for row in rows):
@@ -47,12 +47,12 @@ def prepare(fleet: Fleet, *, key_file: str, plan: bool, yes: bool) -> PrepareRep
     return PrepareReport(fleet.cluster, label, tuple(rows), planned=False)
 
 
-def _look(fleet: Fleet, keys: dict[str, str]) -> tuple[LoginFiles, ...]:
+def _inspect_nodes(fleet: Fleet, keys: dict[str, str]) -> tuple[LoginFiles, ...]:
     users = {entry.name: entry.user for entry in fleet.targets}
     outcomes = fleet.fan_out(
-        lambda node: local_key.look(node, user=users[node.name], key=keys[node.name]),
+        lambda node: local_key.read_login_files(node, user=users[node.name], key=keys[node.name]),
         nodes=fleet.target_nodes(),
-        seconds=_LOOK_SECONDS,
+        seconds=_INSPECT_TIMEOUT,
     )
     settings = []
     for outcome in outcomes:
@@ -62,10 +62,10 @@ def _look(fleet: Fleet, keys: dict[str, str]) -> tuple[LoginFiles, ...]:
 
 
 def _public_key(entry: NodeEntry, key_file: str) -> str:
-    path = typed_path(key_file) if key_file else _beside(entry)
+    path = expand_path(key_file) if key_file else _public_key_path(entry)
     try:
         with path.open("rb") as file:
-            text = file.read(_MOST_BYTES).decode("utf-8", "replace")
+            text = file.read(_MAX_KEY_BYTES).decode("utf-8", "replace")
     except OSError as error:
         raise UsageError(
             f"cannot read the public key {path}: {error.strerror}", hint="specify a public key with --key FILE.pub"
@@ -76,7 +76,7 @@ def _public_key(entry: NodeEntry, key_file: str) -> str:
     return lines[0]
 
 
-def _beside(entry: NodeEntry) -> Path:
+def _public_key_path(entry: NodeEntry) -> Path:
     if entry.identity is None:
         hint = "specify a public key with --key FILE.pub"
         raise UsageError(f'no public key to install: hosts.toml sets no "identity" for {entry.name}', hint=hint)

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 
 from pvefleet.core.errors import NodeError
 from pvefleet.core.node import Node
-from pvefleet.core.remote_files import script
+from pvefleet.core.remote_files import run_script
 from pvefleet.prepare.report import PrepareRow, PrepareState
 
 DROP_IN = "/etc/ssh/sshd_config.d/00-pvefleet.conf"
@@ -26,7 +26,7 @@ _TIMEOUT = 20.0
 
 _RESTORE = f"rm -f {DROP_IN}; [ ! -e {DROP_IN}.before ] || mv {DROP_IN}.before {DROP_IN}"
 
-_LOOK = """\
+_INSPECT = """\
 set -u
 user=$1 key=$2
 sshd -t 2>/dev/null || { echo broken; exit; }
@@ -104,15 +104,15 @@ class LoginFiles:
         return self.has_key and self.files[:1] == (KEYS,)
 
     @property
-    def wanted(self) -> str:
+    def required_setting(self) -> str:
         """The required value of AuthorizedKeysFile."""
         return " ".join((KEYS, *(name for name in self.files if name != KEYS)))
 
 
-def look(node: Node, *, user: str, key: str) -> LoginFiles:
+def read_login_files(node: Node, *, user: str, key: str) -> LoginFiles:
     """Read the effective sshd settings of *node* with ``sshd -T``."""
     try:
-        result = script(node, _LOOK, user, key, timeout=_TIMEOUT)
+        result = run_script(node, _INSPECT, user, key, timeout=_TIMEOUT)
     except NodeError as error:
         return LoginFiles(node.name, (), False, error.message)
     lines = result.text.splitlines()
@@ -123,29 +123,31 @@ def look(node: Node, *, user: str, key: str) -> LoginFiles:
     return LoginFiles(node.name, tuple(lines[1].split()), lines[0] == "has-key")
 
 
-def planned(found: LoginFiles) -> PrepareRow:
-    """Return the planned result for a node with the settings *found*."""
-    if found.refusal:
-        return PrepareRow(found.node, PrepareState.REFUSED, found.refusal)
-    if found.prepared:
-        return PrepareRow(found.node, PrepareState.ALREADY, f"sshd reads {KEYS} first")
+def plan_row(settings: LoginFiles) -> PrepareRow:
+    """Return the planned result for a node with the settings *settings*."""
+    if settings.refusal:
+        return PrepareRow(settings.node, PrepareState.REFUSED, settings.refusal)
+    if settings.prepared:
+        return PrepareRow(settings.node, PrepareState.ALREADY, f"sshd reads {KEYS} first")
     note = (
         f"install the key in {KEYS}, list that file first in {DROP_IN}, validate with sshd -t, "
         "start an automatic revert timer, reload sshd, test a new login"
     )
-    return PrepareRow(found.node, PrepareState.WOULD, note)
+    return PrepareRow(settings.node, PrepareState.WOULD, note)
 
 
-def prepare(node: Node, found: LoginFiles, *, user: str, key: str, login_again: Callable[[], Node]) -> PrepareRow:
+def prepare(node: Node, settings: LoginFiles, *, user: str, key: str, login_again: Callable[[], Node]) -> PrepareRow:
     """Install the key on one node, verify a second login, and only then cancel the node's automatic revert.
 
     The connection of *node* stays open throughout.
     """
-    if found.refusal or found.prepared:
-        return planned(found)
+    if settings.refusal or settings.prepared:
+        return plan_row(settings)
     try:
         applied = node.run(
-            ("/bin/sh", "-c", _APPLY, "pvefleet-prepare", user, found.wanted), timeout=_TIMEOUT, stdin=key.encode()
+            ("/bin/sh", "-c", _APPLY, "pvefleet-prepare", user, settings.required_setting),
+            timeout=_TIMEOUT,
+            stdin=key.encode(),
         )
     except NodeError as error:
         note = f"{error.message}; the node reverts any change automatically within {REVERT_SECONDS} s"
@@ -155,9 +157,9 @@ def prepare(node: Node, found: LoginFiles, *, user: str, key: str, login_again: 
         return PrepareRow(node.name, PrepareState.REFUSED, reason)
     failure = _second_login(login_again)
     if failure:
-        return _put_back(node, f"the test login failed: {failure}")
-    if script(node, _KEEP, timeout=_TIMEOUT).exit != 0:
-        return _put_back(node, "could not cancel the automatic revert timer")
+        return _revert(node, f"the test login failed: {failure}")
+    if run_script(node, _KEEP, timeout=_TIMEOUT).exit != 0:
+        return _revert(node, "could not cancel the automatic revert timer")
     return PrepareRow(node.name, PrepareState.PREPARED, "verified with a new SSH login")
 
 
@@ -172,12 +174,14 @@ def _second_login(login_again: Callable[[], Node]) -> str:
     return "" if result.exit == 0 else f"the test command exited with status {result.exit}"
 
 
-def _put_back(node: Node, why: str) -> PrepareRow:
+def _revert(node: Node, reason: str) -> PrepareRow:
     try:
-        result = script(node, _REVERT, timeout=_TIMEOUT)
+        result = run_script(node, _REVERT, timeout=_TIMEOUT)
     except NodeError as error:
-        note = f"{why}; the revert failed: {error.message}; the node reverts automatically within {REVERT_SECONDS} s"
+        note = f"{reason}; the revert failed: {error.message}; the node reverts automatically within {REVERT_SECONDS} s"
         return PrepareRow(node.name, PrepareState.NEEDS_HANDS, note)
     if result.exit != 0:
-        return PrepareRow(node.name, PrepareState.NEEDS_HANDS, f"{why}; the revert failed: {result.error_text.strip()}")
-    return PrepareRow(node.name, PrepareState.REVERTED, why)
+        return PrepareRow(
+            node.name, PrepareState.NEEDS_HANDS, f"{reason}; the revert failed: {result.error_text.strip()}"
+        )
+    return PrepareRow(node.name, PrepareState.REVERTED, reason)

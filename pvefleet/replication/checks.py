@@ -6,13 +6,12 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
-from pvefleet.cluster.black_box import remembered
-from pvefleet.cluster.ha_view import ha_view
+from pvefleet.cluster.black_box import last_seen_findings
+from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.node_health import node_findings
 from pvefleet.cluster.quorum import corosync_findings, quorum_findings
-from pvefleet.cluster.reach import unread_nodes
-from pvefleet.cluster.replication import (
+from pvefleet.cluster.replication_report import (
     ConfiguredJob,
     JobRow,
     JobState,
@@ -24,41 +23,37 @@ from pvefleet.cluster.replication import (
     ReplicationReport,
     ReplicationSummary,
 )
-from pvefleet.cluster.report_fields import by_severity, cluster_name, common
+from pvefleet.cluster.report_fields import cluster_name, common_fields, sort_by_severity
+from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.cluster.unread_sources import require_read, timeout_findings
 from pvefleet.cluster.unreplicated import power_on_findings
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.findings.guests import GUESTS_LEFT_OUT_UNKNOWN
+from pvefleet.findings.guests import GUESTS_SKIPPED_BY_UNKNOWN_TERM
 from pvefleet.findings.replication import (
     JOB_BEING_REMOVED,
     JOB_DISABLED,
-    JOB_NOT_REMOVABLE,
-    JOBS_UNSEEN,
-    REPLICATION_UNSEEN,
-    REPLICATION_WAITS_FOR_NODE,
+    JOB_REMOVAL_STUCK,
+    JOBS_UNKNOWN,
+    REPLICATION_STATE_UNKNOWN,
+    REPLICATION_TARGET_OFFLINE,
 )
-from pvefleet.guests.guest_list import choose
-from pvefleet.guests.replication_cover import cover_findings
+from pvefleet.guests.listing import match_guests
+from pvefleet.guests.replication_coverage import coverage_findings
 from pvefleet.guests.replication_view import ReplicationView, replication_view, schedule_of
-from pvefleet.guests.selector import EVERYBODY, Selector
-from pvefleet.ha.ha_placement import held
-from pvefleet.replication.replication_findings import (
-    configuration_findings,
-    file_findings,
-    job_findings,
-    source_findings,
-)
-from pvefleet.replication.replication_log import ended_with_error
-from pvefleet.replication.replication_rows import job_rows, understood
-from pvefleet.replication.schedule_words import meaning, traps
+from pvefleet.guests.selector import ALL_GUESTS, Selector
+from pvefleet.ha.rule_compliance import allowed_nodes_by_sid
+from pvefleet.replication.findings import configuration_findings, file_findings, job_findings, source_findings
+from pvefleet.replication.log import ended_with_error
+from pvefleet.replication.rows import job_rows, try_parse_schedule
+from pvefleet.replication.schedule_description import describe_schedule, schedule_pitfalls
 
-_SHOWN = frozenset({JOB_BEING_REMOVED, JOB_DISABLED, JOB_NOT_REMOVABLE})
+_SHOWN_IN_TABLE = frozenset({JOB_BEING_REMOVED, JOB_DISABLED, JOB_REMOVAL_STUCK})
 """Findings that ``replication.list`` omits because its table already shows the same information."""
-_CONSEQUENCES = frozenset({REPLICATION_WAITS_FOR_NODE, REPLICATION_UNSEEN})
-_GROUND = ("NOD", "QUO", "COR", "PMX", "CLK", "CLU")
+_CONSEQUENCES = frozenset({REPLICATION_TARGET_OFFLINE, REPLICATION_STATE_UNKNOWN})
+_CLUSTER_CODE_PREFIXES = ("NOD", "QUO", "COR", "PMX", "CLK", "CLU")
 """Code prefixes of the cluster findings that affect replication."""
 SHOWN_LINES = 6
 """The number of lines shown per log when the logs of all jobs are printed."""
@@ -84,7 +79,7 @@ def replication_findings(
     findings = _findings(facts, members, view, job_rows(view), rpo_seconds)
     explained = set(_CONSEQUENCES)
     if all(node.replication.jobs.kind is ProblemKind.SKIPPED for node in facts.responding_nodes if node.replication):
-        explained.add(JOBS_UNSEEN)
+        explained.add(JOBS_UNKNOWN)
     return tuple(finding for finding in findings if finding.code not in explained)
 
 
@@ -104,10 +99,10 @@ def replication_report(
     members = membership(facts)
     view = replication_view(facts, members)
     rows = job_rows(view)
-    findings = _ground(facts, members)
-    if selector is not None and (selector.text != EVERYBODY or on):
-        chosen = choose(facts, selector, on)
-        findings += [finding for finding in chosen.findings if finding.code == GUESTS_LEFT_OUT_UNKNOWN]
+    findings = _cluster_findings(facts, members)
+    if selector is not None and (selector.text != ALL_GUESTS or on):
+        chosen = match_guests(facts, selector, on)
+        findings += [finding for finding in chosen.findings if finding.code == GUESTS_SKIPPED_BY_UNKNOWN_TERM]
         # If no node could list the guests, show every job: an empty table would suggest that nothing is replicated.
         if chosen.inventory.known or chosen.inventory.guests:
             wanted = {guest.vmid for guest in chosen.guests}
@@ -117,7 +112,7 @@ def replication_report(
             rows = tuple(row for row in rows if row.guest in wanted)
     findings += _findings(facts, members, view, rows, rpo_seconds)
     return ReplicationReport(
-        **common(facts, (*findings, *remembered(facts))),
+        **common_fields(facts, (*findings, *last_seen_findings(facts))),
         summary=_summary(view, rows),
         jobs=tuple(row for row in rows if row.state is not JobState.OK) if problems else rows,
     )
@@ -128,10 +123,13 @@ def replication_list(facts: ClusterFacts) -> ReplicationListReport:
     members = membership(facts)
     view = replication_view(facts, members)
     config_findings = [*file_findings(facts, members, view), *configuration_findings(view)]
-    findings = [*unread_nodes(facts, members), *(finding for finding in config_findings if finding.code not in _SHOWN)]
+    findings = [
+        *unreachable_node_findings(facts, members),
+        *(finding for finding in config_findings if finding.code not in _SHOWN_IN_TABLE),
+    ]
     jobs = []
     for job in view.jobs:
-        schedule = understood(schedule_of(job))
+        schedule = try_parse_schedule(schedule_of(job))
         node, kind = (view.guests or {}).get(job.guest, (None, None))
         jobs.append(
             ConfiguredJob(
@@ -142,15 +140,15 @@ def replication_list(facts: ClusterFacts) -> ReplicationListReport:
                 source=job.source,
                 target=job.target,
                 schedule=schedule_of(job),
-                meaning=meaning(schedule) if schedule else "",
-                traps=traps(schedule) if schedule else (),
+                meaning=describe_schedule(schedule) if schedule else "",
+                traps=schedule_pitfalls(schedule) if schedule else (),
                 rate=job.rate,
                 comment=job.comment,
                 disabled=job.disabled,
                 remove=job.remove_job,
             )
         )
-    return ReplicationListReport(**common(facts, findings), seen_by=view.speaker, jobs=tuple(jobs))
+    return ReplicationListReport(**common_fields(facts, findings), seen_by=view.read_from, jobs=tuple(jobs))
 
 
 def log_owner(facts: ClusterFacts, job: str) -> str | None:
@@ -166,10 +164,12 @@ def log_owner(facts: ClusterFacts, job: str) -> str | None:
     return view.node_of(int(job.partition("-")[0])) or next(holders, None)
 
 
-def replication_log(facts: ClusterFacts, *, job: str = "", whole: Sequence[str] | None = None) -> ReplicationLogReport:
+def replication_log(
+    facts: ClusterFacts, *, job: str = "", full_log: Sequence[str] | None = None
+) -> ReplicationLogReport:
     """Build the ``replication.log`` report: the last lines of every job's log, or only the log of *job*.
 
-    *whole* is the complete log of that job, if it was read.
+    *full_log* is the complete log of that job, if it was read.
     """
     view = replication_view(facts, membership(facts))
     names = [configured.id for configured in view.jobs]
@@ -178,7 +178,7 @@ def replication_log(facts: ClusterFacts, *, job: str = "", whole: Sequence[str] 
     if job:
         log_owner(facts, job)
         names = [job]
-    logs = tuple(_log(view, name, whole, one=bool(job)) for name in names)
+    logs = tuple(_log_row(view, name, full_log, single_job=bool(job)) for name in names)
     log_unknown = job and logs[0].end is LogEnd.NOT_SEEN
     unread = tuple(dict.fromkeys(timeout_findings(facts, ())))
     code = (
@@ -191,7 +191,7 @@ def replication_log(facts: ClusterFacts, *, job: str = "", whole: Sequence[str] 
     return ReplicationLogReport(cluster_name(facts), facts.taken_at, facts.here, logs, code, unread)
 
 
-def _log(view: ReplicationView, job: str, whole: Sequence[str] | None, *, one: bool) -> LogRow:
+def _log_row(view: ReplicationView, job: str, full_log: Sequence[str] | None, *, single_job: bool) -> LogRow:
     node = view.node_of(int(job.partition("-")[0])) or None
     note = "" if node else "the guest does not exist" if view.guests is not None else "the guest list could not be read"
     holders = [owner for owner in view.owners.values() if job in (owner.logs or {})]
@@ -203,24 +203,24 @@ def _log(view: ReplicationView, job: str, whole: Sequence[str] | None, *, one: b
         older = f"; the log of an older run is on {', '.join(stale)}" if stale else ""
         return LogRow(job, node, LogEnd.NOT_SEEN, (), False, (note or f"{node} could not be read") + older)
     cached_lines = owner.logs.get(job, ())
-    lines = tuple(whole) if whole is not None else cached_lines
+    lines = tuple(full_log) if full_log is not None else cached_lines
     if not lines:
         return LogRow(job, node, LogEnd.NONE, (), True, note or f"no run has been logged on {node}")
     failed = ended_with_error(lines)
     end = LogEnd.OPEN if failed is None else LogEnd.ERROR if failed else LogEnd.OK
-    shown = lines if one else lines[-SHOWN_LINES:]
-    return LogRow(job, node, end, shown, whole is not None, note)
+    shown = lines if single_job else lines[-SHOWN_LINES:]
+    return LogRow(job, node, end, shown, full_log is not None, note)
 
 
-def _ground(facts: ClusterFacts, members: Membership) -> list[Finding]:
+def _cluster_findings(facts: ClusterFacts, members: Membership) -> list[Finding]:
     """Return the findings about nodes, quorum and clocks that are needed to understand the replication findings."""
     findings = [
         *quorum_findings(facts, members),
-        *unread_nodes(facts, members),
+        *unreachable_node_findings(facts, members),
         *corosync_findings(facts),
         *node_findings(facts),
     ]
-    return [finding for finding in findings if finding.code.startswith(_GROUND)]
+    return [finding for finding in findings if finding.code.startswith(_CLUSTER_CODE_PREFIXES)]
 
 
 def _findings(
@@ -230,15 +230,17 @@ def _findings(
     rows: Sequence[JobRow],
     rpo_seconds: float | None,
 ) -> tuple[Finding, ...]:
-    ha = ha_view(facts, members) if any(node.ha is not None for node in facts.responding_nodes) else None
-    return by_severity(
+    ha = build_ha_model(facts, members) if any(node.ha is not None for node in facts.responding_nodes) else None
+    return sort_by_severity(
         [
             *file_findings(facts, members, view),
             *source_findings(facts),
             *power_on_findings(facts),
             *job_findings(view, rows, rpo_seconds=rpo_seconds),
             *configuration_findings(view),
-            *cover_findings(view, ha, held(ha) if ha else {}, facts.cluster or facts.here or "cluster"),
+            *coverage_findings(
+                view, ha, allowed_nodes_by_sid(ha) if ha else {}, facts.cluster or facts.here or "cluster"
+            ),
         ]
     )
 
@@ -248,7 +250,7 @@ def _summary(view: ReplicationView, rows: Sequence[JobRow]) -> ReplicationSummar
     aged = [(row.lag_seconds, row.job or str(row.guest)) for row in rows if row.lag_seconds is not None]
     oldest = max(aged, default=None)
     return ReplicationSummary(
-        seen_by=view.speaker,
+        seen_by=view.read_from,
         jobs=len(rows) if view.file is not None else None,
         states=tuple(JobStateCount(state, counts[state]) for state in JobState if counts[state]),
         oldest_job=oldest[1] if oldest else "",

@@ -11,12 +11,12 @@ from dataclasses import dataclass, replace
 
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.core.errors import Refused, UsageError
-from pvefleet.core.node_name import hint_at
+from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.guest_inventory import guest_inventory
-from pvefleet.guests.guest_list import universe
-from pvefleet.guests.replication_jobs import JobSettings, copies_to, free_id, settings_of
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.listing import selector_scope
+from pvefleet.guests.replication_jobs import JobSettings, effective_target, next_job_id, settings_of
 from pvefleet.guests.replication_view import JobPlace, ReplicationView
 from pvefleet.guests.selector import Lookup, parse
 
@@ -38,7 +38,7 @@ class Declaration:
 
 
 @dataclass(frozen=True, slots=True)
-class Changed:
+class JobChange:
     """An existing job whose settings must change."""
 
     id: str
@@ -58,24 +58,24 @@ class Changed:
         return self.before.disabled and not self.after.disabled
 
 
-def difference(
+def diff_declared_jobs(
     facts: ClusterFacts, view: ReplicationView, entries: Sequence[Declaration]
-) -> tuple[dict[JobPlace, JobSettings], list[Changed], list[ReplicationJob]]:
+) -> tuple[dict[JobPlace, JobSettings], list[JobChange], list[ReplicationJob]]:
     """Return the jobs to create with their settings, the jobs to change, and the jobs that no entry declares.
 
     *view* must come from a quorate node. *facts* must include GUEST_CONFIGS, and GUESTS if a selector uses the guest
     state. Raise an error if two entries declare the same replica, if a selector cannot be evaluated, or if a declared
     job is being removed.
     """
-    wanted = _wanted(facts, view, entries)
-    existing = {(job.guest, copies_to(view, job)): job for job in view.jobs}
+    wanted = _declared_replicas(facts, view, entries)
+    existing = {(job.guest, effective_target(view, job)): job for job in view.jobs}
     taken = {job.id for job in view.jobs}
     to_create = {}
     changed = []
     for (guest, target), (source, entry) in sorted(wanted.items()):
         job = existing.get((guest, target))
         if job is None:
-            place = JobPlace(free_id(taken, guest), source, target)
+            place = JobPlace(next_job_id(taken, guest), source, target)
             to_create[place] = entry.settings
             taken.add(place.job)
             continue
@@ -85,24 +85,26 @@ def difference(
         before = settings_of(job)
         after = entry.settings if entry.comments else replace(entry.settings, comment=before.comment)
         if after != before:
-            changed.append(Changed(job.id, source, target, before, after))
+            changed.append(JobChange(job.id, source, target, before, after))
     undeclared = [job for key, job in existing.items() if key not in wanted and not job.remove_job]
     return to_create, changed, undeclared
 
 
-def _wanted(
+def _declared_replicas(
     facts: ClusterFacts, view: ReplicationView, entries: Sequence[Declaration]
 ) -> dict[tuple[int, str], tuple[str, Declaration]]:
     """Return the source node and the entry of each declared replica, by guest and target node."""
-    lookup = Lookup(universe(facts, guest_inventory(facts)))
+    lookup = Lookup(selector_scope(facts, guest_inventory(facts)))
     replicas: dict[tuple[int, str], tuple[str, Declaration]] = {}
     for entry in entries:
         unknown = [node for node in entry.nodes if view.nodes is not None and node not in view.nodes]
         if unknown:
-            raise UsageError(f"{unknown[0]} is not a cluster node", hint=hint_at(unknown[0], view.nodes or ()))
+            raise UsageError(
+                f"{unknown[0]} is not a cluster node", hint=unknown_node_hint(unknown[0], view.nodes or ())
+            )
         selection = lookup.select(parse(entry.guests))
-        if selection.unsure:
-            vmid, term = selection.unsure[0]
+        if selection.uncertain:
+            vmid, term = selection.uncertain[0]
             raise Refused(
                 f"cannot determine whether {term!r} selects guest {vmid}: the required data could not be read"
             )

@@ -13,8 +13,8 @@ from pvefleet.findings.jobs import JOB_SCHEDULE
 from pvefleet.findings.replication import SCHEDULE_MISLEADING
 from pvefleet.guests.replication_view import ReplicationView
 from pvefleet.replication.schedule import Schedule
-from pvefleet.replication.schedule_text import ScheduleError, parse
-from pvefleet.replication.schedule_words import instead, meaning, traps
+from pvefleet.replication.schedule_description import describe_schedule, schedule_pitfalls, suggest_correction
+from pvefleet.replication.schedule_parser import ScheduleError, parse
 
 _SHOWN_RUNS = 3
 
@@ -24,11 +24,11 @@ def read_schedule(text: str) -> Schedule:
     try:
         return parse(text)
     except ScheduleError as error:
-        hint = instead(text) or "for example: */15, hourly, 2:00, 'mon..fri 22:00'"
+        hint = suggest_correction(text) or "for example: */15, hourly, 2:00, 'mon..fri 22:00'"
         raise UsageError(str(error), hint=hint) from error
 
 
-def plain_schedule(text: str, *, now: int) -> str:
+def validate_schedule(text: str, *, now: int) -> str:
     """Return the calendar event to store in a job. Raise UsageError if it is invalid or has no future runs."""
     schedule = read_schedule(text)
     if schedule.next_after(now, UTC) is None:
@@ -39,7 +39,7 @@ def plain_schedule(text: str, *, now: int) -> str:
 
 def schedule_findings(view: ReplicationView, job: str, node: str, text: str) -> Iterator[Finding]:
     """Yield the pitfalls of a job's schedule *text*, and its next runs on *node*."""
-    schedule, pitfalls = _read(text)
+    schedule, pitfalls = _parse_with_pitfalls(text)
     owner = view.owners.get(node)
     if pitfalls:
         message = f"the schedule {text} of replication job {job} may not run when you expect"
@@ -48,20 +48,20 @@ def schedule_findings(view: ReplicationView, job: str, node: str, text: str) -> 
     if owner is None or (zone is None and not schedule.utc):
         return
     name = "" if schedule.utc or zone is None else f", in the time zone of {node} ({zone.name or 'local time'})"
-    runs = _runs(schedule, int(owner.clock), UTC if zone is None else zone.zone)
-    message = f"replication job {job} runs {meaning(schedule)}{name}; next runs:"
+    runs = _next_runs(schedule, int(owner.clock), UTC if zone is None else zone.zone)
+    message = f"replication job {job} runs {describe_schedule(schedule)}{name}; next runs:"
     yield JOB_SCHEDULE.finding(job, message, runs, schedule=text)
 
 
 @lru_cache(maxsize=256)
-def _read(text: str) -> tuple[Schedule, tuple[str, ...]]:
+def _parse_with_pitfalls(text: str) -> tuple[Schedule, tuple[str, ...]]:
     """Return the parsed schedule and its pitfalls. Cached, because thousands of jobs can share a schedule."""
     schedule = parse(text)
-    return schedule, tuple(traps(schedule))
+    return schedule, tuple(schedule_pitfalls(schedule))
 
 
 @lru_cache(maxsize=256)
-def _runs(schedule: Schedule, now: int, zone: tzinfo) -> tuple[str, ...]:
+def _next_runs(schedule: Schedule, now: int, zone: tzinfo) -> tuple[str, ...]:
     display_zone = UTC if schedule.utc else zone
     runs = schedule.runs(now, zone, _SHOWN_RUNS)
     return tuple(datetime.fromtimestamp(run, display_zone).strftime("%a %Y-%m-%d %H:%M") for run in runs)

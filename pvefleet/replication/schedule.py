@@ -1,7 +1,7 @@
 """Calendar events: calculate when a replication job is due, following the rules of the Proxmox VE scheduler.
 
-This module has the record and its arithmetic. :mod:`pvefleet.replication.schedule_text` parses an event, and
-:mod:`pvefleet.replication.schedule_words` describes it. The caller supplies all times and time zones.
+This module has the record and its arithmetic. :mod:`pvefleet.replication.schedule_parser` parses an event, and
+:mod:`pvefleet.replication.schedule_description` describes it. The caller supplies all times and time zones.
 """
 
 from __future__ import annotations
@@ -10,10 +10,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta, tzinfo
 
-_MOST_STEPS = 1000
+_MAX_ITERATIONS = 1000
 """The Proxmox VE scheduler gives up after this many iterations, and the event then never occurs."""
 _LAST_YEAR = 9000
-FARTHEST = 50_000_000_000
+MAX_TIMESTAMP = 50_000_000_000
 """The largest supported timestamp, about 1600 years from the epoch. Larger values come from a corrupt file."""
 
 
@@ -30,7 +30,7 @@ class CalendarPart:
     end: int | None
     step: int
 
-    def holds(self, value: int) -> bool:
+    def matches(self, value: int) -> bool:
         """Return whether this element matches *value*."""
         if self.step == 0 or value < self.start:
             return value == self.start
@@ -54,13 +54,13 @@ class Field:
     parts: tuple[CalendarPart, ...] = ()
 
     @property
-    def every(self) -> bool:
+    def matches_all(self) -> bool:
         """Whether the field allows every value."""
         return not self.parts
 
-    def holds(self, value: int) -> bool:
+    def matches(self, value: int) -> bool:
         """Return whether the field allows *value*."""
-        return not self.parts or any(part.holds(value) for part in self.parts)
+        return not self.parts or any(part.matches(value) for part in self.parts)
 
     def after(self, value: int) -> int | None:
         """Return the next candidate after *value*, which may exceed the unit's range; None if there is none."""
@@ -68,7 +68,7 @@ class Field:
 
     def values(self, low: int, high: int) -> tuple[int, ...]:
         """Return the allowed values from *low* to *high*, inclusive."""
-        return tuple(value for value in range(low, high + 1) if self.holds(value))
+        return tuple(value for value in range(low, high + 1) if self.matches(value))
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,8 +79,8 @@ class Schedule:
         utc: whether the event uses UTC instead of the node's time zone.
         keyword: the keyword that the event was written as, or empty.
         weekdays: the allowed weekdays, with 0 for Monday; empty for any day.
-        dated: whether the text contains a date.
-        timed: whether the text contains a time.
+        has_date: whether the text contains a date.
+        has_time: whether the text contains a time.
         misread_hour: the text before the first colon, if it is not a valid hour and was therefore parsed as minutes.
     """
 
@@ -94,8 +94,8 @@ class Schedule:
     hour: Field
     minute: Field
     second: Field
-    dated: bool
-    timed: bool
+    has_date: bool
+    has_time: bool
     misread_hour: str = ""
 
     def next_after(self, last: int, zone: tzinfo) -> int | None:
@@ -108,16 +108,16 @@ class Schedule:
         not made up for, and a repeated time occurs once. An open-ended repetition (``*/45``) overflows into the middle
         of the next larger unit, which skips the matches before that point.
         """
-        if abs(last) > FARTHEST:
+        if abs(last) > MAX_TIMESTAMP:
             return None
         clock = _Clock(UTC if self.utc else zone)
         at = clock.read(last + 1)
         try:
-            for _ in range(_MOST_STEPS):
+            for _ in range(_MAX_ITERATIONS):
                 jump = self._jump(at)
                 if jump is None:
                     return clock.epoch(at)
-                at = clock.settle(jump, at)
+                at = clock.normalize(jump, at)
         except _NoMore:
             return None
         return None
@@ -134,17 +134,21 @@ class Schedule:
     def _jump(self, at: datetime) -> datetime | None:
         """Return the next wall-clock time to try, or None if *at* matches."""
         day = at.replace(hour=0, minute=0, second=0)
-        if not self.year.holds(at.year):
+        if not self.year.matches(at.year):
             year = self.year.after(at.year)
             if year is None:
                 raise _NoMore
-            return _month(year, 1)
-        if not self.month.holds(at.month):
+            return _first_of_month(year, 1)
+        if not self.month.matches(at.month):
             month = self.month.after(at.month)
-            return _month(at.year, 13 if month is None else month)
-        if not self.day.holds(at.day):
+            return _first_of_month(at.year, 13 if month is None else month)
+        if not self.day.matches(at.day):
             following = self.day.after(at.day)
-            return _month(at.year, at.month + 1) if following is None else day + timedelta(days=following - at.day)
+            return (
+                _first_of_month(at.year, at.month + 1)
+                if following is None
+                else day + timedelta(days=following - at.day)
+            )
         today = at.weekday()
         if self.weekdays and today not in self.weekdays:
             return day + timedelta(
@@ -153,14 +157,14 @@ class Schedule:
         return self._jump_in_day(at, day)
 
     def _jump_in_day(self, at: datetime, day: datetime) -> datetime | None:
-        if not self.hour.holds(at.hour):
+        if not self.hour.matches(at.hour):
             hour = self.hour.after(at.hour)
             return day + timedelta(hours=24 if hour is None else hour)
         hour_start = day + timedelta(hours=at.hour)
-        if not self.minute.holds(at.minute):
+        if not self.minute.matches(at.minute):
             minute = self.minute.after(at.minute)
             return hour_start + timedelta(minutes=60 if minute is None else minute)
-        if not self.second.holds(at.second):
+        if not self.second.matches(at.second):
             second = self.second.after(at.second)
             return hour_start + timedelta(minutes=at.minute, seconds=60 if second is None else second)
         return None
@@ -174,7 +178,7 @@ class _NoMore(Exception):
     """The schedule matches no later year."""
 
 
-def _month(year: int, month: int) -> datetime:
+def _first_of_month(year: int, month: int) -> datetime:
     """Return the first day of a month. Months above 12 carry over into the next year."""
     year += (month - 1) // 12
     if year > _LAST_YEAR:
@@ -194,7 +198,7 @@ class _Clock:
     def epoch(self, reading: datetime) -> int:
         return int(reading.replace(tzinfo=self._zone).timestamp())
 
-    def settle(self, reading: datetime, before: datetime) -> datetime:
+    def normalize(self, reading: datetime, before: datetime) -> datetime:
         """Normalize *reading* to a wall-clock time that exists.
 
         A time in a skipped hour moves forward. A time in a repeated hour stays in the same pass as *before* if that is

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.replication import ReplicationReport
+from pvefleet.cluster.replication_report import ReplicationReport
 from pvefleet.facts.black_box import BLACK_BOX
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.ha import HA
@@ -13,9 +13,9 @@ from pvefleet.guests.selector import parse
 from pvefleet.replication.checks import replication_report
 
 
-def list_copies(fleet: Fleet, text: str, *, problems: bool) -> ReplicationReport:
+def replication_status(fleet: Fleet, text: str, *, problems: bool) -> ReplicationReport:
     """Return the replication jobs of the guests that *text* selects; with *problems*, only the unhealthy jobs."""
     selector = parse(text)
     facts = read_for_selector(fleet, selector, REPLICATION, GUEST_CONFIGS, HA, BLACK_BOX)
     rpo_seconds = fleet.policy.rpo_seconds
-    return replication_report(facts, selector, fleet.nodes_named, rpo_seconds=rpo_seconds, problems=problems)
+    return replication_report(facts, selector, fleet.selected_node_names, rpo_seconds=rpo_seconds, problems=problems)

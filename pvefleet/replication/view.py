@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.cluster.replication import (
+from pvefleet.cluster.replication_report import (
     ClockChangeRow,
     ConfiguredJob,
     JobRow,
@@ -23,9 +23,9 @@ from pvefleet.cluster.replication import (
 )
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.formatting import count, span
-from pvefleet.views.console import indented, print_led
+from pvefleet.views.console import indented, print_labeled
 from pvefleet.views.findings import print_findings
-from pvefleet.views.heading import print_heading, print_lines, print_wrong
+from pvefleet.views.heading import print_heading, print_lines, print_report_findings
 from pvefleet.views.local_time import local_time
 from pvefleet.views.rows import Cell, Column, print_rows
 
@@ -40,14 +40,14 @@ _STYLE = {
     JobState.DISABLED: "unseen",
     JobState.NOT_SEEN: "unseen",
 }
-_WORD = {
+_STATE_LABELS = {
     JobState.NEVER: "no replica",
     JobState.CANNOT_RUN: "cannot run",
     JobState.NOT_SEEN: "unknown",
     JobState.ORPHAN: "no guest",
 }
-_SUMMARY_WORD = {JobState.NEVER: "without a replica", JobState.ORPHAN: "without a guest"}
-_NEXT_WORD = {
+_SUMMARY_LABELS = {JobState.NEVER: "without a replica", JobState.ORPHAN: "without a guest"}
+_NEXT_RUN_LABELS = {
     NextRun.DUE: "due",
     NextRun.RUNNING: "running",
     NextRun.TARGET_BACK: "needs target",
@@ -68,7 +68,9 @@ def summary_line(summary: ReplicationSummary) -> Text:
         return Text("no jobs")
     line = Text(count(summary.jobs, "job"))
     for number, state_count in enumerate(summary.states):
-        label = _SUMMARY_WORD.get(state_count.state) or _WORD.get(state_count.state) or state_count.state.value
+        label = (
+            _SUMMARY_LABELS.get(state_count.state) or _STATE_LABELS.get(state_count.state) or state_count.state.value
+        )
         line.append(": " if number == 0 else ", ")
         line.append(f"{state_count.jobs} {label}", _STYLE[state_count.state])
     if summary.oldest_seconds is not None:
@@ -84,24 +86,24 @@ def print_replication(report: ReplicationReport, console: Console) -> None:
     if report.jobs:
         _print_jobs(report.jobs, console)
         console.print()
-    print_wrong(report, console)
+    print_report_findings(report, console)
 
 
 def _print_jobs(jobs: Sequence[JobRow], console: Console) -> None:
     columns = [
         Column("JOB"),
-        Column("NAME", gives=4, free=True),
+        Column("NAME", shrink_order=4, free_text=True),
         Column("SOURCE"),
         Column("TARGET"),
         Column("STATE"),
         Column("REPLICA AGE", right=True),
-        Column("NEXT RUN", gives=1, drops=True),
-        Column("SCHEDULE", gives=3, drops=True),
-        Column("DURATION", right=True, gives=5, drops=True),
-        Column("FAILS", right=True, gives=2, drops=True),
-        Column("RATE", right=True, gives=6, drops=True),
-        Column("ERROR", gives=7, below=True),
-        Column("NOTE", gives=8, free=True),
+        Column("NEXT RUN", shrink_order=1, hide_if_cut=True),
+        Column("SCHEDULE", shrink_order=3, hide_if_cut=True),
+        Column("DURATION", right=True, shrink_order=5, hide_if_cut=True),
+        Column("FAILS", right=True, shrink_order=2, hide_if_cut=True),
+        Column("RATE", right=True, shrink_order=6, hide_if_cut=True),
+        Column("ERROR", shrink_order=7, below=True),
+        Column("NOTE", shrink_order=8, free_text=True),
     ]
     rows: list[list[Cell]] = [
         [
@@ -109,11 +111,13 @@ def _print_jobs(jobs: Sequence[JobRow], console: Console) -> None:
             row.name or ("", ""),
             row.source or _UNKNOWN,
             row.target,
-            (_WORD.get(row.state, row.state.value), _STYLE[row.state]),
-            _age(row),
-            _next(row),
+            (_STATE_LABELS.get(row.state, row.state.value), _STYLE[row.state]),
+            _age_cell(row),
+            _next_run_cell(row),
             row.schedule or _UNKNOWN,
-            _UNKNOWN if row.duration_seconds is None and row.fail_count is None else _took(row.duration_seconds),
+            _UNKNOWN
+            if row.duration_seconds is None and row.fail_count is None
+            else _duration_cell(row.duration_seconds),
             _UNKNOWN if row.fail_count is None else _NOTHING if row.fail_count == 0 else str(row.fail_count),
             _NOTHING if row.rate is None else f"{row.rate:g} MB/s",
             (row.reason, "bad"),
@@ -124,28 +128,28 @@ def _print_jobs(jobs: Sequence[JobRow], console: Console) -> None:
     print_rows(columns, rows, console)
 
 
-def _age(row: JobRow) -> Cell:
+def _age_cell(row: JobRow) -> Cell:
     if row.lag_seconds is None:
         return _UNKNOWN if row.fail_count is None else ("none", "warn")
     return span(row.lag_seconds) if row.lag_seconds >= 0 else (f"-{span(-row.lag_seconds)}", "warn")
 
 
-def _next(row: JobRow) -> Cell:
+def _next_run_cell(row: JobRow) -> Cell:
     if row.state is JobState.DISABLED:
         return _NOTHING
     if row.next is NextRun.AT and row.next_run:
         return local_time(row.next_run, _SHORT_TIME)
     if row.next is NextRun.DUE and row.state is JobState.LATE and row.next_run:
         return f"due {local_time(row.next_run, _SHORT_TIME)}", "warn"
-    return _NEXT_WORD.get(row.next, _UNKNOWN)
+    return _NEXT_RUN_LABELS.get(row.next, _UNKNOWN)
 
 
-def _clock(iso: str) -> str:
+def _short_time(iso: str) -> str:
     """Shorten an ISO time to the node's wall-clock time, without year, seconds and time zone."""
     return iso[5:16].replace("T", " ")
 
 
-def _took(seconds: float | None) -> Cell:
+def _duration_cell(seconds: float | None) -> Cell:
     if seconds is None:
         return _NOTHING
     return f"{seconds:.1f}s" if seconds < 10 else span(seconds)
@@ -158,7 +162,7 @@ def print_list(report: ReplicationListReport, console: Console) -> None:
         console.print()
     elif report.seen_by:
         console.print("There are no replication jobs.\n")
-    print_wrong(report, console)
+    print_report_findings(report, console)
 
 
 def _print_configured(jobs: Sequence[ConfiguredJob], console: Console) -> None:
@@ -168,9 +172,9 @@ def _print_configured(jobs: Sequence[ConfiguredJob], console: Console) -> None:
         Column("TARGET"),
         Column("ENABLED"),
         Column("SCHEDULE"),
-        Column("MEANING", gives=1, free=True),
-        Column("RATE", right=True, gives=2, drops=True),
-        Column("COMMENT", gives=3, free=True),
+        Column("MEANING", shrink_order=1, free_text=True),
+        Column("RATE", right=True, shrink_order=2, hide_if_cut=True),
+        Column("COMMENT", shrink_order=3, free_text=True),
     ]
     rows: list[list[Cell]] = [
         [
@@ -194,7 +198,7 @@ def _enabled(job: ConfiguredJob) -> Cell:
     return ("no", "unseen") if job.disabled else ("yes", "")
 
 
-_END_WORD = {
+_LOG_END_LABELS = {
     LogEnd.OK: ("succeeded", "good"),
     LogEnd.ERROR: ("failed", "bad"),
     LogEnd.OPEN: ("not finished", "warn"),
@@ -214,11 +218,11 @@ def print_logs(report: ReplicationLogReport, console: Console) -> None:
         _print_log(log, console)
     if report.findings:
         console.print()
-        print_findings(report.findings, console, well="")
+        print_findings(report.findings, console, if_none="")
 
 
 def _print_log(log: LogRow, console: Console) -> None:
-    label, style = _END_WORD[log.end]
+    label, style = _LOG_END_LABELS[log.end]
     head = Text.assemble((log.job, "title"), f" on {log.node or '?'}: ", (label, style))
     if log.note:
         head.append(f" ({log.note})", "unseen")
@@ -226,7 +230,7 @@ def _print_log(log: LogRow, console: Console) -> None:
     for line in log.lines:
         style = "bad" if "end replication job with error" in line else ""
         if console.is_terminal:
-            print_led(" " * _INDENT, "", Text(line, style), console)
+            print_labeled(" " * _INDENT, "", Text(line, style), console)
         else:
             # Never wrapped: it is searched line by line.
             console.print(Text(" " * _INDENT + line, style), soft_wrap=True)
@@ -246,12 +250,17 @@ def print_schedule(report: ScheduleReport, console: Console) -> None:
     )
     for trap in report.traps:
         console.print()
-        print_led("WARNING  ", "warn", Text(trap), console)
+        print_labeled("WARNING  ", "warn", Text(trap), console)
     console.print()
     if not report.runs:
         console.print(Text("This schedule has no future runs.", "bad"))
     else:
-        columns = [Column("NEXT RUNS"), Column(""), Column("UTC", gives=1, drops=True), Column("IN", right=True)]
+        columns = [
+            Column("NEXT RUNS"),
+            Column(""),
+            Column("UTC", shrink_order=1, hide_if_cut=True),
+            Column("IN", right=True),
+        ]
         rows: list[list[Cell]] = [
             [run.at.replace("T", " "), run.weekday, (run.utc.replace("T", " "), "unseen"), span(run.in_seconds)]
             for run in report.runs
@@ -266,7 +275,7 @@ def _print_changes(changes: Sequence[ClockChangeRow], console: Console) -> None:
     columns = [
         Column("CLOCK CHANGE"),
         Column("SHIFT", right=True),
-        Column("LAST RUN BEFORE", gives=1, drops=True),
+        Column("LAST RUN BEFORE", shrink_order=1, hide_if_cut=True),
         Column("NEXT RUN"),
         Column("GAP", right=True),
         Column("USUAL GAP", right=True),
@@ -278,8 +287,8 @@ def _print_changes(changes: Sequence[ClockChangeRow], console: Console) -> None:
             [
                 change.at[:16].replace("T", " "),
                 f"{'+' if change.shift_seconds > 0 else '-'}{span(abs(change.shift_seconds))}",
-                _NOTHING if change.last_run is None else _clock(change.last_run),
-                _NOTHING if change.next_run is None else _clock(change.next_run),
+                _NOTHING if change.last_run is None else _short_time(change.last_run),
+                _NOTHING if change.next_run is None else _short_time(change.next_run),
                 _NOTHING if change.apart_seconds is None else (span(change.apart_seconds), "warn" if unusual else ""),
                 _NOTHING if change.usual_seconds is None else span(change.usual_seconds),
             ]

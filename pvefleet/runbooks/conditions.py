@@ -23,7 +23,7 @@ def _(text: str) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class Observed:
+class ConditionSet:
     """The value of an expression that names conditions. They are tested when the run reaches the step."""
 
     conditions: tuple[Condition, ...]
@@ -35,110 +35,118 @@ class Conditions:
 
     say: Callable[[str], str]
 
-    def quorum(self, nodes: NodeValue | Iterable[NodeValue]) -> Observed:
+    def quorum(self, nodes: NodeValue | Iterable[NodeValue]) -> ConditionSet:
         """Require that each node is quorate and that its /etc/pve is writable."""
-        return self._each(nodes, _("{node} has quorum"), f"{_QUORATE} && {_WRITABLE}")
+        return self._for_each_node(nodes, _("{node} has quorum"), f"{_QUORATE} && {_WRITABLE}")
 
-    def no_quorum(self, nodes: NodeValue | Iterable[NodeValue]) -> Observed:
+    def no_quorum(self, nodes: NodeValue | Iterable[NodeValue]) -> ConditionSet:
         """Require that corosync on each node reports no quorum."""
-        return self._each(nodes, _("{node} has no quorum"), _QUORATE.replace("Yes", "No"))
+        return self._for_each_node(nodes, _("{node} has no quorum"), _QUORATE.replace("Yes", "No"))
 
-    def active(self, nodes: NodeValue | Iterable[NodeValue], unit: str) -> Observed:
+    def active(self, nodes: NodeValue | Iterable[NodeValue], unit: str) -> ConditionSet:
         """Require that the systemd *unit* is active on each node."""
         test = f"systemctl -q is-active {shlex.quote(unit)}"
-        return self._each(nodes, _("{unit} is running on {node}"), test, unit=unit)
+        return self._for_each_node(nodes, _("{unit} is running on {node}"), test, unit=unit)
 
-    def inactive(self, nodes: NodeValue | Iterable[NodeValue], unit: str) -> Observed:
+    def inactive(self, nodes: NodeValue | Iterable[NodeValue], unit: str) -> ConditionSet:
         """Require that the systemd *unit* is not active on any of the nodes."""
         test = f"! systemctl -q is-active {shlex.quote(unit)}"
-        return self._each(nodes, _("{unit} is not running on {node}"), test, unit=unit)
+        return self._for_each_node(nodes, _("{unit} is not running on {node}"), test, unit=unit)
 
-    def linked(self, nodes: NodeValue | Iterable[NodeValue]) -> Observed:
+    def linked(self, nodes: NodeValue | Iterable[NodeValue]) -> ConditionSet:
         """Require that all corosync links of each node are connected."""
         test = "corosync-cfgtool -s | grep -q connected && ! corosync-cfgtool -s | grep -q disconnected"
-        return self._each(nodes, _("all corosync links of {node} are connected"), test)
+        return self._for_each_node(nodes, _("all corosync links of {node} are connected"), test)
 
-    def member(self, nodes: NodeValue | Iterable[NodeValue], by: NodeValue | None = None) -> Observed:
+    def member(self, nodes: NodeValue | Iterable[NodeValue], by: NodeValue | None = None) -> ConditionSet:
         """Require that each node is in the corosync membership of *by*, which defaults to the node's peer."""
-        return self._listed(nodes, by, _("{node} is in the corosync membership of {by}"), "{node}")
+        return self._membership(nodes, by, _("{node} is in the corosync membership of {by}"), "{node}")
 
-    def gone(self, nodes: NodeValue | Iterable[NodeValue], by: NodeValue | None = None) -> Observed:
+    def gone(self, nodes: NodeValue | Iterable[NodeValue], by: NodeValue | None = None) -> ConditionSet:
         """Require that *by*, by default the node's peer, lists its members and that the node is not among them."""
-        return self._listed(nodes, by, _("{node} is not in the corosync membership of {by}"), "{by} && ! {node}")
+        return self._membership(nodes, by, _("{node} is not in the corosync membership of {by}"), "{by} && ! {node}")
 
-    def runs(self, guests: GuestValue | Iterable[GuestValue], on: NodeValue | None = None) -> Observed:
+    def runs(self, guests: GuestValue | Iterable[GuestValue], on: NodeValue | None = None) -> ConditionSet:
         """Require that each guest is running on the node *on*, which defaults to the guest's own node."""
         guests_by_node: dict[NodeValue, list[GuestValue]] = {}
         for guest in [guests] if isinstance(guests, GuestValue) else guests:
             guests_by_node.setdefault(on or guest.node, []).append(guest)
         template = self.say(_("these guests are running on {node}: {guests}"))
-        return Observed(
+        return ConditionSet(
             tuple(
                 Condition(
                     template.format(node=node, guests=listed(node_guests)),
-                    _on(node, " && ".join(_running(node_guests))),
+                    _command_on(node, " && ".join(_running_tests(node_guests))),
                 )
                 for node, node_guests in guests_by_node.items()
             )
         )
 
-    def located(self, guests: GuestValue | Iterable[GuestValue], on: NodeValue) -> Observed:
+    def located(self, guests: GuestValue | Iterable[GuestValue], on: NodeValue) -> ConditionSet:
         """Require that the node *on* owns the configuration of each guest."""
         template = self.say(_("guest {guest} is on {node}"))
-        return Observed(
+        return ConditionSet(
             tuple(
                 Condition(
-                    template.format(guest=guest, node=on), _on(on, f"test -e /etc/pve/local/{shlex.quote(guest.file)}")
+                    template.format(guest=guest, node=on),
+                    _command_on(on, f"test -e /etc/pve/local/{shlex.quote(guest.file)}"),
                 )
                 for guest in ([guests] if isinstance(guests, GuestValue) else guests)
             )
         )
 
-    def quorum_without(self, node: NodeValue) -> Observed:
+    def quorum_without(self, node: NodeValue) -> ConditionSet:
         """Require that the other nodes keep quorum without *node*. A QDevice counts only with its current votes."""
         count = "/^Total votes:/ {total = $3} /^Quorum:/ {needed = $2} END {exit !(needed && total - lost >= needed)}"
         test = f"corosync-quorumtool -s | awk -v lost={node.votes} '{count}'"
         template = self.say(_("{peer} keeps quorum without {node}"))
-        return Observed(
-            tuple(Condition(template.format(peer=peer, node=node), _on(peer, test)) for peer in node.others or [node])
+        return ConditionSet(
+            tuple(
+                Condition(template.format(peer=peer, node=node), _command_on(peer, test))
+                for peer in node.others or [node]
+            )
         )
 
-    def ceph_without(self, node: NodeValue) -> Observed:
+    def ceph_without(self, node: NodeValue) -> ConditionSet:
         """Require that Ceph allows the OSDs and the monitor of *node* to stop. These are separate conditions."""
-        osds = self._each(node, _("Ceph confirms that the OSDs of {node} can stop"), _OSDS_CAN_STOP)
-        monitors = self._each(node, _("Ceph confirms that the monitor of {node} can stop"), _MONITORS_CAN_STOP)
-        return Observed(monitors.conditions + osds.conditions)
+        osds = self._for_each_node(node, _("Ceph confirms that the OSDs of {node} can stop"), _OSDS_CAN_STOP)
+        monitors = self._for_each_node(node, _("Ceph confirms that the monitor of {node} can stop"), _MONITORS_CAN_STOP)
+        return ConditionSet(monitors.conditions + osds.conditions)
 
-    def storage_active(self, nodes: NodeValue | Iterable[NodeValue], storage: str) -> Observed:
+    def storage_active(self, nodes: NodeValue | Iterable[NodeValue], storage: str) -> ConditionSet:
         """Require that *storage* is active or disabled on each node."""
         test = f"{_storage_status(storage)} | grep -qE ' (active|disabled) '"
-        return self._each(nodes, _("storage {storage} is active or disabled on {node}"), test, storage=storage)
+        return self._for_each_node(nodes, _("storage {storage} is active or disabled on {node}"), test, storage=storage)
 
-    def storage_inactive(self, nodes: NodeValue | Iterable[NodeValue], storage: str) -> Observed:
+    def storage_inactive(self, nodes: NodeValue | Iterable[NodeValue], storage: str) -> ConditionSet:
         """Require that none of the nodes reports *storage* as active."""
         test = f"! {_storage_status(storage)} | grep -q ' active '"
-        return self._each(nodes, _("storage {storage} is not active on {node}"), test, storage=storage)
+        return self._for_each_node(nodes, _("storage {storage} is not active on {node}"), test, storage=storage)
 
-    def _each(self, nodes: NodeValue | Iterable[NodeValue], words: str, test: str, **names: str) -> Observed:
-        template = self.say(words)
-        return Observed(
-            tuple(Condition(template.format(node=node, **names), _on(node, test)) for node in _several(nodes))
+    def _for_each_node(
+        self, nodes: NodeValue | Iterable[NodeValue], message: str, test: str, **names: str
+    ) -> ConditionSet:
+        template = self.say(message)
+        return ConditionSet(
+            tuple(Condition(template.format(node=node, **names), _command_on(node, test)) for node in _as_nodes(nodes))
         )
 
-    def _listed(self, nodes: NodeValue | Iterable[NodeValue], by: NodeValue | None, words: str, test: str) -> Observed:
+    def _membership(
+        self, nodes: NodeValue | Iterable[NodeValue], by: NodeValue | None, message: str, test: str
+    ) -> ConditionSet:
         conditions = []
-        for node in _several(nodes):
+        for node in _as_nodes(nodes):
             viewer = by or node.peer
-            line = test.format(node=_lists(node), by=_lists(viewer))
-            conditions.append(Condition(self.say(words).format(node=node, by=viewer), _on(viewer, line)))
-        return Observed(tuple(conditions))
+            line = test.format(node=_membership_test(node), by=_membership_test(viewer))
+            conditions.append(Condition(self.say(message).format(node=node, by=viewer), _command_on(viewer, line)))
+        return ConditionSet(tuple(conditions))
 
 
-def _several(nodes: NodeValue | Iterable[NodeValue]) -> Iterable[NodeValue]:
+def _as_nodes(nodes: NodeValue | Iterable[NodeValue]) -> Iterable[NodeValue]:
     return [nodes] if isinstance(nodes, NodeValue) else nodes
 
 
-def _on(node: NodeValue, line: str) -> NativeCommand:
+def _command_on(node: NodeValue, line: str) -> NativeCommand:
     return NativeCommand(node.name, node.pve, line)
 
 
@@ -147,11 +155,11 @@ def _storage_status(storage: str) -> str:
     return f"timeout -s KILL 25 pvesm status --storage {shlex.quote(storage)}"
 
 
-def _lists(node: NodeValue) -> str:
+def _membership_test(node: NodeValue) -> str:
     return f"corosync-quorumtool -l | grep -qE {shlex.quote(f' {node.pve}( |$)')}"
 
 
-def _running(guests: Iterable[GuestValue]) -> Iterable[str]:
+def _running_tests(guests: Iterable[GuestValue]) -> Iterable[str]:
     """Yield one test for all VMs and one for all containers, because each qm or pct call takes almost a second."""
     for program in ("qm", "pct"):
         vmids = [re.escape(guest.id) for guest in guests if guest.cli == program]
@@ -161,5 +169,5 @@ def _running(guests: Iterable[GuestValue]) -> Iterable[str]:
             yield f"{program} list | grep -cE '^ *({'|'.join(vmids)}) (.* )?running ' | grep -qx {len(vmids)}"
 
 
-NAMES = tuple(name for name in vars(Conditions) if not name.startswith("_") and name != "say")
+CONDITION_NAMES = tuple(name for name in vars(Conditions) if not name.startswith("_") and name != "say")
 """The names of the condition functions that templates can call."""

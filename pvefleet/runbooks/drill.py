@@ -7,12 +7,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.ha_view import ha_view
+from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.node_health import unanswered
-from pvefleet.cluster.reach import unread_nodes
-from pvefleet.cluster.report_fields import common
+from pvefleet.cluster.node_health import unread_source_findings
+from pvefleet.cluster.report_fields import common_fields
 from pvefleet.cluster.timers import cluster_timers
+from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import duration, span
 from pvefleet.facts.backups import BACKUPS
@@ -24,41 +24,41 @@ from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.room import ROOM
 from pvefleet.facts.zfs import ZFS
-from pvefleet.failover.checks import Wish, clock_of, decide, storages_of
+from pvefleet.failover.decide import FailoverOptions, cluster_storages, cluster_time, decide_failover
 from pvefleet.failover.decision import NotMoved, Relocated
 from pvefleet.findings import drill as kinds
-from pvefleet.findings.ha import REST_WITHOUT_QUORUM
-from pvefleet.findings.output import SOURCE_NOT_KEPT
-from pvefleet.guests.copies import copy_of
+from pvefleet.findings.ha import REMAINING_NODES_LOSE_QUORUM
+from pvefleet.findings.output import SOURCE_NOT_RECORDED
 from pvefleet.guests.fit import Doubt, doubt_findings
-from pvefleet.guests.gates import speaking
-from pvefleet.guests.guest_inventory import guest_inventory
-from pvefleet.guests.guest_needs import Needs, needs
+from pvefleet.guests.gates import quorate_nodes
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.node_fit import can_recover
-from pvefleet.guests.replica_tail import pool_of
-from pvefleet.ha.forecast import Fate
+from pvefleet.guests.replicas import replica_of
+from pvefleet.guests.unreplicated_data import pool_of
+from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.what_if import keeps_quorum
-from pvefleet.ha.what_if_report import GuestFate
+from pvefleet.ha.what_if_report import GuestForecast
 from pvefleet.runbooks.backups import newest_backups
-from pvefleet.runbooks.drill_report import DrillReport, GuestDrill, Way
-from pvefleet.runbooks.ha_fates import ha_fates
-from pvefleet.runbooks.values import pool_failures, pools_unread
+from pvefleet.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill
+from pvefleet.runbooks.ha_predictions import predict_ha_guests
+from pvefleet.runbooks.values import nodes_with_unread_pools, pool_failures
 
-READS = (
+DRILL_SECTIONS = (
     *(GUESTS, GUEST_CONFIGS, REPLICATION, HA),
     *(ZFS, ROOM, BACKUPS),
 )
 
-_BY_HA, _WITH_MANAGER = 141, 187
+_HA_SECONDS, _HA_SECONDS_CRM_LOST = 141, 187
 """Seconds until HA has restarted a dead node's guest on a real cluster. The second applies if the CRM ran there."""
-_PROOF_AND_MOVE, _START, _AT_ONCE = 15, 5, 4
+_CONFIRM_AND_MOVE_SECONDS, _START_SECONDS, _PARALLEL_STARTS = 15, 5, 4
 """Seconds to confirm that a node is down and move its guests, seconds per start, and parallel starts per node."""
-_RESTORED, _AROUND_A_RESTORE = 100e6, 60
+_RESTORE_RATE, _RESTORE_OVERHEAD = 100e6, 60
 """The restore rate in bytes per second, and the fixed overhead of a restore in seconds."""
 
 
 @dataclass(frozen=True, slots=True)
-class Proof:
+class PastRecovery:
     """When a guest was recovered on another node, and how long that took; None if the time includes an operator's."""
 
     at: str
@@ -73,25 +73,33 @@ class Objectives:
     rto: float | None = None
 
 
-def drill(facts: ClusterFacts, lost: str, objectives: Objectives, proofs: Mapping[int, Proof]) -> DrillReport:
+def predict_recovery(
+    facts: ClusterFacts, lost: str, objectives: Objectives, history: Mapping[int, PastRecovery]
+) -> DrillReport:
     """Return the drill for the guests of the node *lost*. If *lost* is empty, assume the loss of each node in turn."""
-    findings = [*unread_nodes(facts, membership(facts)), *_unread(facts)]
+    findings = [*unreachable_node_findings(facts, membership(facts)), *_unread_findings(facts)]
     guests = [guest for guest in guest_inventory(facts).guests if guest.outside is None and not _is_template(guest)]
     rows: list[GuestDrill] = []
     doubts: dict[int, Sequence[Doubt]] = {}
     for node in [lost] if lost else sorted({guest.node for guest in guests}):
         if not keeps_quorum(facts, frozenset({node})):
-            findings.append(REST_WITHOUT_QUORUM.finding(node, f"the cluster would lose quorum if {node} failed"))
-        node_rows = _of_node(facts, node, [guest for guest in guests if guest.node == node], doubts)
-        rows += [_proven(row, proofs.get(row.vmid)) for row in node_rows]
+            findings.append(
+                REMAINING_NODES_LOSE_QUORUM.finding(node, f"the cluster would lose quorum if {node} failed")
+            )
+        node_rows = _drill_node(facts, node, [guest for guest in guests if guest.node == node], doubts)
+        rows += [_with_history(row, history.get(row.vmid)) for row in node_rows]
     node_names = [node.name for node in facts.nodes]
     # A source that a recording does not contain is reported once, and does not count as a blocker for any guest.
-    sources_not_recorded = any(finding.code == SOURCE_NOT_KEPT for finding in findings)
+    sources_not_recorded = any(finding.code == SOURCE_NOT_RECORDED for finding in findings)
     findings += () if sources_not_recorded else doubt_findings(doubts, report=True)
-    judged = [row for row in rows if not (sources_not_recorded and row.way is Way.UNKNOWN)]
-    findings += [finding for row in judged for finding in _missed(row, objectives, node_names)]
+    judged = [row for row in rows if not (sources_not_recorded and row.way is DrillMethod.UNKNOWN)]
+    findings += [finding for row in judged for finding in _guest_findings(row, objectives, node_names)]
     return DrillReport(
-        **common(facts, findings), lost=lost, rpo_seconds=objectives.rpo, rto_seconds=objectives.rto, guests=tuple(rows)
+        **common_fields(facts, findings),
+        lost=lost,
+        rpo_seconds=objectives.rpo,
+        rto_seconds=objectives.rto,
+        guests=tuple(rows),
     )
 
 
@@ -99,37 +107,37 @@ def _is_template(guest: Guest) -> bool:
     return guest.conf is not None and guest.conf.get("template") == "1"
 
 
-def _unread(facts: ClusterFacts) -> Iterator[Finding]:
+def _unread_findings(facts: ClusterFacts) -> Iterator[Finding]:
     for node in facts.responding_nodes:
-        yield from unanswered(node, pool_failures(node))
-        yield from unanswered(node, (node.backups,) if node.backups else ())
+        yield from unread_source_findings(node, pool_failures(node))
+        yield from unread_source_findings(node, (node.backups,) if node.backups else ())
         if node.backups and node.backups.value and (unread_storages := ", ".join(node.backups.value.unread)):
             message = f"{node.name} could not list the backups on storage {unread_storages}"
             yield kinds.BACKUPS_UNREAD.finding(node.name, message)
 
 
-def _all_backups_seen(facts: ClusterFacts, without: str) -> bool:
+def _all_backups_listed(facts: ClusterFacts, without: str) -> bool:
     listings = (node.backups for node in facts.nodes if node.name != without)
     return all(listing and listing.value and not listing.value.unread for listing in listings)
 
 
-def _of_node(
+def _drill_node(
     facts: ClusterFacts, node: str, guests: Sequence[Guest], doubts: dict[int, Sequence[Doubt]]
 ) -> Iterator[GuestDrill]:
     """Yield the drill of each guest of *node*, and add the unread sources that it depends on to *doubts*."""
-    storages, now = storages_of(facts), int(clock_of(facts))
-    if not speaking(facts) or storages is None:
+    storages, now = cluster_storages(facts), int(cluster_time(facts))
+    if not quorate_nodes(facts) or storages is None:
         reason = "no quorate node could be read" if storages is not None else "storage.cfg could not be read"
         yield from (
-            GuestDrill(guest.vmid, guest.name or "", node, Way.UNKNOWN, obstacles=(reason,)) for guest in guests
+            GuestDrill(guest.vmid, guest.name or "", node, DrillMethod.UNKNOWN, obstacles=(reason,)) for guest in guests
         )
         return
-    decision = decide(facts, Wish(node), supposed=True)
-    going, staying = _timed(facts, decision.going), {guest.vmid: guest for guest in decision.staying}
-    predictions, backups = ha_fates(facts, node), newest_backups(facts, without=node)
+    decision = decide_failover(facts, FailoverOptions(node), hypothetical=True)
+    going, staying = _start_times(facts, decision.going), {guest.vmid: guest for guest in decision.staying}
+    predictions, backups = predict_ha_guests(facts, node), newest_backups(facts, excluded_node=node)
     doubts.update(decision.doubts)
-    manager = ha_view(facts, membership(facts)).manager
-    ha_seconds = _WITH_MANAGER if manager and manager.master_node == node else _BY_HA
+    manager = build_ha_model(facts, membership(facts)).manager
+    ha_seconds = _HA_SECONDS_CRM_LOST if manager and manager.master_node == node else _HA_SECONDS
     # These nodes are not considered as targets, although they may be able to take a guest.
     undecided = [
         other.name
@@ -137,95 +145,116 @@ def _of_node(
         if other.name != node and other.quorum.kind is ProblemKind.TIMED_OUT
     ]
     for guest in guests:
-        row = GuestDrill(guest.vmid, guest.name or "", node, Way.NONE)
+        row = GuestDrill(guest.vmid, guest.name or "", node, DrillMethod.NONE)
         if guest.vmid in going:
             moved, seconds = going[guest.vmid]
-            row = replace(row, way=Way.FAILOVER, target=moved.target, moment=moved.moment, recovery_seconds=seconds)
+            row = replace(
+                row, way=DrillMethod.FAILOVER, target=moved.target, moment=moved.moment, recovery_seconds=seconds
+            )
         elif guest.conf is None:
-            row = replace(row, way=Way.UNKNOWN, obstacles=(staying[guest.vmid].why,))
+            row = replace(row, way=DrillMethod.UNKNOWN, obstacles=(staying[guest.vmid].why,))
         else:
-            guest_needs = needs(guest.vmid, guest.type, guest.conf, storages)
+            guest_needs = needs_from_config(guest.vmid, guest.type, guest.conf, storages)
             prediction = predictions.get(guest.vmid)
-            row = _held(facts, row, guest_needs, staying[guest.vmid], prediction, ha_seconds)
+            row = _unmoved_guest_row(facts, row, guest_needs, staying[guest.vmid], prediction, ha_seconds)
             if prediction and prediction.unknown and prediction.target:
                 doubts[guest.vmid] = can_recover(facts, guest, prediction.target).doubts
         if row.obstacles and undecided:
             reason = f"the quorum state of {', '.join(undecided)} could not be read"
-            row = GuestDrill(guest.vmid, row.name, node, Way.UNKNOWN, obstacles=(reason,))
-        if row.way is Way.NONE and guest.vmid in backups:
+            row = GuestDrill(guest.vmid, row.name, node, DrillMethod.UNKNOWN, obstacles=(reason,))
+        if row.way is DrillMethod.NONE and guest.vmid in backups:
             backup_node, backup = backups[guest.vmid]
-            seconds = _AROUND_A_RESTORE + round(backup.size / _RESTORED)
-            row = GuestDrill(guest.vmid, row.name, node, Way.BACKUP, backup_node, backup.taken, backup=backup.volid)
+            seconds = _RESTORE_OVERHEAD + round(backup.size / _RESTORE_RATE)
+            row = GuestDrill(
+                guest.vmid, row.name, node, DrillMethod.BACKUP, backup_node, backup.taken, backup=backup.volid
+            )
             row = replace(row, recovery_seconds=seconds)
-        elif row.way is Way.NONE and not _all_backups_seen(facts, node):
-            row = replace(row, way=Way.UNKNOWN, obstacles=(*row.obstacles, "some backup storages could not be read"))
-        recoverable = row.way not in (Way.NONE, Way.UNKNOWN)
+        elif row.way is DrillMethod.NONE and not _all_backups_listed(facts, node):
+            row = replace(
+                row, way=DrillMethod.UNKNOWN, obstacles=(*row.obstacles, "some backup storages could not be read")
+            )
+        recoverable = row.way not in (DrillMethod.NONE, DrillMethod.UNKNOWN)
         yield replace(row, age_seconds=now - (row.moment or now)) if recoverable else row
 
 
-def _timed(facts: ClusterFacts, going: Sequence[Relocated]) -> dict[int, tuple[Relocated, int]]:
+def _start_times(facts: ClusterFacts, going: Sequence[Relocated]) -> dict[int, tuple[Relocated, int]]:
     """Return the guests that a failover moves, in start order, each with the seconds until it is started."""
     timers = cluster_timers(facts)
-    seconds = round(timers.node_loss if timers else 0) + _PROOF_AND_MOVE
+    seconds = round(timers.node_loss if timers else 0) + _CONFIRM_AND_MOVE_SECONDS
     times: dict[int, tuple[Relocated, int]] = {}
     started: Counter[str] = Counter()
     for guest in going:
-        times[guest.vmid] = guest, seconds + _START * (started[guest.target] // _AT_ONCE + 1)
+        times[guest.vmid] = guest, seconds + _START_SECONDS * (started[guest.target] // _PARALLEL_STARTS + 1)
         started[guest.target] += 1
         seconds += guest.pause
     return times
 
 
-def _held(
-    facts: ClusterFacts, row: GuestDrill, wants: Needs, stays: NotMoved, fate: GuestFate | None, ha_seconds: int
+def _unmoved_guest_row(
+    facts: ClusterFacts,
+    row: GuestDrill,
+    guest_needs: Needs,
+    not_moved: NotMoved,
+    prediction: GuestForecast | None,
+    ha_seconds: int,
 ) -> GuestDrill:
     """Return the row of a guest that a failover does not move, because HA manages it or because it is blocked."""
-    if fate is not None and fate.fate is Fate.RECOVERED and fate.target:
-        pool = pool_of(facts, fate.target)
-        replica = copy_of(wants.disks, pool) if pool else None
-        if not wants.bound and (not wants.disks or (replica and not replica.lacks)):
-            moment = replica.moment if replica else None
-            return replace(row, way=Way.HA, target=fate.target, moment=moment, recovery_seconds=ha_seconds)
+    if prediction is not None and prediction.fate is OutcomeKind.RECOVERED and prediction.target:
+        pool = pool_of(facts, prediction.target)
+        replica = replica_of(guest_needs.disks, pool) if pool else None
+        if not guest_needs.node_bound and (not guest_needs.disks or (replica and not replica.problem)):
+            moment = replica.synced_at if replica else None
+            return replace(
+                row, way=DrillMethod.HA, target=prediction.target, moment=moment, recovery_seconds=ha_seconds
+            )
     no_disks = "HA would start the guest on a node that does not have its disks"
-    obstacles = [f"HA: {fate.why}" if fate.why else no_disks] if fate else [stays.why]
-    obstacles += [f"{rejection.node}: {rejection.why}" for rejection in stays.rejected]
+    obstacles = [f"HA: {prediction.why}" if prediction.why else no_disks] if prediction else [not_moved.why]
+    obstacles += [f"{rejection.node}: {rejection.why}" for rejection in not_moved.rejected]
     pools = [(node.name, pool_of(facts, node.name)) for node in facts.responding_nodes if node.name != row.node]
-    replicas = [(copy_of(wants.disks, pool), name) for name, pool in pools if pool is not None and wants.disks]
-    complete = sorted((copy.moment or 0, name) for copy, name in replicas if not copy.lacks)
-    if wants.bound or (wants.disks and not complete):
+    replicas = [
+        (replica_of(guest_needs.disks, pool), name) for name, pool in pools if pool is not None and guest_needs.disks
+    ]
+    complete = sorted((copy.synced_at or 0, name) for copy, name in replicas if not copy.problem)
+    if guest_needs.node_bound or (guest_needs.disks and not complete):
         # A node that was not read may have a replica.
-        pools_unknown = not wants.bound and bool(set(pools_unread(facts)) - {row.node})
-        reasons = wants.bound[:1] or (
+        pools_unknown = not guest_needs.node_bound and bool(set(nodes_with_unread_pools(facts)) - {row.node})
+        reasons = guest_needs.node_bound[:1] or (
             "some ZFS pools could not be read" if pools_unknown else "no other node has a replica",
         )
-        return replace(row, way=Way.UNKNOWN if pools_unknown else Way.NONE, obstacles=reasons)
+        return replace(row, way=DrillMethod.UNKNOWN if pools_unknown else DrillMethod.NONE, obstacles=reasons)
     moment, target = complete[-1] if complete else (None, "")
-    return replace(row, way=Way.HA if fate else Way.FAILOVER, target=target, moment=moment, obstacles=tuple(obstacles))
+    return replace(
+        row,
+        way=DrillMethod.HA if prediction else DrillMethod.FAILOVER,
+        target=target,
+        moment=moment,
+        obstacles=tuple(obstacles),
+    )
 
 
-def _proven(row: GuestDrill, proof: Proof | None) -> GuestDrill:
-    if proof is None or row.way is not Way.FAILOVER:
+def _with_history(row: GuestDrill, recovery: PastRecovery | None) -> GuestDrill:
+    if recovery is None or row.way is not DrillMethod.FAILOVER:
         return row
-    if proof.seconds is None or row.recovery_seconds is None:
-        return replace(row, proven_at=proof.at)
-    return replace(row, proven_at=proof.at, recovery_seconds=proof.seconds, measured=True)
+    if recovery.seconds is None or row.recovery_seconds is None:
+        return replace(row, proven_at=recovery.at)
+    return replace(row, proven_at=recovery.at, recovery_seconds=recovery.seconds, measured=True)
 
 
-def _missed(row: GuestDrill, objectives: Objectives, nodes: Sequence[str]) -> Iterator[Finding]:
+def _guest_findings(row: GuestDrill, objectives: Objectives, nodes: Sequence[str]) -> Iterator[Finding]:
     subject, other = str(row.vmid), row.target or next((node for node in nodes if node != row.node), row.node)
     guest = f"guest {subject}"
-    if row.way is Way.NONE:
+    if row.way is DrillMethod.NONE:
         message = f"{guest} would be lost if {row.node} failed"
-        yield kinds.NO_WAY_BACK.finding(subject, message, row.obstacles, node=other)
+        yield kinds.GUEST_WOULD_BE_LOST.finding(subject, message, row.obstacles, node=other)
     elif row.obstacles:
         message = f"{guest} would need manual intervention if {row.node} failed: {row.obstacles[0]}"
-        if row.way is Way.UNKNOWN:
+        if row.way is DrillMethod.UNKNOWN:
             message = f"it is unknown whether {guest} would recover from the loss of {row.node}: {row.obstacles[0]}"
-        yield kinds.HINDERED.finding(subject, message, row.obstacles[1:], node=row.node)
+        yield kinds.RECOVERY_BLOCKED.finding(subject, message, row.obstacles[1:], node=row.node)
     age, seconds = row.age_seconds, row.recovery_seconds
     if objectives.rpo is not None and age is not None and age > objectives.rpo:
-        kind = kinds.FAR_TOO_OLD if age > 2 * objectives.rpo else kinds.TOO_OLD
+        kind = kinds.RPO_EXCEEDED_TWICE if age > 2 * objectives.rpo else kinds.RPO_EXCEEDED
         yield kind.finding(subject, f"{guest} would lose {span(age)} of data; the RPO is {span(objectives.rpo)}")
     if objectives.rto is not None and seconds is not None and seconds > objectives.rto:
         message = f"{guest} would take {duration(seconds)} to recover; the RTO is {duration(objectives.rto)}"
-        yield kinds.TOO_SLOW.finding(subject, message, node=other)
+        yield kinds.RTO_EXCEEDED.finding(subject, message, node=other)

@@ -8,7 +8,7 @@ from enum import StrEnum
 from pvefleet.cluster.report import ClusterReport
 
 
-class Way(StrEnum):
+class DrillMethod(StrEnum):
     """How a guest would be recovered after the loss of its node."""
 
     HA = "ha"
@@ -31,7 +31,7 @@ class GuestDrill:
         vmid: the guest's VMID.
         name: the guest's name; empty if it has none.
         node: the guest's current node.
-        way: the recovery method; see :class:`Way`.
+        way: the recovery method; see :class:`DrillMethod`.
         target: the node on which the guest would start; empty if there is none.
         moment: the time of the replica or backup that the guest would start from, in seconds since the epoch; None on
             shared storage, or if there is no replica or backup.
@@ -48,7 +48,7 @@ class GuestDrill:
     vmid: int
     name: str
     node: str
-    way: Way
+    way: DrillMethod
     target: str = ""
     moment: int | None = None
     age_seconds: int | None = None
@@ -69,7 +69,7 @@ class DrillReport(ClusterReport):
         guests: all guests except templates, grouped by node.
     """
 
-    about = "recovery"
+    scope = "recovery"
 
     lost: str
     rpo_seconds: float | None

@@ -9,20 +9,20 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.core.formatting import duration, span
-from pvefleet.runbooks.drill_report import DrillReport, GuestDrill, Way
+from pvefleet.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill
 from pvefleet.views.findings import print_findings
 from pvefleet.views.headline import headline
 from pvefleet.views.rows import Cell, Column, print_rows
 
-_METHODS = {Way.HA: ("HA", ""), Way.NONE: ("NONE", "bad"), Way.UNKNOWN: ("unknown", "warn")}
+_METHODS = {DrillMethod.HA: ("HA", ""), DrillMethod.NONE: ("NONE", "bad"), DrillMethod.UNKNOWN: ("unknown", "warn")}
 _LEGEND = (
     "RPO: data that would be lost (age of the replica or backup; 0 on shared storage).",
     "RTO: time from failure to guest start, excluding operator response. ~ is an estimate; other times were rehearsed.",
 )
 _COLUMNS = (
-    *(Column("GUEST", gives=1), Column("NODE"), Column("RECOVERY"), Column("TARGET")),
+    *(Column("GUEST", shrink_order=1), Column("NODE"), Column("RECOVERY"), Column("TARGET")),
     *(Column("RPO", right=True), Column("RTO", right=True), Column("TESTED")),
-    Column("BLOCKERS", gives=2, below=True),
+    Column("BLOCKERS", shrink_order=2, below=True),
 )
 _TOTALS = (("bad", "unprotected"), ("warn", "at risk"), ("unseen", "unknown"), ("good", "recoverable"))
 """The style and the label of each group of guests, in the order of the page's table."""
@@ -52,8 +52,8 @@ class _Row:
 
     @property
     def style(self) -> str:
-        if self.guest.way in (Way.NONE, Way.UNKNOWN):
-            return "bad" if self.guest.way is Way.NONE else "unseen"
+        if self.guest.way in (DrillMethod.NONE, DrillMethod.UNKNOWN):
+            return "bad" if self.guest.way is DrillMethod.NONE else "unseen"
         missed = any((measure.share or 0) > 1 for measure in (self.rpo, self.rto))
         return "warn" if missed or self.guest.obstacles else "good"
 
@@ -67,7 +67,7 @@ def _measure(text: str, seconds: int, objective: float | None) -> _Measure:
 
 def _row(guest: GuestDrill, report: DrillReport) -> _Row:
     method = _METHODS.get(guest.way, (guest.way.value, ""))
-    if guest.way is Way.NONE:
+    if guest.way is DrillMethod.NONE:
         return _Row(guest, method, _Measure("all data", "bad", unbounded=True), _Measure("-"))
     age, seconds = guest.age_seconds, guest.recovery_seconds
     rpo = rto = _Measure("?", "unseen")
@@ -111,7 +111,7 @@ def print_drill(report: DrillReport, console: Console) -> None:
         console.print(Text("No guests were found.", "unseen"))
     if report.findings:
         console.print()
-    print_findings(report.findings, console, well="")
+    print_findings(report.findings, console, if_none="")
 
 
 def drill_page(report: DrillReport) -> str:

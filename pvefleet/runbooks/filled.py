@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from pvefleet.runbooks.runbook import WITHIN
+from pvefleet.runbooks.runbook import DEFAULT_STEP_TIMEOUT
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +69,7 @@ class FilledStep:
     ours: tuple[tuple[str, ...], ...] = ()
     native: tuple[NativeCommand, ...] = ()
     after: tuple[Condition, ...] = ()
-    within: float = WITHIN
+    within: float = DEFAULT_STEP_TIMEOUT
     lab: tuple[str, ...] = ()
 
 
@@ -89,7 +89,7 @@ class Setting:
 
 
 @dataclass(frozen=True, slots=True)
-class Filled:
+class FilledRunbook:
     """A runbook filled in for one cluster.
 
     Attributes:

@@ -12,41 +12,43 @@ from typing import Any
 from jinja2 import Undefined
 
 from pvefleet.core.program import with_program_name
-from pvefleet.runbooks.conditions import NAMES, Conditions, Observed
-from pvefleet.runbooks.filled import Condition, Filled, FilledStep, NativeCommand
-from pvefleet.runbooks.parameters import Resolved
+from pvefleet.runbooks.conditions import CONDITION_NAMES, Conditions, ConditionSet
+from pvefleet.runbooks.filled import Condition, FilledRunbook, FilledStep, NativeCommand
+from pvefleet.runbooks.parameters import ResolvedParameters
 from pvefleet.runbooks.runbook import Piece, Runbook, RunbookError, WrittenStep
 from pvefleet.runbooks.templates import Templates
 
 PROGRAMS = ("fab", "pvefleet")
 PREVIOUS = "previous"
 """The condition that the previous step was done."""
-NATIVE = re.compile(r"([^\s#]+)# +(.+)")
-_TESTED = re.compile(r"(.+?) ?: `([^`]+)`")
+NATIVE_LINE = re.compile(r"([^\s#]+)# +(.+)")
+_CUSTOM_TEST = re.compile(r"(.+?) ?: `([^`]+)`")
 _EACH = re.compile(r"([a-z_]+) in (.+)")
 
 
-def templates_for(runbook: Runbook, values: Mapping[str, Any], say: Callable[[str], str]) -> Templates:
+def templates_for(runbook: Runbook, values: Mapping[str, Any], translate: Callable[[str], str]) -> Templates:
     """Return the template renderer for a runbook, with the cluster's *values* and the condition functions."""
-    conditions = Conditions(say)
-    return Templates(runbook.file, {**values, **{name: getattr(conditions, name) for name in NAMES}})
+    conditions = Conditions(translate)
+    return Templates(runbook.file, {**values, **{name: getattr(conditions, name) for name in CONDITION_NAMES}})
 
 
-def is_for(runbook: Runbook, templates: Templates) -> bool:
+def applies_to_cluster(runbook: Runbook, templates: Templates) -> bool:
     """Check whether the runbook applies to this cluster, according to its ``for`` expression."""
-    with templates.at(runbook.clusters):
+    with templates.errors_at(runbook.clusters):
         return not runbook.clusters or bool(templates.value(runbook.clusters))
 
 
-def fill(runbook: Runbook, resolved: Resolved, *, every: bool = False) -> Filled:
-    """Fill in the runbook for the cluster and the parameters. With *every*, include steps that do not apply."""
+def fill_runbook(runbook: Runbook, resolved: ResolvedParameters, *, all_steps: bool = False) -> FilledRunbook:
+    """Fill in the runbook for the cluster and the parameters. With *all_steps*, include steps that do not apply."""
     templates, steps = resolved.templates, list[FilledStep]()
     kept = False
-    for written, step_templates in _repeated(runbook, templates):
-        step = _step(written, step_templates, str(len(steps) + 1), steps[-1].id if kept else "", every=every)
+    for written, step_templates in _expand_each(runbook, templates):
+        step = _fill_step(
+            written, step_templates, str(len(steps) + 1), steps[-1].id if kept else "", all_steps=all_steps
+        )
         steps += [step] if step else []
         kept = step is not None
-    return Filled(
+    return FilledRunbook(
         name=runbook.name,
         language=runbook.language,
         title=templates.text(runbook.title),
@@ -56,11 +58,11 @@ def fill(runbook: Runbook, resolved: Resolved, *, every: bool = False) -> Filled
         intro=_prose(runbook.intro, templates),
         settings=resolved.settings,
         steps=tuple(steps),
-        then=templates.text(_named(runbook.then), "ours").strip(),
+        then=templates.text(_with_program(runbook.then), "ours").strip(),
     )
 
 
-def _repeated(runbook: Runbook, templates: Templates) -> Iterator[tuple[WrittenStep, Templates]]:
+def _expand_each(runbook: Runbook, templates: Templates) -> Iterator[tuple[WrittenStep, Templates]]:
     """Yield each step with its renderer. Consecutive steps with the same ``each`` are repeated as a group."""
     for _, group in groupby(runbook.steps, key=lambda step: step.each.text):
         steps = list(group)
@@ -70,22 +72,24 @@ def _repeated(runbook: Runbook, templates: Templates) -> Iterator[tuple[WrittenS
             continue
         if (match := _EACH.fullmatch(each.text)) is None:
             raise RunbookError(runbook.file, each.line, "each: expected NAME in LIST, for example: node in nodes")
-        with templates.at(each):
+        with templates.errors_at(each):
             items = list(templates.value(Piece(match[2], each.line)))
-        yield from ((step, templates.plus({match[1]: item})) for item in items for step in steps)
+        yield from ((step, templates.with_values({match[1]: item})) for item in items for step in steps)
 
 
-def _step(written: WrittenStep, templates: Templates, id: str, previous: str, *, every: bool) -> FilledStep | None:
+def _fill_step(
+    written: WrittenStep, templates: Templates, id: str, previous: str, *, all_steps: bool
+) -> FilledStep | None:
     """Return the filled-in step, or None if it is already known that the step would be skipped."""
     when: list[Condition] = []
     follows = any(piece.text == PREVIOUS for piece in written.when)
     for piece in (item for item in written.when if item.text != PREVIOUS):
-        value = _observed(piece, templates)
-        when += value.conditions if isinstance(value, Observed) else ()
-        with templates.at(piece):
-            if not value and not every:
+        value = _evaluate(piece, templates)
+        when += value.conditions if isinstance(value, ConditionSet) else ()
+        with templates.errors_at(piece):
+            if not value and not all_steps:
                 return None
-    if follows and not previous and not every:
+    if follows and not previous and not all_steps:
         return None
     step = FilledStep(
         id=id,
@@ -94,10 +98,12 @@ def _step(written: WrittenStep, templates: Templates, id: str, previous: str, *,
         follows=previous if follows else "",
         when=tuple(when),
         before=tuple(_conditions(written.before, templates)),
-        ask=templates.text(_named(written.ask)),
-        human=templates.text(_named(written.human)),
-        ours=tuple(_ours(written.ours, line, templates) for line in templates.lines(written.ours, "ours")),
-        native=tuple(_native(written.native, line, templates) for line in templates.lines(written.native, "native")),
+        ask=templates.text(_with_program(written.ask)),
+        human=templates.text(_with_program(written.human)),
+        ours=tuple(_pvefleet_command(written.ours, line, templates) for line in templates.lines(written.ours, "ours")),
+        native=tuple(
+            _native_command(written.native, line, templates) for line in templates.lines(written.native, "native")
+        ),
         after=tuple(_conditions(written.after, templates)),
         within=written.within,
         lab=tuple(templates.lines(written.lab, "native")),
@@ -106,43 +112,45 @@ def _step(written: WrittenStep, templates: Templates, id: str, previous: str, *,
     return replace(step, native=()) if written.ours and not step.ours else step
 
 
-def _named(piece: Piece) -> Piece:
+def _with_program(piece: Piece) -> Piece:
     """Return a template whose ``pvefleet`` commands start with the name that the program was started with."""
     return replace(piece, text=with_program_name(piece.text))
 
 
 def _prose(pieces: tuple[Piece, ...], templates: Templates) -> tuple[str, ...]:
-    return tuple(text for piece in pieces if (text := templates.text(_named(piece)).rstrip()).strip("-> "))
+    return tuple(text for piece in pieces if (text := templates.text(_with_program(piece)).rstrip()).strip("-> "))
 
 
-def _observed(piece: Piece, templates: Templates) -> Any:
+def _evaluate(piece: Piece, templates: Templates) -> Any:
     """Return the conditions that an item names, or otherwise the value of its expression."""
-    if (tested := _TESTED.fullmatch(piece.text)) is None:
+    if (tested := _CUSTOM_TEST.fullmatch(piece.text)) is None:
         return templates.value(piece)
-    test = _native(piece, templates.text(Piece(tested[2], piece.line), "native").strip(), templates)
-    return Observed((Condition(templates.text(Piece(tested[1], piece.line)), test),))
+    test = _native_command(piece, templates.text(Piece(tested[2], piece.line), "native").strip(), templates)
+    return ConditionSet((Condition(templates.text(Piece(tested[1], piece.line)), test),))
 
 
 def _conditions(pieces: tuple[Piece, ...], templates: Templates) -> Iterator[Condition]:
     for piece in pieces:
-        value = _observed(piece, templates)
-        if isinstance(value, Observed):
+        value = _evaluate(piece, templates)
+        if isinstance(value, ConditionSet):
             yield from value.conditions
         elif type(value) is not Undefined:  # `quorum(node) if ceph` is Undefined on a cluster without Ceph.
-            with templates.at(piece):
-                raise ValueError(f"{value!s:.40} is not a condition: use one of {', '.join(NAMES)}, or write a test")
+            with templates.errors_at(piece):
+                raise ValueError(
+                    f"{value!s:.40} is not a condition: use one of {', '.join(CONDITION_NAMES)}, or write a test"
+                )
 
 
-def _ours(piece: Piece, line: str, templates: Templates) -> tuple[str, ...]:
-    with templates.at(piece):
+def _pvefleet_command(piece: Piece, line: str, templates: Templates) -> tuple[str, ...]:
+    with templates.errors_at(piece):
         program, *arguments = shlex.split(line, comments=True)
         if program not in PROGRAMS or not arguments:
             raise ValueError(f"an sh block contains only pvefleet commands; use a console block for: {line}")
     return tuple(arguments)
 
 
-def _native(piece: Piece, line: str, templates: Templates) -> NativeCommand:
-    match = NATIVE.fullmatch(line)
+def _native_command(piece: Piece, line: str, templates: Templates) -> NativeCommand:
+    match = NATIVE_LINE.fullmatch(line)
     if match is None:
         message = f"a native command must start with its node, as in 'pve01# uptime': {line}"
         raise RunbookError(templates.file, piece.line, message)

@@ -12,26 +12,26 @@ from typing import Any
 from markdown_it import MarkdownIt
 from markdown_it.tree import SyntaxTreeNode
 
-from pvefleet.core.inventory import MOST_SECONDS
+from pvefleet.core.inventory import MAX_TIMEOUT_SECONDS
 from pvefleet.runbooks.runbook import Parameter, ParameterKind, Piece, Runbook, RunbookError, WrittenStep
 
-_FRONT = re.compile(r"\s*\+\+\+[ \t]*\n(.*?)^\+\+\+[ \t]*$", re.DOTALL | re.MULTILINE)
+_FRONT_MATTER = re.compile(r"\s*\+\+\+[ \t]*\n(.*?)^\+\+\+[ \t]*$", re.DOTALL | re.MULTILINE)
 _ITEM = re.compile(r"([A-Za-z]+) ?:(?: (.*))?")
 _NAME = re.compile(r"[a-z][a-z0-9_]*")
 _LAB = re.compile(r"<!-- lab\n(.*?)-->\s*", re.DOTALL)
-_SEVERAL = {"if": "when", "before": "before", "after": "after"}
-_ITEMS = (*_SEVERAL, "each", "ask", "human", "within")
+_REPEATABLE = {"if": "when", "before": "before", "after": "after"}
+_ITEMS = (*_REPEATABLE, "each", "ask", "human", "within")
 _FENCES = {"sh": "ours", "console": "native"}
 _MAX_NESTING = 19
 """markdown-it silently drops the content below this level. A list takes two levels."""
 _TEXTS, _CODES = ("when", "touches", "takes", "for", "next"), ("fits", "unless", "causes")
 
 
-def read(text: str, *, name: str, language: str, file: str) -> Runbook:
+def parse_runbook(text: str, *, name: str, language: str, file: str) -> Runbook:
     """Parse *text* as a runbook. Raise RunbookError if it is invalid."""
     # Some keyboards insert a no-break space after # and |, which would silently change a step, condition or command.
     text = text.replace("\N{NO-BREAK SPACE}", " ")
-    front = _FRONT.match(text)
+    front = _FRONT_MATTER.match(text)
     if front is None:
         raise RunbookError(file, 1, "a runbook must start with TOML front matter between two lines of +++")
     table = _FrontMatter(file, text[: front.end()], _toml(file, text, front))
@@ -49,15 +49,15 @@ def read(text: str, *, name: str, language: str, file: str) -> Runbook:
     head, *steps = (_step(file, blocks[at:end]) for at, end in zip(headings, [*headings[1:], None], strict=True))
     if head != WrittenStep(head.title, head.prose, lab=head.lab):
         raise RunbookError(file, head.title.line, "commands and conditions must be inside a step (## …)")
-    table.only(*_TEXTS, *_CODES, "parameters")
+    table.reject_unknown_keys(*_TEXTS, *_CODES, "parameters")
     return Runbook(
         name=name,
         language=language,
         file=file,
         title=head.title,
-        when=table.text("when", needed=True).text,
-        touches=table.text("touches", needed=True).text,
-        takes=table.text("takes", needed=True).text,
+        when=table.text("when", required=True).text,
+        touches=table.text("touches", required=True).text,
+        takes=table.text("takes", required=True).text,
         intro=head.prose,
         steps=tuple(steps),
         parameters=tuple(_parameters(table)),
@@ -93,16 +93,16 @@ class _FrontMatter:
         match = re.search(rf"(^|[.{{,] *){re.escape(key)} *[=\]]", self.source, re.MULTILINE)
         return self.source.count("\n", 0, match.end()) + 1 if match else 1
 
-    def error(self, key: str, what: str) -> RunbookError:
-        return RunbookError(self.file, self.line(key), f"{key}: {what}")
+    def error(self, key: str, problem: str) -> RunbookError:
+        return RunbookError(self.file, self.line(key), f"{key}: {problem}")
 
-    def only(self, *known: str) -> None:
+    def reject_unknown_keys(self, *known: str) -> None:
         for key in sorted(self.table.keys() - set(known)):
-            raise self.error(key, f"unknown key{_near(key, known)}")
+            raise self.error(key, f"unknown key{_suggestion(key, known)}")
 
-    def text(self, key: str, *, needed: bool = False) -> Piece:
+    def text(self, key: str, *, required: bool = False) -> Piece:
         value = self.table.get(key, "")
-        if type(value) not in (str, int) or (needed and value == ""):
+        if type(value) not in (str, int) or (required and value == ""):
             raise self.error(key, "expected a quoted string" if key in self.table else "this key is required")
         return Piece(str(value), self.line(key))
 
@@ -112,28 +112,28 @@ class _FrontMatter:
             raise self.error(key, "expected a list of quoted strings")
         return tuple(value)
 
-    def below(self, key: str) -> _FrontMatter:
+    def subtable(self, key: str) -> _FrontMatter:
         if not isinstance(value := self.table.get(key, {}), dict):
             raise self.error(key, "expected a table")
         return replace(self, table=value)
 
 
-def _near(word: str, known: tuple[str, ...]) -> str:
+def _suggestion(word: str, known: tuple[str, ...]) -> str:
     near = get_close_matches(word.lower(), known, 1)
     return f"; did you mean {near[0]}?" if near else f"; expected one of {', '.join(known)}"
 
 
 def _parameters(front: _FrontMatter) -> Iterator[Parameter]:
-    tables = front.below("parameters")
+    tables = front.subtable("parameters")
     for name in tables.table:
-        table = tables.below(name)
-        table.only("is", "about", "from", "default", "rehearse")
+        table = tables.subtable(name)
+        table.reject_unknown_keys("is", "about", "from", "default", "rehearse")
         kind = table.text("is").text or ParameterKind.TEXT
         if not _NAME.fullmatch(name):
             raise tables.error(name, "a parameter name may contain only lowercase letters, digits and _")
         if kind not in set(ParameterKind):
-            raise tables.error(name, f"unknown parameter type {kind}{_near(kind, tuple(ParameterKind))}")
-        about = table.text("about", needed=True).text
+            raise tables.error(name, f"unknown parameter type {kind}{_suggestion(kind, tuple(ParameterKind))}")
+        about = table.text("about", required=True).text
         yield Parameter(
             name, ParameterKind(kind), about, table.texts("from"), table.text("default"), table.text("rehearse")
         )
@@ -150,28 +150,30 @@ def _inline(block: SyntaxTreeNode) -> str:
 def _step(file: str, blocks: list[SyntaxTreeNode]) -> WrittenStep:
     parts: dict[str, Any] = {"prose": ()}
     for key, piece in (part for block in blocks[1:] for part in _parts(file, block)):
-        if key in ("prose", *_SEVERAL.values()):
+        if key in ("prose", *_REPEATABLE.values()):
             parts[key] = (*parts.get(key, ()), piece)
         elif key in parts:
             message = "this item or block may occur only once in a step: merge the two, or start a new step"
             raise RunbookError(file, piece.line, message)
         elif key != "within":
             parts[key] = piece
-        elif piece.text.isascii() and piece.text.isdecimal() and 0 < float(piece.text) <= MOST_SECONDS:
+        elif piece.text.isascii() and piece.text.isdecimal() and 0 < float(piece.text) <= MAX_TIMEOUT_SECONDS:
             parts[key] = float(piece.text)
         else:
-            raise RunbookError(file, piece.line, f"within: expected a number of seconds from 1 to {MOST_SECONDS}")
+            raise RunbookError(
+                file, piece.line, f"within: expected a number of seconds from 1 to {MAX_TIMEOUT_SECONDS}"
+            )
     step = WrittenStep(Piece(_inline(blocks[0]), _line(blocks[0])), **parts)
     if step.human and step.ours:
         raise RunbookError(file, step.ours.line, "a step cannot have both a human: item and an sh block")
     return step
 
 
-def _parts(file: str, block: SyntaxTreeNode, lead: str = "") -> Iterator[tuple[str, Piece]]:
-    """Yield the step fields that a block provides, as (field, piece). Lines of prose are prefixed with *lead*."""
+def _parts(file: str, block: SyntaxTreeNode, prefix: str = "") -> Iterator[tuple[str, Piece]]:
+    """Yield the step fields that a block provides, as (field, piece). Lines of prose are prefixed with *prefix*."""
     line = _line(block)
     if block.type in ("paragraph", "heading"):
-        yield "prose", Piece(f"**{_inline(block)}**" if block.type == "heading" else lead + _inline(block), line)
+        yield "prose", Piece(f"**{_inline(block)}**" if block.type == "heading" else prefix + _inline(block), line)
     elif block.type == "fence" and block.info.strip() in _FENCES:
         yield _FENCES[block.info.strip()], Piece(block.content, line + 1)
     elif block.type in ("fence", "code_block"):
@@ -191,7 +193,7 @@ def _parts(file: str, block: SyntaxTreeNode, lead: str = "") -> Iterator[tuple[s
         yield from (part for child in block.children[1:] for part in _parts(file, child))
     else:
         leads = {"blockquote": "> ", "bullet_list": "- ", "ordered_list": "- "}
-        yield from (part for child in block.children for part in _parts(file, child, leads.get(block.type, lead)))
+        yield from (part for child in block.children for part in _parts(file, child, leads.get(block.type, prefix)))
 
 
 def _item(file: str, item: SyntaxTreeNode) -> tuple[str, Piece] | None:
@@ -202,7 +204,7 @@ def _item(file: str, item: SyntaxTreeNode) -> tuple[str, Piece] | None:
     if match is None or not (match[1].islower() or match[1].lower() in _ITEMS):
         return None
     if match[1] not in _ITEMS:
-        raise RunbookError(file, _line(item), f"unknown step item {match[1]}{_near(match[1], _ITEMS)}")
+        raise RunbookError(file, _line(item), f"unknown step item {match[1]}{_suggestion(match[1], _ITEMS)}")
     if not match[2]:
         raise RunbookError(file, _line(item), f"step item {match[1]} has no value")
-    return _SEVERAL.get(match[1], match[1]), Piece(match[2], _line(item))
+    return _REPEATABLE.get(match[1], match[1]), Piece(match[2], _line(item))

@@ -12,15 +12,15 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from pvefleet.app.own_commands import OwnCommands
-from pvefleet.app.scope import CLUSTER
+from pvefleet.app.child_commands import ChildCommands
+from pvefleet.app.scope import CLUSTER_VARIABLE
 from pvefleet.core.errors import Refused
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.inventory import load
-from pvefleet.fleet.places import project_root
+from pvefleet.fleet.inventory import load_inventory
+from pvefleet.fleet.paths import project_root
 from pvefleet.runbooks.filled import FilledStep
-from pvefleet.runbooks.filling import NATIVE, PROGRAMS
+from pvefleet.runbooks.filling import NATIVE_LINE, PROGRAMS
 
 _TYPE = "type "
 
@@ -30,50 +30,50 @@ class RehearsalLab:
     """A running lab. Its *environment* points to the lab's hosts.toml and runs, never to the real cluster's."""
 
     process: subprocess.Popen[str]
-    folder: Path
+    directory: Path
     environment: Environment
-    commands: OwnCommands
+    commands: ChildCommands
 
-    def order(self, *words: str) -> None:
+    def request(self, *words: str) -> None:
         """Send a request to the lab and wait for it to finish. Raise Refused if it fails."""
         assert self.process.stdin is not None
         with suppress(BrokenPipeError):
             self.process.stdin.write(f"{json.dumps(words)}\n")
             self.process.stdin.flush()
-        self.answered()
+        self.wait_for_reply()
 
-    def answered(self) -> None:
+    def wait_for_reply(self) -> None:
         """Wait for the lab's reply. Raise Refused if the reply is an error."""
         assert self.process.stdout is not None
         answer = json.loads(self.process.stdout.readline() or '{"error": "the lab process has exited"}')
         if "error" in answer:
             raise Refused(f"the rehearsal lab failed: {answer['error']}", hint="no changes were made to the cluster")
 
-    def play(self, lines: Sequence[str]) -> None:
+    def run_lines(self, lines: Sequence[str]) -> None:
         """Run the lines of a runbook's lab block: lab requests, shell commands and pvefleet commands."""
         for line in (line for line in lines if not line.startswith(_TYPE)):
-            if native := NATIVE.fullmatch(line):
-                self.order("shell", native[1], native[2])
+            if native := NATIVE_LINE.fullmatch(line):
+                self.request("shell", native[1], native[2])
             elif (arguments := shlex.split(line))[0] not in PROGRAMS:
-                self.order(arguments[0].removeprefix("lab."), *arguments[1:])
+                self.request(arguments[0].removeprefix("lab."), *arguments[1:])
             else:
                 with self.fleet() as fleet:
                     if code := self.commands.run(fleet, arguments[1:]):
                         raise Refused(f"{line} failed in the rehearsal lab with exit code {code}")
 
-    def act(self, step: FilledStep) -> None:
+    def simulate_manual_step(self, step: FilledStep) -> None:
         """Simulate a manual step: run its lab block, then its native commands as if typed on the console."""
-        self.play(step.lab)
+        self.run_lines(step.lab)
         stdin_text = "".join(f"{line.removeprefix(_TYPE)}\n" for line in step.lab if line.startswith(_TYPE))
         for command in step.native:
-            self.order("shell", command.prompt, command.line, stdin_text)
+            self.request("shell", command.prompt, command.line, stdin_text)
 
     @contextmanager
     def fleet(self) -> Iterator[Fleet]:
         """Yield the lab's fleet with new connections, and close them afterwards."""
         from pvefleet.fleet.ssh.connect import ssh_nodes
 
-        inventory = load(self.folder / "hosts.toml")
+        inventory = load_inventory(self.directory / "hosts.toml")
         (cluster,) = inventory.clusters
         nodes = ssh_nodes(cluster.nodes, inventory, passphrase=lambda _: None, peers=cluster.nodes)
         entries = cluster.nodes
@@ -85,15 +85,15 @@ class RehearsalLab:
 
 
 @contextmanager
-def lab_in(
-    folder: Path, environment: Environment, commands: OwnCommands, spec: Mapping[str, Any] | None = None
+def open_lab(
+    directory: Path, environment: Environment, commands: ChildCommands, spec: Mapping[str, Any] | None = None
 ) -> Iterator[RehearsalLab]:
-    """Start a lab from *spec*, or attach to the lab that runs in *folder*. Commands on the lab never prompt."""
+    """Start a lab from *spec*, or attach to the lab that runs in *directory*. Commands on the lab never prompt."""
     if commands.on_node:
         raise Refused("pvefleet.pyz does not include the lab", hint="run the rehearsal on a workstation")
-    variables = {name: value for name, value in environment.variables.items() if name != CLUSTER}
-    variables |= {"PVEFLEET_HOSTS": str(folder / "hosts.toml"), "PVEFLEET_STATE": str(folder / "rehearsal")}
-    argv = [sys.executable, "-P", "-m", "lab.driver", str(folder), *([json.dumps(spec)] if spec else [])]
+    variables = {name: value for name, value in environment.variables.items() if name != CLUSTER_VARIABLE}
+    variables |= {"PVEFLEET_HOSTS": str(directory / "hosts.toml"), "PVEFLEET_STATE": str(directory / "rehearsal")}
+    argv = [sys.executable, "-P", "-m", "lab.driver", str(directory), *([json.dumps(spec)] if spec else [])]
     # A separate session keeps Ctrl-C from reaching the lab process, which exits when its stdin is closed.
     with subprocess.Popen(
         argv,
@@ -104,8 +104,8 @@ def lab_in(
         start_new_session=True,
     ) as process:
         try:
-            lab = RehearsalLab(process, folder, Environment(variables, False), replace(commands, options=()))
-            lab.answered()
+            lab = RehearsalLab(process, directory, Environment(variables, False), replace(commands, options=()))
+            lab.wait_for_reply()
             yield lab
         except KeyboardInterrupt:
             process.kill()

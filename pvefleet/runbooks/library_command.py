@@ -15,7 +15,7 @@ from pathlib import Path
 from pvefleet.core.errors import UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.environment import Environment
-from pvefleet.fleet.places import hosts_toml_in_use, project_root, typed_path
+from pvefleet.fleet.paths import expand_path, hosts_toml_in_use, project_root
 from pvefleet.fleet.toml_file import toml_text
 from pvefleet.runbooks import grammar
 from pvefleet.runbooks.runbook import Runbook
@@ -56,7 +56,9 @@ class RunbookFile:
                 _refuse_planted(place)
             _refuse_oversized(place)
         text = toml_text(place) if isinstance(place, Path) else place.read_text(encoding="utf-8")
-        return replace(grammar.read(text, name=self.name, language=self.language, file=str(place)), own=self.own)
+        return replace(
+            grammar.parse_runbook(text, name=self.name, language=self.language, file=str(place)), own=self.own
+        )
 
 
 def _refuse_planted(file: Path) -> None:
@@ -93,7 +95,7 @@ def library(environment: Environment) -> dict[str, dict[str, RunbookFile]]:
 def named(environment: Environment, name: str) -> dict[str, RunbookFile]:
     """Return the files of one runbook by their language: *name* is its name, or the path of one of them."""
     if name.endswith(".md"):
-        path = typed_path(name).absolute()
+        path = expand_path(name).absolute()
         one = replace(_file(path, own=True), typed=True)
         return _by_name(_files(path.parent, own=True)).get(one.name, {}) | {one.language: one}
     every = library(environment)

@@ -12,18 +12,18 @@ from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.catalogue import CATALOGUE
-from pvefleet.runbooks.filled import Filled, FilledStep, NativeCommand
-from pvefleet.runbooks.filling import PROGRAMS, fill, is_for, templates_for
-from pvefleet.runbooks.parameters import resolve
+from pvefleet.runbooks.filled import FilledRunbook, FilledStep, NativeCommand
+from pvefleet.runbooks.filling import PROGRAMS, applies_to_cluster, fill_runbook, templates_for
+from pvefleet.runbooks.parameters import resolve_parameters
 from pvefleet.runbooks.runbook import Piece, Runbook, RunbookError, WrittenStep
 from pvefleet.runbooks.templates import lines_with_quoted_values
 from pvefleet.runbooks.values import GuestValue, JobValue, cluster_values
 
-Read = Callable[[Sequence[str]], Mapping[str, Any]]
+OptionParser = Callable[[Sequence[str]], Mapping[str, Any]]
 """Parses a pvefleet command line and returns its options, or raises UsageError."""
 
-_NODES = ("node", "lost", "to", "target")
-_FOLDERS = frozenset({"cluster.backup", "cluster.preflight"})
+_NODE_OPTIONS = ("node", "lost", "to", "target")
+_DIRECTORY_TASKS = frozenset({"cluster.backup", "cluster.preflight"})
 """The tasks whose ``--to`` is a directory, not a node."""
 _NATIVE_GUEST = re.compile(r"\b(?:qm|pct) (?!create|restore)[a-z]+ (\d+)\b")
 _NUMBER = re.compile(r"(?<![\w-])\d{3,}(?![\w-])")
@@ -45,7 +45,9 @@ def sample_values(cluster: str, entries: Sequence[NodeEntry]) -> dict[str, Any]:
     return values
 
 
-def mistakes(runbook: Runbook, values: Mapping[str, Any], read: Read, guests: Collection[str] | None) -> Iterator[str]:
+def lint_errors(
+    runbook: Runbook, values: Mapping[str, Any], parse_options: OptionParser, guests: Collection[str] | None
+) -> Iterator[str]:
     """Yield the errors in one runbook file. *guests* are the existing VMIDs, or None if they are unknown."""
     parameter_codes = (code for parameter in runbook.parameters for code in parameter.codes)
     for code in (*runbook.fits, *runbook.unless, *runbook.causes, *parameter_codes):
@@ -55,17 +57,17 @@ def mistakes(runbook: Runbook, values: Mapping[str, Any], read: Read, guests: Co
         yield f"{runbook.file}: line {line}: {_QUOTED_VALUE}"
     try:
         templates = templates_for(runbook, values, str)
-        is_for(runbook, templates)
+        applies_to_cluster(runbook, templates)
         for parameter in (parameter for parameter in runbook.parameters if parameter.name in templates.values):
             yield f"{runbook.file}: parameter {parameter.name} hides the built-in template value with the same name"
-        resolved = resolve(runbook, templates, {})
-        filled = fill(runbook, resolved, every=True)
-        resolve(runbook, templates, {}, rehearsing=True).templates.text(runbook.lab, "native")
+        resolved = resolve_parameters(runbook, templates, {})
+        filled = fill_runbook(runbook, resolved, all_steps=True)
+        resolve_parameters(runbook, templates, {}, rehearsing=True).templates.text(runbook.lab, "native")
     except RunbookError as error:
         yield error.message
         return
     nodes = [node.name for node in values["nodes"]]
-    errors = [*command_mistakes(filled, read, nodes, guests)]
+    errors = [*command_errors(filled, parse_options, nodes, guests)]
     errors += [f"unknown finding code {code}" for code in _CODE.findall(repr(filled)) if code not in CATALOGUE]
     for parameter, setting in zip(runbook.parameters, resolved.settings, strict=True):
         literal = parameter.default and "{" not in parameter.default.text
@@ -90,23 +92,23 @@ def _commands(runbook: Runbook) -> Iterator[Piece]:
                 yield Piece(test[1], condition.line)
 
 
-def command_mistakes(
-    filled: Filled, read: Read, nodes: Collection[str], guests: Collection[str] | None = None
+def command_errors(
+    filled: FilledRunbook, parse_options: OptionParser, nodes: Collection[str], guests: Collection[str] | None = None
 ) -> Iterator[str]:
     """Yield an error for each unknown task, option, node or guest in the steps. Words in capitals are placeholders."""
     program = next((name for name in (PROGRAM, *PROGRAMS) if filled.then.startswith(f"{name} ")), "")
     then = tuple(shlex.split(filled.then.removeprefix(program)))
     last = FilledStep("", "next", ours=(then,) if program else ())
     for step in (*filled.steps, last):
-        named_nodes = [command.node for command in _native(step)]
-        named_guests = [number for command in _native(step) for number in _NATIVE_GUEST.findall(command.line)]
+        named_nodes = [command.node for command in _native_commands(step)]
+        named_guests = [number for command in _native_commands(step) for number in _NATIVE_GUEST.findall(command.line)]
         for arguments in step.ours:
             try:
-                options = read(arguments)
+                options = parse_options(arguments)
             except UsageError as error:
                 yield f"{step.title}: {error.message}"
                 continue
-            keys = [key for key in _NODES if key != "to" or arguments[0] not in _FOLDERS]
+            keys = [key for key in _NODE_OPTIONS if key != "to" or arguments[0] not in _DIRECTORY_TASKS]
             named_nodes += [name for key in keys for name in (options.get(key) or "").split(",") if name]
             named_guests += _NUMBER.findall(f"{options.get('guest')} {options.get('guests')}")
         for name in named_nodes:
@@ -118,30 +120,30 @@ def command_mistakes(
                 yield f"{step.title}: guest {number} does not exist"
 
 
-def _native(step: FilledStep) -> tuple[NativeCommand, ...]:
+def _native_commands(step: FilledStep) -> tuple[NativeCommand, ...]:
     return (*step.native, *(condition.test for condition in (*step.when, *step.before, *step.after)))
 
 
-def differences(one: Runbook, other: Runbook) -> Iterator[str]:
+def translation_errors(base: Runbook, other: Runbook) -> Iterator[str]:
     """Yield an error wherever the translation *other* would behave differently from the original runbook."""
-    if _front(one) != _front(other):
-        yield f"{other.file}: parameters, fits, unless, causes, for or next differ from {one.name}.md"
-    if len(one.steps) != len(other.steps):
-        yield f"{other.file}: the translation has {len(other.steps)} steps, but {one.name}.md has {len(one.steps)}"
+    if _front_matter(base) != _front_matter(other):
+        yield f"{other.file}: parameters, fits, unless, causes, for or next differ from {base.name}.md"
+    if len(base.steps) != len(other.steps):
+        yield f"{other.file}: the translation has {len(other.steps)} steps, but {base.name}.md has {len(base.steps)}"
         return
-    for step, translated in zip(one.steps, other.steps, strict=True):
-        if _deeds(step) != _deeds(translated):
-            yield f"{other.file}: line {translated.title.line}: the commands or conditions differ from {one.name}.md"
+    for step, translated in zip(base.steps, other.steps, strict=True):
+        if _behavior(step) != _behavior(translated):
+            yield f"{other.file}: line {translated.title.line}: the commands or conditions differ from {base.name}.md"
 
 
-def _front(runbook: Runbook) -> object:
+def _front_matter(runbook: Runbook) -> object:
     parameters = [
         (parameter.name, parameter.kind, parameter.codes, parameter.default.text) for parameter in runbook.parameters
     ]
     return parameters, runbook.fits, runbook.unless, runbook.causes, runbook.clusters.text, runbook.then.text
 
 
-def _deeds(step: WrittenStep) -> object:
+def _behavior(step: WrittenStep) -> object:
     """Return the parts of a step that determine its behavior, without the translatable text."""
     tests = [[piece.text.rpartition(": `")[2] for piece in pieces] for pieces in (step.when, step.before, step.after)]
     return tests, step.each.text, step.ours.text, step.native.text, step.within, bool(step.ask), bool(step.human)

@@ -9,18 +9,18 @@ from typing import Any
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
-from pvefleet.core.node_name import hint_at, same_host
+from pvefleet.core.node_name import same_host, unknown_node_hint
 from pvefleet.core.program import PROGRAM
 from pvefleet.runbooks.filled import Setting
 from pvefleet.runbooks.runbook import Parameter, ParameterKind, Runbook
 from pvefleet.runbooks.templates import Templates
 from pvefleet.runbooks.values import GuestValue, JobValue, NodeValue
 
-_AMONG = {ParameterKind.NODE: "nodes", ParameterKind.GUEST: "guests", ParameterKind.JOB: "jobs"}
+_VALUE_LISTS = {ParameterKind.NODE: "nodes", ParameterKind.GUEST: "guests", ParameterKind.JOB: "jobs"}
 
 
 @dataclass(frozen=True, slots=True)
-class Resolved:
+class ResolvedParameters:
     """The resolved parameters, and a renderer whose values include them.
 
     *choices* has the candidates for each unset parameter for which the findings name more than one subject.
@@ -31,23 +31,23 @@ class Resolved:
     choices: Mapping[str, tuple[str, ...]]
 
 
-def read_settings(typed: Sequence[str]) -> dict[str, str]:
+def parse_settings(arguments: Sequence[str]) -> dict[str, str]:
     """Parse the ``NAME=VALUE`` arguments of ``--set``."""
-    pairs = [text.partition("=") for text in typed]
+    pairs = [text.partition("=") for text in arguments]
     for name, _, value in pairs:
         if not (name and value):
             raise UsageError(f"--set expects NAME=VALUE, not {name or value!r}", hint="for example: --set node=pve02")
     return {name: value for name, _, value in pairs}
 
 
-def resolve(
+def resolve_parameters(
     runbook: Runbook,
     templates: Templates,
     given: Mapping[str, str],
     findings: Sequence[Finding] = (),
     *,
     rehearsing: bool = False,
-) -> Resolved:
+) -> ResolvedParameters:
     """Resolve every parameter. A parameter without a value gets its name in capitals as a placeholder."""
     names = [parameter.name for parameter in runbook.parameters]
     for name in sorted(given.keys() - set(names)):
@@ -63,13 +63,15 @@ def resolve(
             text = subjects[0] if subjects else templates.text(parameter.default, "plain").strip()
         value = _value(parameter, text, templates.values) if text else None
         if text and value is None and parameter.name in given:
-            raise _unknown(parameter, text, templates.values)
+            raise _invalid_value_error(parameter, text, templates.values)
         settings.append(Setting(parameter.name, parameter.about, "" if value is None else str(value)))
-        templates = templates.plus({parameter.name: stand_in(parameter, templates.values) if value is None else value})
-    return Resolved(templates, tuple(settings), choices)
+        templates = templates.with_values(
+            {parameter.name: placeholder_for(parameter, templates.values) if value is None else value}
+        )
+    return ResolvedParameters(templates, tuple(settings), choices)
 
 
-def require_all(runbook: Runbook, resolved: Resolved) -> None:
+def require_all_parameters(runbook: Runbook, resolved: ResolvedParameters) -> None:
     """Raise UsageError if a parameter has no value."""
     for setting in resolved.settings:
         if not setting.value:
@@ -103,24 +105,28 @@ def _value(parameter: Parameter, text: str, values: Mapping[str, Any]) -> Any:
         return None if text in values["other_storages"] else text
     if parameter.kind is ParameterKind.NUMBER:
         return int(text) if text.isascii() and text.isdecimal() else None
-    candidates = values[_AMONG[parameter.kind]]
+    candidates = values[_VALUE_LISTS[parameter.kind]]
     same_hosts = (
         candidate for candidate in candidates if isinstance(candidate, NodeValue) and same_host(text, candidate.pve)
     )
     return next((candidate for candidate in candidates if str(candidate) == text), next(same_hosts, None))
 
 
-def _unknown(parameter: Parameter, text: str, values: Mapping[str, Any]) -> UsageError:
+def _invalid_value_error(parameter: Parameter, text: str, values: Mapping[str, Any]) -> UsageError:
     if parameter.kind is ParameterKind.NETWORK_STORAGE:
         message = f"--set {parameter.name}={text}: {text} is not a network share, so this runbook does not apply"
         return UsageError(message, hint=f"check the storages: {PROGRAM} cluster.check --only STO")
-    valid = [str(value) for value in values.get(_AMONG.get(parameter.kind, ""), ())]
-    hint = hint_at(text, valid) if parameter.kind is ParameterKind.NODE else valid and f"valid values: {listed(valid)}"
+    valid = [str(value) for value in values.get(_VALUE_LISTS.get(parameter.kind, ""), ())]
+    hint = (
+        unknown_node_hint(text, valid)
+        if parameter.kind is ParameterKind.NODE
+        else valid and f"valid values: {listed(valid)}"
+    )
     problem = "not a number" if parameter.kind is ParameterKind.NUMBER else f"no such {parameter.kind} was found"
     return UsageError(f"--set {parameter.name}={text}: {problem}", hint=hint or "")
 
 
-def stand_in(parameter: Parameter, values: Mapping[str, Any]) -> Any:
+def placeholder_for(parameter: Parameter, values: Mapping[str, Any]) -> Any:
     """Return the placeholder for a parameter whose value is not known yet."""
     name = parameter.name.upper()
 

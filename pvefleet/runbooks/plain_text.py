@@ -9,7 +9,7 @@ from markdown_it import MarkdownIt
 
 
 @cache
-def markdown() -> MarkdownIt:
+def markdown_parser() -> MarkdownIt:
     """Return the Markdown parser for filled-in runbooks. It treats HTML as text and does not load images."""
     return MarkdownIt("commonmark", {"html": False}).enable("table").disable("image")
 
@@ -17,12 +17,12 @@ def markdown() -> MarkdownIt:
 def spans(text: str) -> Iterator[tuple[str, bool]]:
     """Yield the spans of a line as (text, is_code). A link is followed by its URL."""
     address = ""
-    for token in (part for line in markdown().parseInline(text) for part in line.children or ()):
+    for token in (part for line in markdown_parser().parseInline(text) for part in line.children or ()):
         if token.type == "link_open":
             address = "" if token.markup == "autolink" else f" ({token.attrs['href']})"
         yield address if token.type == "link_close" else token.content, token.type == "code_inline"
 
 
-def plain(text: str) -> str:
+def strip_markup(text: str) -> str:
     """Return a line without its markup."""
     return "".join(part for part, _ in spans(text))

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pvefleet.cluster.report import ClusterReport
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
-from pvefleet.runbooks.filled import Filled
+from pvefleet.runbooks.filled import FilledRunbook
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +47,7 @@ class RunbookListReport(ClusterReport):
     unreadable: tuple[str, ...]
 
     @property
-    def advice(self) -> str:
+    def next_command(self) -> str:
         """The command that runs the first matching runbook."""
         return self.runbooks[0].command if self.runbooks else ""
 
@@ -76,7 +76,7 @@ class RunbookReport:
 
     cluster: str
     taken_at: str
-    runbook: Filled
+    runbook: FilledRunbook
     findings: tuple[Finding, ...]
     notes: tuple[str, ...]
     refusal: str
@@ -119,7 +119,7 @@ class PaperReport:
     cluster: str
     taken_at: str
     nodes: tuple[NodeAddresses, ...]
-    copies: tuple[Filled, ...]
+    copies: tuple[FilledRunbook, ...]
     notes: tuple[str, ...]
     exit_code: ExitCode = ExitCode.OK
 

@@ -7,59 +7,61 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from pvefleet.app.change import ChangeOptions, new_run, site_of
-from pvefleet.app.consent import consent
-from pvefleet.app.own_commands import OwnCommands
+from pvefleet.app.change import ChangeOptions, new_run_id, run_context_for
+from pvefleet.app.child_commands import ChildCommands
+from pvefleet.app.consent import require_consent
 from pvefleet.app.registry import view_of
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.core.errors import ExitCode, Interrupted, PvefleetError, Refused, UsageError
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine import copies
+from pvefleet.engine import journal_copies
 from pvefleet.engine.codec import encode
-from pvefleet.engine.copies import Known, KnownRun
 from pvefleet.engine.journal import FORMAT, RUNBOOK, TAKEN, Header, last_epoch, taken_by
+from pvefleet.engine.journal_copies import KnownRun, KnownRuns
 from pvefleet.engine.logbook import Logbook
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.runbooks.command import Look, looked_at
-from pvefleet.runbooks.following import Follower
-from pvefleet.runbooks.lint import command_mistakes
-from pvefleet.runbooks.parameters import require_all
+from pvefleet.runbooks.execution import RunbookExecutor
+from pvefleet.runbooks.execution_io_command import ClusterIO, first_unmet_condition
+from pvefleet.runbooks.lint import command_errors
+from pvefleet.runbooks.list_show_print_command import RunbookContext, load_runbook_context
+from pvefleet.runbooks.parameters import require_all_parameters
 from pvefleet.runbooks.report import RunbookReport
-from pvefleet.runbooks.run_report import filled_of, run_report, summary
-from pvefleet.runbooks.surroundings_command import AtWork, first_unmet
+from pvefleet.runbooks.run_report import journaled_runbook, run_report, run_summary
 from pvefleet.views.present import present_plan
 
 shown = run_report
 _GATE_NOT_TESTED = "The conditions of step 1 were not tested: nothing from this file runs until you confirm the run."
 
 
-def run(
-    fleet: Fleet, commands: OwnCommands, name: str, *, settings: Sequence[str], language: str, options: ChangeOptions
+def run_runbook(
+    fleet: Fleet, commands: ChildCommands, name: str, *, settings: Sequence[str], language: str, options: ChangeOptions
 ) -> RunReport | RunbookReport:
     """Fill in a runbook, show it, ask for consent and run it until it ends or stops. ``--plan`` only returns it."""
-    context = replace(looked_at(fleet, name, settings, language), accept=options.accept)
-    report = begin(fleet, commands, context, options)
+    context = replace(load_runbook_context(fleet, name, settings, language), accept=options.accept)
+    report = start_run(fleet, commands, context, options)
     if isinstance(report, RunbookReport):
         # If *name* is a path, the bare name may select another runbook.
         return replace(report, next_command=report.next_command.replace(f" {context.runbook.name}", f" {name}", 1))
     return report
 
 
-def begin(fleet: Fleet, commands: OwnCommands, look: Look, options: ChangeOptions) -> RunReport | RunbookReport:
-    """Do the work of :func:`run` for a runbook and a cluster that have already been read."""
-    resolved = look.resolved()
-    require_all(look.runbook, resolved)
-    report = look.report(resolved)
+def start_run(
+    fleet: Fleet, commands: ChildCommands, context: RunbookContext, options: ChangeOptions
+) -> RunReport | RunbookReport:
+    """Do the work of :func:`run_runbook` for a runbook and a cluster that have already been read."""
+    resolved = context.resolve_parameters()
+    require_all_parameters(context.runbook, resolved)
+    report = context.report(resolved)
     filled, names = report.runbook, [node.name for node in fleet.nodes]
-    for mistake in command_mistakes(filled, commands.read, names):
-        raise UsageError(f"{look.runbook.file}: {mistake}", hint="no step was run")
-    site, first, own = site_of(fleet), filled.steps[:1], look.runbook.own
+    for mistake in command_errors(filled, commands.parse, names):
+        raise UsageError(f"{context.runbook.file}: {mistake}", hint="no step was run")
+    site, first, own = run_context_for(fleet), filled.steps[:1], context.runbook.own
     gate = [condition for step in first if not (step.when or step.follows) for condition in step.before]
     if own:
         # A test runs as root. The tests in a user's file run only after the operator has seen and accepted them.
         report = replace(report, notes=(*report.notes, *([_GATE_NOT_TESTED] if gate else [])))
-    elif not report.refusal and (unmet := first_unmet(site, gate)):
-        report = replace(report, refusal=unmet.why)
+    elif not report.refusal and (unmet := first_unmet_condition(site, gate)):
+        report = replace(report, refusal=unmet.reason)
     report = replace(report, exit_code=ExitCode.REFUSED if report.refusal else ExitCode.OK)
     if options.plan:
         return report
@@ -67,15 +69,15 @@ def begin(fleet: Fleet, commands: OwnCommands, look: Look, options: ChangeOption
         raise _refused(report.refusal)
     if own or not options.as_json:
         present_plan(replace(report, brief=not own, next_command=""), view_of)
-    description = summary(filled)
-    consent(
+    description = run_summary(filled)
+    require_consent(
         f"{description[:1].upper()}{description[1:]} ({fleet.cluster})?", yes=options.yes, environment=fleet.environment
     )
-    if own and (unmet := first_unmet(site, gate)):
-        raise _refused(unmet.why)
+    if own and (unmet := first_unmet_condition(site, gate)):
+        raise _refused(unmet.reason)
     header = Header(
         format=FORMAT,
-        id=new_run(fleet),
+        id=new_run_id(fleet),
         procedure=RUNBOOK,
         cluster=fleet.cluster,
         options=json.dumps({"name": filled.name, "set": {setting.name: setting.value for setting in filled.settings}}),
@@ -83,10 +85,10 @@ def begin(fleet: Fleet, commands: OwnCommands, look: Look, options: ChangeOption
         nodes=tuple(names),
         owner=site.owner,
         started=site.time.timestamp(),
-        fingerprint=look.facts.fingerprint,
+        fingerprint=context.facts.fingerprint,
     )
-    unresponsive = {node.name for node in look.facts.nodes if not node.responded}
-    return _follow(fleet, commands, Logbook(site, header, 1, [], unresponsive), options, ())
+    unresponsive = {node.name for node in context.facts.nodes if not node.responded}
+    return _execute(fleet, commands, Logbook(site, header, 1, [], unresponsive), options, ())
 
 
 def _refused(reason: str) -> Refused:
@@ -95,50 +97,50 @@ def _refused(reason: str) -> Refused:
 
 
 def resume(
-    fleet: Fleet, known: Known, run: KnownRun, options: ChangeOptions, commands: OwnCommands | None
+    fleet: Fleet, known: KnownRuns, run: KnownRun, options: ChangeOptions, commands: ChildCommands | None
 ) -> RunReport:
     """Resume a run using only its journal. A ``--confirm`` text also counts as consent to resume."""
     if commands is None:
         hint = f"resume the run from a workstation, or with the agent on this node: pvefleet run.resume {run.header.id}"
         raise UsageError("cannot resume a runbook without access to the other nodes", hint=hint)
-    _ask(fleet, run, "Resume", yes=options.yes or bool(options.confirm))
-    return _follow(fleet, commands, _taken_over(fleet, known, run), options, known.runs)
+    _ask_consent(fleet, run, "Resume", yes=options.yes or bool(options.confirm))
+    return _execute(fleet, commands, _take_over(fleet, known, run), options, known.runs)
 
 
-def close(fleet: Fleet, known: Known, run: KnownRun, options: ChangeOptions) -> RunReport:
+def close(fleet: Fleet, known: KnownRuns, run: KnownRun, options: ChangeOptions) -> RunReport:
     """Abort a run. The changes made by its steps are not reverted."""
-    _ask(fleet, run, "Abort", yes=options.yes)
-    logbook = _taken_over(fleet, known, run)
-    logbook.note("", RunState.CLEANED, f"by {logbook.site.owner}")
+    _ask_consent(fleet, run, "Abort", yes=options.yes)
+    logbook = _take_over(fleet, known, run)
+    logbook.note("", RunState.CLEANED, f"by {logbook.context.owner}")
     report = run_report(KnownRun(run.header, tuple(logbook.entries)))
     note = f"Changes and settings of the completed steps remain in place. To review them: {PROGRAM} cluster.status"
     return replace(report, notes=(note,))
 
 
-def _ask(fleet: Fleet, run: KnownRun, verb: str, *, yes: bool) -> None:
+def _ask_consent(fleet: Fleet, run: KnownRun, verb: str, *, yes: bool) -> None:
     header = run.header
-    question = f"{verb} run {header.id}, started by {header.owner} ({header.cluster}): {summary(filled_of(header))}?"
-    consent(question, yes=yes, environment=fleet.environment)
+    question = f"{verb} run {header.id}, started by {header.owner} ({header.cluster}): {run_summary(journaled_runbook(header))}?"
+    require_consent(question, yes=yes, environment=fleet.environment)
 
 
-def _taken_over(fleet: Fleet, known: Known, run: KnownRun) -> Logbook:
+def _take_over(fleet: Fleet, known: KnownRuns, run: KnownRun) -> Logbook:
     unresponsive = {name for name, _ in known.unread}
-    return Logbook(site_of(fleet), run.header, last_epoch(run.entries) + 1, list(run.entries), unresponsive)
+    return Logbook(run_context_for(fleet), run.header, last_epoch(run.entries) + 1, list(run.entries), unresponsive)
 
 
-def _follow(
-    fleet: Fleet, commands: OwnCommands, logbook: Logbook, options: ChangeOptions, others: Sequence[KnownRun]
+def _execute(
+    fleet: Fleet, commands: ChildCommands, logbook: Logbook, options: ChangeOptions, others: Sequence[KnownRun]
 ) -> RunReport:
     header, past = logbook.header, tuple(logbook.entries)
-    filled = filled_of(header)
-    surroundings = AtWork(fleet, commands, logbook, filled, options, others)
+    filled = journaled_runbook(header)
+    surroundings = ClusterIO(fleet, commands, logbook, filled, options, others)
     try:
-        with copies.at_work(logbook.site.folder, header.id):
-            logbook.note("", TAKEN, taken_by(RunState.DONE, surroundings.who))
-            surroundings.tell("begun", summary=summary(filled))
-            run_state = Follower(filled.steps, past, surroundings, options.confirm).follow()
+        with journal_copies.mark_active(logbook.context.runs_dir, header.id):
+            logbook.note("", TAKEN, taken_by(RunState.DONE, surroundings.operator))
+            surroundings.print_event("begun", summary=run_summary(filled))
+            run_state = RunbookExecutor(filled.steps, past, surroundings, options.confirm).execute()
             logbook.note("", run_state)
-            surroundings.tell("ended", phase=run_state)
+            surroundings.print_event("ended", phase=run_state)
     except KeyboardInterrupt as error:
         with suppress(PvefleetError, KeyboardInterrupt):
             logbook.note("", RunState.PAUSED, "interrupted")

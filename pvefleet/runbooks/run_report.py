@@ -10,25 +10,26 @@ from pvefleet.cluster.run import CLOSED, PASSED, RunReport, RunState, RunStep
 from pvefleet.core.errors import NotUnderstood
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.codec import decode
-from pvefleet.engine.copies import KnownRun
-from pvefleet.engine.drive import Phase
-from pvefleet.engine.journal import Entry, Header, state
-from pvefleet.engine.shown import WAITING
-from pvefleet.runbooks.filled import Filled, FilledStep
-from pvefleet.runbooks.plain_text import plain
+from pvefleet.engine.journal import Entry, Header
+from pvefleet.engine.journal import run_state as state
+from pvefleet.engine.journal_copies import KnownRun
+from pvefleet.engine.run_report import WAITING
+from pvefleet.engine.state_machine import Phase
+from pvefleet.runbooks.filled import FilledRunbook, FilledStep
+from pvefleet.runbooks.plain_text import strip_markup
 
 
-def filled_of(header: Header) -> Filled:
+def journaled_runbook(header: Header) -> FilledRunbook:
     """Return the filled-in runbook that is stored in a run's journal header."""
     try:
-        return decode(Filled, json.loads(header.premise))
+        return decode(FilledRunbook, json.loads(header.premise))
     except ValueError as error:
         raise NotUnderstood(
             f"run {header.id}: {error}", hint="resume the run with the version of pvefleet that started it"
         ) from error
 
 
-def summary(filled: Filled) -> str:
+def run_summary(filled: FilledRunbook) -> str:
     """Return the one-line summary of the run, in the same form as a procedure's."""
     subject = "".join(f", {setting.name} {setting.value}" for setting in filled.settings[:1])
     return f"run runbook {filled.name}{subject}"
@@ -36,7 +37,7 @@ def summary(filled: Filled) -> str:
 
 def run_report(run: KnownRun) -> RunReport:
     """Return the state of each step, who confirmed it, and the commands that continue the run."""
-    header, filled, run_state = run.header, filled_of(run.header), state(run.entries)
+    header, filled, run_state = run.header, journaled_runbook(run.header), state(run.entries)
     last = {entry.step: entry for entry in run.entries if entry.step and entry.phase != Phase.RESULT}
     steps = tuple(_step(step, last.get(step.id)) for step in filled.steps)
     current = next(
@@ -45,7 +46,7 @@ def run_report(run: KnownRun) -> RunReport:
     next_steps: tuple[str, ...] = (filled.then,) if run_state is RunState.DONE and filled.then else ()
     if run_state not in CLOSED:
         abort = f"To abort the run and keep its changes: {PROGRAM} run.clean --run {header.id}"
-        next_steps = (abort, *_ways(header.id, current))
+        next_steps = (abort, *_next_steps(header.id, current))
     return RunReport(
         id=header.id,
         cluster=header.cluster,
@@ -55,37 +56,37 @@ def run_report(run: KnownRun) -> RunReport:
         started=header.started,
         steps=steps,
         next=next_steps,
-        summary=summary(filled),
+        summary=run_summary(filled),
         next_command=next_steps[-1] if next_steps else "",
     )
 
 
 def _step(step: FilledStep, entry: Entry | None) -> RunStep:
     if entry is None:
-        return RunStep(step.id, plain(step.title), WAITING, "", "")
-    return RunStep(step.id, plain(step.title), entry.phase, entry.reason, entry.at, awaits=entry.awaits)
+        return RunStep(step.id, strip_markup(step.title), WAITING, "", "")
+    return RunStep(step.id, strip_markup(step.title), entry.phase, entry.reason, entry.at, awaits=entry.awaits)
 
 
-def awaited(step: RunStep) -> str:
+def awaited_confirmation(step: RunStep) -> str:
     """Return the ``--confirm`` text that a paused step waits for, or an empty string."""
     return step.awaits
 
 
-def _ways(run: str, at: tuple[FilledStep, RunStep] | None) -> Iterator[str]:
+def _next_steps(run: str, current: tuple[FilledStep, RunStep] | None) -> Iterator[str]:
     """Yield the options for continuing from the current step, with the most likely option last."""
 
     def resume(text: str = "") -> str:
         return f"{PROGRAM} run.resume {run}" + (f" --confirm {shlex.quote(text)}" if text else "")
 
-    if at is None:
+    if current is None:
         yield resume()
         return
-    step, shown = at
-    text = awaited(shown)
+    step, shown = current
+    text = awaited_confirmation(shown)
     if text == f"{step.id} yes":
-        yield f"{plain(step.ask)} If not: {resume(f'{step.id} no')}"
+        yield f"{strip_markup(step.ask)} If not: {resume(f'{step.id} no')}"
     elif text == f"{step.id} done":
-        yield plain(step.human)
+        yield strip_markup(step.human)
     elif shown.phase in (Phase.REFUSED, Phase.STUCK):
         yield f"If you have completed step {step.id} manually: {resume(f'{step.id} done')}"
     yield resume(text)

@@ -11,17 +11,17 @@ from rich.text import Text
 
 from pvefleet.cluster.run import RunEvent
 from pvefleet.core.formatting import duration
-from pvefleet.engine.drive import Phase
-from pvefleet.runbooks.filled import Filled, FilledStep
-from pvefleet.runbooks.plain_text import plain
+from pvefleet.engine.state_machine import Phase
+from pvefleet.runbooks.filled import FilledRunbook, FilledStep
+from pvefleet.runbooks.plain_text import strip_markup
 from pvefleet.runbooks.view import print_step
 from pvefleet.views.console import console as console_on
-from pvefleet.views.console import print_led
+from pvefleet.views.console import print_labeled
 from pvefleet.views.present import print_event
 from pvefleet.views.prompt import ask_text, ask_yes
-from pvefleet.views.run import FAILED, phase_words
+from pvefleet.views.run import FAILED, phase_label
 from pvefleet.views.translation import _, translator
-from pvefleet.views.untrusted_text import cleaned, one_line
+from pvefleet.views.untrusted_text import one_line, sanitized
 
 _ANSWERS = dict.fromkeys(("y", "yes", "o", "oui"), True) | dict.fromkeys(("n", "no", "non"), False)
 
@@ -33,54 +33,56 @@ def _console() -> Iterator[Console]:
         yield console_on(sys.stderr)
 
 
-def tell(event: RunEvent, as_json: bool, *, introduced: bool = False) -> None:
-    """Print an event. If its step was *introduced* by :func:`show`, the result does not repeat the step's title."""
+def print_progress(event: RunEvent, as_json: bool, *, introduced: bool = False) -> None:
+    """Print an event. If its step was *introduced* by :func:`print_current_step`, the result does not repeat the step's title."""
     with _console() as console:
         if as_json:
             print_event(event)
             return
-        event, prefix = cleaned(event), f"[step {event.number}/{event.count}] "
+        event, prefix = sanitized(event), f"[step {event.number}/{event.count}] "
         if event.event == "begun":
             console.print(Text(f"run {event.run} started"))
         elif event.event == "waiting":
-            print_led(prefix, "", Text(f"waiting up to {duration(event.left or 0)}: {event.why}", "unseen"), console)
+            print_labeled(
+                prefix, "", Text(f"waiting up to {duration(event.left or 0)}: {event.why}", "unseen"), console
+            )
         elif event.event == "step" and event.phase != Phase.INTENT:
             # The summary, which follows at once, gives the reason for a failure.
             reason = "" if event.phase in FAILED or not event.why else f" ({event.why})"
-            result = Text.assemble(phase_words(event.phase), "" if introduced else f": {event.title}", reason)
-            print_led(prefix, "", result, console)
+            result = Text.assemble(phase_label(event.phase), "" if introduced else f": {event.title}", reason)
+            print_labeled(prefix, "", result, console)
 
 
-def show(step: FilledStep, filled: Filled) -> None:
+def print_current_step(step: FilledStep, filled: FilledRunbook) -> None:
     """Print the step that is about to run."""
     with _console() as console:
         console.print()
         prefix = f"[step {step.id}/{len(filled.steps)}] "
-        print_step(cleaned(step), prefix, console, translator(filled.language), whole=False)
+        print_step(sanitized(step), prefix, console, translator(filled.language), full=False)
 
 
-def typed(line: str) -> None:
+def print_command(line: str) -> None:
     """Print a command that is about to run."""
     with _console() as console:
         console.print(Text(f"> {one_line(line)}", "hint"), soft_wrap=True)
 
 
-def printed(lines: Sequence[str]) -> None:
+def print_output(lines: Sequence[str]) -> None:
     """Print the output of a native command."""
     with _console() as console:
         for line in lines:
             console.print(Text(one_line(line.expandtabs())), soft_wrap=True)
 
 
-def decide(question: str, language: str) -> bool | None:
+def ask_decision(question: str, language: str) -> bool | None:
     """Prompt until the answer is yes, no or empty. Return None for an empty answer."""
     choices = translator(language)(_("[yes/no, or Enter to pause the run]"))
-    while (answer := ask_text(f"{plain(question)} {choices} ").lower()) and answer not in _ANSWERS:
+    while (answer := ask_text(f"{strip_markup(question)} {choices} ").lower()) and answer not in _ANSWERS:
         continue
     return _ANSWERS.get(answer)
 
 
-def tick(language: str) -> bool:
+def ask_step_done(language: str) -> bool:
     """Prompt until the operator confirms that a manual step is done (True) or enters nothing (False)."""
     question = translator(language)(_("Type 'done' when finished, or press Enter to pause the run:"))
     while (answer := ask_text(f"{question} ").lower()) not in ("done", "fait", ""):
@@ -88,7 +90,7 @@ def tick(language: str) -> bool:
     return bool(answer)
 
 
-def agreed(step: FilledStep, language: str) -> bool:
+def ask_approval(step: FilledStep, language: str) -> bool:
     """Ask whether the native commands that were shown may be run."""
     nodes = ", ".join(dict.fromkeys(command.node for command in step.native))
     return ask_yes(translator(language)(_("Run these commands on {nodes}?")).format(nodes=nodes))

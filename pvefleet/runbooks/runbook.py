@@ -8,7 +8,7 @@ from enum import StrEnum
 from pvefleet.core.errors import UsageError
 from pvefleet.core.program import PROGRAM
 
-WITHIN = 120.0
+DEFAULT_STEP_TIMEOUT = 120.0
 """The default timeout in seconds for each native command of a step, and for the step's ``after`` conditions."""
 
 
@@ -75,7 +75,7 @@ class WrittenStep:
     ours: Piece = Piece()
     native: Piece = Piece()
     after: tuple[Piece, ...] = ()
-    within: float = WITHIN
+    within: float = DEFAULT_STEP_TIMEOUT
     lab: Piece = Piece()
 
 
@@ -116,6 +116,6 @@ class Runbook:
     lab: Piece = Piece()
     own: bool = False
 
-    def hurried(self, seconds: float) -> Runbook:
+    def with_max_timeout(self, seconds: float) -> Runbook:
         """Return a copy in which no step has a timeout longer than *seconds*."""
         return replace(self, steps=tuple(replace(step, within=min(step.within, seconds)) for step in self.steps))

@@ -28,13 +28,13 @@ _INTERPRETER = re.compile(
 _PLAIN = re.compile(r"[\w@%+=:,./ -]*")
 
 
-def marked(words: Sequence[str]) -> str:
+def quote_and_mark(words: Sequence[str]) -> str:
     """Return *words* quoted for the shell, and marked for :func:`place_values` if any word needs quotes."""
     quoted = shlex.join(words)
     return quoted if quoted == " ".join(words) else f"{_START}{quoted}{_END}"
 
 
-def unmarked(text: str) -> str:
+def strip_marks(text: str) -> str:
     """Return *text* without marks: a macro or a ``set`` block turns rendered text into a value again."""
     return text.replace(_START, "").replace(_END, "")
 
@@ -47,7 +47,7 @@ def place_values(line: str) -> str:
     for value, contexts in _values(line):
         placed += [line[position : value.start()], _quoted(value[1], contexts, line)]
         position = value.end()
-    return unmarked("".join(placed) + line[position:])
+    return strip_marks("".join(placed) + line[position:])
 
 
 def has_quoted_value(line: str) -> bool:

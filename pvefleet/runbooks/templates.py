@@ -19,10 +19,10 @@ from pvefleet.runbooks.values import NodeValue
 _MARKUP = re.compile(r"[\\`*<>\[\]&|]|(?<!\w)_|_(?!\w)")
 
 
-def _words(value: Any, name: Callable[[Any], str] = str) -> list[str]:
+def _as_strings(value: Any, name: Callable[[Any], str] = str) -> list[str]:
     """Return a value as a list of strings. Unprintable characters become spaces, so no string can start a new line."""
     several = isinstance(value, Iterable) and not isinstance(value, str)
-    texts = (shell_quoting.unmarked(name(item)) for item in (value if several else [value]))
+    texts = (shell_quoting.strip_marks(name(item)) for item in (value if several else [value]))
     return [text if text.isprintable() else _printable(text) for text in texts]
 
 
@@ -30,20 +30,20 @@ def _printable(text: str) -> str:
     return "".join(character if character.isprintable() else " " for character in text)
 
 
-def _own_name(value: Any) -> str:
+def _pve_name(value: Any) -> str:
     return value.pve if isinstance(value, NodeValue) else str(value)
 
 
-def as_text(value: str) -> str:
+def escape_markdown(value: str) -> str:
     """Escape *value* so that Markdown renders it literally."""
     return _MARKUP.sub(r"\\\g<0>", value)
 
 
 _FORMS: Mapping[str, Callable[[Any], str]] = {
-    "plain": lambda value: ", ".join(_words(value)),
-    "prose": lambda value: as_text(", ".join(_words(value))),
-    "ours": lambda value: shell_quoting.marked(_words(value)),
-    "native": lambda value: shell_quoting.marked(_words(value, _own_name)),
+    "plain": lambda value: ", ".join(_as_strings(value)),
+    "prose": lambda value: escape_markdown(", ".join(_as_strings(value))),
+    "ours": lambda value: shell_quoting.quote_and_mark(_as_strings(value)),
+    "native": lambda value: shell_quoting.quote_and_mark(_as_strings(value, _pve_name)),
 }
 _COMMAND_FORMS = ("ours", "native")
 
@@ -52,7 +52,7 @@ _COMMAND_FORMS = ("ours", "native")
 def _environment(form: str) -> LimitedEnvironment:
     return LimitedEnvironment(
         undefined=StrictUndefined,
-        finalize=partial(_finished, form),
+        finalize=partial(_finalize, form),
         trim_blocks=True,
         lstrip_blocks=True,
         # The shell has ${#name}.
@@ -61,7 +61,7 @@ def _environment(form: str) -> LimitedEnvironment:
     )
 
 
-def _finished(form: str, value: Any) -> str:
+def _finalize(form: str, value: Any) -> str:
     if value is None:
         raise TemplateError("a value in the template is none")
     text = _FORMS[form](template_limits.charged(value))
@@ -85,7 +85,7 @@ def lines_with_quoted_values(piece: Piece) -> list[int]:
     try:
         for first, kind, text in _environment("native").lex(piece.text):
             if kind in ("data", "variable_begin"):
-                parts = text.split("\n") if kind == "data" else [shell_quoting.marked([""])]
+                parts = text.split("\n") if kind == "data" else [shell_quoting.quote_and_mark([""])]
                 for line, part in enumerate(parts, piece.line + first - 1):
                     lines[line] = lines.get(line, "") + part
     except TemplateSyntaxError:
@@ -106,13 +106,13 @@ class Templates:
         if not self.budget.limit:
             self.budget.allow_for(nodes=len(self.values["nodes"]), guests=len(self.values["guests"]))
 
-    def plus(self, values: Mapping[str, Any]) -> Templates:
+    def with_values(self, values: Mapping[str, Any]) -> Templates:
         """Return a copy with additional *values*, which shares the budget."""
         return Templates(self.file, {**self.values, **values}, self.budget)
 
     def text(self, piece: Piece, form: str = "prose") -> str:
         """Render a template. *form* is ``prose``, ``plain``, ``ours`` (pvefleet commands) or ``native``."""
-        with self.at(piece):
+        with self.errors_at(piece):
             charge(len(piece.text))
             if "{" not in piece.text:
                 return piece.text
@@ -126,12 +126,12 @@ class Templates:
 
     def value(self, piece: Piece) -> Any:
         """Evaluate an expression. An undefined name raises an error as soon as its value is used."""
-        with self.at(piece):
+        with self.errors_at(piece):
             charge(len(piece.text))
             return _expression(piece.text)(self.values)
 
     @contextmanager
-    def at(self, piece: Piece) -> Iterator[None]:
+    def errors_at(self, piece: Piece) -> Iterator[None]:
         """Report any failure inside the block as a RunbookError at the line of *piece*."""
         try:
             with charged_to(self.budget):

@@ -10,26 +10,26 @@ from typing import Any
 from pvefleet.cluster import ceph_health
 from pvefleet.cluster.black_box import last_seen_guests
 from pvefleet.cluster.guest_inventory import Guest
-from pvefleet.cluster.ha_view import ha_view
-from pvefleet.cluster.membership import conf_of_record, membership
+from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.report_fields import cluster_name
-from pvefleet.cluster.status import GuestState
+from pvefleet.cluster.status_report import GuestState
 from pvefleet.cluster.unreplicated import displaced_guests, failback_enabled, failback_group
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen
-from pvefleet.failover.checks import Wish, decide, sid
+from pvefleet.failover.decide import FailoverOptions, decide_failover, ha_sid
 from pvefleet.failover.decision import Relocated
-from pvefleet.guests.guest_inventory import guest_inventory
-from pvefleet.guests.guest_needs import needs
-from pvefleet.guests.replication_jobs import copies_to
-from pvefleet.guests.snapshot_disks import view
-from pvefleet.ha.guest_steps import release
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.needs import needs_from_config
+from pvefleet.guests.replication_jobs import effective_target
+from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.ha.resource_steps import pve_release
 from pvefleet.runbooks.backups import newest_backups
-from pvefleet.runbooks.ha_fates import ha_fates
-from pvefleet.runbooks.unread import placement_failures
+from pvefleet.runbooks.ha_predictions import predict_ha_guests
+from pvefleet.runbooks.unread_sources import placement_failures
 
-_NETWORK = ("nfs", "cifs", "cephfs", "glusterfs", "pbs")
+_NETWORK_STORAGE_TYPES = ("nfs", "cifs", "cephfs", "glusterfs", "pbs")
 """Storage types that are network shares, which hang while their server is unreachable."""
 
 
@@ -168,14 +168,14 @@ def pool_failures(node: NodeFacts) -> tuple[Seen[Any], ...]:
     return tuple(source for source in sources if source.problem and source.problem.kind is not ProblemKind.ABSENT)
 
 
-def pools_unread(facts: ClusterFacts) -> tuple[str, ...]:
+def nodes_with_unread_pools(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the names of the nodes whose replicas are unknown."""
     return tuple(node.name for node in facts.nodes if not node.zfs or pool_failures(node))
 
 
-def files_unread(facts: ClusterFacts) -> tuple[str, ...]:
+def unread_config_files(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the files in /etc/pve that no node provided, and without which template values are wrongly empty."""
-    replication, ha = view(facts), ha_view(facts, membership(facts))
+    replication, ha = cached_replication_view(facts), build_ha_model(facts, membership(facts))
     shared = {
         "storage.cfg": replication.storages,
         "replication.cfg": replication.file,
@@ -188,18 +188,18 @@ def files_unread(facts: ClusterFacts) -> tuple[str, ...]:
 
 def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[str, object]:
     """Return the template values. They come from the facts where available, and otherwise from hosts.toml."""
-    members, record = membership(facts), conf_of_record(facts)
+    members, record = membership(facts), newest_corosync_conf(facts)
     nodes = {entry.name: _node(facts, entry) for entry in entries}
     by_partition = [name for partition in members.partitions for name in partition.viewers]
     ranked = sorted(nodes.values(), key=lambda node: ([*by_partition, node.name].index(node.name), not node.answers))
     for node in nodes.values():
         node.others = [other for other in ranked if other is not node]
     guests = _guests(facts, nodes)
-    replication = view(facts)
+    replication = cached_replication_view(facts)
     jobs = [
         JobValue(job.id, guests[job.guest], nodes[target], job.schedule or "*/15", not job.disabled)
         for job in replication.jobs
-        if job.guest in guests and (target := copies_to(replication, job)) in nodes
+        if job.guest in guests and (target := effective_target(replication, job)) in nodes
     ]
     for job in jobs:
         job.guest.jobs.append(job)
@@ -207,7 +207,7 @@ def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[st
     for offline in (node for node in facts.nodes if not node.responded and node.name in nodes):
         vmids = (guest.job.guest for guest in displaced_guests(facts, offline.name) if not guest.new_job)
         nodes[offline.name].displaced = [guests[vmid] for vmid in dict.fromkeys(vmids) if vmid in guests]
-    releases = [version[:2] for node in facts.responding_nodes if (version := release(node))]
+    releases = [version[:2] for node in facts.responding_nodes if (version := pve_release(node))]
     return {
         "cluster": cluster_name(facts),
         "nodes": list(nodes.values()),
@@ -215,7 +215,7 @@ def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[st
         "guests": list(guests.values()),
         "jobs": jobs,
         "other_storages": [
-            name for name, storage in (replication.storages or {}).items() if storage.type not in _NETWORK
+            name for name, storage in (replication.storages or {}).items() if storage.type not in _NETWORK_STORAGE_TYPES
         ],
         "links": sorted({link for node in nodes.values() for link in node.links}),
         "qdevice": (record.conf.qdevice.host or "") if record and record.conf.qdevice else "",
@@ -226,7 +226,7 @@ def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[st
 
 
 def _node(facts: ClusterFacts, entry: NodeEntry) -> NodeValue:
-    peer, daemons = membership(facts).by_name(entry.name), ceph_health.daemons(facts, entry.name)
+    peer, daemons = membership(facts).by_name(entry.name), ceph_health.ceph_daemons_of(facts, entry.name)
     return NodeValue(
         name=entry.name,
         pve=entry.pve_name,
@@ -242,7 +242,7 @@ def _node(facts: ClusterFacts, entry: NodeEntry) -> NodeValue:
 def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, GuestValue]:
     @cache
     def going(node: str) -> Mapping[int, Relocated]:
-        return {guest.vmid: guest for guest in decide(facts, Wish(node), supposed=True).going}
+        return {guest.vmid: guest for guest in decide_failover(facts, FailoverOptions(node), hypothetical=True).going}
 
     def failover(guest: Guest) -> str:
         if moved := going(guest.node).get(guest.vmid):
@@ -255,21 +255,21 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
 
     movable: set[int] = set()
     failed = {node for node, _ in placement_failures(facts)}
-    uncertain = failed | {name for name in pools_unread(facts) if name in nodes and nodes[name].answers}
+    uncertain = failed | {name for name in nodes_with_unread_pools(facts) if name in nodes and nodes[name].answers}
 
-    predictions = cache(partial(ha_fates, facts, drained=True))
+    predictions = cache(partial(predict_ha_guests, facts, drained=True))
 
     def by_ha(guest: Guest) -> str:
         prediction = predictions(guest.node).get(guest.vmid)
         return (prediction.target or "") if prediction else ""
 
-    ha = ha_view(facts, membership(facts))
+    ha = build_ha_model(facts, membership(facts))
     resources = ha.resources or {}
     remembered = {node.name: last_seen_guests(facts, node.name) for node in facts.nodes if not node.responded}
-    storages, backups = view(facts).storages or {}, newest_backups(facts)
+    storages, backups = cached_replication_view(facts).storages or {}, newest_backups(facts)
     values: dict[int, GuestValue] = {}
     for guest in (guest for guest in guest_inventory(facts).guests if guest.node in nodes and guest.outside is None):
-        resource, conf = resources.get(sid(guest)), guest.conf
+        resource, conf = resources.get(ha_sid(guest)), guest.conf
         last = remembered.get(guest.node, {}).get(guest.vmid)
         group = failback_group(ha, resource) if resource else None
         value = GuestValue(
@@ -287,10 +287,10 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
             _by_ha=partial(by_ha, guest),
         )
         if conf is not None:
-            guest_needs = needs(guest.vmid, guest.type, conf, storages)
+            guest_needs = needs_from_config(guest.vmid, guest.type, conf, storages)
             value.onboot, value.datasets = guest_needs.onboot, tuple(disk.dataset for disk in guest_needs.disks)
             value.stopped |= guest_needs.template
-            if not guest_needs.bound:
+            if not guest_needs.node_bound:
                 movable.add(guest.vmid)
             value.half_snapshots = tuple(snapshot.name for snapshot in conf.snapshots if snapshot.snapstate)
             named = (text.partition(":")[0] for _, text in conf.options if "media=cdrom" not in text)

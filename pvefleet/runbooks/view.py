@@ -11,89 +11,95 @@ from rich.text import Text
 from pvefleet.core.formatting import count, duration
 from pvefleet.core.program import PROGRAM
 from pvefleet.runbooks.filled import Condition, FilledStep
-from pvefleet.runbooks.plain_text import plain, spans
+from pvefleet.runbooks.plain_text import spans, strip_markup
 from pvefleet.runbooks.report import LintReport, RehearsalReport, RunbookListReport, RunbookReport
-from pvefleet.views.console import print_led
+from pvefleet.views.console import print_labeled
 from pvefleet.views.findings import print_findings
 from pvefleet.views.rows import Cell, Column, print_rows
-from pvefleet.views.run import FAILED, phase_words
+from pvefleet.views.run import FAILED, phase_label
 from pvefleet.views.translation import _, translator
 
-Say = Callable[[str], str]
-_IN = "    "
+Translate = Callable[[str], str]
+_INDENT = "    "
 
 
 def print_list(report: RunbookListReport, console: Console) -> None:
     """Print the matching runbooks with their findings, then the other runbooks."""
     fitting = [runbook for runbook in report.runbooks if runbook.fits]
     for runbook in fitting:
-        print_led(f"{runbook.name}: ", "title", Text(runbook.when), console)
+        print_labeled(f"{runbook.name}: ", "title", Text(runbook.when), console)
         more = f", and {len(runbook.fits) - 1} more" if runbook.fits[1:] else ""
-        print_led("  matches: ", "warn", Text(f"{runbook.fits[0]}{more}"), console)
-        print_led("  ", "", Text(runbook.command, "hint"), console)
+        print_labeled("  matches: ", "warn", Text(f"{runbook.fits[0]}{more}"), console)
+        print_labeled("  ", "", Text(runbook.command, "hint"), console)
     others = [runbook for runbook in report.runbooks if not runbook.fits]
     if fitting:
         # List only the names, so that the matching runbooks stay on the screen.
         console.print()
-        print_led("other runbooks: ", "title", Text(", ".join(runbook.name for runbook in others), "unseen"), console)
+        print_labeled(
+            "other runbooks: ", "title", Text(", ".join(runbook.name for runbook in others), "unseen"), console
+        )
     else:
         rows: list[list[Cell]] = [[runbook.name, runbook.takes, runbook.when] for runbook in others]
-        print_rows([Column("RUNBOOK"), Column("DURATION", gives=1, drops=True), Column("WHEN")], rows, console)
+        print_rows(
+            [Column("RUNBOOK"), Column("DURATION", shrink_order=1, hide_if_cut=True), Column("WHEN")], rows, console
+        )
     for line in report.unreadable:
-        print_led("invalid runbook: ", "bad", Text(line), console)
+        print_labeled("invalid runbook: ", "bad", Text(line), console)
 
 
-def marked(text: str, style: str = "") -> Text:
+def highlighted(text: str, style: str = "") -> Text:
     """Return a line of Markdown as rich text, with inline code highlighted."""
     return Text.assemble(*((part, "hint" if is_code else style) for part, is_code in spans(text)))
 
 
-def command_line(words: Sequence[str]) -> str:
+def command_line(arguments: Sequence[str]) -> str:
     """Return a pvefleet command line as the operator would type it."""
-    return f"{PROGRAM} {shlex.join(words)}"
+    return f"{PROGRAM} {shlex.join(arguments)}"
 
 
-def _print_prose(prose: Sequence[str], lead: str, console: Console) -> None:
+def _print_prose(prose: Sequence[str], prefix: str, console: Console) -> None:
     for text in prose:
         if text.startswith("    "):
-            console.print(Text(f"{lead}{text}", "unseen"), soft_wrap=True)
+            console.print(Text(f"{prefix}{text}", "unseen"), soft_wrap=True)
         elif text.startswith(("- ", "> ")):
-            print_led(f"{lead}{text[:2]}", "warn" if text[0] == ">" else "", marked(text[2:]), console)
+            print_labeled(f"{prefix}{text[:2]}", "warn" if text[0] == ">" else "", highlighted(text[2:]), console)
         else:
-            print_led(lead, "", marked(text), console)
+            print_labeled(prefix, "", highlighted(text), console)
 
 
-def print_step(step: FilledStep, lead: str, console: Console, say: Say, *, whole: bool, tests: bool = False) -> None:
+def print_step(
+    step: FilledStep, prefix: str, console: Console, translate: Translate, *, full: bool, tests: bool = False
+) -> None:
     """Print a step. With *tests*, also print the command that tests each condition.
 
-    Unless *whole* is set, omit what a run has already decided or shows later: the ``if`` conditions, the question, the
+    Unless *full* is set, omit what a run has already decided or shows later: the ``if`` conditions, the question, the
     pvefleet commands, and the native commands that these replace.
     """
 
     def line(label: str, text: Text, style: str = "unseen") -> None:
-        print_led(f"{_IN}{say(label)} ", style, text, console)
+        print_labeled(f"{_INDENT}{translate(label)} ", style, text, console)
 
     def conditions(label: str, some: Sequence[Condition]) -> None:
         if some:
-            line(label, Text("; ").join(marked(condition.words) for condition in some))
+            line(label, Text("; ").join(highlighted(condition.words) for condition in some))
         for condition in some if tests else ():
-            console.print(Text(f"{_IN}  {condition.test}", "hint"), soft_wrap=True)
+            console.print(Text(f"{_INDENT}  {condition.test}", "hint"), soft_wrap=True)
 
-    print_led(lead, "title", marked(step.title, "title"), console)
-    if whole and step.follows:
-        line(_("Only if:"), Text(say(_("step {number} was done")).format(number=step.follows)))
-    conditions(_("Only if:"), step.when if whole else ())
-    _print_prose(step.prose, _IN, console)
+    print_labeled(prefix, "title", highlighted(step.title, "title"), console)
+    if full and step.follows:
+        line(_("Only if:"), Text(translate(_("step {number} was done")).format(number=step.follows)))
+    conditions(_("Only if:"), step.when if full else ())
+    _print_prose(step.prose, _INDENT, console)
     conditions(_("Before:"), step.before)
-    if step.ask and whole:
-        line(_("Decide:"), marked(step.ask), "warn")
+    if step.ask and full:
+        line(_("Decide:"), highlighted(step.ask), "warn")
     if step.human:
-        line(_("Manual action:"), marked(step.human), "warn")
+        line(_("Manual action:"), highlighted(step.human), "warn")
     # Commands are not wrapped, so that they can be pasted.
-    for words in step.ours if whole else ():
-        console.print(Text(f"{_IN}$ {command_line(words)}", "hint"), soft_wrap=True)
-    for command in step.native if whole or not step.ours else ():
-        console.print(Text(f"{_IN}{command}", "unseen" if step.ours else "hint"), soft_wrap=True)
+    for words in step.ours if full else ():
+        console.print(Text(f"{_INDENT}$ {command_line(words)}", "hint"), soft_wrap=True)
+    for command in step.native if full or not step.ours else ():
+        console.print(Text(f"{_INDENT}{command}", "unseen" if step.ours else "hint"), soft_wrap=True)
     conditions(_("After:"), step.after)
 
 
@@ -101,33 +107,38 @@ def print_runbook(report: RunbookReport, console: Console) -> None:
     """Print a runbook's purpose, impact and steps, and finally the command that runs it."""
     runbook = report.runbook
     say = translator(runbook.language)
-    console.print(Text.assemble(marked(runbook.title, "title"), f" ({report.cluster})"))
+    console.print(Text.assemble(highlighted(runbook.title, "title"), f" ({report.cluster})"))
     if report.file:
         console.print(Text(f"custom runbook: {report.file}", "warn"), soft_wrap=True)
     _print_prose(runbook.intro, "", console)
     for label, text in ((_("When:"), runbook.when), (_("Impact:"), runbook.touches), (_("Duration:"), runbook.takes)):
-        print_led(f"{say(label)} ", "title", Text(text), console)
+        print_labeled(f"{say(label)} ", "title", Text(text), console)
     for setting in runbook.settings:
-        print_led(f"{setting.name} = {setting.value or setting.name.upper()}: ", "title", Text(setting.about), console)
+        print_labeled(
+            f"{setting.name} = {setting.value or setting.name.upper()}: ", "title", Text(setting.about), console
+        )
     for step in runbook.steps:
         if report.brief:
             optional = say(_(" (if needed)")) if step.when or step.follows or step.ask else ""
             manual = say(_(" (manual)")) if step.human else ""
-            print_led(
-                f"{step.id:>4}. ", "title", Text.assemble(plain(step.title), (manual + optional, "unseen")), console
+            print_labeled(
+                f"{step.id:>4}. ",
+                "title",
+                Text.assemble(strip_markup(step.title), (manual + optional, "unseen")),
+                console,
             )
         else:
             console.print()
-            print_step(step, f"{step.id}. ", console, say, whole=True, tests=bool(report.file))
+            print_step(step, f"{step.id}. ", console, say, full=True, tests=bool(report.file))
     console.print()
     for finding in report.findings:
-        print_led("matches: ", "warn", Text(finding.message), console)
+        print_labeled("matches: ", "warn", Text(finding.message), console)
     for note in report.notes:
-        print_led("note: ", "warn", Text(note), console)
+        print_labeled("note: ", "warn", Text(note), console)
     if report.refusal:
-        print_led("refused: ", "bad", Text(report.refusal), console)
+        print_labeled("refused: ", "bad", Text(report.refusal), console)
     elif report.next_command:
-        print_led("next: ", "hint", Text(report.next_command), console)
+        print_labeled("next: ", "hint", Text(report.next_command), console)
 
 
 def print_lint(report: LintReport, console: Console) -> None:
@@ -135,7 +146,7 @@ def print_lint(report: LintReport, console: Console) -> None:
     for mistake in report.mistakes:
         console.print(Text(mistake), soft_wrap=True)
     for note in report.notes:
-        print_led("note: ", "warn", Text(note), console)
+        print_labeled("note: ", "warn", Text(note), console)
     errors = count(len(report.mistakes), "error") if report.mistakes else "no errors"
     console.print(
         Text(
@@ -148,18 +159,18 @@ def print_lint(report: LintReport, console: Console) -> None:
 def print_rehearsal(report: RehearsalReport, console: Console) -> None:
     """Print each step with its duration, the lab's differences from the cluster, and finally the result."""
     rows: list[list[Cell]] = [
-        [str(number), "" if step.seconds is None else duration(step.seconds), phase_words(step.phase), step.title]
+        [str(number), "" if step.seconds is None else duration(step.seconds), phase_label(step.phase), step.title]
         for number, step in enumerate(report.steps, 1)
     ]
     columns = [Column("", right=True), Column("DURATION", right=True), Column("RESULT"), Column("STEP")]
     print_rows(columns, rows, console)
     for line in report.unlike:
-        print_led("lab difference: ", "unseen", Text(line, "unseen"), console)
-    print_findings(report.findings, console, well="")
+        print_labeled("lab difference: ", "unseen", Text(line, "unseen"), console)
+    print_findings(report.findings, console, if_none="")
     for step in (step for step in report.steps if step.phase in FAILED):
-        print_led(f"{phase_words(step.phase)[0]}: ", "bad", Text(f"{step.title}: {step.why}"), console)
+        print_labeled(f"{phase_label(step.phase)[0]}: ", "bad", Text(f"{step.title}: {step.why}"), console)
     subject = " ".join((report.runbook, *report.settings))
     label, style = ("rehearsal failed: ", "bad") if report.exit_code else ("rehearsal passed: ", "good")
-    print_led(
+    print_labeled(
         label, style, Text(f"{subject}, in {duration(report.seconds)} on a lab modeled on {report.cluster}"), console
     )

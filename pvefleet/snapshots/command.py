@@ -7,36 +7,36 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from pvefleet.app.polling import begin
+from pvefleet.app.polling import start_poll
 from pvefleet.core.errors import UsageError
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.guest_lanes import Limits
 from pvefleet.guests.selector import parse
-from pvefleet.snapshots.apply_snapshots import ApplySnapshots
-from pvefleet.snapshots.create_snapshots import CreateSnapshots
-from pvefleet.snapshots.delete_snapshots import DeleteSnapshots, PruneSnapshots
+from pvefleet.snapshots.apply import ApplySnapshots
+from pvefleet.snapshots.create import CreateSnapshots
+from pvefleet.snapshots.delete_and_prune import DeleteSnapshots, PruneSnapshots
+from pvefleet.snapshots.delete_checks import Series
+from pvefleet.snapshots.naming import AUTO, check_name, generate_name
 from pvefleet.snapshots.retention import Keep
-from pvefleet.snapshots.rollback_guest import RollbackGuest
-from pvefleet.snapshots.snapshot_names import AUTO, check_name, made_up
-from pvefleet.snapshots.snapshot_removal import Series
-from pvefleet.snapshots.unlock_guest import UnlockGuest
+from pvefleet.snapshots.rollback import RollbackGuest
+from pvefleet.snapshots.unlock import UnlockGuest
 
 if TYPE_CHECKING:
-    from pvefleet.app.change import Informed
+    from pvefleet.app.change import ProcedureWithFacts
 
-_LONGEST_WAIT = 7 * 86400
+_MAX_WAIT = 7 * 86400
 _WAIT = "600"
 _AGE = re.compile(r"([0-9]+)([hdw]?)")
 _UNITS = {"h": 3600.0, "d": 86400.0, "w": 604800.0}
 _RULES = ("last", "hourly", "daily", "weekly", "monthly")
 
 
-def create(fleet: Fleet, guests: str, name: str, *, label: str, wait: str, **options: Any) -> Informed:
+def create(fleet: Fleet, guests: str, name: str, *, label: str, wait: str, **options: Any) -> ProcedureWithFacts:
     """Return the procedure of ``snapshot.create``. *options* are fields of :class:`CreateSnapshots`."""
-    wait_for_facts = begin(fleet, CreateSnapshots.reads)
+    wait_for_facts = start_poll(fleet, CreateSnapshots.reads)
 
     # Imported here, so that the import overlaps with the poll.
-    from pvefleet.app.change import Informed
+    from pvefleet.app.change import ProcedureWithFacts as Informed
 
     name = _name(fleet, name, label)
     return Informed(_creation(fleet, guests, name, wait, **options), wait_for_facts())
@@ -44,7 +44,7 @@ def create(fleet: Fleet, guests: str, name: str, *, label: str, wait: str, **opt
 
 def delete(fleet: Fleet, guests: str, name: str, *, wait: str) -> DeleteSnapshots:
     """Return the procedure of ``snapshot.delete``."""
-    return DeleteSnapshots(snapshot=name, **_of_many(fleet, guests, wait))
+    return DeleteSnapshots(snapshot=name, **_shared_options(fleet, guests, wait))
 
 
 def prune(
@@ -54,15 +54,15 @@ def prune(
 
     *numbers* holds the count-based retention rules, keyed by their field names in :class:`Keep`.
     """
-    shared = _of_many(fleet, guests, wait)
+    shared = _shared_options(fleet, guests, wait)
     if series.label and series.match:
         raise UsageError(
             "--label and --match cannot be used together",
             hint=f"to select by label and name, put the label in the pattern: --match 'auto-{series.label}-*'",
         )
     keep = Keep(
-        older_than=age(older_than) if older_than else None,
-        **{name: whole(text, name) for name, text in numbers.items() if text},
+        older_than=parse_age(older_than) if older_than else None,
+        **{name: parse_count(text, name) for name, text in numbers.items() if text},
     )
     if not keep.by_number and keep.older_than is None:
         raise UsageError("no retention rule was given", hint="for example: --keep-daily 7 --keep-weekly 4")
@@ -90,7 +90,7 @@ def apply(fleet: Fleet, label: str) -> ApplySnapshots:
 def rollback(fleet: Fleet, guest: str, name: str, *, start: bool, wait: str) -> RollbackGuest:
     """Return the procedure of ``snapshot.rollback``."""
     _require_one(fleet, guest)
-    return RollbackGuest(guest, name, int(fleet.environment.clock()), start=start, wait=seconds(wait))
+    return RollbackGuest(guest, name, int(fleet.environment.clock()), start=start, wait=parse_wait(wait))
 
 
 def unlock(fleet: Fleet, guest: str) -> UnlockGuest:
@@ -108,7 +108,7 @@ def _require_one(fleet: Fleet, guest: str) -> None:
 def _name(fleet: Fleet, name: str, label: str) -> str:
     """Validate and return the snapshot name, which is generated if *name* is ``auto``."""
     if name == AUTO:
-        name = made_up(fleet.environment.timestamp(), label)
+        name = generate_name(fleet.environment.timestamp(), label)
     elif label:
         raise UsageError(
             f"--label applies only to generated snapshot names, not to {name!r}", hint=f"use {AUTO} as the name"
@@ -119,24 +119,24 @@ def _name(fleet: Fleet, name: str, label: str) -> str:
 
 def _creation(fleet: Fleet, guests: str, name: str, wait: str, **options: Any) -> CreateSnapshots:
     full = fleet.policy.storage_full_percent
-    return CreateSnapshots(snapshot=name, full=full, **_of_many(fleet, guests, wait), **options)
+    return CreateSnapshots(snapshot=name, full=full, **_shared_options(fleet, guests, wait), **options)
 
 
-def _of_many(fleet: Fleet, guests: str, wait: str) -> dict[str, Any]:
+def _shared_options(fleet: Fleet, guests: str, wait: str) -> dict[str, Any]:
     """Return the options that all multi-guest procedures share. An invalid selector is rejected here."""
     parse(guests)
     limits = Limits(fleet.policy.tasks_per_node, fleet.policy.tasks_per_storage)
-    return {"guests": guests, "on": fleet.nodes_named, "wait": seconds(wait), "limits": limits}
+    return {"guests": guests, "on": fleet.selected_node_names, "wait": parse_wait(wait), "limits": limits}
 
 
-def seconds(text: str) -> float:
+def parse_wait(text: str) -> float:
     """Parse the value of ``--wait`` as seconds."""
-    if not text.isdecimal() or float(text) > _LONGEST_WAIT:
+    if not text.isdecimal() or float(text) > _MAX_WAIT:
         raise UsageError(f"--wait must be a number of seconds, at most one week, not {text!r}")
     return float(text)
 
 
-def age(text: str) -> float:
+def parse_age(text: str) -> float:
     """Convert an age such as ``30d``, ``12h`` or ``2w`` to seconds. A plain number means days."""
     match = _AGE.fullmatch(text)
     if match is None:
@@ -144,7 +144,7 @@ def age(text: str) -> float:
     return int(match[1]) * _UNITS[match[2] or "d"]
 
 
-def whole(text: str, name: str) -> int:
+def parse_count(text: str, name: str) -> int:
     """Parse the count for the retention rule *name*."""
     if not text.isdecimal():
         raise UsageError(f"--keep-{name} must be a number, not {text!r}")

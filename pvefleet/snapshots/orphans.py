@@ -6,41 +6,49 @@ import re
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
 
-from pvefleet.cluster.report_fields import common
+from pvefleet.cluster.report_fields import common_fields
 from pvefleet.core.errors import ExitCode, worst_exit
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.copies import latest_common
-from pvefleet.guests.guest_inventory import Guest
 from pvefleet.guests.guest_lanes import PROGRAMS
-from pvefleet.guests.guest_list import choose
-from pvefleet.guests.guest_storages import memory_of
+from pvefleet.guests.inventory import Guest
+from pvefleet.guests.listing import match_guests
 from pvefleet.guests.lost_disks import guests_without_disks, lost_disk_findings
-from pvefleet.guests.replication_cover import dataset_of
+from pvefleet.guests.replicas import latest_common_snapshot
+from pvefleet.guests.replication_coverage import dataset_of
 from pvefleet.guests.replication_view import ReplicationView
 from pvefleet.guests.selector import Selector
-from pvefleet.guests.snapshot_disks import OWN, REPLICATION, lacking, pools, view
-from pvefleet.guests.volume_snapshots import MEMORY
+from pvefleet.guests.snapshot_disks import (
+    REPLICATION_PREFIX,
+    RESERVED_NAMES,
+    cached_replication_view,
+    datasets_without_snapshot,
+    pools_by_node,
+)
+from pvefleet.guests.storages import ram_state_volumes
+from pvefleet.guests.volume_snapshots import RAM_STATE_NAME
 from pvefleet.snapshots import volume_orphans
 from pvefleet.snapshots.report import Orphan, OrphanKind, OrphansReport
 
 _VOLUME = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-[^/]*$")
-_JOB = re.compile(rf"{REPLICATION}([0-9]+-[0-9]+)_[0-9]+__")
-Place = tuple[str, int]
+_JOB = re.compile(rf"{REPLICATION_PREFIX}([0-9]+-[0-9]+)_[0-9]+__")
+GuestLocation = tuple[str, int]
 """A node name and a VMID."""
 Disks = Mapping[str, tuple[str, ...]]
 """The names of the snapshots of each dataset."""
 
 
-def orphans(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()) -> OrphansReport:
+def find_orphans(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()) -> OrphansReport:
     """Return the report of ``snapshot.orphans``. Arguments and errors are those of :func:`.guest_list.choose`."""
-    chosen = choose(facts, selector, on)
+    chosen = match_guests(facts, selector, on)
     # Skip guests without disks: the snapshots in their configurations still exist on their remaining replicas.
     without_disks = guests_without_disks(facts)
     lost = {guest.vmid: without_disks[guest.vmid] for guest in chosen.guests if guest.vmid in without_disks}
     chosen = replace(chosen, guests=tuple(guest for guest in chosen.guests if guest.vmid not in lost))
     disks = _disks(facts, on)
     found = [
-        orphan for guest in chosen.guests for orphan in _of_guest(facts, guest, disks.get((guest.node, guest.vmid), {}))
+        orphan
+        for guest in chosen.guests
+        for orphan in _guest_orphans(facts, guest, disks.get((guest.node, guest.vmid), {}))
     ]
     everywhere = selector.text == "@all" and chosen.inventory.known
     all_vmids = {guest.vmid for guest in chosen.inventory.guests}
@@ -49,18 +57,20 @@ def orphans(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()) -> 
             orphan
             for place, guest_disks in disks.items()
             if place[1] not in all_vmids
-            for orphan in _of_nobody(facts, place, guest_disks)
+            for orphan in _missing_guest_orphans(facts, place, guest_disks)
         ]
-    found += _memory(facts, chosen.guests, all_vmids if everywhere else None, on)
-    found += volume_orphans.of_guests(facts, chosen.guests)
-    found += volume_orphans.of_nobody(facts, chosen.inventory.guests, on) if everywhere else ()
-    unread = volume_orphans.unread(facts, chosen.guests, on, everywhere=everywhere)
+    found += _ram_orphans(facts, chosen.guests, all_vmids if everywhere else None, on)
+    found += volume_orphans.guest_orphans(facts, chosen.guests)
+    found += volume_orphans.missing_guest_orphans(facts, chosen.inventory.guests, on) if everywhere else ()
+    unread = volume_orphans.unread_storage_findings(facts, chosen.guests, on, everywhere=everywhere)
     read = {
-        *pools(facts),
+        *pools_by_node(facts),
         *(node.name for node in facts.responding_nodes if node.volumes and node.volumes.value is not None),
     }
-    disk_findings = lost_disk_findings(view(facts), lost.values(), {})
-    shared = common(facts, (*chosen.findings, *disk_findings, *unread), read=len(read), unclear=chosen.unclear)
+    disk_findings = lost_disk_findings(cached_replication_view(facts), lost.values(), {})
+    shared = common_fields(
+        facts, (*chosen.findings, *disk_findings, *unread), nodes_read=len(read), unparsable=chosen.unparsable
+    )
     if found:
         shared["exit_code"] = worst_exit([shared["exit_code"], ExitCode.WARNING])
     return OrphansReport(
@@ -69,10 +79,10 @@ def orphans(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()) -> 
     )
 
 
-def _disks(facts: ClusterFacts, on: Sequence[str]) -> Mapping[Place, Disks]:
+def _disks(facts: ClusterFacts, on: Sequence[str]) -> Mapping[GuestLocation, Disks]:
     """Return the names of the snapshots of every disk, by node and guest."""
-    found: dict[Place, dict[str, tuple[str, ...]]] = {}
-    for node, pool in pools(facts).items():
+    found: dict[GuestLocation, dict[str, tuple[str, ...]]] = {}
+    for node, pool in pools_by_node(facts).items():
         for dataset, snapshots in pool.snapshots.items() if not on or node in on else ():
             match = _VOLUME.search(dataset)
             if match is not None:
@@ -80,61 +90,63 @@ def _disks(facts: ClusterFacts, on: Sequence[str]) -> Mapping[Place, Disks]:
     return found
 
 
-def _of_guest(facts: ClusterFacts, guest: Guest, disks: Disks) -> Iterator[Orphan]:
+def _guest_orphans(facts: ClusterFacts, guest: Guest, disks: Disks) -> Iterator[Orphan]:
     """Yield the differences between a guest's disks and its configuration. Replicas on other nodes are not checked."""
     if guest.conf is None:
         return
-    known = {snapshot.name for snapshot in guest.conf.snapshots} | OWN
+    known = {snapshot.name for snapshot in guest.conf.snapshots} | RESERVED_NAMES
     for dataset, names in disks.items():
         for name in names:
-            kind = None if name in known else _kind(name, view(facts))
+            kind = None if name in known else _kind(name, cached_replication_view(facts))
             if kind is not None:
                 yield _orphan(facts, kind, (guest.node, guest.vmid), dataset, name)
     for snapshot in guest.conf.snapshots:
-        for dataset in lacking(facts, guest, snapshot):
+        for dataset in datasets_without_snapshot(facts, guest, snapshot):
             command = f"{PROGRAMS[guest.type]} delsnapshot {guest.vmid} {snapshot.name} --force 1"
             yield Orphan(OrphanKind.NO_DISK, guest.node, guest.vmid, dataset, snapshot.name, None, command)
 
 
-def _of_nobody(facts: ClusterFacts, place: Place, disks: Disks) -> Iterator[Orphan]:
+def _missing_guest_orphans(facts: ClusterFacts, place: GuestLocation, disks: Disks) -> Iterator[Orphan]:
     """Yield the snapshots on the disks of a guest that does not exist.
 
     The guest may only have lost its configuration. No removal command is given for the newest snapshot that all its
     disks share, because without it the disks are no longer a usable replica.
     """
-    latest = latest_common([frozenset(names) for names in disks.values()])
+    latest = latest_common_snapshot([frozenset(names) for names in disks.values()])
     for dataset, names in disks.items():
         for name in names:
             orphan = _orphan(facts, OrphanKind.NO_GUEST, place, dataset, name)
             yield replace(orphan, command="") if latest and name == latest[1] else orphan
 
 
-def _memory(
-    facts: ClusterFacts, guests: Sequence[Guest], everybody: Collection[int] | None, on: Sequence[str]
+def _ram_orphans(
+    facts: ClusterFacts, guests: Sequence[Guest], all_vmids: Collection[int] | None, on: Sequence[str]
 ) -> Iterator[Orphan]:
     """Yield the RAM volumes on ZFS that no configuration refers to. A snapshot deletion may have left them behind.
 
-    *everybody* holds the VMIDs of all guests in the cluster, or is None to check only *guests*.
+    *all_vmids* holds the VMIDs of all guests in the cluster, or is None to check only *guests*.
     """
-    storages = view(facts).storages
+    storages = cached_replication_view(facts).storages
     if storages is None:
         # Without the storage definitions, volumes in a configuration cannot be mapped to datasets.
         return
     selected = {(guest.node, guest.vmid): guest for guest in guests}
-    for node, pool in pools(facts).items():
+    for node, pool in pools_by_node(facts).items():
         for dataset in pool.datasets if not on or node in on else ():
-            match = MEMORY.fullmatch(dataset.rpartition("/")[2])
+            match = RAM_STATE_NAME.fullmatch(dataset.rpartition("/")[2])
             if match is None:
                 continue
             vmid, name = int(match[1]), match[2]
             guest, kind = selected.get((node, vmid)), OrphanKind.NO_ENTRY
-            if everybody is not None and vmid not in everybody:
+            if all_vmids is not None and vmid not in all_vmids:
                 kind = OrphanKind.NO_GUEST
-            elif guest is None or guest.conf is None or guest.at_work:
+            elif guest is None or guest.conf is None or guest.has_running_task:
                 # While a snapshot is being taken, its RAM volume exists before the configuration refers to it.
                 continue
             elif dataset in {
-                dataset_of(volume, storages) for volume in memory_of(guest.conf) if volume.partition(":")[0] in storages
+                dataset_of(volume, storages)
+                for volume in ram_state_volumes(guest.conf)
+                if volume.partition(":")[0] in storages
             }:
                 continue
             yield Orphan(kind, node, vmid, dataset, name, _size(facts, node, dataset), f"zfs destroy {dataset}")
@@ -149,7 +161,7 @@ def _kind(name: str, replication: ReplicationView) -> OrphanKind | None:
     return None if known else OrphanKind.NO_JOB
 
 
-def _orphan(facts: ClusterFacts, kind: OrphanKind, place: Place, dataset: str, name: str) -> Orphan:
+def _orphan(facts: ClusterFacts, kind: OrphanKind, place: GuestLocation, dataset: str, name: str) -> Orphan:
     node, vmid = place
     full = f"{dataset}@{name}"
     return Orphan(kind, node, vmid, dataset, name, _size(facts, node, full), f"zfs destroy {full}")

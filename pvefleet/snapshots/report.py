@@ -85,12 +85,12 @@ class OrphansReport(ClusterReport):
         orphans: the orphans, ordered by guest.
     """
 
-    about = "snapshots"
+    scope = "snapshots"
 
     orphans: tuple[Orphan, ...]
 
     @property
-    def besides(self) -> str:
+    def other_problem(self) -> str:
         """The number of orphans as text. Orphans are listed separately and are not findings."""
         number = len(self.orphans)
         return f"{number} orphaned snapshot{'s' if number > 1 else ''}" if number else ""
@@ -194,7 +194,7 @@ class SnapshotListReport(ClusterReport):
         guests: the selected guests, ordered by VMID, including those without snapshots.
     """
 
-    about = "snapshots"
+    scope = "snapshots"
 
     selector: str
     guests_total: int

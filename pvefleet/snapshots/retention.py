@@ -62,7 +62,7 @@ def month(at: datetime) -> Hashable:
     return at.year, at.month
 
 
-def to_delete(
+def expired_snapshots(
     series: Sequence[DatedSnapshot], keep: Keep, *, now: float, zone: tzinfo, newest: int = 0
 ) -> tuple[str, ...]:
     """Return the names of the snapshots to delete, oldest first. Without any rule, nothing is deleted.
@@ -79,7 +79,7 @@ def to_delete(
         return ()
     candidates = ordered
     if keep.by_number:
-        kept = _held(ordered, keep, zone)
+        kept = _kept_indexes(ordered, keep, zone)
         candidates = [snapshot for index, snapshot in enumerate(ordered) if index not in kept]
     elif ordered and ordered[-1].at >= newest:
         candidates = ordered[:-1]
@@ -87,7 +87,7 @@ def to_delete(
     return tuple(snapshot.name for snapshot in candidates if snapshot.at < limit or keep.older_than is None)
 
 
-def _held(ordered: Sequence[DatedSnapshot], keep: Keep, zone: tzinfo) -> set[int]:
+def _kept_indexes(ordered: Sequence[DatedSnapshot], keep: Keep, zone: tzinfo) -> set[int]:
     """Return the indexes in *ordered* of the snapshots that a count-based rule keeps."""
     count = len(ordered)
     times = [datetime.fromtimestamp(snapshot.at, zone) for snapshot in ordered]

@@ -12,70 +12,76 @@ from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.snapshots import (
-    GUESTS_LEFT_OUT_RUN_STATE,
-    GUESTS_LOCKED,
-    GUESTS_WAITED_FOR,
-    NODES_NOT_CHANGEABLE,
+    GUESTS_HAVE_STALE_LOCK,
+    GUESTS_LOCKED_BY_TASK,
+    GUESTS_SKIPPED_STATUS_UNKNOWN,
+    NODES_UNREAD_OR_READ_ONLY,
     SNAPSHOT_NAME_TAKEN,
-    TEMPLATES_LEFT_OUT,
+    TEMPLATES_SKIPPED,
 )
-from pvefleet.guests.guest_findings import of_machines, without_node
-from pvefleet.guests.guest_inventory import Guest, guest_inventory
-from pvefleet.guests.guest_storages import volumes_of
-from pvefleet.guests.selection import Meant
-from pvefleet.guests.snapshot_disks import datasets, pools, view
-from pvefleet.snapshots.checks import taken_at
+from pvefleet.guests.findings import outside_guest_findings, outside_owner_findings
+from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.selection import SelectedGuests
+from pvefleet.guests.snapshot_disks import cached_replication_view, pools_by_node, zfs_datasets
+from pvefleet.guests.storages import volumes_of
+from pvefleet.snapshots.listing import taken_at
 
 
-def held_back(_facts: ClusterFacts, *, why: str) -> Verdict:
+def blocked_by_risk(_facts: ClusterFacts, *, why: str) -> Verdict:
     """Fail permanently. This is the gate of a guest with a risk that was not accepted; the other guests proceed."""
     return failed_permanently(why)
 
 
-def findings(facts: ClusterFacts, chosen: Meant) -> Iterator[Finding]:
+def selection_findings(facts: ClusterFacts, chosen: SelectedGuests) -> Iterator[Finding]:
     """Yield the findings about the selected guests. A finding about one guest does not block the others."""
     subject = facts.cluster or "cluster"
     if chosen.templates:
         message = f"skipping {count(len(chosen.templates), 'template')}: {_ids(chosen.templates)}"
-        yield TEMPLATES_LEFT_OUT.finding(subject, message, guests=selected(guest.vmid for guest in chosen.templates))
-    if chosen.unclear:
-        yield GUESTS_LEFT_OUT_RUN_STATE.finding(
-            subject, f"skipping guests that are not known to be running: {_ids(chosen.unclear)}"
+        yield TEMPLATES_SKIPPED.finding(subject, message, guests=selector_for(guest.vmid for guest in chosen.templates))
+    if chosen.state_unknown:
+        yield GUESTS_SKIPPED_STATUS_UNKNOWN.finding(
+            subject, f"skipping guests that are not known to be running: {_ids(chosen.state_unknown)}"
         )
-    yield from without_node(chosen.astray)
-    yield from of_machines(chosen.outside)
-    unwritable = {node.name for node in facts.nodes if not cluster_health.pmxcfs_writable(facts, node=node.name).met}
+    yield from outside_owner_findings(chosen.on_outside_nodes)
+    yield from outside_guest_findings(chosen.outside)
+    unwritable = {node.name for node in facts.nodes if not cluster_health.is_pmxcfs_writable(facts, node=node.name).met}
     stuck = [guest for guest in chosen.guests if guest.node in unwritable]
     if stuck:
         nodes = sorted({guest.node for guest in stuck})
-        evidence = [cluster_health.pmxcfs_writable(facts, node=name).why for name in nodes]
-        yield NODES_NOT_CHANGEABLE.finding(
+        evidence = [cluster_health.is_pmxcfs_writable(facts, node=name).why for name in nodes]
+        yield NODES_UNREAD_OR_READ_ONLY.finding(
             subject,
             f"/etc/pve is not known to be writable on {', '.join(nodes)}, so the snapshots of these guests "
             f"cannot be changed now: {_ids(stuck)}",
             evidence,
         )
     locked = [guest for guest in chosen.guests if guest.lock and guest.node not in unwritable]
-    stale = {guest.vmid: guest.lock for guest in locked if guest.at_work is False}
+    stale = {guest.vmid: guest.lock for guest in locked if guest.has_running_task is False}
     held = {guest.vmid: guest.lock for guest in locked if guest.vmid not in stale}
-    yield from about(GUESTS_LOCKED, subject, "these guests are locked, but no task is running for them:", stale)
-    yield from about(GUESTS_WAITED_FOR, subject, "these guests are locked and will be processed when unlocked:", held)
+    yield from finding_for_guests(
+        GUESTS_HAVE_STALE_LOCK, subject, "these guests are locked, but no task is running for them:", stale
+    )
+    yield from finding_for_guests(
+        GUESTS_LOCKED_BY_TASK, subject, "these guests are locked and will be processed when unlocked:", held
+    )
 
 
-def about(kind: Kind, subject: str, words: str, found: Mapping[int, str | None]) -> Iterator[Finding]:
+def finding_for_guests(
+    kind: Kind, subject: str, introduction: str, found: Mapping[int, str | None]
+) -> Iterator[Finding]:
     """Yield one finding for all guests in *found*, which maps each VMID to its evidence."""
     if found:
-        message = f"{words} {', '.join(map(str, found))}"
+        message = f"{introduction} {', '.join(map(str, found))}"
         evidence = [f"{vmid}: {detail}" for vmid, detail in found.items()]
-        yield kind.finding(subject, message, evidence, guests=selected(found), guest=next(iter(found)))
+        yield kind.finding(subject, message, evidence, guests=selector_for(found), guest=next(iter(found)))
 
 
-def selected(vmids: Iterable[int]) -> str:
+def selector_for(vmids: Iterable[int]) -> str:
     """Return the selector for these VMIDs."""
     return ",".join(map(str, vmids))
 
 
-def not_known(guest: Guest) -> str:
+def why_snapshots_unknown(guest: Guest) -> str:
     """Return why a guest's snapshots are unknown, or an empty string if they are known."""
     if guest.conf is not None:
         return ""
@@ -84,7 +90,7 @@ def not_known(guest: Guest) -> str:
     return "no configuration was found for the guest"
 
 
-def taken_before(chosen: Iterable[Guest], name: str) -> Iterator[Finding]:
+def name_conflict_findings(chosen: Iterable[Guest], name: str) -> Iterator[Finding]:
     """Yield the guests that already have a snapshot called *name*, which would be mistaken for the new one."""
     found = {
         guest.vmid: f"taken at {taken_at(snapshot) or 'an unknown time'}"
@@ -93,10 +99,12 @@ def taken_before(chosen: Iterable[Guest], name: str) -> Iterator[Finding]:
         for snapshot in guest.conf.snapshots
         if snapshot.name == name and not snapshot.snapstate
     }
-    yield from about(SNAPSHOT_NAME_TAKEN, name, f"these guests already have a snapshot named {name}:", found)
+    yield from finding_for_guests(
+        SNAPSHOT_NAME_TAKEN, name, f"these guests already have a snapshot named {name}:", found
+    )
 
 
-def apart(facts: ClusterFacts, vmids: Collection[int], *, name: str, with_ram: Collection[int] = ()) -> str:
+def time_spread_note(facts: ClusterFacts, vmids: Collection[int], *, name: str, with_ram: Collection[int] = ()) -> str:
     """Return a note that states how much time lay between the snapshots *name* of these guests.
 
     Args:
@@ -126,10 +134,10 @@ def apart(facts: ClusterFacts, vmids: Collection[int], *, name: str, with_ram: C
 
 def _taken_on_disks(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> list[int]:
     """Return when the snapshot was taken on each disk, or an empty list if the time is unknown for any disk."""
-    pool, storages = pools(facts).get(guest.node), view(facts).storages
+    pool, storages = pools_by_node(facts).get(guest.node), cached_replication_view(facts).storages
     if pool is None or storages is None:
         return []
-    on_zfs = datasets(snapshot, storages)
+    on_zfs = zfs_datasets(snapshot, storages)
     times = [taken.created for disk in on_zfs for taken in pool.snapshots.get(disk, ()) if taken.name == snapshot.name]
     return times if len(times) == len(list(volumes_of(snapshot))) else []
 

@@ -19,32 +19,32 @@ from pvefleet.snapshots.report import (
     SnapshotState,
 )
 from pvefleet.views.findings import print_findings
-from pvefleet.views.heading import print_wrong, read_text
+from pvefleet.views.heading import print_report_findings, read_text
 from pvefleet.views.rows import Cell, Column, print_rows
 
 _COLUMNS = (
     Column("SNAPSHOT"),
     Column("AGE", right=True),
-    Column("SIZE", right=True, gives=1, drops=True),
-    Column("NOTES", gives=2),
-    Column("DESCRIPTION", gives=3, free=True),
+    Column("SIZE", right=True, shrink_order=1, hide_if_cut=True),
+    Column("NOTES", shrink_order=2),
+    Column("DESCRIPTION", shrink_order=3, free_text=True),
 )
 _ORPHAN_COLUMNS = (
     Column("GUEST", right=True),
     Column("NODE"),
     Column("SNAPSHOT"),
-    Column("SIZE", right=True, gives=1, drops=True),
+    Column("SIZE", right=True, shrink_order=1, hide_if_cut=True),
     Column("MISSING"),
-    Column("COMMAND TO REMOVE", gives=2, below=True),
+    Column("COMMAND TO REMOVE", shrink_order=2, below=True),
 )
-_LACKS = {
+_MISSING_LABELS = {
     OrphanKind.NO_ENTRY: "in config",
     OrphanKind.NO_GUEST: "guest",
     OrphanKind.NO_JOB: "job",
     OrphanKind.NO_DISK: "on disk",
 }
-_HALF = {SnapshotState.MAKING: "incomplete", SnapshotState.DELETING: "partly deleted"}
-_WORK = {SnapshotState.MAKING: "being created", SnapshotState.DELETING: "being deleted"}
+_STALLED_LABELS = {SnapshotState.MAKING: "incomplete", SnapshotState.DELETING: "partly deleted"}
+_ACTIVE_LABELS = {SnapshotState.MAKING: "being created", SnapshotState.DELETING: "being deleted"}
 _CURRENT = "current"
 _INDENT = "  "
 
@@ -62,7 +62,7 @@ def print_snapshot_list(report: SnapshotListReport, console: Console) -> None:
         console.print()
     console.print(Text(_summary(report, len(guests)), "title"))
     console.print()
-    print_wrong(report, console)
+    print_report_findings(report, console)
 
 
 def print_snapshot_config(report: SnapshotConfigReport, console: Console) -> None:
@@ -90,7 +90,7 @@ def print_orphans(report: OrphansReport, console: Console) -> None:
                 if f"-state-{orphan.snapshot}" in orphan.dataset
                 else f"{orphan.dataset}@{orphan.snapshot}",
                 "" if orphan.bytes is None else compact_size(orphan.bytes),
-                _LACKS[orphan.kind],
+                _MISSING_LABELS[orphan.kind],
                 orphan.command,
             )
             for orphan in report.orphans
@@ -100,14 +100,14 @@ def print_orphans(report: OrphansReport, console: Console) -> None:
     number = count(len(report.orphans), "orphaned snapshot") if report.orphans else "No orphaned snapshots"
     console.print(Text(f"{number}; disks of {read_text(report)}", "title"))
     console.print()
-    print_findings(report.findings, console, well="No other problems were found.")
+    print_findings(report.findings, console, if_none="No other problems were found.")
 
 
-def _summary(report: SnapshotListReport, having: int) -> str:
+def _summary(report: SnapshotListReport, with_snapshots: int) -> str:
     ram = f" ({report.ram_total} with RAM)" if report.ram_total else ""
     unread = sum(guest.snapshots is None for guest in report.guests)
     unseen = f", {count(unread, 'configuration')} could not be read" if unread else ""
-    guests = f"{having} of {count(len(report.guests), 'guest')}{unseen}"
+    guests = f"{with_snapshots} of {count(len(report.guests), 'guest')}{unseen}"
     return f"{count(report.snapshots_total, 'snapshot')}{ram} on {guests}; {read_text(report)}"
 
 
@@ -158,19 +158,21 @@ def outline(guest: GuestSnapshots) -> Iterator[tuple[str, ListedSnapshot | None]
             push(entry.name, rest)
 
 
-def _age(one: ListedSnapshot) -> Cell:
-    if one.age_seconds is None:
+def _age(snapshot: ListedSnapshot) -> Cell:
+    if snapshot.age_seconds is None:
         return ("?", "unseen")
-    return span(one.age_seconds) if one.age_seconds >= 0 else (f"-{span(-one.age_seconds)}", "warn")
+    return span(snapshot.age_seconds) if snapshot.age_seconds >= 0 else (f"-{span(-snapshot.age_seconds)}", "warn")
 
 
-def _notes(one: ListedSnapshot) -> Cell:
-    notes = ["RAM"] if one.ram else []
-    if one.origin is not SnapshotOrigin.MANUAL:
-        notes.append(one.origin.value)
-    if one.snapstate:
-        label = (_WORK if one.at_work else _HALF).get(one.state, f"incomplete ({one.snapstate})")
-        return (", ".join([*notes, label]), "warn" if one.at_work else "bad")
+def _notes(snapshot: ListedSnapshot) -> Cell:
+    notes = ["RAM"] if snapshot.ram else []
+    if snapshot.origin is not SnapshotOrigin.MANUAL:
+        notes.append(snapshot.origin.value)
+    if snapshot.snapstate:
+        label = (_ACTIVE_LABELS if snapshot.at_work else _STALLED_LABELS).get(
+            snapshot.state, f"incomplete ({snapshot.snapstate})"
+        )
+        return (", ".join([*notes, label]), "warn" if snapshot.at_work else "bad")
     return ", ".join(notes)
 
 

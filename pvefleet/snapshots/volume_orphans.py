@@ -10,29 +10,29 @@ from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.volumes import StorageVolumes
 from pvefleet.findings.guests import STORAGE_SNAPSHOTS_UNREAD
-from pvefleet.guests.guest_inventory import Guest
 from pvefleet.guests.guest_lanes import PROGRAMS
-from pvefleet.guests.guest_storages import is_chain, memory_of, storages_of, volumes_of
-from pvefleet.guests.replication_cover import REPLICABLE, is_shared
-from pvefleet.guests.snapshot_disks import OWN, view
-from pvefleet.guests.volume_snapshots import DiskSnapshot, disk_of, disks, memory, owner_of
+from pvefleet.guests.inventory import Guest
+from pvefleet.guests.replication_coverage import REPLICABLE, is_shared
+from pvefleet.guests.snapshot_disks import RESERVED_NAMES, cached_replication_view
+from pvefleet.guests.storages import ram_state_volumes, storages_of, uses_volume_chain, volumes_of
+from pvefleet.guests.volume_snapshots import DiskSnapshot, disk_name, owner_of, ram_states, snapshots_by_disk
 from pvefleet.snapshots.report import Orphan, OrphanKind
 
-_NEVER = frozenset({REPLICABLE, "iscsi", "iscsidirect", "pbs", "esxi"})
+_SKIPPED_TYPES = frozenset({REPLICABLE, "iscsi", "iscsidirect", "pbs", "esxi"})
 """Storage types whose snapshots are checked elsewhere, or that have no snapshots."""
 
 
-def of_guests(facts: ClusterFacts, guests: Iterable[Guest]) -> Iterator[Orphan]:
+def guest_orphans(facts: ClusterFacts, guests: Iterable[Guest]) -> Iterator[Orphan]:
     """Yield the differences between the disks and the configuration of each guest, as its own node reports them."""
     for guest in guests:
         if guest.conf is not None:
-            for listing in _held(facts, guest.node):
+            for listing in _storage_listings(facts, guest.node):
                 yield from _on_disk(facts, guest, guest.conf, listing)
             for snapshot in guest.conf.snapshots:
                 yield from _in_configuration(facts, guest, snapshot)
 
 
-def lacking(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> tuple[str, ...]:
+def volumes_missing_snapshot(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> tuple[str, ...]:
     """Return the guest's existing disks that lack *snapshot*, although it is in the configuration.
 
     If the VOLUMES section was not read, nothing is known to be missing and the result is empty.
@@ -40,49 +40,51 @@ def lacking(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> tuple
     existing = _disks(facts).get(guest.node)
     if not existing:
         return ()
-    found = ((f"{storage}:{disk_of(volume)}") for storage, volume in volumes_of(snapshot))
+    found = ((f"{storage}:{disk_name(volume)}") for storage, volume in volumes_of(snapshot))
     return tuple(disk for disk in found if disk in existing and snapshot.name not in existing[disk])
 
 
-def of_nobody(facts: ClusterFacts, guests: Iterable[Guest], on: Sequence[str]) -> Iterator[Orphan]:
+def missing_guest_orphans(facts: ClusterFacts, guests: Iterable[Guest], on: Sequence[str]) -> Iterator[Orphan]:
     """Yield the snapshots of guests that do not exist. *facts* need VOLUMES and REPLICATION."""
     all_vmids, shared_reported = {guest.vmid for guest in guests}, set[str]()
     for node in facts.responding_nodes:
-        for listing in _held(facts, node.name) if not on or node.name in on else ():
-            storage = (view(facts).storages or {}).get(listing.storage)
+        for listing in _storage_listings(facts, node.name) if not on or node.name in on else ():
+            storage = (cached_replication_view(facts).storages or {}).get(listing.storage)
             # All nodes report the same contents for a shared storage.
             if listing.storage in shared_reported:
                 continue
             if storage is not None and is_shared(storage):
                 shared_reported.add(listing.storage)
-            for disk, snapshots in disks(listing).items():
+            for disk, snapshots in snapshots_by_disk(listing).items():
                 if owner_of(disk) not in all_vmids:
                     for snapshot in snapshots:
                         yield _orphan(facts, OrphanKind.NO_GUEST, (node.name, owner_of(disk)), listing, disk, snapshot)
-            for vmid, name, volume in memory(listing):
+            for vmid, name, volume in ram_states(listing):
                 if vmid not in all_vmids:
-                    yield _memory(OrphanKind.NO_GUEST, (node.name, vmid), listing, name, volume)
+                    yield _ram_orphan(OrphanKind.NO_GUEST, (node.name, vmid), listing, name, volume)
 
 
-def unread(facts: ClusterFacts, guests: Iterable[Guest], on: Sequence[str], *, everywhere: bool) -> Iterator[Finding]:
+def unread_storage_findings(
+    facts: ClusterFacts, guests: Iterable[Guest], on: Sequence[str], *, everywhere: bool
+) -> Iterator[Finding]:
     """Yield a finding for each unread storage on which *guests* have disks, or with *everywhere* for any storage.
 
     A node that was not read at all is reported elsewhere.
     """
-    storages = view(facts).storages or {}
+    storages = cached_replication_view(facts).storages or {}
     fully_read = {
-        node.name: {listing.storage for listing in _held(facts, node.name) if listing.whole}
+        node.name: {listing.storage for listing in _storage_listings(facts, node.name) if listing.complete}
         for node in facts.responding_nodes
     }
     used = {
         (guest.node, storage)
         for guest in guests
         for storage in (_storages(guest) if guest.node in fully_read else ())
-        if storage not in storages or storages[storage].type not in _NEVER
+        if storage not in storages or storages[storage].type not in _SKIPPED_TYPES
     }
     if everywhere:
         names = (node.name for node in facts.responding_nodes if not on or node.name in on)
-        used |= {(name, listing.storage) for name in names for listing in _held(facts, name)}
+        used |= {(name, listing.storage) for name in names for listing in _storage_listings(facts, name)}
     missing: dict[str, list[str]] = {}
     for node, storage in sorted(used):
         if storage not in fully_read[node]:
@@ -99,7 +101,7 @@ def _storages(guest: Guest) -> Iterator[str]:
             yield from (storage for storage, _ in volumes_of(snapshot))
 
 
-def _held(facts: ClusterFacts, node: str) -> tuple[StorageVolumes, ...]:
+def _storage_listings(facts: ClusterFacts, node: str) -> tuple[StorageVolumes, ...]:
     volumes = next((node_facts.volumes for node_facts in facts.responding_nodes if node_facts.name == node), None)
     return (volumes.value if volumes else None) or ()
 
@@ -110,64 +112,75 @@ def _disks(facts: ClusterFacts) -> Mapping[str, Mapping[str, frozenset[str]]]:
     found: dict[str, dict[str, frozenset[str]]] = {}
     for node in facts.responding_nodes:
         node_disks = found.setdefault(node.name, {})
-        for listing in _held(facts, node.name):
-            existing = {disk_of(name) for name in listing.names} if listing.whole else set()
-            for disk, snapshots in disks(listing).items():
+        for listing in _storage_listings(facts, node.name):
+            existing = {disk_name(name) for name in listing.names} if listing.complete else set()
+            for disk, snapshots in snapshots_by_disk(listing).items():
                 if disk in existing:
                     node_disks[f"{listing.storage}:{disk}"] = frozenset(snapshot.name for snapshot in snapshots)
     return found
 
 
-def _on_disk(facts: ClusterFacts, guest: Guest, conf: GuestConf, held: StorageVolumes) -> Iterator[Orphan]:
-    known = {snapshot.name for snapshot in conf.snapshots} | OWN
-    for disk, snapshots in disks(held).items():
+def _on_disk(facts: ClusterFacts, guest: Guest, conf: GuestConf, listing: StorageVolumes) -> Iterator[Orphan]:
+    known = {snapshot.name for snapshot in conf.snapshots} | RESERVED_NAMES
+    for disk, snapshots in snapshots_by_disk(listing).items():
         if owner_of(disk) == guest.vmid:
             for snapshot in snapshots:
                 if snapshot.name not in known:
-                    yield _orphan(facts, OrphanKind.NO_ENTRY, (guest.node, guest.vmid), held, disk, snapshot)
+                    yield _orphan(facts, OrphanKind.NO_ENTRY, (guest.node, guest.vmid), listing, disk, snapshot)
     # While a snapshot is being taken, its RAM volume exists before the configuration refers to it.
-    referenced = {_place(volume) for volume in memory_of(conf)}
-    for vmid, name, volume in memory(held) if not guest.at_work else ():
-        if vmid == guest.vmid and _place(f"{held.storage}:{volume}") not in referenced:
-            yield _memory(OrphanKind.NO_ENTRY, (guest.node, vmid), held, name, volume)
+    referenced = {_storage_and_disk(volume) for volume in ram_state_volumes(conf)}
+    for vmid, name, volume in ram_states(listing) if not guest.has_running_task else ():
+        if vmid == guest.vmid and _storage_and_disk(f"{listing.storage}:{volume}") not in referenced:
+            yield _ram_orphan(OrphanKind.NO_ENTRY, (guest.node, vmid), listing, name, volume)
 
 
 def _in_configuration(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> Iterator[Orphan]:
-    for disk in lacking(facts, guest, snapshot):
+    for disk in volumes_missing_snapshot(facts, guest, snapshot):
         force = f"{PROGRAMS[guest.type]} delsnapshot {guest.vmid} {snapshot.name} --force 1"
-        command = "" if is_chain((view(facts).storages or {}).get(disk.partition(":")[0])) else force
+        command = (
+            ""
+            if uses_volume_chain((cached_replication_view(facts).storages or {}).get(disk.partition(":")[0]))
+            else force
+        )
         yield Orphan(OrphanKind.NO_DISK, guest.node, guest.vmid, disk, snapshot.name, None, command)
 
 
 def _orphan(
-    facts: ClusterFacts, kind: OrphanKind, place: tuple[str, int], held: StorageVolumes, disk: str, one: DiskSnapshot
+    facts: ClusterFacts,
+    kind: OrphanKind,
+    place: tuple[str, int],
+    listing: StorageVolumes,
+    disk: str,
+    snapshot: DiskSnapshot,
 ) -> Orphan:
-    return Orphan(kind, *place, f"{held.storage}:{disk}", one.name, None, _removal(facts, held, one))
+    return Orphan(
+        kind, *place, f"{listing.storage}:{disk}", snapshot.name, None, _removal_command(facts, listing, snapshot)
+    )
 
 
-def _place(volume: str) -> tuple[str, str]:
+def _storage_and_disk(volume: str) -> tuple[str, str]:
     storage, _, name = volume.partition(":")
-    return storage, disk_of(name)
+    return storage, disk_name(name)
 
 
-def _memory(kind: OrphanKind, place: tuple[str, int], held: StorageVolumes, name: str, volume: str) -> Orphan:
-    volume_id = f"{held.storage}:{volume}"
+def _ram_orphan(kind: OrphanKind, place: tuple[str, int], listing: StorageVolumes, name: str, volume: str) -> Orphan:
+    volume_id = f"{listing.storage}:{volume}"
     return Orphan(kind, *place, volume_id, name, None, f"pvesm free {volume_id}")
 
 
-def _removal(facts: ClusterFacts, held: StorageVolumes, one: DiskSnapshot) -> str:
+def _removal_command(facts: ClusterFacts, listing: StorageVolumes, snapshot: DiskSnapshot) -> str:
     """Return the command that removes a snapshot, or "" in a volume chain, where newer volumes may depend on it."""
-    storage = (view(facts).storages or {}).get(held.storage)
-    if storage is None or is_chain(storage):
+    storage = (cached_replication_view(facts).storages or {}).get(listing.storage)
+    if storage is None or uses_volume_chain(storage):
         return ""
-    directory = f"{storage.get('path') or f'/mnt/pve/{held.storage}'}/images"
-    if one.inside:
-        return f"qemu-img snapshot -d {one.name} {directory}/{one.place}"
-    match held.type:
+    directory = f"{storage.get('path') or f'/mnt/pve/{listing.storage}'}/images"
+    if snapshot.inside:
+        return f"qemu-img snapshot -d {snapshot.name} {directory}/{snapshot.place}"
+    match listing.type:
         case "lvmthin":
-            return f"lvremove {storage.get('vgname')}/{one.place}"
+            return f"lvremove {storage.get('vgname')}/{snapshot.place}"
         case "rbd":
-            return f"rbd -p {storage.get('pool') or 'rbd'} snap rm {one.place}"
+            return f"rbd -p {storage.get('pool') or 'rbd'} snap rm {snapshot.place}"
         case "btrfs":
-            return f"btrfs subvolume delete {directory}/{one.place}"
+            return f"btrfs subvolume delete {directory}/{snapshot.place}"
     return ""

@@ -15,9 +15,9 @@ from testinfra.backend.base import BaseBackend, CommandResult
 
 from pvefleet.core.inventory import Inventory
 from pvefleet.core.node import Node
-from pvefleet.fleet.environment import current
-from pvefleet.fleet.inventory import load, select
-from pvefleet.fleet.places import hosts_toml
+from pvefleet.fleet.environment import current_environment
+from pvefleet.fleet.inventory import load_inventory, select_nodes
+from pvefleet.fleet.paths import require_hosts_toml
 
 _SECONDS = 60.0
 """The timeout of one command of a suite."""
@@ -36,7 +36,7 @@ class FabricBackend(BaseBackend):  # type: ignore[misc]
     @classmethod
     def get_hosts(cls, host: str, **_more: Any) -> list[str]:
         """Return the names of the nodes that *host*, a node name or ``@group``, selects."""
-        return [entry.name for entry in select(_inventory(), [host])]
+        return [entry.name for entry in select_nodes(_inventory(), [host])]
 
     def run(self, command: str, *args: str, **_more: Any) -> CommandResult:
         """Run *command* with the node's /bin/sh, after substituting the quoted *args* into it."""
@@ -59,4 +59,4 @@ def _node(name: str) -> Node:
 
 
 def _inventory() -> Inventory:
-    return load(hosts_toml(current()))
+    return load_inventory(require_hosts_toml(current_environment()))

@@ -12,10 +12,10 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from xml.etree import ElementTree
 
-from pvefleet.cluster.preflight import SuiteOutcome, SuiteTest
+from pvefleet.cluster.preflight_report import SuiteOutcome, SuiteTest
 from pvefleet.core.errors import UsageError
-from pvefleet.fleet.environment import current
-from pvefleet.fleet.places import hosts_toml, project_root
+from pvefleet.fleet.environment import current_environment
+from pvefleet.fleet.paths import project_root, require_hosts_toml
 
 _SUITE = "tests/acceptance"
 _SECONDS = 900.0
@@ -31,9 +31,9 @@ def run_suite(names: Sequence[str]) -> tuple[SuiteTest, ...]:
             "the acceptance suite requires pytest-testinfra, which is not installed",
             hint="install it with pipx inject pvefleet pytest-testinfra, or with pip install pytest-testinfra",
         )
-    root, environment = project_root(), current()
+    root, environment = project_root(), current_environment()
     # Run in our own tree, so that `import parsers` finds our package and no enclosing project's settings apply.
-    variables = {**environment.variables, "PVEFLEET_HOSTS": str(hosts_toml(environment))}
+    variables = {**environment.variables, "PVEFLEET_HOSTS": str(require_hosts_toml(environment))}
     hosts = ",".join(f"fabric://{name}" for name in names)
     with tempfile.TemporaryDirectory(prefix="pvefleet-") as directory:
         results = Path(directory) / "results.xml"

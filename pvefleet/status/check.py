@@ -9,7 +9,7 @@ from pvefleet.certificates.checks import certificate_findings
 from pvefleet.cluster import ceph_health
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.overload import adjust_for_overload
-from pvefleet.cluster.report_fields import by_severity, common
+from pvefleet.cluster.report_fields import common_fields, sort_by_severity
 from pvefleet.cluster.unread_sources import timeout_findings
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
@@ -30,17 +30,17 @@ from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.findings.ha import GUEST_BOUND_TO_ITS_NODE
 from pvefleet.findings.health import SERVICE_DOWN
 from pvefleet.findings.replication import NOT_REPLICATED
-from pvefleet.guests.guest_findings import guest_findings
-from pvefleet.guests.guest_inventory import guest_inventory
-from pvefleet.ha.best_practices import best_practices
+from pvefleet.guests.findings import guest_findings
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.ha.best_practices import best_practice_findings
 from pvefleet.status import storage_checks
-from pvefleet.status.architecture import architecture_findings
-from pvefleet.status.check_links import among_guests, with_places
 from pvefleet.status.check_report import CheckReport, Waived, Waiver
-from pvefleet.status.check_sources import selected, source_findings
-from pvefleet.status.checks import STATUS_SECTIONS, status_findings
-from pvefleet.status.health import health_findings, unanswered
+from pvefleet.status.check_sources import select_findings, source_findings
+from pvefleet.status.design_checks import architecture_findings
 from pvefleet.status.health_check import HealthCheck
+from pvefleet.status.host_checks import health_findings, unread_health_findings
+from pvefleet.status.link_checks import shared_bridge_findings, with_link_interfaces
+from pvefleet.status.reports import STATUS_SECTIONS, status_findings
 
 
 def all_checks(rpo_seconds: float | None = None) -> tuple[HealthCheck, ...]:
@@ -51,10 +51,10 @@ def all_checks(rpo_seconds: float | None = None) -> tuple[HealthCheck, ...]:
             lambda facts: status_findings(facts, membership(facts), rpo_seconds=rpo_seconds),
             optional=(*STATUS_SECTIONS, GUEST_CONFIGS),
         ),
-        HealthCheck(_of_guests, optional=guests),
-        HealthCheck(lambda facts: best_practices(facts, membership(facts)), optional=(*guests, ROOM)),
-        HealthCheck(ceph_health.standing_findings, optional=(CEPH,)),
-        HealthCheck(ceph_health.fault_findings, optional=(CEPH,)),
+        HealthCheck(_guest_findings, optional=guests),
+        HealthCheck(lambda facts: best_practice_findings(facts, membership(facts)), optional=(*guests, ROOM)),
+        HealthCheck(ceph_health.noout_findings, optional=(CEPH,)),
+        HealthCheck(ceph_health.ceph_fault_findings, optional=(CEPH,)),
         *storage_checks.CHECKS,
         HealthCheck(_topology_findings, optional=(PREFLIGHT, GUEST_CONFIGS)),
         HealthCheck(_host_findings, optional=(HEALTH, HA)),
@@ -91,7 +91,7 @@ def check_report(
     # Several checks read the same source, and each reports its failure.
     found += source_findings(facts)
     found = list(dict.fromkeys(adjust_for_overload(facts, [*found, *timeout_findings(facts, found)])))
-    asked_for = by_severity(_without_duplicates(selected(facts, checks, found, only) if only else found))
+    asked_for = sort_by_severity(_without_duplicates(select_findings(facts, checks, found, only) if only else found))
     expired = tuple(waiver for waiver in waivers if waiver.expires < facts.taken_at[:10])
     valid = [waiver for waiver in waivers if waiver not in expired]
     covers = [(finding, _covering_waivers(finding, valid)) for finding in asked_for]
@@ -101,7 +101,7 @@ def check_report(
     )
     used = {id(waiver) for _, covering in covers for waiver in covering}
     return CheckReport(
-        **common(facts, open_, complete=True),
+        **common_fields(facts, open_, timeouts_reported=True),
         only=tuple(only),
         waived=waived,
         idle_waivers=tuple(waiver for waiver in waivers if id(waiver) not in used) if not only else (),
@@ -111,17 +111,17 @@ def check_report(
 
 def _topology_findings(facts: ClusterFacts) -> Iterator[Finding]:
     members = membership(facts)
-    yield from with_places(facts, members, tuple(architecture_findings(facts, members)))
-    yield from among_guests(facts, members)
+    yield from with_link_interfaces(facts, members, tuple(architecture_findings(facts, members)))
+    yield from shared_bridge_findings(facts, members)
 
 
 def _host_findings(facts: ClusterFacts) -> Iterator[Finding]:
     yield from health_findings(facts, membership(facts))
     for node in facts.responding_nodes:
-        yield from unanswered(node)
+        yield from unread_health_findings(node)
 
 
-def _of_guests(facts: ClusterFacts) -> Iterator[Finding]:
+def _guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
     if any(node.guests for node in facts.responding_nodes):
         inventory = guest_inventory(facts)
         yield from guest_findings(facts, membership(facts), inventory, inventory.guests)

@@ -54,7 +54,7 @@ class CheckReport(ClusterReport):
     expired_waivers: tuple[Waiver, ...] = ()
 
     @property
-    def about(self) -> str:
+    def scope(self) -> str:
         """The scope of the verdict: the requested codes, or the checks that are not waived."""
         return ", ".join(self.only) or ("checks that are not waived" if self.waived else "")
 
@@ -93,6 +93,6 @@ def nagios_unknown(error: PvefleetError) -> NagiosReport:
     return _line(NagiosCode.UNKNOWN, error.message, "")
 
 
-def _line(code: NagiosCode, said: str, perf: str) -> NagiosReport:
-    text = said.replace("|", "/").replace("\n", " ")
+def _line(code: NagiosCode, summary: str, perf: str) -> NagiosReport:
+    text = summary.replace("|", "/").replace("\n", " ")
     return NagiosReport(f"PVEFLEET {code.name} - {text}" + (f" | {perf}" if perf else ""), code)

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from pvefleet.cluster.membership import in_no_cluster, membership
-from pvefleet.cluster.node_health import unanswered
+from pvefleet.cluster.node_health import unread_source_findings
 from pvefleet.cluster.quorum import corosync_findings
-from pvefleet.cluster.reach import unread_nodes
+from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.cluster.unread_sources import FROM_COROSYNC
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -55,27 +55,29 @@ A check that sets :attr:`HealthCheck.area` needs no entry here.
 def source_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield the failures of the sources that no other check reports."""
     for node in facts.responding_nodes:
-        yield from unanswered(node, observations_at(node, ("room.storages", "preflight.free", "preflight.interfaces")))
+        yield from unread_source_findings(
+            node, observations_at(node, ("room.storages", "preflight.free", "preflight.interfaces"))
+        )
         # A missing certificate has its own finding.
         signed = observations_at(node, ("certificates.signed",))
-        yield from unanswered(node, (seen for seen in signed if seen.kind is ProblemKind.TIMED_OUT))
-        yield from unanswered(node, observations_at(node, ("ceph.daemons",)))
+        yield from unread_source_findings(node, (seen for seen in signed if seen.kind is ProblemKind.TIMED_OUT))
+        yield from unread_source_findings(node, observations_at(node, ("ceph.daemons",)))
     with_ceph = [node for node in facts.responding_nodes if node.ceph and node.ceph.daemons.value]
     for path in ("ceph.status", "ceph.osds", "ceph.noout_by"):
         # Every monitor in quorum gives the same answer, so one answer is enough.
         if all(seen.problem for node in with_ceph for seen in observations_at(node, (path,))):
             for node in with_ceph:
-                yield from unanswered(node, observations_at(node, (path,)))
+                yield from unread_source_findings(node, observations_at(node, (path,)))
 
 
-def selected(
+def select_findings(
     facts: ClusterFacts, checks: Sequence[HealthCheck], findings: Sequence[Finding], only: Sequence[str]
 ) -> list[Finding]:
     """Return the *findings* whose codes begin with one of *only*, and those that explain their unread sources."""
     paths = [path for area, read in AREAS.items() if any(area.startswith(code[:3]) for code in only) for path in read]
     areas = tuple(code[:3] for code in only)
     sections = [section for check in checks if check.area.startswith(areas) for section in check.reads]
-    unread = unread_nodes(facts, membership(facts)) if paths or sections else ()
+    unread = unreachable_node_findings(facts, membership(facts)) if paths or sections else ()
     causes = {(finding.code, finding.subject) for finding in unread}
     failures: set[Finding] = set()
     for node in facts.responding_nodes:
@@ -86,7 +88,7 @@ def selected(
             failed.append(node.pmxcfs)
         if not in_no_cluster(node) and any(seen in failed for seen in observations_at(node, FROM_COROSYNC)):
             causes |= {(cause.code, node.name) for cause in corosync_findings(facts) if cause.subject == node.name}
-        failures.update(unanswered(node, failed))
+        failures.update(unread_source_findings(node, failed))
     return [
         finding
         for finding in findings

@@ -8,14 +8,14 @@ from rich.text import Text
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.status.check_report import CheckReport, NagiosReport, Waiver
-from pvefleet.views.heading import print_heading, print_wrong
+from pvefleet.views.heading import print_heading, print_report_findings
 
 
 def print_check(report: CheckReport, console: Console) -> None:
     """Print the open findings, one line for each waived finding, and the waivers that have no effect."""
     print_heading(report, [("Only", Text(", ".join(report.only), "warn"))] if report.only else [], console)
     console.print()
-    print_wrong(report, console)
+    print_report_findings(report, console)
     if report.waived:
         console.print()
         console.print(Text(count(len(report.waived), "waived finding"), "title"))

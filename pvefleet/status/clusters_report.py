@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from pvefleet.cluster.report_fields import by_severity
-from pvefleet.cluster.status import StatusReport
+from pvefleet.cluster.report_fields import sort_by_severity
+from pvefleet.cluster.status_report import StatusReport
 from pvefleet.core.errors import ExitCode, worst_exit
 from pvefleet.core.finding import Finding, Severity
 
@@ -54,7 +54,7 @@ class ClustersReport:
 def clusters_report(statuses: Sequence[StatusReport]) -> ClustersReport:
     """Return a summary of each cluster's status."""
     rows = tuple(map(_row, statuses))
-    worst = by_severity(row.worst for row in rows if row.worst)
+    worst = sort_by_severity(row.worst for row in rows if row.worst)
     return ClustersReport(rows, worst, worst_exit([row.exit_code for row in rows]))
 
 

@@ -19,7 +19,7 @@ _COLUMNS = (
     Column("STATE"),
     Column("NODES READ"),
     Column("QUORUM"),
-    Column("WORST FINDING", gives=1),
+    Column("WORST FINDING", shrink_order=1),
 )
 
 
@@ -35,6 +35,6 @@ def print_clusters(report: ClustersReport, console: Console) -> None:
         console.print(Text.assemble(("\nnext: ", "hint"), command), soft_wrap=True)
 
 
-def _row(one: ClusterRow) -> list[Cell]:
-    read, worst = f"{one.nodes_read}/{one.nodes_total}", one.worst.message if one.worst else "-"
-    return [one.name, _HEALTH.get(one.exit_code, _UNKNOWN), read, _QUORUM[one.quorate], worst]
+def _row(cluster: ClusterRow) -> list[Cell]:
+    read, worst = f"{cluster.nodes_read}/{cluster.nodes_total}", cluster.worst.message if cluster.worst else "-"
+    return [cluster.name, _HEALTH.get(cluster.exit_code, _UNKNOWN), read, _QUORUM[cluster.quorate], worst]

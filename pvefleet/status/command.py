@@ -5,21 +5,21 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import partial
 
-from pvefleet.cluster.status import StatusReport
+from pvefleet.cluster.status_report import StatusReport
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.fleet.fanout import beside
+from pvefleet.fleet.fanout import start_in_background
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.guests.lost_disks import unsure
-from pvefleet.guests.snapshot_disks import view
-from pvefleet.status.checks import STATUS_SECTIONS, status_report
+from pvefleet.guests.lost_disks import may_have_lost_disks
+from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.status.clusters_report import ClustersReport, clusters_report
+from pvefleet.status.reports import STATUS_SECTIONS, status_report
 
 
 def cluster_status(fleet: Fleet) -> StatusReport:
     """Return the report of ``cluster.status``."""
     facts = replace(fleet, record=None).facts(*STATUS_SECTIONS)
     # There may be thousands of configurations, so they are read only if a finding depends on them.
-    configs = [GUEST_CONFIGS] if unsure(view(facts)) else []
+    configs = [GUEST_CONFIGS] if may_have_lost_disks(cached_replication_view(facts)) else []
     # A recording holds a single poll, so it is made once the sections are known.
     if configs or fleet.record:
         facts = fleet.facts(*STATUS_SECTIONS, *configs)
@@ -28,5 +28,7 @@ def cluster_status(fleet: Fleet) -> StatusReport:
 
 def list_clusters(fleet: Fleet) -> ClustersReport:
     """Return the report of ``cluster.list``; all clusters are read at the same time."""
-    statuses = [beside(partial(cluster_status, replace(cluster, waits=fleet.waits))) for cluster in fleet.clusters]
+    statuses = [
+        start_in_background(partial(cluster_status, replace(cluster, waits=fleet.waits))) for cluster in fleet.clusters
+    ]
     return clusters_report([status() for status in statuses])

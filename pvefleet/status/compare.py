@@ -12,16 +12,16 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC
 
-from pvefleet.cluster.membership import Membership, conf_of_record, in_no_cluster, membership, was_removed
-from pvefleet.cluster.node_health import unanswered
-from pvefleet.cluster.reach import unread_nodes
+from pvefleet.cluster.membership import Membership, in_no_cluster, membership, newest_corosync_conf, was_removed
+from pvefleet.cluster.node_health import unread_source_findings
 from pvefleet.cluster.report import ClusterReport
-from pvefleet.cluster.report_fields import common
+from pvefleet.cluster.report_fields import common_fields
+from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.database import Database, Written
-from pvefleet.findings.pmxcfs import APART_WOULD_LOSE_WRITES, APART_WOULD_TAKE_BACK
-from pvefleet.replication.replication_rows import iso
+from pvefleet.facts.database import Database, LastWrite
+from pvefleet.findings.pmxcfs import ISOLATED_NODE_LOSES_CHANGES, ISOLATED_NODE_WOULD_OVERWRITE
+from pvefleet.replication.rows import format_timestamp
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,19 +66,19 @@ class CompareReport(ClusterReport):
         sides: the groups of connected nodes, the winner first.
     """
 
-    about = "the copies of /etc/pve"
+    scope = "the copies of /etc/pve"
 
     sides: tuple[Side, ...]
 
 
 _GUEST = re.compile(r"nodes/[^/]+/(?:qemu-server|lxc)/(\d+\.conf)\Z")
-_PASSING = re.compile(r"priv/lock/|nodes/[^/]+/lrm_status|ha/(manager_status|crm_commands)|.*\.tmp\.\d+\Z")
+_VOLATILE = re.compile(r"priv/lock/|nodes/[^/]+/lrm_status|ha/(manager_status|crm_commands)|.*\.tmp\.\d+\Z")
 """Files that the daemons rewrite constantly, so losing a change to them does not matter."""
-_SHOWN = 20
+_MAX_EVIDENCE_LINES = 20
 
 
 @dataclass(frozen=True, slots=True)
-class _Apart:
+class _Partition:
     """Nodes that share one copy of /etc/pve. If a node lags behind by a write, *database* is the newest copy."""
 
     nodes: tuple[str, ...]
@@ -95,12 +95,16 @@ def compare_report(facts: ClusterFacts) -> CompareReport:
     """Return which side would win and what would be lost if all responding nodes reconnected now."""
     members = membership(facts)
     sides = sorted(_sides(facts, members), key=lambda side: side.rank, reverse=True)
-    shown = tuple(_shown(side, sides[0]) for side in sides)
-    findings = [*_findings(sides, shown), *([] if facts.here else unread_nodes(facts, members)), *_unanswered(facts)]
-    return CompareReport(**common(facts, findings), sides=shown)
+    shown = tuple(_side_row(side, sides[0]) for side in sides)
+    findings = [
+        *_findings(sides, shown),
+        *([] if facts.here else unreachable_node_findings(facts, members)),
+        *_unanswered(facts),
+    ]
+    return CompareReport(**common_fields(facts, findings), sides=shown)
 
 
-def undone(winner: Database, loser: Database) -> tuple[Undone, ...]:
+def lost_changes(winner: Database, loser: Database) -> tuple[Undone, ...]:
     """Return the changes that exist only in *loser* and are lost when *winner* replaces it.
 
     A guest's file counts as the same file in any node's directory, because it moves with the guest. Of two writes to
@@ -118,7 +122,7 @@ def undone(winner: Database, loser: Database) -> tuple[Undone, ...]:
     for key, (path, write) in loser_files.items():
         other = winner_files.get(key)
         if write.at > other[1].at if other else write.version > split_version:
-            changes.append(Undone(path, iso(write.at, UTC)))
+            changes.append(Undone(path, format_timestamp(write.at, UTC)))
     changes += [
         Undone(path, None)
         for key, (path, write) in winner_files.items()
@@ -127,16 +131,16 @@ def undone(winner: Database, loser: Database) -> tuple[Undone, ...]:
     return tuple(sorted(changes, key=lambda change: change.path))
 
 
-def _by_identity(database: Database) -> Mapping[str, tuple[str, Written]]:
+def _by_identity(database: Database) -> Mapping[str, tuple[str, LastWrite]]:
     return {
         found[1] if (found := _GUEST.match(path)) else path: (path, write)
         for path, write in database.files.items()
-        if not _PASSING.match(path)
+        if not _VOLATILE.match(path)
     }
 
 
-def _sides(facts: ClusterFacts, members: Membership) -> Iterator[_Apart]:
-    record = conf_of_record(facts)
+def _sides(facts: ClusterFacts, members: Membership) -> Iterator[_Partition]:
+    record = newest_corosync_conf(facts)
     groups: dict[int | str, list[tuple[NodeFacts, Database]]] = {}
     for node in facts.responding_nodes:
         database = node.database.value if node.database else None
@@ -148,7 +152,7 @@ def _sides(facts: ClusterFacts, members: Membership) -> Iterator[_Apart]:
             (database for _, database in group), key=lambda database: (database.last.version, database.last.at)
         )
         quorate = isinstance(key, int) and members.partitions[key].quorate
-        yield _Apart(tuple(node.name for node, _ in group), newest, key == 0, quorate)
+        yield _Partition(tuple(node.name for node, _ in group), newest, key == 0, quorate)
 
 
 def _group(node: NodeFacts, members: Membership) -> int | str:
@@ -158,31 +162,31 @@ def _group(node: NodeFacts, members: Membership) -> int | str:
     return next(partitions, node.name) if connected else node.name
 
 
-def _shown(side: _Apart, winner: _Apart) -> Side:
+def _side_row(side: _Partition, winner: _Partition) -> Side:
     last = side.database.last
-    lost = () if side is winner else undone(winner.database, side.database)
-    return Side(side.nodes, last.version, iso(last.at, UTC), side.quorate, side is winner, lost)
+    lost = () if side is winner else lost_changes(winner.database, side.database)
+    return Side(side.nodes, last.version, format_timestamp(last.at, UTC), side.quorate, side is winner, lost)
 
 
-def _findings(sides: list[_Apart], shown: tuple[Side, ...]) -> Iterator[Finding]:
+def _findings(sides: list[_Partition], shown: tuple[Side, ...]) -> Iterator[Finding]:
     for side, row in zip(sides, shown, strict=True):
         if not row.undone:
             continue
         losers, winners = ", ".join(side.nodes), ", ".join(sides[0].nodes)
         changes = f"{len(row.undone)} change{'s' if len(row.undone) > 1 else ''}"
-        evidence = [_told(change) for change in row.undone[:_SHOWN]]
-        if len(row.undone) > _SHOWN:
-            evidence.append(f"and {len(row.undone) - _SHOWN} more; --json lists all")
+        evidence = [_describe_change(change) for change in row.undone[:_MAX_EVIDENCE_LINES]]
+        if len(row.undone) > _MAX_EVIDENCE_LINES:
+            evidence.append(f"and {len(row.undone) - _MAX_EVIDENCE_LINES} more; --json lists all")
         if side.main:
             for name in sides[0].nodes:
                 message = f"when {name} reconnects, its /etc/pve would overwrite {changes} made on {losers}"
-                yield APART_WOULD_TAKE_BACK.finding(name, message, evidence)
+                yield ISOLATED_NODE_WOULD_OVERWRITE.finding(name, message, evidence)
         else:
             message = f"on reconnecting, /etc/pve of {winners} would overwrite {changes} made on {losers}"
-            yield APART_WOULD_LOSE_WRITES.finding(losers, message, evidence, node=side.nodes[0])
+            yield ISOLATED_NODE_LOSES_CHANGES.finding(losers, message, evidence, node=side.nodes[0])
 
 
-def _told(change: Undone) -> str:
+def _describe_change(change: Undone) -> str:
     if change.at is None:
         return f"{change.path}: deleted, but the file would reappear"
     # Views convert timestamps that end in Z to the operator's time zone.
@@ -192,4 +196,4 @@ def _told(change: Undone) -> str:
 def _unanswered(facts: ClusterFacts) -> Iterator[Finding]:
     for node in facts.responding_nodes:
         if node.database is not None and not in_no_cluster(node):
-            yield from unanswered(node, (node.database,))
+            yield from unread_source_findings(node, (node.database,))

@@ -21,14 +21,14 @@ def print_compare(report: CompareReport, console: Console) -> None:
     if report.sides:
         _print_sides(report.sides, console)
         console.print()
-    print_findings(report.findings, console, well=_well(report))
+    print_findings(report.findings, console, if_none=_no_findings_text(report))
 
 
 def _print_sides(sides: Sequence[Side], console: Console) -> None:
     columns = [
         Column("NODES"),
         Column("VERSION", right=True),
-        Column("LAST WRITE", gives=1, drops=True),
+        Column("LAST WRITE", shrink_order=1, hide_if_cut=True),
         Column("ON RECONNECT"),
     ]
     print_rows(columns, [_row(side, alone=len(sides) < 2) for side in sides], console)
@@ -43,7 +43,7 @@ def _row(side: Side, *, alone: bool) -> list[Cell]:
     return [", ".join(side.nodes), str(side.version), local_time(side.written), outcome]
 
 
-def _well(report: CompareReport) -> str:
+def _no_findings_text(report: CompareReport) -> str:
     if report.here:
         return f"To compare this version with that of another node, run on that node: {PROGRAM} cluster.compare"
     if len(report.sides) < 2:

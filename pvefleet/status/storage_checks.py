@@ -9,10 +9,10 @@ from pvefleet.core.formatting import listed, size
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.facts.room import ROOM
-from pvefleet.findings.storage import DISK_FULL, STORAGE_SILENT
+from pvefleet.findings.storage import DISK_FULL, STORAGE_NOT_ONLINE
 from pvefleet.status.health_check import HealthCheck
 
-_LEAST_FREE = 100 * 2**20
+_MIN_FREE_BYTES = 100 * 2**20
 """The minimum free space on a node's root disk, in bytes."""
 _FULL = 0.95
 
@@ -27,12 +27,12 @@ def storage_findings(facts: ClusterFacts) -> Iterator[Finding]:
             if storage.status == "inactive":
                 offline.setdefault(storage.name, []).append(node.name)
     for name, nodes in offline.items():
-        yield STORAGE_SILENT.finding(name, f"storage {name} is not online on {listed(nodes)}", node=nodes[0])
+        yield STORAGE_NOT_ONLINE.finding(name, f"storage {name} is not online on {listed(nodes)}", node=nodes[0])
 
 
 def _full(node: NodeFacts) -> Iterator[str]:
     free = node.preflight.free.value if node.preflight else None
-    if free is not None and free < _LEAST_FREE:
+    if free is not None and free < _MIN_FREE_BYTES:
         yield f"the root disk has only {size(free)} free"
     for storage in node[ROOM].storages.value or ():
         if storage.total and (used := 1 - storage.available / storage.total) >= _FULL:

@@ -9,14 +9,14 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.cluster.report import ClusterReport, QdeviceRow
-from pvefleet.cluster.status import LinksReport, LinkState, NodeRow, NodesReport, NodeState, StatusReport
+from pvefleet.cluster.status_report import LinksReport, LinkState, NodeRow, NodesReport, NodeState, StatusReport
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.formatting import span
 from pvefleet.core.program import PROGRAM
-from pvefleet.ha.view import ha_text
+from pvefleet.ha.view import ha_summary_text
 from pvefleet.replication.view import summary_line
-from pvefleet.views.console import print_advice, shows_all
-from pvefleet.views.heading import Line, print_heading, print_wrong, qdevice_state, qdevice_text, quorum_text
+from pvefleet.views.console import print_advice, shows_all_columns
+from pvefleet.views.heading import Line, print_heading, print_report_findings, qdevice_state, qdevice_text, quorum_text
 from pvefleet.views.links import print_link_list, print_link_matrix
 from pvefleet.views.rows import Cell, Column, print_rows
 
@@ -29,7 +29,7 @@ _STATE_STYLE = {
     NodeState.NOT_CLUSTERED: "warn",
     NodeState.NOT_SEEN: "unseen",
 }
-_STATE_WORD = {
+_STATE_LABEL = {
     NodeState.APART: "partitioned",
     NodeState.NO_COROSYNC: "no corosync",
     NodeState.NOT_CLUSTERED: "standalone",
@@ -44,12 +44,12 @@ def print_status(report: StatusReport, console: Console) -> None:
     """Print the cluster summary, the nodes, the links and the findings."""
     print_heading(report, status_lines(report), console)
     console.print()
-    print_node_table(report.nodes, console, told=_evidence(report), qdevice=report.qdevice)
-    if report.links and (shows_all(console) or not _links_well(report)):
+    print_node_table(report.nodes, console, already_shown=_evidence(report), qdevice=report.qdevice)
+    if report.links and (shows_all_columns(console) or not _links_are_healthy(report)):
         console.print()
         print_link_matrix(report.links, [node.name for node in report.nodes], console)
     console.print()
-    print_wrong(report, console)
+    print_report_findings(report, console)
     if report.exit_code is ExitCode.OK:
         # Guest configurations, storage, Ceph and certificates take longer to read and are left to cluster.check.
         console.print(Text("Not checked: HA failover readiness, storage, Ceph, certificates, services.", "unseen"))
@@ -58,9 +58,9 @@ def print_status(report: StatusReport, console: Console) -> None:
 
 def print_nodes(report: NodesReport, console: Console) -> None:
     """Print the detailed node table and the findings."""
-    print_node_table(report.nodes, console, told=_evidence(report), detailed=True)
+    print_node_table(report.nodes, console, already_shown=_evidence(report), detailed=True)
     console.print()
-    print_wrong(report, console)
+    print_report_findings(report, console)
 
 
 def print_links(report: LinksReport, console: Console) -> None:
@@ -70,7 +70,7 @@ def print_links(report: LinksReport, console: Console) -> None:
         console.print()
         print_link_list(report.links, console)
         console.print()
-    print_wrong(report, console)
+    print_report_findings(report, console)
 
 
 def status_lines(report: StatusReport) -> list[Line]:
@@ -84,13 +84,13 @@ def status_lines(report: StatusReport) -> list[Line]:
         lines.append(("QDevice", qdevice_text(report.qdevice)))
     if report.config_version is None and not on_its_own:
         lines.append(("Config version", Text("differs between nodes, or unknown", "warn")))
-    if report.links and _links_well(report):
+    if report.links and _links_are_healthy(report):
         numbers = ", ".join(str(number) for number in sorted({row.link for row in report.links}))
         down = any(node.state is NodeState.OFFLINE for node in report.nodes)
         where = "between all online nodes" if down else "between all nodes"
         lines.append(("Links", Text.assemble(f"{numbers}: ", ("connected", "good"), f" {where}")))
     if report.ha is not None:
-        lines.append(("HA", ha_text(report.ha)))
+        lines.append(("HA", ha_summary_text(report.ha)))
     if report.replication is not None:
         lines.append(("Replication", summary_line(report.replication)))
     lines += [
@@ -104,17 +104,17 @@ def print_node_table(
     nodes: Sequence[NodeRow],
     console: Console,
     *,
-    told: Collection[str] = (),
+    already_shown: Collection[str] = (),
     detailed: bool = False,
     qdevice: QdeviceRow | None = None,
 ) -> None:
     """Print one line per node and one for the QDevice. Narrow terminals drop the less important columns first.
 
-    Notes in *told* are omitted, because the findings already show them.
+    Notes in *already_shown* are omitted, because the findings already show them.
     """
-    print_rows(*node_table(nodes, detailed=detailed or shows_all(console), qdevice=qdevice), console)
+    print_rows(*node_table(nodes, detailed=detailed or shows_all_columns(console), qdevice=qdevice), console)
     for node in nodes:
-        if node.note and node.note not in told:
+        if node.note and node.note not in already_shown:
             note = node.note if node.note.startswith(f"{node.name}: ") else f"{node.name}: {node.note}"
             console.print(Text(note, "unseen"))
 
@@ -141,7 +141,7 @@ def node_table(
     return [column for column, _ in columns], rows
 
 
-def _links_well(report: StatusReport) -> bool:
+def _links_are_healthy(report: StatusReport) -> bool:
     """Return whether all links are connected, except those of offline nodes. The link matrix can then be omitted."""
     down = {node.name for node in report.nodes if node.state is NodeState.OFFLINE}
     return all(row.state is LinkState.CONNECTED or {row.source, row.target} & down for row in report.links)
@@ -168,7 +168,7 @@ def _guests(running: int | None, total: int | None) -> Cell:
 
 
 def _state(node: NodeRow) -> Cell:
-    return _STATE_WORD.get(node.state, node.state.value), _STATE_STYLE[node.state]
+    return _STATE_LABEL.get(node.state, node.state.value), _STATE_STYLE[node.state]
 
 
 _NodeColumn = tuple[Column, Callable[[NodeRow], Cell]]
@@ -176,24 +176,24 @@ _COLUMNS: tuple[_NodeColumn, ...] = (
     (Column("NODE"), lambda node: node.name),
     (Column("STATE"), _state),
     (Column("QUORUM"), lambda node: _good(node.quorate, "yes", "NO")),
-    (Column("VMS", gives=1, drops=True), lambda node: _guests(node.vms_running, node.vms)),
-    (Column("CTS", gives=1, drops=True), lambda node: _guests(node.containers_running, node.containers)),
-    (Column("UPTIME", gives=3, drops=True), lambda node: _known(node.uptime_seconds, span)),
-    (Column("VERSION", gives=4, drops=True), lambda node: _known(node.version or None)),
+    (Column("VMS", shrink_order=1, hide_if_cut=True), lambda node: _guests(node.vms_running, node.vms)),
+    (Column("CTS", shrink_order=1, hide_if_cut=True), lambda node: _guests(node.containers_running, node.containers)),
+    (Column("UPTIME", shrink_order=3, hide_if_cut=True), lambda node: _known(node.uptime_seconds, span)),
+    (Column("VERSION", shrink_order=4, hide_if_cut=True), lambda node: _known(node.version or None)),
     (
-        Column("ADDRESSES", gives=2, drops=True),
+        Column("ADDRESSES", shrink_order=2, hide_if_cut=True),
         lambda node: _known("  ".join(link.address for link in node.addresses) or None),
     ),
 )
-_VOTES: _NodeColumn = (Column("VOTES", right=True, gives=5, drops=True), lambda node: _known(node.votes))
+_VOTES: _NodeColumn = (Column("VOTES", right=True, shrink_order=5, hide_if_cut=True), lambda node: _known(node.votes))
 """Normally hidden: every node has one vote, and the quorum line shows the total."""
 _DETAILS: tuple[_NodeColumn, ...] = (
-    (Column("ID", right=True, gives=6, drops=True), lambda node: _known(node.nodeid)),
-    (Column("CONFIG", right=True, gives=9, drops=True), lambda node: _known(node.config_version)),
+    (Column("ID", right=True, shrink_order=6, hide_if_cut=True), lambda node: _known(node.nodeid)),
+    (Column("CONFIG", right=True, shrink_order=9, hide_if_cut=True), lambda node: _known(node.config_version)),
     (
-        Column("CLOCK", right=True, gives=8, drops=True),
+        Column("CLOCK", right=True, shrink_order=8, hide_if_cut=True),
         lambda node: _known(node.clock_offset_seconds, "{:+.1f} s".format),
     ),
-    (Column("/ETC/PVE", gives=7, drops=True), lambda node: _good(node.writable, "writable", "read-only")),
-    (Column("REACHED BY", gives=10, drops=True), lambda node: node.via or _NOTHING),
+    (Column("/ETC/PVE", shrink_order=7, hide_if_cut=True), lambda node: _good(node.writable, "writable", "read-only")),
+    (Column("REACHED BY", shrink_order=10, hide_if_cut=True), lambda node: node.via or _NOTHING),
 )

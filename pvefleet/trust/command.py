@@ -26,15 +26,17 @@ def trust(fleet: Fleet, *, gateway: str, fingerprint: str, yes: bool) -> TrustRe
     entries: tuple[NodeEntry | GatewayEntry, ...] = (known_gateways[gateway],) if gateway else fleet.targets
     if fingerprint and len(entries) != 1:
         raise UsageError(f"--fingerprint applies to one node, but {len(entries)} are selected: select one with -H")
-    rows = tuple(_one(fleet, inventory, entry, fingerprint, yes) for entry in entries)
+    rows = tuple(_trust_host(fleet, inventory, entry, fingerprint, yes) for entry in entries)
     return TrustReport(str(inventory.known_hosts), rows)
 
 
-def judge(fleet: Fleet, inventory: Inventory, shown_at: str, key: HostKey, *, fingerprint: str, yes: bool) -> TrustRow:
+def verify_and_pin(
+    fleet: Fleet, inventory: Inventory, address: str, key: HostKey, *, fingerprint: str, yes: bool
+) -> TrustRow:
     """Pin a host key if it is confirmed and does not conflict with a pinned key. Return the result.
 
     Args:
-        shown_at: the address that presented the key.
+        address: the address that presented the key.
         key: the key that the server presented when asked for the pinned key types first, under the name to pin.
         fingerprint: trust the key if and only if it has this fingerprint. If empty, the operator is asked.
         yes: trust the key without asking.
@@ -44,7 +46,7 @@ def judge(fleet: Fleet, inventory: Inventory, shown_at: str, key: HostKey, *, fi
     def row(state: TrustState, note: str = "") -> TrustRow:
         return TrustRow(key.name, state, key.type, key.fingerprint, note)
 
-    known = known_hosts.known(inventory.known_hosts, key.name)
+    known = known_hosts.pinned_keys(inventory.known_hosts, key.name)
     if any(pin.base64 == key.base64 for pin in known):
         return row(TrustState.KNOWN)
     if known:
@@ -58,7 +60,7 @@ def judge(fleet: Fleet, inventory: Inventory, shown_at: str, key: HostKey, *, fi
     if fingerprint and fingerprint != key.fingerprint:
         return row(TrustState.MISMATCH, f"the host key does not match --fingerprint {fingerprint}")
     _require_writable(inventory.known_hosts)
-    if not (fingerprint or yes or _agrees(fleet, shown_at, key)):
+    if not (fingerprint or yes or _operator_confirms(fleet, address, key)):
         note = (
             "" if fleet.environment.interactive else "no terminal to ask for confirmation: pass --fingerprint or --yes"
         )
@@ -67,10 +69,12 @@ def judge(fleet: Fleet, inventory: Inventory, shown_at: str, key: HostKey, *, fi
     return row(TrustState.ADDED)
 
 
-def _one(fleet: Fleet, inventory: Inventory, entry: NodeEntry | GatewayEntry, fingerprint: str, yes: bool) -> TrustRow:
+def _trust_host(
+    fleet: Fleet, inventory: Inventory, entry: NodeEntry | GatewayEntry, fingerprint: str, yes: bool
+) -> TrustRow:
     try:
-        with fleet.waits.answers([entry.name]):
-            key = _shown(fleet, inventory, entry)
+        with fleet.waits.waiting_for([entry.name]):
+            key = _fetch_host_key(fleet, inventory, entry)
     except NodeError as error:
         return TrustRow(entry.name, TrustState.UNREACHABLE, "", "", error.message)
     if isinstance(entry, NodeEntry) and entry.host_keys:
@@ -82,23 +86,23 @@ def _one(fleet: Fleet, inventory: Inventory, entry: NodeEntry | GatewayEntry, fi
                 "fingerprint at its console and pass it with --fingerprint"
             )
             return TrustRow(key.name, TrustState.CHANGED, key.type, key.fingerprint, note)
-    return judge(fleet, inventory, str(entry.endpoint), key, fingerprint=fingerprint, yes=yes)
+    return verify_and_pin(fleet, inventory, str(entry.endpoint), key, fingerprint=fingerprint, yes=yes)
 
 
-def _shown(fleet: Fleet, inventory: Inventory, entry: NodeEntry | GatewayEntry) -> HostKey:
+def _fetch_host_key(fleet: Fleet, inventory: Inventory, entry: NodeEntry | GatewayEntry) -> HostKey:
     from pvefleet.fleet.ssh import known_hosts
 
     seconds, known = fleet.policy.connect_seconds, known_hosts.read(inventory.known_hosts)
-    if fleet.stands_on:
-        from pvefleet.fleet.ssh.system_login import scan
+    if fleet.origin_node:
+        from pvefleet.fleet.ssh.system_login import scan_host_key
 
-        return scan(entry, seconds, known.keys(entry.name))
+        return scan_host_key(entry, seconds, known.keys(entry.name))
     from pvefleet.fleet.ssh import hostkeys
-    from pvefleet.fleet.ssh.connect import shown_host_key
+    from pvefleet.fleet.ssh.connect import fetch_node_host_key
 
     if isinstance(entry, GatewayEntry):
-        return hostkeys.fetch(entry, seconds=seconds, prefer=known.key_types(entry.name))
-    return shown_host_key(entry, inventory, passphrase=fleet.passphrase, seconds=seconds, known=known)
+        return hostkeys.fetch_host_key(entry, seconds=seconds, prefer=known.key_types(entry.name))
+    return fetch_node_host_key(entry, inventory, passphrase=fleet.passphrase, seconds=seconds, known_hosts=known)
 
 
 def _require_writable(known_hosts: Path) -> None:
@@ -111,9 +115,9 @@ def _require_writable(known_hosts: Path) -> None:
         )
 
 
-def _agrees(fleet: Fleet, shown_at: str, key: HostKey) -> bool:
+def _operator_confirms(fleet: Fleet, address: str, key: HostKey) -> bool:
     if not fleet.environment.interactive:
         return False
     from pvefleet.views.prompt import ask_yes
 
-    return ask_yes(f"The {key.type} host key of {key.name} ({shown_at}) is {key.fingerprint}. Trust this key?")
+    return ask_yes(f"The {key.type} host key of {key.name} ({address}) is {key.fingerprint}. Trust this key?")

@@ -54,7 +54,7 @@ class Screen(Console):
     def __init__(self, *, wide: bool, **options: Any) -> None:
         super().__init__(**options)
         self.wide = wide
-        self.left_out: dict[str, None] = {}
+        self.hidden_columns: dict[str, None] = {}
 
 
 def console(out: TextIO, width: int | None = None, *, wide: bool = False) -> Screen:
@@ -69,49 +69,49 @@ def console(out: TextIO, width: int | None = None, *, wide: bool = False) -> Scr
     return screen
 
 
-def shows_all(console: Console) -> bool:
+def shows_all_columns(console: Console) -> bool:
     """Check whether tables must show all columns, regardless of the terminal's width."""
     return isinstance(console, Screen) and console.wide
 
 
-def room(console: Console) -> int:
+def max_table_width(console: Console) -> int:
     """Return the maximum width of a table, in characters."""
-    return _ALL_COLUMNS if shows_all(console) else console.width
+    return _ALL_COLUMNS if shows_all_columns(console) else console.width
 
 
 @dataclass(frozen=True, slots=True)
-class _Roomy:
+class _FullWidthTable:
     """Renders a table at the maximum table width."""
 
     table: Table
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
-        yield from console.render(self.table, options.update(width=room(console)))
+        yield from console.render(self.table, options.update(width=max_table_width(console)))
 
 
 def print_table(table: Table, console: Console) -> None:
     """Print a table whose cells contain several colors. Use :mod:`.rows` for all other tables."""
-    console.print(_Roomy(table), soft_wrap=shows_all(console))
+    console.print(_FullWidthTable(table), soft_wrap=shows_all_columns(console))
 
 
-def leave_out(console: Console, headings: Iterable[str]) -> None:
+def record_hidden_columns(console: Console, headings: Iterable[str]) -> None:
     """Record that the columns with these *headings* were hidden for lack of space."""
     if isinstance(console, Screen):
         # A column without a heading is empty in this table.
-        console.left_out |= dict.fromkeys(filter(None, headings))
+        console.hidden_columns |= dict.fromkeys(filter(None, headings))
 
 
-def print_left_out(console: Console) -> bool:
+def print_hidden_columns(console: Console) -> bool:
     """Print the names of the columns hidden since the last call, and return whether there were any."""
-    if not isinstance(console, Screen) or not console.left_out:
+    if not isinstance(console, Screen) or not console.hidden_columns:
         return False
-    names = ", ".join(console.left_out)
-    print_led("hidden columns: ", "unseen", Text(f"{names}; --wide shows all", "unseen"), console)
-    console.left_out.clear()
+    names = ", ".join(console.hidden_columns)
+    print_labeled("hidden columns: ", "unseen", Text(f"{names}; --wide shows all", "unseen"), console)
+    console.hidden_columns.clear()
     return True
 
 
-def print_led(lead: str, style: str, text: Text, console: Console) -> None:
+def print_labeled(lead: str, style: str, text: Text, console: Console) -> None:
     """Print *text* after the label *lead*, with continuation lines indented to the start of the text."""
     width = max(1, console.width - len(lead))
     if text.cell_len <= width and text.plain.isprintable() and not text.plain.endswith(" "):
@@ -148,7 +148,7 @@ def print_advice(lead: str, text: str, console: Console, *, style: str = "hint",
         print_command(text, console, lead=lead, style=style)
         return
     if console.is_terminal:
-        print_led(lead, style, Text(introduction), console)
+        print_labeled(lead, style, Text(introduction), console)
     else:
         console.print(Text.assemble((lead, style), introduction), soft_wrap=True)
     if command:
@@ -169,7 +169,7 @@ def print_error(message: str, hint: str = "") -> None:
     target = console(sys.stderr)
     text = one_line(with_local_times(message))
     if target.is_terminal and not split_command(text)[1]:
-        print_led("error: ", "bad", Text(text), target)
+        print_labeled("error: ", "bad", Text(text), target)
     else:
         target.print(Text.assemble(("error: ", "bad"), text), soft_wrap=True)
     if hint:

@@ -18,48 +18,48 @@ from types import FrameType
 
 from pvefleet.core.errors import ExitCode
 
-_UNWRITTEN = 120
+_FLUSH_FAILED = 120
 """Python's own exit code for a failed final flush of standard output."""
 
-_USUAL = signal.default_int_handler
+_DEFAULT_HANDLER = signal.default_int_handler
 
-_earned: list[int] = []
+_exit_code: list[int] = []
 
 
 def end_without_cleanup() -> None:
-    """Exit immediately after the other atexit handlers have run, provided that :func:`earn` has set an exit code.
+    """Exit immediately after the other atexit handlers have run, provided that :func:`set_exit_code` has set an exit code.
 
     Call this before anything else registers an atexit handler, because the first one registered runs last.
     """
     atexit.register(_end)
-    if threading.current_thread() is threading.main_thread() and signal.getsignal(signal.SIGINT) is _USUAL:
+    if threading.current_thread() is threading.main_thread() and signal.getsignal(signal.SIGINT) is _DEFAULT_HANDLER:
         signal.signal(signal.SIGINT, _interrupt)
 
 
-def task_begins() -> None:
+def restore_sigint_handler() -> None:
     """Restore the default SIGINT handler, so that the task handles interrupts from now on."""
     if signal.getsignal(signal.SIGINT) is _interrupt:
-        signal.signal(signal.SIGINT, _USUAL)
+        signal.signal(signal.SIGINT, _DEFAULT_HANDLER)
 
 
-def earn(code: int) -> None:
+def set_exit_code(code: int) -> None:
     """Set the exit code of the process."""
-    _earned[:] = [code]
+    _exit_code[:] = [code]
 
 
 def _interrupt(number: int, frame: FrameType | None) -> None:
-    earn(ExitCode.INTERRUPTED)
-    _USUAL(number, frame)
+    set_exit_code(ExitCode.INTERRUPTED)
+    _DEFAULT_HANDLER(number, frame)
 
 
 def _end() -> None:
-    if not _earned:
+    if not _exit_code:
         return
-    (code,) = _earned
+    (code,) = _exit_code
     with suppress(OSError, ValueError):
         sys.stderr.flush()
     try:
         sys.stdout.flush()
     except (OSError, ValueError):
-        code = code or _UNWRITTEN
+        code = code or _FLUSH_FAILED
     os._exit(code)

@@ -11,11 +11,11 @@ from rich.text import Text
 
 from pvefleet.core.finding import Finding, Severity, fix_parts
 from pvefleet.core.formatting import count
-from pvefleet.findings.catalogue import kind_of
-from pvefleet.views.alike import MOST_LINES, told
-from pvefleet.views.console import indented, print_command, print_led, print_left_out
+from pvefleet.findings.catalogue import kind_by_code
+from pvefleet.views.console import indented, print_command, print_hidden_columns, print_labeled
+from pvefleet.views.finding_groups import MAX_EVIDENCE_LINES, group_findings
 
-Say = Callable[[str], str]
+Translate = Callable[[str], str]
 
 STYLE = {Severity.CRITICAL: "bad", Severity.WARNING: "warn", Severity.INFO: "hint"}
 _INDENT = 10
@@ -29,43 +29,47 @@ def _(text: str) -> str:
 _KINDS = {Severity.CRITICAL: _("critical finding"), Severity.WARNING: _("warning"), Severity.INFO: _("note")}
 
 
-def print_findings(findings: Sequence[Finding], console: Console, *, well: str, say: Say = _) -> None:
-    """Print the findings in order, merging similar findings. If there are none, print *well* unless it is empty.
+def print_findings(findings: Sequence[Finding], console: Console, *, if_none: str, translate: Translate = _) -> None:
+    """Print the findings in order, merging similar findings. If there are none, print *if_none* unless it is empty.
 
-    *say* translates English text into the operator's language. Evidence is not translated.
+    *translate* translates English text into the operator's language. Evidence is not translated.
     """
-    if print_left_out(console):
+    if print_hidden_columns(console):
         console.print()
     if not findings:
-        if well:
-            console.print(Text(well, "good"))
+        if if_none:
+            console.print(Text(if_none, "good"))
         return
     by_severity = Counter(finding.severity for finding in findings)
-    parts = (count(by_severity[severity], say(word)) for severity, word in _KINDS.items() if by_severity[severity])
+    parts = (
+        count(by_severity[severity], translate(word)) for severity, word in _KINDS.items() if by_severity[severity]
+    )
     console.print(Text(", ".join(parts), "title"))
-    for group in told([_said(group, say) for group in findings], say):
-        _print(group.finding, console, say)
+    for group in group_findings([_translated(group, translate) for group in findings], translate):
+        _print(group.finding, console, translate)
 
 
-def _said(one: Finding, say: Say) -> Finding:
+def _translated(finding: Finding, translate: Translate) -> Finding:
     """Translate a finding, as far as translations exist."""
-    kind = kind_of(one.code)
-    one = replace(one, fix=kind.retold(say(kind.fix), one.fix))
-    if (name := say(kind.name)) != kind.name:
-        one = replace(one, message=f"{one.subject} : {name}", evidence=(one.message, *one.evidence))
-    return one
+    kind = kind_by_code(finding.code)
+    finding = replace(finding, fix=kind.translate_fix(translate(kind.fix), finding.fix))
+    if (name := translate(kind.name)) != kind.name:
+        finding = replace(finding, message=f"{finding.subject} : {name}", evidence=(finding.message, *finding.evidence))
+    return finding
 
 
-def _print(one: Finding, console: Console, say: Say) -> None:
-    text = Text.assemble(one.message, (f"  [{one.code}]", "unseen"))
-    print_led(f"{one.severity.value.upper():<{_INDENT}}", STYLE[one.severity], text, console)
-    below = [Text(line, "unseen") for line in one.evidence[:MOST_LINES]]
-    if len(one.evidence) > MOST_LINES:
-        rest = say(_("and {number} more: --json shows all")).format(number=len(one.evidence) - MOST_LINES)
+def _print(finding: Finding, console: Console, translate: Translate) -> None:
+    text = Text.assemble(finding.message, (f"  [{finding.code}]", "unseen"))
+    print_labeled(f"{finding.severity.value.upper():<{_INDENT}}", STYLE[finding.severity], text, console)
+    below = [Text(line, "unseen") for line in finding.evidence[:MAX_EVIDENCE_LINES]]
+    if len(finding.evidence) > MAX_EVIDENCE_LINES:
+        rest = translate(_("and {number} more: --json shows all")).format(
+            number=len(finding.evidence) - MAX_EVIDENCE_LINES
+        )
         below.append(Text(rest, "unseen"))
     for line in below:
         console.print(indented(line, _INDENT))
-    print_fix(one.fix, one.commands, console, lead=say(_("fix: ")), indent=_INDENT)
+    print_fix(finding.fix, finding.commands, console, lead=translate(_("fix: ")), indent=_INDENT)
 
 
 def print_fix(fix: str, commands: Sequence[str], console: Console, *, lead: str = "fix: ", indent: int = 0) -> None:

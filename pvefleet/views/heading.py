@@ -12,7 +12,7 @@ from pvefleet.cluster.report import ClusterReport, QdeviceRow, QuorumRow
 from pvefleet.core.formatting import count
 from pvefleet.views.console import print_advice
 from pvefleet.views.findings import print_findings
-from pvefleet.views.headline import Headline, Health, clause
+from pvefleet.views.headline import Headline, Health, shortened_text
 
 _HEALTH = {Health.CRITICAL: "bad", Health.WARNING: "warn", Health.OK: "good", Health.UNKNOWN: "warn"}
 
@@ -21,7 +21,7 @@ def print_headline(head: Headline, console: Console) -> None:
     """Print the overall status on one line, however narrow the terminal is."""
     prefix = f"  {head.cluster}: "
     width = console.width - len(head.health) - len(prefix) - len(head.more)
-    text = clause(head, width) + head.more
+    text = shortened_text(head, width) + head.more
     console.print(Text.assemble((head.health, _HEALTH[head.health]), prefix, text), no_wrap=True)
 
 
@@ -94,9 +94,9 @@ def read_text(report: ClusterReport) -> str:
     return f"{report.nodes_read} of {count(report.nodes_total, 'node')} read, {report.taken_at}"
 
 
-def print_wrong(report: ClusterReport, console: Console) -> None:
+def print_report_findings(report: ClusterReport, console: Console) -> None:
     """Print the findings, or that no problems were found on the nodes that were checked."""
     no_findings_text = "No problems found."
     if report.here:
         no_findings_text = f"No problems found from {report.here}; the other nodes were not checked."
-    print_findings(report.findings, console, well=no_findings_text)
+    print_findings(report.findings, console, if_none=no_findings_text)

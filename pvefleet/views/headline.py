@@ -14,15 +14,15 @@ from pvefleet.core.evidence import EvidenceReport
 from pvefleet.core.finding import Finding, Severity, fix_parts
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
-from pvefleet.findings.catalogue import kind_of
-from pvefleet.views.alike import told
+from pvefleet.findings.catalogue import kind_by_code
+from pvefleet.views.finding_groups import group_findings
 
 _WHERE = re.compile(r"\b[Oo]n ([\w.-]+):$")
 """The end of the sentence that introduces a native command."""
 _CONDITION = re.compile(r"\b(?:if|unless|once|after|otherwise|when)\b", re.IGNORECASE)
-_WHOSE = re.compile(r"\S+(?:, \S+)*(?: and \d+ more)?: ")
+_NAMES_PREFIX = re.compile(r"\S+(?:, \S+)*(?: and \d+ more)?: ")
 """The list of names that precedes a message about them."""
-_NAMED = 2
+_MAX_NAMES = 2
 """The maximum number of names in a headline."""
 
 
@@ -65,35 +65,35 @@ def headline(report: Any) -> Headline | None:
 
 
 def _of_cluster(report: ClusterReport) -> Headline:
-    name, advice = report.cluster or report.here or "no cluster", report.advice or next_step(report.findings)
+    name, advice = report.cluster or report.here or "no cluster", report.next_command or next_step(report.findings)
     if report.nodes_read == 0:
         text = f"no node could be read (0 of {report.nodes_total})"
         return Headline(Health.UNKNOWN, name, text, next=advice)
     problems = [finding for finding in report.findings if finding.severity is not Severity.INFO]
     if problems:
-        first = told(problems, named=_NAMED)[0]
+        first = group_findings(problems, max_names=_MAX_NAMES)[0]
         prefix = "" if first.names == name else f"{first.names}: "
         others = len(problems) - first.number
         return Headline(
             Health(first.finding.severity.value.upper()),
             name,
             first.finding.message,
-            brief=f"{prefix}{kind_of(first.finding.code).name}",
+            brief=f"{prefix}{kind_by_code(first.finding.code).name}",
             more=f", and {others} more" if others else "",
             next=advice,
         )
-    if report.besides:
-        return Headline(Health.WARNING, name, report.besides, next=advice)
+    if report.other_problem:
+        return Headline(Health.WARNING, name, report.other_problem, next=advice)
     notes = f", {count(len(report.findings), 'note')}" if report.findings else ""
     # A note requires no action, so a healthy cluster gets no next step.
-    return replace(_well(report, name), more=notes)
+    return replace(_without_problems(report, name), more=notes)
 
 
-def _well(report: ClusterReport, name: str) -> Headline:
+def _without_problems(report: ClusterReport, name: str) -> Headline:
     """Return the headline of a report without problems, which states how much was checked."""
     if report.exit_code is not ExitCode.OK:
         return Headline(Health.UNKNOWN, name, "some command output could not be parsed")
-    healthy = f"no problems found with {report.about}" if report.about else "no problems found"
+    healthy = f"no problems found with {report.scope}" if report.scope else "no problems found"
     nodes = f"{report.nodes_read} of {count(report.nodes_total, 'node')}"
     if report.nodes_read < report.nodes_total:
         where = f"only the local node {report.here} was checked" if report.here else f"only {nodes} checked"
@@ -116,7 +116,9 @@ def _of_evidence(report: EvidenceReport) -> Headline:
 def next_step(findings: Sequence[Finding]) -> str:
     """Return the first command that the fixes contain; a native command with the node to run it on."""
     # A note asks for no action, so it is consulted last.
-    ordered = sorted((group.finding for group in told(findings)), key=lambda found: found.severity is Severity.INFO)
+    ordered = sorted(
+        (group.finding for group in group_findings(findings)), key=lambda found: found.severity is Severity.INFO
+    )
     finding = next((finding for finding in ordered if finding.commands), None)
     if finding is None:
         return ""
@@ -132,11 +134,11 @@ def next_step(findings: Sequence[Finding]) -> str:
     return f"on {where[1]}: {command}" if where else f"{introduction} {command}".lstrip()
 
 
-def clause(head: Headline, room: int) -> str:
-    """Shorten the headline's text to *room* columns: drop trailing clauses, then use the brief form, then truncate."""
-    text, prefix = head.text, _WHOSE.match(head.text)
-    while len(text) > room and (end := max(map(text.rfind, (": ", "; ", ", and ")))) > (prefix.end() if prefix else 0):
+def shortened_text(head: Headline, width: int) -> str:
+    """Shorten the headline's text to *width* columns: drop trailing clauses, then use the brief form, then truncate."""
+    text, prefix = head.text, _NAMES_PREFIX.match(head.text)
+    while len(text) > width and (end := max(map(text.rfind, (": ", "; ", ", and ")))) > (prefix.end() if prefix else 0):
         text = text[:end]
-    if len(text) > room:
+    if len(text) > width:
         text = head.brief or text
-    return text if len(text) <= room else text[: max(0, room - 1)] + "…"
+    return text if len(text) <= width else text[: max(0, width - 1)] + "…"

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.cluster.status import LinkRow, LinkState
+from pvefleet.cluster.status_report import LinkRow, LinkState
 from pvefleet.core.formatting import count
-from pvefleet.views.console import print_table, room, table
+from pvefleet.views.console import max_table_width, print_table, table
 from pvefleet.views.rows import Cell, Column, print_rows
 
 _STYLE = {LinkState.CONNECTED: "good", LinkState.DOWN: "bad", LinkState.UNKNOWN: "unseen"}
@@ -24,7 +24,7 @@ def print_link_matrix(links: Sequence[LinkRow], names: Sequence[str], console: C
     cells = {(row.source, row.target, row.link): row.state for row in links}
     ends = [name for name in names if any(name in (row.source, row.target) for row in links)]
     cell = max(2 * len(numbers) - 1, max(len(name) for name in ends)) + 2
-    if 5 + cell * (len(ends) + 1) > room(console):
+    if 5 + cell * (len(ends) + 1) > max_table_width(console):
         _print_faults(links, console)
         return
     matrix = table("LINKS", *ends)
@@ -60,7 +60,10 @@ def _print_faults(links: Sequence[LinkRow], console: Console) -> None:
 def print_link_list(links: Sequence[LinkRow], console: Console) -> None:
     """Print every link in both directions with state, addresses and MTU."""
     columns = [Column("LINK"), Column("FROM"), Column("TO"), Column("STATE")]
-    columns += [Column("ADDRESSES", gives=1, drops=True), Column("MTU", right=True, gives=2, drops=True)]
+    columns += [
+        Column("ADDRESSES", shrink_order=1, hide_if_cut=True),
+        Column("MTU", right=True, shrink_order=2, hide_if_cut=True),
+    ]
     rows: list[list[Cell]] = [
         [
             str(row.link),

@@ -13,12 +13,12 @@ from contextlib import contextmanager, suppress
 
 from pvefleet.views.outlet import Outlet
 
-_SOON = 0.3
+_INITIAL_DELAY = 0.3
 """Seconds before the line first appears. A faster result needs no line; the command took as long to start."""
-_EVERY = 0.1
+_REDRAW_INTERVAL = 0.1
 _PIECE = 128
 """The number of bytes that a writable terminal accepts without blocking."""
-_TO_THE_END = b"\x1b[K"
+_ERASE_TO_END = b"\x1b[K"
 """Erases from the cursor to the end of the line."""
 
 Text = Callable[[float, int], str]
@@ -41,8 +41,8 @@ def live_line(text: Text, clock: Callable[[], float]) -> Iterator[None]:
     outlets = [outlet for outlet in (stderr, _outlet_of(sys.stdout)) if outlet is not None and outlet.isatty()]
     line = _Line(stderr.fileno(), text, clock, outlets)
     for outlet in outlets:
-        outlet.before_write = line.give_way
-    threading.Thread(target=line.keep, name="live-line", daemon=True).start()
+        outlet.before_write = line.erase_before_write
+    threading.Thread(target=line.redraw_loop, name="live-line", daemon=True).start()
     try:
         yield
     finally:
@@ -51,13 +51,13 @@ def live_line(text: Text, clock: Callable[[], float]) -> Iterator[None]:
         line.end()
 
 
-def answered() -> None:
+def note_prompt_answered() -> None:
     """Record that a prompt was answered with Enter, so that the cursor is on an empty line again."""
     if stderr := _standard_error():
         stderr.before_write(b"\n")
 
 
-def given_away() -> None:
+def release_terminal() -> None:
     """Record that another program is using the terminal from now on."""
     sys.stderr.flush()
     if stderr := _standard_error():
@@ -83,21 +83,21 @@ class _Line:
         self._clock = clock
         self._since = clock()
         self._lock = threading.Lock()
-        self._over = threading.Event()
+        self._ended = threading.Event()
         self._shown = ""
         self._free = True
 
-    def keep(self) -> None:
+    def redraw_loop(self) -> None:
         """Redraw the line whenever its text changes, until :meth:`end` is called."""
         # With TOSTOP set, a background job that writes to the terminal would be stopped entirely.
         signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTTOU})
-        ended = self._over.wait(_SOON)
+        ended = self._ended.wait(_INITIAL_DELAY)
         while not ended:
             with suppress(Exception):
                 self._draw()
-            ended = self._over.wait(_EVERY)
+            ended = self._ended.wait(_REDRAW_INTERVAL)
 
-    def give_way(self, written: bytes | bytearray | memoryview) -> None:
+    def erase_before_write(self, written: bytes | bytearray | memoryview) -> None:
         """Erase the line before other output. Output without a final newline, such as a prompt, keeps it hidden."""
         with self._lock:
             self._clear()
@@ -109,27 +109,27 @@ class _Line:
     def end(self) -> None:
         """Erase the line permanently."""
         with self._lock:
-            self._over.set()
+            self._ended.set()
             self._clear()
 
     def _draw(self) -> None:
         with self._lock:
             if any(outlet.writing for outlet in self._outlets):
                 return
-            if self._over.is_set() or not self._free or not termios.tcgetattr(self._terminal)[3] & termios.ECHO:
+            if self._ended.is_set() or not self._free or not termios.tcgetattr(self._terminal)[3] & termios.ECHO:
                 # If echo is off, another program, such as ssh-agent, is asking for a secret.
                 return
             width = (os.get_terminal_size(self._terminal).columns or 80) - 1
             text = self._text(self._clock() - self._since, width)
             if text != self._shown:
                 self._shown = text
-                self._put(b"\r" + text.encode("ascii", "replace") + _TO_THE_END)
+                self._put(b"\r" + text.encode("ascii", "replace") + _ERASE_TO_END)
 
     def _clear(self) -> None:
         if self._shown:
             self._shown = ""
             with suppress(OSError):
-                self._put(b"\r" + _TO_THE_END)
+                self._put(b"\r" + _ERASE_TO_END)
 
     def _put(self, data: bytes) -> None:
         """Write *data* if that does not block and this is the foreground job."""

@@ -20,7 +20,7 @@ from typing import TextIO, cast
 
 _PIPE_PIECE, _TERMINAL_PIECE = 4096, 128
 """The number of bytes that a writable pipe or terminal accepts without blocking."""
-_MOST_ASIDE = 65536
+_MAX_STDERR_BUFFER = 65536
 """The maximum number of bytes buffered for a stalled standard error. Later output is dropped; the journal has it."""
 
 
@@ -31,7 +31,7 @@ class Outlet(io.FileIO):
         super().__init__(descriptor, "w", closefd=False)
         self._result = result
         self._piece = _TERMINAL_PIECE if self.isatty() else _PIPE_PIECE
-        self._left = bytearray()
+        self._pending = bytearray()
         self._running = False
         self.before_write: Callable[[bytes | bytearray | memoryview], None] = lambda _: None
         """Called with the data before each write, so that a live line can be erased first."""
@@ -52,16 +52,16 @@ class Outlet(io.FileIO):
             self.writing = False
 
     def _write(self, data: bytes | bytearray | memoryview) -> int:
-        if self._result or len(self._left) < _MOST_ASIDE:
-            self._left += data
+        if self._result or len(self._pending) < _MAX_STDERR_BUFFER:
+            self._pending += data
         try:
-            self._pour()
+            self._drain()
         except BaseException as error:
             failed = isinstance(error, OSError)
             if failed and self._result and self._running:
                 # Keep the data. The disk may have space again before the run ends; if not, printing the report fails.
                 return len(data)
-            self._left.clear()
+            self._pending.clear()
             if self._result or not failed:
                 raise
         return len(data)
@@ -74,24 +74,24 @@ class Outlet(io.FileIO):
         """Write the buffered data and block on writes again, because the run has ended."""
         self._running = False
         try:
-            self._pour()
+            self._drain()
         except OSError:
             if not self._result:
-                self._left.clear()
+                self._pending.clear()
         except KeyboardInterrupt:
             # Drop the backlog but finish the current line, so that the run's outcome is reported on a new line.
-            del self._left[self._left.find(b"\n") + 1 :]
+            del self._pending[self._pending.find(b"\n") + 1 :]
 
-    def _pour(self) -> None:
+    def _drain(self) -> None:
         poller = select.poll()
         poller.register(self.fileno(), select.POLLOUT)
-        while self._left and poller.poll(0 if self._running else None):
+        while self._pending and poller.poll(0 if self._running else None):
             # write() returns None if another program has made the terminal non-blocking.
-            del self._left[: super().write(self._left[: self._piece]) or 0]
+            del self._pending[: super().write(self._pending[: self._piece]) or 0]
 
 
 @contextmanager
-def run_under_way() -> Iterator[None]:
+def nonblocking_output() -> Iterator[None]:
     """Keep writes to standard output and standard error from failing or blocking within this block."""
     raws = [getattr(getattr(stream, "buffer", None), "raw", None) for stream in (sys.stdout, sys.stderr)]
     outlets = [raw for raw in raws if isinstance(raw, Outlet)]
@@ -105,7 +105,7 @@ def run_under_way() -> Iterator[None]:
 
 
 @contextmanager
-def uninterrupted() -> Iterator[None]:
+def defer_interrupts() -> Iterator[None]:
     """Defer SIGINT and SIGHUP until the end of this block, so that an event is never written only in part.
 
     The code in the block must never wait.
@@ -145,16 +145,16 @@ def open_outlets() -> None:
         sys.stderr = outlet(sys.stderr, result=False)
 
 
-def outlet(there: TextIO | None, *, result: bool) -> TextIO:
-    """Return an outlet on the descriptor of *there*. If *there* is None because it is closed, nothing is written."""
-    descriptor = os.open(os.devnull, os.O_RDONLY) if there is None else there.fileno()
-    if there is not None:
+def outlet(stream: TextIO | None, *, result: bool) -> TextIO:
+    """Return an outlet on the descriptor of *stream*. If *stream* is None because it is closed, nothing is written."""
+    descriptor = os.open(os.devnull, os.O_RDONLY) if stream is None else stream.fileno()
+    if stream is not None:
         with suppress(OSError):
-            there.flush()
+            stream.flush()
     raw = Outlet(descriptor, result=result)
     return io.TextIOWrapper(
         io.BufferedWriter(cast("io.RawIOBase", raw)),
-        encoding=there.encoding if there else "utf-8",
+        encoding=stream.encoding if stream else "utf-8",
         errors="replace" if result else "backslashreplace",
-        line_buffering=raw.isatty() or not result or getattr(there, "write_through", False),
+        line_buffering=raw.isatty() or not result or getattr(stream, "write_through", False),
     )

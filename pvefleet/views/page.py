@@ -13,7 +13,7 @@ from rich.text import Text
 from pvefleet.core.finding import Finding, fix_parts
 from pvefleet.core.formatting import duration
 from pvefleet.core.release import VERSION
-from pvefleet.views.alike import told
+from pvefleet.views.finding_groups import group_findings
 
 
 def page(template: str, **values: Any) -> str:
@@ -38,7 +38,7 @@ def page(template: str, **values: Any) -> str:
 
 def _grouped(findings: Sequence[Finding]) -> list[Finding]:
     """Merge similar findings, as the terminal does."""
-    return [group.finding for group in told(findings)]
+    return [group.finding for group in group_findings(findings)]
 
 
 def _styled_parts(text: Text) -> Iterator[tuple[str, str]]:

@@ -25,7 +25,7 @@ def quiet_on_a_closed_pipe() -> None:
     previous_hook = sys.excepthook
 
     def hook(kind: type[BaseException], error: BaseException, trace: TracebackType | None) -> None:
-        if not (isinstance(error, BrokenPipeError) and nobody_reads()):
+        if not (isinstance(error, BrokenPipeError) and is_stdout_pipe_closed()):
             previous_hook(kind, error, trace)
             return
         _end()
@@ -46,7 +46,7 @@ def _end() -> NoReturn:
     os._exit(_SIGPIPE_EXIT)
 
 
-def nobody_reads() -> bool:
+def is_stdout_pipe_closed() -> bool:
     """Check whether standard output is a pipe without a reader. Any other broken pipe is an ordinary error."""
     poller = select.poll()
     try:

@@ -11,10 +11,10 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any, TextIO
 
 from pvefleet.core.errors import Undelivered
+from pvefleet.views.json_output import document, event_line
 from pvefleet.views.local_time import with_local_times
 from pvefleet.views.output import Output
-from pvefleet.views.plain import document, event_line
-from pvefleet.views.untrusted_text import cleaned, one_line
+from pvefleet.views.untrusted_text import one_line, sanitized
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -54,15 +54,15 @@ def present(
     _write(_json(report, out, one_line=one_line, cluster=cluster, taken_at=taken_at), out)
     # A JSON document that is a list has no place for notes.
     for aside in getattr(report, "asides", ()):
-        present_aside(aside)
+        present_note(aside)
 
 
 def present_page(report: Any, page: Callable[[Any], str]) -> None:
     """Print *report* as HTML. The output is ASCII, so that it does not depend on the terminal's encoding."""
-    _write([page(cleaned(report)).encode("ascii", "xmlcharrefreplace").decode()], sys.stdout)
+    _write([page(sanitized(report)).encode("ascii", "xmlcharrefreplace").decode()], sys.stdout)
 
 
-def present_aside(text: str) -> None:
+def present_note(text: str) -> None:
     """Print a note to standard error."""
     sys.stderr.write(f"note  {one_line(with_local_times(text))}\n")
 
@@ -75,14 +75,14 @@ def present_next(report: Any, views: Views, *, output: Output, cluster: str = ""
     return _write(_text(report, views, out, output), out)
 
 
-def has_a_screen(output: Output) -> bool:
+def can_redraw(output: Output) -> bool:
     """Check whether reports can be redrawn in place, which requires tables on a terminal."""
     return output in (Output.TABLES, Output.WIDE) and sys.stdout.isatty()
 
 
 def present_in_place(report: Any, views: Views, *, output: Output, before: Any = None) -> None:
     """Redraw a report over the report *before* on a terminal, and mark the lines that have changed."""
-    from pvefleet.views import watched
+    from pvefleet.views import watch_screen
     from pvefleet.views.console import console
     from pvefleet.views.headline import headline
 
@@ -90,12 +90,12 @@ def present_in_place(report: Any, views: Views, *, output: Output, before: Any =
     size = console(out).size
 
     def lines(one: Any) -> list[str]:
-        return "".join(_text(one, views, out, output, max(1, size.width - watched.MARGIN))).splitlines()
+        return "".join(_text(one, views, out, output, max(1, size.width - watch_screen.MARGIN))).splitlines()
 
     current = lines(report)
-    shown = watched.on_screen(
+    shown = watch_screen.fit_to_screen(
         current,
-        watched.changed(current, current if before is None else lines(before)),
+        watch_screen.changed_lines(current, current if before is None else lines(before)),
         # The cursor occupies the last row.
         rows=size.height - 1,
         columns=size.width,
@@ -136,14 +136,14 @@ def _text(
     if output is Output.NAME:
         yield from (f"{one_line(name)}\n" for name in report.names)
         return
-    from pvefleet.views.console import console, print_left_out
+    from pvefleet.views.console import console, print_hidden_columns
     from pvefleet.views.heading import print_headline, print_next
     from pvefleet.views.headline import headline
 
     target = console(out, width, wide=output is Output.WIDE)
     # Fix the size, or rich queries the terminal again for every line.
     target.size = target.size
-    shown = cleaned(report)
+    shown = sanitized(report)
     head = headline(shown)
 
     def pauses() -> Iterator[bool]:
@@ -152,7 +152,7 @@ def _text(
             target.print()
         for _ in views(report)(shown, target) or ():
             yield True
-        print_left_out(target)
+        print_hidden_columns(target)
         if head and head.next:
             target.print()
             print_next(head, target)

@@ -16,25 +16,25 @@ from rich.text import Text
 from pvefleet.cluster.run import RunEvent
 from pvefleet.core.formatting import duration, span
 from pvefleet.views.console import console as console_on
-from pvefleet.views.console import print_led
-from pvefleet.views.outlet import run_under_way, uninterrupted
+from pvefleet.views.console import print_labeled
+from pvefleet.views.outlet import defer_interrupts, nonblocking_output
 from pvefleet.views.present import print_event
-from pvefleet.views.run import FAILED, MANY, WELL, phase_words
-from pvefleet.views.untrusted_text import cleaned
+from pvefleet.views.run import FAILED, MANY_STEPS, SUCCEEDED, phase_label
+from pvefleet.views.untrusted_text import sanitized
 
-Tell = Callable[[RunEvent], None]
+EventHandler = Callable[[RunEvent], None]
 _SPINNER = 2
 """Columns in front of the live line."""
 _BETWEEN_STEPS = Text("checking the cluster", "unseen")
 LONG_STEP = 10.0
 """Seconds after which a running step gets a start line, if the output is not a terminal."""
-_OVER = WELL | FAILED
+_FINISHED = SUCCEEDED | FAILED
 _PARTS = 10
 """Without a terminal, one line is printed for each tenth of the steps."""
 
 
 @contextmanager
-def progress(*, as_json: bool, quiet: bool = False) -> Iterator[Tell]:
+def progress(*, as_json: bool, quiet: bool = False) -> Iterator[EventHandler]:
     """Yield a function that displays events as they occur. It never raises; the journal has whatever was not shown.
 
     With *as_json*, each event is one line of JSON on standard output. Otherwise, *quiet* suppresses all output.
@@ -47,27 +47,27 @@ def progress(*, as_json: bool, quiet: bool = False) -> Iterator[Tell]:
         if as_json:
             print_event(event)
         elif not quiet:
-            if event.event == "begun" and event.count > MANY:
+            if event.event == "begun" and event.count > MANY_STEPS:
                 view.stop()
                 view = Bar(console)
-            view(cleaned(event))
+            view(sanitized(event))
 
     with ExitStack() as run:
 
         def tell(event: RunEvent) -> None:
             if event.event == "begun":
-                run.enter_context(run_under_way())
-            with uninterrupted(), _unhindered():
+                run.enter_context(nonblocking_output())
+            with defer_interrupts(), _ignore_errors():
                 show(event)
 
         try:
             yield tell
         finally:
-            with _unhindered():
+            with _ignore_errors():
                 view.stop()
 
 
-def _unhindered() -> AbstractContextManager[None]:
+def _ignore_errors() -> AbstractContextManager[None]:
     """Suppress display errors, so that the run continues. rich raises SystemExit on a closed pipe."""
     return suppress(Exception, SystemExit)
 
@@ -96,10 +96,10 @@ class _Plain:
                     timer.start()
 
     def _announce(self, step: str) -> None:
-        with self._lock, _unhindered():
+        with self._lock, _ignore_errors():
             if event := self._running.get(step):
                 # A task's last output may be a command as long as a page.
-                line = Text(f"{_place(event)} running: {event.title}{f': {event.why}' if event.why else ''}")
+                line = Text(f"{_step_number(event)} running: {event.title}{f': {event.why}' if event.why else ''}")
                 line.truncate(self._console.width, overflow="ellipsis")
                 self._console.print(line)
 
@@ -192,35 +192,35 @@ class Bar:
             self._progress.stop()
 
     def _step(self, event: RunEvent) -> None:
-        if event.phase not in _OVER:
+        if event.phase not in _FINISHED:
             self._working.add(event.step)
         else:
             self._working.discard(event.step)
             self._outcomes[event.phase] += 1
-            if event.phase not in WELL:
+            if event.phase not in SUCCEEDED:
                 self._console.print(_result(event))
         finished = self._before + self._outcomes.total()
         failed = sum(self._outcomes[phase] for phase in FAILED)
-        remaining = self._left(finished)
+        remaining = self._time_left(finished)
         parts = (f"{len(self._working)} running", f"{failed} failed" if failed else "", remaining)
         detail = ", ".join(filter(None, parts))
         self._progress.update(self._task, completed=finished, detail=detail)
         next_tenth = finished * _PARTS // self._count > (finished - 1) * _PARTS // self._count
-        if not self._console.is_terminal and event.phase in _OVER and next_tenth:
+        if not self._console.is_terminal and event.phase in _FINISHED and next_tenth:
             self._console.print(f"{finished} of {self._count} steps, {detail}")
 
-    def _left(self, over: int) -> str:
+    def _time_left(self, finished: int) -> str:
         """Return the remaining time, estimated from this attempt's rate, or an empty string if it is too early."""
-        finished_now = over - self._before
-        if finished_now * _PARTS < self._count or over >= self._count:
+        finished_now = finished - self._before
+        if finished_now * _PARTS < self._count or finished >= self._count:
             return ""
         elapsed = self._progress.tasks[self._task].elapsed or 0.0
-        seconds = elapsed / finished_now * (self._count - over)
+        seconds = elapsed / finished_now * (self._count - finished)
         return f"about {span(seconds)} left" if seconds >= 1 else ""
 
 
 def _print_begun(event: RunEvent, console: Console) -> None:
-    steps = f" ({event.count} steps)" if event.count > MANY else ""
+    steps = f" ({event.count} steps)" if event.count > MANY_STEPS else ""
     console.print(Text(f"run {event.run} started{steps}"))
 
 
@@ -229,7 +229,7 @@ def _live_text(event: RunEvent, others: int, width: int) -> Text:
 
     No line is longer than *width*, because a line that the terminal wraps is not erased at the next redraw.
     """
-    title = Text(f"{_place(event)} {event.title}")
+    title = Text(f"{_step_number(event)} {event.title}")
     limit = f"timeout in {duration(event.left)}" if event.left is not None else ""
     suffix = ", ".join(filter(None, (limit, f"{others} more running" if others else "")))
     suffix = f" ({suffix})" if suffix else ""
@@ -239,22 +239,22 @@ def _live_text(event: RunEvent, others: int, width: int) -> Text:
     title.truncate(width, overflow="ellipsis")
     if not (why or suffix):
         return title
-    indent = " " * (_SPINNER + len(_place(event)) + 1)
+    indent = " " * (_SPINNER + len(_step_number(event)) + 1)
     detail = Text(f"{indent}{event.why or 'running'}{suffix}", "unseen")
     detail.truncate(width, overflow="ellipsis")
     return Text("\n").join((title, detail))
 
 
-def _place(event: RunEvent) -> str:
+def _step_number(event: RunEvent) -> str:
     return f"[{event.number}/{event.count}]"
 
 
 def _print_step(event: RunEvent, console: Console) -> None:
-    print_led(f"{_place(event)} ", "", _result(event), console)
+    print_labeled(f"{_step_number(event)} ", "", _result(event), console)
 
 
 def _result(event: RunEvent) -> Text:
     """Return the result of a step. The reason for a failure is left to the summary."""
-    word, style = phase_words(event.phase, check_only=event.check_only)
+    word, style = phase_label(event.phase, check_only=event.check_only)
     why = f", {event.why}" if event.why and event.phase not in FAILED else ""
     return Text.assemble((word, style), f": {event.title}{why}")

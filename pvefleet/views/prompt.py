@@ -8,7 +8,7 @@ import sys
 import textwrap
 
 from pvefleet.core.errors import UsageError
-from pvefleet.views.live_line import answered
+from pvefleet.views.live_line import note_prompt_answered
 from pvefleet.views.local_time import with_local_times
 from pvefleet.views.untrusted_text import one_line
 
@@ -56,7 +56,7 @@ def _answer() -> str:
     except OSError:
         return ""
     finally:
-        answered()
+        note_prompt_answered()
 
 
 def ask_secret(question: str) -> str:

@@ -11,19 +11,19 @@ from rich.segment import Segment
 from rich.style import Style
 from rich.text import Text
 
-from pvefleet.views.console import leave_out, room, shows_all
+from pvefleet.views.console import max_table_width, record_hidden_columns, shows_all_columns
 
 Cell = str | tuple[str, str]
 """A text, or a text and its style."""
 _Styled = tuple[str, str]
 
 _GAP = 2
-_LEAST = 8
+_MIN_WIDTH = 8
 """A column is not shrunk below this width as long as other columns can still shrink."""
-_LEAST_FREE = 16
+_MIN_FREE_TEXT_WIDTH = 16
 """The minimum width at which free text is still useful."""
-_CUT = "…"
-_NOTHING = frozenset({"", "-"})
+_ELLIPSIS = "…"
+_EMPTY_VALUES = frozenset({"", "-"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,23 +35,23 @@ class Column:
     Attributes:
         name: the heading. A table whose headings are all empty has no heading line.
         right: align the text to the right.
-        gives: if the table is too wide, the columns with the highest value shrink first. 0 means never.
-        drops: hide the column instead of truncating it, because a truncated number would be misleading.
-        free: the column contains free text, which is truncated first and then hidden.
+        shrink_order: if the table is too wide, the columns with the highest value shrink first. 0 means never.
+        hide_if_cut: hide the column instead of truncating it, because a truncated number would be misleading.
+        free_text: the column contains free text, which is truncated first and then hidden.
         below: print the text below its row instead of hiding it.
     """
 
     name: str
     right: bool = False
-    gives: int = 0
-    drops: bool = False
-    free: bool = False
+    shrink_order: int = 0
+    hide_if_cut: bool = False
+    free_text: bool = False
     below: bool = False
 
     @property
-    def leaves(self) -> bool:
+    def is_removable(self) -> bool:
         """Whether the column is removed from the table once it is too narrow to read."""
-        return self.drops or self.free or self.below
+        return self.hide_if_cut or self.free_text or self.below
 
 
 def print_rows(columns: Sequence[Column], rows: Sequence[Sequence[Cell]], console: Console) -> None:
@@ -59,31 +59,37 @@ def print_rows(columns: Sequence[Column], rows: Sequence[Sequence[Cell]], consol
 
     A column that may shrink is also omitted if it has no value in any row, unless all columns were requested.
     """
-    empty_values = frozenset({""}) if shows_all(console) else _NOTHING
+    empty_values = frozenset({""}) if shows_all_columns(console) else _EMPTY_VALUES
     visible = [
-        index for index, column in enumerate(columns) if not column.gives or not _empty(rows, index, empty_values)
+        index
+        for index, column in enumerate(columns)
+        if not column.shrink_order or not _empty(rows, index, empty_values)
     ]
     kept = [columns[index] for index in visible]
     texts = [[_styled(row[index]) for index in visible] for row in rows]
     natural = _widths(kept, texts)
-    space = room(console)
+    space = max_table_width(console)
     widths = _fit(kept, natural, space)
-    leave_out(console, [kept[index].name for index, width in enumerate(widths) if not width and not kept[index].below])
+    record_hidden_columns(
+        console, [kept[index].name for index, width in enumerate(widths) if not width and not kept[index].below]
+    )
     below = [index for index, width in enumerate(widths) if not width and kept[index].below]
-    folded = [index for index, column in enumerate(kept) if not column.gives and 0 < widths[index] < natural[index]]
+    folded = [
+        index for index, column in enumerate(kept) if not column.shrink_order and 0 < widths[index] < natural[index]
+    ]
     lines: list[Sequence[_Styled]] = []
     under: dict[int, list[_Styled]] = {}
     for row in texts:
-        lines += _folded(row, folded, widths, console) if folded else [row]
-        for text, style in (row[index] for index in below if row[index][0] not in _NOTHING):
+        lines += _wrap_row(row, folded, widths, console) if folded else [row]
+        for text, style in (row[index] for index in below if row[index][0] not in _EMPTY_VALUES):
             indent = min(widths[0] + _GAP, space // 4)
             wrapped = Text(text).wrap(console, space - indent)
             under.setdefault(len(lines) - 1, []).extend((" " * indent + line.plain.rstrip(), style) for line in wrapped)
-    console.print(_Rows(kept, lines, widths, under, space), soft_wrap=shows_all(console))
+    console.print(_Rows(kept, lines, widths, under, space), soft_wrap=shows_all_columns(console))
 
 
-def _empty(rows: Sequence[Sequence[Cell]], at: int, nothing: frozenset[str]) -> bool:
-    return all((cell if isinstance(cell, str) else cell[0]) in nothing for cell in (row[at] for row in rows))
+def _empty(rows: Sequence[Sequence[Cell]], index: int, empty_values: frozenset[str]) -> bool:
+    return all((cell if isinstance(cell, str) else cell[0]) in empty_values for cell in (row[index] for row in rows))
 
 
 def _styled(cell: Cell) -> _Styled:
@@ -104,23 +110,24 @@ def _fit(columns: Sequence[Column], natural: Sequence[int], space: int) -> list[
     fitted = list(natural)
     spare = space + _GAP - sum(width + _GAP for width in natural)
     shrinkable = sorted(
-        (index for index, column in enumerate(columns) if column.gives), key=lambda index: -columns[index].gives
+        (index for index, column in enumerate(columns) if column.shrink_order),
+        key=lambda index: -columns[index].shrink_order,
     )
-    for floor in (_LEAST, 1):
+    for floor in (_MIN_WIDTH, 1):
         for index in shrinkable:
             if spare >= 0:
                 break
-            less = min(-spare, max(0, fitted[index] - _least(columns[index], natural[index], floor)))
+            less = min(-spare, max(0, fitted[index] - _min_width(columns[index], natural[index], floor)))
             fitted[index] -= less
             spare += less
-            if spare < 0 and columns[index].leaves and fitted[index]:
+            if spare < 0 and columns[index].is_removable and fitted[index]:
                 spare += fitted[index] + _GAP
                 fitted[index] = 0
     # Removing the last column may have freed more space than needed. Give that to the most important columns.
     for index in reversed(shrinkable):
         gap = 0 if fitted[index] else _GAP
         more = min(natural[index] - fitted[index], spare - gap)
-        if more > 0 and fitted[index] + more >= _least(columns[index], natural[index], 1):
+        if more > 0 and fitted[index] + more >= _min_width(columns[index], natural[index], 1):
             fitted[index] += more
             spare -= more + gap
     for _ in range(-spare):
@@ -130,14 +137,14 @@ def _fit(columns: Sequence[Column], natural: Sequence[int], space: int) -> list[
     return fitted
 
 
-def _least(column: Column, natural: int, floor: int) -> int:
+def _min_width(column: Column, natural: int, floor: int) -> int:
     """Return the width below which a column is removed, or *floor* if the column is truncated instead."""
-    if column.free:
-        return min(natural, _LEAST_FREE)
-    return natural if column.leaves else floor
+    if column.free_text:
+        return min(natural, _MIN_FREE_TEXT_WIDTH)
+    return natural if column.is_removable else floor
 
 
-def _folded(
+def _wrap_row(
     row: Sequence[_Styled], folded: Sequence[int], widths: Sequence[int], console: Console
 ) -> list[Sequence[_Styled]]:
     """Split a row into as many lines as the wrapped columns in *folded* need."""
@@ -162,7 +169,7 @@ class _Rows:
     widths: Sequence[int]
     under: Mapping[int, Sequence[_Styled]]
     """Extra lines to print below a row, by row number."""
-    room: int
+    max_width: int
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         texts = (
@@ -181,7 +188,7 @@ class _Rows:
                 yield Segment.line()
 
     def _line(self, row: Sequence[_Styled], styles: dict[str, Style]) -> Iterator[Segment]:
-        remaining = self.room
+        remaining = self.max_width
         shown = [index for index, width in enumerate(self.widths) if width]
         last = max((index for index in shown if row[index][0]), default=-1)
         for index in shown:
@@ -189,17 +196,17 @@ class _Rows:
             if index > last or width <= 0:
                 break
             text, style = row[index]
-            yield Segment(_set(text, width, right=self.columns[index].right, fill=index < last), styles.get(style))
+            yield Segment(_align(text, width, right=self.columns[index].right, fill=index < last), styles.get(style))
             remaining -= width + _GAP
             if index < last and remaining > 0:
                 yield Segment(" " * _GAP)
         yield Segment.line()
 
 
-def _set(text: str, width: int, *, right: bool, fill: bool) -> str:
+def _align(text: str, width: int, *, right: bool, fill: bool) -> str:
     length = len(text) if text.isascii() else cell_len(text)
     if length > width:
-        return set_cell_size(text, width - 1) + _CUT
+        return set_cell_size(text, width - 1) + _ELLIPSIS
     if right:
         return " " * (width - length) + text
     return text + " " * (width - length) if fill else text

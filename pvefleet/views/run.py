@@ -22,13 +22,13 @@ from pvefleet.cluster.run import (
     RunStep,
     ShownRun,
     TakenRisk,
-    says,
+    ends_with_command,
 )
 from pvefleet.core.finding import Severity
 from pvefleet.core.formatting import count, duration, listed, span
 from pvefleet.core.program import PROGRAM
-from pvefleet.findings.catalogue import singly
-from pvefleet.views.console import print_advice, print_command, print_led
+from pvefleet.findings.catalogue import requires_subject_to_accept
+from pvefleet.views.console import print_advice, print_command, print_labeled
 from pvefleet.views.findings import print_findings
 from pvefleet.views.rows import Cell, Column, print_rows
 
@@ -53,11 +53,11 @@ _METHODS = {
     "may start": "may start at boot",
 }
 """Labels for the values of ``GuestMove.how``, which are fixed in JSON."""
-WELL = frozenset({"done", "already"})
+SUCCEEDED = frozenset({"done", "already"})
 FAILED = frozenset({"paused", "refused", "stuck"})
 _RANKS = {phase: rank for rank, phase in enumerate(("already", "done", "waiting", "paused", "refused", "stuck"))}
 """The order of the results of independent steps. Failures come last, next to the shell prompt."""
-MANY = 20
+MANY_STEPS = 20
 """Above this number of steps, successful steps are counted instead of listed."""
 _REASONS_SHOWN = 5
 _CLOSED_SHOWN = 15
@@ -74,17 +74,17 @@ _STATE_STYLE = {
 def print_plan(report: PlanReport, console: Console) -> None:
     """Print the summary, the guests, the steps with their commands, the findings, and last the impact or refusal."""
     if report.steps or report.refusals:
-        summary = Text(_aim(report)) if report.refusals else _standing(report)
-        print_led(f"Plan for {report.cluster}: ", "title", summary, console)
+        summary = Text(_summary(report)) if report.refusals else _plan_status(report)
+        print_labeled(f"Plan for {report.cluster}: ", "title", summary, console)
     if report.guests:
         print_moves(report.guests, console)
-    many = len(report.steps) > MANY
+    many = len(report.steps) > MANY_STEPS
     for number, step in enumerate(report.steps, 1):
         timeout = "" if many else f"  (timeout {duration(step.within)})"
-        print_led(f"{number:>4}. ", "title", Text.assemble(step.title, (timeout, "unseen")), console)
+        print_labeled(f"{number:>4}. ", "title", Text.assemble(step.title, (timeout, "unseen")), console)
         # With many steps, only the first step's commands are shown, as an example.
-        for nodes, command in _together(step.commands) if not many or number == 1 else ():
-            print_led("      ", "", Text(f"{', '.join(nodes)}: {command}", "unseen"), console)
+        for nodes, command in _merged_commands(step.commands) if not many or number == 1 else ():
+            print_labeled("      ", "", Text(f"{', '.join(nodes)}: {command}", "unseen"), console)
     for line in report.diff:
         console.print(Text(f"      {line}", {"+": "good", "-": "bad"}.get(line[:1], "unseen")))
     _print_risks(report.accepted, console)
@@ -93,7 +93,7 @@ def print_plan(report: PlanReport, console: Console) -> None:
         _print_refusal(report, console)
     elif not report.steps:
         why = report.idle or "the requested state is already in place"
-        print_led("", "", Text.assemble(("Nothing to do", "good"), f" on {report.cluster}: {why}."), console)
+        print_labeled("", "", Text.assemble(("Nothing to do", "good"), f" on {report.cluster}: {why}."), console)
     print_impact(report.impact, console)
     if report.confirmation and report.steps and not report.refusals and report.next_command:
         # Without a next command the prompt follows, and shows the text itself.
@@ -109,34 +109,34 @@ def print_refused_plan(report: PlanReport, console: Console) -> None:
 
 def _print_findings(report: PlanReport, console: Console) -> None:
     """Print the findings, with those that block the plan last."""
-    refusing = report.refusing
+    refusing = report.blocking_findings
     others = (finding for finding in report.findings if finding not in refusing)
-    print_findings((*others, *refusing), console, well="")
+    print_findings((*others, *refusing), console, if_none="")
 
 
 def print_impact(lines: Sequence[str], console: Console) -> None:
     """Print what a change means for the guests. This comes last in a plan, so that it is visible at the prompt."""
     for number, line in enumerate(lines):
-        print_led("Impact: " if number == 0 else "        ", "warn", Text(line), console)
+        print_labeled("Impact: " if number == 0 else "        ", "warn", Text(line), console)
 
 
-def _whose(report: PlanReport | RunReport) -> Text:
-    return Text.assemble(_aim(report), (f" ({report.cluster})", "title"))
+def _summary_with_cluster(report: PlanReport | RunReport) -> Text:
+    return Text.assemble(_summary(report), (f" ({report.cluster})", "title"))
 
 
-def _aim(report: PlanReport | RunReport | RunRow) -> str:
+def _summary(report: PlanReport | RunReport | RunRow) -> str:
     """Return the summary of a change, or the command's name if there is no summary."""
     return report.summary or report.procedure
 
 
-def _standing(report: PlanReport) -> Text:
+def _plan_status(report: PlanReport) -> Text:
     """Return the summary of a plan that can run, with its number of accepted risks and warnings."""
     warnings = sum(finding.severity is not Severity.INFO for finding in report.findings)
     taken = len(report.accepted)
     parts = [count(taken, "accepted risk")] if taken else []
     parts += [count(warnings - taken, "warning")] if warnings > taken else []
     status = (" and ".join(parts), "warn") if parts else ("all pre-checks passed", "good")
-    return Text.assemble(f"{_aim(report)}, ", status)
+    return Text.assemble(f"{_summary(report)}, ", status)
 
 
 def _print_next(command: str, console: Console) -> None:
@@ -147,10 +147,10 @@ def _print_next(command: str, console: Console) -> None:
 
 def _print_risks(risks: Sequence[TakenRisk], console: Console) -> None:
     for risk in risks:
-        print_led("accepted risk: ", "warn", Text(f"{risk.code} {risk.subject}: {risk.reason}"), console)
+        print_labeled("accepted risk: ", "warn", Text(f"{risk.code} {risk.subject}: {risk.reason}"), console)
 
 
-def _together(commands: Sequence[str]) -> list[tuple[list[str], str]]:
+def _merged_commands(commands: Sequence[str]) -> list[tuple[list[str], str]]:
     """Return the commands in order, each with its nodes. Consecutive identical commands are merged."""
     found: list[tuple[list[str], str]] = []
     for line in commands:
@@ -164,15 +164,15 @@ def _together(commands: Sequence[str]) -> list[tuple[list[str], str]]:
 
 def _print_refusal(report: PlanReport, console: Console) -> None:
     """Print that the plan would be refused. The findings that block it are printed above, and only named here."""
-    print_led("refused: ", "bad", Text(refusal(report)), console)
+    print_labeled("refused: ", "bad", Text(refusal(report)), console)
     if flags := accept_flags(report):
         print_command(flags, console, lead="to accept the risk, add: ")
 
 
 def refusal(report: PlanReport) -> str:
     """Return why a plan is refused, for an operator who has just been shown its findings."""
-    codes = list(dict.fromkeys(finding.code for finding in report.refusing))
-    others = report.reasons[len(report.refusing) :]
+    codes = list(dict.fromkeys(finding.code for finding in report.blocking_findings))
+    others = report.reasons[len(report.blocking_findings) :]
     reasons = [f"blocked by {listed(codes)} (see above)"] if codes else []
     more = [f"and {len(others) - _REASONS_SHOWN} more"] if len(others) > _REASONS_SHOWN else []
     return "; ".join((*reasons, *others[:_REASONS_SHOWN], *more))
@@ -180,10 +180,13 @@ def refusal(report: PlanReport) -> str:
 
 def accept_flags(report: PlanReport) -> str:
     """Return the options with which a refused plan would run; empty unless only acceptable risks block it."""
-    refusing = report.refusing
+    refusing = report.blocking_findings
     if len(report.refusals) != len(refusing) or not all(finding.acceptable for finding in refusing):
         return ""
-    keys = (f"{finding.code}:{finding.subject}" if singly(finding.code) else finding.code for finding in refusing)
+    keys = (
+        f"{finding.code}:{finding.subject}" if requires_subject_to_accept(finding.code) else finding.code
+        for finding in refusing
+    )
     return " ".join(f"--accept {shlex.quote(key)}=REASON" for key in dict.fromkeys(keys))
 
 
@@ -193,9 +196,9 @@ def print_moves(guests: Sequence[GuestMove], console: Console) -> None:
     from_replica = any(guest.copy_age is not None for guest in moving)
     draining = any(guest.how for guest in moving)
     columns = [
-        Column("GUEST", gives=2),
-        Column("FROM", gives=1),
-        Column("TO", gives=1),
+        Column("GUEST", shrink_order=2),
+        Column("FROM", shrink_order=1),
+        Column("TO", shrink_order=1),
         Column("REPLICA AGE" if from_replica else "", right=True),
         *((Column("METHOD"),) if draining else (Column("DATA LOSS", right=True), Column("START"))),
     ]
@@ -205,7 +208,7 @@ def print_moves(guests: Sequence[GuestMove], console: Console) -> None:
             guest.source,
             guest.target,
             "" if guest.copy_age is None else span(guest.copy_age),
-            *((_method(guest.how),) if draining else (_lost(guest), "yes" if guest.starts else "no")),
+            *((_method(guest.how),) if draining else (_data_loss(guest), "yes" if guest.starts else "no")),
         ]
         for guest in moving
     ]
@@ -227,7 +230,7 @@ def _method(how: str) -> str:
     return f"{_METHODS.get(method, method)}{comma}{rest}"
 
 
-def _lost(guest: GuestMove) -> Cell:
+def _data_loss(guest: GuestMove) -> Cell:
     if guest.lost is None:
         return "unknown", "warn"
     if guest.lost_at_most:
@@ -242,13 +245,13 @@ def print_run(report: RunReport, console: Console) -> None:
 
     The steps and the accepted risks were on the screen a moment ago, so only ``run.show`` lists them.
     """
-    print_led(f"{report.state.words}: ", _style(report.state), _whose(report), console)
+    print_labeled(f"{report.state.words}: ", _style(report.state), _summary_with_cluster(report), console)
     took = "" if report.seconds is None else f", duration {duration(report.seconds)}"
     console.print(Text.assemble(("run ", "title"), f"{report.id}  {report.procedure}{took}"))
     in_full = isinstance(report, ShownRun)
     if in_full:
         console.print(Text.assemble(("started by ", "title"), f"{report.owner} at {report.started}"))
-    if len(report.steps) > MANY:
+    if len(report.steps) > MANY_STEPS:
         _print_step_counts(report.steps, console)
     elif in_full:
         _print_steps(report.steps, console)
@@ -260,12 +263,12 @@ def print_run(report: RunReport, console: Console) -> None:
         print_advice("note: ", line, console, style="warn")
     for step in _in_order(report):
         if step.phase in FAILED:
-            word, style = phase_words(step.phase)
-            print_led(f"{word}: ", style, Text(f"{step.title or step.id}: {step.why}"), console)
+            word, style = phase_label(step.phase)
+            print_labeled(f"{word}: ", style, Text(f"{step.title or step.id}: {step.why}"), console)
     for line in report.left:
-        print_led("not reverted yet: ", "bad", Text(line), console)
+        print_labeled("not reverted yet: ", "bad", Text(line), console)
     for line in report.next:
-        if not (report.next_command and says(line, report.next_command)):
+        if not (report.next_command and ends_with_command(line, report.next_command)):
             print_advice("- ", line, console)
     _print_next(report.next_command, console)
     # An aborted run keeps what it has done, and an undone run has a note if a step could not be undone.
@@ -275,18 +278,18 @@ def print_run(report: RunReport, console: Console) -> None:
 
 
 def _print_step_counts(steps: Sequence[RunStep], console: Console) -> None:
-    outcomes = Counter(phase_words(step.phase, check_only=step.check_only) for step in steps)
+    outcomes = Counter(phase_label(step.phase, check_only=step.check_only) for step in steps)
     parts = (Text(f"{number} {word}", style) for (word, style), number in outcomes.most_common())
     console.print(Text.assemble(("steps: ", "title"), Text(", ").join(parts)))
 
 
 def _print_steps(steps: Sequence[RunStep], console: Console) -> None:
-    results = [phase_words(step.phase, check_only=step.check_only) for step in steps]
+    results = [phase_label(step.phase, check_only=step.check_only) for step in steps]
     width = max((len(word) for word, _ in results), default=0)
     for number, (step, (word, style)) in enumerate(zip(steps, results, strict=True), 1):
         # The reason for a failure is printed further down.
         took = f", {step.why}" if step.phase in PASSED and step.why else ""
-        print_led(f"{number:>4}. {word:<{width}}  ", style, Text(f"{step.title or step.id}{took}"), console)
+        print_labeled(f"{number:>4}. {word:<{width}}  ", style, Text(f"{step.title or step.id}{took}"), console)
 
 
 def _in_order(report: RunReport) -> Sequence[RunStep]:
@@ -296,7 +299,7 @@ def _in_order(report: RunReport) -> Sequence[RunStep]:
     return sorted(report.steps, key=lambda step: _RANKS.get(step.phase, _RANKS["waiting"]))
 
 
-def phase_words(phase: str, *, check_only: bool = False) -> tuple[str, str]:
+def phase_label(phase: str, *, check_only: bool = False) -> tuple[str, str]:
     """Return the label of a phase, and its style. A check that passes at once is done, not already done."""
     return _PHASES.get("done" if check_only and phase == "already" else phase, (phase, ""))
 
@@ -317,14 +320,14 @@ def print_runs(report: RunListReport, console: Console) -> None:
             state = row.state.words, "bad" if row.left else _style(row.state)
             steps = f"{done}/{'?' if total is None else total}"
             left = (str(row.left), "bad") if row.left else ""
-            rows.append([row.id, state, steps, left, _aim(row), row.owner])
+            rows.append([row.id, state, steps, left, _summary(row), row.owner])
         columns = [
             Column("RUN"),
             Column("STATE"),
             Column("STEPS"),
-            Column("TO REVERT", drops=True),
-            Column("CHANGE", gives=1),
-            Column("OPERATOR", gives=2),
+            Column("TO REVERT", hide_if_cut=True),
+            Column("CHANGE", shrink_order=1),
+            Column("OPERATOR", shrink_order=2),
         ]
         print_rows(columns, rows, console)
         if older:
@@ -339,7 +342,7 @@ def print_note(report: RunNoteReport, console: Console) -> None:
     """Print the outcome of a request about a run, or that there is no such run."""
     lead = f"run {report.run}: " if report.run else ""
     nodes = f"{'nodes' if report.run else 'checked'}: {', '.join(report.reached) or 'none'}"
-    print_led("", "", Text(f"{lead}{report.what} ({nodes})"), console)
+    print_labeled("", "", Text(f"{lead}{report.what} ({nodes})"), console)
     if report.missed:
         console.print(Text(f"unreachable: {', '.join(report.missed)}", "warn"))
 

@@ -8,11 +8,11 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.cluster.run import RunState
-from pvefleet.cluster.timeline import QuorumSpell, Span, TimelineReport
+from pvefleet.cluster.timeline import QuorumPeriod, Span, TimelineReport
 from pvefleet.core.formatting import count, duration
-from pvefleet.views.console import print_led, split_command
+from pvefleet.views.console import print_labeled, split_command
 from pvefleet.views.rows import Cell, Column, print_rows
-from pvefleet.views.run import phase_words
+from pvefleet.views.run import phase_label
 
 _QUORUM = {True: ("quorate", "good"), False: ("not quorate", "bad"), None: ("corosync stopped", "hint")}
 _RUN_STYLES = {RunState.DONE: "good", RunState.STUCK: "bad", RunState.PARTLY: "bad"}
@@ -35,7 +35,7 @@ def print_timeline(report: TimelineReport, console: Console) -> None:
             Text(f"from {duration(spell.since)} {_label(spell)}", _style(spell, report)) for spell in node.spells
         ]
         history = Text("; ").join(periods) or Text("quorum history unknown", "unseen")
-        print_led(f"{node.node}: ", "title", history, console)
+        print_labeled(f"{node.node}: ", "title", history, console)
 
 
 def _start(step: Span) -> int:
@@ -45,20 +45,20 @@ def _start(step: Span) -> int:
 
 def _result(step: Span, report: TimelineReport) -> tuple[str, str]:
     check_only = any(planned.check_only for planned in report.run.steps if planned.id == step.step)
-    return phase_words(step.phase, check_only=check_only)
+    return phase_label(step.phase, check_only=check_only)
 
 
-def _style(spell: QuorumSpell, report: TimelineReport) -> str:
-    if spell.members is None:
+def _style(period: QuorumPeriod, report: TimelineReport) -> str:
+    if period.members is None:
         return "unseen"
-    return "warn" if spell.quorate and spell.members < len(report.quorum) else _QUORUM[spell.quorate][1]
+    return "warn" if period.quorate and period.members < len(report.quorum) else _QUORUM[period.quorate][1]
 
 
-def _label(spell: QuorumSpell) -> str:
-    if spell.members is None:
+def _label(period: QuorumPeriod) -> str:
+    if period.members is None:
         return "unknown"
-    state = _QUORUM[spell.quorate][0]
-    return f"{state}, {count(spell.members, 'member')}" if spell.members else state
+    state = _QUORUM[period.quorate][0]
+    return f"{state}, {count(period.members, 'member')}" if period.members else state
 
 
 def _parts(advice: str) -> list[tuple[str, bool]]:

@@ -18,15 +18,15 @@ from pvefleet.views.local_time import with_local_times
 T = TypeVar("T")
 
 _LINE_ENDS = re.compile(r"\r\n?|\n")
-_SEVERAL_LINES = frozenset({"stdout", "stderr", "description"})
+_MULTILINE_FIELDS = frozenset({"stdout", "stderr", "description"})
 """Fields that keep their newlines, because their views split them into lines."""
-_VERBATIM = _SEVERAL_LINES | {"lines", "diff", "argv", "command", "commands", "next_command", "fix", "confirmation"}
+_VERBATIM = _MULTILINE_FIELDS | {"lines", "diff", "argv", "command", "commands", "next_command", "fix", "confirmation"}
 """Fields with native output or with text to paste. Timestamps in them are not converted."""
 
 
-def cleaned(value: T) -> T:
+def sanitized(value: T) -> T:
     """Return a report, an event or a part of one ready for display: printable, and with times in the local zone."""
-    return cast("T", _cleaned(value, verbatim=False))
+    return cast("T", _sanitized(value, verbatim=False))
 
 
 def one_line(text: str) -> str:
@@ -38,22 +38,24 @@ def _lines(text: str) -> str:
     return text if text.isprintable() else "\n".join(one_line(line.expandtabs()) for line in _LINE_ENDS.split(text))
 
 
-def _cleaned(value: Any, *, verbatim: bool) -> Any:
+def _sanitized(value: Any, *, verbatim: bool) -> Any:
     kind: Any = type(value)
     if kind is str:
         return one_line(value if verbatim else with_local_times(value))
     if kind in (tuple, list):
-        items = [_cleaned(item, verbatim=verbatim) for item in value]
+        items = [_sanitized(item, verbatim=verbatim) for item in value]
         return value if all(map(is_, value, items)) else kind(items)
     if isinstance(value, Mapping):
-        return {_cleaned(key, verbatim=True): _cleaned(item, verbatim=verbatim) for key, item in value.items()}
+        return {_sanitized(key, verbatim=True): _sanitized(item, verbatim=verbatim) for key, item in value.items()}
     changed = {}
     for name in field_names(kind):
         before = getattr(value, name)
         if type(before) is str and before.isprintable() and "Z" not in before:
             # Fast path for almost all fields, which saves a call.
             continue
-        after = _lines(before) if name in _SEVERAL_LINES else _cleaned(before, verbatim=verbatim or name in _VERBATIM)
+        after = (
+            _lines(before) if name in _MULTILINE_FIELDS else _sanitized(before, verbatim=verbatim or name in _VERBATIM)
+        )
         if after is not before:
             changed[name] = after
     return replace(value, **changed) if changed else value

@@ -5,55 +5,55 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from pvefleet.cluster.preflight import PreflightReport, Standing
+from pvefleet.cluster.preflight_report import PreflightReport, Standing
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.engine.acceptance import Accept, require_fit, weigh
+from pvefleet.engine.acceptance import Accept, assess_risks, require_valid_accepts
 from pvefleet.findings.architecture import SINGLE_LINK
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.findings.config import AUTHKEYS_DIFFER
-from pvefleet.findings.health import CLOCK_NOT_KEPT
+from pvefleet.findings.health import NTP_NOT_SYNCHRONIZED
 from pvefleet.findings.preflight import (
     API_PORT_CLOSED,
-    AWAY_FROM_ITS_CLUSTER,
     CLOCKS_DIFFER,
     CLUSTER_HAS_QDEVICE,
     CLUSTER_LEFTOVERS,
     CLUSTER_NAME_TAKEN,
-    COROSYNC_PACKETS_LOST,
-    COROSYNC_PACKETS_UNKNOWN,
-    FULL_PACKETS_LOST,
-    GUESTS_OF_NAMESAKE,
-    JOIN_BROKE_OFF,
+    CONNECTIVITY_TEST_NOT_RUN,
+    COROSYNC_TEST_INCONCLUSIVE,
+    COROSYNC_UDP_BLOCKED,
+    GUESTS_UNDER_SAME_NODE_NAME,
+    IN_CLUSTER_BUT_OFFLINE,
+    JOIN_INCOMPLETE,
     JOINING_NAME_RESOLVES_WRONG,
     JOINING_NODE_HAS_GUESTS,
-    LINK_ADDRESS_DOES_NOT_FIT,
-    NAME_MEANS_ANOTHER,
-    NETWORK_SLOW,
+    LATENCY_TOO_HIGH,
+    LINK_ADDRESS_INVALID,
+    MAJOR_VERSION_MISMATCH,
+    MTU_MISMATCH,
+    NAME_RESOLVES_WRONG_ON_PEER,
     NETWORK_UNMEASURED,
-    OTHER_MAJOR_RELEASE,
-    OTHER_PVE_VERSION,
-    PACKETS_LOST,
-    REACH_UNKNOWN,
+    PACKET_LOSS,
+    PVE_VERSION_MISMATCH,
     SSH_PORT_CLOSED,
 )
 from pvefleet.joining.candidates import NO_LINK
 from pvefleet.wizards.cluster_report import Answers, NodeLinks, Point, Stage, StageKind, Topic
 
-MOST_LINKS = 8
+MAX_LINKS = 8
 """The maximum number of links that corosync supports."""
 
 CODES = {
-    Topic.VERSIONS: (OTHER_MAJOR_RELEASE, OTHER_PVE_VERSION),
-    Topic.NAMES: (JOINING_NAME_RESOLVES_WRONG, NAME_MEANS_ANOTHER),
-    Topic.CLOCKS: (CLOCKS_DIFFER, CLOCK_NOT_KEPT),
-    Topic.ADDRESSES: (LINK_ADDRESS_DOES_NOT_FIT, AUTHKEYS_DIFFER),
+    Topic.VERSIONS: (MAJOR_VERSION_MISMATCH, PVE_VERSION_MISMATCH),
+    Topic.NAMES: (JOINING_NAME_RESOLVES_WRONG, NAME_RESOLVES_WRONG_ON_PEER),
+    Topic.CLOCKS: (CLOCKS_DIFFER, NTP_NOT_SYNCHRONIZED),
+    Topic.ADDRESSES: (LINK_ADDRESS_INVALID, AUTHKEYS_DIFFER),
     Topic.LINKS: (SINGLE_LINK,),
-    Topic.PORTS: (SSH_PORT_CLOSED, COROSYNC_PACKETS_LOST, API_PORT_CLOSED, COROSYNC_PACKETS_UNKNOWN),
-    Topic.NETWORK: (FULL_PACKETS_LOST, NETWORK_SLOW, NETWORK_UNMEASURED, REACH_UNKNOWN, PACKETS_LOST),
-    Topic.GUESTS: (JOINING_NODE_HAS_GUESTS, GUESTS_OF_NAMESAKE),
-    Topic.LEFTOVERS: (CLUSTER_NAME_TAKEN, JOIN_BROKE_OFF, AWAY_FROM_ITS_CLUSTER, CLUSTER_LEFTOVERS),
+    Topic.PORTS: (SSH_PORT_CLOSED, COROSYNC_UDP_BLOCKED, API_PORT_CLOSED, COROSYNC_TEST_INCONCLUSIVE),
+    Topic.NETWORK: (MTU_MISMATCH, LATENCY_TOO_HIGH, NETWORK_UNMEASURED, CONNECTIVITY_TEST_NOT_RUN, PACKET_LOSS),
+    Topic.GUESTS: (JOINING_NODE_HAS_GUESTS, GUESTS_UNDER_SAME_NODE_NAME),
+    Topic.LEFTOVERS: (CLUSTER_NAME_TAKEN, JOIN_INCOMPLETE, IN_CLUSTER_BUT_OFFLINE, CLUSTER_LEFTOVERS),
 }
 """The findings that fail each item of the checklist."""
 _CHECKED = frozenset(code for code in CATALOGUE if code.startswith("PFL"))
@@ -66,17 +66,19 @@ def checklist(findings: Sequence[Finding]) -> tuple[Point, ...]:
     return tuple(Point(topic, found.isdisjoint(codes)) for topic, codes in CODES.items())
 
 
-def in_the_way(findings: Sequence[Finding], accepts: Sequence[Accept] = ()) -> tuple[Finding, ...]:
+def blocking_findings(findings: Sequence[Finding], accepts: Sequence[Accept] = ()) -> tuple[Finding, ...]:
     """Return the findings that would make a stage refuse. They must be fixed or accepted before the first stage.
 
     An existing QDevice and an interrupted join do not block, because the join handles both. *accepts* may name risks
     that only a stage can find.
     """
-    risks = weigh(
-        [finding for finding in findings if finding.code not in (CLUSTER_HAS_QDEVICE, JOIN_BROKE_OFF)], accepts
+    risks = assess_risks(
+        [finding for finding in findings if finding.code not in (CLUSTER_HAS_QDEVICE, JOIN_INCOMPLETE)], accepts
     )
-    require_fit(replace(risks, useless=tuple(accept for accept in risks.useless if accept.code in _CHECKED)))
-    return risks.refusing
+    require_valid_accepts(
+        replace(risks, unmatched=tuple(accept for accept in risks.unmatched if accept.code in _CHECKED))
+    )
+    return risks.blocking
 
 
 def members(report: PreflightReport) -> tuple[str, ...]:
@@ -95,13 +97,13 @@ def links(answers: Answers, report: PreflightReport) -> tuple[NodeLinks, ...]:
     return tuple(NodeLinks(row.name, row.addresses) for row in report.nodes if row.name in named)
 
 
-def likely_first(report: PreflightReport) -> str:
+def suggested_first_node(report: PreflightReport) -> str:
     """Return the node on which to create the cluster: one with guests, because joining nodes must have none."""
     with_guests = [row.name for row in report.nodes if row.comes and row.guests]
     return with_guests[0] if with_guests else report.founder
 
 
-def checked(answers: Answers, report: PreflightReport) -> Answers:
+def validate_answers(answers: Answers, report: PreflightReport) -> Answers:
     """Return *answers* if they fit the cluster, else raise UsageError."""
     known = {*members(report), *newcomers(report)}
     unknown = [name for name in answers.nodes if name not in known]
@@ -112,8 +114,8 @@ def checked(answers: Answers, report: PreflightReport) -> Answers:
         )
     if not answers.nodes:
         raise UsageError("no nodes were specified", hint="add nodes = ['pve01', 'pve02'] to the answers file")
-    if not 0 <= answers.links <= MOST_LINKS:
-        raise UsageError(f"corosync supports 1 to {MOST_LINKS} links, not {answers.links}")
+    if not 0 <= answers.links <= MAX_LINKS:
+        raise UsageError(f"corosync supports 1 to {MAX_LINKS} links, not {answers.links}")
     others = [text for text in answers.addresses if _node_of(text) not in answers.nodes]
     if others:
         message = f"address {others[0]!r} does not name one of the nodes {', '.join(answers.nodes)}"
@@ -129,7 +131,7 @@ def checked(answers: Answers, report: PreflightReport) -> Answers:
 def link_numbers(nodes: Sequence[NodeLinks], wanted: int = 0) -> tuple[int, ...]:
     """Return *wanted* link numbers, or for 0 the numbers of all links on which any of *nodes* has an address."""
     known = sorted({address.link for node in nodes for address in node.addresses})
-    free = (number for number in range(MOST_LINKS) if number not in known)
+    free = (number for number in range(MAX_LINKS) if number not in known)
     return tuple(sorted([*known, *free][: wanted or len(known)]))
 
 

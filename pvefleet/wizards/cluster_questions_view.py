@@ -8,33 +8,33 @@ import sys
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from pvefleet.cluster.preflight import PreflightReport
+from pvefleet.cluster.preflight_report import PreflightReport
 from pvefleet.joining.candidates import NO_LINK
 from pvefleet.views.console import console
 from pvefleet.views.translation import _
-from pvefleet.wizards.cluster_plan import MOST_LINKS
+from pvefleet.wizards.cluster_plan import MAX_LINKS
 from pvefleet.wizards.cluster_report import NodeLinks
-from pvefleet.wizards.questions_view import Voice, WrongAnswerError, number, one_of
+from pvefleet.wizards.questions_view import Prompter, WrongAnswerError, one_of, parse_number
 
-_SEVERAL = re.compile(r"[,;\s]+")
+_SEPARATORS = re.compile(r"[,;\s]+")
 
 
 @dataclass(frozen=True, slots=True)
-class ClusterVoice(Voice):
+class ClusterPrompter(Prompter):
     """The questions of ``cluster.wizard``."""
 
-    def introduce(self, seen: PreflightReport) -> None:
+    def introduce(self, preflight: PreflightReport) -> None:
         """Print the wizard's purpose and the cluster's name."""
         purpose = _("This wizard creates a Proxmox VE cluster, or adds nodes to an existing cluster.")
-        self._introduce(purpose, seen.cluster)
+        self._introduce(purpose, preflight.cluster)
         console(sys.stderr).print()
 
-    def ask_nodes(self, coming: Sequence[str], inside: Sequence[str] = ()) -> tuple[str, ...]:
-        """Ask which nodes should join, by default all of *coming*. Members (*inside*) may be named and are ignored."""
+    def ask_nodes(self, candidates: Sequence[str], members: Sequence[str] = ()) -> tuple[str, ...]:
+        """Ask which nodes should join, by default all of *candidates*. Members (*members*) may be named and are ignored."""
 
         def read(typed: str) -> tuple[str, ...]:
-            named = dict.fromkeys(one_of(name, (*coming, *inside)) for name in _SEVERAL.split(typed) if name)
-            return tuple(name for name in named if name not in inside)
+            named = dict.fromkeys(one_of(name, (*candidates, *members)) for name in _SEPARATORS.split(typed) if name)
+            return tuple(name for name in named if name not in members)
 
         return self._ask(
             _("Which nodes should join the cluster?"),
@@ -44,8 +44,8 @@ class ClusterVoice(Voice):
                 "fails.\nExample: {names}"
             ),
             read,
-            proposal=",".join(coming),
-            names=",".join(coming),
+            proposal=",".join(candidates),
+            names=",".join(candidates),
         )
 
     def ask_first(self, nodes: Sequence[str], likely: str) -> str:
@@ -80,7 +80,7 @@ class ClusterVoice(Voice):
                 "Each link needs a network interface and an IP address on every node."
                 "\nRecommended: 2, on separate switches, with one link dedicated to corosync.\nExample: 2"
             ),
-            lambda typed: number(typed, 1, MOST_LINKS),
+            lambda typed: parse_number(typed, 1, MAX_LINKS),
             proposal=str(known or 1),
         )
 
@@ -111,13 +111,13 @@ class ClusterVoice(Voice):
                     link=link,
                 )
                 typed += [f"{name}:{link}={address}"] if address else []
-        return (*typed, *self._ask_others(known)) if known else tuple(typed)
+        return (*typed, *self._ask_corrections(known)) if known else tuple(typed)
 
-    def _ask_others(self, known: dict[tuple[str, int], str]) -> tuple[str, ...]:
+    def _ask_corrections(self, known: dict[tuple[str, int], str]) -> tuple[str, ...]:
         names = tuple(dict.fromkeys(name for name, _link in known))
 
         def read(typed: str) -> tuple[str, ...]:
-            texts = tuple(text for text in _SEVERAL.split(typed) if text)
+            texts = tuple(text for text in _SEPARATORS.split(typed) if text)
             for text in texts:
                 where, _equals, address = text.partition("=")
                 name, _colon, link = where.rpartition(":")

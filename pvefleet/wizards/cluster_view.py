@@ -44,7 +44,7 @@ def print_wizard(report: WizardReport, console: Console) -> None:
         _print_links(report.links, say(_("NODE")), say(_("LINKS")), console)
     print_stages(report.stages, _KINDS, console, say)
     console.print()
-    print_findings(report.findings, console, well=say(_("All pre-checks passed.")), say=say)
+    print_findings(report.findings, console, if_none=say(_("All pre-checks passed.")), translate=say)
     risks = {f"{finding.code}:{finding.subject}" for finding in report.findings if finding.acceptable}
     if report.refusals and risks.issuperset(report.refusals):
         flags = " ".join(f"--accept {shlex.quote(key)}=REASON" for key in report.refusals)

@@ -12,24 +12,24 @@ from pvefleet.app.registry import view_of
 from pvefleet.cluster.run import PlanReport, RunReport
 from pvefleet.core.errors import ExitCode, PvefleetError, Refused, UsageError
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.hosts_mistakes import explained
+from pvefleet.fleet.hosts_errors import explain_schema_error
 from pvefleet.fleet.hosts_schema import SchemaError, decode_as
 from pvefleet.fleet.toml_file import read_toml
 from pvefleet.views.present import present_plan
 from pvefleet.wizards.cluster_report import WizardReport
 from pvefleet.wizards.ha_report import HaWizardReport
-from pvefleet.wizards.questions_view import Voice
+from pvefleet.wizards.questions_view import Prompter
 from pvefleet.wizards.report import StageOutcome
 
 A = TypeVar("A")
 R = TypeVar("R", WizardReport, HaWizardReport)
-Begin = Callable[[Any, ChangeOptions], PlanReport | RunReport]
+RunStage = Callable[[Any, ChangeOptions], PlanReport | RunReport]
 """Runs the change of one stage."""
 
 LANGUAGES = ("en", "fr")
 
 
-def spoken(fleet: Fleet, language: str) -> str:
+def wizard_language(fleet: Fleet, language: str) -> str:
     """Return the wizard's language: *language* if it is given, else the language of the locale."""
     variables = fleet.environment.variables
     locale = next((variables[name] for name in ("LC_ALL", "LC_MESSAGES", "LANG") if variables.get(name)), "")
@@ -39,7 +39,7 @@ def spoken(fleet: Fleet, language: str) -> str:
     return chosen
 
 
-def answers_of(fleet: Fleet, file: str, kind: type[A], *, example: str, **usual: object) -> A | None:
+def read_answers(fleet: Fleet, file: str, kind: type[A], *, example: str, **usual: object) -> A | None:
     """Return the answers in a TOML file, or None if no file was given and the operator can be prompted.
 
     *usual* are the defaults of keys that the file may omit, and *example* is the content of a minimal file.
@@ -57,11 +57,11 @@ def answers_of(fleet: Fleet, file: str, kind: type[A], *, example: str, **usual:
     try:
         return build(table)
     except SchemaError as problem:
-        message, hint = explained(Path(file), problem, build)
+        message, hint = explain_schema_error(Path(file), problem, build)
         raise UsageError(message, hint=hint) from problem
 
 
-def carried_out(report: R, options: ChangeOptions, begin: Begin) -> R:
+def confirm_and_run(report: R, options: ChangeOptions, run_stage: RunStage) -> R:
     """Confirm and run the stages of *report*, and return the report with their outcomes.
 
     A stage that does not complete stops the later stages. With ``--plan``, or if the plan is refused, nothing runs.
@@ -70,23 +70,27 @@ def carried_out(report: R, options: ChangeOptions, begin: Begin) -> R:
         return report
     if not options.as_json:
         present_plan(report, view_of)
-    if not options.yes and not Voice(report.language).agrees():
+    if not options.yes and not Prompter(report.language).confirm_plan():
         raise Refused("the plan was declined; no changes were made")
     results, code = [], ExitCode.OK
     for planned in report.stages:
         outcome, run, why = StageOutcome.WAITS, "", ""
         if not code:
-            outcome, run, why, code = _ended(begin, planned.stage, replace(options, yes=True, one_of_several=True))
+            outcome, run, why, code = _stage_outcome(
+                run_stage, planned.stage, replace(options, yes=True, shared_accepts=True)
+            )
         results.append(replace(planned, outcome=outcome, run=run, why=why))
     if code is ExitCode.REFUSED and results[0].outcome is StageOutcome.DONE:
         code = ExitCode.STOPPED_MIDWAY
     return replace(report, stages=tuple(results), exit_code=code)
 
 
-def _ended(begin: Begin, stage: object, options: ChangeOptions) -> tuple[StageOutcome, str, str, ExitCode]:
+def _stage_outcome(
+    run_stage: RunStage, stage: object, options: ChangeOptions
+) -> tuple[StageOutcome, str, str, ExitCode]:
     """Run one stage. Return its outcome, its run id, the reason why it stopped, and its exit code."""
     try:
-        run = begin(stage, options)
+        run = run_stage(stage, options)
     except (Refused, UsageError) as error:
         return StageOutcome.REFUSED, "", error.message, ExitCode.REFUSED
     except PvefleetError as error:

@@ -6,8 +6,8 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.report_fields import by_severity
-from pvefleet.cluster.status import GuestState
+from pvefleet.cluster.report_fields import sort_by_severity
+from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -15,52 +15,52 @@ from pvefleet.findings.architecture import EVEN_VOTES, SINGLE_LINK, TWO_NODES_WI
 from pvefleet.findings.ha import (
     GUEST_BOUND_TO_ITS_NODE,
     GUESTS_WITHOUT_NODE,
-    HA_AGENT_WITHOUT_WATCHDOG,
     HA_DAEMON_DOWN,
-    NODE_TOO_SMALL,
-    REST_WITHOUT_QUORUM,
-    RULE_WOULD_BE_DROPPED,
+    LRM_WITHOUT_WATCHDOG,
+    NODE_WOULD_RUN_OUT_OF_MEMORY,
+    REMAINING_NODES_LOSE_QUORUM,
+    RULE_WOULD_CONFLICT,
 )
-from pvefleet.findings.replication import HA_NODE_WITHOUT_COPY
-from pvefleet.guests.replication_cover import cover_findings
-from pvefleet.guests.snapshot_disks import view
-from pvefleet.ha.best_practices import best_practices
-from pvefleet.ha.estimate import estimate
-from pvefleet.ha.forecast import Fate
-from pvefleet.ha.ha_findings import agent_findings
-from pvefleet.ha.ha_placement import held
+from pvefleet.findings.replication import HA_NODE_WITHOUT_REPLICA
+from pvefleet.guests.replication_coverage import coverage_findings
+from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.ha.best_practices import best_practice_findings
+from pvefleet.ha.estimate import estimate_placement
+from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.manage_rules import conflict_findings
+from pvefleet.ha.rule_compliance import allowed_nodes_by_sid
 from pvefleet.ha.rule_request import sid_of
-from pvefleet.ha.what_if import Supposition, what_if
-from pvefleet.ha.what_if_report import GuestFate
-from pvefleet.status.architecture import architecture_findings
-from pvefleet.wizards.ha_plan import Intention, chosen, is_managed, procedure
+from pvefleet.ha.status_findings import lrm_findings
+from pvefleet.ha.what_if import Scenario, simulate_scenario
+from pvefleet.ha.what_if_report import GuestForecast
+from pvefleet.status.design_checks import architecture_findings
+from pvefleet.wizards.ha_plan import HaPlan, is_managed, selected_guests, stage_procedure
 from pvefleet.wizards.ha_report import HaAnswers, HaStageKind, NodeLoss, Practice, PracticePoint
 from pvefleet.wizards.replica_nodes import replica_nodes
-from pvefleet.wizards.supposed_ha import view_of
+from pvefleet.wizards.simulated_ha import view_of
 
 CODES = {
-    Practice.VOTES: (TWO_NODES_WITHOUT_QDEVICE, EVEN_VOTES, REST_WITHOUT_QUORUM),
+    Practice.VOTES: (TWO_NODES_WITHOUT_QDEVICE, EVEN_VOTES, REMAINING_NODES_LOSE_QUORUM),
     Practice.LINKS: (SINGLE_LINK,),
-    Practice.WATCHDOGS: (HA_DAEMON_DOWN, HA_AGENT_WITHOUT_WATCHDOG),
-    Practice.DISKS: (GUEST_BOUND_TO_ITS_NODE, HA_NODE_WITHOUT_COPY),
-    Practice.ROOM: (NODE_TOO_SMALL, GUESTS_WITHOUT_NODE),
-    Practice.RULES: (RULE_WOULD_BE_DROPPED,),
+    Practice.WATCHDOGS: (HA_DAEMON_DOWN, LRM_WITHOUT_WATCHDOG),
+    Practice.DISKS: (GUEST_BOUND_TO_ITS_NODE, HA_NODE_WITHOUT_REPLICA),
+    Practice.ROOM: (NODE_WOULD_RUN_OUT_OF_MEMORY, GUESTS_WITHOUT_NODE),
+    Practice.RULES: (RULE_WOULD_CONFLICT,),
 }
 """The findings that fail each item of the checklist."""
 
 
-def losses(then: ClusterFacts) -> tuple[tuple[NodeLoss, ...], tuple[Finding, ...]]:
+def simulate_node_failures(projected: ClusterFacts) -> tuple[tuple[NodeLoss, ...], tuple[Finding, ...]]:
     """Simulate the failure of each node in turn. Return the outcomes, and the findings of all simulations."""
     outcomes: list[NodeLoss] = []
     found: list[Finding] = []
     without_node: list[str] = []
-    replicas = replica_nodes(then)
-    for node in sorted(view_of(then).available or ()):
-        report = what_if(then, Supposition(lost=(node,)))
+    replicas = replica_nodes(projected)
+    for node in sorted(view_of(projected).available_nodes or ()):
+        report = simulate_scenario(projected, Scenario(lost=(node,)))
         managed = [guest for guest in report.guests if guest.under_ha]
-        recovered = [guest for guest in managed if guest.fate is Fate.RECOVERED and guest.runs]
-        stuck = [guest for guest in managed if guest.fate is Fate.STUCK]
+        recovered = [guest for guest in managed if guest.fate is OutcomeKind.RECOVERED and guest.runs]
+        stuck = [guest for guest in managed if guest.fate is OutcomeKind.STUCK]
         outcomes.append(
             NodeLoss(
                 node=node,
@@ -71,59 +71,61 @@ def losses(then: ClusterFacts) -> tuple[tuple[NodeLoss, ...], tuple[Finding, ...
         for finding in report.findings:
             if finding.code == GUESTS_WITHOUT_NODE:
                 without_node += [guest.sid for guest in stuck]
-            elif finding.code == NODE_TOO_SMALL:
+            elif finding.code == NODE_WOULD_RUN_OUT_OF_MEMORY:
                 found.append(replace(finding, message=f"if {node} fails, {finding.message}"))
             else:
                 found.append(finding)
     if without_node:
         message = f"after a node failure, HA would find no suitable node for {listed(sorted(set(without_node)))}"
-        found.append(GUESTS_WITHOUT_NODE.finding(then.cluster or "cluster", message))
+        found.append(GUESTS_WITHOUT_NODE.finding(projected.cluster or "cluster", message))
     return tuple(outcomes), tuple(found)
 
 
-def _stays_down(guest: GuestFate, replicas: Collection[str]) -> str:
+def _stays_down(guest: GuestForecast, replicas: Collection[str]) -> str:
     """Return why a guest stays down. Name its replicas, because HA may have chosen the only node without one."""
     where = f" (the guest is replicated to {', '.join(sorted(replicas))})" if replicas else ""
     return f"{guest.sid}: {guest.why}{where}"
 
 
-def starts(facts: ClusterFacts, answers: HaAnswers) -> tuple[str, ...]:
+def guests_to_start(facts: ClusterFacts, answers: HaAnswers) -> tuple[str, ...]:
     """Return the stopped guests that HA starts once they are added."""
-    guests = chosen(facts, answers.guests) if answers.start else ()
+    guests = selected_guests(facts, answers.guests) if answers.start else ()
     return tuple(
         sid_of(guest) for guest in guests if guest.state is not GuestState.RUNNING and not is_managed(facts, guest)
     )
 
 
-def moves(facts: ClusterFacts, then: ClusterFacts) -> tuple[str, ...]:
+def guests_to_move(facts: ClusterFacts, projected: ClusterFacts) -> tuple[str, ...]:
     """Return the guests that HA moves because of the planned rules, each with its estimated target."""
-    before, after = (estimate(state, view_of(state)).outcomes for state in (facts, then))
+    before, after = (estimate_placement(state, view_of(state)).outcomes for state in (facts, projected))
     return tuple(
         f"{sid} -> {outcome.target}"
         for sid, outcome in after.items()
-        if outcome.fate is Fate.MOVES and outcome != before.get(sid)
+        if outcome.kind is OutcomeKind.MOVES and outcome != before.get(sid)
     )
 
 
-def findings(facts: ClusterFacts, intended: Intention, of_losses: Sequence[Finding]) -> tuple[Finding, ...]:
+def checklist_findings(facts: ClusterFacts, plan: HaPlan, failure_findings: Sequence[Finding]) -> tuple[Finding, ...]:
     """Return the findings that belong to the checklist, the most severe first."""
     known = frozenset(code for codes in CODES.values() for code in codes)
-    found = (finding for finding in _all(facts, intended, of_losses) if finding.code in known)
-    return by_severity({(finding.code, finding.subject): finding for finding in found}.values())
+    found = (finding for finding in _all(facts, plan, failure_findings) if finding.code in known)
+    return sort_by_severity({(finding.code, finding.subject): finding for finding in found}.values())
 
 
-def _all(facts: ClusterFacts, intended: Intention, of_losses: Sequence[Finding]) -> Iterator[Finding]:
-    projected, ha = intended.then, view_of(intended.then)
+def _all(facts: ClusterFacts, plan: HaPlan, failure_findings: Sequence[Finding]) -> Iterator[Finding]:
+    projected, ha = plan.projected, view_of(plan.projected)
     yield from architecture_findings(facts, membership(facts))
-    yield from agent_findings(ha)
+    yield from lrm_findings(ha)
     yield from conflict_findings(view_of(facts), ha)
-    adding = [procedure(stage) for stage in intended.stages if stage.kind is HaStageKind.ADD]
+    adding = [stage_procedure(stage) for stage in plan.stages if stage.kind is HaStageKind.ADD]
     of_new_guests = [finding for add in adding for finding in add.findings(facts)]
     yield from of_new_guests
     reported = {int(finding.subject) for finding in of_new_guests if finding.code == GUEST_BOUND_TO_ITS_NODE}
-    yield from best_practices(projected, membership(projected), reported=reported)
-    yield from cover_findings(view(projected), ha, held(ha), projected.cluster or "cluster")
-    yield from of_losses
+    yield from best_practice_findings(projected, membership(projected), reported=reported)
+    yield from coverage_findings(
+        cached_replication_view(projected), ha, allowed_nodes_by_sid(ha), projected.cluster or "cluster"
+    )
+    yield from failure_findings
 
 
 def practices(found: Sequence[Finding]) -> tuple[PracticePoint, ...]:
@@ -132,6 +134,6 @@ def practices(found: Sequence[Finding]) -> tuple[PracticePoint, ...]:
     return tuple(PracticePoint(practice, raised.isdisjoint(codes)) for practice, codes in CODES.items())
 
 
-def in_the_way(found: Sequence[Finding]) -> tuple[str, ...]:
+def blocking_keys(found: Sequence[Finding]) -> tuple[str, ...]:
     """Return ``CODE:SUBJECT`` of each finding that would make a command refuse."""
     return tuple(f"{finding.code}:{finding.subject}" for finding in found if finding.code in CODES[Practice.RULES])

@@ -7,8 +7,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from pvefleet.cluster.ha_view import HaView
-from pvefleet.cluster.status import GuestState
+from pvefleet.cluster.ha_model import HaModel
+from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Procedure
@@ -20,16 +20,22 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.facts.room import ROOM
-from pvefleet.guests.guest_inventory import Guest, guest_inventory
-from pvefleet.guests.guest_list import choose
+from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.listing import match_guests
 from pvefleet.guests.selector import parse
-from pvefleet.ha import guests_command, rules_command
+from pvefleet.ha import resources_command, rules_command
 from pvefleet.ha.manage_rules import conflict_findings
-from pvefleet.ha.rule_request import sid_of, wished_group, wished_rule
-from pvefleet.ha.rule_settings import RuleSettings, groups, require_groups, require_rules, rules
+from pvefleet.ha.rule_request import requested_group, requested_rule, sid_of
+from pvefleet.ha.rule_settings import (
+    RuleSettings,
+    configured_groups,
+    configured_rules,
+    require_group_support,
+    require_rule_support,
+)
 from pvefleet.wizards.ha_report import HaAnswers, HaStage, HaStageKind
 from pvefleet.wizards.replica_nodes import partly_replicated, ranked
-from pvefleet.wizards.supposed_ha import view_of, with_guests, with_members, with_rule
+from pvefleet.wizards.simulated_ha import view_of, with_guests, with_members, with_rule
 
 READS = (
     *(QUORUM, COROSYNC, HA, GUESTS, GUEST_CONFIGS),
@@ -37,26 +43,26 @@ READS = (
 )
 POLICIES = ("conditional", "freeze", "failover", "migrate")
 """The HA shutdown policies, which decide what happens to a node's guests on a shutdown or reboot."""
-_MOST_NAMED = 3
+_MAX_IDS_IN_NAME = 3
 _ADD, _ADD_RULE, _ADD_GROUP = "ha.add", "ha.add-rule", "ha.add-group"
 
 
 @dataclass(frozen=True, slots=True)
-class Intention:
+class HaPlan:
     """The planned stages, and the facts as they would be afterwards."""
 
     stages: tuple[HaStage, ...]
-    then: ClusterFacts
+    projected: ClusterFacts
 
 
-def offered(facts: ClusterFacts) -> tuple[Guest, ...]:
+def eligible_guests(facts: ClusterFacts) -> tuple[Guest, ...]:
     """Return the guests that can become HA resources."""
     return tuple(guest for guest in guest_inventory(facts).guests if not _is_template(guest))
 
 
-def chosen(facts: ClusterFacts, text: str) -> tuple[Guest, ...]:
+def selected_guests(facts: ClusterFacts, text: str) -> tuple[Guest, ...]:
     """Return the guests that match a selector. Raise UsageError for a template, which HA cannot start."""
-    guests = choose(facts, parse(text)).guests
+    guests = match_guests(facts, parse(text)).guests
     templates = [str(guest.vmid) for guest in guests if _is_template(guest)]
     if templates:
         raise UsageError(f"templates cannot be HA resources: {', '.join(templates)}")
@@ -72,28 +78,28 @@ def is_managed(facts: ClusterFacts, guest: Guest) -> bool:
     return sid_of(guest) in (view_of(facts).resources or {})
 
 
-def knows_rules(facts: ClusterFacts) -> bool:
+def supports_rules(facts: ClusterFacts) -> bool:
     """Check whether the cluster supports affinity rules. Proxmox VE 8 has only HA groups."""
-    return view_of(facts).all_know_rules is not False
+    return view_of(facts).all_support_rules is not False
 
 
-def policy(facts: ClusterFacts) -> str:
+def shutdown_policy(facts: ClusterFacts) -> str:
     """Return the current HA shutdown policy."""
     files = view_of(facts).files
     return files.options.shutdown_policy if files else POLICIES[0]
 
 
-def intention(facts: ClusterFacts, answers: HaAnswers) -> Intention:
+def plan_ha(facts: ClusterFacts, answers: HaAnswers) -> HaPlan:
     """Return the stages that remain to be run, in order. Raise UsageError or Refused for invalid answers."""
     if answers.shutdown not in ("", *POLICIES):
         raise UsageError(f"shutdown must be one of {', '.join(POLICIES)}, not {answers.shutdown!r}")
-    guests, current = chosen(facts, answers.guests), view_of(facts)
+    guests, current = selected_guests(facts, answers.guests), view_of(facts)
     if current.resources is None:
         raise Refused("the HA resource configuration could not be read")
     new = [guest for guest in guests if sid_of(guest) not in (current.resources or {})]
-    planned = [_added(new, answers)] if new else []
+    planned = [_add_stage(new, answers)] if new else []
     for add_stage in planned:
-        procedure(add_stage)
+        stage_procedure(add_stage)
     runs = {GuestState.RUNNING: "started"}
     facts = with_guests(
         facts, [(guest, "started" if answers.start else runs.get(guest.state, "stopped")) for guest in new]
@@ -102,28 +108,28 @@ def intention(facts: ClusterFacts, answers: HaAnswers) -> Intention:
     wanted = [(HaStageKind.TOGETHER, text) for text in answers.together]
     wanted += [(HaStageKind.APART, text) for text in answers.apart]
     for kind, selector in wanted:
-        facts, stage = _ruled(facts, current, kind, chosen(facts, selector), "")
+        facts, stage = _add_rule(facts, current, kind, selected_guests(facts, selector), "")
         planned += [stage] if stage else []
     parsed = (_preferred(text, answers.guests) for text in answers.prefer)
-    preferences = [(chosen(facts, selector), nodes) for selector, nodes in parsed]
+    preferences = [(selected_guests(facts, selector), nodes) for selector, nodes in parsed]
     facts, stages, restricted = _restricted(facts, current, answers.restrict_to_replicas, preferences)
     planned += stages
     for preferring, nodes in preferences:
         # A guest can be in only one node affinity rule, and the strict rule already has its preference.
         if others := [guest for guest in preferring if guest.vmid not in restricted]:
-            facts, stage = _ruled(facts, current, HaStageKind.PREFER, others, nodes)
+            facts, stage = _add_rule(facts, current, HaStageKind.PREFER, others, nodes)
             planned += [stage] if stage else []
-    return Intention(tuple(planned), facts)
+    return HaPlan(tuple(planned), facts)
 
 
 def restrictable(facts: ClusterFacts, answers: HaAnswers) -> str:
     """Return a selector for the HA resources that the wizard can restrict to the nodes with their replicas."""
-    stages = intention(facts, replace(answers, restrict_to_replicas="@all")).stages
+    stages = plan_ha(facts, replace(answers, restrict_to_replicas="@all")).stages
     return ",".join(dict(stage.options)["guests"] for stage in stages if stage.kind is HaStageKind.REPLICAS)
 
 
 def _restricted(
-    facts: ClusterFacts, there: HaView, selector: str, preferences: Sequence[tuple[Sequence[Guest], str]]
+    facts: ClusterFacts, current: HaModel, selector: str, preferences: Sequence[tuple[Sequence[Guest], str]]
 ) -> tuple[ClusterFacts, list[HaStage], set[int]]:
     """Restrict the selected guests to their replica nodes. Return the new facts, the commands and the guests' IDs.
 
@@ -131,10 +137,10 @@ def _restricted(
     """
     stages: list[HaStage] = []
     restricted: set[int] = set()
-    for guests, nodes in partly_replicated(facts, choose(facts, parse(selector)).guests) if selector else ():
+    for guests, nodes in partly_replicated(facts, match_guests(facts, parse(selector)).guests) if selector else ():
         preferred = next((text for preferring, text in preferences if any(guest in preferring for guest in guests)), "")
         try:
-            updated, stage = _ruled(facts, there, HaStageKind.REPLICAS, guests, ranked(facts, nodes, preferred))
+            updated, stage = _add_rule(facts, current, HaStageKind.REPLICAS, guests, ranked(facts, nodes, preferred))
         except Refused:
             # Rules and groups cannot be changed during an upgrade from Proxmox VE 8.
             continue
@@ -148,50 +154,52 @@ def _restricted(
     return facts, stages, restricted
 
 
-def require_fit(facts: ClusterFacts, answers: HaAnswers) -> None:
+def validate_answers(facts: ClusterFacts, answers: HaAnswers) -> None:
     """Raise UsageError or Refused if the answers do not fit the cluster, or lead to rules that HA would ignore."""
-    projected = intention(facts, answers).then
+    projected = plan_ha(facts, answers).projected
     for finding in conflict_findings(view_of(facts), view_of(projected)):
         raise UsageError(finding.message, hint=finding.evidence[0])
 
 
-def _preferred(text: str, everybody: str) -> tuple[str, str]:
-    """Split a preference into its guest selector, which defaults to *everybody*, and its nodes."""
+def _preferred(text: str, default_selector: str) -> tuple[str, str]:
+    """Split a preference into its guest selector, which defaults to *default_selector*, and its nodes."""
     selector, _, nodes = text.rpartition("=")
-    return selector or everybody, nodes
+    return selector or default_selector, nodes
 
 
-def _added(guests: Sequence[Guest], answers: HaAnswers) -> HaStage:
-    options = {"guests": _numbers(guests), "state": "started" if answers.start else ""}
+def _add_stage(guests: Sequence[Guest], answers: HaAnswers) -> HaStage:
+    options = {"guests": _vmids(guests), "state": "started" if answers.start else ""}
     options["max_restart"] = str(answers.restarts) if answers.restarts != 1 else ""
     return _stage(HaStageKind.ADD, _ADD, "", options)
 
 
-def _ruled(
-    facts: ClusterFacts, there: HaView, kind: HaStageKind, guests: Sequence[Guest], nodes: str
+def _add_rule(
+    facts: ClusterFacts, current: HaModel, kind: HaStageKind, guests: Sequence[Guest], nodes: str
 ) -> tuple[ClusterFacts, HaStage | None]:
     """Return the facts with a new rule or group, and the stage that adds it, which is None if it already exists."""
     together, apart, strict = kind is HaStageKind.TOGETHER, kind is HaStageKind.APART, kind is HaStageKind.REPLICAS
     if (together or apart) and len(guests) == 1:
         message = f"a resource affinity rule needs at least two guests, but only {guests[0].vmid} was given"
         raise UsageError(message, hint="separate the guests with commas")
-    view, named = view_of(facts), [str(guest.vmid) for guest in guests][:_MOST_NAMED]
+    view, named = view_of(facts), [str(guest.vmid) for guest in guests][:_MAX_IDS_IN_NAME]
     name = "-".join((kind, *named))
-    request = rules_command.wish(guests=_numbers(guests), prefer=nodes, together=together, apart=apart, strict=strict)
-    if knows_rules(facts):
-        require_rules(there, name)
-        settings, known = wished_rule(facts, view, name, request, None), rules(there)
+    request = rules_command.parse_rule_options(
+        guests=_vmids(guests), prefer=nodes, together=together, apart=apart, strict=strict
+    )
+    if supports_rules(facts):
+        require_rule_support(current, name)
+        settings, known = requested_rule(facts, view, name, request, None), configured_rules(current)
     elif request.affinity:
         hint = "omit together and apart until every node runs Proxmox VE 9"
         raise Refused("Proxmox VE 8 does not support resource affinity rules", hint=hint)
     else:
-        require_groups(there, name)
-        settings, known = wished_group(facts, request, None), groups(there)
-    name, exists = _free(name, settings, known)
+        require_group_support(current, name)
+        settings, known = requested_group(facts, request, None), configured_groups(current)
+    name, exists = _rule_name(name, settings, known)
     if not exists:
         sids = tuple(map(sid_of, guests))
         facts = with_rule(facts, name, settings) if settings.guests else with_members(facts, name, settings, sids)
-    options: dict[str, str | None] = {"guests": _numbers(guests), "prefer": nodes}
+    options: dict[str, str | None] = {"guests": _vmids(guests), "prefer": nodes}
     if strict:
         options["strict"] = None
     elif not nodes:
@@ -200,7 +208,7 @@ def _ruled(
     return facts, None if exists else _stage(kind, task, name, options)
 
 
-def _free(name: str, settings: RuleSettings, known: Mapping[str, RuleSettings]) -> tuple[str, bool]:
+def _rule_name(name: str, settings: RuleSettings, known: Mapping[str, RuleSettings]) -> tuple[str, bool]:
     """Return an unused name or the name of an identical rule, and whether that rule already exists."""
     tried, number = name, 2
     while tried in known and known[tried] != settings:
@@ -216,17 +224,17 @@ def _stage(kind: HaStageKind, task: str, name: str, options: Mapping[str, str | 
     return HaStage(kind, task, name, tuple(given), f"{PROGRAM} {shlex.join([task, *arguments])}")
 
 
-def _numbers(guests: Sequence[Guest]) -> str:
+def _vmids(guests: Sequence[Guest]) -> str:
     return ",".join(str(guest.vmid) for guest in guests)
 
 
-def procedure(stage: HaStage) -> Procedure[Any]:
+def stage_procedure(stage: HaStage) -> Procedure[Any]:
     """Return the procedure of a stage's command."""
     options = dict(stage.options)
     if stage.task == _ADD:
         restarts = options.get("max_restart")
-        return guests_command.add(options["guests"], state=options.get("state", ""), max_restart=restarts)
-    request = rules_command.wish(
+        return resources_command.add_resources(options["guests"], state=options.get("state", ""), max_restart=restarts)
+    request = rules_command.parse_rule_options(
         guests=options["guests"],
         prefer=options.get("prefer", ""),
         together="together" in options,
@@ -234,14 +242,14 @@ def procedure(stage: HaStage) -> Procedure[Any]:
         strict="strict" in options,
     )
     return (
-        rules_command.add(stage.name, request)
+        rules_command.add_rule(stage.name, request)
         if stage.task == _ADD_RULE
         else rules_command.add_group(stage.name, request)
     )
 
 
-def by_hand(facts: ClusterFacts, answers: HaAnswers) -> tuple[str, ...]:
+def manual_commands(facts: ClusterFacts, answers: HaAnswers) -> tuple[str, ...]:
     """Return the native commands that the operator must run, because pvefleet has no command for them."""
-    if answers.shutdown in ("", policy(facts)):
+    if answers.shutdown in ("", shutdown_policy(facts)):
         return ()
-    return (f"On {view_of(facts).speaker}: pvesh set /cluster/options --ha shutdown_policy={answers.shutdown}",)
+    return (f"On {view_of(facts).source_node}: pvesh set /cluster/options --ha shutdown_policy={answers.shutdown}",)

@@ -12,17 +12,17 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.views.console import console
 from pvefleet.views.translation import _
 from pvefleet.views.untrusted_text import one_line
-from pvefleet.wizards.questions_view import Voice, WrongAnswerError, number, one_of, yes_or_no
+from pvefleet.wizards.questions_view import Prompter, WrongAnswerError, one_of, parse_number, yes_or_no
 
 Check = Callable[[str], object]
 """Raises UsageError or Refused if an answer does not fit the cluster."""
 
 _BLANKS = re.compile(r"[;\s]+")
-_MOST_TRIES = 10
+_MAX_RESTARTS = 10
 
 
 @dataclass(frozen=True, slots=True)
-class HaVoice(Voice):
+class HaPrompter(Prompter):
     """The questions of ``ha.wizard``."""
 
     def introduce(self, cluster: str, guests: Sequence[Guest], managed: Sequence[Guest]) -> None:
@@ -49,13 +49,13 @@ class HaVoice(Voice):
             proposal=proposal,
         )
 
-    def ask_start(self, off: Sequence[Guest]) -> bool:
+    def ask_start(self, stopped: Sequence[Guest]) -> bool:
         """Ask whether to start the stopped guests."""
         return self._ask(
             _("These guests are stopped: {names}. Start them? [y/N]"),
             _("If you answer n, HA keeps the guests stopped until you start them.\nRecommended: n.\nExample: n"),
             yes_or_no,
-            names=", ".join(str(guest.vmid) for guest in off),
+            names=", ".join(str(guest.vmid) for guest in stopped),
         )
 
     def ask_restarts(self) -> int:
@@ -66,7 +66,7 @@ class HaVoice(Voice):
                 "This is the max_restart option. After these retries, HA tries one other node and then puts the "
                 "resource into the error state.\nRecommended: 1.\nExample: 2"
             ),
-            lambda typed: number(typed, 0, _MOST_TRIES),
+            lambda typed: parse_number(typed, 0, _MAX_RESTARTS),
             proposal="1",
         )
 
@@ -80,13 +80,13 @@ class HaVoice(Voice):
                 "VMIDS=NODES.\nRecommended: none, so that HA distributes the guests."
                 "\nExample: 104=pve03,pve01 105=pve01"
             ),
-            lambda typed: _several(typed, check),
+            lambda typed: _checked_list(typed, check),
         )
 
     def ask_restrict_to_replicas(self, vmids: str) -> bool:
         """Offer strict node affinity rules for the guests whose replicas are on only some nodes."""
         self._begin(_("HA does not check for replicas. A guest that it moves to a node without one cannot start."))
-        self._say(_("These guests are replicated to only some nodes: {names}."), names=vmids.replace(",", ", "))
+        self._print(_("These guests are replicated to only some nodes: {names}."), names=vmids.replace(",", ", "))
         return self._ask(
             _("Restrict them to the nodes that have their disks or replicas? [Y/n]"),
             _(
@@ -104,7 +104,7 @@ class HaVoice(Voice):
                 "For example, an application and its database, if the network between nodes is too slow. When one of "
                 "these guests moves, HA moves the others too.\nRecommended: none.\nExample: 1001,1002"
             ),
-            lambda typed: _several(typed, check),
+            lambda typed: _checked_list(typed, check),
         )
 
     def ask_apart(self, check: Check) -> tuple[str, ...]:
@@ -116,7 +116,7 @@ class HaVoice(Voice):
                 "always strict: with fewer nodes than guests, a guest stays down."
                 "\nRecommended: guests that provide the same service.\nExample: 104,105"
             ),
-            lambda typed: _several(typed, check),
+            lambda typed: _checked_list(typed, check),
         )
 
     def ask_shutdown(self, now: str, known: Sequence[str]) -> str:
@@ -145,5 +145,5 @@ def _checked(typed: str, check: Check) -> str:
     return typed
 
 
-def _several(typed: str, check: Check) -> tuple[str, ...]:
+def _checked_list(typed: str, check: Check) -> tuple[str, ...]:
     return tuple(_checked(text, check) for text in _BLANKS.split(typed) if text)

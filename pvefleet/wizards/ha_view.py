@@ -6,8 +6,8 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.core.formatting import listed
-from pvefleet.views.console import print_led
-from pvefleet.views.findings import Say, print_findings
+from pvefleet.views.console import print_labeled
+from pvefleet.views.findings import Translate, print_findings
 from pvefleet.views.translation import _, translator
 from pvefleet.wizards.ha_report import HaStageKind, HaWizardReport, Practice
 from pvefleet.wizards.view import has_run, print_checklist, print_stages
@@ -51,17 +51,17 @@ def print_ha_wizard(report: HaWizardReport, console: Console) -> None:
         lines = [Text(", ".join(loss.restarted))] if loss.restarted else []
         lines += [Text(say(_("{} stays down: {}")).format(*line.split(": ", 1)), "bad") for line in loss.down]
         lines = lines or [Text(say(_("no HA resource needs recovery")))]
-        print_led(f"{loss.node}: ", "", Text("\n").join(lines), console)
+        print_labeled(f"{loss.node}: ", "", Text("\n").join(lines), console)
     console.print()
-    print_findings(report.findings, console, well=say(_("All pre-checks passed.")), say=say)
+    print_findings(report.findings, console, if_none=say(_("All pre-checks passed.")), translate=say)
     if report.stages:
         _print_impact(report, console, say)
 
 
-def _print_impact(report: HaWizardReport, console: Console, say: Say) -> None:
+def _print_impact(report: HaWizardReport, console: Console, translate: Translate) -> None:
     """Print the guests that HA starts or moves. This comes last, so that it is next to the prompt."""
-    lines = [say(_("HA starts {}")).format(listed(report.starts))] if report.starts else []
+    lines = [translate(_("HA starts {}")).format(listed(report.starts))] if report.starts else []
     if report.moves:
-        lines.append(say(_("HA moves {} (VMs migrate live, containers restart)")).format(listed(report.moves)))
+        lines.append(translate(_("HA moves {} (VMs migrate live, containers restart)")).format(listed(report.moves)))
     if lines:
-        print_led(say(_("Impact:")) + " ", "warn", Text("\n".join(lines)), console)
+        print_labeled(translate(_("Impact:")) + " ", "warn", Text("\n".join(lines)), console)

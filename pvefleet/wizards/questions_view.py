@@ -26,18 +26,18 @@ class WrongAnswerError(ValueError):
 
 
 @dataclass(frozen=True, slots=True)
-class Voice:
+class Prompter:
     """Asks a wizard's questions on the terminal, in one language."""
 
     language: str
 
-    def _say(self, text: str, **names: object) -> None:
+    def _print(self, text: str, **names: object) -> None:
         console(sys.stderr).print(translator(self.language)(text).format(**names))
 
     def _begin(self, text: str) -> None:
         """Print the introduction to the next question."""
         console(sys.stderr).print()
-        self._say(text)
+        self._print(text)
 
     def _ask(
         self, question: str, explained: str, read: Callable[[str], T], *, proposal: str = "", **names: object
@@ -48,21 +48,21 @@ class Voice:
         while True:
             typed = ask_text(prompt)
             if typed == "?":
-                self._say(explained, **names)
+                self._print(explained, **names)
                 continue
             try:
                 return read(typed or proposal)
             except WrongAnswerError as wrong:
-                self._say(wrong.text, **wrong.names)
+                self._print(wrong.text, **wrong.names)
 
     def _introduce(self, purpose: str, cluster: str) -> None:
         """Print the wizard's purpose and how to answer."""
-        self._say(purpose)
-        self._say(_("No changes are made until you have seen and confirmed the whole plan."))
-        self._say(_("Press Enter to accept the default in brackets, or type ? for help."))
-        self._say(_("Cluster: {name}"), name=cluster)
+        self._print(purpose)
+        self._print(_("No changes are made until you have seen and confirmed the whole plan."))
+        self._print(_("Press Enter to accept the default in brackets, or type ? for help."))
+        self._print(_("Cluster: {name}"), name=cluster)
 
-    def agrees(self) -> bool:
+    def confirm_plan(self) -> bool:
         """Ask for the single confirmation that covers all stages."""
         console(sys.stderr).print()
         return self._ask(
@@ -83,7 +83,7 @@ def yes_or_no(typed: str) -> bool:
     return _YES[typed.lower()]
 
 
-def number(typed: str, least: int, most: int) -> int:
+def parse_number(typed: str, least: int, most: int) -> int:
     """Parse an integer from *least* to *most*."""
     if not (typed.isascii() and typed.isdecimal() and least <= int(typed) <= most):
         raise WrongAnswerError(_("Enter a number from {least} to {most}."), least=least, most=most)

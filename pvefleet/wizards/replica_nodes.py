@@ -7,24 +7,24 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.fit import Doubt
-from pvefleet.guests.guest_inventory import Guest, guest_inventory
+from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.node_fit import needs_of
-from pvefleet.guests.replication_jobs import copies_to
-from pvefleet.guests.snapshot_disks import view
+from pvefleet.guests.replication_jobs import effective_target
+from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.ha import rules_command
-from pvefleet.ha.guest_steps import DISABLED, IGNORED
-from pvefleet.ha.node_choice import bonds
-from pvefleet.ha.rule_request import known_nodes, sid_of
-from pvefleet.wizards.supposed_ha import view_of
+from pvefleet.ha.node_selection import placement_constraints
+from pvefleet.ha.resource_steps import DISABLED, IGNORED
+from pvefleet.ha.rule_request import resolve_node_names, sid_of
+from pvefleet.wizards.simulated_ha import view_of
 
 
 def replica_nodes(facts: ClusterFacts) -> Mapping[int, frozenset[str]]:
     """Return the replication targets of each guest that has replicated local disks."""
-    replication = view(facts)
+    replication = cached_replication_view(facts)
     targets: dict[int, set[str]] = defaultdict(set)
     for job in replication.jobs:
         if not job.remove_job:
-            targets[job.guest].add(copies_to(replication, job))
+            targets[job.guest].add(effective_target(replication, job))
     return {
         guest.vmid: frozenset(targets[guest.vmid])
         for guest in guest_inventory(facts).guests
@@ -40,7 +40,7 @@ def partly_replicated(
     Guests that are kept together must share one node affinity rule. They are yielded together, with their common nodes.
     """
     ha, replicas = view_of(facts), replica_nodes(facts)
-    resources, companions = ha.resources or {}, bonds(ha).mates
+    resources, companions = ha.resources or {}, placement_constraints(ha).together_with
     managed = {sid_of(guest): guest for guest in guest_inventory(facts).guests if sid_of(guest) in resources}
     handled: set[str] = set()
     for guest in selected:
@@ -58,9 +58,9 @@ def partly_replicated(
 
 def ranked(facts: ClusterFacts, nodes: Collection[str], preferred: str) -> str:
     """Return *nodes* as a value of ``--prefer``, in the order of the *preferred* value. Unranked nodes come last."""
-    remaining = set(known_nodes(facts, list(nodes)))
+    remaining = set(resolve_node_names(facts, list(nodes)))
     ranks = []
-    for names in rules_command.wish(prefer=preferred).prefer:
-        ranks.append(remaining.intersection(known_nodes(facts, names)))
+    for names in rules_command.parse_rule_options(prefer=preferred).prefer:
+        ranks.append(remaining.intersection(resolve_node_names(facts, names)))
         remaining -= ranks[-1]
     return ",".join("/".join(sorted(rank)) for rank in (*ranks, remaining) if rank)

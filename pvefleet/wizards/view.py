@@ -9,7 +9,7 @@ from rich.console import Console
 from rich.text import Text
 
 from pvefleet.core.program import PROGRAM
-from pvefleet.views.findings import Say
+from pvefleet.views.findings import Translate
 from pvefleet.views.translation import _
 from pvefleet.wizards.report import Result, StageOutcome
 
@@ -22,12 +22,12 @@ _OUTCOMES = {
 }
 
 
-def print_checklist(cluster: str, points: Iterable[tuple[str, bool]], console: Console, say: Say) -> None:
+def print_checklist(cluster: str, points: Iterable[tuple[str, bool]], console: Console, translate: Translate) -> None:
     """Print each item of the checklist, ticked if it has passed."""
-    console.print(Text.assemble((say(_("Cluster")), "title"), f"  {cluster}"))
+    console.print(Text.assemble((translate(_("Cluster")), "title"), f"  {cluster}"))
     console.print()
     for text, passed in points:
-        console.print(Text.assemble(("[x]", "good") if passed else ("[ ]", "bad"), " ", say(text)))
+        console.print(Text.assemble(("[x]", "good") if passed else ("[ ]", "bad"), " ", translate(text)))
     console.print()
 
 
@@ -36,12 +36,12 @@ def has_run(stages: Sequence[Result]) -> bool:
     return any(result.outcome is not StageOutcome.WOULD for result in stages)
 
 
-def print_stages(stages: Sequence[Result], kinds: Mapping[Any, str], console: Console, say: Say) -> None:
+def print_stages(stages: Sequence[Result], kinds: Mapping[Any, str], console: Console, translate: Translate) -> None:
     """Print the stages, and the command that resumes an interrupted stage."""
     for number, result in enumerate(stages, 1):
         outcome, style = _OUTCOMES[result.outcome]
-        ended = ("  " + say(outcome), style) if outcome else ""
-        console.print(Text.assemble(f"{number}. ", (say(kinds[result.stage.kind]), "title"), ended))
+        ended = ("  " + translate(outcome), style) if outcome else ""
+        console.print(Text.assemble(f"{number}. ", (translate(kinds[result.stage.kind]), "title"), ended))
         console.print(f"   {result.stage.command}", soft_wrap=True)
         if result.why:
             console.print(Text(f"   {result.why}"))

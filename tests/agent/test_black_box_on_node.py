@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.agent import black_box_on_node
-from pvefleet.agent.black_box_on_node import MOST_BYTES, keep
+from pvefleet.agent.black_box_on_node import MAX_BYTES, keep
 from pvefleet.agent.installation import IF_DUE, PROGRAM
 from pvefleet.facts.black_box import FOLDER
 from tests.support.waiting import HANGS
@@ -50,7 +50,7 @@ def test_it_stays_within_its_bound_and_lets_go_of_the_oldest(box: Path) -> None:
     for at, name in enumerate("abcde"):
         keep(box, parcel(name.encode() * 6_000_000, name))
         os.utime(box / "blackbox.zip", (at, at))
-        assert sum({one.st_ino: one.st_size for one in map(Path.stat, box.rglob("*"))}.values()) <= MOST_BYTES
+        assert sum({one.st_ino: one.st_size for one in map(Path.stat, box.rglob("*"))}.values()) <= MAX_BYTES
 
     assert sorted(path.stem for path in box.glob("last-seen/*.zip")) == ["c", "d", "e"]
     assert len(list(box.glob("last-seen/*.json"))) == 5

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from pvefleet.agent import checks
-from pvefleet.agent.record_command import record
+from pvefleet.agent import black_box_content
+from pvefleet.agent.record_command import record_black_boxes
 from pvefleet.agent.report import AgentState
 from pvefleet.core.errors import Refused
 from pvefleet.core.node import CommandResult
@@ -33,14 +33,14 @@ def test_record_names_the_nodes_on_which_the_agent_lookup_timed_out() -> None:
         node.overrides["agent"] = TIMEOUT
 
     with pytest.raises(Refused, match="pve01, pve02, pve03 could not be read") as refused:
-        record(fleet_of(world))
+        record_black_boxes(fleet_of(world))
 
     assert "node.install" not in refused.value.hint
 
 
 def test_record_advises_the_installation_if_every_node_answered() -> None:
     with pytest.raises(Refused, match="the agent is not installed") as refused:
-        record(fleet_of(World(3)))
+        record_black_boxes(fleet_of(World(3)))
 
     assert refused.value.hint == "install it: fab node.install"
 
@@ -50,7 +50,7 @@ def test_record_fails_for_a_node_whose_agent_is_unknown_and_writes_the_others() 
     world["pve01"].overrides["agent"] = (0, f"0.2.0 {NOW:.0f}\n", "")
     world["pve02"].overrides["agent"] = TIMEOUT
 
-    report = record(replace(fleet_of(world), nodes=tuple(Keeper(world, name) for name in world.listed)))
+    report = record_black_boxes(replace(fleet_of(world), nodes=tuple(Keeper(world, name) for name in world.listed)))
 
     assert [(row.node, row.state) for row in report.nodes] == [("pve01", AgentState.DONE), ("pve02", AgentState.FAILED)]
     assert report.exit_code != 0
@@ -60,4 +60,7 @@ def test_the_last_known_replicas_are_kept_if_the_replication_state_timed_out() -
     world = ReplicationWorld(3)
     world["pve02"].overrides["replication-state"] = TIMEOUT
 
-    assert [gist.node for gist in checks.well_read(world.facts(*checks.SECTIONS))] == ["pve01", "pve03"]
+    assert [gist.node for gist in black_box_content.node_summaries(world.facts(*black_box_content.SECTIONS))] == [
+        "pve01",
+        "pve03",
+    ]

@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 
 from fabfile import ns
-from pvefleet.agent import checks
+from pvefleet.agent import black_box_content
 from pvefleet.core.release import VERSION
 from pvefleet.facts.black_box import LastSeen
 from pvefleet.guests.list_command import list_guests
-from pvefleet.replication.status_command import list_copies
+from pvefleet.replication.status_command import replication_status
 from pvefleet.status.command import cluster_status
 from tests.support.fixes import objection
 from tests.support.fleets import fleet_of
@@ -39,7 +39,9 @@ def world() -> ReplicationWorld:
 
 
 def gist(world: ReplicationWorld) -> LastSeen:
-    return next(one for one in checks.well_read(world.facts(*checks.SECTIONS)) if one.node == "pve02")
+    return next(
+        one for one in black_box_content.node_summaries(world.facts(*black_box_content.SECTIONS)) if one.node == "pve02"
+    )
 
 
 def dead(world: ReplicationWorld, first: str, third: str) -> None:
@@ -61,7 +63,7 @@ def test_the_newest_box_tells_of_a_dead_nodes_guests_jobs_and_copies(world: Repl
     fleet = fleet_of(world)
 
     assert of_agents(world) == ["pve02 had 1 guest (1 running) 3m ago, according to the black box on pve03"]
-    for report in (list_guests(fleet, "@all"), list_copies(fleet, "@all", problems=False)):
+    for report in (list_guests(fleet, "@all"), replication_status(fleet, "@all", problems=False)):
         (knew,) = (one for one in report.findings if one.code == "AGT-I-0001")
         assert knew.evidence == ("101 db: running; replication job 101-0 to pve03, last sync 2026-11-18T10:56:40Z",)
     assert [one.state for one in list_guests(fleet, "@all").guests] == ["unknown"], "what was is not what is"
@@ -99,7 +101,10 @@ def test_an_old_agent_and_a_box_that_is_not_written_are_named(world: Replication
 def test_a_node_whose_pmxcfs_hangs_does_not_overwrite_its_last_word(world: ReplicationWorld) -> None:
     world["pve02"].pmxcfs = "hung"
 
-    assert [one.node for one in checks.well_read(world.facts(*checks.SECTIONS))] == ["pve01", "pve03"]
+    assert [one.node for one in black_box_content.node_summaries(world.facts(*black_box_content.SECTIONS))] == [
+        "pve01",
+        "pve03",
+    ]
 
 
 @pytest.mark.parametrize(
@@ -108,7 +113,7 @@ def test_a_node_whose_pmxcfs_hangs_does_not_overwrite_its_last_word(world: Repli
     ids=["the first", "the last", "a workstation"],
 )
 def test_the_nodes_take_turns(writer: str, next_ones: str) -> None:
-    turns = checks.turns(("pve01", "pve02", "pve03"), writer)
+    turns = black_box_content.writing_order(("pve01", "pve02", "pve03"), writer)
 
     assert turns == {name: at for at, name in enumerate(next_ones.split())}
 

@@ -7,23 +7,23 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app.acting_alone import acting_alone
-from pvefleet.app.change import ChangeOptions, change
+from pvefleet.app.change import ChangeOptions, run_change
 from pvefleet.app.runs import list_runs, resume_run
+from pvefleet.app.single_node_fleet import single_node_fleet
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.core.errors import NodeError, Refused, UnreachableReason
-from pvefleet.core.evidence import HERE, Level, Look, OperatorStatement, Proof, Sign
-from pvefleet.core.node import LOCALLY, CommandResult
+from pvefleet.core.evidence import WORKSTATION, Level, OperatorStatement, ProbeResult, ProbeSign, Proof
+from pvefleet.core.node import VIA_LOCAL, CommandResult
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning, runs
-from pvefleet.evidence.checks import judge
-from pvefleet.evidence.evidence_probe import Probed, Sighting
-from pvefleet.evidence.evidence_record import evidence, suspect
-from pvefleet.facts.departure import EVIDENCE
+from pvefleet.evidence.checks import evaluate_evidence
+from pvefleet.evidence.evidence_record import build_evidence, probe_targets
+from pvefleet.evidence.probe_types import Observations, ProbeRound
 from pvefleet.facts.ha import HA
+from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.snapshots.command import create, delete
-from pvefleet.snapshots.create_snapshots import CreateSnapshots
+from pvefleet.snapshots.create import CreateSnapshots
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
 from tests.support.stage import Killed, StageNode
 from tests.support.staged_fleet import fleet_on
@@ -34,7 +34,7 @@ from tests.support.world import World
 class Console(StageNode):
     """The node that somebody stands at, with its own corosync.conf."""
 
-    via: str = LOCALLY
+    via: str = VIA_LOCAL
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
         """Print that file, or do what any node does."""
@@ -62,7 +62,7 @@ def stage(tmp_path: Path) -> SnapshotStage:
 def alone(stage: SnapshotStage, folder: Path, *, named: bool = False) -> Fleet:
     """The cluster as pve01 can change it."""
     environment = fleet_on(stage, folder).environment
-    return acting_alone(environment, Console(stage.process("console"), "pve01"), named=named)
+    return single_node_fleet(environment, Console(stage.process("console"), "pve01"), named=named)
 
 
 def test_it_knows_the_others_and_asks_none(stage: SnapshotStage, tmp_path: Path) -> None:
@@ -79,14 +79,14 @@ def test_snapshots_are_those_of_its_own_guests(stage: SnapshotStage, tmp_path: P
     fleet = alone(stage, tmp_path / "state", named=True)
     yes = ChangeOptions(yes=True)
 
-    taken = change(fleet, create(fleet, "@all", "before", label="", wait="60"), yes)
+    taken = run_change(fleet, create(fleet, "@all", "before", label="", wait="60"), yes)
 
     assert isinstance(taken, RunReport)
     assert taken.state is RunState.DONE
     assert [stage.guests.snapshots(vmid) for vmid in (101, 102, 103)] == [["before"], [], []]
     assert [run.procedure for run in list_runs(fleet).runs] == ["snapshot.create"]
 
-    change(fleet, delete(fleet, "@all", "before", wait="60"), yes)
+    run_change(fleet, delete(fleet, "@all", "before", wait="60"), yes)
     assert stage.guests.snapshots(101) == []
 
 
@@ -95,9 +95,9 @@ def test_a_run_that_was_killed_is_gone_on_with_on_the_node(stage: SnapshotStage,
         for name in ("pve02", "pve03"):
             stage.world[name].unreachable = UnreachableReason.NOT_TRIED
         process = stage.process("console", kill_at=kill_at)
-        fleet = acting_alone(fleet_on(stage, tmp_path).environment, Console(process, "pve01"), named=True)
+        fleet = single_node_fleet(fleet_on(stage, tmp_path).environment, Console(process, "pve01"), named=True)
         site = replace(process.site(), nodes={node.name: node for node in fleet.nodes})
-        procedure = CreateSnapshots("@all", "before", on=fleet.nodes_named)
+        procedure = CreateSnapshots("@all", "before", on=fleet.selected_node_names)
         runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
         return process.moments
 
@@ -114,7 +114,7 @@ def test_a_run_that_was_killed_is_gone_on_with_on_the_node(stage: SnapshotStage,
 
 def test_what_needs_the_others_is_refused(stage: SnapshotStage, tmp_path: Path) -> None:
     with pytest.raises(Refused, match="pve02"):
-        change(alone(stage, tmp_path / "state"), RestartCorosync(("pve01",)), ChangeOptions(yes=True))
+        run_change(alone(stage, tmp_path / "state"), RestartCorosync(("pve01",)), ChangeOptions(yes=True))
 
     assert stage.asked == []
 
@@ -124,25 +124,25 @@ def test_a_node_without_a_cluster_is_by_itself(tmp_path: Path) -> None:
     World.newcomer(stage.world, "pve04")
     environment = fleet_on(stage, tmp_path / "state").environment
 
-    fleet = acting_alone(environment, Console(stage.process("console"), "pve04"), named=True)
+    fleet = single_node_fleet(environment, Console(stage.process("console"), "pve04"), named=True)
 
     assert (fleet.cluster, [entry.name for entry in fleet.entries]) == ("", ["pve04"])
 
 
-def proven(stage: SnapshotStage, folder: Path, *, stated: bool = True, via: str = LOCALLY) -> Proof:
+def proven(stage: SnapshotStage, folder: Path, *, stated: bool = True, via: str = VIA_LOCAL) -> Proof:
     """What pve01 proves of pve02, of which it hears nothing."""
     fleet = alone(stage, folder)
     facts = fleet.facts(HA, EVIDENCE)
     lost = next(entry for entry in fleet.entries if entry.name == "pve02")
-    where = suspect(lost, facts)
-    silent = (Sign.SILENT, "no answer")
+    where = probe_targets(lost, facts)
+    silent = (ProbeSign.SILENT, "no answer")
     probed = {
-        name: Probed(tuple(Look(name, way, at, *silent) for place in places for way, at in place.paths))
-        for name, places in ((HERE, where.from_here), ("pve01", where.from_peers))
+        name: ProbeRound(tuple(ProbeResult(name, way, at, *silent) for place in places for way, at in place.paths))
+        for name, places in ((WORKSTATION, where.from_here), ("pve01", where.from_peers))
     }
     word = OperatorStatement("pve02 is off", "its cord is pulled") if stated else None
     facts = replace(facts, nodes=tuple(replace(node, via=via) for node in facts.nodes))
-    return judge(evidence(lost, facts, Sighting(probed), word), Level.E2)
+    return evaluate_evidence(build_evidence(lost, facts, Observations(probed), word), Level.E2)
 
 
 def test_silence_counts_once_while_another_member_could_be_asked(stage: SnapshotStage, tmp_path: Path) -> None:

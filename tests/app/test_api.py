@@ -12,7 +12,7 @@ import pytest
 from pvefleet import api
 from pvefleet.app import library
 from pvefleet.cluster.run import RunState
-from pvefleet.cluster.status import StatusReport
+from pvefleet.cluster.status_report import StatusReport
 from tests.support.stage import Stage, StageNode, restarts
 from tests.support.staged_fleet import fleet_on
 from tests.support.world import World

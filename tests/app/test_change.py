@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app.change import ChangeOptions, change
+from pvefleet.app.change import ChangeOptions, run_change
 from pvefleet.cluster.run import PlanReport
 from pvefleet.core.errors import Refused
 from pvefleet.corosync.restart_corosync import RestartCorosync
-from pvefleet.expected_votes.procedure import RestoreExpected
+from pvefleet.expected_votes.procedure import RestoreExpectedVotes
 from pvefleet.fleet.fleet import Fleet
 from tests.support.stage import Stage, restarts
 from tests.support.staged_fleet import fleet_on
@@ -43,7 +43,7 @@ def test_a_plan_names_the_command_that_does_it(
 ) -> None:
     monkeypatch.setattr(sys, "argv", typed)
 
-    report = change(fleet, RestartCorosync(), ChangeOptions(plan=True))
+    report = run_change(fleet, RestartCorosync(), ChangeOptions(plan=True))
 
     assert isinstance(report, PlanReport)
     assert (report.summary, report.next_command) == ("restart corosync on 3 nodes", command)
@@ -56,7 +56,7 @@ def test_the_question_says_what_is_done_and_where(
     monkeypatch.setattr(sys, "stdin", io.StringIO("n\n"))
 
     with pytest.raises(Refused, match="canceled at the prompt"):
-        change(fleet, RestartCorosync(("pve02",)), ChangeOptions())
+        run_change(fleet, RestartCorosync(("pve02",)), ChangeOptions())
 
     said = capsys.readouterr().err
     assert said.startswith("Plan for lab: restart corosync on pve02, all pre-checks passed\n")
@@ -68,7 +68,7 @@ def test_a_refusal_says_why_and_what_to_look_at(stage: Stage, fleet: Fleet, caps
     stage.world.cut.add(("pve02", 1))
 
     with pytest.raises(Refused) as caught:
-        change(fleet, RestartCorosync(), ChangeOptions(yes=True))
+        run_change(fleet, RestartCorosync(), ChangeOptions(yes=True))
 
     why = "restart corosync on pve01: corosync link 1 from pve01 to pve02 is down"
     assert caught.value.message == f"refused, no changes were made: {why}"
@@ -77,7 +77,7 @@ def test_a_refusal_says_why_and_what_to_look_at(stage: Stage, fleet: Fleet, caps
 
 
 def test_where_all_is_so_already_nobody_is_asked(fleet: Fleet) -> None:
-    report = change(fleet, RestoreExpected(), ChangeOptions())
+    report = run_change(fleet, RestoreExpectedVotes(), ChangeOptions())
 
     assert isinstance(report, PlanReport)
     assert (report.steps, report.exit_code) == ((), 0)
@@ -88,15 +88,15 @@ def test_refusal_by_a_finding_states_its_message_once(
     stage: Stage, fleet: Fleet, capsys: pytest.CaptureFixture[str]
 ) -> None:
     stage.world.kill("pve02")
-    plan = change(fleet, RestartCorosync(), ChangeOptions(plan=True))
+    plan = run_change(fleet, RestartCorosync(), ChangeOptions(plan=True))
     assert isinstance(plan, PlanReport)
-    finding = plan.refusing[0]
+    finding = plan.blocking_findings[0]
 
     with pytest.raises(Refused) as shown:
-        change(fleet, RestartCorosync(), ChangeOptions(yes=True))
+        run_change(fleet, RestartCorosync(), ChangeOptions(yes=True))
     screen = " ".join(f"{capsys.readouterr().err} {shown.value.message}".split())
     with pytest.raises(Refused) as scripted:
-        change(fleet, RestartCorosync(), ChangeOptions(yes=True, as_json=True))
+        run_change(fleet, RestartCorosync(), ChangeOptions(yes=True, as_json=True))
 
     assert (screen.count(finding.message), screen.count("refused")) == (1, 1)
     assert f"blocked by {finding.code}" in shown.value.message
@@ -112,6 +112,6 @@ def test_impact_is_directly_above_the_prompt(
     monkeypatch.setattr(RestartCorosync, "impact", lambda *_: ("VM 100 is stopped.",))
 
     with pytest.raises(Refused):
-        change(fleet, RestartCorosync(("pve02",)), ChangeOptions(as_json=as_json))
+        run_change(fleet, RestartCorosync(("pve02",)), ChangeOptions(as_json=as_json))
 
     assert capsys.readouterr().err.endswith("Impact: VM 100 is stopped.\nRestart corosync on pve02 (lab)? [y/N] ")

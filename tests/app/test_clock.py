@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app.change import ChangeOptions, change
+from pvefleet.app.change import ChangeOptions, run_change
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.fleet.environment import Environment
@@ -25,7 +25,7 @@ def test_a_rolling_restart_goes_on(tmp_path: Path, jump: float) -> None:
 
     fleet = fleet_on(Stage(tmp_path / "stage", World(3), effects), tmp_path / "state")
 
-    report = change(fleet, RestartCorosync(), ChangeOptions(yes=True))
+    report = run_change(fleet, RestartCorosync(), ChangeOptions(yes=True))
 
     assert isinstance(report, RunReport)
     assert report.state is RunState.DONE

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from fabfile import ns
-from pvefleet.app.command_line import placed
+from pvefleet.app.command_line import rewrite_for_invoke
 from pvefleet.app.ssh_program import SshProgram
 from pvefleet.core.errors import UsageError
 
@@ -13,11 +13,11 @@ CORE = list(SshProgram(lambda: ns).initial_context.args.values())
 
 
 def put(line: str, hosts: str = "") -> str:
-    return " ".join(placed(line.split(), ns, CORE, hosts))
+    return " ".join(rewrite_for_invoke(line.split(), ns, CORE, hosts))
 
 
 @pytest.mark.parametrize(
-    ("typed", "taken"),
+    ("typed", "no_longer_owns"),
     [
         ("cluster.join pve04 pve05 --plan", "cluster.join --node pve04,pve05 --plan"),
         ("cluster.join --plan pve04,pve05 pve06", "cluster.join --node pve04,pve05,pve06 --plan"),
@@ -41,7 +41,7 @@ def test_words_stand_for_options(typed: str, taken: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("typed", "taken"),
+    ("typed", "no_longer_owns"),
     [
         ("status", "cluster.status"),
         ("--json status --wide", "cluster.status --json --wide"),

@@ -14,9 +14,9 @@ import pytest
 from invoke.config import Config
 
 from fabfile import ns
-from pvefleet.app.completion import candidates
+from pvefleet.app.completion import completions
 from pvefleet.app.context import FleetContext
-from pvefleet.app.known_names import KnownNames, known_names, remember
+from pvefleet.app.name_cache import KnownNames, cache_report_names, load_known_names
 from pvefleet.app.ssh_program import SshProgram
 from pvefleet.cluster.run import RunListReport, RunRow, RunState
 from pvefleet.fleet.environment import Environment
@@ -78,19 +78,19 @@ def environment(tmp_path: Path) -> Environment:
     ],
 )
 def test_what_may_come_next(environment: Environment, line: str, proposed: str) -> None:
-    assert " ".join(candidates(line, ns, CORE, environment)) == proposed
+    assert " ".join(completions(line, ns, CORE, environment)) == proposed
 
 
 def test_reports_leave_names_behind(tmp_path: Path, environment: Environment) -> None:
     fleet = fleet_on(staged(tmp_path / "stage", world()), tmp_path / "state")
-    assert candidates("fab snapshot.unlock ", ns, CORE, environment) == []
+    assert completions("fab snapshot.unlock ", ns, CORE, environment) == []
 
     for task, guests in (("guest.list", "@all"), ("snapshot.list", "@all"), ("snapshot.list", "102")):
         ns[task](FleetContext(Config(), fleet), guests=guests)
-    remember(environment, "another", RunListReport("another", (), (), (), all_unread=False))
+    cache_report_names(environment, "another", RunListReport("another", (), (), (), all_unread=False))
 
     def proposed(line: str) -> str:
-        return " ".join(candidates(line, ns, CORE, environment))
+        return " ".join(completions(line, ns, CORE, environment))
 
     assert proposed("fab snapshot.unlock ") == "100 101 102 vm100 vm101 vm102"
     assert proposed("fab snapshot.create 100,vm101,vm") == "100,vm101,vm100 100,vm101,vm102"
@@ -102,10 +102,10 @@ def test_reports_leave_names_behind(tmp_path: Path, environment: Environment) ->
 def test_runs_are_those_that_were_listed_and_those_of_this_machine(environment: Environment, tmp_path: Path) -> None:
     (tmp_path / "state/runs/20261125-1").mkdir(parents=True)
     row = RunRow("20261124-1", "cluster.join", RunState.DONE, "root@here", "", (1, 1), 0)
-    remember(environment, "lab", RunListReport("lab", (row,), (), (), all_unread=False))
-    remember(environment, "lab", RunListReport("lab", (), (), (), all_unread=True))
+    cache_report_names(environment, "lab", RunListReport("lab", (row,), (), (), all_unread=False))
+    cache_report_names(environment, "lab", RunListReport("lab", (), (), (), all_unread=True))
 
-    assert candidates("fab run.show ", ns, CORE, environment) == ["20261124-1", "20261125-1"]
+    assert completions("fab run.show ", ns, CORE, environment) == ["20261124-1", "20261125-1"]
 
 
 @pytest.mark.parametrize("kept", ["", "{", "[]", '{"guests": 5}', '{"what": {}}', "\udcff"])
@@ -113,11 +113,11 @@ def test_a_file_that_is_not_ours_is_no_error(environment: Environment, tmp_path:
     file = tmp_path / "state/names/lab.json"
     file.parent.mkdir(parents=True)
     file.write_text(kept, errors="surrogateescape")
-    assert known_names(environment, ["lab"]) == KnownNames()
+    assert load_known_names(environment, ["lab"]) == KnownNames()
 
     row = RunRow("20261124-1", "cluster.join", RunState.DONE, "root@here", "", (1, 1), 0)
-    remember(environment, "lab", RunListReport("lab", (row,), (), (), all_unread=False))
-    assert known_names(environment, ["lab"]).runs == ["20261124-1"]
+    cache_report_names(environment, "lab", RunListReport("lab", (row,), (), (), all_unread=False))
+    assert load_known_names(environment, ["lab"]).runs == ["20261124-1"]
     assert [path.name for path in file.parent.iterdir()] == ["lab.json"]
 
 
@@ -126,9 +126,9 @@ def test_nor_is_a_folder_that_cannot_be_made(tmp_path: Path) -> None:
     environment = Environment({"PVEFLEET_STATE": str(tmp_path / "state")}, interactive=False)
     row = RunRow("20261124-1", "cluster.join", RunState.DONE, "root@here", "", (1, 1), 0)
 
-    remember(environment, "lab", RunListReport("lab", (row,), (), (), all_unread=False))
+    cache_report_names(environment, "lab", RunListReport("lab", (row,), (), (), all_unread=False))
 
-    assert known_names(environment, ["lab"]) == KnownNames()
+    assert load_known_names(environment, ["lab"]) == KnownNames()
 
 
 LINES = (

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from pvefleet.app.consent import typed_text
+from pvefleet.app.consent import require_confirmation_text
 from pvefleet.core.errors import Refused
 from pvefleet.fleet.environment import Environment
 from pvefleet.views.prompt import ask_yes
@@ -18,12 +18,14 @@ WANTED = "pve03 is off"
 
 def with_option(confirm: str, *alternatives: str) -> str:
     script = Environment({}, interactive=False)
-    return typed_text(WANTED, "fail over", confirm=confirm, environment=script, alternatives=alternatives)
+    return require_confirmation_text(
+        WANTED, "fail over", confirm=confirm, environment=script, alternatives=alternatives
+    )
 
 
 def at_the_prompt(monkeypatch: pytest.MonkeyPatch, *answers: str) -> str:
     monkeypatch.setattr(sys, "stdin", io.StringIO("".join(f"{answer}\n" for answer in answers)))
-    return typed_text(WANTED, "fail over", confirm="", environment=Environment({}, interactive=True))
+    return require_confirmation_text(WANTED, "fail over", confirm="", environment=Environment({}, interactive=True))
 
 
 @pytest.mark.parametrize("text", ["pve03 is off", "PVE03 Is Off", " pve03  is\toff ", "pve03isoff"])

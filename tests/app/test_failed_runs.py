@@ -7,12 +7,12 @@ from typing import Any
 
 import pytest
 
-from pvefleet.app.change import ChangeOptions, change
+from pvefleet.app.change import ChangeOptions, run_change
 from pvefleet.app.runs import clean_run, resume_run, undo_run
 from pvefleet.cluster.run import RunNoteReport, RunReport, RunState
 from pvefleet.core.errors import ExitCode, Refused
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.ha.manage_guests import SetGuests
+from pvefleet.ha.manage_resources import SetGuests
 from tests.released.changes import CHANGES
 from tests.support.ha_stage import HaCluster, asked
 from tests.support.scenarios.ha_failed_ha_change import guest_fails_to_start
@@ -28,7 +28,7 @@ def fail(stage: Stage, procedure: Any, options: ChangeOptions = YES) -> tuple[Fl
     """Run a procedure while native commands have no effect, and return the fleet and the ID of the closed run."""
     fleet = fleet_on(stage, stage.root / "state")
     effects, stage.effects = stage.effects, lambda *_: None
-    report = change(fleet, procedure, options)
+    report = run_change(fleet, procedure, options)
     stage.effects = effects
     stage.asked.clear()
     assert isinstance(report, RunReport)
@@ -75,7 +75,7 @@ def test_resume_does_not_report_success_while_the_failed_step_still_fails(tmp_pa
     stage = guest_fails_to_start(tmp_path)
     assert isinstance(stage.world, HaCluster)
     fleet = fleet_on(stage, stage.root / "state")
-    failed = change(fleet, SetGuests("100", options=(("max_restart", "3"),)), YES)
+    failed = run_change(fleet, SetGuests("100", options=(("max_restart", "3"),)), YES)
     assert isinstance(failed, RunReport)
 
     with pytest.raises(Refused, match=r"still fails: .*HA state: error"):
@@ -87,7 +87,7 @@ def test_resume_repeats_only_the_check_when_all_commands_had_succeeded(tmp_path:
     fleet = fleet_on(stage, stage.root / "state")
     guests = stage.world["pve03"].vms
     stage.later(10.0, lambda: guests.update({102: "stopped"}))
-    failed = change(fleet, SetGuests("102", state="ignored"), YES)
+    failed = run_change(fleet, SetGuests("102", state="ignored"), YES)
     assert isinstance(failed, RunReport)
     assert [step.phase for step in failed.steps] == ["done", "stuck"]
     stage.asked.clear()
@@ -115,7 +115,7 @@ def test_undo_reverts_the_latest_failed_run(tmp_path: Path) -> None:
 def test_undo_refuses_a_failed_run_after_a_later_change(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     fleet, failed = fail(stage, SET_RESTARTS)
-    later = change(fleet, SetGuests("102", options=(("max_restart", "5"),)), YES)
+    later = run_change(fleet, SetGuests("102", options=(("max_restart", "5"),)), YES)
     assert isinstance(later, RunReport)
 
     with pytest.raises(Refused, match=f"run {later.id} has changed the cluster since"):

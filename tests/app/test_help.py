@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from fabfile import ns
-from pvefleet.app.task_list import SUBJECTS, lists, task_list
+from pvefleet.app.task_list import SUBJECTS, task_list, tasks_by_group
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.core.release import VERSION
 from tests.support.forked import pvefleet, run
@@ -54,7 +54,7 @@ def test_a_group_alone_lists_its_tasks() -> None:
 
 
 def test_every_task_is_in_a_list_and_each_list_on_a_screen() -> None:
-    found = lists(ns)
+    found = tasks_by_group(ns)
     assert sorted([*ns.tasks, *(task for tasks in found.values() for task in tasks)]) == sorted(ns.task_names)
     named = {f"{group}.{task}" for group, about in SUBJECTS.items() for some in about.values() for task in some.split()}
     assert named < set(ns.task_names)

@@ -12,15 +12,15 @@ from pvefleet.app.change import ChangeOptions
 from pvefleet.core.errors import ExitCode, Refused
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.expected_votes import hold_command as module
-from pvefleet.expected_votes.hold_command import KeptVotes, keep
-from pvefleet.expected_votes.procedure import Expected
+from pvefleet.expected_votes.hold_command import HoldExpectedVotes, hold_expected_votes
+from pvefleet.expected_votes.procedure import SetExpectedVotes
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from tests.support.world import World
 
-HELD = KeptVotes(Expected(1, (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled"))))
+HELD = HoldExpectedVotes(SetExpectedVotes(1, (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled"))))
 WISHES = ChangeOptions(confirm="pve02 is off, pve03 is off")
 
 
@@ -67,9 +67,9 @@ class Scene:
             self.world.kill(name)
         self.asked: list[ChangeOptions] = []
         self.answers: list[Answer | Refused] = []
-        monkeypatch.setattr(module, "change", self._change)
+        monkeypatch.setattr(module, "run_change", self._change)
 
-    def _change(self, _fleet: Fleet, procedure: Expected, options: ChangeOptions) -> Any:
+    def _change(self, _fleet: Fleet, procedure: SetExpectedVotes, options: ChangeOptions) -> Any:
         self.asked.append(options)
         answer = self.answers.pop(0) if self.answers else Answer()
         if isinstance(answer, Refused):
@@ -80,7 +80,7 @@ class Scene:
     def held(self, *then: Callable[[], None], options: ChangeOptions = WISHES) -> Any:
         entries = tuple(NodeEntry(name, name, "lab", Endpoint("", 0)) for name in self.world.nodes)
         fleet = Seen(Told({}, False, then=iter(then)), "lab", entries, entries, (), Policy(), world=self.world)
-        return keep(fleet, HELD, options)
+        return hold_expected_votes(fleet, HELD, options)
 
     def reload(self) -> None:
         self.world.expected = None

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from paramiko import ECDSAKey
 
-from pvefleet.app.poll_progress import shown_meanwhile
+from pvefleet.app.poll_progress import with_poll_progress
 from pvefleet.core.node import Node
 from pvefleet.fleet.fleet import Fleet
 from tests.support.fleets import fleet_of
@@ -40,7 +40,7 @@ def read(fleet: Fleet, there: Terminal, meanwhile: list[str]) -> None:
 def test_a_report_is_waited_for_and_whoever_watches_has_the_last_one_to_look_at() -> None:
     fleet, meanwhile = fleet_of(World(3)), list[str]()
     with standard_error() as there:
-        report = shown_meanwhile(lambda: read(fleet, there, meanwhile), fleet)
+        report = with_poll_progress(lambda: read(fleet, there, meanwhile), fleet)
         report()
         assert there.shows()
         there.written = ""
@@ -58,7 +58,7 @@ def test_of_reports_that_go_on_the_first_is_waited_for() -> None:
             yield number
 
     with standard_error() as there:
-        made = shown_meanwhile(reports, fleet)()
+        made = with_poll_progress(reports, fleet)()
         assert next(made) == 0
         assert there.shows()
         there.written = ""

@@ -12,13 +12,13 @@ import pytest
 from invoke.config import Config
 
 from pvefleet.app.context import FleetContext
-from pvefleet.app.on_node import without_nodes
-from pvefleet.app.task import run
+from pvefleet.app.on_node import empty_fleet
+from pvefleet.app.task import run_and_print
 from pvefleet.core.errors import ExitCode
 from pvefleet.execution.report import ExecReport
 from pvefleet.facts import recording
 from pvefleet.facts.section import all_sections
-from pvefleet.fleet.environment import current
+from pvefleet.fleet.environment import current_environment
 from pvefleet.views.output import Output
 from tests.support.replication_world import ReplicationWorld
 from tests.support.waiting import HANGS
@@ -69,11 +69,11 @@ def test_a_form_that_a_report_does_not_have_is_refused(replay: str) -> None:
 
 def test_a_document_says_whose_it_is_and_when_it_was_made(capsys: pytest.CaptureFixture[str]) -> None:
     report = ExecReport("true", (), ExitCode.OK)
-    context = FleetContext(Config(), replace(without_nodes(current()), cluster="lab"))
-    before = current().timestamp()
+    context = FleetContext(Config(), replace(empty_fleet(current_environment()), cluster="lab"))
+    before = current_environment().timestamp()
 
     for body in (lambda: report, lambda: iter([report])):
-        run(body, context, None, output=Output.JSON)
+        run_and_print(body, context, None, output=Output.JSON)
         said = json.loads(capsys.readouterr().out)
         assert said["cluster"] == "lab"
-        assert before <= said["taken_at"] <= current().timestamp()
+        assert before <= said["taken_at"] <= current_environment().timestamp()

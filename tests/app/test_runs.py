@@ -18,24 +18,24 @@ from pvefleet.app.runs import clean_run, list_runs, pause_run, resume_run, show_
 from pvefleet.app.unattended_change import close_stale_run
 from pvefleet.cluster.run import RunNoteReport, RunState, ShownRun
 from pvefleet.core.errors import Refused, Unreachable, UnreachableReason, UsageError
-from pvefleet.core.fingerprint import UNSAID, ClusterFingerprint
+from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterFingerprint
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.core.node import CommandResult
 from pvefleet.corosync.restart_corosync import RestartCorosync
-from pvefleet.engine import copies
+from pvefleet.engine import journal_copies
 from pvefleet.engine.codec import BadJournal, encode
-from pvefleet.engine.drive import Phase
 from pvefleet.engine.journal import FORMAT, TAKEN, Entry, Header
+from pvefleet.engine.state_machine import Phase
 from pvefleet.facts.corosync import COROSYNC
 from pvefleet.facts.ha import HA
-from pvefleet.failover.checks import Wish
+from pvefleet.failover.decide import FailoverOptions
 from pvefleet.failover.procedure import Failover
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.local import LocalNode
 from pvefleet.guests.replication_view import JobPlace
-from pvefleet.replication import replication_run
-from pvefleet.replication.replication_run import RunJob
+from pvefleet.replication import run
+from pvefleet.replication.run import RunJob
 from tests.support.world import World
 
 NAMES = ("pve01", "pve02")
@@ -113,7 +113,7 @@ def test_what_was_stated_of_a_silent_node_has_to_be_stated_again_before_its_run_
     fleet: Fleet, tmp_path: Path
 ) -> None:
     """Days may have gone by, and somebody may have started it, cut off from the others."""
-    run, options = "20261121-032104-0001", encode(Failover(Wish("pve03"), (("pve03", "both plugs pulled"),)))
+    run, options = "20261121-032104-0001", encode(Failover(FailoverOptions("pve03"), (("pve03", "both plugs pulled"),)))
     header = Header(1, run, "guest.failover", "lab", json.dumps(options), "{}", NAMES, "somebody@here", "2026-11-21")
     for name in NAMES:
         leave(tmp_path / name, run)
@@ -250,7 +250,7 @@ def test_whose_an_older_versions_run_is_has_to_be_said_before_it_goes_on(
     cluster: Fleet, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     for name in NAMES:
-        journal(tmp_path / name / "runs", replace(HEADER, fingerprint=UNSAID))
+        journal(tmp_path / name / "runs", replace(HEADER, fingerprint=UNKNOWN_FINGERPRINT))
 
     (row,) = list_runs(cluster).runs
     shown = show_run(cluster, RUN)
@@ -271,7 +271,7 @@ def test_whose_an_older_versions_run_is_has_to_be_said_before_it_goes_on(
     [
         pytest.param(ClusterFingerprint(sha256(KEY).hexdigest()), True, id="ours"),
         pytest.param(OTHERS, False, id="another's"),
-        pytest.param(UNSAID, False, id="nobody said"),
+        pytest.param(UNKNOWN_FINGERPRINT, False, id="nobody said"),
     ],
 )
 def test_a_change_that_nobody_attends_closes_only_what_is_certainly_this_clusters(
@@ -282,7 +282,7 @@ def test_a_change_that_nobody_attends_closes_only_what_is_certainly_this_cluster
     journal(folder, header)
     for name in NAMES:
         journal(tmp_path / name / "runs", header)
-    with copies.at_work(folder, RUN):
+    with journal_copies.mark_active(folder, RUN):
         pass
 
     def clean() -> str:
@@ -302,7 +302,7 @@ def test_a_change_that_nobody_attends_closes_a_run_that_has_left_nothing(
 ) -> None:
     """An older version left one open whose replication job had failed."""
     place = JobPlace("100-0", "pve01", "pve02")
-    premise = json.dumps(encode(replication_run.Premise(place, 0, False, 60.0)))
+    premise = json.dumps(encode(run.RunJobPremise(place, 0, False, 60.0)))
     options = json.dumps(encode(RunJob("100-0")))
     ours = ClusterFingerprint(sha256(KEY).hexdigest())
     header = replace(HEADER, procedure=RunJob.name, options=options, premise=premise, fingerprint=ours)
@@ -368,7 +368,7 @@ def test_where_nobody_is_asked_there_must_be_no_choice(cluster: Fleet, tmp_path:
 def test_what_a_process_of_this_machine_works_on_is_left_to_it(cluster: Fleet, tmp_path: Path) -> None:
     begun(tmp_path, OLD)
 
-    with copies.at_work(tmp_path / "state" / "runs", OLD):
+    with journal_copies.mark_active(tmp_path / "state" / "runs", OLD):
         taken, seen = undo_run(cluster, "", ChangeOptions(yes=True)), show_run(cluster)
     after = show_run(cluster)
 

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app.scope import Targets, choose, with_unlisted
+from pvefleet.app.scope import Targets, choose_targets, with_unlisted_nodes
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.core.inventory import ClusterEntry, Endpoint, Inventory, NodeEntry
-from pvefleet.fleet.inventory import select
+from pvefleet.fleet.inventory import select_nodes
 
 
 def cluster(name: str, *nodes: str, default: bool = False) -> ClusterEntry:
@@ -28,7 +28,7 @@ NEITHER = inventory(cluster("prod", "p1"), cluster("test", "t1"))
 
 
 def chosen(inv: Inventory, hosts: str | None, targets: Targets = Targets.ANY) -> tuple[str, list[str]]:
-    found, entries = choose(inv, hosts, targets, "cluster.join", select)
+    found, entries = choose_targets(inv, hosts, targets, "cluster.join", select_nodes)
     return found.name, [entry.name for entry in entries]
 
 
@@ -64,13 +64,13 @@ def test_what_is_unclear_is_refused(inv: Inventory, hosts: str | None, targets: 
 
 
 def test_a_node_that_has_left_is_named_beside_those_of_its_cluster() -> None:
-    inv, gone = with_unlisted(TWO, "p1, p9")
+    inv, gone = with_unlisted_nodes(TWO, "p1, p9")
     assert gone == ("p9",)
     assert chosen(inv, "p1, p9") == ("prod", ["p1", "p9"])
-    assert with_unlisted(TWO, "p1,@prod") == (TWO, ())
-    assert with_unlisted(TWO, "root@p9,prod,,p9:22") == (TWO, ()), "no names of nodes: refused as ever"
+    assert with_unlisted_nodes(TWO, "p1,@prod") == (TWO, ())
+    assert with_unlisted_nodes(TWO, "root@p9,prod,,p9:22") == (TWO, ()), "no names of nodes: refused as ever"
 
-    inv, gone = with_unlisted(TWO, "t9")
+    inv, gone = with_unlisted_nodes(TWO, "t9")
     assert (gone, chosen(inv, "t9")) == (("t9",), ("prod", ["t9"])), "the default cluster is meant"
     with pytest.raises(UsageError, match="none is marked default"):
-        with_unlisted(NEITHER, "p9")
+        with_unlisted_nodes(NEITHER, "p9")

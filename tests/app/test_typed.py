@@ -6,7 +6,7 @@ import io
 
 import pytest
 
-from pvefleet.app.consent import Typed
+from pvefleet.app.consent import SecretSource
 from pvefleet.core.errors import Refused
 from pvefleet.fleet.environment import Environment
 
@@ -15,7 +15,7 @@ ALONE = Environment({}, interactive=False)
 
 def test_without_a_terminal_it_is_the_next_line_of_standard_input(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO("hunter2\nanother\n"))
-    typed = Typed(ALONE)
+    typed = SecretSource(ALONE)
 
     assert typed("Password of root on pve01") == b"hunter2\n"
     assert typed("Password of root on pve01") == b"hunter2\n"
@@ -27,4 +27,4 @@ def test_where_there_is_none_nothing_begins(monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr("sys.stdin", io.StringIO(""))
 
     with pytest.raises(Refused, match="required input is missing: Password of root on pve01"):
-        Typed(ALONE)("Password of root on pve01")
+        SecretSource(ALONE)("Password of root on pve01")

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app.unattended import tell_once
+from pvefleet.app.report_once import report_once
 from pvefleet.cluster.run import PlanReport
-from pvefleet.findings.catalogue import kind_of
-from pvefleet.snapshots.apply_snapshots import ApplySnapshots
-from pvefleet.snapshots.create_snapshots import CreateSnapshots
-from pvefleet.snapshots.delete_snapshots import PruneSnapshots
+from pvefleet.findings.catalogue import kind_by_code
+from pvefleet.snapshots.apply import ApplySnapshots
+from pvefleet.snapshots.create import CreateSnapshots
+from pvefleet.snapshots.delete_and_prune import PruneSnapshots
+from pvefleet.snapshots.delete_checks import Series
 from pvefleet.snapshots.retention import Keep
-from pvefleet.snapshots.snapshot_removal import Series
 
 APPLY = ApplySnapshots(
     CreateSnapshots("@all", "auto-daily-20261121-032104"),
@@ -22,14 +22,14 @@ APPLY = ApplySnapshots(
 
 
 def report(*lines: str) -> PlanReport:
-    found = (kind_of("SNT-W-0032").finding("lab", "no snapshot can be taken of guests", lines),) if lines else ()
+    found = (kind_by_code("SNT-W-0032").finding("lab", "no snapshot can be taken of guests", lines),) if lines else ()
     return PlanReport("lab", APPLY.name, (), found, (), (), "")
 
 
 def test_a_finding_is_told_when_it_is_new_and_then_no_more(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     told = []
     for lines in (["100: a"], ["100: a"], ["100: a", "101: b"], [], ["100: a"]):
-        tell_once(tmp_path / "told", APPLY, report(*lines))
+        report_once(tmp_path / "told", APPLY, report(*lines))
         told.append(capsys.readouterr().err.rpartition("reported only once): ")[2].strip())
 
     assert told == ["100: a", "", "101: b", "", "100: a"]
@@ -40,5 +40,5 @@ def test_what_cannot_be_remembered_is_told_each_time(tmp_path: Path, capsys: pyt
     (tmp_path / "told").write_text("in the way")
 
     for _ in range(2):
-        tell_once(tmp_path / "told", APPLY, report("100: a"))
+        report_once(tmp_path / "told", APPLY, report("100: a"))
         assert "100: a" in capsys.readouterr().err

@@ -24,8 +24,8 @@ SUBSTITUTING_CALLS = frozenset({"_", "fleet", "with_program_name"})
 MAY_SAY_PVEFLEET = {
     "pvefleet/app/completion_scripts.py": "completion_for substitutes the name",
     "pvefleet/engine/backup_on_node.py": "the RESTORE file is read on a node, where the agent has this name",
-    "pvefleet/evidence/returning.py": "a fragment of a fix",
-    "pvefleet/guests/guest_findings.py": "fragments of a fix",
+    "pvefleet/evidence/power_on_checks.py": "a fragment of a fix",
+    "pvefleet/guests/findings.py": "fragments of a fix",
     "pvefleet/runbooks/run_command.py": "a hint names the agent on a node",
 }
 

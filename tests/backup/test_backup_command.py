@@ -18,7 +18,7 @@ from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.core.node import CommandResult
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.places import project_root
+from pvefleet.fleet.paths import project_root
 from tests.support.disk import SECRET, fill
 from tests.support.scenarios.backup_command import Disk
 

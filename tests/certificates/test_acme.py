@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from pvefleet.certificates.acme import AddPlugin, Order, Register
+from pvefleet.certificates.acme import AddAcmePlugin, OrderCertificate, RegisterAcmeAccount
 from pvefleet.cluster.run import PlanReport, RunState
-from pvefleet.engine import copies, planning, runs
+from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.codec import encode
 from pvefleet.facts.acme import PRODUCTION, STAGING
@@ -39,8 +39,10 @@ def plan(procedure: Any, made: World, *accepts: Accept) -> PlanReport:
     return planning.plan(procedure, made.facts(*procedure.reads), accepts).report
 
 
-def order(account: str = "", **domains: str) -> Order:
-    return Order(node="pve01", account=account, domains={key.replace("_", "."): by for key, by in domains.items()})
+def order(account: str = "", **domains: str) -> OrderCertificate:
+    return OrderCertificate(
+        node="pve01", account=account, domains={key.replace("_", "."): by for key, by in domains.items()}
+    )
 
 
 def test_an_order_sets_what_it_needs_and_takes_out_what_was_there() -> None:
@@ -81,10 +83,10 @@ def test_one_that_counts_was_tried_before_or_is_accepted() -> None:
         (order("staging", pve01_example_com="route53"), "ACME plugin route53 does not exist"),
         (order("staging"), "no ACME domain is configured for pve01"),
         (
-            Register(account="staging", contact="a@example.com", directory=STAGING),
+            RegisterAcmeAccount(account="staging", contact="a@example.com", directory=STAGING),
             "ACME account staging already exists",
         ),
-        (AddPlugin(plugin="cloudflare", api="cf", data="cf.env"), "ACME plugin cloudflare already exists"),
+        (AddAcmePlugin(plugin="cloudflare", api="cf", data="cf.env"), "ACME plugin cloudflare already exists"),
     ],
 )
 def test_what_cannot_succeed_is_refused(wanted: Any, why: str) -> None:
@@ -92,7 +94,7 @@ def test_what_cannot_succeed_is_refused(wanted: Any, why: str) -> None:
 
 
 def test_registering_says_that_the_terms_are_agreed_to() -> None:
-    report = plan(Register(account="new", contact="a@example.com", directory=STAGING), world())
+    report = plan(RegisterAcmeAccount(account="new", contact="a@example.com", directory=STAGING), world())
 
     assert "accept the CA's terms of service" in report.steps[0].title
     assert report.steps[0].commands == (
@@ -101,7 +103,7 @@ def test_registering_says_that_the_terms_are_agreed_to() -> None:
 
 
 def test_a_journal_has_the_name_of_the_file_and_not_what_is_in_it() -> None:
-    plugin = AddPlugin(plugin="new", api="cf", data="cf.env")
+    plugin = AddAcmePlugin(plugin="new", api="cf", data="cf.env")
 
     assert json.dumps(encode(plugin)) == '{"plugin": "new", "api": "cf", "data": "cf.env", "delay": 30}'
     assert plan(plugin, world()).steps[0].commands == (
@@ -110,8 +112,8 @@ def test_a_journal_has_the_name_of_the_file_and_not_what_is_in_it() -> None:
 
 
 def test_a_plugins_data_is_in_the_cluster_alone_and_goes_with_it(tmp_path: Path) -> None:
-    stage, plugin = staged(tmp_path / "stage"), AddPlugin(plugin="new", api="cf", data="cf.env")
-    site = replace(stage.process("one", kill_at=None).site(), typed=lambda _name: b"CF_Token=hunter2")
+    stage, plugin = staged(tmp_path / "stage"), AddAcmePlugin(plugin="new", api="cf", data="cf.env")
+    site = replace(stage.process("one", kill_at=None).site(), read_secret=lambda _name: b"CF_Token=hunter2")
 
     def holding() -> list[str]:
         files = (path for path in stage.root.rglob("*") if path.is_file() and b"hunter2" in path.read_bytes())
@@ -120,7 +122,7 @@ def test_a_plugins_data_is_in_the_cluster_alone_and_goes_with_it(tmp_path: Path)
     assert runs.start(planning.plan(plugin, site.observe(plugin.reads), ()), site, RUN).state is RunState.DONE
     assert holding() == ["pve/priv/plugin-new"]
 
-    (known,) = copies.look(site).runs
+    (known,) = journal_copies.read_runs(site).runs
     report = runs.undo(known, plugin, site, 2, [site.nodes[name] for name in known.header.nodes])
     assert report.state is RunState.UNDONE, report.steps
     assert holding() == []
@@ -132,8 +134,10 @@ def test_an_account_is_bound_to_the_one_at_the_authority_by_a_key_that_is_kept_n
 ) -> None:
     """One without terms of service does not ask whether we agree to them."""
     stage = staged(tmp_path / "stage", terms=terms)
-    bound = Register(account="bound", contact="a@example.com", directory="https://ca.example.com/acme", eab="eab.txt")
-    site = replace(stage.process("one").site(), typed=lambda _name: b"key-id\nswordfish\n")
+    bound = RegisterAcmeAccount(
+        account="bound", contact="a@example.com", directory="https://ca.example.com/acme", eab="eab.txt"
+    )
+    site = replace(stage.process("one").site(), read_secret=lambda _name: b"key-id\nswordfish\n")
     planned = planning.plan(bound, site.observe(bound.reads), ())
 
     report = runs.start(planned, site, RUN)

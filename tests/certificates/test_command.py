@@ -32,6 +32,6 @@ def test_a_certificate_that_has_ended_is_not_set(tmp_path: Path) -> None:
 
 
 def test_a_new_authority_is_for_all_nodes() -> None:
-    assert certificates.renew(fleet_of(World(2)), authority=True).authority
+    assert certificates.renew_certificates(fleet_of(World(2)), authority=True).authority
     with pytest.raises(UsageError, match="cannot use --authority with -H"):
-        certificates.renew(fleet_of(World(2), "pve01"), authority=True)
+        certificates.renew_certificates(fleet_of(World(2), "pve01"), authority=True)

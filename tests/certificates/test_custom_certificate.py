@@ -43,7 +43,7 @@ def run(process: Process, procedure: Any, key: str = "") -> RunReport:
 
 
 def with_key(process: Process, key: str) -> RunContext:
-    return replace(process.site(), typed=lambda _name: key.encode())
+    return replace(process.site(), read_secret=lambda _name: key.encode())
 
 
 def kept(stage: CertificateStage, text: str) -> list[str]:

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from pvefleet.app.change import ChangeOptions, change
-from pvefleet.certificates.acme import AddPlugin, Register
+from pvefleet.app.change import ChangeOptions, run_change
+from pvefleet.certificates.acme import AddAcmePlugin, RegisterAcmeAccount
 from pvefleet.certificates.renew_certificates import RenewCertificates
 from pvefleet.cluster.run import PlanReport
 from pvefleet.facts.acme import STAGING
@@ -20,8 +20,8 @@ from tests.support.world import World
     [
         (RenewCertificates(), {"pve01", "pve02"}),
         (RenewCertificates(authority=True), {"pve01", "pve02"}),
-        (Register(account="new", contact="a@example.com", directory=STAGING), {"pve01"}),
-        (AddPlugin(plugin="new", api="cf", data="cf.env"), {"pve01"}),
+        (RegisterAcmeAccount(account="new", contact="a@example.com", directory=STAGING), {"pve01"}),
+        (AddAcmePlugin(plugin="new", api="cf", data="cf.env"), {"pve01"}),
     ],
 )
 def test_it_is_done_to_members_alone(procedure: Any, nodes: set[str]) -> None:
@@ -29,7 +29,7 @@ def test_it_is_done_to_members_alone(procedure: Any, nodes: set[str]) -> None:
     world.newcomer("pve03")
     world.listed = ["pve03", "pve01", "pve02"]
 
-    report = change(fleet_of(world), procedure, ChangeOptions(plan=True))
+    report = run_change(fleet_of(world), procedure, ChangeOptions(plan=True))
 
     assert isinstance(report, PlanReport)
     assert report.refusals == ()
@@ -40,7 +40,7 @@ def test_one_that_is_named_is_told_why_not() -> None:
     world = World(2)
     world.newcomer("pve03")
 
-    report = change(fleet_of(world), RenewCertificates(("pve03",)), ChangeOptions(plan=True))
+    report = run_change(fleet_of(world), RenewCertificates(("pve03",)), ChangeOptions(plan=True))
 
     assert isinstance(report, PlanReport)
     assert report.refusals == ("pve03 is not in the cluster yet; the node receives its certificate when it joins",)

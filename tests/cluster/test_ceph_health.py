@@ -44,7 +44,7 @@ def test_ceph_is_well_with_all_its_parts_and_whole_data(happens: Callable[[Drain
     world = with_ceph()
     happens(world)
 
-    verdict = ceph_health.well(seen(world))
+    verdict = ceph_health.is_ceph_healthy(seen(world))
 
     assert (verdict.met, verdict.why) == (not why, why)
 
@@ -55,12 +55,12 @@ def test_an_osd_that_is_out_is_missed_only_where_it_was_in_before() -> None:
     ceph(world).out.append(4)
     facts = seen(world)
 
-    assert ceph_health.osds_up(facts).met
-    assert ceph_health.osds_there(facts) == (0, 1, 2, 3, 5)
-    assert ceph_health.osds_up(facts, before=(0, 4)).why == "Ceph OSDs are down: osd.4"
+    assert ceph_health.are_osds_up(facts).met
+    assert ceph_health.active_osd_ids(facts) == (0, 1, 2, 3, 5)
+    assert ceph_health.are_osds_up(facts, before=(0, 4)).why == "Ceph OSDs are down: osd.4"
 
     ceph(world).down.clear()
-    assert ceph_health.osds_up(seen(world), before=(0, 4)).why == "Ceph OSDs are marked out: osd.4"
+    assert ceph_health.are_osds_up(seen(world), before=(0, 4)).why == "Ceph OSDs are marked out: osd.4"
 
 
 def removed(world: DrainWorld) -> None:
@@ -90,7 +90,7 @@ def test_a_node_may_go_only_if_ceph_says_so(happens: Callable[[DrainWorld], obje
     world = with_ceph()
     happens(world)
 
-    verdict = ceph_health.may_stop(seen(world), node="pve02")
+    verdict = ceph_health.is_ok_to_stop(seen(world), node="pve02")
 
     assert verdict.met is not bool(why)
     assert verdict.why.startswith(why), verdict.why
@@ -101,11 +101,11 @@ def test_states_that_ceph_does_not_know_are_no_yes() -> None:
     told = '{"ok_to_stop":false,"osds":[2,3],"num_ok_pgs":12,"num_not_ok_pgs":0,"unknown_pgs":["4.0"]}'
     world["pve02"].overrides["ceph-stop-osds"] = (11, f"\n{told}\n", "Error EAGAIN: 1 pgs have unknown state")
 
-    assert "in an unknown state" in ceph_health.may_stop(seen(world), node="pve02").why
+    assert "in an unknown state" in ceph_health.is_ok_to_stop(seen(world), node="pve02").why
 
 
 def test_without_ceph_every_node_may_go() -> None:
     facts = seen(inhabited())
 
-    assert all(ceph_health.may_stop(facts, node=name).met for name in ("pve01", "pve02", "pve03"))
+    assert all(ceph_health.is_ok_to_stop(facts, node=name).met for name in ("pve01", "pve02", "pve03"))
     assert ceph_health.monitor_nodes(facts) == ()

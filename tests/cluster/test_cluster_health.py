@@ -39,7 +39,7 @@ def test_a_node_comes_back_only_with_the_key_that_every_node_has(
     for name, answer in said.items():
         world[name].overrides["authkey"] = answer
 
-    verdict = cluster_health.key_shared(world.facts(COROSYNC_START), node="pve02")
+    verdict = cluster_health.has_cluster_authkey(world.facts(COROSYNC_START), node="pve02")
 
     assert verdict.met is (why == "")
     assert verdict.why.startswith(why)
@@ -49,8 +49,8 @@ def test_a_dead_nodes_key_is_nobodys_obstacle() -> None:
     world = World(3)
     world.kill("pve03")
 
-    assert cluster_health.key_shared(world.facts(COROSYNC_START), node="pve02").met
-    assert not cluster_health.key_shared(world.facts(COROSYNC_START), node="pve03").met
+    assert cluster_health.has_cluster_authkey(world.facts(COROSYNC_START), node="pve02").met
+    assert not cluster_health.has_cluster_authkey(world.facts(COROSYNC_START), node="pve03").met
 
 
 def test_a_cable_between_two_others_is_no_fault_of_a_nodes_own_links() -> None:
@@ -85,14 +85,14 @@ def test_ha_is_settled_once_everybody_reports(how: Callable[[HaState], object], 
     world.add("vm:100", "pve01")
     how(world.ha)
 
-    verdict = cluster_health.ha_settled(world.facts(HA))
+    verdict = cluster_health.is_ha_settled(world.facts(HA))
 
     assert verdict.met is (why == "")
     assert verdict.why.startswith(why)
 
 
 def test_where_nothing_is_under_ha_it_is_settled() -> None:
-    assert cluster_health.ha_settled(HaWorld().facts(HA)).met
+    assert cluster_health.is_ha_settled(HaWorld().facts(HA)).met
 
 
 @pytest.mark.parametrize(
@@ -110,6 +110,6 @@ def test_where_etc_pve_takes_no_writes_it_says_why_and_whether_that_may_pass(
     world = World(3)
     world["pve02"].pmxcfs = state
 
-    verdict = cluster_health.pmxcfs_writable(world.facts(BASE), node="pve02")
+    verdict = cluster_health.is_pmxcfs_writable(world.facts(BASE), node="pve02")
 
     assert (verdict.met, verdict.why, verdict.transient) == (not why, why, passes)

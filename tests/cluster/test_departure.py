@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 import pytest
 
-from pvefleet.cluster.departure import away_since, missed_since, without_quorum
-from pvefleet.facts.departure import Formation
+from pvefleet.cluster.departure import left_all_peers_at, left_peer_at, seconds_without_quorum
+from pvefleet.facts.memberships import Formation
 
 NOW = 1000.0
 LOST = 3
@@ -20,7 +20,7 @@ def history(*formed: tuple[float, set[int]] | tuple[float, set[int], set[int]]) 
 
 
 def powerless(*histories: Sequence[Formation], votes: dict[int, int] = THREE) -> float:
-    return without_quorum([(NOW, one) for one in histories], LOST, votes)
+    return seconds_without_quorum([(NOW, one) for one in histories], LOST, votes)
 
 
 WHOLE = (900, {1, 2, 3})
@@ -29,33 +29,33 @@ LEFT = (200, {1, 2})
 
 class TestAwaySince:
     def test_the_first_membership_without_it_counts_not_the_last(self) -> None:
-        assert away_since(history(WHOLE, LEFT, (90, {1, 2}), (5, {1})), LOST) == NOW - 200
+        assert left_peer_at(history(WHOLE, LEFT, (90, {1, 2}), (5, {1})), LOST) == NOW - 200
 
     def test_a_member_is_not_away(self) -> None:
-        assert away_since(history(LEFT, (5, {1, 2, 3})), LOST) is None
+        assert left_peer_at(history(LEFT, (5, {1, 2, 3})), LOST) is None
 
     def test_it_may_have_come_back_in_between(self) -> None:
-        assert away_since(history(LEFT, (90, {1, 2, 3}), (60, {1, 2})), LOST) == NOW - 60
+        assert left_peer_at(history(LEFT, (90, {1, 2, 3}), (60, {1, 2})), LOST) == NOW - 60
 
 
 class TestMissedSince:
     def test_the_last_one_to_lose_it_decides(self) -> None:
         """1 was cut off long before 3 died: what it missed since then says nothing of 3."""
         cut_off = history(WHOLE, (500, {1}), (100, {1, 2}, {2}))
-        assert missed_since({1: cut_off, 2: history(WHOLE, (500, {2, 3}), (200, {2}))}, LOST) == NOW - 200
+        assert left_all_peers_at({1: cut_off, 2: history(WHOLE, (500, {2, 3}), (200, {2}))}, LOST) == NOW - 200
 
     def test_a_peer_that_was_restarted_later_does_not_make_the_end_later(self) -> None:
-        assert missed_since({1: history(WHOLE, LEFT), 2: history((30, {1, 2}))}, LOST) == NOW - 200
+        assert left_all_peers_at({1: history(WHOLE, LEFT), 2: history((30, {1, 2}))}, LOST) == NOW - 200
 
     def test_unless_it_may_have_had_the_node_with_it_until_then(self) -> None:
-        assert missed_since({1: history(WHOLE, (500, {1})), 2: history((30, {1, 2}))}, LOST) == NOW - 30
+        assert left_all_peers_at({1: history(WHOLE, (500, {1})), 2: history((30, {1, 2}))}, LOST) == NOW - 30
 
     def test_where_all_were_restarted_the_later_one_is_the_limit(self) -> None:
-        assert missed_since({1: history((60, {1})), 2: history((30, {1, 2}))}, LOST) == NOW - 30
+        assert left_all_peers_at({1: history((60, {1})), 2: history((30, {1, 2}))}, LOST) == NOW - 30
 
     def test_where_nobody_misses_it_there_is_no_end(self) -> None:
-        assert missed_since({1: history(WHOLE)}, LOST) is None
-        assert missed_since({}, LOST) is None
+        assert left_all_peers_at({1: history(WHOLE)}, LOST) is None
+        assert left_all_peers_at({}, LOST) is None
 
 
 class TestWithoutQuorum:
@@ -95,4 +95,4 @@ class TestWithoutQuorum:
 
     def test_clocks_that_differ_do_not_matter(self) -> None:
         slow = [Formation(one.since - 500, one.members, one.joined) for one in history(WHOLE, LEFT, (9, {2}, {2}))]
-        assert without_quorum([(NOW, history(WHOLE, LEFT, (9, {1}))), (NOW - 500, slow)], LOST, THREE) == 200
+        assert seconds_without_quorum([(NOW, history(WHOLE, LEFT, (9, {1}))), (NOW - 500, slow)], LOST, THREE) == 200

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.status.checks import status_report
+from pvefleet.status.reports import status_report
 from tests.support.world import World
 
 

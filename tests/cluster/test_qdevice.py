@@ -8,8 +8,8 @@ import pytest
 
 from pvefleet.cluster.expected_votes import configured_votes
 from pvefleet.cluster.report import QdeviceNode, QdeviceRow
-from pvefleet.cluster.status import StatusReport
-from pvefleet.status.checks import status_report
+from pvefleet.cluster.status_report import StatusReport
+from pvefleet.status.reports import status_report
 from tests.support.device import Device
 from tests.support.world import World
 

@@ -14,7 +14,7 @@ from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning, runs
 from pvefleet.engine.journal import Entry
 from pvefleet.facts.held_run import RUNS, SOURCES
-from pvefleet.status.checks import status_report
+from pvefleet.status.reports import status_report
 from tests.support.fixes import objection
 from tests.support.stage import Killed, Stage, restarts
 from tests.support.world import World

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.standing_checks import without_newcomers
+from pvefleet.cluster.node_standing import without_unjoined_nodes
 from tests.support.world import World
 
 
 def names(world: World) -> list[str]:
-    return [node.name for node in without_newcomers(world.facts()).nodes]
+    return [node.name for node in without_unjoined_nodes(world.facts()).nodes]
 
 
 def test_a_node_that_is_still_to_join_is_left_out_read_or_not() -> None:
@@ -24,7 +24,11 @@ def test_one_that_is_just_joining_is_no_bystander() -> None:
     world.newcomer("pve03")
     world.newcomer("pve04")
 
-    assert [node.name for node in without_newcomers(world.facts(), but=["pve04"]).nodes] == ["pve01", "pve02", "pve04"]
+    assert [node.name for node in without_unjoined_nodes(world.facts(), keep=["pve04"]).nodes] == [
+        "pve01",
+        "pve02",
+        "pve04",
+    ]
 
 
 def test_a_member_that_is_away_stays_and_so_does_one_that_takes_itself_for_a_member() -> None:

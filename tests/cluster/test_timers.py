@@ -10,7 +10,14 @@ from hypothesis import strategies as st
 
 from parsers import corosync_cmapctl, corosync_conf
 from parsers.errors import ParseError
-from pvefleet.cluster.timers import cluster_timers, configured, outlasting, running, slowest, timers
+from pvefleet.cluster.timers import (
+    cluster_timers,
+    configured_timers,
+    derive_timeouts,
+    max_timers,
+    running_timers,
+    slowest_timers,
+)
 from pvefleet.cluster.totem import LinkTimers, TotemTimers
 from tests.support.corosync_world import CorosyncWorld, cmap_text, conf_text
 
@@ -18,12 +25,12 @@ FIXTURES = Path(__file__).resolve().parents[1] / "fixtures"
 
 
 def of(totem: str = "", nodes: int = 3, links: int = 2) -> TotemTimers:
-    return configured(corosync_conf.read(conf_text(nodes, links=links, totem=totem)))
+    return configured_timers(corosync_conf.read(conf_text(nodes, links=links, totem=totem)))
 
 
 def test_a_genuine_node_works_with_what_its_configuration_comes_to() -> None:
     """Three nodes; the third joined with the last reload, so that the links still go by the token of two."""
-    seen = running(
+    seen = running_timers(
         corosync_cmapctl.read((FIXTURES / "pve-9.2/corosync_cmapctl--all-onelink-3of3.out").read_text(encoding="utf-8"))
     )
 
@@ -66,9 +73,9 @@ def test_the_token_grows_only_with_nodes_that_have_an_address_on_link_0(without:
         text = text.replace(f"    ring0_addr: 10.77.0.{number}\n", "")
     conf = corosync_conf.read(text)
 
-    assert configured(conf).token == token
-    assert configured(conf).nodes == 4
-    assert configured(conf, 5).token == (token if without == 4 else token + (650 if 4 - without >= 2 else 0))
+    assert configured_timers(conf).token == token
+    assert configured_timers(conf).nodes == 4
+    assert configured_timers(conf, 5).token == (token if without == 4 else token + (650 if 4 - without >= 2 else 0))
 
 
 @pytest.mark.parametrize(
@@ -85,7 +92,7 @@ def test_the_rest_is_what_corosync_was_seen_to_compute(
 
 def test_what_is_written_for_a_link_holds_for_that_link_alone() -> None:
     text = conf_text().replace("linknumber: 1\n", "linknumber: 1\n    knet_ping_timeout: 900\n    knet_pong_count: 5\n")
-    first, second = configured(corosync_conf.read(text)).links
+    first, second = configured_timers(corosync_conf.read(text)).links
     assert (first.ping_timeout, first.pong_count) == (1825, 2)
     assert (second.ping_timeout, second.ping_interval, second.pong_count) == (900, 365, 5)
 
@@ -99,13 +106,13 @@ def test_a_timer_that_is_no_number_is_an_error_and_never_the_default() -> None:
 def test_the_timers_that_a_removed_link_leaves_in_the_map_do_not_count() -> None:
     text = cmap_text(conf_text(links=2))
     gone = "".join(line for line in text.splitlines(keepends=True) if ".ring0_addr" not in line)
-    seen = running(corosync_cmapctl.read(gone))
+    seen = running_timers(corosync_cmapctl.read(gone))
     assert seen is not None
     assert [link.link for link in seen.links] == [1]
 
 
 def test_a_map_without_the_running_values_gives_none() -> None:
-    assert running(corosync_cmapctl.read("totem.config_version (u64) = 3\n")) is None
+    assert running_timers(corosync_cmapctl.read("totem.config_version (u64) = 3\n")) is None
 
 
 # lab.md §3, and this project's own lab: nodes, configuration, the longest that was measured.
@@ -124,14 +131,14 @@ MEASURED = [
 
 @pytest.mark.parametrize(("nodes", "totem", "loss", "restart"), MEASURED)
 def test_the_times_bound_every_measurement_and_not_by_much(nodes: int, totem: str, loss: float, restart: float) -> None:
-    times = timers(of(totem, nodes))
+    times = derive_timeouts(of(totem, nodes))
     assert loss <= times.node_loss <= loss + 1.2
     assert restart < times.rejoin
     assert times.worst_case < times.cut_shows == pytest.approx(times.worst_case + 3)
 
 
 def test_the_times_of_a_default_cluster_bound_what_was_observed_on_a_genuine_one() -> None:
-    times = timers(of("token_coefficient: 125"))
+    times = derive_timeouts(of("token_coefficient: 125"))
     assert times.link_loss > 1.3
     assert times.link_return > 2.9, "an added link was connected after 2.9 s"
     assert times.reload > 1.1
@@ -167,14 +174,14 @@ def test_without_a_running_corosync_the_newest_file_speaks_and_without_a_file_no
     st.lists(st.builds(lambda token, nodes: of(f"token: {token}", nodes), st.integers(100, 9999), st.integers(1, 9)))
 )
 def test_the_slowest_is_not_faster_than_any(several: list[TotemTimers]) -> None:
-    longest = slowest(several)
+    longest = slowest_timers(several)
     assert (longest is None) == (not several)
     for one in several:
         assert longest is not None
-        assert outlasting(timers(longest), timers(one)) == timers(longest)
+        assert max_timers(derive_timeouts(longest), derive_timeouts(one)) == derive_timeouts(longest)
 
 
 @given(st.integers(30, 60000), st.integers(0, 5000), st.integers(1, 40), st.integers(1, 8))
 def test_what_runs_is_read_as_it_was_computed(token: int, coefficient: int, nodes: int, links: int) -> None:
     text = conf_text(nodes, links=links, totem=f"token: {token}\ntoken_coefficient: {coefficient}")
-    assert running(corosync_cmapctl.read(cmap_text(text))) == configured(corosync_conf.read(text))
+    assert running_timers(corosync_cmapctl.read(cmap_text(text))) == configured_timers(corosync_conf.read(text))

@@ -10,11 +10,11 @@ from hypothesis import strategies as st
 
 from parsers.corosync_quorumtool import Member, QdeviceRow, QuorumStatus
 from pvefleet.cluster.votes import (
-    expected_findings,
+    corosync_restart_order,
+    corosync_stop_findings,
     expected_range,
-    least_risk_first,
-    may_stop,
-    stop_findings,
+    expected_range_findings,
+    keeps_quorum_without,
     votes_left,
 )
 from pvefleet.core.errors import UnreachableReason
@@ -86,7 +86,7 @@ def test_what_is_left_when_a_node_stops(view: QuorumStatus, stops: int, left: in
     after = votes_left(view, stops)
     assert (after.left, after.quorate) == (left, quorate)
     assert after.present - after.leaving == after.left
-    assert quorate or after.why
+    assert quorate or after.reason
 
 
 @pytest.mark.parametrize(
@@ -115,13 +115,13 @@ def test_quorum_after_a_stop_is_the_majority_of_what_is_expected(
 
 
 def refused(facts: ClusterFacts, node: str) -> list[tuple[str, str]]:
-    return [(one.code, one.subject) for one in stop_findings(facts, node)]
+    return [(one.code, one.subject) for one in corosync_stop_findings(facts, node)]
 
 
 def test_one_of_three_may_stop_and_one_of_two_may_not() -> None:
     assert refused(CorosyncWorld(3).facts(), "pve02") == []
-    assert may_stop(CorosyncWorld(3).facts(), node="pve02").met
-    verdict = may_stop(CorosyncWorld(2).facts(), node="pve02")
+    assert keeps_quorum_without(CorosyncWorld(3).facts(), node="pve02").met
+    verdict = keeps_quorum_without(CorosyncWorld(2).facts(), node="pve02")
     assert not verdict.met
     assert "pve01: 1 vote would remain, quorum needs 2" in verdict.why
 
@@ -170,7 +170,7 @@ def test_with_wait_for_all_nobody_restarts_while_one_is_away() -> None:
 
 
 def test_votes_that_are_no_risk_to_take_are_never_acceptable() -> None:
-    assert not any(one.acceptable for one in stop_findings(CorosyncWorld(2).facts(), "pve01"))
+    assert not any(one.acceptable for one in corosync_stop_findings(CorosyncWorld(2).facts(), "pve01"))
 
 
 # ---- pvecm expected
@@ -189,11 +189,11 @@ def test_votes_that_are_no_risk_to_take_are_never_acceptable() -> None:
 )
 def test_the_range_of_expected_votes(view: QuorumStatus, refuses: tuple[int, ...], takes: tuple[int, ...]) -> None:
     for wanted in refuses:
-        (one,) = expected_findings(view, wanted, "lab")
+        (one,) = expected_range_findings(view, wanted, "lab")
         assert one.code == "VOT-E-0006"
         assert one.evidence
     for wanted in takes:
-        assert list(expected_findings(view, wanted, "lab")) == []
+        assert list(expected_range_findings(view, wanted, "lab")) == []
 
 
 @given(st.dictionaries(st.integers(1, 40), st.integers(1, 5), min_size=1, max_size=8), st.integers(0, 60))
@@ -214,23 +214,23 @@ def test_the_nodes_that_risk_least_are_restarted_first_and_the_manager_last() ->
     world.add("vm:100", "pve02")
     # The manager is on pve01; pve02 carries a guest and is armed.
     facts = world.corosync_facts()
-    assert least_risk_first(facts) == ("pve03", "pve04", "pve02", "pve01")
-    assert least_risk_first(facts, ("pve01", "pve04")) == ("pve04", "pve01")
-    assert least_risk_first(facts, ("pve01", "pve04", "pve01")) == ("pve04", "pve01")
+    assert corosync_restart_order(facts) == ("pve03", "pve04", "pve02", "pve01")
+    assert corosync_restart_order(facts, ("pve01", "pve04")) == ("pve04", "pve01")
+    assert corosync_restart_order(facts, ("pve01", "pve04", "pve01")) == ("pve04", "pve01")
 
 
 def test_the_manager_comes_last_even_where_its_watchdog_is_released() -> None:
     world = CorosyncWorld(3)
     world.add("vm:100", "pve02")
     world.armed.discard("pve01")
-    assert least_risk_first(world.corosync_facts()) == ("pve03", "pve02", "pve01")
+    assert corosync_restart_order(world.corosync_facts()) == ("pve03", "pve02", "pve01")
 
 
 def test_without_ha_the_order_is_that_of_the_nodelist() -> None:
-    assert least_risk_first(CorosyncWorld(3).corosync_facts()) == ("pve01", "pve02", "pve03")
+    assert corosync_restart_order(CorosyncWorld(3).corosync_facts()) == ("pve01", "pve02", "pve03")
 
 
 def test_a_watchdog_that_was_not_seen_counts_as_armed() -> None:
     world = CorosyncWorld(3)
     world["pve01"].unreachable = UnreachableReason.TIMEOUT
-    assert least_risk_first(world.corosync_facts()) == ("pve02", "pve03", "pve01")
+    assert corosync_restart_order(world.corosync_facts()) == ("pve02", "pve03", "pve01")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.core.failure_words import reason
+from pvefleet.core.failure_reason import failure_reason
 
 AT = "2026-11-21 04:10:23"
 
@@ -46,5 +46,5 @@ AT = "2026-11-21 04:10:23"
     ],
 )
 def test_the_line_that_says_why(printed: str, why: str) -> None:
-    assert reason(printed.splitlines()).startswith(why)
-    assert bool(reason(printed.splitlines())) is bool(why)
+    assert failure_reason(printed.splitlines()).startswith(why)
+    assert bool(failure_reason(printed.splitlines())) is bool(why)

@@ -6,7 +6,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pvefleet.core.fingerprint import UNSAID, ClusterFingerprint, Whose, judge, of_nodes, read_fingerprint
+from pvefleet.core.fingerprint import (
+    UNKNOWN_FINGERPRINT,
+    ClusterFingerprint,
+    ClusterMatch,
+    compare_with_cluster,
+    majority_fingerprint,
+    read_fingerprint,
+)
 
 KEY, OTHER = "a" * 64, "b" * 64
 CA, FOREIGN, OWN = "1" * 64, "2" * 64, "3" * 64
@@ -17,7 +24,7 @@ def mark(authkey: str = "", *authorities: str) -> ClusterFingerprint:
 
 
 MEMBER, STRANGER = mark(KEY, CA), mark(OTHER, FOREIGN)
-OURS, ANOTHER, NOT_KNOWN = Whose.OURS, Whose.ANOTHER, Whose.NOT_KNOWN
+OURS, ANOTHER, NOT_KNOWN = ClusterMatch.OURS, ClusterMatch.ANOTHER, ClusterMatch.NOT_KNOWN
 
 
 @pytest.mark.parametrize(
@@ -41,35 +48,35 @@ OURS, ANOTHER, NOT_KNOWN = Whose.OURS, Whose.ANOTHER, Whose.NOT_KNOWN
         pytest.param(mark(KEY, CA, OWN), [MEMBER, mark(KEY, OWN)], OURS, id="cluster.join, midway"),
         pytest.param(mark(KEY, CA, OWN), [MEMBER, MEMBER], OURS, id="cluster.join, after"),
         pytest.param(MEMBER, [mark("", CA)], OURS, id="cluster.reset, once the key is gone"),
-        pytest.param(MEMBER, [UNSAID, UNSAID], NOT_KNOWN, id="nodes that say nothing"),
+        pytest.param(MEMBER, [UNKNOWN_FINGERPRINT, UNKNOWN_FINGERPRINT], NOT_KNOWN, id="nodes that say nothing"),
         pytest.param(MEMBER, [], NOT_KNOWN, id="no node answers"),
-        pytest.param(UNSAID, [MEMBER] * 3, NOT_KNOWN, id="an older version wrote it"),
+        pytest.param(UNKNOWN_FINGERPRINT, [MEMBER] * 3, NOT_KNOWN, id="an older version wrote it"),
     ],
 )
-def test_whose_it_is(noted: ClusterFingerprint, said: list[ClusterFingerprint], whose: Whose) -> None:
+def test_whose_it_is(noted: ClusterFingerprint, said: list[ClusterFingerprint], whose: ClusterMatch) -> None:
     by_name = {f"pve{number:02d}": one for number, one in enumerate(said, 1)}
 
-    judgement = judge(noted, by_name, list(by_name))
+    judgement = compare_with_cluster(noted, by_name, list(by_name))
 
-    assert judgement.whose is whose
-    assert bool(judgement.why) is (whose is not OURS)
+    assert judgement.match is whose
+    assert bool(judgement.reason) is (whose is not OURS)
 
 
 def test_nodes_that_may_join_later_have_no_say() -> None:
     said = {"pve01": MEMBER, "pve02": mark("", OWN), "pve03": mark("", FOREIGN)}
 
-    assert judge(MEMBER, said, ["pve01"]).whose is OURS
+    assert compare_with_cluster(MEMBER, said, ["pve01"]).match is OURS
 
 
 def test_a_replaced_key_is_told_from_another_cluster() -> None:
-    assert "the authkey was replaced" in judge(MEMBER, {"pve01": mark(OTHER, CA)}, ["pve01"]).why
-    assert "replaced" not in judge(MEMBER, {"pve01": STRANGER}, ["pve01"]).why
+    assert "the authkey was replaced" in compare_with_cluster(MEMBER, {"pve01": mark(OTHER, CA)}, ["pve01"]).reason
+    assert "replaced" not in compare_with_cluster(MEMBER, {"pve01": STRANGER}, ["pve01"]).reason
 
 
 @pytest.mark.parametrize(
     ("nodes", "cluster"),
     [
-        ([], UNSAID),
+        ([], UNKNOWN_FINGERPRINT),
         ([MEMBER, mark("", OWN)], mark(KEY, CA, OWN)),
         ([STRANGER, MEMBER, MEMBER], MEMBER),
         ([MEMBER, STRANGER], MEMBER),
@@ -79,7 +86,7 @@ def test_a_replaced_key_is_told_from_another_cluster() -> None:
 def test_the_cluster_is_the_one_that_most_nodes_are_in(
     nodes: list[ClusterFingerprint], cluster: ClusterFingerprint
 ) -> None:
-    assert of_nodes(nodes) == cluster
+    assert majority_fingerprint(nodes) == cluster
 
 
 @given(st.sampled_from(["", KEY]), st.lists(st.sampled_from([CA, FOREIGN, OWN]), unique=True))

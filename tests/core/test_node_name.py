@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.core.node_name import hint_at, node_name, same_host
+from pvefleet.core.node_name import node_name, same_host, unknown_node_hint
 
 
 @pytest.mark.parametrize(
@@ -34,7 +34,7 @@ def test_capitals_never_tell_machines_apart_and_a_domain_only_does_where_both_ha
 
 @pytest.mark.parametrize("typed", ["pve2", "PVE-02", "pev02", "pv02", "pvee002"])
 def test_a_slip_of_the_keys_is_answered_with_its_node(typed: str) -> None:
-    assert hint_at(typed, ["pve01", "pve02", "pve20"]) == "did you mean pve02?"
+    assert unknown_node_hint(typed, ["pve01", "pve02", "pve20"]) == "did you mean pve02?"
 
 
 @pytest.mark.parametrize(
@@ -49,4 +49,4 @@ def test_a_slip_of_the_keys_is_answered_with_its_node(typed: str) -> None:
     ],
 )
 def test_what_may_be_another_nodes_name_is_answered_with_all(typed: str, known: list[str]) -> None:
-    assert hint_at(typed, known) == f"known names: {', '.join(known)}"
+    assert unknown_node_hint(typed, known) == f"known names: {', '.join(known)}"

@@ -8,7 +8,7 @@ from pydantic import TypeAdapter
 
 from pvefleet.core.stored_names import kind_name, stored_as, stored_keys, stored_kind
 from pvefleet.engine.codec import BadJournal, decode, encode
-from pvefleet.views.plain import document
+from pvefleet.views.json_output import document
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.corosync import fallback
+from pvefleet.corosync import rollback_timer
 from tests.support.waiting import HANGS
 
 OLD, NEW, BACK = (f"totem {{\n  config_version: {n}\n  token: {t}\n}}\n" for n, t in ((3, 1), (4, 2), (5, 1)))
@@ -76,7 +76,7 @@ class Machine:
 
     def fire(self) -> None:
         """Run the script."""
-        text = fallback._FIRE
+        text = rollback_timer._ROLLBACK
         for genuine, here in {
             "/var/lib/pvefleet/fallback": self.staged,
             "/etc/systemd/system": self.folder / "units",
@@ -188,7 +188,9 @@ def test_it_comes_at_its_time_whatever_becomes_of_the_clock(tmp_path: Path, by_c
     assert machine.files == ((BACK, BACK) if due else (NEW, NEW))
 
 
-@pytest.mark.parametrize("text", [fallback._FIRE, fallback._STAGE, fallback._ARM, fallback._CANCEL])
+@pytest.mark.parametrize(
+    "text", [rollback_timer._ROLLBACK, rollback_timer._STAGE, rollback_timer._ARM, rollback_timer._CANCEL]
+)
 def test_the_scripts_are_plain_posix(text: str) -> None:
     done = subprocess.run(["/bin/dash", "-n"], input=text, text=True, capture_output=True, timeout=HANGS, check=False)
     assert done.stderr == ""

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from parsers import corosync_conf
 from parsers.corosync_conf import CorosyncConf
-from pvefleet.cluster.timers import configured
+from pvefleet.cluster.timers import configured_timers
 from pvefleet.corosync.link_edit import add_link, change_link, remove_link, token_findings
 from tests.support.corosync_world import conf_text
 
@@ -55,8 +55,8 @@ def test_the_token_is_set_along_with_the_removal_of_link_0_and_back_with_its_ret
     again = corosync_conf.read(add_link(less, 0, addresses(count, 77))[-1].text)
 
     assert written(less) == token
-    assert configured(less).token == configured(again).token == configured(old).token
-    assert configured(less).consensus == configured(old).consensus
+    assert configured_timers(less).token == configured_timers(again).token == configured_timers(old).token
+    assert configured_timers(less).consensus == configured_timers(old).consensus
     assert written(again) == written(old)
     assert told(old, less) == (["TOT-I-0011"] if token else [])
 
@@ -84,7 +84,7 @@ def test_other_addresses_on_link_0_leave_the_effective_token_at_every_reload() -
     made = [corosync_conf.read(one.text) for one in change_link(old, 0, addresses(16, 99))]
 
     assert [written(one) for one in made] == ["14100", "5000"]
-    assert {configured(one).token for one in made} == {configured(old).token}
+    assert {configured_timers(one).token for one in made} == {configured_timers(old).token}
 
 
 @pytest.mark.parametrize(
@@ -110,4 +110,4 @@ def test_where_nothing_can_keep_it_the_plan_tells_the_new_one_and_judges_it(
 def test_removing_link_0_never_changes_the_effective_token(count: int, token: int, coefficient: int) -> None:
     old = conf(count, f"token: {token}\ntoken_coefficient: {coefficient}")
 
-    assert configured(corosync_conf.read(remove_link(old, 0)[-1].text)).token == configured(old).token
+    assert configured_timers(corosync_conf.read(remove_link(old, 0)[-1].text)).token == configured_timers(old).token

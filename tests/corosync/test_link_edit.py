@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from parsers import corosync_conf
 from parsers.corosync_conf import CorosyncConf
 from pvefleet.cluster.totem import ConfEdit
-from pvefleet.corosync.corosync_edit import edit, edit_findings, next_version, revert_of, settled, with_version
+from pvefleet.corosync.conf_edit import build_edit, edit_findings, next_version, reparse, rollback_text, with_version
 from pvefleet.corosync.link_edit import add_link, change_link, link_addresses, link_numbers, remove_link
 from tests.support.conf_comments import comments
 from tests.support.corosync_world import conf_text
@@ -87,7 +87,7 @@ def test_an_address_changes_by_removing_the_link_and_adding_it_with_its_settings
 def test_a_single_link_changes_behind_a_second_one_in_three_reloads() -> None:
     start = conf(links=1)
 
-    edits = change_link(start, 0, addresses(3, 90), aside=(1, addresses(3, 78)))
+    edits = change_link(start, 0, addresses(3, 90), extra_link=(1, addresses(3, 78)))
 
     assert [link_numbers(one) for one in confs(start, edits)] == [(0,), (0, 1), (1,), (0, 1)]
     assert link_addresses(corosync_conf.read(edits[-1].text), 0) == addresses(3, 90)
@@ -96,7 +96,7 @@ def test_a_single_link_changes_behind_a_second_one_in_three_reloads() -> None:
 def test_no_step_on_the_way_changes_an_address_in_place_nor_does_its_revert() -> None:
     """corosync refuses that as a whole, whether the change or its revert does it."""
     start = conf(links=1)
-    edits = change_link(start, 0, addresses(3, 90), aside=(1, addresses(3, 78)))
+    edits = change_link(start, 0, addresses(3, 90), extra_link=(1, addresses(3, 78)))
 
     for before, after in pairwise(confs(start, edits)):
         assert list(edit_findings(before, after, "lab")) == []
@@ -107,7 +107,7 @@ def test_no_step_on_the_way_changes_an_address_in_place_nor_does_its_revert() ->
 def test_no_version_ever_stands_for_two_contents_on_the_way() -> None:
     """A fallback that has fired on one node takes a version which the next step must not take for another content."""
     start = conf()
-    edits = change_link(start, 1, addresses(3, 90), aside=(2, addresses(3, 79)))
+    edits = change_link(start, 1, addresses(3, 90), extra_link=(2, addresses(3, 79)))
     versions = [start.config_version]
     for one in edits:
         versions += [one.version, corosync_conf.read(one.revert).config_version]
@@ -136,13 +136,13 @@ def test_the_version_follows_the_highest_that_was_seen_anywhere() -> None:
     assert next_version([3, 7, 5]) == 8
     old = conf()
     with pytest.raises(ValueError, match="is not higher than"):
-        edit("nothing", old, old)
+        build_edit("nothing", old, old)
 
 
 def test_a_revert_is_the_old_text_but_for_its_version() -> None:
     old = conf()
     new = with_version(conf(links=1), 9)
-    assert revert_of(old, new) == conf_text(version=10)
+    assert rollback_text(old, new) == conf_text(version=10)
 
 
 # ---- what no change may do, whoever wrote it
@@ -213,7 +213,7 @@ def test_any_edit_keeps_nodes_votes_quorum_and_comments_and_is_read_as_it_is(
         st.sampled_from(
             [
                 add_link(start, free, new),
-                change_link(start, number, new, aside=(free, other)),
+                change_link(start, number, new, extra_link=(free, other)),
                 *([remove_link(start, number), change_link(start, number, new)] if several else []),
             ]
         )
@@ -228,7 +228,7 @@ def test_any_edit_keeps_nodes_votes_quorum_and_comments_and_is_read_as_it_is(
         assert (after.two_node, after.qdevice, after.cluster_name) == (start.two_node, start.qdevice, "lab")
         assert comments(after) == comments(start)
         assert link_numbers(after), "never without a link"
-        assert settled(after) == after
+        assert reparse(after) == after
         assert list(edit_findings(before, after, "lab")) == []
     for one in edits:
         assert corosync_conf.serialise(corosync_conf.read(one.text)) == one.text

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from pvefleet.cluster.run import RunState
-from pvefleet.corosync.refresh_node import Premise, RefreshNode
-from pvefleet.engine import copies, planning, runs
+from pvefleet.corosync.refresh_node import RefreshNode, RefreshPremise
+from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.procedure import Lane
 from tests.support import branches
 from tests.support.conf_stage import ConfStage
@@ -64,7 +64,7 @@ def test_killed_at_any_moment_and_resumed_it_ends_as_if_undisturbed(tmp_path: Pa
             assert restarted(stage) == [SLEEPER], moment
             assert stage.world[SLEEPER].corosync == "running", moment
             assert files(stage) == ["corosync.conf"] * 3, moment
-            assert not copies.look(stage.process("three").site()).leases, moment
+            assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
 
     branches.sweep(tmp_path, staged, start, check)
 
@@ -79,7 +79,7 @@ def test_killed_at_any_moment_and_undone_it_is_left_as_it_then_is(tmp_path: Path
         if report is not None:
             assert report.state is RunState.UNDONE, (moment, report.steps)
             assert restarted(stage) == before, moment
-            assert not copies.look(stage.process("three").site()).leases, moment
+            assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
 
     branches.sweep(tmp_path, staged, start, check)
 
@@ -93,7 +93,7 @@ def another_version(stage: ConfStage) -> None:
 
 
 def no_quorum(stage: ConfStage) -> None:
-    stage.world["pve02"].corosync = "stopped"
+    stage.world["pve02"].corosync = "are_ha_services_stopped"
     stage.mirror()
 
 
@@ -127,7 +127,7 @@ class Without(RefreshNode):
 
     dropped: str = ""
 
-    def lanes(self, premise: Premise) -> Iterator[Lane]:
+    def lanes(self, premise: RefreshPremise) -> Iterator[Lane]:
         for lane in RefreshNode(self.node).lanes(premise):
             *first, last = lane.steps
             yield Lane((*first, replace(last, gate=tuple(one for one in last.gate if name_of(one) != self.dropped))))
@@ -141,13 +141,13 @@ def old_file(stage: ConfStage) -> None:
 
 
 BREAKS: dict[str, Callable[[ConfStage], object]] = {
-    "others_hold": another_version,
-    "has_file": old_file,
-    "conf_accepted": lambda stage: stage.world[SLEEPER].overrides.update({"conf-test": (8, "", "parse error")}),
-    "key_shared": lambda stage: stage.world[SLEEPER].overrides.update(
+    "reference_conf_unchanged": another_version,
+    "has_local_conf": old_file,
+    "is_config_valid": lambda stage: stage.world[SLEEPER].overrides.update({"conf-test": (8, "", "parse error")}),
+    "has_cluster_authkey": lambda stage: stage.world[SLEEPER].overrides.update(
         {"authkey": (1, "", "sha256sum: /etc/corosync/authkey: No such file or directory")}
     ),
-    "room_to_start": lambda stage: stage.world[SLEEPER].overrides.update({"corosync-room": (0, "4096\n", "")}),
+    "has_space_for_corosync": lambda stage: stage.world[SLEEPER].overrides.update({"corosync-room": (0, "4096\n", "")}),
 }
 
 

@@ -10,10 +10,10 @@ import pytest
 
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.core.errors import Refused, Superseded, UsageError
-from pvefleet.corosync.restart_corosync import Premise, RestartCorosync
-from pvefleet.engine import copies, lease, planning, runs
+from pvefleet.corosync.restart_corosync import RestartCorosync, RestartPremise
+from pvefleet.engine import journal_copies, lease, planning, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.engine.observations import Looks
+from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Lane
 from tests.support import branches, takeover
 from tests.support.device import Device
@@ -57,7 +57,7 @@ def test_every_node_is_restarted_once_and_the_lease_is_given_up(stage: Stage) ->
 
     assert report.state is RunState.DONE
     assert restarted(stage) == ["pve01", "pve02", "pve03"]
-    assert not copies.look(stage.process("two").site()).leases
+    assert not journal_copies.read_runs(stage.process("two").site()).leases
     assert not list((stage.root / "locks").iterdir())
 
 
@@ -87,7 +87,7 @@ def test_killed_at_any_moment_and_resumed_elsewhere_it_ends_as_if_undisturbed(tm
                 report = start(stage.process("four"), "20261121-040000-0002")
         assert report is None or report.state is RunState.DONE, moment
         assert restarted(stage) == nodes, moment
-        assert not copies.look(stage.process("five").site()).leases, moment
+        assert not journal_copies.read_runs(stage.process("five").site()).leases, moment
 
     assert branches.sweep(tmp_path, lambda folder: Stage(folder, World(4), restarts), start, check) > 40
 
@@ -103,14 +103,14 @@ def test_killed_at_any_moment_and_undone_no_other_node_is_touched(tmp_path: Path
             takeover.give_up_stray_leases(stage.process("three"))
         assert report is None or report.state is RunState.UNDONE, moment
         assert restarted(stage) == before, moment
-        assert not copies.look(stage.process("four").site()).leases, moment
+        assert not journal_copies.read_runs(stage.process("four").site()).leases, moment
 
     branches.sweep(tmp_path, lambda folder: Stage(folder, World(3), restarts), start, check)
 
 
 def test_a_process_that_was_overtaken_can_do_nothing_any_more(tmp_path: Path) -> None:
     """At each of its moments the first process stands still, a second one finishes the run, the first one goes on."""
-    calm = Stage(tmp_path / "calm", World(3), restarts)
+    calm = Stage(tmp_path / "is_ha_idle", World(3), restarts)
     points = KillPoints(calm)
     start(points.process)
 
@@ -142,7 +142,7 @@ def test_a_second_operator_is_refused_and_told_who_holds_the_cluster(stage: Stag
 
 def test_a_node_that_does_not_come_back_stops_everything_and_needs_hands(stage: Stage) -> None:
     def effects(stage: Stage, name: str, argv: list[str]) -> None:
-        stage.world[name].corosync = "stopped"
+        stage.world[name].corosync = "are_ha_services_stopped"
 
     stage.effects = effects
     report = start(stage.process("one"))
@@ -155,7 +155,7 @@ def test_a_node_that_does_not_come_back_stops_everything_and_needs_hands(stage: 
 
 
 def test_a_stuck_step_is_over_once_the_node_is_back(stage: Stage) -> None:
-    stage.effects = lambda stage, name, argv: setattr(stage.world[name], "corosync", "stopped")
+    stage.effects = lambda stage, name, argv: setattr(stage.world[name], "corosync", "are_ha_services_stopped")
     start(stage.process("one"))
     stage.effects = restarts
     stage.world["pve01"].corosync = "running"
@@ -177,15 +177,15 @@ def test_nothing_is_done_to_a_cluster_that_changed_between_plan_and_lock(stage: 
         runs.start(plan, process.site(), "20261121-032104-0001")
 
     assert stage.asked == []
-    assert not copies.look(process.site()).leases
+    assert not journal_copies.read_runs(process.site()).leases
 
 
 def test_a_plan_of_this_moment_is_not_made_anew_unless_somebody_else_had_the_lease_meanwhile(stage: Stage) -> None:
     """The world changes right after the look: who looks again sees it."""
     process, procedure = stage.process("one"), RestartCorosync()
     for disturbed in (False, True):
-        looks = Looks(process.site())
-        plan = planning.plan(procedure, looks.new(procedure.reads), ())
+        looks = Poller(process.site())
+        plan = planning.plan(procedure, looks.poll(procedure.reads), ())
         stage.world["pve03"].started += 1
         if disturbed:
             other = lease.Lease("20261121-032105-0002", 1, "somebody@else")
@@ -194,9 +194,9 @@ def test_a_plan_of_this_moment_is_not_made_anew_unless_somebody_else_had_the_lea
             lease.take(other, there, site.on_nodes, quorate=())
             lease.release(other, there, site.on_nodes)
             with pytest.raises(Refused, match="has changed since the plan"):
-                runs.start(plan, process.site(), "20261121-032106-0003", looks=looks)
+                runs.start(plan, process.site(), "20261121-032106-0003", poller=looks)
         else:
-            assert runs.start(plan, process.site(), "20261121-032104-0001", looks=looks).state is RunState.DONE
+            assert runs.start(plan, process.site(), "20261121-032104-0001", poller=looks).state is RunState.DONE
 
 
 def test_a_pause_stops_before_the_next_step_and_the_run_can_go_on(stage: Stage) -> None:
@@ -235,20 +235,20 @@ def migrating(world: World, name: str, *, ago: int = 60) -> None:
 BREAKS: dict[str, Callable[[World], None]] = {
     "all_nodes_are_members": lambda world: another_ring(world, "pve03"),
     "all_links_connected": lambda world: world.cut.add(("pve03", 1)),
-    "one_config": lambda world: setattr(world["pve03"], "file_version", 4),
-    "confs_accepted": lambda world: world["pve03"].overrides.update({"conf-test": (8, "", "parse error")}),
-    "key_shared": lambda world: world["pve01"].overrides.update(
+    "all_run_same_config": lambda world: setattr(world["pve03"], "file_version", 4),
+    "all_configs_valid": lambda world: world["pve03"].overrides.update({"conf-test": (8, "", "parse error")}),
+    "has_cluster_authkey": lambda world: world["pve01"].overrides.update(
         {"authkey": (1, "", "sha256sum: /etc/corosync/authkey: No such file or directory")}
     ),
-    "room_to_start": lambda world: world["pve01"].overrides.update({"corosync-room": (0, "4096\n", "")}),
-    "ha_settled": lambda world: (
+    "has_space_for_corosync": lambda world: world["pve01"].overrides.update({"corosync-room": (0, "4096\n", "")}),
+    "is_ha_settled": lambda world: (
         [node.overrides.update({"ha-files": (3, "", "cannot be read")}) for node in world.nodes.values()] and None
     ),
-    "may_stop": lambda world: setattr(world, "expected", 5),
-    "watchdog_lets": lambda world: world["pve01"].overrides.update(
+    "quorum_allows_restart": lambda world: setattr(world, "expected", 5),
+    "watchdog_allows_restart": lambda world: world["pve01"].overrides.update(
         {"ha-watchdog": (0, "armed\nSoftware Watchdog\n", "")}
     ),
-    "guests_stay": lambda world: migrating(world, "pve03"),
+    "no_guest_migrating": lambda world: migrating(world, "pve03"),
 }
 
 
@@ -309,7 +309,7 @@ class Without(RestartCorosync):
 
     dropped: str = ""
 
-    def lanes(self, premise: Premise) -> Iterator[Lane]:
+    def lanes(self, premise: RestartPremise) -> Iterator[Lane]:
         for lane in RestartCorosync(self.nodes, self.accepted).lanes(premise):
             yield Lane(
                 tuple(replace(step, gate=tuple(one for one in step.gate if self.keeps(one))) for step in lane.steps)
@@ -367,7 +367,7 @@ def test_a_qdevice_that_voted_has_to_vote_again_before_the_next_node(tmp_path: P
 
     def effects(stage: Stage, name: str, argv: list[str]) -> None:
         restarts(stage, name, argv)
-        device.states[name] = "stopped"
+        device.states[name] = "are_ha_services_stopped"
 
     report = start(Stage(tmp_path / "stage", world, effects).process("one"))
 

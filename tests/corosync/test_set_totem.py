@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from pvefleet.cluster.run import RunReport, RunState
-from pvefleet.cluster.timers import links_follow
+from pvefleet.cluster.timers import are_link_timers_current
 from pvefleet.core.errors import Refused
 from pvefleet.corosync.set_totem import SetTotem
-from pvefleet.corosync.write_corosync_conf import Premise
+from pvefleet.corosync.write_conf import ConfChangePremise
 from pvefleet.engine import runs
 from pvefleet.engine.procedure import Lane
 from tests.support import branches, takeover
@@ -54,7 +54,7 @@ def test_it_is_written_everywhere_and_nothing_is_left_behind(tmp_path: Path) -> 
 def test_link_timers_follow_the_token_by_a_second_reload_and_nothing_else_takes_one(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     start(stage.process("one"))
-    assert links_follow(stage.process("two").site().observe(SET.reads)).met
+    assert are_link_timers_current(stage.process("two").site().observe(SET.reads)).met
     assert [name for name, line in stage.asked if line == "corosync-cfgtool -R"] == ["pve01"]
 
     start(stage.process("two"), "20261121-032104-0002", SetTotem(("join=60",)))
@@ -239,7 +239,7 @@ class Without(SetTotem):
 
     dropped: str = ""
 
-    def lanes(self, premise: Premise) -> Iterator[Lane]:
+    def lanes(self, premise: ConfChangePremise) -> Iterator[Lane]:
         for lane in SetTotem(self.settings, self.accepted).lanes(premise):
             yield Lane(
                 tuple(
@@ -253,18 +253,20 @@ class Without(SetTotem):
 
 BREAKS: dict[str, Callable[[World], object]] = {
     "all_nodes_are_members": another_ring,
-    "links_up": lambda world: world.cut.add(("pve03", 1)),
-    "one_config": lambda world: setattr(world["pve03"], "config_version", 2),
-    "everyone_writes": lambda world: setattr(world["pve03"], "pmxcfs", "read-only"),
-    "everyone_has_room": lambda world: world["pve03"].overrides.update({"corosync-room": (0, "4096\n", "")}),
-    "ha_settled": lambda world: [
+    "links_are_connected": lambda world: world.cut.add(("pve03", 1)),
+    "all_run_same_config": lambda world: setattr(world["pve03"], "config_version", 2),
+    "pmxcfs_writable_on_all": lambda world: setattr(world["pve03"], "pmxcfs", "read-only"),
+    "disk_space_on_all": lambda world: world["pve03"].overrides.update({"corosync-room": (0, "4096\n", "")}),
+    "is_ha_settled": lambda world: [
         node.overrides.update({"ha-files": (3, "", "cannot be read")}) for node in world.nodes.values()
     ],
-    "quiet": lambda world: [node.overrides.update({"ha-files": recovering()}) for node in world.nodes.values()],
+    "no_resource_in_transition": lambda world: [
+        node.overrides.update({"ha-files": recovering()}) for node in world.nodes.values()
+    ],
 }
-UNNOTICED = {"everyone_has_room", "quiet"}
+UNNOTICED = {"disk_space_on_all", "no_resource_in_transition"}
 """In memory a full disk takes everything, and HA does not mind a reload: nothing but these gates knows of it."""
-TWICE_GUARDED = {"written", "armed"}
+TWICE_GUARDED = {"conf_is_written", "rollback_is_armed"}
 """The script that writes looks at these once more, with the lock held."""
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.corosync.test_link import TestLink as LinkTest
-from pvefleet.engine import copies, runs
+from pvefleet.engine import journal_copies, runs
 from tests.support import branches
 from tests.support.scenarios.corosync_test_link import (
     BREAKS,
@@ -28,7 +28,7 @@ from tests.support.takeover import take_up
 def is_as_before(stage: LinkStage, moment: int) -> None:
     assert stage.world.cut == set(), moment
     assert stage.left_behind() == [], moment
-    assert not copies.look(stage.process("witness").site()).leases, moment
+    assert not journal_copies.read_runs(stage.process("witness").site()).leases, moment
 
 
 def test_another_link_takes_over_and_everything_is_back(tmp_path: Path) -> None:

@@ -11,9 +11,9 @@ from hypothesis import strategies as st
 from parsers import corosync_conf
 from pvefleet.cluster.totem import Applies
 from pvefleet.core.errors import UsageError
-from pvefleet.corosync.corosync_change import links_late
-from pvefleet.corosync.totem import TotemPlan, links_follow_late, plan_totem
-from pvefleet.corosync.totem_keys import ELSEWHERE, INTERFACE_KEYS, KEYS, TotemKey, parse_settings
+from pvefleet.corosync.change_checks import needs_second_reload
+from pvefleet.corosync.totem_keys import INTERFACE_KEYS, TOTEM_KEYS, UNSUPPORTED_KEYS, TotemKey, parse_settings
+from pvefleet.corosync.totem_plan import TotemPlan, links_follow_late, plan_totem
 from tests.support.conf_comments import comments
 from tests.support.corosync_world import conf_text
 
@@ -130,7 +130,7 @@ def test_what_only_other_transports_look_at_does_nothing() -> None:
     ("versions", "late"), [(("3.1.9", "3.1.10"), True), (("3.1.10",), False), (("3.2.0",), False), ((), True)]
 )
 def test_from_3_1_10_on_link_timers_follow_at_once(versions: tuple[str, ...], late: bool) -> None:
-    assert links_late(dict(enumerate(versions))) is late  # type: ignore[arg-type]
+    assert needs_second_reload(dict(enumerate(versions))) is late  # type: ignore[arg-type]
     conf = corosync_conf.read(conf_text())
     made = plan_totem(conf, parse_settings(["token=5000"]), 3, False, links_late=late)
     assert codes(made) == ["TOT-I-0009"] * late
@@ -217,20 +217,20 @@ def test_a_key_named_twice_and_no_key_at_all_are_errors() -> None:
 
 
 def test_every_key_says_what_it_does_and_what_it_takes() -> None:
-    assert not set(KEYS) & set(ELSEWHERE)
-    for key in (*KEYS.values(), *INTERFACE_KEYS.values()):
+    assert not set(TOTEM_KEYS) & set(UNSUPPORTED_KEYS)
+    for key in (*TOTEM_KEYS.values(), *INTERFACE_KEYS.values()):
         assert key.meaning
-        assert key.words or key.lowest < key.highest
-        assert key.takes
+        assert key.choices or key.lowest < key.highest
+        assert key.valid_values
 
 
 def values(key: TotemKey) -> st.SearchStrategy[str]:
     numbers = st.integers(key.lowest, key.highest).map(str)
-    return st.one_of(st.just(""), st.sampled_from(key.words) if key.words else numbers)
+    return st.one_of(st.just(""), st.sampled_from(key.choices) if key.choices else numbers)
 
 
 def settings() -> st.SearchStrategy[dict[str, str]]:
-    named = {**KEYS, **{f"interface.{n}.{key}": one for n in (0, 1) for key, one in INTERFACE_KEYS.items()}}
+    named = {**TOTEM_KEYS, **{f"interface.{n}.{key}": one for n in (0, 1) for key, one in INTERFACE_KEYS.items()}}
     names = st.lists(st.sampled_from(sorted(named)), min_size=1, max_size=6, unique=True)
     return names.flatmap(lambda some: st.fixed_dictionaries({name: values(named[name]) for name in some}))
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from pvefleet.cluster.totem import Applies
 from pvefleet.corosync.report import Waits
-from pvefleet.corosync.totem_keys import INTERFACE_KEYS, KEYS
+from pvefleet.corosync.totem_keys import INTERFACE_KEYS, TOTEM_KEYS
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs/corosync.md").read_text(encoding="utf-8")
 EFFECT = {Applies.LIVE: "live", Applies.RESTART: "after a restart"}
@@ -17,8 +17,10 @@ def section(title: str) -> str:
 
 
 def test_page_lists_every_totem_setting() -> None:
-    keys = {**KEYS, **{f"interface.N.{name}": key for name, key in INTERFACE_KEYS.items()}}
-    wanted = [f"| `{name}` | {key.meaning} | {key.takes} | {EFFECT[key.applies]} |" for name, key in keys.items()]
+    keys = {**TOTEM_KEYS, **{f"interface.N.{name}": key for name, key in INTERFACE_KEYS.items()}}
+    wanted = [
+        f"| `{name}` | {key.meaning} | {key.valid_values} | {EFFECT[key.applies]} |" for name, key in keys.items()
+    ]
     assert [line for line in section("Change totem settings").splitlines() if line.startswith("| `")] == wanted
 
 

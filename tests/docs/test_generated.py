@@ -20,7 +20,7 @@ from pvefleet.execution.report import ExecReport
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.help.emergency_and_explain import EmergencyReport
 from pvefleet.logs.report import LogsReport
-from pvefleet.status.checks import links_report, nodes_report, status_report
+from pvefleet.status.reports import links_report, nodes_report, status_report
 from tests.support.presented import present
 from tests.support.world import World
 

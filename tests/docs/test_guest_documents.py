@@ -10,9 +10,9 @@ from pathlib import Path
 import jsonschema
 import pytest
 
-from pvefleet.guests.guest_list import guest_list
+from pvefleet.guests.listing import guest_list
 from pvefleet.guests.selector import parse
-from pvefleet.snapshots.checks import snapshot_list
+from pvefleet.snapshots.listing import snapshot_list
 from tests.support.guest_world import GuestWorld
 from tests.support.presented import present
 

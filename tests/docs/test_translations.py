@@ -9,7 +9,7 @@ from babel.messages.extract import extract_from_dir
 from babel.messages.pofile import read_po
 
 from pvefleet.findings import preflight, qdevice
-from pvefleet.findings.catalogue import kind_of, kinds_in
+from pvefleet.findings.catalogue import kind_by_code, kinds_in
 from pvefleet.views.translation import LOCALE, translator
 from pvefleet.wizards import cluster_plan, ha_checks
 
@@ -20,7 +20,9 @@ def marked() -> set[str]:
 
 def told_by_wizards() -> set[str]:
     """What they find, and what to do about it: of the preflight, of the QDevice, and what else is on a checklist."""
-    listed = (kind_of(code) for codes in (*cluster_plan.CODES.values(), *ha_checks.CODES.values()) for code in codes)
+    listed = (
+        kind_by_code(code) for codes in (*cluster_plan.CODES.values(), *ha_checks.CODES.values()) for code in codes
+    )
     return {text for one in (*kinds_in(preflight), *kinds_in(qdevice), *listed) for text in (one.name, one.fix)}
 
 

@@ -231,7 +231,7 @@ def test_after_a_shutdown_noout_is_told_until_it_is_taken_back(stage: DrainStage
 
 @pytest.mark.parametrize("step", ["ceph/noout", "ceph/noout-off"])
 def test_without_an_answer_the_flag_is_left_alone(tmp_path: Path, step: str) -> None:
-    for dropped in ("", "answers"):
+    for dropped in ("", "is_ceph_responding"):
         stage = ceph_cluster(tmp_path / f"without-{dropped or 'nothing'}")
         process = stage.process("one")
         planned_ = planned(process, without(Reboot(("pve02",)), step, dropped))
@@ -253,16 +253,16 @@ def test_without_an_answer_the_flag_is_left_alone(tmp_path: Path, step: str) -> 
 def test_what_a_shutdown_has_left_is_taken_back_once_ceph_is_well(stage: DrainStage) -> None:
     """By whoever sees the node on again."""
     assert run(stage, Shutdown("pve02")).state is RunState.DONE
-    facts = stage.process("away").site().observe(ceph_steps.BACK_READS)
-    through = ceph_steps.left(facts)
-    step = ceph_steps.release_when_well(through)
+    facts = stage.process("away").site().observe(ceph_steps.RECOVERY_READS)
+    through = ceph_steps.leftover_noout_nodes(facts)
+    step = ceph_steps.unset_noout_when_healthy(through)
     assert not first_unmet(step.gate, facts).met
 
     stage.boots_again("pve02")
-    assert first_unmet(step.gate, stage.process("back").site().observe(ceph_steps.BACK_READS)).met
+    assert first_unmet(step.gate, stage.process("has_rejoined").site().observe(ceph_steps.RECOVERY_READS)).met
     for command in step.act:
         stage.run_script(command.node, ["/bin/sh", "-s"], f"PATH=/usr/local/sbin: {command.shown}")
 
-    facts = stage.process("later").site().observe(ceph_steps.BACK_READS)
+    facts = stage.process("later").site().observe(ceph_steps.RECOVERY_READS)
     assert first_unmet(step.done, facts).met
-    assert ceph_steps.left(facts) == ()
+    assert ceph_steps.leftover_noout_nodes(facts) == ()

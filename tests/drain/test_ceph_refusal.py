@@ -26,7 +26,7 @@ def test_only_a_missing_answer_can_be_accepted(
     world["pve01"].overrides["ceph-stop-monitors"] = ok_to_stop(monitors, "monitors") if monitors else (124, "", "")
     facts = world.facts(*ceph_steps.READS)
 
-    (gate,) = ceph_steps.may_go("pve01", accepted=["DRN-W-0004:pve01"])
+    (gate,) = ceph_steps.node_stop_gates("pve01", accepted=["DRN-W-0004:pve01"])
 
     assert [finding.code for finding in ceph_steps.findings(facts, ["pve01"])] == findings
     assert gate(facts).met is passes_if_accepted

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app.change import ChangeOptions, change
+from pvefleet.app.change import ChangeOptions, run_change
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.core.errors import UsageError
 from pvefleet.drain import command
@@ -19,7 +19,7 @@ from tests.support.staged_fleet import fleet_on
 
 def test_another_machine_brings_back_what_this_one_has_drained(tmp_path: Path) -> None:
     stage = cluster(tmp_path / "stage")
-    drained = change(fleet_on(stage, tmp_path / "one"), Drain("pve02"), ChangeOptions(yes=True))
+    drained = run_change(fleet_on(stage, tmp_path / "one"), Drain("pve02"), ChangeOptions(yes=True))
     assert isinstance(drained, RunReport)
     assert drained.state is RunState.DONE
     fleet = fleet_on(stage, tmp_path / "two")
@@ -33,7 +33,7 @@ def test_a_reboot_is_of_the_nodes_that_are_named_and_knows_where_it_runs(tmp_pat
 
     reboot = command.reboot(fleet, stop_rest=True, eject=False)
 
-    assert (reboot.nodes, reboot.wish.stop_rest) == (("pve01", "pve02", "pve03"), True)
+    assert (reboot.nodes, reboot.drain_options.stop_rest) == (("pve01", "pve02", "pve03"), True)
     assert reboot.here == fleet.environment.hostname()
 
 

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from pvefleet.cluster.run import RunState
-from pvefleet.drain.checks import takes_guests
-from pvefleet.drain.command import undrained
+from pvefleet.drain.checks import accepts_guests
+from pvefleet.drain.command import undrain_from_journals
 from pvefleet.drain.drain_node import Drain
 from pvefleet.drain.undrain_node import Undrain
-from pvefleet.engine import copies, planning, runs
+from pvefleet.engine import journal_copies, planning, runs
 from tests.support import branches
 from tests.support.drain_stage import CONF, DrainStage, cluster
 from tests.support.scenarios.drain import big, plan, run, running
@@ -45,7 +45,7 @@ def test_everything_that_runs_leaves_and_comes_back(stage: DrainStage) -> None:
     assert running(stage).keys() == {100, 102, 103, 110}
     assert "fab node.undrain pve02" in report.next[0]
 
-    back = undrained(copies.look(stage.process("later").site()).runs, "pve02")
+    back = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
     report = run(stage, back, 2)
 
     assert report.state is RunState.DONE, report.steps
@@ -88,7 +88,7 @@ def test_what_cannot_leave_is_shut_down_for_the_time_and_started_again(stage: Dr
     assert {105, 106}.isdisjoint(running(stage))
     assert all(vmid in stage.world["pve02"].vms for vmid in (105, 106))
 
-    report = run(stage, undrained(copies.look(stage.process("later").site()).runs, "pve02"), 2)
+    report = run(stage, undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02"), 2)
 
     assert report.state is RunState.DONE, report.steps
     assert {vmid: running(stage)[vmid] for vmid in (105, 106)} == {105: "pve02", 106: "pve02"}
@@ -158,7 +158,7 @@ def test_where_ha_would_fill_a_small_node_it_is_said_what_would_help(stage: Drai
     assert row.why.startswith(
         "HA would choose pve03 as the target, which is not possible: not enough capacity on pve03"
     )
-    (finding,) = refused.refusing
+    (finding,) = refused.blocking_findings
     assert finding.evidence == ("the basic HA scheduler only counts guests; with crs: ha=static, HA could place 105",)
 
     stage.cluster.ha.datacenter = "crs: ha=static\n"
@@ -242,14 +242,14 @@ def test_a_node_takes_no_guest_from_the_moment_that_its_maintenance_is_asked_for
 
     facts = stage.process("one").site().observe(Drain.reads)
 
-    assert [takes_guests(facts, node=node).met for node in ("pve01", "pve03")] == [True, False]
+    assert [accepts_guests(facts, node=node).met for node in ("pve01", "pve03")] == [True, False]
 
 
 def test_whom_somebody_has_moved_since_stays_there(stage: DrainStage) -> None:
     assert run(stage, Drain("pve02")).state is RunState.DONE
     stage.place(100, "pve01", "pve03")
 
-    back = undrained(copies.look(stage.process("later").site()).runs, "pve02")
+    back = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
 
     rows = {one.guest: (one.target, one.why) for one in plan(stage, back).guests}
     assert rows == {100: ("", "the guest was moved to pve03 after the drain"), 102: ("pve02", ""), 103: ("pve02", "")}
@@ -257,9 +257,16 @@ def test_whom_somebody_has_moved_since_stays_there(stage: DrainStage) -> None:
 
 def test_a_second_undrain_has_nothing_left_to_bring_back(stage: DrainStage) -> None:
     assert run(stage, Drain("pve02")).state is RunState.DONE
-    assert run(stage, undrained(copies.look(stage.process("later").site()).runs, "pve02"), 2).state is RunState.DONE
+    assert (
+        run(
+            stage, undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02"), 2
+        ).state
+        is RunState.DONE
+    )
 
-    assert undrained(copies.look(stage.process("third").site()).runs, "pve02") == Undrain("pve02")
+    assert undrain_from_journals(journal_copies.read_runs(stage.process("third").site()).runs, "pve02") == Undrain(
+        "pve02"
+    )
 
 
 def test_maintenance_that_somebody_ends_meanwhile_is_told(stage: DrainStage) -> None:

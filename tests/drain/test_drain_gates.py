@@ -35,7 +35,7 @@ def read_only(stage: DrainStage) -> None:
 
 
 def disarmed(stage: DrainStage) -> None:
-    stage.manager["disarm"] = {"mode": "freeze", "state": "disarmed"}
+    stage.manager["disarm"] = {"mode": "freeze", "state": "is_ha_disarmed"}
 
 
 def runs_already(vmid: int) -> Callable[[DrainStage], object]:
@@ -64,23 +64,23 @@ def started_again(stage: DrainStage) -> None:
 
 
 BREAKS: dict[str, dict[str, Callable[[DrainStage], object]]] = {
-    "maintenance/pve02": {"takes_orders": disarmed, "pmxcfs_writable": read_only},
-    "ignore/106": {"takes_orders": disarmed, "pmxcfs_writable": read_only, "carries_out": migrating},
+    "maintenance/pve02": {"takes_orders": disarmed, "is_pmxcfs_writable": read_only},
+    "ignore/106": {"takes_orders": disarmed, "is_pmxcfs_writable": read_only, "resource_accepts_commands": migrating},
     "shutdown/106": {"idle": runs_already(106), "is_ignored_by_ha": managed_again},
-    "stop/106": {"takes_orders": disarmed, "pmxcfs_writable": read_only, "does_not_run": started_again},
+    "stop/106": {"takes_orders": disarmed, "is_pmxcfs_writable": read_only, "does_not_run": started_again},
     "stop/105": {"idle": runs_already(105)},
-    "eject/107": {"pmxcfs_writable": read_only},
+    "eject/107": {"is_pmxcfs_writable": read_only},
     "move/100": {
-        "free": replicating,
+        "is_free_to_change": replicating,
         "idle": runs_already(100),
         "does_not_run": on("pve01", lambda node: node.ghosts.add(100)),
-        "takes_guests": lambda stage: stage.cluster.maintenance("pve01"),
+        "accepts_guests": lambda stage: stage.cluster.maintenance("pve01"),
         "still_fits": on("pve01", lambda node: setattr(node, "memory", 2**20)),
     },
 }
 AFTER = {"shutdown/106": "ignore/106", "stop/106": "shutdown/106"}
 """Steps whose gates can be broken only after an earlier step is done."""
-COVERED = {"move/100": {"speaks"}, "stop/106": {"still_on"}}
+COVERED = {"move/100": {"is_quorate_and_owners_agree"}, "stop/106": {"still_owns"}}
 """Gates that no world breaks alone: another one sees the same."""
 DRAIN = Drain("pve02", stop_rest=True, eject=True)
 
@@ -130,14 +130,18 @@ def still_there(stage: DrainStage) -> None:
 LAST: dict[str, Callable[[DrainStage], object]] = {
     "all_nodes_are_members": lambda stage: another_ring(stage.world),
     "all_links_connected": lambda stage: stage.world.cut.add(("pve03", 1)),
-    "spared": lambda stage: setattr(stage.world, "expected", 5),
+    "cluster_can_spare": lambda stage: setattr(stage.world, "expected", 5),
     "left_by_ha": still_there,
-    "guests_as_promised": on("pve01", lambda node: node.vms.update({100: "stopped"})),
+    "guests_as_promised": on("pve01", lambda node: node.vms.update({100: "are_ha_services_stopped"})),
     "nothing_runs": on("pve02", lambda node: node.ghosts.add(199)),
-    "spared_by_ceph": on("pve02", lambda node: node.overrides.update({"ceph-daemons": (124, "", "")})),
+    "ceph_can_spare": on("pve02", lambda node: node.overrides.update({"ceph-daemons": (124, "", "")})),
 }
 """What keeps a node from going down that has been emptied."""
-WATCHED = {"watched": on("pve02", lambda node: node.overrides.update({"next-boot": (0, "running 6.14\nhere\n", "")}))}
+WATCHED = {
+    "can_observe_reboot": on(
+        "pve02", lambda node: node.overrides.update({"next-boot": (0, "running 6.14\nhere\n", "")})
+    )
+}
 """What does so where it is to come back."""
 GOING_DOWN = {"reboot/pve02": Reboot(("pve02",)), "off/pve02": Shutdown("pve02")}
 
@@ -153,7 +157,7 @@ def test_every_last_gate_has_a_world_that_breaks_it(tmp_path: Path, step: str) -
 
 @pytest.mark.sweep
 @pytest.mark.parametrize(
-    ("step", "gate"), [*((step, gate) for step in GOING_DOWN for gate in LAST), ("reboot/pve02", "watched")]
+    ("step", "gate"), [*((step, gate) for step in GOING_DOWN for gate in LAST), ("reboot/pve02", "can_observe_reboot")]
 )
 def test_without_this_gate_the_node_would_have_gone_down(tmp_path: Path, step: str, gate: str) -> None:
     for dropped in ("", gate):

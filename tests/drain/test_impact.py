@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from pvefleet.drain.command import undrained
+from pvefleet.drain.command import undrain_from_journals
 from pvefleet.drain.drain_node import Drain
 from pvefleet.drain.reboot_nodes import Reboot
 from pvefleet.drain.shutdown_node import Shutdown
-from pvefleet.engine import copies
+from pvefleet.engine import journal_copies
 from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
 from pvefleet.migration.migrate import Failback, Migrate
 from tests.support.drain_stage import CONF, DrainStage, cluster
@@ -65,7 +65,7 @@ def test_an_undrain_names_the_guests_that_migrate_back_or_start(stage: DrainStag
     add_vm(stage, 105, DEVICE)
     run(stage, Drain("pve02", stop_rest=True))
 
-    undrain = undrained(copies.look(stage.process("later").site()).runs, "pve02")
+    undrain = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
 
     assert plan(stage, undrain).impact == (LIVE, RESTART, "started again: VM 105")
 
@@ -85,7 +85,7 @@ def test_a_refused_reboot_suggests_only_the_option_that_helps(
 ) -> None:
     add_vm(stage, 105, lines)
 
-    (finding,) = plan(stage, Reboot(("pve02",))).refusing
+    (finding,) = plan(stage, Reboot(("pve02",))).blocking_findings
 
     assert finding.code == "DRN-E-0001"
     assert finding.fix.startswith(advice)
@@ -98,7 +98,7 @@ def test_the_suggested_command_keeps_the_options_that_were_given(stage: DrainSta
     add_vm(stage, 105, ISO)
     add_vm(stage, 106, DEVICE)
 
-    (finding,) = plan(stage, Shutdown("pve02", eject=True)).refusing
+    (finding,) = plan(stage, Shutdown("pve02", eject=True)).blocking_findings
 
     assert "guest 106" in finding.fix
     assert "105" not in finding.fix

@@ -10,10 +10,10 @@ import pytest
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.cluster.verdict import Verdict
 from pvefleet.core.errors import UsageError
-from pvefleet.engine import copies, planning, runs
+from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.facts.ha import HA
-from pvefleet.ha import ha_orders
+from pvefleet.ha import crm_commands
 from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
 from tests.support import branches
 from tests.support.drain_stage import CONF
@@ -81,7 +81,7 @@ def test_an_order_that_the_manager_is_just_taking_up_has_not_failed(tmp_path: Pa
     assert isinstance(world, HaWorld)
 
     def verdict() -> Verdict:
-        return ha_orders.is_on(world.facts(HA), sid="vm:100", node="pve03")
+        return crm_commands.is_resource_on_node(world.facts(HA), sid="vm:100", node="pve03")
 
     assert verdict().final
     world.ha.commands, world.ha.commands_age = waiting, age
@@ -196,6 +196,6 @@ def test_killed_at_any_moment_it_gets_there_or_home(tmp_path: Path, how: Any, st
         if report is not None:
             assert report.state is state, (moment, report.steps)
             assert place(stage) == node, moment
-            assert not copies.look(stage.process("three").site()).leases, moment
+            assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
 
     branches.sweep(tmp_path, staged, begin, check)

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from pvefleet.cluster.run import RunState
-from pvefleet.drain import going_down
+from pvefleet.drain import node_outage
 from pvefleet.engine.guard import BASE
 from pvefleet.engine.scheduler import Scheduler
 from tests.support.scenarios.drain import run
@@ -27,7 +27,7 @@ def systemctl_calls(directory: Path) -> list[str]:
     for name, body in (("systemctl", 'echo "$*"'), ("sync", ":")):
         (directory / name).write_text(f"#!/bin/sh\n{body}\n")
         (directory / name).chmod(0o755)
-    script = going_down.power_off("pve01").argv[-1]
+    script = node_outage.power_off("pve01").argv[-1]
     for path in (f"{BASE}/", "/etc/pve/local/", "/run/"):
         script = script.replace(path, "./")
     result = subprocess.run(
@@ -61,7 +61,7 @@ def test_cluster_shutdown_succeeds_if_a_node_answers_again_while_it_powers_off(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     stage = site(tmp_path)
-    play = Scheduler.play
+    play = Scheduler.run_lanes
 
     def play_then_answer(*arguments: Any, **options: Any) -> Any:
         stops = play(*arguments, **options)

@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from pvefleet.cluster.run import RunState
-from pvefleet.drain.command import undrained
+from pvefleet.drain.command import undrain_from_journals
 from pvefleet.drain.drain_node import Drain
 from pvefleet.drain.reboot_nodes import Reboot
 from pvefleet.drain.shutdown_node import Shutdown
 from pvefleet.drain.undrain_node import Undrain
-from pvefleet.engine import copies, planning, runs
+from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
 from tests.support import branches
 from tests.support.device import Device
@@ -80,7 +80,7 @@ def test_given_up_the_others_are_free_and_its_guests_come_back_later(stage: Drai
     assert cleaned is not None
     assert cleaned.state is RunState.CLEANED, cleaned.steps
     stage.boots_again("pve02")
-    back = undrained(copies.look(stage.process("later").site()).runs, "pve02")
+    back = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
     assert [vmid for vmid, _ in back.away] == [100, 102]
 
 
@@ -191,8 +191,8 @@ def test_switched_off_it_is_empty_and_keeps_nobody_out(stage: DrainStage) -> Non
     assert report.notes == ()
 
     stage.boots_again("pve02")
-    assert not copies.look(stage.process("later").site()).leases
-    back = undrained(copies.look(stage.process("later").site()).runs, "pve02")
+    assert not journal_copies.read_runs(stage.process("later").site()).leases
+    back = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
     assert run(stage, back, 2).state is RunState.DONE
     stage.pass_time(60)
     assert running(stage) == HOME
@@ -219,14 +219,16 @@ def test_killed_at_any_moment_and_resumed_nobody_went_down_with_a_node(tmp_path:
 def test_after_a_reboot_that_went_well_nothing_is_left_to_bring_back(stage: DrainStage) -> None:
     assert run(stage, Reboot(("pve02",))).state is RunState.DONE
 
-    assert undrained(copies.look(stage.process("later").site()).runs, "pve02") == Undrain("pve02")
+    assert undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02") == Undrain(
+        "pve02"
+    )
 
 
 def test_a_reboot_between_drain_and_undrain_forgets_no_guest(stage: DrainStage) -> None:
     assert run(stage, Drain("pve02")).state is RunState.DONE
     assert run(stage, Reboot(("pve02",)), 2).state is RunState.DONE
 
-    back = undrained(copies.look(stage.process("later").site()).runs, "pve02")
+    back = undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
 
     assert run(stage, back, 3).state is RunState.DONE
     stage.pass_time(60)

@@ -8,10 +8,10 @@ import pytest
 
 from lab.pve.ceph import Ceph
 from pvefleet.cluster.run import RunState
+from pvefleet.drain.cluster_command import last_shutdown
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
-from pvefleet.drain.site_command import last_shutdown
 from pvefleet.drain.start_cluster import StartCluster
-from pvefleet.engine import copies, planning, runs
+from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
 from tests.support import branches
 from tests.support.drain_stage import DrainWorld
@@ -70,7 +70,7 @@ def test_it_all_comes_back(stage: SiteStage) -> None:
         "pve02 pct start 102",
         "pve01 ha-manager crm-command arm-ha",
     ]
-    assert last_shutdown(copies.look(stage.process("later").site()).runs) is None
+    assert last_shutdown(journal_copies.read_runs(stage.process("later").site()).runs) is None
 
 
 def test_planned_while_the_nodes_still_boot_ha_is_armed_all_the_same(stage: SiteStage) -> None:

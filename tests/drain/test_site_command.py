@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app.change import ChangeOptions, change, site_of
+from pvefleet.app.change import ChangeOptions, run_change, run_context_for
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.inventory import BmcEntry, Endpoint, PasswordSource
-from pvefleet.drain import site_command
+from pvefleet.drain import cluster_command
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
-from pvefleet.engine import copies
-from pvefleet.engine.journal import state
+from pvefleet.engine import journal_copies
+from pvefleet.engine.journal import run_state
 from pvefleet.fleet.fleet import Fleet
 from tests.support.ha_world import HaState
 from tests.support.scenarios.drain import running
@@ -33,7 +33,7 @@ def stage(tmp_path: Path) -> SiteStage:
 
 def off(stage: SiteStage, folder: Path) -> None:
     fleet = fleet_on(stage, folder)
-    report = change(fleet, site_command.shutdown(fleet, stop_rest=False), replace(YES, confirm="lab"))
+    report = run_change(fleet, cluster_command.shutdown(fleet, stop_rest=False), replace(YES, confirm="lab"))
     assert isinstance(report, RunReport)
     assert report.state is RunState.DONE
 
@@ -44,7 +44,7 @@ def test_another_machine_waits_for_the_nodes_and_starts_what_ran(
     off(stage, tmp_path / "one")
     stage.later(300, stage.switch_on)
 
-    report = site_command.start(fleet_on(stage, tmp_path / "two"), "10", YES)
+    report = cluster_command.start(fleet_on(stage, tmp_path / "two"), "10", YES)
 
     assert isinstance(report, RunReport)
     assert report.state is RunState.DONE
@@ -84,7 +84,7 @@ def test_who_has_a_bmc_is_switched_on_where_the_shutdown_is_known(
     fleet = with_bmc(fleet_on(stage, tmp_path / where), tmp_path, "pve02")
     stage.later(300, stage.switch_on)
 
-    report = site_command.start(fleet, "10", YES)
+    report = cluster_command.start(fleet, "10", YES)
 
     assert isinstance(report, RunReport)
     assert report.state is RunState.DONE
@@ -97,9 +97,9 @@ def test_the_last_node_knows_that_the_run_is_over(stage: SiteStage, tmp_path: Pa
     off(stage, tmp_path / "one")
     stage.switch_on()
 
-    known = copies.look(site_of(fleet_on(stage, tmp_path / "two")))
+    known = journal_copies.read_runs(run_context_for(fleet_on(stage, tmp_path / "two")))
 
-    assert [state(one.entries) for one in known.runs] == [RunState.DONE]
+    assert [run_state(one.entries) for one in known.runs] == [RunState.DONE]
     assert not known.leases
     assert not list((stage.root / "locks").iterdir()), "without quorum nobody could have taken the lock away"
 
@@ -110,7 +110,7 @@ def test_who_does_not_come_is_given_up_after_the_time(stage: SiteStage, tmp_path
     began = stage.now
 
     with pytest.raises(Refused, match="timed out waiting for pve03") as refused:
-        site_command.start(fleet_on(stage, tmp_path / "one"), "5", YES)
+        cluster_command.start(fleet_on(stage, tmp_path / "one"), "5", YES)
 
     assert "--accept SIT-W-0001:pve03=" in refused.value.hint
     assert stage.now - began < 400
@@ -121,11 +121,11 @@ def test_a_plan_switches_nothing_on_and_waits_for_nobody(stage: SiteStage, tmp_p
     began = stage.now
 
     with pytest.raises(Refused, match="cannot reach pve01, pve02, pve03"):
-        site_command.start(fleet_on(stage, tmp_path / "one"), "30", ChangeOptions(plan=True))
+        cluster_command.start(fleet_on(stage, tmp_path / "one"), "30", ChangeOptions(plan=True))
     assert stage.now - began < 60
 
     stage.switch_on()
-    planned = site_command.start(fleet_on(stage, tmp_path / "one"), "30", ChangeOptions(plan=True))
+    planned = cluster_command.start(fleet_on(stage, tmp_path / "one"), "30", ChangeOptions(plan=True))
     assert isinstance(planned, PlanReport)
     assert planned.refusals == ()
 
@@ -142,7 +142,7 @@ def test_a_shutdown_whose_end_nobody_saw_is_brought_to_it(stage: SiteStage, tmp_
 
     stage.goes_down = pulled  # type: ignore[method-assign]
     with pytest.raises(Killed):
-        change(fleet, site_command.shutdown(fleet, stop_rest=False), replace(YES, confirm="lab"))
+        run_change(fleet, cluster_command.shutdown(fleet, stop_rest=False), replace(YES, confirm="lab"))
     for journal in stage.root.glob("nodes/*/pvefleet/runs/*/journal"):
         lines = journal.read_text().splitlines(keepends=True)
         journal.write_text("".join(one for one in lines if '"phase":"done","why":"the last' not in one))
@@ -151,12 +151,12 @@ def test_a_shutdown_whose_end_nobody_saw_is_brought_to_it(stage: SiteStage, tmp_
     stage.goes_down = goes_down  # type: ignore[method-assign]
     stage.switch_on()
 
-    report = site_command.start(fleet_on(stage, tmp_path / "two"), "5", YES)
+    report = cluster_command.start(fleet_on(stage, tmp_path / "two"), "5", YES)
 
     assert isinstance(report, RunReport)
     assert report.state is RunState.DONE
     assert running(stage) == HOME
-    assert not copies.look(site_of(fleet_on(stage, tmp_path / "three"))).leases
+    assert not journal_copies.read_runs(run_context_for(fleet_on(stage, tmp_path / "three"))).leases
 
 
 def test_both_are_about_the_whole_cluster(stage: SiteStage, tmp_path: Path) -> None:
@@ -164,17 +164,17 @@ def test_both_are_about_the_whole_cluster(stage: SiteStage, tmp_path: Path) -> N
     one = replace(fleet, targets=fleet.entries[:1], named=True)
 
     with pytest.raises(UsageError, match=r"cluster\.shutdown applies to the whole cluster"):
-        site_command.shutdown(one, stop_rest=False)
+        cluster_command.shutdown(one, stop_rest=False)
     with pytest.raises(UsageError, match=r"cluster\.start applies to the whole cluster"):
-        site_command.start(one, "5", YES)
+        cluster_command.start(one, "5", YES)
     with pytest.raises(UsageError, match="--wait requires a whole number of minutes, not 'soon'"):
-        site_command.start(fleet, "soon", YES)
+        cluster_command.start(fleet, "soon", YES)
 
 
 def test_the_machine_it_runs_on_is_known(stage: SiteStage, tmp_path: Path) -> None:
     fleet = fleet_on(stage, tmp_path)
 
-    found = site_command.shutdown(fleet, stop_rest=True)
+    found = cluster_command.shutdown(fleet, stop_rest=True)
 
     assert found == ShutdownCluster(
         ("pve01", "pve02", "pve03"), stop_rest=True, here=fleet.environment.hostname(), key=found.key
@@ -189,7 +189,7 @@ def test_a_node_that_was_dead_before_is_left_out_and_not_waited_for(stage: SiteS
     fleet = fleet_on(stage, tmp_path / "one")
     accepted = replace(YES, confirm="lab", accept=("SIT-W-0001:pve03=its power supply is dead",))
 
-    report = change(fleet, site_command.shutdown(fleet, stop_rest=False), accepted)
+    report = run_change(fleet, cluster_command.shutdown(fleet, stop_rest=False), accepted)
 
     assert isinstance(report, RunReport)
     assert (report.state, stage.is_dark) == (RunState.DONE, True)
@@ -197,5 +197,5 @@ def test_a_node_that_was_dead_before_is_left_out_and_not_waited_for(stage: SiteS
     stage.switch_on("pve01", "pve02")
     began = stage.now
     with pytest.raises(Refused, match="SIT-W-0001"):
-        site_command.start(fleet_on(stage, tmp_path / "two"), "30", YES)
+        cluster_command.start(fleet_on(stage, tmp_path / "two"), "30", YES)
     assert stage.now - began < 60

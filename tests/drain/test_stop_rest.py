@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from pvefleet.cluster.run import RunState
-from pvefleet.drain.command import undrained
+from pvefleet.drain.command import undrain_from_journals
 from pvefleet.drain.drain_node import Drain
 from pvefleet.drain.reboot_nodes import Reboot
 from pvefleet.drain.shutdown_node import Shutdown
-from pvefleet.engine import copies, planning, runs
-from pvefleet.engine.shown import report_of
+from pvefleet.engine import journal_copies, planning, runs
+from pvefleet.engine.run_report import build_run_report
 from tests.support import branches
 from tests.support.drain_stage import CONF, DrainStage, DrainWorld, cluster, does, with_storages
 from tests.support.scenarios.drain import run, running
@@ -120,7 +120,7 @@ def test_undrain_returns_a_guest_to_ha_that_an_earlier_drain_left_ignored(tmp_pa
     stage.refuses("nothing")
     assert run(stage, DRAIN, 2).state is RunState.DONE
 
-    report = run(stage, undrained(copies.look(stage.process("later").site()).runs, "pve02"), 3)
+    report = run(stage, undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02"), 3)
 
     assert report.state is RunState.DONE, report.steps
     assert (running(stage)[106], stage.ha_options("vm:106")["state"]) == ("pve02", "started")
@@ -147,13 +147,13 @@ def test_a_drain_that_fails_midway_names_the_stopped_guests_and_undrain(tmp_path
 
     report = run(stage, DRAIN)
 
-    (known,) = copies.look(stage.process("later").site()).runs
-    shown = report_of(known.header, known.entries, runs.lanes_of(known.header, DRAIN), DRAIN)
+    (known,) = journal_copies.read_runs(stage.process("later").site()).runs
+    shown = build_run_report(known.header, known.entries, runs.lanes_of(known.header, DRAIN), DRAIN)
     for seen in (report, shown):
         assert (seen.state, seen.exit_code) == (RunState.PARTLY, 20)
         assert seen.next_command == "fab node.undrain pve02"
         assert any("VM 105" in note for note in seen.next)
-    assert run(stage, undrained([known], "pve02"), 2).state is RunState.DONE
+    assert run(stage, undrain_from_journals([known], "pve02"), 2).state is RunState.DONE
     assert running(stage)[105] == "pve02"
 
 

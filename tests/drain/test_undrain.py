@@ -8,10 +8,10 @@ import pytest
 
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import UnreachableReason
-from pvefleet.drain.command import undrained
+from pvefleet.drain.command import undrain_from_journals
 from pvefleet.drain.drain_node import Drain
 from pvefleet.drain.undrain_node import Undrain
-from pvefleet.engine import copies
+from pvefleet.engine import journal_copies
 from tests.support.drain_stage import DrainStage, cluster
 from tests.support.scenarios.drain import plan, run, running
 from tests.support.scenarios.drain_guests_verified import failures
@@ -25,7 +25,7 @@ def stage(tmp_path: Path) -> DrainStage:
 
 
 def undrain(stage: DrainStage) -> Undrain:
-    return undrained(copies.look(stage.process("later").site()).runs, "pve02")
+    return undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
 
 
 def test_undrain_waits_until_ha_has_migrated_its_guests_back(stage: DrainStage) -> None:

@@ -9,15 +9,17 @@ import pytest
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import Refused
 from pvefleet.drain.drain_node import Drain
-from pvefleet.drain.guest_verdicts import Wish, guest_verdicts
+from pvefleet.drain.guest_verdicts import DrainOptions, guest_verdicts
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.facts.cluster import question
+from pvefleet.facts.cluster import script_for_sections
 from tests.support.drain_stage import CONF, DrainWorld, cluster, inhabited
 
 TIMED_OUT = (124, "", "")
 DRAIN = Drain("pve02", stop_rest=True)
-SOURCE_NAMES = sorted({source.name for section in question(*DRAIN.reads).sections for source in section.sources})
+SOURCE_NAMES = sorted(
+    {source.name for section in script_for_sections(*DRAIN.reads).sections for source in section.sources}
+)
 
 
 def slow(world: DrainWorld, source: str, *nodes: str) -> DrainWorld:
@@ -33,11 +35,11 @@ def test_drain_shuts_no_guest_down_because_a_source_timed_out(source: str) -> No
         world.guest(104, {"pve03": 60})
         facts = slow(world, source, *nodes).facts(*DRAIN.reads)
         try:
-            verdicts = guest_verdicts(facts, "pve02", DRAIN.wish)
+            verdicts = guest_verdicts(facts, "pve02", DRAIN.drain_options)
         except Refused:
             continue
 
-        assert (verdicts.stops, verdicts.stuck) == ((), ()), nodes
+        assert (verdicts.stops, verdicts.blocked) == ((), ()), nodes
         moving = {guest.vmid for guest in (*verdicts.migrations, *verdicts.by_ha)}
         assert moving == {100, 102, 103, 104} or planning.plan(DRAIN, facts, ()).report.refusals, nodes
 
@@ -68,7 +70,7 @@ def test_drain_migrates_the_guests_once_the_unread_source_is_accepted(tmp_path: 
 def test_drain_prefers_a_node_that_was_verified() -> None:
     world = slow(inhabited(), "room-storages", "pve01")
 
-    verdicts = guest_verdicts(world.facts(*DRAIN.reads), "pve02", Wish())
+    verdicts = guest_verdicts(world.facts(*DRAIN.reads), "pve02", DrainOptions())
 
     assert {(migration.target, migration.unverified) for migration in verdicts.migrations} == {("pve03", False)}
 
@@ -86,6 +88,6 @@ def test_a_known_obstacle_counts_although_another_source_timed_out() -> None:
     world = slow(inhabited(), "room-storages", "pve01", "pve03")
     world.vm(104, "pve02", CONF.format(104) + "hostpci0: 0000:01:00.0\n", status="running")
 
-    verdicts = guest_verdicts(world.facts(*DRAIN.reads), "pve02", DRAIN.wish)
+    verdicts = guest_verdicts(world.facts(*DRAIN.reads), "pve02", DRAIN.drain_options)
 
     assert [(guest.vmid, why) for guest, why in verdicts.stops] == [(104, "hostpci0 is a passed-through host device")]

@@ -199,7 +199,7 @@ BREAKS: dict[str, dict[str, Callable[[UpdateStage], Any]]] = {
     "lists/pve02": {"idle": runs_already("package-lists")},
     "upgrade/pve02": {
         "idle": runs_already("upgrade"),
-        "allowed": on_the_mirror(REMOVES),
+        "upgrade_is_allowed": on_the_mirror(REMOVES),
         "left_by_ha": still_there,
         "nothing_runs": lambda stage: stage.world["pve02"].ghosts.add(199),
     },

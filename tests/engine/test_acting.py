@@ -11,10 +11,10 @@ import pytest
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.node import Node
 from pvefleet.engine import lease, step_execution
-from pvefleet.engine.drive import Failed, NotRun
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.lease import Lease
 from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.state_machine import Failed, NotRun
 from pvefleet.engine.step_execution import StepExecution
 from tests.support.stage import Stage, restarts
 from tests.support.world import World
@@ -40,8 +40,10 @@ def acted(stage: Stage, *, apart: bool) -> tuple[StepExecution, list[list[str]]]
     there = [site.nodes[name] for name in ("pve01", "pve02") if not stage.world[name].unreachable]
     lease.take(MINE, there, on_nodes, quorate=())
     step = Step(id="restart", title="restart", gate=(), act=ACT, done=(), timeout=1.0, parallel=apart)
-    deed = StepExecution(step, Entry(1, 1, "2026-11-21T03:21:05Z", "restart", "intent"), step_execution.legs(step))
-    step_execution.run([deed], replace(site, on_nodes=noted), MINE)  # type: ignore[arg-type]
+    deed = StepExecution(
+        step, Entry(1, 1, "2026-11-21T03:21:05Z", "restart", "intent"), step_execution.command_batches(step)
+    )
+    step_execution.execute_steps([deed], replace(site, on_nodes=noted), MINE)  # type: ignore[arg-type]
     return deed, rounds
 
 

@@ -12,13 +12,13 @@ import pytest
 from pvefleet.app.registry import PROCEDURES, procedure_class
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import NotNow, Refused
-from pvefleet.core.fingerprint import UNSAID, Whose
+from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterMatch
 from pvefleet.corosync.restart_corosync import RestartCorosync
-from pvefleet.engine import copies, planning, runs
-from pvefleet.engine.copies import Known
+from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.journal import last_epoch, read_header
+from pvefleet.engine.journal_copies import KnownRuns
 from pvefleet.facts.base import BASE, QUORUM
-from pvefleet.facts.cluster import question
+from pvefleet.facts.cluster import script_for_sections
 from pvefleet.facts.section import Section
 from tests.support.stage import Killed, Process, Stage, restarts
 from tests.support.takeover import take_up
@@ -73,26 +73,26 @@ def as_format_1(stage: Stage) -> None:
         lease.write_text("\t".join(lease.read_text().split("\t")[:3]) + "\n")
 
 
-def resumed_by_force(process: Process, known: Known) -> None:
-    (found,) = known.strangers
+def resumed_by_force(process: Process, known: KnownRuns) -> None:
+    (found,) = known.foreign_runs
     site = process.site()
     runs.resume(found, RESTART, site, last_epoch(found.entries) + 1, list(site.nodes.values()))
 
 
 def test_a_run_of_another_cluster_is_a_stranger(first: Stage, second: Stage) -> None:
-    there, here = (copies.look(on(stage, first).site()) for stage in (first, second))
+    there, here = (journal_copies.read_runs(on(stage, first).site()) for stage in (first, second))
 
     assert [one.header.id for one in there.runs] == [RUN]
-    assert there.runs[0].judgement.whose is Whose.OURS
+    assert there.runs[0].judgement.match is ClusterMatch.OURS
     assert (here.runs, here.leases) == ((), ())
-    assert "authkey bbbbbbbbbbbb" in here.strangers[0].judgement.why
+    assert "authkey bbbbbbbbbbbb" in here.foreign_runs[0].judgement.reason
 
 
 def test_nothing_takes_it_up_whoever_asks(first: Stage, second: Stage) -> None:
     process = on(second, first)
 
     with pytest.raises(Refused, match="is from another cluster: it belongs to the cluster with authkey aaaaaaaaaaaa"):
-        resumed_by_force(process, copies.look(process.site()))
+        resumed_by_force(process, journal_copies.read_runs(process.site()))
 
     assert second.asked == []
 
@@ -101,11 +101,11 @@ def test_a_node_that_came_with_a_lease_is_told_of_and_keeps_others_out(first: St
     move("pve02", first, second)
     process = on(second, first)
 
-    known = copies.look(process.site())
+    known = journal_copies.read_runs(process.site())
     with pytest.raises(Refused, match=f"pve02 holds the lease of run {RUN} .* is from another cluster") as caught:
         start(process, NEXT)
 
-    assert [(one.node, one.run) for one in known.brought] == [("pve02", RUN)]
+    assert [(one.node, one.run) for one in known.foreign_leases] == [("pve02", RUN)]
     assert not isinstance(caught.value, NotNow), "it does not pass by itself"
     assert f"fab run.clean --run {RUN}" in caught.value.hint
     assert not list(second.root.glob("nodes/pve0[13]/pvefleet/lease"))
@@ -117,37 +117,37 @@ def test_a_node_that_is_still_in_the_other_cluster_has_brought_nothing(first: St
     second.world["pve02"].overrides["authkey"] = (0, f"{first.world.key}  /etc/corosync/authkey\n", "")
     second.world["pve02"].authority = first.world["pve02"].authority
 
-    known = copies.look(on(second, first).site())
+    known = journal_copies.read_runs(on(second, first).site())
 
-    assert (known.runs, known.brought) == ((), ())
-    assert [one.header.id for one in known.strangers] == [RUN]
+    assert (known.runs, known.foreign_leases) == ((), ())
+    assert [one.header.id for one in known.foreign_runs] == [RUN]
 
 
 def test_a_journal_of_an_older_version_goes_on_and_says_from_then_on_whose_it_is(first: Stage) -> None:
     as_format_1(first)
     process = first.process("two")
-    (before,) = copies.look(process.site()).runs
+    (before,) = journal_copies.read_runs(process.site()).runs
 
     report = take_up(process, RestartCorosync)
 
-    assert before.judgement.whose is Whose.NOT_KNOWN
-    assert before.header.fingerprint == UNSAID
+    assert before.judgement.match is ClusterMatch.NOT_KNOWN
+    assert before.header.fingerprint == UNKNOWN_FINGERPRINT
     assert report is not None
     assert report.state is RunState.DONE
     headers = [*first.root.glob("nodes/*/pvefleet/runs/*/header"), *first.root.glob("machine-two/*/header")]
     assert len(headers) == 4
     assert {read_header(one.read_text()).fingerprint.authkey for one in headers} == {first.world.key}
-    assert copies.look(on(first, first).site()).runs[0].judgement.whose is Whose.OURS
+    assert journal_copies.read_runs(on(first, first).site()).runs[0].judgement.match is ClusterMatch.OURS
 
 
 def test_a_journal_of_an_older_version_that_no_node_knows_is_of_another_cluster(first: Stage, second: Stage) -> None:
     """An open run has left its lease on every node: only this machine has this one's journal."""
     as_format_1(first)
 
-    known = copies.look(on(second, first).site())
+    known = journal_copies.read_runs(on(second, first).site())
 
     assert known.runs == ()
-    assert "none of its nodes (pve01, pve02, pve03) has its journal" in known.strangers[0].judgement.why
+    assert "none of its nodes (pve01, pve02, pve03) has its journal" in known.foreign_runs[0].judgement.reason
 
 
 @pytest.mark.parametrize(("cluster", "nodes"), [("other", ("pve01",)), ("lab", ("elsewhere",))])
@@ -157,13 +157,13 @@ def test_without_a_fingerprint_name_and_nodes_decide(first: Stage, cluster: str,
         written = replace(read_header(header.read_text()), cluster=cluster, nodes=nodes)
         header.write_text(written.line + "\n")
 
-    known = copies.look(first.process("two").site())
+    known = journal_copies.read_runs(first.process("two").site())
 
-    assert (known.runs, len(known.strangers)) == ((), 1)
+    assert (known.runs, len(known.foreign_runs)) == ((), 1)
 
 
 @pytest.mark.parametrize("name", sorted(PROCEDURES))
 def test_whatever_is_planned_knows_which_cluster_it_is_for(name: str) -> None:
     reads = procedure_class(name).reads
 
-    assert {BASE, QUORUM} & question(*(one for one in reads if isinstance(one, Section))).sections
+    assert {BASE, QUORUM} & script_for_sections(*(one for one in reads if isinstance(one, Section))).sections

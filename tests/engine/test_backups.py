@@ -16,7 +16,7 @@ from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import Refused
 from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.engine import backups as before_runs
-from pvefleet.engine import copies, planning, runs
+from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.backup_on_node import KEPT, keep
 from tests.support import join_stage, joining
 from tests.support.conf_stage import ConfStage
@@ -140,7 +140,7 @@ def test_one_that_was_killed_is_none_and_goes(node: Path) -> None:
 
 def test_a_nodes_own_python_runs_it_without_anything_of_ours(node: Path) -> None:
     """As on a node, but for the root directory: the program there takes none."""
-    text = before_runs.program().replace('Path("/")', f'Path("{node}")')
+    text = before_runs.backup_program().replace('Path("/")', f'Path("{node}")')
 
     done = subprocess.run(
         ["python3", "-ISB", "-", NAME, "cluster.backup"], input=text, text=True, capture_output=True, check=True
@@ -224,6 +224,6 @@ def test_without_one_nothing_is_begun(tmp_path: Path) -> None:
     with pytest.raises(Refused, match="No space left on device"):
         start(stage)
 
-    known = copies.look(stage.process("two").site())
+    known = journal_copies.read_runs(stage.process("two").site())
     assert (known.runs, known.leases) == ((), ())
     assert stage.left_behind() == []

@@ -10,7 +10,7 @@ import pytest
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.engine import planning, runs
-from pvefleet.ha.manage_guests import RemoveGuests, SetGuests
+from pvefleet.ha.manage_resources import RemoveGuests, SetGuests
 from tests.released.changes import CHANGES
 from tests.support.ha_stage import HaCluster, asked
 from tests.support.scenarios import corosync_set_totem

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from pvefleet.cluster.run import RunState
 from pvefleet.core.fingerprint import ClusterFingerprint
-from pvefleet.engine import copies
-from pvefleet.engine.guard import KEPT
+from pvefleet.engine import journal_copies
+from pvefleet.engine.guard import MAX_KEPT_RUNS
 from pvefleet.engine.journal import FORMAT, Entry, Header
 from tests.support.stage import Stage, restarts
 from tests.support.world import World
@@ -31,14 +31,14 @@ def test_a_run_is_broken_off_once_its_process_has_ended_however_it_did(tmp_path:
     ) as process:
         assert process.stdout is not None
         assert process.stdout.readline() == "works\n"
-        assert not copies.broken_off(tmp_path, RUN)
+        assert not journal_copies.was_killed_locally(tmp_path, RUN)
         process.kill()
 
-    assert copies.broken_off(tmp_path, RUN)
+    assert journal_copies.was_killed_locally(tmp_path, RUN)
 
 
 def test_of_a_run_of_another_machine_nothing_is_known(tmp_path: Path) -> None:
-    assert not copies.broken_off(tmp_path, RUN)
+    assert not journal_copies.was_killed_locally(tmp_path, RUN)
 
 
 def test_what_one_cluster_did_pushes_no_other_cluster_out(tmp_path: Path) -> None:
@@ -48,25 +48,29 @@ def test_what_one_cluster_did_pushes_no_other_cluster_out(tmp_path: Path) -> Non
     def keep(run: str, authkey: str, *, closed: bool = True) -> None:
         cluster = ClusterFingerprint(authkey, ())
         header = Header(FORMAT, run, "p", "lab", "{}", "{}", (), "me", "now", fingerprint=cluster)
-        copies.keep_header(tmp_path, header)
-        copies.keep(tmp_path, run, [over] if closed else [])
+        journal_copies.write_header(tmp_path, header)
+        journal_copies.append_entries(tmp_path, run, [over] if closed else [])
 
     keep("20260101-000000-0000", "b" * 64)
     keep("20260101-000000-0001", "a" * 64, closed=False)
-    for number in range(KEPT + 3):
+    for number in range(MAX_KEPT_RUNS + 3):
         keep(f"20261121-{number:06d}-0000", "a" * 64)
 
     left = sorted(path.name for path in tmp_path.iterdir())
     assert left[:3] == ["20260101-000000-0000", "20260101-000000-0001", "20261121-000003-0000"]
-    assert len(left) == KEPT + 2
+    assert len(left) == MAX_KEPT_RUNS + 2
 
 
 def test_a_damaged_file_hides_no_other_run_and_keeps_none_from_beginning(tmp_path: Path) -> None:
     process = Stage(tmp_path / "stage", World(3), restarts).process("one")
 
     def keep(run: str) -> Path:
-        copies.keep_header(process.folder, Header(FORMAT, run, "p", "lab", "{}", "{}", ("pve01",), "me", "now"))
-        copies.keep(process.folder, run, [Entry(1, 1, "", "a", "done", "well"), Entry(1, 2, "", "", RunState.DONE)])
+        journal_copies.write_header(
+            process.folder, Header(FORMAT, run, "p", "lab", "{}", "{}", ("pve01",), "me", "now")
+        )
+        journal_copies.append_entries(
+            process.folder, run, [Entry(1, 1, "", "a", "done", "well"), Entry(1, 2, "", "", RunState.DONE)]
+        )
         return process.folder / run
 
     damaged = [keep(f"20251121-{number:06d}-0001") for number in range(3)]
@@ -76,7 +80,7 @@ def test_a_damaged_file_hides_no_other_run_and_keeps_none_from_beginning(tmp_pat
     (damaged[2] / "journal").mkdir()
     keep("20261121-000000-0001")
 
-    known = copies.look(process.site())
+    known = journal_copies.read_runs(process.site())
 
     assert [one.header.id for one in known.runs] == ["20261121-000000-0001", "20251121-000001-0001"]
     assert known.damaged == (
@@ -84,7 +88,7 @@ def test_a_damaged_file_hides_no_other_run_and_keeps_none_from_beginning(tmp_pat
         "this workstation: run 20251121-000002-0001: the journal could not be read",
     )
 
-    for number in range(1, KEPT + 1):
+    for number in range(1, MAX_KEPT_RUNS + 1):
         keep(f"20261121-{number:06d}-0001")
 
     assert [path for path in damaged if path.exists()] == damaged[2:], "nobody knows whether it is over"

@@ -15,12 +15,12 @@ from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.corosync.test_link import TestLink as LinkTest
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Procedure
-from pvefleet.expected_votes.procedure import Expected
+from pvefleet.expected_votes.procedure import SetExpectedVotes
 from pvefleet.migration.ha_migrate import MigrateGuest
-from pvefleet.snapshots.delete_snapshots import PruneSnapshots
+from pvefleet.snapshots.delete_and_prune import PruneSnapshots
 from pvefleet.snapshots.retention import Keep
-from pvefleet.snapshots.rollback_guest import RollbackGuest
-from pvefleet.snapshots.unlock_guest import UnlockGuest
+from pvefleet.snapshots.rollback import RollbackGuest
+from pvefleet.snapshots.unlock import UnlockGuest
 from tests.support.conf_stage import ConfStage
 from tests.support.cut_short import cut_short
 from tests.support.scenarios import corosync_refresh_node as refreshing
@@ -196,7 +196,7 @@ def test_the_lowering_of_the_votes_cut_short_between_any_two_commands(tmp_path: 
         stage = staged(tmp_path / f"cut-{at}")
         cut_short(stage, "pve01", at=at + 1, whole=whole)
         if expecting.start(stage.process("one")).state is not RunState.DONE:
-            report = take_up(stage.process("two"), Expected, sweep="done after a script was cut short")
+            report = take_up(stage.process("two"), SetExpectedVotes, sweep="done after a script was cut short")
             assert report is not None
             assert report.state is RunState.DONE, (at, report.steps)
         assert stage.world.expected == 1, at

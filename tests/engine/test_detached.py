@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.detached_tasks import idle, not_failed
+from pvefleet.cluster.detached_tasks import is_not_running, not_failed
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED, Command
 from pvefleet.facts import detached as facts
@@ -68,7 +68,7 @@ class Machine:
         """What the facts script tells of this machine."""
         done = self.run("/bin/sh", "-c", facts.SOURCES[0].shell)
         name = facts.SOURCES[0].name
-        seen = facts.detached(Answers({name: Answer(done.returncode, done.stdout, done.stderr)}, 0.0, 0.0))
+        seen = facts.parse_detached_tasks(Answers({name: Answer(done.returncode, done.stdout, done.stderr)}, 0.0, 0.0))
         assert seen.value is not None, (seen.problem, done)
         return seen.value
 
@@ -83,7 +83,9 @@ def test_a_command_that_ends_well(machine: Machine) -> None:
 
     assert machine.start(detached.start("pve04", "hello", ("echo", "it's  me"), seconds=60)) == 0
 
-    assert machine.tasks() == (DetachedTask("hello", runs=False, exit=0, upid="", status=None, said="it's  me"),)
+    assert machine.tasks() == (
+        DetachedTask("hello", running=False, exit=0, upid="", status=None, last_line="it's  me"),
+    )
     assert machine.tasks()[0].failure == ""
 
 
@@ -106,7 +108,7 @@ def test_a_damaged_exit_status_hides_no_other_task(machine: Machine) -> None:
 
 def test_what_is_typed_goes_through_a_pipe_and_leaves_no_file(machine: Machine) -> None:
     command = detached.start(
-        "pve04", "fifo", ("sh", "-c", 'read -r typed; expr length "$typed"'), seconds=60, typed="a password"
+        "pve04", "fifo", ("sh", "-c", 'read -r typed; expr length "$typed"'), seconds=60, stdin_prompt="a password"
     )
 
     assert machine.start(command, typed=b"secret\n") == 0
@@ -142,14 +144,14 @@ def test_a_second_start_is_refused_while_the_first_runs(machine: Machine) -> Non
     command = detached.start("pve04", "join", ("true",), seconds=60)
     machine.start(command)
 
-    assert machine.tasks()[0].runs
+    assert machine.tasks()[0].running
     assert machine.start(command) == REFUSED
 
 
 def test_its_end_is_waited_for_and_nothing_where_there_is_none(machine: Machine) -> None:
     (machine.state / "hangs").touch()
     machine.start(detached.start("pve04", "join", ("true",), seconds=60))
-    wait = detached.ended("pve04", "join").argv
+    wait = detached.watch_task("pve04", "join").argv
     began = time.monotonic()
 
     machine.run(*wait[:-2], "6", "")
@@ -157,7 +159,7 @@ def test_its_end_is_waited_for_and_nothing_where_there_is_none(machine: Machine)
 
     (machine.root / "tasks" / "join" / "exit").write_text("0\n")
     machine.run(*wait)
-    machine.run(*detached.ended("pve04", "nothing").argv)
+    machine.run(*detached.watch_task("pve04", "nothing").argv)
     assert time.monotonic() - began < 4.0
 
 
@@ -182,11 +184,11 @@ def test_a_failure_is_final_and_a_running_task_is_waited_for() -> None:
     assert [not_failed(one, node="pve02", task="join").met for one in (runs, failed, ended)] == [False, False, True]
     assert [not_failed(one, node="pve02", task="join").final for one in (runs, failed)] == [False, True]
     assert not_failed(runs, node="pve02", task="join").why == "pve02: stopping pve-cluster service"
-    assert [idle(one, node="pve02", task="join").met for one in (runs, failed, ended)] == [False, True, True]
+    assert [is_not_running(one, node="pve02", task="join").met for one in (runs, failed, ended)] == [False, True, True]
 
 
 def test_what_was_not_seen_is_not_idle() -> None:
     world = World(2)
     world.kill("pve02")
 
-    assert not idle(world.facts(TASKS), node="pve02", task="join").met
+    assert not is_not_running(world.facts(TASKS), node="pve02", task="join").met

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, first_unmet, unmet
-from pvefleet.engine.drive import (
+from pvefleet.engine.procedure import Lane, Step
+from pvefleet.engine.state_machine import (
     Act,
     Failed,
     History,
@@ -19,9 +20,8 @@ from pvefleet.engine.drive import (
     Record,
     Settle,
     Stopped,
-    drive,
+    drive_lane,
 )
-from pvefleet.engine.procedure import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HA
 from pvefleet.facts.section import Section
@@ -48,7 +48,7 @@ def step(name: str, *, gate: bool = True, done: bool = False, until: str = "") -
 
 def play(lane: Lane, history: History, answers: dict[type, list[Any]]) -> tuple[list[str], Stopped | None]:
     """Drive a lane with prepared answers; what was asked for, in order, and how it ended."""
-    effects, seen, answer = drive(lane, history), [], None
+    effects, seen, answer = drive_lane(lane, history), [], None
     while True:
         try:
             effect = effects.send(answer)
@@ -76,11 +76,11 @@ def test_the_last_look_of_a_step_takes_in_what_the_next_one_begins_with_where_th
 ) -> None:
     reads, gate_reads = frozenset({HA}), frozenset({ZFS})
     following = replace(step("b"), reads=reads, gate_reads=gate_reads, allow_cached_facts=recent)
-    effects = drive(Lane((step("a"), following)), History())
+    effects = drive_lane(Lane((step("a"), following)), History())
     asked = [effects.send(answer) for answer in (None, FACTS, None)]
 
     assert isinstance(asked[-1], Settle)
-    assert asked[-1].ahead == ahead
+    assert asked[-1].next_reads == ahead
 
 
 def test_what_the_world_shows_already_is_not_done_again() -> None:

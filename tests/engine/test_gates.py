@@ -13,7 +13,7 @@ import pytest
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.corosync.test_link import TestLink as LinkTest
 from pvefleet.engine import runs
-from pvefleet.expected_votes.procedure import RestoreExpected
+from pvefleet.expected_votes.procedure import RestoreExpectedVotes
 from tests.support.gates import name_of
 from tests.support.scenarios import corosync_change_links as linking
 from tests.support.scenarios import corosync_set_totem as setting
@@ -93,12 +93,12 @@ def away(stage: Stage) -> None:
 
 CALM: dict[str, Break] = {
     "all_nodes_are_members": another_ring,
-    "one_config": other_version,
-    "written": rewritten,
-    "links_up": link_down,
-    "everyone_writes": read_only,
-    "ha_settled": unread,
-    "quiet": busy,
+    "all_run_same_config": other_version,
+    "conf_is_written": rewritten,
+    "links_are_connected": link_down,
+    "pmxcfs_writable_on_all": read_only,
+    "is_ha_settled": unread,
+    "no_resource_in_transition": busy,
 }
 
 
@@ -118,31 +118,31 @@ def fewer_expected(folder: Path) -> Stage:
 
 PLACES: dict[str, tuple[Place, dict[str, Break]]] = {
     "stage": (
-        Place(setting.SET, setting.staged, "", "stage/", ("everyone_read",)),
-        {**CALM, "idle": fires, "everyone_has_room": full},
+        Place(setting.SET, setting.staged, "", "stage/", ("all_nodes_responded",)),
+        {**CALM, "no_rollback_running": fires, "disk_space_on_all": full},
     ),
     "arm": (
         Place(setting.SET, setting.staged, "stage/", "arm/"),
-        {**CALM, "accepted": refused_by_corosync},
+        {**CALM, "staged_conf_is_valid": refused_by_corosync},
     ),
     "arm for a link": (
         Place(linking.CHANGES["remove"].procedure, link_staged, "stage/", "arm/"),
         # The link that goes may be down: it is removed for that.
         CALM
         | {
-            "links_up": lambda stage: stage.world.cut.add(("pve03", 0)),
-            "accepted": refused_by_corosync,
-            "watchdogs_let": armed,
+            "links_are_connected": lambda stage: stage.world.cut.add(("pve03", 0)),
+            "staged_conf_is_valid": refused_by_corosync,
+            "watchdogs_allow_change": armed,
         },
     ),
     "cancel": (
         Place(setting.SET, setting.staged, "write/", "cancel/"),
         {
             "all_nodes_are_members": another_ring,
-            "one_config": other_version,
-            "everyone_writes": read_only,
-            "_links_of_record": link_down,
-            "idle": fires,
+            "all_run_same_config": other_version,
+            "pmxcfs_writable_on_all": read_only,
+            "_current_links_connected": link_down,
+            "no_rollback_running": fires,
         },
     ),
     "drop": (
@@ -151,22 +151,22 @@ PLACES: dict[str, tuple[Place, dict[str, Break]]] = {
     ),
     "restore": (
         Place(LinkTest(testing.LINK, testing.NODE), testing.staged, "drop/", "restore/"),
-        {"everyone_read": away},
+        {"all_nodes_responded": away},
     ),
     "disarm": (
         Place(RestartCorosync(disarm_ha=True), disarmed, "", "ha/disarm"),
-        {"all_nodes_are_members": another_ring, "ha_settled": unread, "calm": busy},
+        {"all_nodes_are_members": another_ring, "is_ha_settled": unread, "is_ha_idle": busy},
     ),
     "arm again": (
         Place(RestartCorosync(disarm_ha=True), disarmed, "restart/pve01", "ha/arm"),
         {
-            "may_arm": link_down,
-            "pmxcfs_writable": lambda stage: setattr(stage.world["pve01"], "pmxcfs", "read-only"),
+            "is_safe_to_arm": link_down,
+            "is_pmxcfs_writable": lambda stage: setattr(stage.world["pve01"], "pmxcfs", "read-only"),
         },
     ),
     "restore-expected": (
-        Place(RestoreExpected(), fewer_expected, "", "restore-expected"),
-        {"all_back": left_out, "one_config": other_version, "all_links_connected": link_down},
+        Place(RestoreExpectedVotes(), fewer_expected, "", "restore-expected"),
+        {"all_nodes_online": left_out, "all_run_same_config": other_version, "all_links_connected": link_down},
     ),
 }
 
@@ -189,7 +189,7 @@ def test_only_this_gate_keeps_the_step_from_being_taken(tmp_path: Path, name: st
     assert begun(place.staged(tmp_path / "careless"), place, gate, breaks[gate])
 
 
-BACK: dict[str, Break] = {"idle": fires, "everyone_writes": read_only}
+BACK: dict[str, Break] = {"no_rollback_running": fires, "pmxcfs_writable_on_all": read_only}
 """What keeps an edit from being taken back. A node that is not read cannot say that it takes writes, either."""
 
 
@@ -215,7 +215,7 @@ def test_every_gate_of_taking_an_edit_back_has_a_world_that_breaks_it(tmp_path: 
     (write,) = [step for lane in plan.lanes for step in lane.steps if step.id.startswith("write/")]
 
     assert write.undo is not None
-    assert {name_of(check) for check in write.undo.gate} == {*BACK, "everyone_read"}
+    assert {name_of(check) for check in write.undo.gate} == {*BACK, "all_nodes_responded"}
 
 
 @pytest.mark.sweep

@@ -15,20 +15,20 @@ import pytest
 from pvefleet.engine.guard import (
     BASE,
     CLUSTER_LOCK,
-    KEPT,
+    MAX_KEPT_RUNS,
     RELEASE,
-    Guard,
-    Part,
-    act,
-    failure,
+    GuardStatus,
+    StepCommands,
+    commands_script,
+    first_failure,
     last_output_line,
     lease_idle_seconds,
-    runs,
-    seconds,
+    list_runs_script,
+    script_timeout,
     split_step_output,
 )
 from pvefleet.engine.procedure import REFUSED, Command, Queued
-from pvefleet.facts.certificates import AUTHORITY
+from pvefleet.facts.certificates import CA_CERTIFICATE
 
 pytestmark = pytest.mark.clocked
 
@@ -50,7 +50,7 @@ pytestmark = pytest.mark.clocked
     ],
 )
 def test_the_first_command_that_failed_is_quoted(output: str, said: str) -> None:
-    assert failure(output) == said
+    assert first_failure(output) == said
 
 
 @pytest.mark.parametrize(
@@ -109,16 +109,16 @@ def test_queued_commands_begin_behind_the_others_of_their_step_unless_one_of_tho
         return Command("pve01", ("true",), 5.0, queued=Queued(name, 9.0, 1))
 
     parts = [
-        Part((task("a"), look("ls tasks 2>/dev/null || echo none yet")), "begin a", "end a"),
-        Part((look(f"echo whom?; exit {REFUSED}"), task("b")), "begin b", "end b"),
-        Part((look("echo alone"),), "begin c", "end c"),
+        StepCommands((task("a"), look("ls tasks 2>/dev/null || echo none yet")), "begin a", "end a"),
+        StepCommands((look(f"echo whom?; exit {REFUSED}"), task("b")), "begin b", "end b"),
+        StepCommands((look("echo alone"),), "begin c", "end c"),
     ]
 
-    script = act(parts, nonce="7").replace(BASE, str(tmp_path))
+    script = commands_script(parts, nonce="7").replace(BASE, str(tmp_path))
     argv = ["/bin/sh", "-s", "--", "run", "1", "2"]
     done = subprocess.run(argv, input=script, capture_output=True, text=True, timeout=20, check=False, cwd=tmp_path)
 
-    assert (done.returncode, done.stderr) == (Guard.OK, "")
+    assert (done.returncode, done.stderr) == (GuardStatus.OK, "")
     assert split_step_output(done.stdout, "7") == {
         0: ("none yet\nexit 0\nexit 0\n", False),
         1: (f"whom?\nexit {REFUSED}\n", True),
@@ -135,13 +135,13 @@ def test_what_came_up_before_is_written_down_whether_or_not_anything_is_done(tmp
     run.mkdir(parents=True)
     if paused:
         (run / "pause").touch()
-    part = Part((Command("pve01", ("true",), 5.0),), "begin a", "end a")
+    part = StepCommands((Command("pve01", ("true",), 5.0),), "begin a", "end a")
 
-    script = act([part], nonce="7", before=["one is done", "another is done"]).replace(BASE, str(tmp_path))
+    script = commands_script([part], nonce="7", before=["one is done", "another is done"]).replace(BASE, str(tmp_path))
     argv = ["/bin/sh", "-s", "--", "run", "1", "2"]
     done = subprocess.run(argv, input=script, capture_output=True, text=True, timeout=20, check=False)
 
-    assert done.returncode == (Guard.PAUSED if paused else Guard.OK)
+    assert done.returncode == (GuardStatus.PAUSED if paused else GuardStatus.OK)
     written = [line for line in (run / "journal").read_text().splitlines() if line]
     assert written == ["one is done", "another is done", *([] if paused else ["begin a", "end a"])]
 
@@ -149,7 +149,7 @@ def test_what_came_up_before_is_written_down_whether_or_not_anything_is_done(tmp
 def acted(folder: Path, command: Command) -> subprocess.CompletedProcess[str]:
     (folder / "lease").write_text("run\t1\tme\n")
     (folder / "runs" / "run").mkdir(parents=True)
-    script = act([Part((command,), "begin", "end")], nonce="7").replace(BASE, str(folder))
+    script = commands_script([StepCommands((command,), "begin", "end")], nonce="7").replace(BASE, str(folder))
     argv = ["/bin/sh", "-s", "--", "run", "1", "0.1"]
     return subprocess.run(argv, input=script, capture_output=True, text=True, timeout=20, check=False)
 
@@ -159,21 +159,21 @@ def test_nothing_is_run_while_another_command_acts_on_the_node(tmp_path: Path) -
         fcntl.flock(lock, fcntl.LOCK_EX)
         done = acted(tmp_path, Command("pve01", ("touch", f"{tmp_path}/ran"), 5.0))
 
-    assert (done.returncode, (tmp_path / "ran").exists()) == (Guard.BUSY, False)
+    assert (done.returncode, (tmp_path / "ran").exists()) == (GuardStatus.BUSY, False)
 
 
 def test_a_command_is_ended_at_its_limit(tmp_path: Path) -> None:
     done = acted(tmp_path, Command("pve01", ("sleep", "60"), 0.1))
 
-    assert (done.returncode, split_step_output(done.stdout, "7")) == (Guard.OK, {0: ("exit 124\n", False)})
+    assert (done.returncode, split_step_output(done.stdout, "7")) == (GuardStatus.OK, {0: ("exit 124\n", False)})
 
 
 def test_queued_commands_are_begun_together_and_so_is_the_time_that_takes() -> None:
     alone = Command("pve01", ("true",), 5.0)
     many = [Command("pve01", ("true",), 20.0, queued=Queued(str(number), 9.0, 1)) for number in range(100)]
 
-    assert seconds([alone, alone]) == 2 * 11 + 15
-    assert seconds([alone, *many]) == 11 + 26 + 15
+    assert script_timeout([alone, alone]) == 2 * 11 + 15
+    assert script_timeout([alone, *many]) == 11 + 26 + 15
 
 
 def test_what_a_script_did_not_come_to_is_missing_in_what_it_says() -> None:
@@ -189,10 +189,10 @@ def test_a_hung_cluster_file_system_costs_the_authority_alone(tmp_path: Path, ha
     os.mkfifo(authority) if hangs else authority.write_text("certificate")
     (tmp_path / "lease").write_text("run\t1\tme\n")
     text = (
-        runs()
+        list_runs_script()
         .replace(BASE, str(tmp_path))
         .replace("/etc/corosync/authkey", str(key))
-        .replace(AUTHORITY, str(authority))
+        .replace(CA_CERTIFICATE, str(authority))
     )
 
     argv = ["/bin/sh", "-s", "--", "7"]
@@ -211,7 +211,7 @@ def looked_at(folder: Path, count: int, *, closed: str = "") -> tuple[str, int]:
         (place / "header").write_text("{}\n")
         (place / "journal").write_text("\n{}" if number else "\nopen")
     before = resource.getrusage(resource.RUSAGE_CHILDREN).ru_minflt
-    text = runs(closed).replace(BASE, str(folder))
+    text = list_runs_script(closed).replace(BASE, str(folder))
     argv = ["/bin/sh", "-s", "--", "7"]
     done = subprocess.run(argv, input=text, capture_output=True, text=True, timeout=60, check=True)
     return done.stdout, resource.getrusage(resource.RUSAGE_CHILDREN).ru_minflt - before
@@ -227,8 +227,8 @@ def test_thousands_of_runs_are_read_by_as_many_processes_as_one(tmp_path: Path) 
 
 
 def test_who_looks_lets_go_of_old_runs_that_are_over(tmp_path: Path) -> None:
-    said, _ = looked_at(tmp_path, KEPT + 7, closed="[{]}")
+    said, _ = looked_at(tmp_path, MAX_KEPT_RUNS + 7, closed="[{]}")
 
     left = sorted(path.name for path in (tmp_path / "runs").iterdir())
     assert left[:2] == ["20250101-000000-0001", "20250101-000007-0001"]
-    assert said.count("/header\n") == len(left) == KEPT + 1
+    assert said.count("/header\n") == len(left) == MAX_KEPT_RUNS + 1

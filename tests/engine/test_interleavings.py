@@ -22,9 +22,9 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from pvefleet.app.registry import procedure_class
 from pvefleet.core.errors import Refused, Superseded
-from pvefleet.engine import copies, planning, runs
+from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.journal import last_epoch
-from pvefleet.failover.checks import Wish
+from pvefleet.failover.decide import FailoverOptions
 from pvefleet.failover.procedure import Failover
 from pvefleet.failover.salvage import Salvage
 from pvefleet.migration.migrate import Failback
@@ -34,7 +34,7 @@ from tests.support.swept import SWEPT, moments
 from tests.support.takeover import open_runs
 
 PROCEDURES: dict[str, Any] = {
-    "failover": Failover(Wish("pve02"), (("pve02", "a test says so"),)),
+    "failover": Failover(FailoverOptions("pve02"), (("pve02", "a test says so"),)),
     "salvage": Salvage("pve02"),
     "failback": Failback("pve02", "@all"),
 }
@@ -104,7 +104,7 @@ class Interleavings(RuleBasedStateMachine):
 
         def go() -> None:
             site = process.site()
-            known = copies.look(site)
+            known = journal_copies.read_runs(site)
             for found in open_runs(known):
                 epoch = max([last_epoch(found.entries), *(one.epoch for one in known.leases)]) + 1
                 procedure = runs.procedure_of(found.header, procedure_class(found.header.procedure))

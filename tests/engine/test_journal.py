@@ -7,19 +7,19 @@ import pytest
 from pvefleet.cluster.run import RunState, TakenRisk
 from pvefleet.core.fingerprint import ClusterFingerprint
 from pvefleet.engine.codec import BadJournal
-from pvefleet.engine.drive import Phase
 from pvefleet.engine.journal import (
     FORMAT,
     TAKEN,
     Entry,
     Header,
-    history,
     last_epoch,
     merge,
     read_entries,
     read_header,
-    state,
+    run_state,
+    step_history,
 )
+from pvefleet.engine.state_machine import Phase
 
 AT = "2026-11-21T03:21:04Z"
 
@@ -119,16 +119,16 @@ def test_a_whole_line_that_is_no_entry_is_an_error() -> None:
     ],
 )
 def test_what_the_entries_mean(entries: list[Entry], begun: set[str], acted: set[str], ended: set[str]) -> None:
-    past = history(entries)
+    past = step_history(entries)
 
     assert (past.begun, past.acted, past.ended) == (begun, acted, ended)
 
 
 def test_the_state_is_the_last_word_about_the_run() -> None:
-    assert state([]) is RunState.RUNNING
-    assert state([entry(1, "", TAKEN)]) is RunState.RUNNING
-    assert state([entry(1, "", TAKEN), entry(2, "", RunState.STUCK), entry(3, "a", Phase.DONE)]) is RunState.STUCK
-    assert state([entry(2, "", RunState.STUCK), entry(1, "", TAKEN, epoch=2)]) is RunState.RUNNING
+    assert run_state([]) is RunState.RUNNING
+    assert run_state([entry(1, "", TAKEN)]) is RunState.RUNNING
+    assert run_state([entry(1, "", TAKEN), entry(2, "", RunState.STUCK), entry(3, "a", Phase.DONE)]) is RunState.STUCK
+    assert run_state([entry(2, "", RunState.STUCK), entry(1, "", TAKEN, epoch=2)]) is RunState.RUNNING
 
 
 def test_epochs_count_the_processes() -> None:
@@ -142,6 +142,6 @@ def test_a_long_journal_with_many_copies_is_one_history() -> None:
     ]
     text = "\n".join(one.line for one in entries)
 
-    past = history(merge([read_entries(text)] * 3))
+    past = step_history(merge([read_entries(text)] * 3))
 
     assert len(past.begun) == 5_000

@@ -15,11 +15,11 @@ from pvefleet.cluster.run import RunEvent, RunReport, RunState
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.errors import ExitCode, Interrupted
 from pvefleet.core.finding import Finding
-from pvefleet.engine import copies, planning, runs
-from pvefleet.engine.drive import Phase
-from pvefleet.engine.guard import KEPT
+from pvefleet.engine import journal_copies, planning, runs
+from pvefleet.engine.guard import MAX_KEPT_RUNS
 from pvefleet.engine.journal import Entry
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step, Use
+from pvefleet.engine.state_machine import Phase
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from tests.support.kill_points import KillPoints
@@ -190,7 +190,7 @@ def test_a_lane_that_fails_is_told_of_and_stops_no_other(tmp_path: Path) -> None
     assert report.exit_code is ExitCode.NEEDS_HANDS
     assert phases(report) == {f"crate{n}": "stuck" if n == 1 else "done" for n in range(9)}
     assert next(step.why for step in report.steps if step.phase == "stuck") == "crate1 has burst"
-    assert not copies.look(stage.process("two").site()).leases
+    assert not journal_copies.read_runs(stage.process("two").site()).leases
 
 
 def test_where_one_stops_all_the_others_begin_nothing_more(tmp_path: Path) -> None:
@@ -258,7 +258,7 @@ def test_interrupted_it_has_nothing_more_begin_on_the_nodes(tmp_path: Path) -> N
 
     plan = planning.plan(Pack(9), process.site().observe(frozenset()), ())
     with pytest.raises(Interrupted, match="no further step starts"):
-        runs.start(plan, replace(process.site(), tell=interrupt), RUN)
+        runs.start(plan, replace(process.site(), on_event=interrupt), RUN)
 
     found = [stage.root / "nodes" / name / "pvefleet" / "runs" / RUN / "pause" for name in ("pve01", "pve02", "pve03")]
     assert all(path.exists() for path in found)
@@ -274,7 +274,7 @@ def test_old_runs_that_are_over_go_and_open_ones_stay(tmp_path: Path) -> None:
     process = stage.process("one")
     places = [stage.root / "nodes" / "pve01" / "pvefleet" / "runs", process.folder]
     for place in places:
-        for number in range(KEPT + 4):
+        for number in range(MAX_KEPT_RUNS + 4):
             entry = Entry(1, 1, "", "", RunState.STOPPED if number == 1 else RunState.DONE)
             (place / f"20250101-{number:06d}-0001").mkdir(parents=True)
             (place / f"20250101-{number:06d}-0001" / "journal").write_text(f"\n{entry.line}\n")
@@ -284,7 +284,7 @@ def test_old_runs_that_are_over_go_and_open_ones_stay(tmp_path: Path) -> None:
     for place in places:
         kept = sorted(path.name for path in place.iterdir())
         assert kept[:2] == ["20250101-000001-0001", "20250101-000005-0001"]
-        assert len(kept) == KEPT + 1
+        assert len(kept) == MAX_KEPT_RUNS + 1
 
 
 @pytest.mark.sweep

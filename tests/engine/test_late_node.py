@@ -7,9 +7,9 @@ from pathlib import Path
 
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.core.errors import UnreachableReason
-from pvefleet.engine import copies, runs
-from pvefleet.engine.step_execution import superseded
-from pvefleet.snapshots.create_snapshots import CreateSnapshots
+from pvefleet.engine import journal_copies, runs
+from pvefleet.engine.step_execution import superseded_error
+from pvefleet.snapshots.create import CreateSnapshots
 from tests.support.scenarios.create_snapshots import RUN, planned, world
 from tests.support.snapshot_stage import staged
 from tests.support.stage import Killed, Process, Stage
@@ -37,7 +37,7 @@ def test_late_node_gets_the_lease_and_the_journal(tmp_path: Path) -> None:
     assert report.state is RunState.DONE, report.steps
     for name in ("pve01", "pve03"):
         stage.world[name].unreachable = UnreachableReason.TIMEOUT
-    known = copies.look(stage.process("two").site())
+    known = journal_copies.read_runs(stage.process("two").site())
     assert [(run.closed, "pve02" in run.header.nodes) for run in known.runs] == [(True, True)]
     assert not known.leases
 
@@ -50,7 +50,7 @@ def test_run_killed_right_after_the_late_lease_is_resumed_and_releases_it(tmp_pa
         run_with_late_node(process)
     assert lease_file(stage).exists()
 
-    assert "pve02" in copies.look(stage.process("two").site()).runs[0].header.nodes
+    assert "pve02" in journal_copies.read_runs(stage.process("two").site()).runs[0].header.nodes
     report = take_up(stage.process("three"), CreateSnapshots)
 
     assert report is not None
@@ -71,4 +71,4 @@ def test_late_node_with_the_lease_of_another_run_is_left_alone(tmp_path: Path) -
 
 
 def test_missing_lease_is_not_blamed_on_a_resume() -> None:
-    assert "the node lost the lease" in superseded("pve02", "the lease is held by no run, attempt 0").hint
+    assert "the node lost the lease" in superseded_error("pve02", "the lease is held by no run, attempt 0").hint

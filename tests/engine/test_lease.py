@@ -55,7 +55,7 @@ def test_each_node_says_since_when_nobody_had_one_there(tmp_path: Path) -> None:
         mine = Lease(f"20261121-032104-000{number}", 1, "somebody@somewhere")
         taken = lease.take(mine, nodes, site.on_nodes, quorate=())
         assert lease.release(mine, nodes, site.on_nodes) == ()
-        return taken.calm
+        return taken.idle_seconds
 
     def age(name: str, seconds: float) -> None:
         then = time.time() - seconds

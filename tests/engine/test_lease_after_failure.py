@@ -13,7 +13,7 @@ from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
-from pvefleet.engine import copies, planning, runs
+from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
@@ -80,8 +80,8 @@ def run_steps(folder: Path, *names: str, final: tuple[str, ...] = (), abort: boo
     site = stage.process("first").site()
     report = runs.start(planning.plan(Scripted(), site.observe(Scripted.reads), ()), site, "20261121-032104-0001")
     if abort:
-        report = runs.clean(copies.look(site).runs[0], Scripted(), site, 2, tuple(site.nodes.values()))
-    return report, bool(copies.look(site).leases)
+        report = runs.clean(journal_copies.read_runs(site).runs[0], Scripted(), site, 2, tuple(site.nodes.values()))
+    return report, bool(journal_copies.read_runs(site).leases)
 
 
 @pytest.mark.parametrize(

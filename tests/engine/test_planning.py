@@ -8,7 +8,7 @@ import pytest
 
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning
-from pvefleet.engine.observations import Looks
+from pvefleet.engine.poller import Poller
 from tests.support.stage import Stage, restarts
 from tests.support.world import World
 
@@ -21,8 +21,8 @@ def stage(tmp_path: Path) -> Stage:
 
 
 def plan(stage: Stage) -> planning.Planned:
-    procedure, looks = RestartCorosync(), Looks(stage.process("one").site())
-    return planning.plan_calmly(procedure, looks.new(procedure.reads), (), looks)
+    procedure, looks = RestartCorosync(), Poller(stage.process("one").site())
+    return planning.plan_with_retry(procedure, looks.poll(procedure.reads), (), looks)
 
 
 def test_what_is_well_again_after_a_moment_refuses_nothing(stage: Stage) -> None:

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.engine import tasks, tasks_on_node
-from pvefleet.engine.detached import queue_ended
+from pvefleet.engine import queued_tasks, tasks_on_node
+from pvefleet.engine.detached import watch_queue
 from pvefleet.engine.guard import BASE, split_step_output
 from pvefleet.engine.procedure import REFUSED, Command, Queued
 from pvefleet.facts import detached as facts
@@ -43,9 +43,9 @@ class Machine:
 
     def begin(self, *steps: Sequence[Command], program: str = "python3") -> dict[int, tuple[str, bool]]:
         """Begin what these steps queue, and return what is said of each."""
-        begun = [tasks.Begun(number, f"result {number}", commands) for number, commands in enumerate(steps)]
+        begun = [queued_tasks.Submission(number, f"result {number}", commands) for number, commands in enumerate(steps)]
         numbers = " ".join(map(str, range(len(steps))))
-        begin = tasks.begin(begun, nonce=NONCE).replace("python3", program)
+        begin = queued_tasks.submit_script(begun, nonce=NONCE).replace("python3", program)
         done = self.run(f'dir={self.root} results=\n: >"$dir/out"\nset -- {numbers}\n{begin}\necho "$results"')
         assert (done.returncode, done.stderr) == (0, "")
         self.results = done.stdout.split("\n")[1:-1]
@@ -59,7 +59,7 @@ class Machine:
         """What the facts script tells of this machine."""
         done = self.run(facts.SOURCES[0].shell)
         answer = Answer(done.returncode, done.stdout.encode(), done.stderr.encode())
-        seen = facts.detached(Answers({facts.SOURCES[0].name: answer}, 0.0, 0.0))
+        seen = facts.parse_detached_tasks(Answers({facts.SOURCES[0].name: answer}, 0.0, 0.0))
         assert seen.value is not None, (seen.problem, done)
         return seen.value
 
@@ -92,7 +92,7 @@ def test_one_that_ends_well_leaves_nothing(machine: Machine) -> None:
 def test_one_whose_end_is_to_be_seen_stays(machine: Machine) -> None:
     machine.start("sh", "-c", "echo done", keep_record=True)
 
-    wait_until(lambda: [(task.exit, task.said) for task in machine.tasks()] == [(0, "done")])
+    wait_until(lambda: [(task.exit, task.last_line) for task in machine.tasks()] == [(0, "done")])
 
 
 def test_one_that_fails_is_judged_by_its_exit_status_and_its_last_words(machine: Machine) -> None:
@@ -181,7 +181,7 @@ def test_those_beyond_the_limit_wait_for_their_turn(machine: Machine) -> None:
     machine.begin(*([queued(f"take-{number}", *wait, most=2)] for number in range(3)))
 
     def words() -> list[str]:
-        return sorted(task.said for task in machine.tasks() if task.runs)
+        return sorted(task.last_line for task in machine.tasks() if task.running)
 
     wait_until(lambda: words() == ["", "works", "works"])
     gate.touch()
@@ -200,7 +200,7 @@ def test_hundreds_go_through_two_turns_and_never_three_at_once(machine: Machine)
 
 
 def test_who_waits_for_their_end_is_told_at_once_and_however_that_comes(machine: Machine) -> None:
-    wait = " ".join(queue_ended("pve04").argv)
+    wait = " ".join(watch_queue("pve04").argv)
     machine.begin([queued(f"take-{one}", "sleep", "0.4", most=2) for one in range(4)])
     assert len(machine.tasks()) == 4
     assert machine.run(wait).returncode == 0
@@ -248,7 +248,7 @@ def test_one_that_is_not_to_be_done_any_more_when_its_turn_comes_is_not_done(mac
     gate.touch()
 
     wait_until(lambda: [(task.name, task.exit) for task in machine.tasks()] == [("second", REFUSED)])
-    assert machine.tasks()[0].said == "the node is a member again"
+    assert machine.tasks()[0].last_line == "the node is a member again"
 
 
 def test_while_it_cannot_be_known_whether_it_is_still_to_be_done_it_waits(machine: Machine) -> None:
@@ -277,7 +277,7 @@ def test_nothing_is_begun_where_it_cannot_be_known_what_it_depends_on(machine: M
 
 def test_one_whose_process_was_killed_was_stopped_in_the_middle_and_gives_its_turn_back(machine: Machine) -> None:
     machine.start("sleep", "60")
-    wait_until(lambda: [task.runs for task in machine.tasks()] == [True])
+    wait_until(lambda: [task.running for task in machine.tasks()] == [True])
     machine.start("true", task="take-101")
     process = int((machine.root / "tasks" / "take-100" / "stat").read_text().split()[0])
     wait_until(lambda: Path(f"/proc/{process}/task/{process}/children").read_text() != "")

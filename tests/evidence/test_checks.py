@@ -9,11 +9,21 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pvefleet.core.bmc import BmcMachine, Power, PowerReading
-from pvefleet.core.evidence import HERE, Evidence, Fencing, Level, OperatorStatement, Proof, Sign, Vantage, Way
-from pvefleet.evidence.checks import default_minimum, judge, trusted
+from pvefleet.core.evidence import (
+    WORKSTATION,
+    Evidence,
+    FencingState,
+    Level,
+    OperatorStatement,
+    ProbeMethod,
+    ProbeSign,
+    Proof,
+    Vantage,
+)
+from pvefleet.evidence.checks import checked_reading, default_minimum, evaluate_evidence
 from tests.support.scenarios.evidence_checks import PATHS, WORD, look, silent
 
-ARMED = Fencing("pve01", "active", "active", False, powerless=200.0, reported=210.0)
+ARMED = FencingState("pve01", "active", "active", False, seconds_without_quorum=200.0, seconds_since_lrm_round=210.0)
 OFF = (PowerReading(100.0, Power.OFF, "PowerState Off"), PowerReading(103.0, Power.OFF, "PowerState Off"))
 
 
@@ -26,10 +36,10 @@ class TestRungs:
         ("evidence", "level", "rungs"),
         [
             (silent(), Level.E1, ["E1"]),
-            (silent(HERE, "pve01"), Level.E1, ["E1"]),
+            (silent(WORKSTATION, "pve01"), Level.E1, ["E1"]),
             (silent("pve01", "pve03"), Level.E1, ["E1"]),
             (silent("pve01"), Level.E0, []),
-            (silent(HERE), Level.E0, []),
+            (silent(WORKSTATION), Level.E0, []),
             (Evidence("pve02", (), ()), Level.E0, []),
             (silent(fencing=(ARMED,)), Level.E2, ["E1", "E2"]),
             (silent(word=WORD), Level.E3, ["E1", "E3"]),
@@ -40,42 +50,44 @@ class TestRungs:
         ],
     )
     def test_what_reaches_which_level(self, evidence: Evidence, level: Level, rungs: list[str]) -> None:
-        proof = judge(evidence, Level.E4)
+        proof = evaluate_evidence(evidence, Level.E4)
         assert (proof.level, holding(proof), proof.alive) == (level, rungs, False)
 
-    @pytest.mark.parametrize("way", list(Way))
-    def test_one_sign_of_life_outweighs_everything(self, way: Way) -> None:
+    @pytest.mark.parametrize("way", list(ProbeMethod))
+    def test_one_sign_of_life_outweighs_everything(self, way: ProbeMethod) -> None:
         best = silent(power=OFF, word=WORD, fencing=(ARMED,))
-        proof = judge(replace(best, looks=(*best.looks, look("pve03", way, "x", Sign.ALIVE))), Level.E2)
+        proof = evaluate_evidence(
+            replace(best, probes=(*best.probes, look("pve03", way, "x", ProbeSign.ALIVE))), Level.E2
+        )
         assert (proof.alive, proof.level, proof.suffices, holding(proof)) == (True, Level.E0, False, [])
         assert [(one.code, one.acceptable) for one in proof.findings] == [
             ("EVD-E-0001", False),
             ("EVD-W-0004", False),
         ]
-        name = {Way.MEMBER: "membership", Way.AGENT: "LRM"}.get(way, way.value)
+        name = {ProbeMethod.MEMBER: "membership", ProbeMethod.LRM: "LRM"}.get(way, way.value)
         assert proof.findings[0].evidence == (f"pve03: {name} x: answers",)
 
     def test_a_bmc_that_says_on_is_a_sign_of_life(self) -> None:
-        proof = judge(silent(word=WORD, power=(PowerReading(1.0, Power.ON, "PowerState On"),)), Level.E3)
+        proof = evaluate_evidence(silent(word=WORD, power=(PowerReading(1.0, Power.ON, "PowerState On"),)), Level.E3)
         assert (proof.alive, proof.suffices) == (True, False)
 
-    @pytest.mark.parametrize("name", [HERE, "pve01"])
+    @pytest.mark.parametrize("name", [WORKSTATION, "pve01"])
     def test_a_vantage_point_that_hears_nobody_does_not_count(self, name: str) -> None:
-        whole = silent(HERE, "pve01")
+        whole = silent(WORKSTATION, "pve01")
         deaf = tuple(replace(one, deaf="hears nobody") if one.name == name else one for one in whole.vantages)
-        proof = judge(replace(whole, vantages=deaf), Level.E3)
+        proof = evaluate_evidence(replace(whole, vantages=deaf), Level.E3)
         assert (proof.level, proof.alive) == (Level.E0, False)
         assert f"{name}: hears nobody" in proof.findings[0].evidence
 
-    @pytest.mark.parametrize("sign", [Sign.UNKNOWN, None])
-    def test_what_was_not_looked_at_is_not_silent(self, sign: Sign | None) -> None:
-        whole = silent(HERE, "pve01")
-        gone = whole.looks[2]
-        looks = tuple(one for one in whole.looks if one is not gone)
+    @pytest.mark.parametrize("sign", [ProbeSign.UNKNOWN, None])
+    def test_what_was_not_looked_at_is_not_silent(self, sign: ProbeSign | None) -> None:
+        whole = silent(WORKSTATION, "pve01")
+        gone = whole.probes[2]
+        looks = tuple(one for one in whole.probes if one is not gone)
         evidence = replace(
-            whole, looks=looks if sign is None else (*looks, replace(gone, sign=sign, why="no ping here"))
+            whole, probes=looks if sign is None else (*looks, replace(gone, sign=sign, why="no ping here"))
         )
-        proof = judge(evidence, Level.E3)
+        proof = evaluate_evidence(evidence, Level.E3)
         assert proof.level is Level.E0
         assert [one.code for one in proof.findings] == ["EVD-E-0002"]
         said = "not probed" if sign is None else "no ping here"
@@ -102,17 +114,17 @@ class TestWatchdog:
         ],
     )
     def test_every_doubt_counts(self, change: dict[str, object], doubt: str) -> None:
-        proof = judge(silent(fencing=(replace(ARMED, **change),)), Level.E2)  # type: ignore[arg-type]
+        proof = evaluate_evidence(silent(fencing=(replace(ARMED, **change),)), Level.E2)  # type: ignore[arg-type]
         assert (proof.level, proof.suffices) == (Level.E1, False)
         assert any(doubt in line for line in proof.rungs[1].lines), proof.rungs[1].lines
 
     def test_it_is_enough_where_the_policy_asks_for_no_more(self) -> None:
-        assert judge(silent(fencing=(ARMED,)), Level.E2).suffices
-        assert not judge(silent(fencing=(ARMED,)), Level.E3).suffices
+        assert evaluate_evidence(silent(fencing=(ARMED,)), Level.E2).suffices
+        assert not evaluate_evidence(silent(fencing=(ARMED,)), Level.E3).suffices
 
     def test_one_peer_who_knows_is_enough(self) -> None:
-        blind = Fencing("pve03", None, None, None, None, None)
-        assert judge(silent(fencing=(blind, ARMED)), Level.E2).suffices
+        blind = FencingState("pve03", None, None, None, None, None)
+        assert evaluate_evidence(silent(fencing=(blind, ARMED)), Level.E2).suffices
 
 
 class TestWord:
@@ -135,12 +147,12 @@ class TestWord:
         ],
     )
     def test_the_exact_text_and_a_reason(self, word: OperatorStatement | None, why: str) -> None:
-        proof = judge(silent(word=word), Level.E3)
+        proof = evaluate_evidence(silent(word=word), Level.E3)
         assert (proof.level, proof.suffices) == (Level.E1, False)
         assert why in proof.rungs[2].why
 
     def test_the_reason_is_told(self) -> None:
-        assert "I pulled both plugs" in judge(silent(word=WORD), Level.E3).rungs[2].why
+        assert "I pulled both plugs" in evaluate_evidence(silent(word=WORD), Level.E3).rungs[2].why
 
 
 class TestBmc:
@@ -156,7 +168,7 @@ class TestBmc:
         ],
     )
     def test_off_twice_some_seconds_apart(self, power: tuple[PowerReading, ...], holds: bool) -> None:
-        assert judge(silent(power=power), Level.E4).suffices is holds
+        assert evaluate_evidence(silent(power=power), Level.E4).suffices is holds
 
     @pytest.mark.parametrize(
         ("host_name", "power"),
@@ -164,7 +176,7 @@ class TestBmc:
     )
     def test_the_bmc_of_another_machine_says_nothing(self, host_name: str, power: Power) -> None:
         reading = PowerReading(1.0, Power.OFF, "PowerState Off", BmcMachine(host_name))
-        assert trusted(reading, "pve02").power is power
+        assert checked_reading(reading, "pve02").power is power
 
 
 class TestMinimum:
@@ -173,12 +185,12 @@ class TestMinimum:
 
     @pytest.mark.parametrize("minimum", [Level.E0, Level.E1])
     def test_silence_alone_never_suffices_whatever_is_asked_for(self, minimum: Level) -> None:
-        proof = judge(silent(), minimum)
+        proof = evaluate_evidence(silent(), minimum)
         assert (proof.level, proof.minimum, proof.suffices) == (Level.E1, Level.E2, False)
         assert [(one.code, one.acceptable) for one in proof.findings] == [("EVD-E-0003", False)]
 
     def test_a_finding_says_what_each_rung_lacks(self) -> None:
-        (found,) = judge(silent(fencing=(replace(ARMED, powerless=30.0),)), Level.E4).findings
+        (found,) = evaluate_evidence(silent(fencing=(replace(ARMED, seconds_without_quorum=30.0),)), Level.E4).findings
         assert found.message == (
             "pve02 is not confirmed down: evidence level is E1 (unresponsive), but E4 (BMC reports power "
             "off) is required"
@@ -186,10 +198,10 @@ class TestMinimum:
         assert [line[:2] for line in found.evidence] == ["E2", "E3", "E4"]
 
     def test_nothing_is_found_where_it_suffices(self) -> None:
-        assert judge(silent(power=OFF), Level.E4).findings == ()
+        assert evaluate_evidence(silent(power=OFF), Level.E4).findings == ()
 
 
-SIGNS = st.sampled_from([*[Sign.SILENT] * 6, Sign.UNKNOWN, Sign.ALIVE])
+SIGNS = st.sampled_from([*[ProbeSign.SILENT] * 6, ProbeSign.UNKNOWN, ProbeSign.ALIVE])
 AGES = st.one_of(st.none(), st.floats(0, 400))
 TRUTH = st.sampled_from([None, True, False, False])
 
@@ -204,7 +216,7 @@ def evidences(draw: st.DrawFn) -> Evidence:
     fencing = draw(
         st.lists(
             st.builds(
-                Fencing,
+                FencingState,
                 st.sampled_from(["pve01", "pve03"]),
                 st.sampled_from([None, "active", "active", "wait_for_agent_lock"]),
                 st.sampled_from([None, "active", "active", "maintenance"]),
@@ -236,44 +248,52 @@ def without_one(evidence: Evidence) -> list[Evidence]:
         for field in ("state", "mode", "disarmed", "powerless", "reported"):
             blind = replace(one, **{field: None})
             fewer.append(replace(evidence, fencing=(*evidence.fencing[:at], blind, *evidence.fencing[at + 1 :])))
-    return [*fewer, replace(evidence, word=None)]
+    return [*fewer, replace(evidence, statement=None)]
 
 
 def is_sign(gone: Evidence, whole: Evidence) -> bool:
     """Was it a sign of life that *gone* lacks? To look away from one is no way to hear nothing; see the next test."""
-    lives = sum(one.sign is Sign.ALIVE for one in whole.looks) - sum(one.sign is Sign.ALIVE for one in gone.looks)
+    lives = sum(one.sign is ProbeSign.ALIVE for one in whole.probes) - sum(
+        one.sign is ProbeSign.ALIVE for one in gone.probes
+    )
     on = sum(one.power is Power.ON for one in whole.power) - sum(one.power is Power.ON for one in gone.power)
     return lives + on > 0
 
 
 class TestWhateverWasSeen:
-    @given(evidences(), st.sampled_from(sorted(PATHS)), st.sampled_from(list(Way)), st.sampled_from(list(Level)))
-    def test_a_sign_of_life_always_gives_e0(self, evidence: Evidence, name: str, way: Way, minimum: Level) -> None:
-        proof = judge(replace(evidence, looks=(*evidence.looks, look(name, way, "anywhere", Sign.ALIVE))), minimum)
+    @given(
+        evidences(), st.sampled_from(sorted(PATHS)), st.sampled_from(list(ProbeMethod)), st.sampled_from(list(Level))
+    )
+    def test_a_sign_of_life_always_gives_e0(
+        self, evidence: Evidence, name: str, way: ProbeMethod, minimum: Level
+    ) -> None:
+        proof = evaluate_evidence(
+            replace(evidence, probes=(*evidence.probes, look(name, way, "anywhere", ProbeSign.ALIVE))), minimum
+        )
         assert (proof.level, proof.alive, proof.suffices) == (Level.E0, True, False)
         assert not any(one.acceptable for one in proof.findings)
 
     @given(evidences(), st.sampled_from(list(Level)))
     def test_less_information_never_raises_the_level(self, evidence: Evidence, minimum: Level) -> None:
-        before = judge(evidence, minimum)
+        before = evaluate_evidence(evidence, minimum)
         for fewer in without_one(evidence):
             if not is_sign(fewer, evidence):
-                after = judge(fewer, minimum)
+                after = evaluate_evidence(fewer, minimum)
                 assert after.level.rank <= before.level.rank
                 assert before.suffices or not after.suffices
 
     @given(evidences())
     def test_what_a_vantage_point_heard_cannot_be_dropped_into_silence(self, evidence: Evidence) -> None:
         """A required path from which life was heard, with that look dropped, was not looked at: still not silent."""
-        heard = {(one.vantage, one.way, one.place) for one in evidence.looks if one.sign is Sign.ALIVE}
-        proof = judge(
-            replace(evidence, looks=tuple(one for one in evidence.looks if one.sign is not Sign.ALIVE)), Level.E4
+        heard = {(one.vantage, one.way, one.place) for one in evidence.probes if one.sign is ProbeSign.ALIVE}
+        proof = evaluate_evidence(
+            replace(evidence, probes=tuple(one for one in evidence.probes if one.sign is not ProbeSign.ALIVE)), Level.E4
         )
         counted = proof.rungs[0].why.split(" any probe from ")[1].split(" and ") if proof.rungs[0].holds else []
         assert not {name for name, _, _ in heard} & set(counted)
 
     @given(evidences(), st.sampled_from(list(Level)))
     def test_it_suffices_or_says_why_not(self, evidence: Evidence, minimum: Level) -> None:
-        proof = judge(evidence, minimum)
+        proof = evaluate_evidence(evidence, minimum)
         assert proof.suffices is (proof.findings == ())
         assert proof.level is not Level.E1 or not proof.suffices

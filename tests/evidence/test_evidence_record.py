@@ -9,14 +9,14 @@ import pytest
 from parsers.lrm_status import LrmStatus
 from pvefleet.core.bmc import BmcMachine, Power, PowerReading
 from pvefleet.core.errors import TimedOut, UnreachableReason
-from pvefleet.core.evidence import HERE, Evidence, Level, Look, Sign, Way
+from pvefleet.core.evidence import WORKSTATION, Evidence, Level, ProbeMethod, ProbeResult, ProbeSign
 from pvefleet.core.inventory import Endpoint, NodeEntry
-from pvefleet.evidence.checks import judge, signs_of_life
-from pvefleet.evidence.evidence_probe import Probed, Sighting, Suspect
-from pvefleet.evidence.evidence_record import evidence, suspect
+from pvefleet.evidence.checks import evaluate_evidence, signs_of_life
+from pvefleet.evidence.evidence_record import build_evidence, probe_targets
+from pvefleet.evidence.probe_types import Observations, ProbeRound, Suspect
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.departure import EVIDENCE, Formation
 from pvefleet.facts.ha import HA
+from pvefleet.facts.memberships import EVIDENCE, Formation
 from pvefleet.facts.observation import Seen
 from tests.support.device import Device
 from tests.support.ha_world import HaWorld
@@ -43,13 +43,13 @@ def facts_of(made: HaWorld, *, unchanged: float = 300.0) -> ClusterFacts:
     return replace(facts, nodes=tuple(nodes))
 
 
-def nothing_heard(where: Suspect, *names: str) -> dict[str, Probed]:
+def nothing_heard(where: Suspect, *names: str) -> dict[str, ProbeRound]:
     """Looks for a node that answers nowhere, from this machine and the named peers."""
     probed = {}
-    for name in (HERE, *names):
-        places = where.from_here if name == HERE else where.from_peers
-        probed[name] = Probed(
-            tuple(Look(name, way, at, Sign.SILENT, "no answer") for one in places for way, at in one.paths)
+    for name in (WORKSTATION, *names):
+        places = where.from_here if name == WORKSTATION else where.from_peers
+        probed[name] = ProbeRound(
+            tuple(ProbeResult(name, way, at, ProbeSign.SILENT, "no answer") for one in places for way, at in one.paths)
         )
     return probed
 
@@ -59,16 +59,16 @@ def gathered(
 ) -> Evidence:
     facts = facts_of(made)
     peers = [node.name for node in facts.responding_nodes if node.name not in (entry.name, without)]
-    return evidence(entry, facts, Sighting(nothing_heard(suspect(entry, facts), *peers), power=power))
+    return build_evidence(entry, facts, Observations(nothing_heard(probe_targets(entry, facts), *peers), power=power))
 
 
 def level(found: Evidence) -> Level:
-    return judge(found, Level.E4).level
+    return evaluate_evidence(found, Level.E4).level
 
 
 class TestWhereItIsLookedFor:
     def test_from_here_at_its_addresses_and_also_at_its_links(self) -> None:
-        places = suspect(replace(ENTRY, alternatives=(Endpoint("192.0.2.22", 22),)), facts_of(world())).from_here
+        places = probe_targets(replace(ENTRY, alternatives=(Endpoint("192.0.2.22", 22),)), facts_of(world())).from_here
         assert [(str(one.endpoint), one.needed) for one in places] == [
             ("192.0.2.2:22", True),
             ("192.0.2.22:22", True),
@@ -77,27 +77,30 @@ class TestWhereItIsLookedFor:
         ]
 
     def test_from_peers_at_its_links_by_corosync_conf_too(self) -> None:
-        places = suspect(replace(ENTRY, links=()), facts_of(world())).from_peers
+        places = probe_targets(replace(ENTRY, links=()), facts_of(world())).from_peers
         assert [str(one.endpoint) for one in places] == ["10.77.0.2:22", "10.78.0.2:22", "192.0.2.2:22"]
 
     def test_behind_a_forwarder_its_own_sshd_has_the_usual_port(self) -> None:
         entry = replace(ENTRY, endpoint=Endpoint("127.0.0.2", 2222))
-        where = suspect(entry, facts_of(world()))
+        where = probe_targets(entry, facts_of(world()))
         assert [str(one.endpoint) for one in where.from_here] == ["127.0.0.2:2222"]
         assert [str(one.endpoint) for one in where.from_peers] == ["10.77.0.2:22", "10.78.0.2:22"]
 
     def test_behind_a_gateway_this_machine_cannot_look(self) -> None:
-        assert suspect(replace(ENTRY, gateway="bastion"), facts_of(world())).from_here == ()
+        assert probe_targets(replace(ENTRY, gateway="bastion"), facts_of(world())).from_here == ()
 
 
 class TestVantagePoints:
     def test_a_dead_node_is_silent_from_all(self) -> None:
         found = gathered(world())
-        assert [one.name for one in found.vantages] == [HERE, "pve01", "pve03"]
-        assert judge(found, Level.E4).rungs[0].why == "no response to any probe from workstation and pve01 and pve03"
+        assert [one.name for one in found.vantages] == [WORKSTATION, "pve01", "pve03"]
+        assert (
+            evaluate_evidence(found, Level.E4).rungs[0].why
+            == "no response to any probe from workstation and pve01 and pve03"
+        )
 
     def test_a_peer_that_was_not_probed_does_not_count(self) -> None:
-        rung = judge(gathered(world(), without="pve03"), Level.E4).rungs[0]
+        rung = evaluate_evidence(gathered(world(), without="pve03"), Level.E4).rungs[0]
         assert rung.why == "no response to any probe from workstation and pve01"
 
     def test_with_one_peer_left_it_takes_this_machine_as_well(self) -> None:
@@ -125,9 +128,13 @@ class TestVantagePoints:
     def test_a_machine_that_reaches_nobody_hears_nobody(self) -> None:
         facts = facts_of(world())
         detour = tuple(replace(node, via="10.77.0.1:22 via pve03") for node in facts.nodes)
-        heard = nothing_heard(suspect(ENTRY, facts), "pve01", "pve03")
-        found = evidence(ENTRY, replace(facts, nodes=detour), Sighting(heard))
-        assert {one.name: bool(one.deaf) for one in found.vantages} == {HERE: True, "pve01": False, "pve03": False}
+        heard = nothing_heard(probe_targets(ENTRY, facts), "pve01", "pve03")
+        found = build_evidence(ENTRY, replace(facts, nodes=detour), Observations(heard))
+        assert {one.name: bool(one.deaf) for one in found.vantages} == {
+            WORKSTATION: True,
+            "pve01": False,
+            "pve03": False,
+        }
 
     def test_a_node_that_corosync_does_not_list_is_never_silent(self) -> None:
         stranger = replace(ENTRY, name="old", pve_name="old", links=())
@@ -140,22 +147,22 @@ class TestGateway:
     @pytest.mark.parametrize(
         ("reason", "via", "sign", "deaf"),
         [
-            (UnreachableReason.TIMEOUT, "192.0.2.1:22 via bastion", Sign.SILENT, False),
-            (UnreachableReason.NO_ROUTE, "192.0.2.1:22 via bastion", Sign.SILENT, False),
-            (UnreachableReason.GATEWAY, "10.77.0.1:22 via pve03", Sign.UNKNOWN, True),
-            (UnreachableReason.REFUSED, "192.0.2.1:22 via bastion", Sign.ALIVE, False),
+            (UnreachableReason.TIMEOUT, "192.0.2.1:22 via bastion", ProbeSign.SILENT, False),
+            (UnreachableReason.NO_ROUTE, "192.0.2.1:22 via bastion", ProbeSign.SILENT, False),
+            (UnreachableReason.GATEWAY, "10.77.0.1:22 via pve03", ProbeSign.UNKNOWN, True),
+            (UnreachableReason.REFUSED, "192.0.2.1:22 via bastion", ProbeSign.ALIVE, False),
         ],
     )
     def test_what_it_could_not_connect_to_is_its_look(
-        self, reason: UnreachableReason, via: str, sign: Sign, deaf: bool
+        self, reason: UnreachableReason, via: str, sign: ProbeSign, deaf: bool
     ) -> None:
         made = world()
         made["pve02"].unreachable = reason
         facts = facts_of(made)
         nodes = tuple(replace(node, via=via) for node in facts.nodes)
-        probed = nothing_heard(suspect(self.ENTRY, facts), "pve01", "pve03")
-        found = evidence(self.ENTRY, replace(facts, nodes=nodes), Sighting(probed))
-        assert [one.sign for one in found.looks if one.vantage == "bastion"] == [sign]
+        probed = nothing_heard(probe_targets(self.ENTRY, facts), "pve01", "pve03")
+        found = build_evidence(self.ENTRY, replace(facts, nodes=nodes), Observations(probed))
+        assert [one.sign for one in found.probes if one.vantage == "bastion"] == [sign]
         assert (found.vantages[0].name, bool(found.vantages[0].deaf)) == ("bastion", deaf)
 
 
@@ -197,7 +204,7 @@ class TestSignsOfLife:
         facts = facts_of(world())
         broke = TimedOut("pve02", "pve02 did not answer in time", seconds=9)
         nodes = tuple(replace(node, error=broke) if node.name == "pve02" else node for node in facts.nodes)
-        found = evidence(ENTRY, replace(facts, nodes=nodes), Sighting({}))
+        found = build_evidence(ENTRY, replace(facts, nodes=nodes), Observations({}))
         assert signs_of_life(found) == ("workstation: login: the SSH login succeeded: pve02 did not answer in time",)
 
     def test_a_peer_counts_it_as_a_member_over_the_other_link(self) -> None:
@@ -225,31 +232,33 @@ class TestSignsOfLife:
         facts = facts_of(world())
         files = facts.nodes[0].ha and facts.nodes[0].ha.files.value
         assert files
-        first = dict(files.agents)["pve02"].value
+        first = dict(files.lrms)["pve02"].value
         assert first
         second: Seen[LrmStatus] = Seen("lrm_status", replace(first, timestamp=first.timestamp + later))
-        probed = nothing_heard(suspect(ENTRY, facts), "pve01", "pve03")
-        probed["pve01"] = replace(probed["pve01"], agent=second)
-        signs = signs_of_life(evidence(ENTRY, facts, Sighting(probed)))
+        probed = nothing_heard(probe_targets(ENTRY, facts), "pve01", "pve03")
+        probed["pve01"] = replace(probed["pve01"], lrm_status=second)
+        signs = signs_of_life(build_evidence(ENTRY, facts, Observations(probed)))
         assert signs == (("pve01: LRM: status timestamp advanced by 5 s",) if alive else ())
 
     def test_one_that_was_seen_before(self) -> None:
         """Also by somebody who cannot be asked any more."""
         facts = facts_of(world())
-        before = Look("pve04", Way.PING, "10.77.0.2", Sign.ALIVE, "replies")
-        found = evidence(ENTRY, facts, Sighting(nothing_heard(suspect(ENTRY, facts), "pve01", "pve03"), (before,)))
-        assert judge(found, Level.E2).alive
+        before = ProbeResult("pve04", ProbeMethod.PING, "10.77.0.2", ProbeSign.ALIVE, "replies")
+        found = build_evidence(
+            ENTRY, facts, Observations(nothing_heard(probe_targets(ENTRY, facts), "pve01", "pve03"), (before,))
+        )
+        assert evaluate_evidence(found, Level.E2).alive
 
 
 class TestWatchdog:
     def test_an_armed_node_that_had_its_time(self) -> None:
         found = gathered(world())
-        assert (level(found), found.fencing[0].powerless) == (Level.E2, 300.0)
+        assert (level(found), found.fencing[0].seconds_without_quorum) == (Level.E2, 300.0)
 
     def test_the_time_of_the_membership_counts_not_that_of_the_agent(self) -> None:
         facts = facts_of(world(), unchanged=30.0)
-        probed = nothing_heard(suspect(ENTRY, facts), "pve01", "pve03")
-        assert level(evidence(ENTRY, facts, Sighting(probed))) is Level.E1
+        probed = nothing_heard(probe_targets(ENTRY, facts), "pve01", "pve03")
+        assert level(build_evidence(ENTRY, facts, Observations(probed))) is Level.E1
 
     def test_the_time_of_the_agent_can_only_speak_against_it(self) -> None:
         made = world()
@@ -271,13 +280,13 @@ class TestWatchdog:
         made = world()
         made.die("pve03", seconds=300)
         found = gathered(made)
-        assert (level(found), found.fencing[0].powerless) == (Level.E1, 0)
+        assert (level(found), found.fencing[0].seconds_without_quorum) == (Level.E1, 0)
 
     def test_expected_votes_set_by_hand_do_not_hide_that(self) -> None:
         made = world()
         made.die("pve03", seconds=300)
         made.expected = 1
-        assert gathered(made).fencing[0].powerless == 0
+        assert gathered(made).fencing[0].seconds_without_quorum == 0
 
     @pytest.mark.parametrize(
         ("flag", "since"),
@@ -292,7 +301,7 @@ class TestWatchdog:
             text.replace("Flags:            ", f"Flags:            {flag} "),
             said,
         )
-        assert gathered(made).fencing[0].powerless == since
+        assert gathered(made).fencing[0].seconds_without_quorum == since
 
     @pytest.mark.parametrize("option", ["two_node: 1", "auto_tie_breaker: 1", "last_man_standing: 1"])
     def test_also_where_that_is_written_and_the_node_alone_may_have_been_started_with_it(self, option: str) -> None:
@@ -302,7 +311,7 @@ class TestWatchdog:
                 exit_, text, said = made.answer(name, source)
                 assert isinstance(text, str)
                 made[name].overrides[source] = (exit_, text.replace("quorum {\n", f"quorum {{\n  {option}\n"), said)
-        assert gathered(made).fencing[0].powerless == 0
+        assert gathered(made).fencing[0].seconds_without_quorum == 0
 
     @pytest.mark.parametrize(("votes_here", "since"), [(True, 50.0), (False, 0.0)])
     def test_a_qdevice_counts_from_when_its_vote_brought_quorum(self, votes_here: bool, since: float) -> None:
@@ -315,8 +324,8 @@ class TestWatchdog:
         alone = frozenset({1})
         formed = Seen("journal", (Formation(NOW - 300, alone), Formation(NOW - 50, alone)))
         facts = replace(facts, nodes=tuple(node.with_value(EVIDENCE, formed) for node in facts.nodes))
-        probed = nothing_heard(suspect(ENTRY, facts), "pve01")
-        assert evidence(ENTRY, facts, Sighting(probed)).fencing[0].powerless == since
+        probed = nothing_heard(probe_targets(ENTRY, facts), "pve01")
+        assert build_evidence(ENTRY, facts, Observations(probed)).fencing[0].seconds_without_quorum == since
 
 
 def test_readings_of_another_machines_bmc_count_for_nothing() -> None:

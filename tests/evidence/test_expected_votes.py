@@ -10,9 +10,9 @@ import pytest
 
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.core.errors import Refused
-from pvefleet.engine import copies, planning, runs
+from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.procedure import Lane
-from pvefleet.expected_votes.procedure import Expected, Premise, RestoreExpected
+from pvefleet.expected_votes.procedure import Premise, RestoreExpectedVotes, SetExpectedVotes
 from tests.support.gates import name_of
 from tests.support.kill_points import KillPoints
 from tests.support.scenarios.evidence_expected_votes import RUN, alone, planned, proof, start, votequorum
@@ -130,12 +130,12 @@ def kill_points(stage: Stage) -> KillPoints:
 
 @pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_it_ends_the_same(tmp_path: Path) -> None:
-    for moment in kill_points(fresh(tmp_path / "calm")).each():
+    for moment in kill_points(fresh(tmp_path / "is_ha_idle")).each():
         stage = fresh(tmp_path / f"killed-{moment}")
         process = stage.process("one", kill_at=moment)
         with pytest.raises(Killed):
             runs.start(planned(process), process.site(), RUN)
-        report = take_up(stage.process("two"), Expected)
+        report = take_up(stage.process("two"), SetExpectedVotes)
         assert report is None or (report.state, stage.world.expected) == (RunState.DONE, 1), moment
         assert stage.asked in ([], [("pve01", "corosync-quorumtool -e 1")]), moment
 
@@ -145,25 +145,25 @@ def test_killed_at_any_moment_and_resumed_it_ends_the_same(tmp_path: Path) -> No
 def test_killed_at_any_moment_it_is_put_back_once_everybody_is_back_and_not_before(
     tmp_path: Path, how: Callable[..., RunReport], goal: RunState
 ) -> None:
-    for moment in kill_points(fresh(tmp_path / "calm")).each():
+    for moment in kill_points(fresh(tmp_path / "is_ha_idle")).each():
         stage = fresh(tmp_path / f"undone-{moment}")
         process = stage.process("one", kill_at=moment)
         with pytest.raises(Killed):
             runs.start(planned(process), process.site(), RUN)
         set_before = stage.world.expected
 
-        early = take_up(stage.process("two"), Expected, how, sweep=str(goal))
+        early = take_up(stage.process("two"), SetExpectedVotes, how, sweep=str(goal))
         if early is not None and set_before is not None:
             assert early.state is RunState.STOPPED, moment
             assert "still offline: pve02, pve03" in early.steps[-1].why, moment
             assert stage.world.expected == 1, "without it pve01 would lose the quorum that it was given"
         all_back(stage)
-        late = take_up(stage.process("three"), Expected, how, sweep=str(goal))
+        late = take_up(stage.process("three"), SetExpectedVotes, how, sweep=str(goal))
 
         assert late is None or late.state is goal, moment
         if early is not None:
             assert stage.world.expected is None, moment
-            assert not copies.look(stage.process("four").site()).leases, moment
+            assert not journal_copies.read_runs(stage.process("four").site()).leases, moment
 
 
 @pytest.mark.sweep
@@ -174,37 +174,37 @@ def test_the_putting_back_killed_at_any_moment_and_resumed_ends_the_same(tmp_pat
         return stage
 
     def put_back(process: Process) -> RunReport:
-        procedure = RestoreExpected()
+        procedure = RestoreExpectedVotes()
         plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
         return runs.start(plan, process.site(), RUN)
 
-    points = KillPoints(well(tmp_path / "calm"))
+    points = KillPoints(well(tmp_path / "is_ha_idle"))
     put_back(points.process)
     for moment in points.each():
         stage = well(tmp_path / f"killed-{moment}")
         with pytest.raises(Killed):
             put_back(stage.process("one", kill_at=moment))
-        report = take_up(stage.process("two"), RestoreExpected)
+        report = take_up(stage.process("two"), RestoreExpectedVotes)
         assert report is None or (report.state, stage.world.expected) == (RunState.DONE, None), moment
         assert stage.asked in ([], [("pve01", "corosync-cfgtool -R")]), moment
 
 
 BREAKS: dict[str, Callable[[Stage], None]] = {
-    "members_are": lambda stage: setattr(stage.world["pve01"], "corosync", "stopped"),
-    "absent_proven": lambda stage: setattr(
+    "has_exact_members": lambda stage: setattr(stage.world["pve01"], "corosync", "are_ha_services_stopped"),
+    "are_confirmed_down": lambda stage: setattr(
         stage, "proofs", (proof("pve02"), proof("pve03", suffices=False, alive=True))
     ),
 }
 
 
 @dataclass(frozen=True, slots=True)
-class Without(Expected):
+class Without(SetExpectedVotes):
     """The procedure with one gate left out."""
 
     dropped: str = ""
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        for lane in Expected(self.votes, self.off).lanes(premise):
+        for lane in SetExpectedVotes(self.votes, self.off).lanes(premise):
             (step,) = lane.steps
             yield Lane((replace(step, gate=tuple(one for one in step.gate if name_of(one) != self.dropped)),))
 
@@ -238,7 +238,7 @@ def test_without_this_gate_the_votes_would_have_been_lowered(tmp_path: Path, gat
 def test_it_is_put_back_only_once_everybody_is_back(stage: Stage) -> None:
     stage.world.expected = 1
     process = stage.process("one")
-    procedure = RestoreExpected()
+    procedure = RestoreExpectedVotes()
 
     early = planning.plan(procedure, process.site().observe(procedure.reads), ())
     assert "still offline: pve02, pve03" in early.report.refusals[0]

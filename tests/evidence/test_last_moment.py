@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.ha_view import ha_view
+from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.evidence.last_moment import last_moment
+from pvefleet.evidence.last_write import last_write_bounds
 from tests.support.ha_world import HaWorld
 from tests.support.world import NOW
 
@@ -14,6 +14,6 @@ def test_a_node_that_nobody_misses_has_no_end() -> None:
     world.add("vm:100", "pve02")
     facts = world.ha_facts()
 
-    found = last_moment(ha_view(facts, membership(facts)), "pve02", missed=0, now=NOW, died=None)
+    found = last_write_bounds(build_ha_model(facts, membership(facts)), "pve02", missed=0, now=NOW, died=None)
 
     assert (found.gone, found.latest) == (0, int(NOW))

@@ -10,12 +10,12 @@ from dataclasses import dataclass, field
 import pytest
 
 from pvefleet.core.errors import Unreachable, UnreachableReason
-from pvefleet.core.evidence import HERE, Sign
+from pvefleet.core.evidence import WORKSTATION, ProbeSign
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.core.node import CommandResult
 from pvefleet.evidence import watch
-from pvefleet.evidence.evidence_probe import Sighting
 from pvefleet.evidence.liveness_monitor import LivenessMonitor
+from pvefleet.evidence.probe_types import Observations
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from tests.support.vantage import Scripted
@@ -88,9 +88,9 @@ class Story:
         for one in self._lookouts:
             one.stop()
 
-    def ask(self, monitor: LivenessMonitor) -> Sighting:
+    def ask(self, monitor: LivenessMonitor) -> Observations:
         """What is known of pve02 now."""
-        return monitor.seen([self.entry], self.world.facts())["pve02"]
+        return monitor.observations([self.entry], self.world.facts())["pve02"]
 
 
 @pytest.fixture
@@ -100,16 +100,16 @@ def story() -> Iterator[Story]:
     made.end()
 
 
-def alive(found: Sighting) -> set[str]:
+def alive(found: Observations) -> set[str]:
     """Who has seen a sign of life."""
-    last = {name for name, one in found.probed.items() for look in one.looks if look.sign is Sign.ALIVE}
+    last = {name for name, one in found.probed.items() for look in one.results if look.sign is ProbeSign.ALIVE}
     return last | {look.vantage for look in found.signs}
 
 
 def test_a_silent_node_is_silent_from_everybody(story: Story) -> None:
     found = story.ask(story.monitor("pve02"))
 
-    assert found.probed.keys() == {HERE, "pve01", "pve03"}
+    assert found.probed.keys() == {WORKSTATION, "pve01", "pve03"}
     assert alive(found) == set()
 
 
@@ -136,7 +136,7 @@ def test_so_does_a_report_of_its_ha_agent(story: Story) -> None:
     peer.answers["agent-0"] = report(22)
     peer.looks_again()
 
-    agent = story.ask(monitor).probed["pve01"].agent
+    agent = story.ask(monitor).probed["pve01"].lrm_status
     assert agent is not None
     assert agent.value is not None
     assert agent.value.timestamp == 17, "what the cluster's files say now is compared with that"
@@ -163,7 +163,7 @@ def test_whose_last_look_has_failed_has_not_found_it_silent(story: Story) -> Non
 
     story.peers["pve03"].fails = True
 
-    assert wait_until(lambda: story.ask(monitor).probed.keys() == {HERE, "pve01"})
+    assert wait_until(lambda: story.ask(monitor).probed.keys() == {WORKSTATION, "pve01"})
 
 
 def test_while_something_is_done_they_are_looked_for_though_nobody_asks(
@@ -173,7 +173,7 @@ def test_while_something_is_done_they_are_looked_for_though_nobody_asks(
     story.ask(monitor)
     monkeypatch.setattr(watch, "UNASKED", 0.0)
 
-    monitor.stay()
+    monitor.keep_running()
 
     peer.until(peer.looks + 20)
 

@@ -10,11 +10,11 @@ from pvefleet.core.inventory import Endpoint, NodeEntry
 from pvefleet.evidence.power import (
     PowerOutcome,
     PowerReport,
-    confirmation,
-    findings,
     guests_of,
+    power_off_confirmation,
+    power_off_findings,
     quorate_viewers,
-    quorum_needs,
+    quorum_loss_reason,
 )
 from tests.support.world import World
 
@@ -26,28 +26,32 @@ def test_a_dead_node_asks_for_its_name() -> None:
     world = World(3)
     world.kill("pve02")
     viewers = quorate_viewers(world.facts(), ENTRY)
-    assert (viewers, confirmation(ENTRY, viewers), list(findings(ENTRY, ON, viewers))) == ((), "pve02", [])
+    assert (viewers, power_off_confirmation(ENTRY, viewers), list(power_off_findings(ENTRY, ON, viewers))) == (
+        (),
+        "pve02",
+        [],
+    )
 
 
 def test_a_living_member_asks_for_more() -> None:
     viewers = quorate_viewers(World(3).facts(), ENTRY)
     assert viewers == ("pve01", "pve02", "pve03")
-    assert confirmation(ENTRY, viewers) == "kill pve02"
-    assert [(one.code, one.acceptable) for one in findings(ENTRY, ON, viewers)] == [("EVD-E-0006", True)]
+    assert power_off_confirmation(ENTRY, viewers) == "kill pve02"
+    assert [(one.code, one.acceptable) for one in power_off_findings(ENTRY, ON, viewers)] == [("EVD-E-0006", True)]
 
 
 def test_the_vote_that_the_others_need_asks_for_still_more() -> None:
     world = World(3)
     world.kill("pve03")
     facts = world.facts()
-    viewers, needed = quorate_viewers(facts, ENTRY), quorum_needs(facts, ENTRY)
-    assert confirmation(ENTRY, viewers, needed) == "kill pve02 and quorum"
-    assert [one.code for one in findings(ENTRY, ON, viewers, needed=needed)] == ["EVD-E-0006", "EVD-E-0007"]
-    assert quorum_needs(World(3).facts(), ENTRY) == ""
+    viewers, needed = quorate_viewers(facts, ENTRY), quorum_loss_reason(facts, ENTRY)
+    assert power_off_confirmation(ENTRY, viewers, needed) == "kill pve02 and quorum"
+    assert [one.code for one in power_off_findings(ENTRY, ON, viewers, needed=needed)] == ["EVD-E-0006", "EVD-E-0007"]
+    assert quorum_loss_reason(World(3).facts(), ENTRY) == ""
 
 
 def test_a_run_that_may_be_at_work_there_is_named() -> None:
-    (found,) = findings(ENTRY, ON, (), run="20261121-032104-0001")
+    (found,) = power_off_findings(ENTRY, ON, (), run="20261121-032104-0001")
     assert (found.code, found.acceptable) == ("EVD-W-0008", True)
     assert "20261121-032104-0001" in found.message
 
@@ -61,7 +65,7 @@ def test_a_node_that_is_alone_has_no_quorum_to_lose() -> None:
 @pytest.mark.parametrize("name", ["pve03", "pve03.example.net"])
 def test_the_bmc_of_another_machine_is_never_acceptable(name: str) -> None:
     reading = PowerReading(1.0, Power.ON, "PowerState On", BmcMachine(name, serial="X1"))
-    (found,) = findings(ENTRY, reading, ())
+    (found,) = power_off_findings(ENTRY, reading, ())
     assert (found.code, found.acceptable, found.evidence) == ("EVD-E-0005", False, ("serial number X1",))
 
 

@@ -9,7 +9,7 @@ import pytest
 from pvefleet.core.bmc import BmcError, Power, PowerReading
 from pvefleet.core.errors import OutcomeUnknown
 from pvefleet.evidence.power import PowerOutcome
-from pvefleet.evidence.power_off import WITHIN, let_pass, power_off, proven_off
+from pvefleet.evidence.power_off import POWER_TIMEOUT, is_confirmed_off, power_off, wait_between_readings
 
 
 @dataclass
@@ -71,7 +71,7 @@ def test_the_state_decides(says: list[Power | None], outcome: PowerOutcome) -> N
     if outcome is PowerOutcome.OFF:
         assert [one.power for one in cut.readings[-3:]] == [Power.OFF] * 3
     else:
-        assert clock.now == pytest.approx(100.0 + WITHIN, abs=1.0)
+        assert clock.now == pytest.approx(100.0 + POWER_TIMEOUT, abs=1.0)
 
 
 def test_an_order_whose_answer_was_lost_is_watched_like_any_other() -> None:
@@ -100,11 +100,11 @@ def test_an_order_that_was_not_given_changes_nothing() -> None:
     ],
 )
 def test_off_twice_in_a_row(readings: list[tuple[float, Power]], proven: bool) -> None:
-    assert proven_off([PowerReading(at, power, "") for at, power in readings]) is proven
+    assert is_confirmed_off([PowerReading(at, power, "") for at, power in readings]) is proven
 
 
 @pytest.mark.parametrize(("now", "paused"), [(100.0, [2.5]), (101.5, [1.0]), (110.0, []), (90.0, [2.5])])
 def test_a_second_reading_waits_until_it_counts(now: float, paused: list[float]) -> None:
     clock = Clock(now)
-    let_pass(PowerReading(100.0, Power.OFF, ""), clock=clock, pause=clock.pause)
+    wait_between_readings(PowerReading(100.0, Power.OFF, ""), clock=clock, pause=clock.pause)
     assert clock.paused == paused

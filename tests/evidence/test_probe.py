@@ -12,103 +12,103 @@ from contextlib import contextmanager
 import pytest
 
 from pvefleet.core.errors import OutcomeUnknown
-from pvefleet.core.evidence import HERE, Sign, Way
+from pvefleet.core.evidence import WORKSTATION, ProbeMethod, ProbeSign
 from pvefleet.core.inventory import Endpoint
-from pvefleet.evidence.evidence_probe import Place, Suspect
-from pvefleet.evidence.probe import ask, question
+from pvefleet.evidence.probe import build_probe_script, run_probes
+from pvefleet.evidence.probe_types import ProbeAddress, Suspect
 from pvefleet.fleet.local import LocalNode
 from tests.support.vantage import Scripted
 
 OUTSIDE, LINK = Endpoint("127.0.0.9", 2222), Endpoint("10.77.0.2", 22)
-PVE02 = Suspect("alias02", "pve02", (Place(OUTSIDE),), (Place(LINK),))
+PVE02 = Suspect("alias02", "pve02", (ProbeAddress(OUTSIDE),), (ProbeAddress(LINK),))
 NOW = 1_795_000_000.0
 
 
-def seen(way: Way, status: str, text: str = "", said: str = "", *, peer: bool = True) -> tuple[Sign, str]:
+def seen(way: ProbeMethod, status: str, text: str = "", said: str = "", *, peer: bool = True) -> tuple[ProbeSign, str]:
     """What one answer is taken for."""
     node = Scripted({f"{way.value}-0-0": (status, text, said)})
-    probed = ask(node, question([PVE02], peer=peer), vantage="pve01", nonce="feedface")["alias02"]
-    (look,) = (one for one in probed.looks if one.way is way)
+    probed = run_probes(node, build_probe_script([PVE02], peer=peer), vantage="pve01", nonce="feedface")["alias02"]
+    (look,) = (one for one in probed.results if one.way is way)
     return look.sign, look.why
 
 
 @pytest.mark.parametrize(
     ("status", "text", "said", "sign"),
     [
-        ("0", "connected\ngreeting SSH-2.0-OpenSSH_10.0p2\n", "", Sign.ALIVE),
-        ("0", "connected\nsilent\n", "", Sign.ALIVE),
-        ("124", "connected\n", "", Sign.ALIVE),
-        ("0", "connected\nclosed\n" * 3, "", Sign.ALIVE),
-        ("1", "", "tcp: connect: Connection refused", Sign.ALIVE),
-        ("124", "", "", Sign.SILENT),
-        ("lost", "", "", Sign.SILENT),
-        ("1", "", "tcp: connect: Connection timed out", Sign.SILENT),
-        ("1", "", "tcp: connect: No route to host", Sign.SILENT),
-        ("1", "", "tcp: connect: Network is unreachable", Sign.UNKNOWN),
-        ("1", "", "tcp: pve02: Name or service not known", Sign.UNKNOWN),
-        ("127", "", "/bin/sh: 1: exec: bash: not found", Sign.UNKNOWN),
-        ("0", "", "", Sign.UNKNOWN),
+        ("0", "connected\ngreeting SSH-2.0-OpenSSH_10.0p2\n", "", ProbeSign.ALIVE),
+        ("0", "connected\nsilent\n", "", ProbeSign.ALIVE),
+        ("124", "connected\n", "", ProbeSign.ALIVE),
+        ("0", "connected\nclosed\n" * 3, "", ProbeSign.ALIVE),
+        ("1", "", "tcp: connect: Connection refused", ProbeSign.ALIVE),
+        ("124", "", "", ProbeSign.SILENT),
+        ("lost", "", "", ProbeSign.SILENT),
+        ("1", "", "tcp: connect: Connection timed out", ProbeSign.SILENT),
+        ("1", "", "tcp: connect: No route to host", ProbeSign.SILENT),
+        ("1", "", "tcp: connect: Network is unreachable", ProbeSign.UNKNOWN),
+        ("1", "", "tcp: pve02: Name or service not known", ProbeSign.UNKNOWN),
+        ("127", "", "/bin/sh: 1: exec: bash: not found", ProbeSign.UNKNOWN),
+        ("0", "", "", ProbeSign.UNKNOWN),
     ],
 )
-def test_a_connection_from_a_peer(status: str, text: str, said: str, sign: Sign) -> None:
-    assert seen(Way.TCP, status, text, said)[0] is sign
+def test_a_connection_from_a_peer(status: str, text: str, said: str, sign: ProbeSign) -> None:
+    assert seen(ProbeMethod.TCP, status, text, said)[0] is sign
 
 
 @pytest.mark.parametrize(
     ("status", "text", "said", "sign"),
     [
-        ("0", "connected\ngreeting SSH-2.0-OpenSSH_10.0p2\n", "", Sign.ALIVE),
-        ("0", "connected\nsilent\n", "", Sign.SILENT),
-        ("0", "connected\nclosed\nconnected\nsilent\n", "", Sign.SILENT),
-        ("124", "connected\n", "", Sign.SILENT),
-        ("0", "connected\nclosed\n" * 3, "", Sign.UNKNOWN),
-        ("1", "", "tcp: connect: Connection refused", Sign.UNKNOWN),
+        ("0", "connected\ngreeting SSH-2.0-OpenSSH_10.0p2\n", "", ProbeSign.ALIVE),
+        ("0", "connected\nsilent\n", "", ProbeSign.SILENT),
+        ("0", "connected\nclosed\nconnected\nsilent\n", "", ProbeSign.SILENT),
+        ("124", "connected\n", "", ProbeSign.SILENT),
+        ("0", "connected\nclosed\n" * 3, "", ProbeSign.UNKNOWN),
+        ("1", "", "tcp: connect: Connection refused", ProbeSign.UNKNOWN),
     ],
 )
-def test_behind_a_forwarder_only_the_greeting_counts(status: str, text: str, said: str, sign: Sign) -> None:
-    assert seen(Way.TCP, status, text, said, peer=False)[0] is sign
+def test_behind_a_forwarder_only_the_greeting_counts(status: str, text: str, said: str, sign: ProbeSign) -> None:
+    assert seen(ProbeMethod.TCP, status, text, said, peer=False)[0] is sign
 
 
 @pytest.mark.parametrize(
     ("status", "said", "sign"),
     [
-        ("0", "", Sign.ALIVE),
-        ("1", "", Sign.SILENT),
-        ("124", "", Sign.SILENT),
-        ("2", "ping: connect: Network is unreachable", Sign.UNKNOWN),
-        ("127", "ping: not found", Sign.UNKNOWN),
+        ("0", "", ProbeSign.ALIVE),
+        ("1", "", ProbeSign.SILENT),
+        ("124", "", ProbeSign.SILENT),
+        ("2", "ping: connect: Network is unreachable", ProbeSign.UNKNOWN),
+        ("127", "ping: not found", ProbeSign.UNKNOWN),
     ],
 )
-def test_a_ping(status: str, said: str, sign: Sign) -> None:
-    assert seen(Way.PING, status, "", said)[0] is sign
+def test_a_ping(status: str, said: str, sign: ProbeSign) -> None:
+    assert seen(ProbeMethod.PING, status, "", said)[0] is sign
 
 
 def test_a_forwarder_is_not_pinged() -> None:
-    assert [way for way, _ in Place(OUTSIDE).paths] == [Way.TCP]
+    assert [way for way, _ in ProbeAddress(OUTSIDE).paths] == [ProbeMethod.TCP]
 
 
 class TestPeer:
     def test_it_reads_the_agent_again(self) -> None:
         agent = json.dumps({"state": "active", "mode": "active", "timestamp": 17, "results": {}})
         node = Scripted({"agent-0": ("0", agent, "")})
-        probed = ask(node, question([PVE02], peer=True), vantage="pve01", nonce="feedface")["alias02"]
-        assert probed.agent is not None
-        assert probed.agent.value is not None
-        assert probed.agent.value.timestamp == 17
+        probed = run_probes(node, build_probe_script([PVE02], peer=True), vantage="pve01", nonce="feedface")["alias02"]
+        assert probed.lrm_status is not None
+        assert probed.lrm_status.value is not None
+        assert probed.lrm_status.value.timestamp == 17
 
     def test_several_nodes_cost_one_round_trip(self) -> None:
-        other = Suspect("pve03", "pve03", (), (Place(Endpoint("10.77.0.3", 22)),))
+        other = Suspect("pve03", "pve03", (), (ProbeAddress(Endpoint("10.77.0.3", 22)),))
         node = Scripted({"ping-1-0": ("0", "", "")})
-        probed = ask(node, question([PVE02, other], peer=True), vantage="pve01", nonce="feedface")
-        signs = {name: [(one.place, one.sign) for one in found.looks] for name, found in probed.items()}
+        probed = run_probes(node, build_probe_script([PVE02, other], peer=True), vantage="pve01", nonce="feedface")
+        signs = {name: [(one.place, one.sign) for one in found.results] for name, found in probed.items()}
         assert signs == {
-            "alias02": [("10.77.0.2:22", Sign.SILENT), ("10.77.0.2", Sign.SILENT)],
-            "pve03": [("10.77.0.3:22", Sign.SILENT), ("10.77.0.3", Sign.ALIVE)],
+            "alias02": [("10.77.0.2:22", ProbeSign.SILENT), ("10.77.0.2", ProbeSign.SILENT)],
+            "pve03": [("10.77.0.3:22", ProbeSign.SILENT), ("10.77.0.3", ProbeSign.ALIVE)],
         }
 
     def test_an_answer_that_breaks_off_is_none(self) -> None:
         with pytest.raises(OutcomeUnknown):
-            ask(Scripted(broken=True), question([PVE02], peer=True), vantage="pve01", nonce="feedface")
+            run_probes(Scripted(broken=True), build_probe_script([PVE02], peer=True), vantage="pve01", nonce="feedface")
 
 
 @contextmanager
@@ -145,21 +145,25 @@ class TestTheScriptItself:
     @pytest.mark.parametrize(
         ("greeting", "hang_up", "sign", "why"),
         [
-            (b"SSH-2.0-lab\r\n", "", Sign.ALIVE, "banner received: SSH-2.0-lab"),
-            (b"", "", Sign.SILENT, "no response via forwarded port"),
-            (b"", "politely", Sign.UNKNOWN, "the port forwarder closed the connection"),
-            (b"", "reset", Sign.UNKNOWN, "the port forwarder closed the connection"),
+            (b"SSH-2.0-lab\r\n", "", ProbeSign.ALIVE, "banner received: SSH-2.0-lab"),
+            (b"", "", ProbeSign.SILENT, "no response via forwarded port"),
+            (b"", "politely", ProbeSign.UNKNOWN, "the port forwarder closed the connection"),
+            (b"", "reset", ProbeSign.UNKNOWN, "the port forwarder closed the connection"),
         ],
     )
-    def test_on_this_machine(self, greeting: bytes, hang_up: str, sign: Sign, why: str) -> None:
+    def test_on_this_machine(self, greeting: bytes, hang_up: str, sign: ProbeSign, why: str) -> None:
         with listening(greeting, hang_up=hang_up) as endpoint:
-            suspect = Suspect("pve02", "pve02", (Place(endpoint),), ())
-            probed = ask(LocalNode(HERE), question([suspect], peer=False), vantage=HERE, nonce="feedface")["pve02"]
-        assert [(one.vantage, one.sign, one.why) for one in probed.looks] == [(HERE, sign, why)]
+            suspect = Suspect("pve02", "pve02", (ProbeAddress(endpoint),), ())
+            probed = run_probes(
+                LocalNode(WORKSTATION), build_probe_script([suspect], peer=False), vantage=WORKSTATION, nonce="feedface"
+            )["pve02"]
+        assert [(one.vantage, one.sign, one.why) for one in probed.results] == [(WORKSTATION, sign, why)]
 
     def test_where_nobody_listens(self) -> None:
         with socket.create_server(("127.0.0.1", 0)) as closed:
             endpoint = Endpoint(*closed.getsockname())
-        suspect = Suspect("pve02", "pve02", (Place(endpoint),), ())
-        (look,) = ask(LocalNode(HERE), question([suspect], peer=False), vantage=HERE, nonce="n")["pve02"].looks
-        assert (look.sign, look.why) == (Sign.UNKNOWN, "the forwarded port is closed")
+        suspect = Suspect("pve02", "pve02", (ProbeAddress(endpoint),), ())
+        (look,) = run_probes(
+            LocalNode(WORKSTATION), build_probe_script([suspect], peer=False), vantage=WORKSTATION, nonce="n"
+        )["pve02"].results
+        assert (look.sign, look.why) == (ProbeSign.UNKNOWN, "the forwarded port is closed")

@@ -11,9 +11,9 @@ import pytest
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.inventory import Endpoint, NodeEntry
-from pvefleet.engine.copies import Known, KnownRun
 from pvefleet.engine.journal import Entry, read_entries, read_header
-from pvefleet.evidence.returning import READS, last_report, return_findings
+from pvefleet.engine.journal_copies import KnownRun, KnownRuns
+from pvefleet.evidence.power_on_checks import READS, last_lrm_update, power_on_findings
 from tests.released.journals import Left
 from tests.support.fixes import objection
 from tests.support.replication_world import HOUR
@@ -52,8 +52,8 @@ def run(
 
 
 def said(world: Cluster, *runs: KnownRun, unread: tuple[str, ...] = ("pve02",)) -> list[str]:
-    known = Known(tuple(runs), (), tuple((name, "no answer") for name in unread), ())
-    found = list(return_findings(world.facts(*READS), ENTRY, known))
+    known = KnownRuns(tuple(runs), (), tuple((name, "no answer") for name in unread), ())
+    found = list(power_on_findings(world.facts(*READS), ENTRY, known))
     assert [objection(one) for one in found] == [""] * len(found)
     return [f"{one.code}:{one.subject}" for one in found]
 
@@ -191,17 +191,17 @@ def test_a_job_that_is_off_overwrites_nothing() -> None:
 def test_where_the_whole_site_is_off_the_first_node_can_be_answered_for() -> None:
     world = well()
     all_off(world)
-    (found,) = return_findings(world.facts(*READS), ENTRY, Known((), (), (), ()))
+    (found,) = power_on_findings(world.facts(*READS), ENTRY, KnownRuns((), (), (), ()))
     assert found.fix.endswith("--accept QUO-W-0003:pve02='the whole site was off'")
 
 
 def test_the_guests_that_would_start_twice_are_named() -> None:
-    known = Known((run("guest.failover", **FORCED),), (), (), ())
-    (found,) = return_findings(well().facts(*READS), ENTRY, known)
+    known = KnownRuns((run("guest.failover", **FORCED),), (), (), ())
+    (found,) = power_on_findings(well().facts(*READS), ENTRY, known)
     assert "100, 101" in found.evidence[-1]
 
 
 def test_the_last_word_of_a_node_is_its_agents() -> None:
     facts = well().facts(*READS)
-    assert last_report(facts, "pve02") == int(NOW - HOUR)
-    assert last_report(facts, "pve09") is None
+    assert last_lrm_update(facts, "pve02") == int(NOW - HOUR)
+    assert last_lrm_update(facts, "pve09") is None

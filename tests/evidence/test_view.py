@@ -11,29 +11,39 @@ import jsonschema
 import pytest
 
 from pvefleet.core.bmc import BmcMachine, Power, PowerReading
-from pvefleet.core.evidence import HERE, Evidence, EvidenceReport, Level, Look, OperatorStatement, Sign, Vantage, Way
+from pvefleet.core.evidence import (
+    WORKSTATION,
+    Evidence,
+    EvidenceReport,
+    Level,
+    OperatorStatement,
+    ProbeMethod,
+    ProbeResult,
+    ProbeSign,
+    Vantage,
+)
 from pvefleet.core.inventory import Endpoint, NodeEntry
-from pvefleet.evidence.checks import judge
-from pvefleet.evidence.power import PowerOutcome, PowerReport, findings
+from pvefleet.evidence.checks import evaluate_evidence
+from pvefleet.evidence.power import PowerOutcome, PowerReport, power_off_findings
 from tests.support.presented import present
 
 SCHEMAS = Path(__file__).resolve().parents[2] / "docs/schemas"
-PATH = ((Way.PING, "10.77.0.2"),)
+PATH = ((ProbeMethod.PING, "10.77.0.2"),)
 OFF = tuple(PowerReading(at, Power.OFF, 'PowerState "Off" by redfish b:443') for at in (1.0, 4.0))
 ON = PowerReading(1.0, Power.ON, 'PowerState "On" by redfish b:443', BmcMachine("pve02", "ACME R1", "X1"))
 
 
 def evidence_report(
-    sign: Sign, *, power: tuple[PowerReading, ...] = (), word: OperatorStatement | None = None
+    sign: ProbeSign, *, power: tuple[PowerReading, ...] = (), word: OperatorStatement | None = None
 ) -> EvidenceReport:
-    vantages = tuple(Vantage(name, PATH) for name in (HERE, "pve01"))
-    last = {Sign.SILENT: "no reply", Sign.ALIVE: "replies", Sign.UNKNOWN: "there is no ping"}[sign]
+    vantages = tuple(Vantage(name, PATH) for name in (WORKSTATION, "pve01"))
+    last = {ProbeSign.SILENT: "no reply", ProbeSign.ALIVE: "replies", ProbeSign.UNKNOWN: "there is no ping"}[sign]
     looks = (
-        Look(HERE, Way.PING, "10.77.0.2", Sign.SILENT, "no reply"),
-        Look("pve01", Way.PING, "10.77.0.2", sign, last),
+        ProbeResult(WORKSTATION, ProbeMethod.PING, "10.77.0.2", ProbeSign.SILENT, "no reply"),
+        ProbeResult("pve01", ProbeMethod.PING, "10.77.0.2", sign, last),
     )
     found = Evidence("pve02", vantages, looks, (), power, word)
-    proof = judge(found, Level.E4)
+    proof = evaluate_evidence(found, Level.E4)
     return EvidenceReport("lab", "2026-11-21T03:21:04Z", proof, vantages, looks, power, proof.findings)
 
 
@@ -49,7 +59,7 @@ def shown(report: object) -> str:
 
 def test_a_proven_death() -> None:
     assert (
-        shown(evidence_report(Sign.SILENT, power=OFF))
+        shown(evidence_report(ProbeSign.SILENT, power=OFF))
         == """\
 OK  lab: pve02 is confirmed down
 
@@ -74,14 +84,14 @@ next: fab guest.failover pve02 --plan
 
 
 def test_a_sign_of_life() -> None:
-    text = shown(evidence_report(Sign.ALIVE, power=OFF))
+    text = shown(evidence_report(ProbeSign.ALIVE, power=OFF))
     assert "Evidence  not down: the node shows signs of life\n" in text
     assert "E4   no   the node shows a sign of life" in text
     assert "pve01: ping 10.77.0.2: replies\n" in text
 
 
 def test_what_is_missing_stands_under_its_rung() -> None:
-    text = shown(evidence_report(Sign.UNKNOWN, word=OperatorStatement("pve02 is off", "went there")))
+    text = shown(evidence_report(ProbeSign.UNKNOWN, word=OperatorStatement("pve02 is off", "went there")))
     assert "E1   no   all probes must fail from two hosts; only workstation has confirmed this" in text
     assert "          pve01: ping 10.77.0.2: there is no ping\n" in text
 
@@ -89,7 +99,7 @@ def test_what_is_missing_stands_under_its_rung() -> None:
 def test_a_plan_to_cut_the_power() -> None:
     entry = NodeEntry("pve02", "pve02", "lab", Endpoint("192.0.2.2", 22))
     viewers = ("pve01", "pve02")
-    against = tuple(findings(entry, ON, viewers))
+    against = tuple(power_off_findings(entry, ON, viewers))
     report = power_report(
         PowerOutcome.WOULD, member=viewers, guests=("100 (qemu)",), confirmation="kill pve02", findings=against
     )
@@ -110,9 +120,9 @@ Confirm  type 'kill pve02'
 @pytest.mark.parametrize(
     ("command", "report"),
     [
-        ("node.evidence", evidence_report(Sign.SILENT, power=OFF)),
-        ("node.evidence", evidence_report(Sign.ALIVE)),
-        ("node.evidence", evidence_report(Sign.UNKNOWN)),
+        ("node.evidence", evidence_report(ProbeSign.SILENT, power=OFF)),
+        ("node.evidence", evidence_report(ProbeSign.ALIVE)),
+        ("node.evidence", evidence_report(ProbeSign.UNKNOWN)),
         ("node.power", power_report(PowerOutcome.READ)),
         ("node.power", power_report(PowerOutcome.WOULD, confirmation="pve02", note="a note")),
     ],

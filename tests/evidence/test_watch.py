@@ -9,7 +9,7 @@ from functools import partial
 
 import pytest
 
-from pvefleet.evidence.watch import GIVEN_UP, UNASKED, Watch
+from pvefleet.evidence.watch import QUERY_TIMEOUT, UNASKED, BackgroundQuery
 
 pytestmark = pytest.mark.clocked
 
@@ -32,7 +32,7 @@ def clock() -> Clock:
 
 def test_only_the_first_answer_is_waited_for(clock: Clock) -> None:
     numbers = itertools.count(1)
-    watch = Watch(lambda: next(numbers), clock=clock, every=0.01)
+    watch = BackgroundQuery(lambda: next(numbers), clock=clock, every=0.01)
     assert watch.latest(since=0.0, until=clock()) == (), "nobody has asked yet"
 
     watch.wake()
@@ -51,7 +51,7 @@ def test_where_it_is_stuck_there_is_no_answer_and_no_queue(clock: Clock) -> None
         begun.release()
         free.wait(SOON)
 
-    watch = Watch(ask, clock=clock, every=0.001, at_once=2)
+    watch = BackgroundQuery(ask, clock=clock, every=0.001, max_parallel=2)
     watch.wake()
     assert begun.acquire(timeout=SOON)
     assert begun.acquire(timeout=SOON)
@@ -69,10 +69,10 @@ def test_an_answer_for_which_this_machine_has_slept_says_nothing(clock: Clock) -
     def ask() -> int:
         number = next(numbers)
         if number == 1:
-            clock.ahead += GIVEN_UP
+            clock.ahead += QUERY_TIMEOUT
         return number
 
-    watch = Watch(ask, clock=clock, every=0.01)
+    watch = BackgroundQuery(ask, clock=clock, every=0.01)
     watch.wake()
 
     assert watch.latest(since=0.0, until=clock() + SOON) != (1,)
@@ -81,7 +81,7 @@ def test_an_answer_for_which_this_machine_has_slept_says_nothing(clock: Clock) -
 
 def test_once_nobody_wants_to_know_it_is_asked_no_more_and_what_was_said_is_forgotten(clock: Clock) -> None:
     asked = threading.Semaphore(0)
-    watch = Watch(asked.release, clock=clock, every=0.01)
+    watch = BackgroundQuery(asked.release, clock=clock, every=0.01)
     watch.wake()
     assert watch.latest(since=0.0, until=clock() + SOON)
 
@@ -96,8 +96,8 @@ def test_once_nobody_wants_to_know_it_is_asked_no_more_and_what_was_said_is_forg
 
 def test_one_that_was_woken_for_good_asks_on_until_it_is_stopped(clock: Clock) -> None:
     asked = threading.Semaphore(0)
-    watch = Watch(asked.release, clock=clock, every=0.01)
-    watch.wake(for_good=True)
+    watch = BackgroundQuery(asked.release, clock=clock, every=0.01)
+    watch.wake(until_stopped=True)
     watch.wake()
     clock.ahead += UNASKED + 1
 
@@ -109,7 +109,7 @@ def test_one_that_was_woken_for_good_asks_on_until_it_is_stopped(clock: Clock) -
 
 def test_where_it_takes_two_answers_one_is_none(clock: Clock) -> None:
     numbers = itertools.count(1)
-    watch = Watch(lambda: next(numbers), clock=clock, every=0.01, kept=2)
+    watch = BackgroundQuery(lambda: next(numbers), clock=clock, every=0.01, kept=2)
     watch.wake()
     first, second = watch.latest(since=0.0, until=clock() + SOON)
     assert second == first + 1
@@ -118,26 +118,26 @@ def test_where_it_takes_two_answers_one_is_none(clock: Clock) -> None:
 
 def test_how_long_the_first_answer_takes_is_told_before_it_is_there(clock: Clock) -> None:
     free = threading.Event()
-    watch = Watch(lambda: free.wait(SOON), clock=clock, every=0.01)
+    watch = BackgroundQuery(lambda: free.wait(SOON), clock=clock, every=0.01)
     watch.wake()
-    assert 2.0 < watch.left(3.0) <= 3.0
+    assert 2.0 < watch.seconds_until_result(3.0) <= 3.0
 
     clock.ahead += 4.0
-    assert watch.left(3.0) == 0.0
+    assert watch.seconds_until_result(3.0) == 0.0
 
     clock.ahead = 0.0
     free.set()
     assert watch.latest(since=0.0, until=clock() + SOON)
-    assert watch.left(3.0) == 0.0
+    assert watch.seconds_until_result(3.0) == 0.0
     watch.stop()
 
 
 def test_it_is_told_however_long_it_goes_on(clock: Clock) -> None:
     free = threading.Event()
-    watch = Watch(lambda: free.wait(SOON), clock=clock, every=0.01)
-    watch.wake(for_good=True)
+    watch = BackgroundQuery(lambda: free.wait(SOON), clock=clock, every=0.01)
+    watch.wake(until_stopped=True)
 
-    assert 2.0 < watch.left(3.0) <= 3.0
+    assert 2.0 < watch.seconds_until_result(3.0) <= 3.0
 
     free.set()
     watch.stop()

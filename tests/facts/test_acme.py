@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.facts.acme import SOURCES, STAGING, AcmeFacts, Plugin, acme
+from pvefleet.facts.acme import SOURCES, STAGING, AcmeFacts, AcmePlugin, parse_acme
 from tests.support.sources import run
 
 pytestmark = pytest.mark.clocked
@@ -43,7 +43,7 @@ def look(node: Path) -> AcmeFacts:
     answers = run(*sources)
     assert b"secret" not in answers.by_name["acme"].stdout
     assert b"Q0Zf" not in answers.by_name["acme"].stdout
-    found = acme(answers).value
+    found = parse_acme(answers).value
     assert found is not None
     return found
 
@@ -69,17 +69,17 @@ def test_accounts_plugins_domains_and_the_last_order(tmp_path: Path) -> None:
     found = look(tmp_path)
 
     assert found.accounts == {"staging": STAGING}
-    assert found.plugins == (Plugin("standalone", "standalone"), Plugin("cloudflare", "dns", "cf"))
+    assert found.plugins == (AcmePlugin("standalone", "standalone"), AcmePlugin("cloudflare", "dns", "cf"))
     assert found.account == "staging"
     assert found.domains == {
         "a.example.com": "standalone",
         "b.example.com": "standalone",
         "c.example.com": "cloudflare",
     }
-    assert found.ended == "OK"
+    assert found.last_order_status == "OK"
 
 
 def test_a_cluster_that_never_used_it(tmp_path: Path) -> None:
     write(tmp_path, "etc/pve/local/lrm_status", "")
 
-    assert look(tmp_path) == AcmeFacts(plugins=(Plugin("standalone", "standalone"),))
+    assert look(tmp_path) == AcmeFacts(plugins=(AcmePlugin("standalone", "standalone"),))

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.facts.certificates import NODE, SOURCES, CertificateFacts, certificates
+from pvefleet.facts.certificates import NODE_CERTIFICATE, SOURCES, CertificateFacts, parse_certificates
 from pvefleet.facts.observation import ProblemKind
 from tests.support.sources import run
 from tests.support.tls import write_self_signed
@@ -35,7 +35,7 @@ def look(node: Path, port: int = 1) -> CertificateFacts:
     here = [
         replace(one, shell=one.shell.replace("/etc/", f"{node}/etc/").replace(":8006", f":{port}")) for one in SOURCES
     ]
-    return certificates(run(*here))
+    return parse_certificates(run(*here))
 
 
 @contextmanager
@@ -59,9 +59,9 @@ def serving(chain: Path) -> Iterator[int]:
 def test_a_file_is_read_with_its_names_and_its_end(node: Path) -> None:
     found = look(node)
 
-    one = next(one for one in found.files.value or () if one.path == f"{node}{NODE}")
+    one = next(one for one in found.files.value or () if one.path == f"{node}{NODE_CERTIFICATE}")
     assert (one.subject, one.issuer, one.names) == ("CN=BMC", "CN=BMC", ("127.0.0.1",))
-    assert one.ends
+    assert one.expires_at
     assert found.signed.value is True
 
 
@@ -92,7 +92,7 @@ def test_one_that_is_missing(node: Path) -> None:
 
     found = look(node)
 
-    assert [(Path(one.path).name, one.ends is None) for one in found.files.value or ()] == [
+    assert [(Path(one.path).name, one.expires_at is None) for one in found.files.value or ()] == [
         ("pve-ssl.pem", True),
         ("pve-root-ca.pem", False),
     ]

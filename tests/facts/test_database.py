@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.facts.database import SOURCES, Database, Written, database
+from pvefleet.facts.database import SOURCES, Database, LastWrite, parse_database
 from pvefleet.facts.observation import ProblemKind, Seen
-from pvefleet.facts.sources import Alike, Answer, Answers
+from pvefleet.facts.sources import Answer, Answers, ParseCache
 from tests.support.disk import SECRET, fill
 from tests.support.sources import run
 
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.clocked
 def look(root: Path) -> tuple[Seen[Database], bytes]:
     (source,) = SOURCES
     answers = run(replace(source, shell=source.shell.replace("/var/lib/pve-cluster", f"{root}/var/lib/pve-cluster")))
-    return database(answers, Alike()), answers.by_name["database"].stdout
+    return parse_database(answers, ParseCache()), answers.by_name["database"].stdout
 
 
 def test_the_version_of_the_whole_and_of_each_file(tmp_path: Path) -> None:
@@ -29,7 +29,7 @@ def test_the_version_of_the_whole_and_of_each_file(tmp_path: Path) -> None:
     store.close()
 
     assert seen.value is not None, seen.problem
-    assert seen.value.last == Written(18, 0)
+    assert seen.value.last == LastWrite(18, 0)
     assert set(seen.value.files) == {
         "storage.cfg",
         "nodes/pve01/config",
@@ -58,5 +58,5 @@ def test_an_answer_that_is_not_whole_is_not_understood() -> None:
         "0 0 3 9 8 __version__\n1 1 3 9 8 f\n",
         "x",
     ):
-        seen = database(Answers({"database": Answer(0, text.encode(), b"")}, 0.0, 0.0), Alike())
+        seen = parse_database(Answers({"database": Answer(0, text.encode(), b"")}, 0.0, 0.0), ParseCache())
         assert seen.kind is ProblemKind.NOT_UNDERSTOOD, text

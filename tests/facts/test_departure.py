@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.facts.departure import Formation, formations
+from pvefleet.facts.memberships import Formation, parse_formations
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.sources import Answer, Answers
 
@@ -28,7 +28,7 @@ LOST_A_PEER_AND_STALLED = """\
 def read(journal: str) -> Seen[tuple[Formation, ...]]:
     """What is made of a journal, which is asked for with its newest line first."""
     newest_first = "".join(reversed(journal.splitlines(keepends=True)))
-    return formations(Answers({"memberships": Answer(0, newest_first.encode(), b"")}, NOW - 1, NOW))
+    return parse_formations(Answers({"memberships": Answer(0, newest_first.encode(), b"")}, NOW - 1, NOW))
 
 
 def formed(since: float, members: set[int], joined: set[int] = set()) -> Formation:  # noqa: B006

@@ -18,11 +18,11 @@ import pytest
 
 import parsers
 from pvefleet.core.errors import NotUnderstood, UsageError
-from pvefleet.execution.parse_command import parsed
+from pvefleet.execution.parse_command import parse_stdin
 from pvefleet.facts import offline, recording
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.logs import log_recording
-from pvefleet.logs.journals import Query
+from pvefleet.logs import recording as log_recording
+from pvefleet.logs.journals import LogQuery
 from tests.support.guest_world import GuestWorld
 
 NESTED = "[" * 200_000
@@ -163,7 +163,7 @@ def test_a_nested_recording_of_journals_is_refused(tmp_path: Path) -> None:
     (tmp_path / "logs.json").write_text(NESTED)
 
     with refused("nested too deeply"):
-        log_recording.load(tmp_path, Query((), "1h", "", 10))
+        log_recording.load(tmp_path, LogQuery((), "1h", "", 10))
 
 
 def pipe(monkeypatch: pytest.MonkeyPatch, data: bytes) -> io.BytesIO:
@@ -175,7 +175,7 @@ def test_parse_stops_reading_at_its_limit(monkeypatch: pytest.MonkeyPatch) -> No
     stream = pipe(monkeypatch, bytes(21 * MB))
 
     with pytest.raises(UsageError, match="limit of 20 MB"):
-        parsed("guest_conf")
+        parse_stdin("guest_conf")
     assert stream.tell() == 20 * MB + 1
 
 
@@ -187,7 +187,7 @@ def test_no_parser_crashes_on_deeply_nested_input(monkeypatch: pytest.MonkeyPatc
     for name in parsers.names():
         pipe(monkeypatch, text.encode())
         with suppress(NotUnderstood):
-            parsed(name)
+            parse_stdin(name)
             accepted.append(name)
 
     assert not {"corosync_conf", "pmxcfs_members", "ceph_status"} & set(accepted)

@@ -14,7 +14,7 @@ from pvefleet.facts import guest_configs, guest_marks, guests
 from pvefleet.facts.guest_configs import ConfigFiles, GuestFacts
 from pvefleet.facts.guest_marks import GuestMarks
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.facts.sources import Answers, Source, compose, decode
+from pvefleet.facts.sources import Answers, Source, compose_script, decode_answers
 from tests.support.waiting import HANGS
 
 NONCE = "0123456789abcdef"
@@ -62,16 +62,16 @@ class Machine:
         ]
         done = subprocess.run(
             ["/bin/sh", "-s", "--", NONCE],
-            input=compose(placed, WELL).replace("PATH=", f"PATH={self.root}/bin:", 1).encode(),
+            input=compose_script(placed, WELL).replace("PATH=", f"PATH={self.root}/bin:", 1).encode(),
             capture_output=True,
             timeout=HANGS,
             check=True,
         )
-        return decode(done.stdout, NONCE)
+        return decode_answers(done.stdout, NONCE)
 
     def facts(self, *instead: Source) -> GuestFacts:
         sources = {one.name: one for one in (*guest_configs.SOURCES, *instead)}
-        return guest_configs.guest_facts(self.answers(*sources.values()))
+        return guest_configs.parse_guest_facts(self.answers(*sources.values()))
 
     def files(self, *instead: Source) -> ConfigFiles:
         found = self.facts(*instead).files
@@ -137,7 +137,9 @@ exit 1
     return machine
 
 
-@pytest.mark.parametrize("source", [guest_configs.SOURCES[0], guest_configs.ONCE, guest_configs.EVERYTHING])
+@pytest.mark.parametrize(
+    "source", [guest_configs.SOURCES[0], guest_configs.NO_DUPLICATES_SOURCE, guest_configs.ALL_NODES_SOURCE]
+)
 def test_a_file_that_was_just_renamed_is_no_fault(fleeting: Machine, source: Source) -> None:
     fleeting.stand_on("pve01")
 
@@ -186,13 +188,13 @@ def test_read_once_the_speakers_read_their_own_and_what_no_member_does(
     machine.members(pve01=1, pve02=1, pve03=0, pve04=1)
     machine.stand_on(node)
 
-    assert read(machine.files(guest_configs.ONCE)) == [EVERYTHING[one] for one in theirs]
+    assert read(machine.files(guest_configs.NO_DUPLICATES_SOURCE)) == [EVERYTHING[one] for one in theirs]
 
 
 def test_the_second_look_reads_everything_from_any_node(machine: Machine) -> None:
     machine.stand_on("pve04")
 
-    answers = machine.answers(guest_configs.EVERYTHING)
+    answers = machine.answers(guest_configs.ALL_NODES_SOURCE)
     moved = Answers({"guest-configs": answers.by_name["guest-configs-all"]}, 0.0, 0.0)
 
     found = guest_configs.files(moved).value
@@ -373,10 +375,10 @@ def test_what_is_taken_from_the_files_is_what_a_node_says_when_it_is_asked_for_t
     alone = machine.answers(*guest_marks.SOURCES, *guests.SOURCES)
     whole = machine.answers(*guest_configs.SOURCES, guests.SOURCES[0])
 
-    marked, here = guest_marks.guest_marks(alone).guests.value, guests.guests_here(alone).value
+    marked, here = guest_marks.parse_guest_marks(alone).guests.value, guests.guests_here(alone).value
     assert marked is not None
     assert here is not None
-    assert told(guest_marks.guest_marks(whole)) == told(guest_marks.guest_marks(alone))
+    assert told(guest_marks.parse_guest_marks(whole)) == told(guest_marks.parse_guest_marks(alone))
     assert guests.guests_here(whole).value == here
 
 
@@ -387,4 +389,4 @@ def test_locks_are_unread_where_a_file_was_replaced_while_it_was_read(machine: M
 
     answers = machine.answers(*guest_configs.SOURCES)
 
-    assert guest_marks.guest_marks(answers).guests.value is None
+    assert guest_marks.parse_guest_marks(answers).guests.value is None

@@ -54,7 +54,7 @@ def marks(node: Path) -> GuestMarks:
         shell = source.shell.replace("/etc/pve/local", str(node / "local")).replace(STATE, str(node / "state"))
         done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, check=False, timeout=HANGS)
         found[source.name] = Answer(done.returncode, done.stdout, done.stderr)
-    return guest_marks.guest_marks(Answers(found, 0.0, 0.0))
+    return guest_marks.parse_guest_marks(Answers(found, 0.0, 0.0))
 
 
 def test_a_guest_is_known_by_its_lock_and_its_snapshots(node: Path) -> None:
@@ -92,18 +92,18 @@ def test_a_guest_is_replicated_as_long_as_the_process_lives_that_the_state_names
 
 
 def test_read_alone_it_does_without_what_every_command_reads() -> None:
-    assert cluster.question(GUEST_MARKS, TASKS).sections == {GUEST_MARKS, TASKS}
-    assert BASE in cluster.question(GUEST_MARKS, HA).sections
-    assert BASE in cluster.question(TASKS).sections
+    assert cluster.script_for_sections(GUEST_MARKS, TASKS).sections == {GUEST_MARKS, TASKS}
+    assert BASE in cluster.script_for_sections(GUEST_MARKS, HA).sections
+    assert BASE in cluster.script_for_sections(TASKS).sections
 
 
 def test_what_changes_guests_asks_corosync_for_quorum_alone() -> None:
-    asked = cluster.question(QUORUM, GUEST_CONFIGS)
+    asked = cluster.script_for_sections(QUORUM, GUEST_CONFIGS)
 
     assert asked.sections == {QUORUM, GUEST_CONFIGS}
     assert "corosync-quorumtool" in asked.script
     assert "corosync-c" not in asked.script
-    assert "corosync-cfgtool" in cluster.question(GUEST_CONFIGS).script
+    assert "corosync-cfgtool" in cluster.script_for_sections(GUEST_CONFIGS).script
 
     world = GuestWorld(2)
     world.vm(100, "pve01", "lock: backup\n")

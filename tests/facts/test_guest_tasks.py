@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
-from pvefleet.facts.guest_tasks import SOURCES, GuestTask, guest_tasks
+from pvefleet.facts.guest_tasks import SOURCES, GuestTask, parse_guest_tasks
 from pvefleet.facts.sources import Answer, Answers
 
 START = 0x6B000000
@@ -25,7 +25,7 @@ def read(folder: Path) -> tuple[GuestTask, ...]:
     (source,) = SOURCES
     shell = source.shell.replace("/var/log/pve/tasks", str(folder))
     done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, check=False)
-    seen = guest_tasks(Answers({source.name: Answer(done.returncode, done.stdout, done.stderr)}, 0.0, 0.0))
+    seen = parse_guest_tasks(Answers({source.name: Answer(done.returncode, done.stdout, done.stderr)}, 0.0, 0.0))
     assert seen.value is not None, seen.problem
     return seen.value.tasks
 

@@ -62,7 +62,7 @@ def test_the_files_come_in_one_go_with_the_nodes_own_clock(pve: Path) -> None:
     assert read.commands.value is not None
     assert read.commands.value.lines == ("migrate vm:100 pve02",)
     assert read.commands.value.changed_at == pytest.approx(read.clock, abs=60)
-    assert [name for name, _ in read.agents] == ["pve01", "pve02"]
+    assert [name for name, _ in read.lrms] == ["pve01", "pve02"]
     assert (read.options.shutdown_policy, read.options.scheduling) == ("migrate", "static")
     assert [name for name, _ in read.digests] == ["resources.cfg", "rules.cfg"]
 
@@ -80,7 +80,7 @@ def test_what_is_not_there_is_empty_because_the_listing_proves_it(pve: Path, fol
     assert read.resources.value == read.groups.value == read.rules.value == ()
     assert read.manager.value is not None
     assert read.manager.value.master_node is None
-    assert read.agents == ()
+    assert read.lrms == ()
     assert (read.options.shutdown_policy, read.options.scheduling) == ("conditional", "basic")
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from pvefleet.facts import load
 from pvefleet.facts.load import Load
-from pvefleet.facts.sources import Answers, Source, compose, decode, extend_timeouts, scaled
+from pvefleet.facts.sources import Answers, Source, compose_script, decode_answers, extend_timeouts, scaled_timeout
 from tests.support.sources import NONCE, WELL
 from tests.support.waiting import HANGS
 
@@ -39,7 +39,7 @@ def run(root: Path, script: str) -> Answers:
     argv = ["/bin/sh", "-s", "--", NONCE]
     done = subprocess.run(argv, input=under(root, script).encode(), capture_output=True, timeout=HANGS, check=True)
     assert done.stderr == b""
-    return decode(done.stdout, NONCE)
+    return decode_answers(done.stdout, NONCE)
 
 
 @pytest.mark.parametrize(
@@ -72,7 +72,9 @@ def test_a_busy_node_reports_its_load_without_starting_a_source(
     tmp_path: Path, files: dict[str, str], deferred: bool
 ) -> None:
     kernel(tmp_path, **files)
-    script = compose([Source("touch", f"touch {tmp_path}/ran", 60)], Source("probe", "true", 60), defer_if_busy=True)
+    script = compose_script(
+        [Source("touch", f"touch {tmp_path}/ran", 60)], Source("probe", "true", 60), defer_if_busy=True
+    )
 
     sample = load.highest(run(tmp_path, script).load_samples)
 
@@ -84,11 +86,14 @@ def test_the_load_is_sampled_again_after_the_sources(tmp_path: Path) -> None:
     kernel(tmp_path)
     rising = Source("rising", f"echo '30.00 9 3 31/900 7' >{tmp_path}/loadavg", 60)
 
-    assert load.highest(run(tmp_path, compose([rising], WELL)).load_samples) == Load(2, 30.0, 30)
+    assert load.highest(run(tmp_path, compose_script([rising], WELL)).load_samples) == Load(2, 30.0, 30)
 
 
 def test_the_sources_run_if_the_load_cannot_be_read(tmp_path: Path) -> None:
-    answers = run(tmp_path, compose([Source("inner", f"echo {scaled(3)}", 60)], WELL, defer_if_busy=True, slowdown=4))
+    answers = run(
+        tmp_path,
+        compose_script([Source("inner", f"echo {scaled_timeout(3)}", 60)], WELL, defer_if_busy=True, slowdown=4),
+    )
 
     assert load.highest(answers.load_samples) is None
     assert answers.by_name["inner"].stdout == b"12\n"

@@ -35,7 +35,7 @@ def read(pve: Path) -> Mentions:
     shell = mentions.SOURCES[0].shell.replace("/etc/pve", str(pve))
     done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, timeout=HANGS, check=False)
     assert KEY.encode() not in done.stdout
-    seen = mentions.mentions(answers("mentions", done.returncode, done.stdout))
+    seen = mentions.parse_mentions(answers("mentions", done.returncode, done.stdout))
     assert seen.value is not None, seen.problem
     return seen.value
 
@@ -49,8 +49,8 @@ def test_every_line_that_names_a_node_comes_with_its_section(pve: Path) -> None:
 
     found = read(pve)
 
-    assert found.folders == ("pve01", "pve04")
-    assert [line for line in found.lines if line.names("pve04")] == [
+    assert found.directories == ("pve01", "pve04")
+    assert [line for line in found.lines if line.names_node("pve04")] == [
         Mention("storage.cfg", "nfs: backup", "nodes pve01,pve04"),
         Mention("ha/rules.cfg", "node-affinity: web", "nodes pve04:2"),
         Mention("ceph.conf", "[mon.pve04]", "[mon.pve04]"),
@@ -76,7 +76,7 @@ def test_firewalls_name_nodes_too(pve: Path) -> None:
 
 def test_a_longer_name_is_another_nodes() -> None:
     line = Mention("storage.cfg", "nfs: backup", "nodes pve01,pve010,a-pve02")
-    assert [name for name in ("pve01", "pve010", "pve02", "pve", "a-pve02") if line.names(name)] == [
+    assert [name for name in ("pve01", "pve010", "pve02", "pve", "a-pve02") if line.names_node(name)] == [
         "pve01",
         "pve010",
         "a-pve02",
@@ -88,7 +88,9 @@ def test_a_cluster_without_settings_of_its_own_names_nobody(pve: Path) -> None:
 
 
 def test_what_is_no_such_line_is_not_understood() -> None:
-    assert mentions.mentions(answers("mentions", 0, b"folder pve01\nwhatever\n")).kind is ProblemKind.NOT_UNDERSTOOD
+    assert (
+        mentions.parse_mentions(answers("mentions", 0, b"folder pve01\nwhatever\n")).kind is ProblemKind.NOT_UNDERSTOOD
+    )
 
 
 def test_ceph_services_are_those_that_have_a_directory() -> None:

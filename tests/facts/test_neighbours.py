@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.core.errors import TimedOut
-from pvefleet.facts.neighbours import SOURCES, neighbours
+from pvefleet.facts.neighbours import SOURCES, parse_neighbours
 from tests.support.sources import run
 from tests.support.world import World
 
@@ -55,4 +55,4 @@ def test_a_node_whose_sources_timed_out_is_not_taken_for_a_standalone_node(sourc
     assert reading is not None
 
     with pytest.raises(TimedOut, match="pve01 could not be read"):
-        neighbours(reading, "pve01")
+        parse_neighbours(reading, "pve01")

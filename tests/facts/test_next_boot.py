@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.cluster.next_boot import kernel_findings
-from pvefleet.facts.next_boot import NEXT_BOOT, SOURCES, NextBoot, next_boot
+from pvefleet.facts.next_boot import NEXT_BOOT, SOURCES, NextBoot, parse_next_boot
 from tests.support.sources import run
 from tests.support.world import World
 
@@ -21,7 +21,7 @@ def look(node: Path, login: str = "192.0.2.9 50000 192.0.2.1 22") -> NextBoot:
     (node / "osrelease").write_text(f"{OLD}\n")
     shell = SOURCES[0].shell.replace("/proc/sys/kernel", str(node)).replace("/boot/", f"{node}/boot/")
     shell = f"SSH_CONNECTION='{login}'\n{shell.replace('/etc/kernel', f'{node}/kernel')}"
-    found = next_boot(run(replace(SOURCES[0], shell=shell))).value
+    found = parse_next_boot(run(replace(SOURCES[0], shell=shell))).value
     assert found is not None
     return found
 
@@ -63,7 +63,7 @@ def test_without_kernels_of_its_own_it_boots_what_runs(node: Path) -> None:
     ("login", "here"), [("192.0.2.9 50000 192.0.2.1 22", False), ("192.0.2.1 50000 192.0.2.1 22", True), ("", False)]
 )
 def test_who_comes_from_the_nodes_own_address_stands_on_it(node: Path, login: str, here: bool) -> None:
-    assert look(node, login).asked_from_here is here
+    assert look(node, login).client_is_on_node is here
 
 
 def test_only_a_newer_kernel_is_told() -> None:

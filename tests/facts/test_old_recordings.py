@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.app.on_node import replayed
+from pvefleet.app.on_node import replay_fleet
 from pvefleet.core.errors import ExitCode
 from pvefleet.facts import recording
 from pvefleet.facts.ceph import CEPH, CEPH_STOP
@@ -19,28 +19,28 @@ from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.list_command import list_guests
 from pvefleet.ha.status_command import ha_status
-from pvefleet.replication.status_command import list_copies
-from pvefleet.runbooks.command import list_runbooks
-from pvefleet.snapshots.lists_command import list_orphans, list_snapshots
-from pvefleet.status.check_command import checked
+from pvefleet.replication.status_command import replication_status
+from pvefleet.runbooks.list_show_print_command import list_runbooks
+from pvefleet.snapshots.list_command import list_orphans, list_snapshots
+from pvefleet.status.check_command import run_checks
 from pvefleet.status.command import cluster_status
 from tests.support.fleets import fleet_of
 from tests.support.scenarios.status_replay import Cluster, printed
 
 REPORTS: dict[str, Callable[[Fleet], Any]] = {
     "cluster.status": cluster_status,
-    "cluster.check": lambda fleet: checked(fleet)[1],
+    "cluster.check": lambda fleet: run_checks(fleet)[1],
     "ha.status": ha_status,
     "guest.list": lambda fleet: list_guests(fleet, "@all"),
     "snapshot.list": lambda fleet: list_snapshots(fleet, "@all"),
     "snapshot.orphans": lambda fleet: list_orphans(fleet, "@all"),
-    "replication.status": lambda fleet: list_copies(fleet, "@all", problems=False),
+    "replication.status": lambda fleet: replication_status(fleet, "@all", problems=False),
     "runbook.list": lambda fleet: list_runbooks(fleet, "en"),
 }
 
 
 def replay(folder: Path) -> Fleet:
-    return replayed(Environment({}, interactive=False), folder)
+    return replay_fleet(Environment({}, interactive=False), folder)
 
 
 def test_check_replays_a_recording_without_ceph_and_reports_ceph_as_unknown(tmp_path: Path) -> None:
@@ -48,7 +48,7 @@ def test_check_replays_a_recording_without_ceph_and_reports_ceph_as_unknown(tmp_
     recording.save(Cluster(3).look(*sections), tmp_path / "old")
     recording.save(Cluster(3).look(*all_sections().values()), tmp_path / "new")
 
-    old, new = (checked(replay(tmp_path / name))[1] for name in ("old", "new"))
+    old, new = (run_checks(replay(tmp_path / name))[1] for name in ("old", "new"))
 
     (added,) = (finding for finding in old.findings if finding not in new.findings)
     assert (added.code, added.evidence[0]) == ("OUT-W-0003", "sections not recorded: ceph")
@@ -71,13 +71,13 @@ def test_check_replays_a_recording_that_lacks_any_one_source(tmp_path: Path) -> 
     frame_file = tmp_path / "old/look.json"
     frame = json.loads(frame_file.read_text())
     exits = frame["nodes"][0]["exits"]
-    complete = {finding.code for finding in checked(replay(tmp_path / "old"))[1].findings}
+    complete = {finding.code for finding in run_checks(replay(tmp_path / "old"))[1].findings}
 
     added = {}
     for source in exits:
         frame["nodes"][0]["exits"] = {name: status for name, status in exits.items() if name != source}
         frame_file.write_text(json.dumps(frame))
-        added[source] = {finding.code for finding in checked(replay(tmp_path / "old"))[1].findings} - complete
+        added[source] = {finding.code for finding in run_checks(replay(tmp_path / "old"))[1].findings} - complete
 
     assert added["members"] == {"OUT-W-0003"}
     unknown = {"OUT-W-0003", "REP-W-0022"}

@@ -45,7 +45,7 @@ class Machine:
 
     def facts(self) -> PreflightFacts:
         answers = {source.name: self.answer(source) for source in preflight.SOURCES}
-        return preflight.preflight(Answers(answers, 0.0, 0.0))
+        return preflight.parse_preflight(Answers(answers, 0.0, 0.0))
 
 
 @pytest.fixture

@@ -37,7 +37,7 @@ class Shell:
 
 
 def look(node: Shell, address: str = "192.0.2.100") -> QnetdFacts:
-    return qnetd.look(address, lambda work: [Outcome(node.name, work(node), None, 0.1)])
+    return qnetd.probe_qnetd(address, lambda work: [Outcome(node.name, work(node), None, 0.1)])
 
 
 def test_a_node_says_what_it_has_and_what_the_server_said_to_it(tmp_path: Path) -> None:
@@ -56,7 +56,13 @@ def test_a_node_says_what_it_has_and_what_the_server_said_to_it(tmp_path: Path) 
     )
 
     (side,) = seen.sides
-    assert (side.installed, side.runs, side.is_server, side.reaches, side.refused) == (True, False, False, False, "")
+    assert (side.installed, side.runs, side.is_server, side.can_connect, side.login_error) == (
+        True,
+        False,
+        False,
+        False,
+        "",
+    )
     assert seen.server is not None
     assert (seen.server.installed, seen.server.runs) == (True, True)
     assert [(one.name, [client.nodeid for client in one.clients]) for one in seen.server.clusters] == [
@@ -72,7 +78,7 @@ def test_a_login_that_is_refused_is_told_with_its_reason(tmp_path: Path, said: s
     seen = look(Shell(tmp_path, ssh=f"{said}\nexit 255", timeout='shift; case $1 in bash) exit 1 ;; esac; exec "$@"'))
 
     assert seen.server is None
-    assert why in seen.sides[0].refused
+    assert why in seen.sides[0].login_error
 
 
 def test_without_an_address_nobody_is_asked(tmp_path: Path) -> None:

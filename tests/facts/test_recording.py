@@ -13,9 +13,9 @@ from pvefleet.facts import cluster as cluster_facts
 from pvefleet.facts import recording
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
-from pvefleet.guests.guest_list import guest_list
+from pvefleet.guests.listing import guest_list
 from pvefleet.guests.selector import parse
-from pvefleet.status.checks import status_report
+from pvefleet.status.reports import status_report
 from tests.support.guest_world import GuestWorld
 from tests.support.world import World
 

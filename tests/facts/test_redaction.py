@@ -12,8 +12,8 @@ import pytest
 from pvefleet.facts import cluster, recording
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.section import all_sections
-from pvefleet.ha.status_command import with_best_practices
-from pvefleet.snapshots.snapshot_config import snapshot_config
+from pvefleet.ha.status_command import ha_status_report
+from pvefleet.snapshots.config import snapshot_config
 from tests.support.scenarios.status_replay import REPORTS, Cluster, printed
 
 VM = """\
@@ -82,7 +82,7 @@ def test_no_secret_is_in_a_recording_or_the_black_box(tmp_path: Path) -> None:
     look = world.look(*all_sections().values())
 
     recording.save(look, tmp_path / "rec")
-    box = zipfile.ZipFile(io.BytesIO(recording.packed(look, rpo_seconds=None)))
+    box = zipfile.ZipFile(io.BytesIO(recording.as_zip(look, rpo_seconds=None)))
 
     files = {str(file): file.read_bytes() for file in tmp_path.rglob("*") if file.is_file()}
     files |= {name: box.read(name) for name in box.namelist()}
@@ -96,7 +96,7 @@ def test_a_redacted_recording_gives_the_same_reports(tmp_path: Path) -> None:
 
     live, replayed = cluster.assemble(look), cluster.assemble(recording.load(tmp_path / "rec", frozenset()))
 
-    for report in (*REPORTS.values(), with_best_practices):
+    for report in (*REPORTS.values(), ha_status_report):
         assert printed(report(replayed)) == printed(report(live))
 
 
@@ -117,7 +117,7 @@ def test_only_the_owner_can_read_a_recording(tmp_path: Path, exists: bool) -> No
         folder.mkdir(mode=0o755)
 
     recording.save(Cluster(2).look(), folder)
-    recording.add(folder, "pve01", "replication-log-100-0", b"log\n")
+    recording.add_output(folder, "pve01", "replication-log-100-0", b"log\n")
 
     modes = {(path.is_dir(), path.stat().st_mode & 0o777) for path in (folder, *folder.rglob("*"))}
     assert modes == {(True, 0o700), (False, 0o600)}

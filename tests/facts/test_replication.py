@@ -15,7 +15,7 @@ from pvefleet.facts import replication
 from pvefleet.facts.implied_storage import IMPLIED
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.replication import Process, ReplicationFacts
-from pvefleet.facts.sources import Source, compose, decode
+from pvefleet.facts.sources import Source, compose_script, decode_answers
 from tests.support.waiting import HANGS
 
 NONCE = "0123456789abcdef"
@@ -41,7 +41,7 @@ class Machine:
 
     def facts(self) -> ReplicationFacts:
         """Run the sources as they are, in a root of their own as far as paths go."""
-        return replication.replication(decode(self._run(), NONCE))
+        return replication.parse_replication(decode_answers(self._run(), NONCE))
 
     def _run(self) -> bytes:
         placed = []
@@ -52,7 +52,7 @@ class Machine:
             placed.append(Source(one.name, shell, 20))
         done = subprocess.run(
             ["/bin/sh", "-s", "--", NONCE],
-            input=compose(placed, WELL).encode(),
+            input=compose_script(placed, WELL).encode(),
             capture_output=True,
             timeout=HANGS,
             check=True,

@@ -10,16 +10,16 @@ import pytest
 
 from pvefleet.facts import room
 from pvefleet.facts.observation import ProblemKind, Seen
-from pvefleet.facts.room import DeviceMapping, Machinery
+from pvefleet.facts.room import DeviceMapping, HostResources
 from pvefleet.facts.sources import Answer, Answers
 
 SHELL = next(one.shell for one in room.SOURCES if one.name == "room-machinery")
 STORAGES = Answer(0, b"Name Type Status Total Used Available %\nlocal dir active 3 1 2 33.33%\n", b"")
 
 
-def said(text: str) -> Seen[Machinery]:
+def said(text: str) -> Seen[HostResources]:
     answers = {"room-machinery": Answer(0, text.encode(), b""), "room-storages": STORAGES}
-    return room.room(Answers(answers, 0.0, 0.0)).machinery
+    return room.parse_capacity(Answers(answers, 0.0, 0.0)).machinery
 
 
 def test_this_machine_says_what_it_has() -> None:
@@ -39,7 +39,7 @@ def test_the_zfs_cache_gives_way_to_guests_down_to_its_minimum() -> None:
 
     found = said(text).value
 
-    assert found == Machinery(64000, 38000, 8, frozenset({"sse", "avx2"}), frozenset({"vmbr0"}))
+    assert found == HostResources(64000, 38000, 8, frozenset({"sse", "avx2"}), frozenset({"vmbr0"}))
 
 
 @pytest.mark.parametrize("text", ["", "memory 64000\ncpus 8\n"])
@@ -61,7 +61,7 @@ def test_the_files_of_mappings(tmp_path: Path) -> None:
     done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, env={"PATH": os.environ["PATH"]}, check=True)
 
     answers = {"room-mappings": Answer(0, done.stdout, b"")}
-    assert room.room(Answers(answers, 0.0, 0.0)).mappings.value == (
+    assert room.parse_capacity(Answers(answers, 0.0, 0.0)).mappings.value == (
         DeviceMapping("pci", "gpu", frozenset({"pve01", "pve02"}), live=False),
         DeviceMapping("pci", "vgpu", frozenset({"pve02"}), live=True),
         DeviceMapping("directory", "photos", frozenset({"pve03"}), live=False),
@@ -69,5 +69,5 @@ def test_the_files_of_mappings(tmp_path: Path) -> None:
 
 
 def test_something_else_than_mappings_is_not_understood() -> None:
-    seen = room.room(Answers({"room-mappings": Answer(0, b"cat: no such file\n", b"")}, 0.0, 0.0)).mappings
+    seen = room.parse_capacity(Answers({"room-mappings": Answer(0, b"cat: no such file\n", b"")}, 0.0, 0.0)).mappings
     assert seen.kind is ProblemKind.NOT_UNDERSTOOD

@@ -7,7 +7,7 @@ from collections import defaultdict
 import pytest
 
 from pvefleet.facts.base import BASE, QUORUM
-from pvefleet.facts.cluster import question
+from pvefleet.facts.cluster import script_for_sections
 from pvefleet.facts.cluster_facts import NodeFacts
 from pvefleet.facts.corosync import SETTINGS, SETTINGS_SOURCES
 from pvefleet.facts.ha import HA
@@ -43,9 +43,9 @@ def test_every_section_of_an_unreachable_node_is_unknown() -> None:
 def test_the_script_does_not_depend_on_the_order_of_the_requested_sections() -> None:
     sections = list(all_sections().values())
 
-    assert question(*sections).script == question(*reversed(sections)).script
-    assert question(HA).sources[0] == BASE.sources[0]
-    assert SETTINGS_SOURCES[0] in question(SETTINGS).sources
+    assert script_for_sections(*sections).script == script_for_sections(*reversed(sections)).script
+    assert script_for_sections(HA).sources[0] == BASE.sources[0]
+    assert SETTINGS_SOURCES[0] in script_for_sections(SETTINGS).sources
 
 
 def test_sections_that_share_a_source_name_share_the_source() -> None:

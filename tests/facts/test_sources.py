@@ -14,7 +14,7 @@ import pytest
 
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Problem, ProblemKind
-from pvefleet.facts.sources import Alike, BrokenOff, Source, compose, decode, read_generated
+from pvefleet.facts.sources import BrokenOff, ParseCache, Source, compose_script, decode_answers, read_generated
 from tests.support.sources import NONCE, WELL, run
 from tests.support.waiting import HANGS
 
@@ -132,34 +132,34 @@ def test_what_needs_pmxcfs_waits_for_the_probe_and_is_skipped_where_it_fails() -
 
 
 def test_nothing_is_left_on_the_node(tmp_path: Path) -> None:
-    script = compose([Source("a", "echo a", 1), Source("slow", "sleep 9", 1)], WELL)
+    script = compose_script([Source("a", "echo a", 1), Source("slow", "sleep 9", 1)], WELL)
     script = script.replace("/run/pvefleet.", f"{tmp_path}/pvefleet.")
 
     done = subprocess.run(
         ["/bin/sh", "-s", "--", NONCE], input=script.encode(), capture_output=True, timeout=30, check=True
     )
 
-    assert decode(done.stdout, NONCE).by_name["a"].stdout == b"a\n"
+    assert decode_answers(done.stdout, NONCE).by_name["a"].stdout == b"a\n"
     assert list(tmp_path.iterdir()) == []
 
 
 def test_a_truncated_answer_is_never_taken_for_a_whole_one() -> None:
-    script = compose([Source("a", "echo a", 1)], WELL)
+    script = compose_script([Source("a", "echo a", 1)], WELL)
     whole = subprocess.run(
         ["/bin/sh", "-s", "--", NONCE], input=script.encode(), capture_output=True, check=True
     ).stdout
-    decode(whole, NONCE)
+    decode_answers(whole, NONCE)
     for length in range(len(whole)):
         with pytest.raises(BrokenOff):
-            decode(whole[:length], NONCE)
+            decode_answers(whole[:length], NONCE)
 
 
 def test_names_that_could_break_the_script_are_refused() -> None:
     for bad in ("", "A", "a b", "a;b", "-a", "a\n"):
         with pytest.raises(ValueError, match="names"):
-            compose([Source(bad, "true", 1)], WELL)
+            compose_script([Source(bad, "true", 1)], WELL)
     with pytest.raises(ValueError, match="names"):
-        compose([Source("a", "true", 1), Source("a", "true", 1)], WELL)
+        compose_script([Source("a", "true", 1), Source("a", "true", 1)], WELL)
 
 
 def parse(text: str) -> str:
@@ -203,8 +203,8 @@ def test_texts_that_are_alike_are_parsed_once_and_others_each() -> None:
         parsed.append(text)
         return text.split()
 
-    alike = Alike()
-    first, again, other = (alike.once(parse)(text) for text in ("a b", "a b", "a c"))
+    alike = ParseCache()
+    first, again, other = (alike.cached(parse)(text) for text in ("a b", "a b", "a c"))
 
     assert first is again
     assert other == ["a", "c"]
@@ -212,13 +212,15 @@ def test_texts_that_are_alike_are_parsed_once_and_others_each() -> None:
 
 
 def test_the_same_text_means_something_else_to_another_parser() -> None:
-    alike = Alike()
+    alike = ParseCache()
 
-    assert (alike.once(len)("abc"), alike.once(str.upper)("abc")) == (3, "ABC")
+    assert (alike.cached(len)("abc"), alike.cached(str.upper)("abc")) == (3, "ABC")
 
 
 def test_nothing_is_left_of_a_look_whose_asker_is_gone(tmp_path: Path) -> None:
-    text = compose([Source("slow", "sleep 0.3; seq 99999", 5)], WELL).replace("/run/pvefleet.", f"{tmp_path}/pvefleet.")
+    text = compose_script([Source("slow", "sleep 0.3; seq 99999", 5)], WELL).replace(
+        "/run/pvefleet.", f"{tmp_path}/pvefleet."
+    )
     with subprocess.Popen(["/bin/sh", "-s", "--", NONCE], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as look:
         assert look.stdin
         assert look.stdout
@@ -253,9 +255,9 @@ def count_processes(sources: list[Source]) -> int:
     """Return how many processes the script starts: a new PID namespace numbers them consecutively."""
     unshare = ["unshare", "--user", "--map-root-user", "--pid", "--fork"]
     next_pid = f"/bin/sh -s -- {NONCE}; /bin/sh -c 'echo $$' >&2; true"
-    script = compose(sources, replace(WELL, seconds=HANGS)).encode()
+    script = compose_script(sources, replace(WELL, seconds=HANGS)).encode()
     done = subprocess.run([*unshare, "/bin/sh", "-c", next_pid], input=script, capture_output=True, check=True)
-    assert all(answer.exit == 0 for answer in decode(done.stdout, NONCE).by_name.values())
+    assert all(answer.exit == 0 for answer in decode_answers(done.stdout, NONCE).by_name.values())
     return int(done.stderr) - len(["outer shell", "script", "echo"])
 
 

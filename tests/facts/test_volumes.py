@@ -56,7 +56,7 @@ class Machine:
         text = text.replace("/var/lib/vz", f"{self.root}/vz")
         environment = {"PATH": f"{self.root}/bin:/usr/bin:/bin", "LOG": f"{self.root}/log"}
         done = subprocess.run(["/bin/sh", "-c", text], capture_output=True, env=environment, check=False)
-        return volumes.volumes(Answers({"volumes": Answer(done.returncode, done.stdout, done.stderr)}, 0.0, 0.0))
+        return volumes.parse_volumes(Answers({"volumes": Answer(done.returncode, done.stdout, done.stderr)}, 0.0, 0.0))
 
     def said(self) -> str:
         return (self.root / "log").read_text().replace(f"{self.root}/", "@")
@@ -75,9 +75,9 @@ def test_qcow2_files_are_asked_for_the_snapshots_inside_and_others_are_not(machi
 
     assert seen.value is not None, seen.problem
     (held,) = seen.value
-    assert (held.storage, held.type, held.whole) == ("local", "dir", True)
+    assert (held.storage, held.type, held.complete) == ("local", "dir", True)
     assert sorted(held.names) == ["100/vm-100-disk-0.qcow2", "100/vm-100-disk-1.raw"]
-    assert held.inside == (("100/vm-100-disk-0.qcow2", "one"), ("100/vm-100-disk-0.qcow2", "two"))
+    assert held.internal_snapshots == (("100/vm-100-disk-0.qcow2", "one"), ("100/vm-100-disk-0.qcow2", "two"))
     assert machine.said() == "snapshot -U -l @my disks/images/100/vm-100-disk-0.qcow2\n"
 
 
@@ -147,11 +147,11 @@ def test_a_file_that_qemu_cannot_open_leaves_its_storage_unread(machine: Machine
     seen = machine.read("dir: disks\n\tpath @disks\n\n")
 
     assert seen.value is not None
-    assert [(one.storage, one.whole) for one in seen.value] == [("disks", False)]
+    assert [(one.storage, one.complete) for one in seen.value] == [("disks", False)]
 
 
 @pytest.mark.parametrize("text", ["name\tx\n", "storage\tx\n", "storage\tx\tdir\nwhat\n"])
 def test_an_answer_of_another_form_is_not_understood(text: str) -> None:
-    seen = volumes.volumes(Answers({"volumes": Answer(0, text.encode(), b"")}, 0.0, 0.0))
+    seen = volumes.parse_volumes(Answers({"volumes": Answer(0, text.encode(), b"")}, 0.0, 0.0))
     assert seen.problem is not None
     assert seen.problem.kind is ProblemKind.NOT_UNDERSTOOD

@@ -51,11 +51,13 @@ class Machine:
         return Answers(found, 0.0, 0.0)
 
     def facts(self) -> ZfsFacts:
-        return zfs.zfs(self.answers(zfs.SOURCES))
+        return zfs.parse_zfs(self.answers(zfs.SOURCES))
 
     def held(self) -> Seen[tuple[HeldSnapshot, ...]]:
         """What the section of replication reads of the pools."""
-        return replication.held(self.answers(one for one in replication.SOURCES if one.name == "replication-held"))
+        return replication.held_snapshots(
+            self.answers(one for one in replication.SOURCES if one.name == "replication-held")
+        )
 
 
 @pytest.fixture
@@ -88,13 +90,13 @@ def test_datasets_have_their_sizes_and_only_guests_volumes_have_their_snapshots(
 def test_an_encrypted_dataset_is_known_and_an_older_recording_does_without(machine: Machine) -> None:
     machine.store.create(f"{DATA}/vm-100-disk-0", VOLUME, {"volsize": str(GIB), "encryption": "aes-256-gcm"})
     answers = machine.answers(zfs.SOURCES)
-    found = zfs.zfs(answers).datasets.value
+    found = zfs.parse_zfs(answers).datasets.value
     assert found is not None
     assert {one.name for one in found if one.encrypted} == {f"{DATA}/vm-100-disk-0"}
 
     lines = answers.by_name["zfs-datasets"].stdout.decode().splitlines()
     older = "".join(line.rpartition("\t")[0] + "\n" for line in lines).encode()
-    found = zfs.zfs(Answers({"zfs-datasets": Answer(0, older, b"")}, 0.0, 0.0)).datasets.value
+    found = zfs.parse_zfs(Answers({"zfs-datasets": Answer(0, older, b"")}, 0.0, 0.0)).datasets.value
     assert found is not None
     assert [one.encrypted for one in found] == [False] * 3
 
@@ -106,7 +108,7 @@ def test_what_snapshots_and_saved_memory_take(machine: Machine) -> None:
     machine.store.take_snapshot(disk, "base")
     machine.store.take_snapshot(DATA, "autosnap_2026-11-21_hourly")
 
-    found = zfs.sizes(machine.answers(zfs.SIZE_SOURCES)).value
+    found = zfs.parse_snapshot_sizes(machine.answers(zfs.SIZE_SOURCES)).value
 
     assert found is not None
     assert found.keys() == {f"{disk}@base", memory}
@@ -139,7 +141,7 @@ def test_a_list_that_broke_off_is_not_a_pool_without_snapshots(machine: Machine)
 def test_what_is_no_snapshot_is_named_and_no_traceback() -> None:
     answers = Answers({"replication-held": Answer(0, b"rpool/data/vm-100-disk-0\n", b"")}, 0.0, 0.0)
 
-    problem = replication.held(answers).problem
+    problem = replication.held_snapshots(answers).problem
 
     assert problem is not None
     assert "expected a snapshot name: 'rpool/data/vm-100-disk-0'" in problem.message

@@ -6,9 +6,9 @@ import time
 
 import pytest
 
-from pvefleet.app.consent import read_accepts
+from pvefleet.app.consent import parse_accepts
 from pvefleet.core.errors import UsageError
-from pvefleet.failover.command import moment
+from pvefleet.failover.command import parse_failure_time
 
 
 def at(text: str) -> float:
@@ -28,18 +28,18 @@ NOW = at("2026-11-21 03:25")
     ],
 )
 def test_a_time_is_the_last_one_that_there_was_to_the_end_of_its_minute(typed: str, meant: str) -> None:
-    assert moment(typed, now=NOW) == at(meant)
+    assert parse_failure_time(typed, now=NOW) == at(meant)
 
 
 @pytest.mark.parametrize("typed", ["3 o'clock", "25:00", "2026-11-21 03:26", "2027-01-01 00:00"])
 def test_what_has_not_been_is_a_mistake(typed: str) -> None:
     with pytest.raises(UsageError, match="is not a valid time in the past"):
-        moment(typed, now=NOW)
+        parse_failure_time(typed, now=NOW)
 
 
 @pytest.mark.parametrize("code", ["FOV-W-0020", "JOB-E-0005"])
 def test_writes_are_given_up_by_name(code: str) -> None:
     with pytest.raises(UsageError, match="requires a subject"):
-        read_accepts([f"{code}=nobody needs them"])
+        parse_accepts([f"{code}=nobody needs them"])
 
-    assert read_accepts([f"{code}:100=nobody needs them"])[0].subject == "100"
+    assert parse_accepts([f"{code}:100=nobody needs them"])[0].subject == "100"

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app.consent import agree_to
+from pvefleet.app.consent import confirm_plan
 from pvefleet.core.errors import Refused
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.planning import Planned
-from pvefleet.failover.checks import Start
-from pvefleet.findings.failover import COPY_AFTER_LOSS
+from pvefleet.failover.decide import StartPolicy
+from pvefleet.findings.failover import REPLICA_DATED_AFTER_FAILURE
 from pvefleet.fleet.environment import Environment
 from tests.support.failover_stage import FailoverStage, does
 from tests.support.failover_world import FailoverWorld
@@ -27,7 +27,7 @@ def stage(tmp_path: Path) -> FailoverStage:
 def is_confirmed_by(plan: Planned, text: str) -> bool:
     alternatives = plan.procedure.alternative_confirmations(plan.premise)
     try:
-        agree_to(
+        confirm_plan(
             plan.report,
             yes=True,
             confirm=text,
@@ -61,7 +61,7 @@ def test_the_impact_shows_the_upper_bound_of_the_loss(stage: FailoverStage) -> N
 
 
 def test_the_impact_names_guests_that_stay_stopped(stage: FailoverStage) -> None:
-    failover = replace(FAILOVER, wish=replace(FAILOVER.wish, start=Start.NONE))
+    failover = replace(FAILOVER, wish=replace(FAILOVER.wish, start=StartPolicy.NONE))
 
     assert planned(stage.process("one"), failover).report.impact[0] == "moved but not started: VM 100, VM 101"
 
@@ -94,7 +94,7 @@ def test_an_unknown_loss_needs_its_own_confirmation(stage: FailoverStage) -> Non
     stage.cluster.guest(103, {"pve03": -40})
     stage.cluster.ha.agents.pop("pve02")
 
-    plan = planned(stage.process("one"), FAILOVER, Accept(COPY_AFTER_LOSS, "103", "test VM"))
+    plan = planned(stage.process("one"), FAILOVER, Accept(REPLICA_DATED_AFTER_FAILURE, "103", "test VM"))
 
     assert plan.report.impact[-1] == "worst-case data loss is unknown: VM 103"
     assert is_confirmed_by(plan, "pve02 is off, lose nobody knows how much")

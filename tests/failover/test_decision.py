@@ -7,11 +7,16 @@ from typing import Any
 
 import pytest
 
-from pvefleet.failover.checks import Start, Wish, decide, died_at, places
+from pvefleet.failover.decide import FailoverOptions, StartPolicy, candidate_nodes, decide_failover, left_membership_at
 from pvefleet.failover.decision import Decision
-from pvefleet.failover.failover_findings import failover_findings, moved
-from pvefleet.failover.failover_jobs import forced_quorum, jobs_around
-from pvefleet.findings.failover import DEVICE_OF_LOST_NODE, DISKS_OF_DIFFERENT_MOMENTS, HA_DOES_NOTHING, LOSS_TOO_GREAT
+from pvefleet.failover.findings import failover_findings, failover_row
+from pvefleet.failover.jobs import is_quorum_forced, jobs_to_disable
+from pvefleet.findings.failover import (
+    DATA_LOSS_EXCEEDS_RPO,
+    DEVICE_OF_FAILED_NODE,
+    DISK_TIMES_DIFFER,
+    HA_NOT_RECOVERING,
+)
 from tests.support.failover_stage import proof
 from tests.support.failover_world import DEAD_FOR, FailoverWorld
 from tests.support.world import NOW
@@ -23,7 +28,7 @@ def world() -> FailoverWorld:
 
 
 def decided(world: FailoverWorld, *accepted: str, lost: str = "pve02", **wish: object) -> Decision:
-    return decide(world.failover(), Wish(lost, **wish), frozenset(accepted))  # type: ignore[arg-type]
+    return decide_failover(world.failover(), FailoverOptions(lost, **wish), frozenset(accepted))  # type: ignore[arg-type]
 
 
 def why(decision: Decision) -> dict[int, str]:
@@ -115,7 +120,7 @@ def test_copies_of_different_moments_and_what_follows_no_guest_are_said(world: F
         world[name].overrides["mentions"] = (0, mentioned, "")
     facts = replace(world.failover(), proofs=(proof("pve02"),))
 
-    found = {one.code: one for one in failover_findings(facts, Wish("pve02"))}
+    found = {one.code: one for one in failover_findings(facts, FailoverOptions("pve02"))}
 
     assert found["FOV-I-0015"].message == "the guests' replicas differ in age by up to 840 s"
     assert found["FOV-I-0016"].evidence == ("/etc/pve/jobs.cfg, vzdump: nightly: node pve02",)
@@ -151,11 +156,11 @@ def test_disks_that_go_on_from_different_moments_keep_it_until_that_is_accepted(
     assert why(decided(world)) == {
         100: "the replicated disks lack the last 120 s of writes, but the disks on shared storage (scsi1) are current"
     }
-    assert [one.target for one in decided(world, f"{DISKS_OF_DIFFERENT_MOMENTS}:100").going] == ["pve03"]
+    assert [one.target for one in decided(world, f"{DISK_TIMES_DIFFER}:100").going] == ["pve03"]
 
 
 def test_what_ha_recovers_at_the_same_time_takes_its_share_of_the_memory(world: FailoverWorld) -> None:
-    free = {one.name: one.memory for one in places(world.failover(), Wish("pve02"))}
+    free = {one.name: one.memory for one in candidate_nodes(world.failover(), FailoverOptions("pve02"))}
     gib = int(free["pve03"] / 2**30) + 1
     world.guest(100, {"pve03": 1}, f"onboot: 1\nmemory: {(gib - 2) * 1024}\n")
     assert [one.vmid for one in decided(world).going] == [100]
@@ -173,17 +178,17 @@ def test_what_starts_is_what_would_have_started_with_the_node(world: FailoverWor
 
     started = {
         start: {one.vmid for one in decided(world, start=start).going if one.start}
-        for start in (Start.ONBOOT, Start.ALL, Start.NONE)
+        for start in (StartPolicy.ONBOOT, StartPolicy.ALL, StartPolicy.NONE)
     }
 
-    assert started == {Start.ONBOOT: {100}, Start.ALL: {100, 101}, Start.NONE: set()}
+    assert started == {StartPolicy.ONBOOT: {100}, StartPolicy.ALL: {100, 101}, StartPolicy.NONE: set()}
 
 
 def test_a_device_of_its_own_node_keeps_it_or_where_that_is_accepted_keeps_it_off(world: FailoverWorld) -> None:
     world.guest(100, {"pve03": 1}, "onboot: 1\nhostpci0: 0000:01:00.0\n")
     assert why(decided(world)) == {100: "hostpci0 is a passed-through host device"}
 
-    (one,) = decided(world, f"{DEVICE_OF_LOST_NODE}:100").going
+    (one,) = decided(world, f"{DEVICE_OF_FAILED_NODE}:100").going
 
     assert one.start is False
 
@@ -201,7 +206,7 @@ def test_a_hibernated_machine_is_moved_and_left_off_once_that_is_accepted(world:
     world.guest(100, {"pve03": 1}, asleep)
     assert why(decided(world)) == {100: "the VM is hibernated, and its RAM state is stored on its current node"}
 
-    (one,) = decided(world, f"{DEVICE_OF_LOST_NODE}:100").going
+    (one,) = decided(world, f"{DEVICE_OF_FAILED_NODE}:100").going
 
     assert (one.start, one.unlock) == (False, "suspended")
 
@@ -214,7 +219,7 @@ def test_ha_recovers_its_guests_itself_unless_it_is_dead(world: FailoverWorld) -
 
     world.ha.manager_age = 500
     assert why(decided(world)) == {100: "the guest is an HA resource, but no CRM is active"}
-    (one,) = decided(world, f"{HA_DOES_NOTHING}:100").going
+    (one,) = decided(world, f"{HA_NOT_RECOVERING}:100").going
     assert one.ha == "vm:100"
 
     world.ha.resources = "vm: 100\n\tstate ignored\n\n"
@@ -237,7 +242,7 @@ def test_a_guest_that_ha_has_given_up_can_be_taken_from_it(world: FailoverWorld,
     world.add("vm:100", "pve02", state=state, wanted=wanted, exists=False)
     assert why(decided(world)) == {100: GIVEN_UP[states]}
 
-    (one,) = decided(world, f"{HA_DOES_NOTHING}:100").going
+    (one,) = decided(world, f"{HA_NOT_RECOVERING}:100").going
 
     assert (one.ha, one.start) == ("vm:100", wanted == "started")
 
@@ -247,9 +252,11 @@ def test_what_else_keeps_a_guest_that_ha_has_given_up_can_be_accepted_with_it(wo
     world.add("vm:100", "pve02", state="error", exists=False)
     facts = replace(world.failover(), proofs=(proof("pve02"),))
 
-    found = {one.code for one in failover_findings(facts, Wish("pve02", most_lost=300)) if one.subject == "100"}
+    found = {
+        one.code for one in failover_findings(facts, FailoverOptions("pve02", most_lost=300)) if one.subject == "100"
+    }
 
-    assert found == {HA_DOES_NOTHING, LOSS_TOO_GREAT}
+    assert found == {HA_NOT_RECOVERING, DATA_LOSS_EXCEEDS_RPO}
 
 
 def test_a_guest_that_runs_somewhere_is_not_touched(world: FailoverWorld) -> None:
@@ -265,7 +272,8 @@ def test_only_the_node_that_is_asked_for_takes_guests(world: FailoverWorld) -> N
     (one,) = decided(world, to="pve01").going
     assert (one.target, one.lost) == ("pve01", 600)
     assert (
-        "pve03 has a replica that is 599 s newer but is not used: --to selects another node" in moved(one, "pve02").why
+        "pve03 has a replica that is 599 s newer but is not used: --to selects another node"
+        in failover_row(one, "pve02").why
     )
 
     (left,) = decided(world, to="pve01", most_lost=300).staying
@@ -290,14 +298,14 @@ def test_a_node_whose_pool_was_not_read_takes_no_guest_and_is_reported(world: Fa
 def test_other_copies_are_written_to_again_only_where_that_takes_nothing_away(world: FailoverWorld) -> None:
     world.guest(100, {"pve03": 60, "pve01": 400})
     going = decided(world).going
-    assert jobs_around(world.failover(), going).held == ("100-1",)
+    assert jobs_to_disable(world.failover(), going).held == ("100-1",)
 
     for spoil in (
         lambda: world.pools.volume("pve01", "vm-100-disk-0", written=4096),
         lambda: world.pools.snapshot("vm-100-disk-0", "before-the-update", 50, "pve01"),
     ):
         spoil()
-        assert jobs_around(world.failover(), going).stopped == ("100-0", "100-1")
+        assert jobs_to_disable(world.failover(), going).stopped == ("100-0", "100-1")
         world.pools.volume("pve01", "vm-100-disk-0", written=0)
 
 
@@ -315,7 +323,7 @@ def test_a_survivor_that_was_cut_off_before_does_not_make_the_loss_look_smaller(
     memberships(world, "pve01", (9000, "1 2 3"), (5000, "1"), (500, "1 3"))
     memberships(world, "pve03", (9000, "1 2 3"), (5000, "2 3"), (DEAD_FOR, "3"), (500, "1 3"))
 
-    assert died_at(world.failover(), "pve02") == int(NOW) - DEAD_FOR
+    assert left_membership_at(world.failover(), "pve02") == int(NOW) - DEAD_FOR
     assert [one.lost for one in decided(world).going] == [120]
 
 
@@ -370,14 +378,14 @@ def test_where_nothing_tells_how_wrong_it_was_the_loss_is_not_known(world: Failo
 
 
 def test_quorum_that_was_given_by_hand_is_told(world: FailoverWorld) -> None:
-    assert not forced_quorum(world.failover())
+    assert not is_quorum_forced(world.failover())
 
     world.expected = 2
-    assert forced_quorum(world.failover())
+    assert is_quorum_forced(world.failover())
 
     world.expected = None
     world["pve03"].overrides["members"] = (0, '{"nodename": "pve03", "version": 3}', "")
-    assert forced_quorum(world.failover()), "pmxcfs in local mode"
+    assert is_quorum_forced(world.failover()), "pmxcfs in local mode"
 
 
 def test_all_of_it_is_read_in_one_round(monkeypatch: pytest.MonkeyPatch, world: FailoverWorld) -> None:

@@ -10,12 +10,12 @@ import pytest
 
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import UnreachableReason
-from pvefleet.engine import copies, runs
+from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.engine.shown import report_of
-from pvefleet.failover.checks import Start, Wish
+from pvefleet.engine.run_report import build_run_report
+from pvefleet.failover.decide import FailoverOptions, StartPolicy
 from pvefleet.failover.procedure import Failover
-from pvefleet.findings.failover import COPY_AFTER_LOSS, HA_DOES_NOTHING
+from pvefleet.findings.failover import HA_NOT_RECOVERING, REPLICA_DATED_AFTER_FAILURE
 from tests.support import branches
 from tests.support.failover_stage import FailoverStage, does, proof
 from tests.support.failover_world import FailoverWorld
@@ -87,7 +87,9 @@ def test_a_loss_that_nobody_knows_is_agreed_to_as_such(stage: FailoverStage) -> 
     stage.cluster.guest(103, {"pve03": -40})
     stage.cluster.ha.agents.pop("pve02")
 
-    report = planned(stage.process("one"), FAILOVER, Accept(COPY_AFTER_LOSS, "103", "it is a test machine")).report
+    report = planned(
+        stage.process("one"), FAILOVER, Accept(REPLICA_DATED_AFTER_FAILURE, "103", "it is a test machine")
+    ).report
 
     assert report.confirmation == "pve02 is off, accept unknown data loss"
 
@@ -101,9 +103,9 @@ def test_quorum_that_was_forced_is_told_of_when_it_is_done(stage: FailoverStage)
 def test_whoever_looks_at_the_run_later_reads_the_same(stage: FailoverStage) -> None:
     report = start(stage.process("one"))
 
-    (known,) = copies.look(stage.process("two").site()).runs
+    (known,) = journal_copies.read_runs(stage.process("two").site()).runs
     procedure = runs.procedure_of(known.header, Failover)
-    later = report_of(known.header, known.entries, runs.lanes_of(known.header, procedure), procedure)
+    later = build_run_report(known.header, known.entries, runs.lanes_of(known.header, procedure), procedure)
 
     assert later.guests == report.guests != ()
     assert all(one.or_more for one in later.guests), "nobody said when the node went off"
@@ -135,12 +137,12 @@ def test_a_machine_that_cannot_write_to_its_disk_does_not_count_as_running(stage
 
     assert (report.state, report.exit_code) == (RunState.PARTLY, 21)
     assert any(step.phase == "stuck" and "the QEMU status of VM 101 is io-error" in step.why for step in report.steps)
-    assert not copies.look(stage.process("two").site()).leases
+    assert not journal_copies.read_runs(stage.process("two").site()).leases
 
 
 def test_a_guest_under_dead_ha_is_taken_from_it_first(stage: FailoverStage) -> None:
     stage.cluster.ha.resources = "vm: 100\n\tstate started\n\n"
-    accept = Accept(HA_DOES_NOTHING, "100", "the manager is gone")
+    accept = Accept(HA_NOT_RECOVERING, "100", "the manager is gone")
     refused = planned(stage.process("one")).report
     assert refused.refusals == ()
     assert [one.guest for one in refused.guests if one.target] == [101]
@@ -155,7 +157,7 @@ def test_a_guest_under_dead_ha_is_taken_from_it_first(stage: FailoverStage) -> N
 def test_undone_ha_looks_after_it_again(stage: FailoverStage) -> None:
     stage.cluster.ha.resources = "vm: 100\n\tstate started\n\n"
     stage.fails(100, 101)
-    start(stage.process("one"), FAILOVER, Accept(HA_DOES_NOTHING, "100", "the manager is gone"))
+    start(stage.process("one"), FAILOVER, Accept(HA_NOT_RECOVERING, "100", "the manager is gone"))
     assert "state ignored" in stage.cluster.ha.resources
 
     report = take_up(stage.process("two"), runs.undo, sweep="undone")
@@ -247,7 +249,7 @@ def test_a_medium_that_may_be_missing_is_named_in_the_plan_with_its_drive(stage:
 
 
 def test_where_none_is_to_start_they_only_move(stage: FailoverStage) -> None:
-    report = start(stage.process("one"), Failover(Wish("pve02", start=Start.NONE), FAILOVER.off))
+    report = start(stage.process("one"), Failover(FailoverOptions("pve02", start=StartPolicy.NONE), FAILOVER.off))
 
     assert (report.state, stage.runs) == (RunState.DONE, {})
     assert stage.places == {100: "pve03", 101: "pve03", 102: "pve02"}

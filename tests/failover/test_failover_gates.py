@@ -13,7 +13,7 @@ from pvefleet.engine import runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.procedure import Lane, Step
 from pvefleet.failover.procedure import Failover, Premise
-from pvefleet.findings.failover import HA_DOES_NOTHING
+from pvefleet.findings.failover import HA_NOT_RECOVERING
 from tests.support import takeover
 from tests.support.failover_stage import FailoverStage, proof
 from tests.support.gates import name_of
@@ -53,28 +53,30 @@ def starting(stage: FailoverStage) -> None:
 
 
 BREAKS: dict[tuple[str, str], Callable[[FailoverStage], object]] = {
-    ("ha/ignore", "pmxcfs_writable"): lambda stage: setattr(stage.world["pve01"], "pmxcfs", "read-only"),
-    ("ha/ignore", "absent_proven"): alive,
-    ("back/pve03", "absent_proven"): alive,
-    ("back/pve03", "still_away"): lambda stage: setattr(stage.cluster, "changed_at", int(stage.now)),
-    ("back/pve03", "still_on"): apart,
-    ("take", "absent_proven"): alive,
-    ("take", "still_away"): lambda stage: setattr(stage.cluster, "changed_at", int(stage.now)),
-    ("take", "pmxcfs_writable"): lambda stage: setattr(stage.world["pve01"], "pmxcfs", "read-only"),
-    ("take", "all_heard"): lambda stage: setattr(stage.world["pve03"], "unreachable", UnreachableReason.TIMEOUT),
-    ("take", "not_elsewhere"): apart,
+    ("ha/ignore", "is_pmxcfs_writable"): lambda stage: setattr(stage.world["pve01"], "pmxcfs", "read-only"),
+    ("ha/ignore", "are_confirmed_down"): alive,
+    ("back/pve03", "are_confirmed_down"): alive,
+    ("back/pve03", "is_still_offline"): lambda stage: setattr(stage.cluster, "changed_at", int(stage.now)),
+    ("back/pve03", "still_owns"): apart,
+    ("take", "are_confirmed_down"): alive,
+    ("take", "is_still_offline"): lambda stage: setattr(stage.cluster, "changed_at", int(stage.now)),
+    ("take", "is_pmxcfs_writable"): lambda stage: setattr(stage.world["pve01"], "pmxcfs", "read-only"),
+    ("take", "all_members_responded"): lambda stage: setattr(
+        stage.world["pve03"], "unreachable", UnreachableReason.TIMEOUT
+    ),
+    ("take", "owned_by_source_or_target"): apart,
     ("take", "runs_nowhere_else"): lambda stage: stage.world["pve01"].ghosts.add(100),
-    ("start/1", "down_or_back"): alive,
-    ("start/1", "gone_or_failed"): apart,
+    ("start/1", "is_down_or_rejoined"): alive,
+    ("start/1", "moved_or_failed"): apart,
     ("start/1", "runs_nowhere_else"): lambda stage: stage.world["pve01"].ghosts.add(101),
     ("start/1", "idle"): lambda stage: stage.world["pve03"].overrides.update({"detached-tasks": (124, "", "")}),
 }
 
 
 BACK_BREAKS: dict[str, Callable[[FailoverStage], object]] = {
-    "pmxcfs_writable": lambda stage: setattr(stage.world["pve01"], "pmxcfs", "read-only"),
+    "is_pmxcfs_writable": lambda stage: setattr(stage.world["pve01"], "pmxcfs", "read-only"),
     "idle": starting,
-    "untouched": lambda stage: stage.cluster.pools.volume("pve03", "vm-101-disk-0", written=4096),
+    "never_ran_on_target": lambda stage: stage.cluster.pools.volume("pve03", "vm-101-disk-0", written=4096),
 }
 """The same for giving back what was taken."""
 
@@ -85,7 +87,7 @@ def under_ha(folder: Path) -> FailoverStage:
     return stage
 
 
-ACCEPT = Accept(HA_DOES_NOTHING, "100", "the manager is gone")
+ACCEPT = Accept(HA_NOT_RECOVERING, "100", "the manager is gone")
 
 
 def test_every_gate_has_a_world_that_breaks_it(tmp_path: Path) -> None:

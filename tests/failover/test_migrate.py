@@ -12,7 +12,7 @@ from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.failover.salvage import Salvage
-from pvefleet.findings.failover import WRITES_NOBODY_ELSE_HAS
+from pvefleet.findings.failover import UNREPLICATED_DATA
 from pvefleet.migration.migrate import Failback, Migrate, Switchover
 from tests.support import takeover
 from tests.support.failover_stage import FailoverStage, returned
@@ -99,7 +99,7 @@ def test_last_writes_that_are_set_aside_are_in_nobody_s_way(stage: FailoverStage
 
 
 def test_last_writes_are_given_up_by_name(stage: FailoverStage) -> None:
-    report = start(stage, Failback("pve02", "100"), Accept(WRITES_NOBODY_ELSE_HAS, "100", "the shop was closed"))
+    report = start(stage, Failback("pve02", "100"), Accept(UNREPLICATED_DATA, "100", "the shop was closed"))
 
     assert report.state is RunState.DONE
     assert stage.places[100] == "pve02"
@@ -107,7 +107,7 @@ def test_last_writes_are_given_up_by_name(stage: FailoverStage) -> None:
 
 def test_what_still_runs_there_keeps_its_disks_though_its_last_writes_are_given_up(stage: FailoverStage) -> None:
     stage.world["pve02"].ghosts.add(100)
-    accept = Accept(WRITES_NOBODY_ELSE_HAS, "100", "the shop was closed")
+    accept = Accept(UNREPLICATED_DATA, "100", "the shop was closed")
     process = stage.process("plan")
 
     plan = planning.plan(Failback("pve02", "100"), process.site().observe(Failback.reads), [accept])

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from parsers import guest_conf, storage_cfg
-from pvefleet.guests.guest_inventory import guest_inventory
-from pvefleet.guests.migration_volumes import cloned_from, sent_whole
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.migration_volumes import cloned_from, fully_copied_disks
 from pvefleet.guests.node_fit import can_migrate
 from tests.support.drain_stage import DrainWorld
 from tests.support.replication_world import STORAGES
@@ -163,4 +163,4 @@ def test_disks_on_files_and_lvm_take_room_on_the_target() -> None:
     text = (
         f"{DISK}scsi1: local-lvm:vm-100-disk-1,size=2G\nscsi2: local-zfs:vm-100-disk-2,size=4G\nide2: none,media=cdrom"
     )
-    assert list(sent_whole(guest_conf.read(text), STORAGE)) == [("files", 2**30), ("local-lvm", 2 * 2**30)]
+    assert list(fully_copied_disks(guest_conf.read(text), STORAGE)) == [("files", 2**30), ("local-lvm", 2 * 2**30)]

@@ -7,25 +7,30 @@ from collections.abc import Sequence
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pvefleet.evidence.last_moment import LastMoment
-from pvefleet.facts.room import Machinery
+from pvefleet.evidence.last_write import LastWriteBounds
+from pvefleet.facts.room import HostResources
 from pvefleet.facts.zfs import Dataset, VolumeSnapshot
 from pvefleet.failover.decision import Decision, Relocated
-from pvefleet.failover.placement import Terms, place_all
-from pvefleet.findings.failover import COPY_AFTER_LOSS, LOSS_TOO_GREAT, NO_ROOM_FOR_GUEST, NO_ROOM_FOR_NEWEST_COPY
-from pvefleet.guests.guest_needs import LocalDisk, Needs, Startup
-from pvefleet.guests.replica_tail import Pool
+from pvefleet.failover.placement import PlacementTerms, place_guests
+from pvefleet.findings.failover import (
+    DATA_LOSS_EXCEEDS_RPO,
+    NO_CAPACITY_AT_NEWEST_REPLICA,
+    NO_CAPACITY_FOR_GUEST,
+    REPLICA_DATED_AFTER_FAILURE,
+)
+from pvefleet.guests.needs import LocalDisk, Needs, StartOrder
 from pvefleet.guests.target_node import TargetNode
+from pvefleet.guests.unreplicated_data import Pool
 
 GIB = 2**30
 DIED = 1_000_000
-END = LastMoment(DIED, DIED, DIED)
+END = LastWriteBounds(DIED, DIED, DIED)
 
 
 def guest(vmid: int, *, memory: float = 1, order: int | None = None, lock: str = "") -> Needs:
     disks = (LocalDisk("scsi0", f"rpool/{vmid}"),)
     nothing = frozenset[str]()
-    startup = Startup(order, 0)
+    startup = StartOrder(order, 0)
     return Needs(
         vmid, "qemu", "", int(memory * GIB), 1, nothing, nothing, nothing, disks, (), (), lock, startup, True, False
     )
@@ -39,7 +44,7 @@ def place(name: str, copies: dict[int, int], *, free: float = 100, space: float 
         f"rpool/{vmid}": (VolumeSnapshot(f"rpool/{vmid}", f"__replicate_{vmid}-0_{DIED - age}__", 1, 1, 1),)
         for vmid, age in copies.items()
     }
-    room = Machinery(int(free * GIB), int(free * GIB), 8, frozenset(), frozenset())
+    room = HostResources(int(free * GIB), int(free * GIB), 8, frozenset(), frozenset())
     return TargetNode(name, Pool(datasets, snapshots), room, frozenset())
 
 
@@ -48,9 +53,9 @@ def decide(
     *places: TargetNode,
     most_lost: float | None = None,
     accepted: Sequence[str] = (),
-    end: LastMoment = END,
+    end: LastWriteBounds = END,
 ) -> Decision:
-    return place_all(guests, places, Terms(end, most_lost, lambda _: True, accepted))
+    return place_guests(guests, places, PlacementTerms(end, most_lost, lambda _: True, accepted))
 
 
 def targets(decision: Decision) -> dict[int, str]:
@@ -90,7 +95,7 @@ def test_where_room_runs_out_the_last_to_be_started_stay() -> None:
         found.staying[0].why
         == "not enough capacity on a: the guest needs 4.0 GiB of memory, but only 1.0 GiB is available"
     )
-    assert [risk.code for risk in found.staying[0].risks] == [NO_ROOM_FOR_GUEST]
+    assert [risk.code for risk in found.staying[0].risks] == [NO_CAPACITY_FOR_GUEST]
 
 
 def test_a_pool_that_is_nearly_full_takes_nobody() -> None:
@@ -109,20 +114,22 @@ def test_more_than_may_be_lost_keeps_a_guest_until_that_is_accepted() -> None:
     assert targets(found) == {101: "a"}
     assert found.staying[0].why == "the guest would lose 301 s of writes, but the RPO is 300 s"
 
-    accepted = decide([guest(100), guest(101)], place("a", node), most_lost=300, accepted=[f"{LOSS_TOO_GREAT}:100"])
+    accepted = decide(
+        [guest(100), guest(101)], place("a", node), most_lost=300, accepted=[f"{DATA_LOSS_EXCEEDS_RPO}:100"]
+    )
     assert targets(accepted) == {100: "a", 101: "a"}
 
 
 def test_a_node_that_may_have_run_on_since_it_was_lost_may_have_written_more_than_is_allowed() -> None:
     """Whoever knows when it went off says so: then the end is known."""
-    found = decide([guest(100)], place("a", {100: 60}), most_lost=300, end=LastMoment(DIED, DIED, DIED + 1000))
+    found = decide([guest(100)], place("a", {100: 60}), most_lost=300, end=LastWriteBounds(DIED, DIED, DIED + 1000))
 
     assert found.staying[0].why == (
         "the guest would lose 60 s of writes (up to 1060 s if its node kept running after it left the cluster), but "
         "the RPO is 300 s"
     )
-    assert [risk.code for risk in found.staying[0].risks] == [LOSS_TOO_GREAT]
-    (one,) = decide([guest(100)], place("a", {100: 60}), end=LastMoment(DIED, DIED, DIED + 1000)).going
+    assert [risk.code for risk in found.staying[0].risks] == [DATA_LOSS_EXCEEDS_RPO]
+    (one,) = decide([guest(100)], place("a", {100: 60}), end=LastWriteBounds(DIED, DIED, DIED + 1000)).going
     assert (one.lost, one.lost_at_most) == (60, 1060)
 
 
@@ -131,14 +138,14 @@ def test_a_copy_that_is_newer_than_the_end_is_never_taken_for_no_loss() -> None:
     assert found.staying[0].why == (
         "the replica's timestamp is 40 s later than the node's failure, so the data loss cannot be calculated"
     )
-    assert [risk.code for risk in found.staying[0].risks] == [COPY_AFTER_LOSS]
+    assert [risk.code for risk in found.staying[0].risks] == [REPLICA_DATED_AFTER_FAILURE]
 
-    (one,) = decide([guest(100)], place("a", {100: -40}), accepted=[f"{COPY_AFTER_LOSS}:100"]).going
+    (one,) = decide([guest(100)], place("a", {100: -40}), accepted=[f"{REPLICA_DATED_AFTER_FAILURE}:100"]).going
     assert one.lost is None
 
-    lives = decide([guest(100)], place("a", {100: 40}), end=LastMoment(0, 0, 0)).staying[0]
+    lives = decide([guest(100)], place("a", {100: 40}), end=LastWriteBounds(0, 0, 0)).staying[0]
     assert lives.why == "the time of the node's failure is unknown, so the data loss cannot be calculated"
-    assert [risk.code for risk in lives.risks] == [COPY_AFTER_LOSS]
+    assert [risk.code for risk in lives.risks] == [REPLICA_DATED_AFTER_FAILURE]
 
 
 def test_a_little_memory_that_is_missing_costs_no_day_of_writes_unasked() -> None:
@@ -148,23 +155,23 @@ def test_a_little_memory_that_is_missing_costs_no_day_of_writes_unasked() -> Non
         "a has a replica that is 86400 s newer, but not enough capacity: the "
         "guest needs 1.0 GiB of memory, but only 0.5 GiB is available"
     )
-    assert [risk.code for risk in stays.risks] == [NO_ROOM_FOR_NEWEST_COPY]
+    assert [risk.code for risk in stays.risks] == [NO_CAPACITY_AT_NEWEST_REPLICA]
 
-    assert targets(decide([guest(100)], a, b, accepted=[f"{NO_ROOM_FOR_NEWEST_COPY}:100"])) == {100: "b"}
+    assert targets(decide([guest(100)], a, b, accepted=[f"{NO_CAPACITY_AT_NEWEST_REPLICA}:100"])) == {100: "b"}
 
 
 def test_a_disk_that_comes_whole_needs_all_of_its_room() -> None:
     source = place("a", {100: 1}).pool
     target = place("b", {}, space=100)
-    assert target.crowded(guest(100), start=False, source=source) == ""
+    assert target.capacity_problem(guest(100), start=False, source=source) == ""
 
     assert source is not None
     big = Pool({**source.datasets, "rpool/100": Dataset("rpool/100", True, 96 * GIB, 0, 1, 0, GIB)}, {})
     assert (
-        target.crowded(guest(100), start=False, source=big)
+        target.capacity_problem(guest(100), start=False, source=big)
         == "the guest needs 96.0 GiB in ZFS pool rpool, but only 95.0 GiB is available"
     )
-    assert target.crowded(guest(100), start=False) == "", "what is there already only grows"
+    assert target.capacity_problem(guest(100), start=False) == "", "what is there already only grows"
 
 
 def test_locks_of_dead_tasks_come_off_and_others_keep_the_guest() -> None:

@@ -11,7 +11,7 @@ def test_a_split_is_mended_and_no_side_is_given_quorum(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     stage.world["pve03"].part = 1
 
-    (found,) = planned(stage.process("one")).report.refusing
+    (found,) = planned(stage.process("one")).report.blocking_findings
 
     assert (found.code, found.message) == (
         "FOV-E-0004",
@@ -24,6 +24,6 @@ def test_a_node_that_works_is_emptied(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     stage.come_back()
 
-    (found,) = planned(stage.process("one")).report.refusing
+    (found,) = planned(stage.process("one")).report.blocking_findings
 
     assert (found.code, "fab node.drain pve02 --plan" in found.fix) == ("FOV-E-0001", True)

@@ -12,7 +12,7 @@ from pvefleet.core.errors import NotNow
 from pvefleet.engine import planning, runs
 from pvefleet.failover.salvage import Salvage
 from pvefleet.migration.migrate import Failback, Migrate, Switchover
-from pvefleet.replication.replication_delete import DeleteJob
+from pvefleet.replication.delete import DeleteJob
 from tests.support import takeover
 from tests.support.failover_stage import FailoverStage, does
 from tests.support.failover_world import FailoverWorld

@@ -8,13 +8,13 @@ import pytest
 
 from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
-from pvefleet.failover.checks import Wish
+from pvefleet.failover.decide import FailoverOptions
 from pvefleet.failover.procedure import Failover
 from tests.support.failover_stage import FailoverStage, does
 from tests.support.failover_world import FailoverWorld
 
 TIMED_OUT = (124, "", "")
-FAILOVER = Failover(Wish("pve02"))
+FAILOVER = Failover(FailoverOptions("pve02"))
 
 
 @pytest.mark.parametrize("source", ["room-storages", "room-machinery"])

@@ -35,17 +35,17 @@ from pvefleet.facts.room import ROOM
 from pvefleet.facts.volumes import VOLUMES
 from pvefleet.facts.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.findings.catalogue import CATALOGUE
-from pvefleet.guests.guest_list import guest_list
+from pvefleet.guests.listing import guest_list
 from pvefleet.guests.selector import parse
 from pvefleet.ha.checks import ha_report
-from pvefleet.ha.what_if import Supposition, what_if
+from pvefleet.ha.what_if import Scenario, simulate_scenario
 from pvefleet.migration.ha_migrate import MigrateGuest
 from pvefleet.replication.checks import replication_report
-from pvefleet.snapshots.checks import snapshot_list
-from pvefleet.snapshots.orphans import orphans
+from pvefleet.snapshots.listing import snapshot_list
+from pvefleet.snapshots.orphans import find_orphans
 from pvefleet.status.check import check_report
-from pvefleet.status.checks import status_report
 from pvefleet.status.compare import compare_report
+from pvefleet.status.reports import status_report
 from tests.support.certificates import AUTHORITY, NODE, shown
 from tests.support.device import Device
 from tests.support.drain_stage import DrainWorld, inhabited, with_ceph
@@ -161,7 +161,7 @@ def of_move(world: HaWorld) -> Sequence[Finding]:
 def of_what_if(world: CoverWorld) -> Sequence[Finding]:
     """What the loss of pve02 would do."""
     sections = (HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM)
-    return what_if(world.facts(*sections), Supposition(lost=("pve02",))).findings
+    return simulate_scenario(world.facts(*sections), Scenario(lost=("pve02",))).findings
 
 
 def of_replication(world: ReplicationWorld) -> Sequence[Finding]:
@@ -183,7 +183,7 @@ def of_snapshots(world: GuestWorld) -> Sequence[Finding]:
 
 def of_orphans(world: GuestWorld) -> Sequence[Finding]:
     sections = (REPLICATION, ZFS, SNAPSHOT_SIZES, VOLUMES)
-    return orphans(world.listing(*sections), parse("@all")).findings
+    return find_orphans(world.listing(*sections), parse("@all")).findings
 
 
 @dataclass(frozen=True)

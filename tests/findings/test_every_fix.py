@@ -12,7 +12,7 @@ import pytest
 import pvefleet
 from pvefleet.findings import catalogue
 from pvefleet.findings.catalogue import CATALOGUE, kinds_in
-from pvefleet.findings.guests import LOCK_LEFT_BEHIND
+from pvefleet.findings.guests import STALE_GUEST_LOCK
 from pvefleet.findings.health import SERVICE_DOWN
 from pvefleet.findings.kind import Kind
 from pvefleet.views.translation import translator
@@ -95,7 +95,7 @@ def test_every_fix_ends_in_a_command_to_paste(kind: Kind) -> None:
 )
 def test_a_fix_in_another_language_ends_in_the_same_command(kind: Kind) -> None:
     one = kind.finding("pve02", "it is so", **REAL)
-    said = kind.retold(translator("fr")(kind.fix), one.fix)
+    said = kind.translate_fix(translator("fr")(kind.fix), one.fix)
 
     assert said != one.fix
     assert last_command(one)
@@ -103,15 +103,19 @@ def test_a_fix_in_another_language_ends_in_the_same_command(kind: Kind) -> None:
 
 
 def test_a_fix_of_its_own_is_told_as_it_is() -> None:
-    one = LOCK_LEFT_BEHIND.finding(
+    one = STALE_GUEST_LOCK.finding(
         "100", "m", fix="When {node} is online: `pvefleet snapshot.unlock {subject}`", node="pve02"
     )
 
-    assert LOCK_LEFT_BEHIND.retold("anything", one.fix) == one.fix == "When pve02 is online: fab snapshot.unlock 100"
+    assert (
+        STALE_GUEST_LOCK.translate_fix("anything", one.fix)
+        == one.fix
+        == "When pve02 is online: fab snapshot.unlock 100"
+    )
 
 
 def test_what_nobody_has_named_is_a_word_in_capitals() -> None:
-    assert SERVICE_DOWN.usual_fix.endswith(" on SUBJECT: systemctl start UNIT; journalctl -u UNIT -n 50")
+    assert SERVICE_DOWN.generic_fix.endswith(" on SUBJECT: systemctl start UNIT; journalctl -u UNIT -n 50")
 
 
 def test_who_makes_a_finding_names_all_that_its_fix_has() -> None:

@@ -9,7 +9,7 @@ import pytest
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.finding import Finding
 from pvefleet.facts.section import all_sections
-from pvefleet.status.checks import status_report
+from pvefleet.status.reports import status_report
 from tests.support.device import Device
 from tests.support.replication_world import HOUR
 from tests.support.scenarios.findings_one_cause import Cluster, cluster

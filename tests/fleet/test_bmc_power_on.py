@@ -45,7 +45,7 @@ class Offering(RedfishBmc):
     reset: Any = None
     asked = ""
 
-    def _ask(self, method: str, path: str, body: Mapping[str, str] | None = None) -> Mapping[str, Any]:
+    def _request_json(self, method: str, path: str, body: Mapping[str, str] | None = None) -> Mapping[str, Any]:
         if method == "POST":
             self.asked = f"{path} {(body or {})['ResetType']}"
         members = [{"@odata.id": "/redfish/v1/Systems/1"}]

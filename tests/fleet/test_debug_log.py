@@ -19,7 +19,7 @@ from pvefleet.core.bmc import BmcError
 from pvefleet.core.errors import TimedOut, Unreachable
 from pvefleet.core.inventory import Endpoint
 from pvefleet.core.node import Node
-from pvefleet.core.remote_files import script
+from pvefleet.core.remote_files import run_script
 from pvefleet.fleet.local import LocalNode
 from tests.fleet.conftest import Site
 from tests.support.scenarios.fleet_bmc import Machine
@@ -104,7 +104,7 @@ def test_an_attempt_that_times_out_is_logged(ssh_site: Site, log: pytest.LogCapt
 
 def test_stdin_and_output_are_not_logged(node: Node, log: pytest.LogCaptureFixture) -> None:
     assert node.run(("cat",), timeout=10, stdin=SECRET.encode()).text == SECRET
-    assert script(node, f"echo {SECRET} >&2; exit 3", "first", timeout=10).exit == 3
+    assert run_script(node, f"echo {SECRET} >&2; exit 3", "first", timeout=10).exit == 3
     assert lines(log)[-1] == (
         f"pve01: run /bin/sh -s -- first [{__name__}.test_stdin_and_output_are_not_logged] -> exit 3"
     )

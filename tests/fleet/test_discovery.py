@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app.on_node import without_nodes
+from pvefleet.app.on_node import empty_fleet
 from pvefleet.core.errors import PvefleetError
 from pvefleet.discovery.command import discover
 from pvefleet.discovery.report import DiscoveryReport, DiscoveryState, Listed
 from pvefleet.fleet.environment import Environment
-from pvefleet.fleet.inventory import load
+from pvefleet.fleet.inventory import load_inventory
 from pvefleet.fleet.ssh.hostkeys import HostKey
 from tests.fleet.conftest import HOST_KEYS, Site
 from tests.fleet.discovered_cluster import Cluster
@@ -39,7 +39,7 @@ def found(site: Site, hosts: Path, address: object, **options: object) -> Discov
     given = {"user": "", "identity": str(site.identity), "gateway": "", "fingerprint": "", "plan": False, "yes": True}
     path = f"{site.folder}/bin:/usr/bin:/bin"
     environment = Environment({"PVEFLEET_HOSTS": str(hosts), "PATH": path, "HOME": str(site.folder)}, False)
-    return discover(without_nodes(environment), str(address), **{**given, "as_json": True, **options})  # type: ignore[arg-type]
+    return discover(empty_fleet(environment), str(address), **{**given, "as_json": True, **options})  # type: ignore[arg-type]
 
 
 def test_one_node_is_enough(site: Site, hosts: Path) -> None:
@@ -99,7 +99,7 @@ def test_run_again_it_shows_what_has_changed_and_keeps_the_rest(site: Site, host
     assert [one.listed for one in report.nodes] == [Listed.SAME, Listed.SAME, Listed.NEW]
     assert [line for line in report.lines if line.startswith("-")] == []
     assert hosts.read_text().startswith(mine)
-    assert load(hosts).nodes[2].identity == site.identity
+    assert load_inventory(hosts).nodes[2].identity == site.identity
 
 
 def test_a_node_that_has_left_is_told_and_stays(site: Site, hosts: Path) -> None:
@@ -120,7 +120,7 @@ def test_a_dead_member_is_listed_with_what_the_others_know(site: Site, hosts: Pa
 
     assert report.nodes[2].address == ""
     assert report.nodes[2].note.startswith("is unreachable: ")
-    assert str(load(hosts).nodes[2].endpoint) == "127.0.0.13:22"
+    assert str(load_inventory(hosts).nodes[2].endpoint) == "127.0.0.13:22"
 
 
 def test_a_node_that_slept_through_a_change_leads_to_the_others_all_the_same(site: Site, hosts: Path) -> None:
@@ -139,7 +139,7 @@ def test_without_a_live_pmxcfs_nobody_vouches_for_the_others(site: Site, hosts: 
 
     assert [one.address != "" for one in report.nodes] == [True, False, False]
     assert "cluster.trust" in report.nodes[1].note
-    assert len(load(hosts).nodes) == 3
+    assert len(load_inventory(hosts).nodes) == 3
 
 
 def test_two_nodes_that_vouch_for_different_keys(site: Site, hosts: Path) -> None:
@@ -200,7 +200,7 @@ def test_a_name_that_another_cluster_has(site: Site, hosts: Path) -> None:
     assert error.message == f"{hosts} already has a node named pve02, in cluster old"
     hosts.write_text(f"{hosts.read_text()}{error.hint.rpartition(': ')[2]}\n")
     assert {one.name for one in found(site, hosts, cluster.first.endpoint).nodes} == {"pve01", "prod-pve02", "pve03"}
-    assert {one.name: one.default for one in load(hosts).clusters} == {"old": False, "prod": False}
+    assert {one.name: one.default for one in load_inventory(hosts).clusters} == {"old": False, "prod": False}
 
 
 def test_another_cluster_of_the_same_name(site: Site, hosts: Path) -> None:
@@ -216,7 +216,7 @@ def test_the_cluster_that_was_meant_without_a_name_still_is(site: Site, hosts: P
     hosts.write_text('[clusters.old] # ours\nnodes.x.address = "127.0.0.99:1"\n')
     found(site, hosts, Cluster(site).first.endpoint)
 
-    assert [one.default for one in load(hosts).clusters] == [True, False]
+    assert [one.default for one in load_inventory(hosts).clusters] == [True, False]
 
 
 def test_the_bmc_that_a_node_knows_is_a_line_to_complete(site: Site, hosts: Path) -> None:
@@ -235,7 +235,7 @@ def test_through_a_gateway_which_is_written_down(site: Site, hosts: Path) -> Non
 
     found(site, hosts, cluster.address("pve01"), gateway=f"ops@{bastion.endpoint}")
 
-    inventory = load(hosts)
+    inventory = load_inventory(hosts)
     assert [(one.name, one.user, one.endpoint) for one in inventory.gateways] == [
         ("127.0.0.1", "ops", bastion.endpoint)
     ]
@@ -259,14 +259,14 @@ def test_as_the_users_own_ssh_would(site: Site, hosts: Path) -> None:
 
     found(site, hosts, "box", identity="")
 
-    (gateway,) = load(hosts).gateways
+    (gateway,) = load_inventory(hosts).gateways
     assert (gateway.name, gateway.user, gateway.endpoint, gateway.identity) == (
         "jump",
         "ops",
         bastion.endpoint,
         site.identity,
     )
-    first = load(hosts).nodes[0]
+    first = load_inventory(hosts).nodes[0]
     assert (first.user, str(first.endpoint), first.gateway) == ("root", "127.0.0.11:22", "jump")
     assert first.identity == site.identity
 

@@ -12,7 +12,7 @@ import pytest
 
 from pvefleet.core.errors import ExitCode, NodeError, NotUnderstood, TimedOut, Unreachable, UnreachableReason
 from pvefleet.core.node import Node
-from pvefleet.fleet.fanout import beside, fan_out
+from pvefleet.fleet.fanout import fan_out, start_in_background
 from pvefleet.fleet.local import LocalNode
 
 pytestmark = pytest.mark.clocked
@@ -122,9 +122,9 @@ def test_a_limit_of_nothing_is_a_mistake() -> None:
 
 def test_what_goes_on_beside_is_waited_for_when_it_is_asked_for() -> None:
     goes_on = threading.Event()
-    end = beside(lambda: goes_on.wait(5))
+    end = start_in_background(lambda: goes_on.wait(5))
     goes_on.set()
 
     assert end() is True
     with pytest.raises(ZeroDivisionError):
-        beside(lambda: 1 / 0)()
+        start_in_background(lambda: 1 / 0)()

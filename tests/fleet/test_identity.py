@@ -10,7 +10,7 @@ import pytest
 from cryptography.hazmat.primitives import serialization
 from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
 
-from pvefleet.fleet.ssh.identity import Identity, KeyFileError, Keyring, agent_keys, public_half
+from pvefleet.fleet.ssh.identity import Identity, KeyFileError, Keyring, agent_keys, public_key_of
 
 pytestmark = pytest.mark.clocked
 
@@ -105,14 +105,14 @@ class TestPublicHalf:
         path = written(tmp_path / "id", "ecdsa-sha2-nistp256", form, secret)
         key = loaded(path, lambda _path: secret).key
         assert key is not None
-        assert public_half(path) == (f"{key.get_name()} {key.get_base64()}" if known else "")
+        assert public_key_of(path) == (f"{key.get_name()} {key.get_base64()}" if known else "")
 
     def test_a_file_beside_it_has_its_comment_as_well(self, tmp_path: Path) -> None:
         (tmp_path / "id.pub").write_text("ssh-ed25519 AAAA me@here\n")
-        assert public_half(tmp_path / "id") == "ssh-ed25519 AAAA me@here"
+        assert public_key_of(tmp_path / "id") == "ssh-ed25519 AAAA me@here"
 
     def test_where_there_is_no_key_there_is_no_half_of_it(self, tmp_path: Path) -> None:
-        assert public_half(tmp_path / "id") == ""
+        assert public_key_of(tmp_path / "id") == ""
 
 
 class TestPassphrases:

@@ -10,7 +10,7 @@ import pytest
 from pvefleet.core.errors import InventoryError, UsageError
 from pvefleet.core.evidence import Level
 from pvefleet.core.inventory import BmcEntry, Endpoint, Inventory, PasswordSource, Policy, SnapshotPolicy
-from pvefleet.fleet.inventory import load, select
+from pvefleet.fleet.inventory import load_inventory, select_nodes
 from tests.support.scenarios.fleet_inventory import NODE, TWO, loaded, written
 
 
@@ -100,7 +100,7 @@ class TestWhatItSays:
         monkeypatch.setenv("HOME", "/srv/fleet")
         text = 'known_hosts = "keys/known"\n[clusters.c]\nidentity = "~/.ssh/id"\n[clusters.c.nodes.n]\naddress = "n"\n'
         path = written(tmp_path, text)
-        inventory = load(Path(os.path.relpath(path)))
+        inventory = load_inventory(Path(os.path.relpath(path)))
         assert inventory.known_hosts == tmp_path / "keys/known"
         assert inventory.nodes[0].identity == Path("/srv/fleet/.ssh/id")
 
@@ -167,7 +167,7 @@ class TestSelect:
         ],
     )
     def test_order_groups_blanks_repetitions(self, inventory: Inventory, typed: list[str], picked: list[str]) -> None:
-        assert [node.name for node in select(inventory, typed)] == picked
+        assert [node.name for node in select_nodes(inventory, typed)] == picked
 
     @pytest.mark.parametrize(
         ("typed", "picked"),
@@ -185,22 +185,22 @@ class TestSelect:
     ) -> None:
         more = '[clusters.prod.nodes.box]\naddress = "10.0.1.17"\npve_name = "pve07"\n'
         more += '[clusters.prod.nodes."web.berlin.test"]\naddress = "10.0.1.18"\n'
-        assert [node.name for node in select(loaded(tmp_path, TWO + more), [typed])] == [picked]
+        assert [node.name for node in select_nodes(loaded(tmp_path, TWO + more), [typed])] == [picked]
 
     def test_a_name_that_several_nodes_have_is_refused_but_as_a_key(self, tmp_path: Path) -> None:
         more = '[clusters.test.nodes.t1]\naddress = "10.0.2.11"\npve_name = "pve01"\n'
         inventory = loaded(tmp_path, TWO + more)
 
         with pytest.raises(UsageError, match="matches 2 nodes") as caught:
-            select(inventory, ["pve01.example.net"])
+            select_nodes(inventory, ["pve01.example.net"])
 
         assert caught.value.hint == "specify pve01 or t1"
-        assert [node.name for node in select(inventory, ["pve01"])] == ["pve01"]
+        assert [node.name for node in select_nodes(inventory, ["pve01"])] == ["pve01"]
 
     def test_a_namesake_in_another_domain_is_another_machine(self, tmp_path: Path) -> None:
         inventory = loaded(tmp_path, '[clusters.c.nodes."web.berlin.test"]\naddress = "10.0.1.18"\n')
         with pytest.raises(UsageError, match=r"node 'web\.paris\.test' is not defined"):
-            select(inventory, ["web.paris.test"])
+            select_nodes(inventory, ["web.paris.test"])
 
     @pytest.mark.parametrize(
         ("typed", "hint"),
@@ -216,17 +216,17 @@ class TestSelect:
     )
     def test_unknown_names_are_refused_with_advice(self, inventory: Inventory, typed: list[str], hint: str) -> None:
         with pytest.raises(UsageError) as caught:
-            select(inventory, typed)
+            select_nodes(inventory, typed)
         assert hint in caught.value.hint
 
     @pytest.mark.parametrize("typed", ["pve03", "pvx01", "@rick"])
     def test_a_command_that_could_end_a_node_suggests_no_other(self, inventory: Inventory, typed: str) -> None:
         with pytest.raises(UsageError) as caught:
-            select(inventory, [typed], guess=False)
+            select_nodes(inventory, [typed], guess=False)
         assert caught.value.hint.startswith("known names: ")
 
     @pytest.mark.parametrize(("typed", "meant"), [("pve2", "pve02"), ("@rak", "@rack")])
     def test_but_it_names_the_one_that_was_mistyped(self, inventory: Inventory, typed: str, meant: str) -> None:
         with pytest.raises(UsageError) as caught:
-            select(inventory, [typed], guess=False)
+            select_nodes(inventory, [typed], guess=False)
         assert caught.value.hint == f"did you mean {meant}?"

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.core.errors import InventoryError
-from pvefleet.fleet.inventory import load
+from pvefleet.fleet.inventory import load_inventory
 from tests.support.scenarios.fleet_inventory import NODE, TWO, loaded, written
 
 MISTAKES = {
@@ -269,7 +269,7 @@ class TestMistakes:
     def test_both_lines_are_named_where_something_stands_twice(self, tmp_path: Path, text: str, message: str) -> None:
         path = written(tmp_path, text)
         with pytest.raises(InventoryError) as caught:
-            load(path)
+            load_inventory(path)
         assert caught.value.message.startswith(f"{path}: {message}")
 
     def test_no_name_is_proposed_where_two_are_as_near(self, tmp_path: Path) -> None:
@@ -291,7 +291,7 @@ class TestMistakes:
     def test_file_key_reason_and_what_to_do(self, tmp_path: Path, text: str, message: str, hint: str) -> None:
         path = written(tmp_path, text)
         with pytest.raises(InventoryError) as caught:
-            load(path)
+            load_inventory(path)
         assert caught.value.message.startswith(f"{path}: ")
         assert message in caught.value.message
         assert hint in caught.value.hint
@@ -310,13 +310,13 @@ class TestMistakes:
         path = tmp_path / "hosts.toml"
         path.write_bytes(b"known_hosts = 'x'\n# \xff\n")
         with pytest.raises(InventoryError, match="line 2: not UTF-8"):
-            load(path)
+            load_inventory(path)
 
     def test_no_file(self, tmp_path: Path) -> None:
         with pytest.raises(InventoryError, match="no such file") as caught:
-            load(tmp_path / "hosts.toml")
+            load_inventory(tmp_path / "hosts.toml")
         assert "PVEFLEET_HOSTS" in caught.value.hint
 
     def test_a_folder_in_its_place(self, tmp_path: Path) -> None:
         with pytest.raises(InventoryError, match="could not be read: Is a directory"):
-            load(tmp_path)
+            load_inventory(tmp_path)

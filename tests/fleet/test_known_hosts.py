@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.core.errors import ExitCode
-from pvefleet.fleet.ssh.known_hosts import HostKey, HostKeysError, append, known, read
+from pvefleet.fleet.ssh.known_hosts import HostKey, HostKeysError, append, pinned_keys, read
 
 pytestmark = pytest.mark.clocked
 
@@ -46,18 +46,18 @@ class TestForms:
     )
     def test_these_name_pve01(self, path: Path, hosts: str) -> None:
         path.write_text(f"{hosts} ssh-ed25519 {ED} a comment\n")
-        assert known(path, "pve01") == (HostKey("pve01", "ssh-ed25519", ED, 1),)
+        assert pinned_keys(path, "pve01") == (HostKey("pve01", "ssh-ed25519", ED, 1),)
 
     @pytest.mark.parametrize(
         "hosts", ["pve02", "pve011", "xpve01", "10.0.1.11", hashed("pve02"), "*,!pve01", "!pve01,pve*", "pve.1", "|1|x"]
     )
     def test_these_do_not(self, path: Path, hosts: str) -> None:
         path.write_text(f"{hosts} ssh-ed25519 {ED}\n")
-        assert known(path, "pve01") == ()
+        assert pinned_keys(path, "pve01") == ()
 
     def test_several_keys_in_the_order_of_the_file(self, path: Path) -> None:
         path.write_text(f"# comment\n\n  pve01\tssh-rsa  {RSA}\r\npve01 ssh-ed25519 {ED}")
-        assert [(key.type, key.line) for key in known(path, "pve01")] == [("ssh-rsa", 3), ("ssh-ed25519", 4)]
+        assert [(key.type, key.line) for key in pinned_keys(path, "pve01")] == [("ssh-rsa", 3), ("ssh-ed25519", 4)]
 
     def test_a_revoked_key_is_none(self, path: Path) -> None:
         path.write_text(f"@revoked * ssh-ed25519 {ED}\npve01 ssh-ed25519 {ED}\n")
@@ -66,7 +66,7 @@ class TestForms:
         assert not hosts.revoked("pve01", HostKey("pve01", "ssh-ed25519", OTHER))
 
     def test_no_file_pins_nothing(self, path: Path) -> None:
-        assert known(path, "pve01") == ()
+        assert pinned_keys(path, "pve01") == ()
 
     def test_a_folder_in_its_place_is_an_error(self, tmp_path: Path) -> None:
         with pytest.raises(HostKeysError, match=r"cannot read the SSH host keys in .*: Is a directory") as caught:
@@ -90,9 +90,9 @@ class TestLinesNotUnderstood:
     )
     def test_are_reported_where_nothing_else_is_found(self, path: Path, line: str, why: str) -> None:
         path.write_bytes(f"pve02 ssh-ed25519 {ED}\n{line}\n".encode("utf-8", "surrogateescape"))
-        assert len(known(path, "pve02")) == 1
+        assert len(pinned_keys(path, "pve02")) == 1
         with pytest.raises(HostKeysError) as caught:
-            known(path, "pve01")
+            pinned_keys(path, "pve01")
         assert caught.value.message.startswith(f"{path}: line 2: ")
         assert why in caught.value.message
 
@@ -127,7 +127,7 @@ class TestAppend:
     def test_another_type_is_added(self, path: Path) -> None:
         append(path, self.KEY)
         assert append(path, HostKey("pve01", "ssh-rsa", RSA))
-        assert [key.type for key in known(path, "pve01")] == ["ssh-ed25519", "ssh-rsa"]
+        assert [key.type for key in pinned_keys(path, "pve01")] == ["ssh-ed25519", "ssh-rsa"]
 
     def test_where_nothing_can_be_written(self, tmp_path: Path) -> None:
         (tmp_path / "file").write_text("")

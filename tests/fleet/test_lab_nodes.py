@@ -17,7 +17,7 @@ from pvefleet.core import remote_files
 from pvefleet.core.errors import NodeError, OutcomeUnknown, TimedOut, Unreachable, UnreachableReason
 from pvefleet.core.node import Node
 from pvefleet.fleet.fanout import fan_out
-from pvefleet.fleet.inventory import load
+from pvefleet.fleet.inventory import load_inventory
 from pvefleet.fleet.ssh import hostkeys
 from pvefleet.fleet.ssh.connect import ssh_nodes
 from pvefleet.fleet.ssh.node import SshNode
@@ -50,7 +50,7 @@ def lab(running: Lab) -> Iterator[Lab]:
 @pytest.fixture
 def nodes(lab: Lab) -> Iterator[tuple[SshNode, ...]]:
     """Its nodes, not yet connected to."""
-    inventory = load(lab.hosts_toml)
+    inventory = load_inventory(lab.hosts_toml)
     made = ssh_nodes(inventory.nodes, inventory, passphrase=lambda _path: None)
     yield made
     for node in made:
@@ -70,9 +70,9 @@ def test_every_node_answers_side_by_side_by_its_own_name(nodes: tuple[SshNode, .
 
 
 def test_the_host_keys_are_those_that_the_lab_pinned(lab: Lab) -> None:
-    for entry in load(lab.hosts_toml).nodes:
-        shown = hostkeys.fetch(entry)
-        assert shown.base64 in {key.base64 for key in hostkeys.known(lab.known_hosts, entry.name)}
+    for entry in load_inventory(lab.hosts_toml).nodes:
+        shown = hostkeys.fetch_host_key(entry)
+        assert shown.base64 in {key.base64 for key in hostkeys.pinned_keys(lab.known_hosts, entry.name)}
 
 
 def test_binary_output_and_input_pass_unchanged(nodes: tuple[SshNode, ...]) -> None:
@@ -160,7 +160,7 @@ def test_while_pmxcfs_hangs_it_is_named_and_open_connections_go_on(
 @pytest.fixture
 def another(lab: Lab) -> Iterator[Callable[[str], SshNode]]:
     """Make a fresh node, alone, with a connection of its own."""
-    inventory = load(lab.hosts_toml)
+    inventory = load_inventory(lab.hosts_toml)
     made: list[SshNode] = []
 
     def one(name: str) -> SshNode:
@@ -176,7 +176,7 @@ def another(lab: Lab) -> Iterator[Callable[[str], SshNode]]:
 def test_a_private_key_that_the_node_does_not_know(lab: Lab, tmp_path: Path) -> None:
     stranger = tmp_path / "id"
     paramiko.ECDSAKey.generate().write_private_key_file(str(stranger))
-    inventory = load(lab.hosts_toml)
+    inventory = load_inventory(lab.hosts_toml)
     entry = replace(inventory.nodes[0], identity=stranger)
     (node,) = ssh_nodes((entry,), inventory, passphrase=lambda _path: None)
     error, _ = refused(Unreachable, node)

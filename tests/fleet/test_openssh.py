@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.core.inventory import ClusterEntry, Endpoint, GatewayEntry, Inventory, NodeEntry
-from pvefleet.fleet.ssh.openssh import Stop, ssh_argv, stops
+from pvefleet.fleet.ssh.openssh import Hop, hops_to, ssh_argv
 
 pytestmark = pytest.mark.clocked
 
@@ -22,7 +22,7 @@ BASTION = GatewayEntry("bastion", Endpoint("bastion.example.net", 22), "ops", No
 INVENTORY = Inventory(
     Path("/hosts.toml"), (ClusterEntry("lab", True, (PVE01, PVE02)),), (), (BASTION,), Path("/known_hosts")
 )
-AT = Stop("pve02", Endpoint("10.0.1.12", 22), "root", None)
+AT = Hop("pve02", Endpoint("10.0.1.12", 22), "root", None)
 
 
 def options(argv: tuple[str, ...]) -> dict[str, str]:
@@ -51,7 +51,7 @@ def options(argv: tuple[str, ...]) -> dict[str, str]:
     ],
 )
 def test_the_way_is_the_one_that_was_taken(vias: dict[str, str], way: list[tuple[str, str, str]]) -> None:
-    assert [(stop.name, str(stop.endpoint), stop.user) for stop in stops("pve01", INVENTORY, vias)] == way
+    assert [(stop.name, str(stop.endpoint), stop.user) for stop in hops_to("pve01", INVENTORY, vias)] == way
 
 
 def test_a_shell_by_the_agents_key_on_a_host_key_that_is_pinned() -> None:
@@ -76,15 +76,15 @@ def test_a_shell_by_the_agents_key_on_a_host_key_that_is_pinned() -> None:
     ],
 )
 def test_addresses_and_ports(endpoint: Endpoint, port: str, host: str) -> None:
-    argv = ssh_argv((Stop("pve02", endpoint, "root", None),), Path("/k"), "uptime -p; id")
+    argv = ssh_argv((Hop("pve02", endpoint, "root", None),), Path("/k"), "uptime -p; id")
 
     assert argv[argv.index("-p") + 1] == port
     assert argv[-3:] == ("--", host, "uptime -p; id")
 
 
 def test_through_a_gateway_it_is_reached_by_a_second_one_with_its_own_login() -> None:
-    gateway = Stop("bastion", Endpoint("bastion.example.net", 2200), "ops", Path("/keys/100% mine"))
-    target = Stop("pve02", Endpoint("fd00::12", 22), "root", KEY)
+    gateway = Hop("bastion", Endpoint("bastion.example.net", 2200), "ops", Path("/keys/100% mine"))
+    target = Hop("pve02", Endpoint("fd00::12", 22), "root", KEY)
     argv = ssh_argv((gateway, target), Path("/k"), "id")
 
     assert options(argv)["IdentityFile"] == '"/keys/my id"'
@@ -98,7 +98,7 @@ def test_through_a_gateway_it_is_reached_by_a_second_one_with_its_own_login() ->
 
 @pytest.mark.skipif(shutil.which("ssh") is None, reason="there is no ssh here")
 def test_ssh_understands_it_so() -> None:
-    way = (Stop("bastion", Endpoint("b", 22), "ops", None), Stop("pve02", Endpoint("fd00::12", 2222), "admin", KEY))
+    way = (Hop("bastion", Endpoint("b", 22), "ops", None), Hop("pve02", Endpoint("fd00::12", 2222), "admin", KEY))
     argv = ssh_argv(way, Path('/a "b" 5%/known hosts'))
     told = subprocess.run([argv[0], "-G", *argv[1:]], capture_output=True, text=True, check=True, timeout=20).stdout
 

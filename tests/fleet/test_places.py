@@ -11,19 +11,19 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from pvefleet.app.on_node import without_nodes
+from pvefleet.app.on_node import empty_fleet
 from pvefleet.core.errors import InventoryError, UsageError
 from pvefleet.core.inventory import Inventory
 from pvefleet.fleet.environment import Environment
-from pvefleet.fleet.places import hosts_toml, project_root
+from pvefleet.fleet.paths import project_root, require_hosts_toml
 from pvefleet.fleet.ssh.hostkeys import HostKey
-from pvefleet.trust.command import judge
+from pvefleet.trust.command import verify_and_pin
 
 NOBODY = 65534
 
 
 def found(**variables: str) -> Path:
-    return hosts_toml(Environment(variables, interactive=False))
+    return require_hosts_toml(Environment(variables, interactive=False))
 
 
 @contextmanager
@@ -106,8 +106,8 @@ def shared() -> Iterator[Path]:
 def test_host_keys_that_are_not_ours_to_write_are_told_before_anybody_is_asked(shared: Path) -> None:
     inventory = Inventory(shared / "hosts.toml", (), (), (), shared / "known_hosts")
     key = HostKey("pve01", "ssh-ed25519", "AAAA")
-    fleet = without_nodes(Environment({}, interactive=False))
+    fleet = empty_fleet(Environment({}, interactive=False))
 
     with somebody_else(), pytest.raises(UsageError, match=re.escape(str(inventory.known_hosts))) as refused:
-        judge(fleet, inventory, "192.0.2.1", key, fingerprint="", yes=True)
+        verify_and_pin(fleet, inventory, "192.0.2.1", key, fingerprint="", yes=True)
     assert "known_hosts = " in refused.value.hint

@@ -8,16 +8,16 @@ import pytest
 
 from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
-from pvefleet.fleet.environment import current
+from pvefleet.fleet.environment import current_environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.local import LocalNode
-from pvefleet.fleet.skipped_node import without_gone, without_login
+from pvefleet.fleet.skipped_node import skip_direct_logins, skip_removed_nodes
 from tests.support.world import World
 
 
 def fleet(world: World) -> Fleet:
     nodes = tuple(LocalNode(name) for name in world.nodes)
-    return Fleet(current(), world.name, (), (), nodes, Policy())
+    return Fleet(current_environment(), world.name, (), (), nodes, Policy())
 
 
 def test_a_node_that_was_removed_says_at_once_why_it_is_not_read() -> None:
@@ -26,7 +26,7 @@ def test_a_node_that_was_removed_says_at_once_why_it_is_not_read() -> None:
     world.kill("pve03")
     world.alone.add("pve03")
 
-    asked = without_gone(fleet(world), ("pve02", "pve03"), world.facts())
+    asked = skip_removed_nodes(fleet(world), ("pve02", "pve03"), world.facts())
 
     assert [type(node).__name__ for node in asked.nodes] == ["LocalNode", "LocalNode", "SkippedNode"]
     with pytest.raises(Unreachable, match="pve03: no answer"):
@@ -39,7 +39,7 @@ def test_one_that_is_still_listed_or_still_answers_is_asked() -> None:
     world.newcomer("pve04")
     before = fleet(world)
 
-    assert without_gone(before, ("pve03", "pve04"), world.facts()) is before
+    assert skip_removed_nodes(before, ("pve03", "pve04"), world.facts()) is before
 
 
 def test_a_login_on_a_node_that_is_taken_for_dead_is_left_out_unless_it_is_the_only_look() -> None:
@@ -50,11 +50,11 @@ def test_a_login_on_a_node_that_is_taken_for_dead_is_left_out_unless_it_is_the_o
     )
     before = replace(fleet(world), entries=entries)
 
-    asked = without_login(before, ("pve02", "pve03"))
+    asked = skip_direct_logins(before, ("pve02", "pve03"))
 
     assert [type(node).__name__ for node in asked.nodes] == ["LocalNode", "SkippedNode", "LocalNode"]
     with pytest.raises(Unreachable) as raised:
         asked.nodes[1].run(("true",), timeout=1.0)
     assert raised.value.reason is UnreachableReason.NOT_TRIED, "neither silence nor a sign of life"
-    assert without_login(before, ()) is before
-    assert without_login(before, ("pve03",)) is before
+    assert skip_direct_logins(before, ()) is before
+    assert skip_direct_logins(before, ("pve03",)) is before

@@ -13,7 +13,7 @@ import fabfile
 from pvefleet.core.errors import NodeError, OutcomeUnknown, TimedOut, Unreachable, UnreachableReason
 from pvefleet.core.inventory import Endpoint, GatewayEntry
 from pvefleet.core.node import CommandResult, Node
-from pvefleet.fleet.ssh.runner import Feeder
+from pvefleet.fleet.ssh.runner import CommandSender
 from tests.fleet.conftest import HOST_KEYS, Site
 from tests.fleet.ssh_server import Session, run_here
 from tests.support.waiting import wait_until
@@ -240,7 +240,7 @@ class TestLostConnections:
         node = site.node(server)
         sh(node, ":")
         server.drop()
-        assert wait_until(lambda: node.standing is None)
+        assert wait_until(lambda: node.open_connection is None)
         error, _ = failure(Unreachable, node, "touch x")
         assert isinstance(error, Unreachable)
         assert error.reason is UnreachableReason.CLOSED
@@ -297,12 +297,12 @@ class TestNoChannel:
         server = site.server()
         node = site.node(server)
         sh(node, ":")
-        assert node.standing is not None
+        assert node.open_connection is not None
         server.behaviour.command = lambda session: lines.append(session.line)
         server.behaviour.session = "hang"
-        feeder = Feeder(node.standing.transport, "touch x", b"", 10)
+        feeder = CommandSender(node.open_connection.transport, "touch x", b"", 10)
         feeder.start()
-        assert feeder.call_off() is None
+        assert feeder.channel_or_cancel() is None
         server.thaw.set()
         feeder.join(10)
         assert not feeder.is_alive()

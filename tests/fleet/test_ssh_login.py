@@ -108,22 +108,22 @@ def test_no_configuration_but_hosts_toml_has_a_say(site: Site, monkeypatch: pyte
     server = site.server()
     node = site.node(server)
     assert node.run(("echo", "plain"), timeout=5).stdout == b"plain\n"
-    assert node.standing is not None
-    assert node.standing.transport.get_username() == "root"
+    assert node.open_connection is not None
+    assert node.open_connection.transport.get_username() == "root"
 
 
 def test_a_cipher_that_authenticates_in_the_same_pass_is_preferred(site: Site) -> None:
     node = site.node(site.server())
     node.run(("true",), timeout=5)
-    assert node.standing is not None
-    assert node.standing.transport.remote_cipher == "aes128-gcm@openssh.com"
+    assert node.open_connection is not None
+    assert node.open_connection.transport.remote_cipher == "aes128-gcm@openssh.com"
 
 
 class TestTrust:
     def test_fetch_pin_connect(self, site: Site) -> None:
         server = site.server()
         site.known_hosts.unlink()
-        key = hostkeys.fetch(site.entry("pve01", server.endpoint))
+        key = hostkeys.fetch_host_key(site.entry("pve01", server.endpoint))
         assert (key.name, key.fingerprint) == ("pve01", HOST_KEYS["pve01"].fingerprint)
         assert hostkeys.append(site.known_hosts, key)
         assert site.node(server).run(("true",), timeout=5).exit == 0
@@ -131,11 +131,11 @@ class TestTrust:
 
     def test_fetching_takes_an_alternative_address_too(self, site: Site) -> None:
         entry = site.entry("pve01", closed_port(), site.server().endpoint)
-        assert hostkeys.fetch(entry).base64 == HOST_KEYS["pve01"].get_base64()
+        assert hostkeys.fetch_host_key(entry).base64 == HOST_KEYS["pve01"].get_base64()
 
     def test_nobody_there(self, site: Site) -> None:
         with pytest.raises(Unreachable) as caught:
-            hostkeys.fetch(site.entry("pve01", closed_port()))
+            hostkeys.fetch_host_key(site.entry("pve01", closed_port()))
         assert caught.value.reason is Reason.REFUSED
 
 

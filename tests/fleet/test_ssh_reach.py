@@ -13,8 +13,8 @@ import pytest
 
 from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.core.inventory import Endpoint, GatewayEntry, Inventory
-from pvefleet.fleet.addresses import inner_addresses, outer_addresses
-from pvefleet.fleet.ssh.connect import shown_host_key
+from pvefleet.fleet.addresses import addresses_from_peers, direct_addresses
+from pvefleet.fleet.ssh.connect import fetch_node_host_key
 from pvefleet.fleet.ssh.node import SshNode
 from tests.fleet.conftest import HOST_KEYS, Site
 from tests.support.scenarios.fleet_ssh_reach import closed_port
@@ -44,17 +44,17 @@ def refusal(node: SshNode) -> tuple[Unreachable, float]:
 class TestAddresses:
     def test_from_here_the_links_come_last_with_the_port_of_the_sshd(self, site: Site) -> None:
         entry = site.entry("n", Endpoint("n.example", 2022), Endpoint("b", 22), links=("10.0.2.1", "n.example"))
-        assert outer_addresses(entry) == (Endpoint("n.example", 2022), Endpoint("b", 22), Endpoint("10.0.2.1", 2022))
+        assert direct_addresses(entry) == (Endpoint("n.example", 2022), Endpoint("b", 22), Endpoint("10.0.2.1", 2022))
 
     def test_from_another_node_the_links_come_first(self, site: Site) -> None:
         entry = site.entry("n", Endpoint("n.example", 2022), links=("10.0.2.1",))
-        assert inner_addresses(entry) == (Endpoint("10.0.2.1", 2022), Endpoint("n.example", 2022))
+        assert addresses_from_peers(entry) == (Endpoint("10.0.2.1", 2022), Endpoint("n.example", 2022))
 
     @pytest.mark.parametrize("here", ["127.77.1.1", "localhost", "::1"])
     def test_behind_a_forwarder_on_this_machine_links_are_for_other_nodes_only(self, site: Site, here: str) -> None:
         entry = site.entry("n", Endpoint(here, 2222), links=("10.77.0.1",))
-        assert outer_addresses(entry) == (Endpoint(here, 2222),)
-        assert inner_addresses(entry) == (LINK,)
+        assert direct_addresses(entry) == (Endpoint(here, 2222),)
+        assert addresses_from_peers(entry) == (LINK,)
 
 
 class TestAlternatives:
@@ -201,7 +201,7 @@ class TestGateway:
         entry = site.entry("pve01", Endpoint("10.0.1.1", 22), gateway="bastion")
         gateways = (self.gateway(site, bastion.endpoint),)
         inventory = Inventory(site.folder / "hosts.toml", (), (), gateways, site.known_hosts)
-        key = shown_host_key(entry, inventory, passphrase=lambda _path: None)
+        key = fetch_node_host_key(entry, inventory, passphrase=lambda _path: None)
         assert key.base64 == HOST_KEYS["pve01"].get_base64()
         assert (server.logins, bastion.logins) == (0, 1)
 

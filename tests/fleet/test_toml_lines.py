@@ -6,7 +6,7 @@ import tomllib
 
 import pytest
 
-from pvefleet.fleet.toml_lines import at, statements, value_text
+from pvefleet.fleet.toml_lines import statements, value_at, value_text
 
 
 @pytest.mark.parametrize(
@@ -25,7 +25,7 @@ def test_every_statement_has_its_lines_keys_and_value(text: str, places: list[tu
 
     assert [(one.first, one.last, ".".join(one.path)) for one in found] == places
     document = tomllib.loads(text)
-    assert all(at(document, one.path) == one.value for one in found if one.value is not None)
+    assert all(value_at(document, one.path) == one.value for one in found if one.value is not None)
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,7 @@ from dataclasses import replace
 import paramiko
 import pytest
 
-from pvefleet.app.on_node import without_nodes
+from pvefleet.app.on_node import empty_fleet
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.inventory import ClusterEntry, Inventory, Policy
 from pvefleet.fleet.environment import Environment
@@ -30,7 +30,7 @@ def trust_with_rsa_pin(site: Site, server: SshServer, pinned: paramiko.PKey) -> 
     site.known_hosts.write_text(pin)
     entry = site.entry("pve01", server.endpoint)
     inventory = Inventory(site.folder, (ClusterEntry("lab", True, (entry,), Policy()),), (), (), site.known_hosts)
-    fleet = without_nodes(Environment({}, interactive=False))
+    fleet = empty_fleet(Environment({}, interactive=False))
     fleet = replace(fleet, targets=(entry,), inventory=inventory)
 
     report = trust(fleet, gateway="", fingerprint="", yes=True)

@@ -6,7 +6,7 @@ import pytest
 
 from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.core.node import Node, Outcome
-from pvefleet.fleet.waiting import Waiting, Waits
+from pvefleet.fleet.waiting import WaitSnapshot, WaitTracker
 from tests.support.fleets import fleet_of
 from tests.support.waiting import wait_until
 from tests.support.world import World
@@ -23,7 +23,7 @@ def came(node: str) -> Outcome[int]:
 def test_while_a_node_is_busy_it_is_waited_for_and_who_failed_is_not() -> None:
     fleet = fleet_of(World(4))
 
-    def work(node: Node) -> Waiting:
+    def work(node: Node) -> WaitSnapshot:
         if node.name == "pve02":
             raise Unreachable("pve02", "it is off", reason=UnreachableReason.TIMEOUT)
         if node.name == "pve03":
@@ -32,27 +32,27 @@ def test_while_a_node_is_busy_it_is_waited_for_and_who_failed_is_not() -> None:
 
     seen = fleet.fan_out(work, nodes=fleet.nodes, seconds=10)[2].value
 
-    assert seen == Waiting(ALL, answered=("pve01", "pve04"), awaited=("pve03",))
-    assert fleet.waits.now() == Waiting(ALL, answered=("pve01", "pve03", "pve04"))
+    assert seen == WaitSnapshot(ALL, answered=("pve01", "pve04"), awaited=("pve03",))
+    assert fleet.waits.now() == WaitSnapshot(ALL, answered=("pve01", "pve03", "pve04"))
 
 
 def test_a_node_is_waited_for_until_nobody_waits_for_it() -> None:
-    waits = Waits(ALL[:2])
-    assert waits.now() == Waiting(ALL[:2], awaited=ALL[:2])
+    waits = WaitTracker(ALL[:2])
+    assert waits.now() == WaitSnapshot(ALL[:2], awaited=ALL[:2])
 
-    with waits.answers(ALL) as one, waits.answers(["pve02"]) as other:
+    with waits.waiting_for(ALL) as one, waits.waiting_for(["pve02"]) as other:
         one(came("pve02"))
         assert waits.now().awaited == ALL
         other(came("pve02"))
-        assert waits.now() == Waiting(ALL, answered=("pve02",), awaited=("pve01", "pve03", "pve04"))
+        assert waits.now() == WaitSnapshot(ALL, answered=("pve02",), awaited=("pve01", "pve03", "pve04"))
     # An interrupt, or nobody wants to know any more.
-    assert waits.now() == Waiting(ALL, answered=("pve02",))
+    assert waits.now() == WaitSnapshot(ALL, answered=("pve02",))
 
 
 def test_whoever_may_be_down_is_looked_for_until_the_end() -> None:
-    waits = Waits()
-    with waits.signs_of_life(["pve02"]):
-        with waits.signs_of_life(["pve02", "pve03"]):
-            assert waits.now().sought == ("pve02", "pve03")
-        assert waits.now().sought == ("pve02",)
-    assert waits.now() == Waiting()
+    waits = WaitTracker()
+    with waits.probing(["pve02"]):
+        with waits.probing(["pve02", "pve03"]):
+            assert waits.now().probed == ("pve02", "pve03")
+        assert waits.now().probed == ("pve02",)
+    assert waits.now() == WaitSnapshot()

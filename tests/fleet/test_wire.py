@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pvefleet.core.node import CommandResult
-from pvefleet.fleet.ssh.wire import request
+from pvefleet.fleet.ssh.remote_command import prepare_command
 
 pytestmark = pytest.mark.clocked
 
@@ -20,7 +20,7 @@ LOGIN_SHELLS = [shell for shell in ("sh", "bash", "dash", "zsh", "fish", "tcsh")
 
 def sent(argv: tuple[str, ...], seconds: float = 10, shell: str = "sh", stdin: bytes = b"") -> CommandResult | None:
     """Have a login shell run the line, as sshd does."""
-    prepared = request(argv, seconds)
+    prepared = prepare_command(argv, seconds)
     start = time.monotonic()
     ended = subprocess.run([shell, "-c", prepared.line], input=stdin, capture_output=True, timeout=30)
     return prepared.result(ended.returncode, ended.stdout, ended.stderr, time.monotonic() - start)
@@ -66,4 +66,4 @@ def test_its_background_children_are_stopped_with_it() -> None:
 @pytest.mark.parametrize(("argv", "seconds"), [((), 1.0), (("true",), 0.0), (("true",), -1.0)])
 def test_a_command_needs_a_program_and_a_time_limit(argv: tuple[str, ...], seconds: float) -> None:
     with pytest.raises(ValueError, match="needs a program and a timeout greater than 0"):
-        request(argv, seconds)
+        prepare_command(argv, seconds)

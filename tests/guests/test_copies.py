@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from pvefleet.facts.zfs import Dataset, VolumeSnapshot
-from pvefleet.guests.copies import Copy, copy_of, moment_of
-from pvefleet.guests.guest_needs import LocalDisk
-from pvefleet.guests.replica_tail import Pool
+from pvefleet.guests.needs import LocalDisk
+from pvefleet.guests.replicas import Replica, replica_of, replication_time_of
+from pvefleet.guests.unreplicated_data import Pool
 
 DISKS = (LocalDisk("scsi0", "rpool/data/a"), LocalDisk("scsi1", "rpool/data/b"))
 OLD, NEW = "__replicate_100-0_1000__", "__replicate_100-0_1900__"
@@ -30,28 +30,28 @@ def pool(written: int = 0, **snapshots: tuple[str, ...]) -> Pool:
 @pytest.mark.parametrize(
     ("there", "copy"),
     [
-        (pool(a=(NEW,), b=(NEW,)), Copy("", 1900, NEW)),
-        (pool(a=("before-upgrade", NEW), b=(NEW,)), Copy("", 1900, NEW)),
-        (pool(a=(OLD, NEW), b=(OLD,)), Copy("", 1000, OLD, behind=("rpool/data/a",))),
-        (pool(a=(OLD, "by-hand"), b=(OLD,)), Copy("", 1000, OLD, behind=("rpool/data/a",))),
-        (pool(a=(OLD, OTHER, NEW), b=(OLD, OTHER)), Copy("", 1500, OTHER, behind=("rpool/data/a",))),
-        (pool(a=(OLD,), b=(NEW,)), Copy("the replica's disks have no replication snapshot in common")),
-        (pool(a=("by-hand",), b=("by-hand",)), Copy("the replica's disks have no replication snapshot in common")),
-        (pool(a=(NEW,)), Copy("the replica is missing disk scsi1")),
-        (pool(c=(NEW,)), Copy("no replica of the guest's disks")),
-        (pool(512, a=(NEW,), b=(NEW,)), Copy("", 1900, NEW, written=("rpool/data/a", "rpool/data/b"))),
+        (pool(a=(NEW,), b=(NEW,)), Replica("", 1900, NEW)),
+        (pool(a=("before-upgrade", NEW), b=(NEW,)), Replica("", 1900, NEW)),
+        (pool(a=(OLD, NEW), b=(OLD,)), Replica("", 1000, OLD, newer_datasets=("rpool/data/a",))),
+        (pool(a=(OLD, "by-hand"), b=(OLD,)), Replica("", 1000, OLD, newer_datasets=("rpool/data/a",))),
+        (pool(a=(OLD, OTHER, NEW), b=(OLD, OTHER)), Replica("", 1500, OTHER, newer_datasets=("rpool/data/a",))),
+        (pool(a=(OLD,), b=(NEW,)), Replica("the replica's disks have no replication snapshot in common")),
+        (pool(a=("by-hand",), b=("by-hand",)), Replica("the replica's disks have no replication snapshot in common")),
+        (pool(a=(NEW,)), Replica("the replica is missing disk scsi1")),
+        (pool(c=(NEW,)), Replica("no replica of the guest's disks")),
+        (pool(512, a=(NEW,), b=(NEW,)), Replica("", 1900, NEW, modified_datasets=("rpool/data/a", "rpool/data/b"))),
     ],
     ids=[
         "whole", "a snapshot of the guest's own", "a run was cut", "somebody's snapshot is newer", "another job",
         "nothing in common", "never replicated", "one disk is missing", "all are", "somebody wrote to it",
     ],
 )  # fmt: skip
-def test_a_copy_is_its_last_common_moment(there: Pool, copy: Copy) -> None:
-    assert copy_of(DISKS, there) == copy
+def test_a_copy_is_its_last_common_moment(there: Pool, copy: Replica) -> None:
+    assert replica_of(DISKS, there) == copy
 
 
 def test_a_guest_without_local_disks_needs_no_copy() -> None:
-    assert copy_of((), pool()) == Copy()
+    assert replica_of((), pool()) == Replica()
 
 
 @pytest.mark.parametrize(("written", "counts"), [(100 * 1024, False), (200 * 1024, True)])
@@ -60,9 +60,9 @@ def test_a_container_s_disk_is_written_to_by_more_than_being_mounted(written: in
     there = pool(written, a=(NEW,), b=(NEW,))
     there = replace(there, datasets={name: replace(one, volume=False) for name, one in there.datasets.items()})
 
-    assert bool(copy_of(DISKS, there).written) is counts
+    assert bool(replica_of(DISKS, there).modified_datasets) is counts
 
 
 @pytest.mark.parametrize("name", ["__replicate_100-0_x__", "replicate_100-0_1000__", "__replicate_100_1000__", "daily"])
 def test_only_replication_s_own_names_are_moments(name: str) -> None:
-    assert moment_of(name) is None
+    assert replication_time_of(name) is None

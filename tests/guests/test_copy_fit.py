@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 
 from pvefleet.facts.zfs import ZFS
-from pvefleet.guests.copy_fit import WantedCopy, fit_findings, nothing_lost
+from pvefleet.guests.replica_fit import PlannedReplica, replica_fit_findings, run_loses_no_data
 from tests.support.pools import GIB
 from tests.support.replication_stage import copied
 from tests.support.replication_world import STORAGES, ReplicationWorld
 
 DISK = "vm-100-disk-0"
-COPY = WantedCopy("100-0", "pve01", "pve02")
+COPY = PlannedReplica("100-0", "pve01", "pve02")
 
 
 def build(disks: str = f"scsi0: local-zfs:{DISK},size=4G\n") -> ReplicationWorld:
@@ -25,8 +25,8 @@ def build(disks: str = f"scsi0: local-zfs:{DISK},size=4G\n") -> ReplicationWorld
     return world
 
 
-def codes(world: ReplicationWorld, *copies: WantedCopy) -> list[tuple[str, str]]:
-    found = fit_findings(world.replication(ZFS), copies or (COPY,))
+def codes(world: ReplicationWorld, *copies: PlannedReplica) -> list[tuple[str, str]]:
+    found = replica_fit_findings(world.replication(ZFS), copies or (COPY,))
     return [(one.code, one.subject) for one in found]
 
 
@@ -99,7 +99,7 @@ def test_encrypted_disks_go_between_nodes_that_are_new_enough(
     for name, version in zip(("pve01", "pve02"), versions, strict=True):
         world[name].overrides["storage-version"] = (0, version, "")
 
-    found = list(fit_findings(world.replication(ZFS), (COPY,)))
+    found = list(replica_fit_findings(world.replication(ZFS), (COPY,)))
 
     prefix = f"ZFS volume rpool/data/{DISK} is encrypted, and "
     assert [(one.code, one.message) for one in found] == ([("JOB-E-0013", prefix + why)] if why else [])
@@ -122,7 +122,7 @@ def test_copies_that_fit_one_by_one_may_not_fit_together() -> None:
     world.vm(101, "pve01", "scsi0: local-zfs:vm-101-disk-0\n")
     copied(world, 101, "pve01")
     world.pools.free["pve02"] = 6 * GIB
-    other = WantedCopy("101-0", "pve01", "pve02")
+    other = PlannedReplica("101-0", "pve01", "pve02")
 
     assert codes(world, COPY) == codes(world, other) == []
     assert codes(world, COPY, other) == [("JOB-E-0003", "pve02")]
@@ -138,14 +138,14 @@ def test_a_copy_that_is_there_needs_no_room() -> None:
 
 def test_whether_anything_is_lost_has_to_be_known() -> None:
     world = build()
-    assert nothing_lost(world.replication(ZFS), copy=COPY).met
+    assert run_loses_no_data(world.replication(ZFS), copy=COPY).met
 
     a_former_source(world)
-    assert nothing_lost(world.replication(ZFS), copy=COPY).why.startswith(
+    assert run_loses_no_data(world.replication(ZFS), copy=COPY).why.startswith(
         "the next run of replication job 100-0 would overwrite"
     )
-    assert not nothing_lost(world.replication(ZFS), copy=COPY, accepted=["JOB-E-0005:101-0"]).met
-    assert nothing_lost(world.replication(ZFS), copy=COPY, accepted=["JOB-E-0005:100-0"]).met
+    assert not run_loses_no_data(world.replication(ZFS), copy=COPY, accepted=["JOB-E-0005:101-0"]).met
+    assert run_loses_no_data(world.replication(ZFS), copy=COPY, accepted=["JOB-E-0005:100-0"]).met
 
     world.kill("pve02")
-    assert not nothing_lost(world.replication(ZFS), copy=COPY).met
+    assert not run_loses_no_data(world.replication(ZFS), copy=COPY).met

@@ -6,12 +6,12 @@ from dataclasses import replace
 
 import pytest
 
-from pvefleet.cluster.status import GuestState
+from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.facts import cluster, guest_configs
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
-from pvefleet.guests.guest_list import guest_list
+from pvefleet.guests.listing import guest_list
 from pvefleet.guests.report import ListedGuest
 from pvefleet.guests.selector import SelectorError, parse
 from tests.support.guest_listing import codes, listed, row

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.status import GuestState
+from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.errors import ExitCode
 from tests.support.guest_listing import codes, listed, row
 from tests.support.guest_world import Copy, GuestWorld

@@ -7,14 +7,14 @@ from typing import Any
 import pytest
 
 from parsers import guest_conf, storage_cfg
-from pvefleet.guests.guest_needs import Needs, Startup, needs
+from pvefleet.guests.needs import Needs, StartOrder, needs_from_config
 from tests.support.replication_world import STORAGES
 
 STORAGE = {one.id: one for one in storage_cfg.read(STORAGES)}
 
 
 def of(text: str, kind: str = "qemu") -> Needs:
-    return needs(100, kind, guest_conf.read(text), STORAGE)
+    return needs_from_config(100, kind, guest_conf.read(text), STORAGE)
 
 
 @pytest.mark.parametrize(
@@ -27,9 +27,9 @@ def of(text: str, kind: str = "qemu") -> Needs:
         ("cpu: host", "flags", frozenset()),
         ("cpu: x86-64-v2-AES,flags=+pcid", "flags", {"aes", "cx16", "lahf_lm", "popcnt", "sse4_1", "sse4_2", "ssse3"}),
         ("net0: virtio=BC:24:11:00:00:01,bridge=vmbr1,tag=7\nnet1: e1000,bridge=vmbr2", "bridges", {"vmbr1", "vmbr2"}),
-        ("startup: order=3,up=20", "startup", Startup(3, 20)),
-        ("startup: 2", "startup", Startup(2, 0)),
-        ("startup: up=9", "startup", Startup(None, 9)),
+        ("startup: order=3,up=20", "startup", StartOrder(3, 20)),
+        ("startup: 2", "startup", StartOrder(2, 0)),
+        ("startup: up=9", "startup", StartOrder(None, 9)),
         ("onboot: 1", "onboot", True),
         ("template: 1", "template", True),
         ("lock: backup", "lock", "backup"),
@@ -54,7 +54,7 @@ def test_numbers_and_names(line: str, what: str, found: Any) -> None:
 def test_a_model_of_one_maker_does_not_start_on_every_processor(
     model: str, needs_them: set[str], does_without: set[str]
 ) -> None:
-    flags = of(f"cpu: {model}").flags
+    flags = of(f"cpu: {model}").cpu_flags
 
     assert needs_them <= flags
     assert not flags & does_without
@@ -62,7 +62,7 @@ def test_a_model_of_one_maker_does_not_start_on_every_processor(
 
 @pytest.mark.parametrize("model", ["host", "kvm64", "qemu64", "custom-ours", "x86-64-v9"])
 def test_of_a_model_that_nobody_knows_nothing_is_asked(model: str) -> None:
-    assert of(f"cpu: {model}").flags == frozenset()
+    assert of(f"cpu: {model}").cpu_flags == frozenset()
 
 
 @pytest.mark.parametrize(
@@ -81,7 +81,7 @@ def test_of_a_model_that_nobody_knows_nothing_is_asked(model: str) -> None:
 )
 def test_disks_of_which_a_copy_is_needed(line: str, disks: tuple[str, str] | None) -> None:
     found = [(disk.key, disk.dataset) for disk in of(line).disks]
-    assert (found, of(line).bound) == ([(disks[0], f"rpool/data/{disks[1]}")] if disks else [], ())
+    assert (found, of(line).node_bound) == ([(disks[0], f"rpool/data/{disks[1]}")] if disks else [], ())
 
 
 @pytest.mark.parametrize(
@@ -121,7 +121,7 @@ def test_media_without_which_it_starts(line: str, media: tuple[tuple[str, str], 
     ],
 )
 def test_what_exists_on_its_own_node_alone(line: str, why: str) -> None:
-    assert of(line, "lxc" if line.startswith("mp") else "qemu").bound == ((why,) if why else ())
+    assert of(line, "lxc" if line.startswith("mp") else "qemu").node_bound == ((why,) if why else ())
 
 
 @pytest.mark.parametrize(

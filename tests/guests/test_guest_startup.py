@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from parsers import guest_conf
-from pvefleet.guests.guest_startup import shutdown_timeout
+from pvefleet.guests.startup import shutdown_timeout
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.cluster.verdict import Verdict
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
-from pvefleet.engine import copies, planning, runs
+from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -254,7 +254,7 @@ def test_the_step_stops_waiting_when_ha_sets_error_and_releases_the_lease(tmp_pa
     assert report.exit_code is ExitCode.NEEDS_HANDS
     assert "HA state: error" in report.steps[-1].why
     assert stage.now - NOW < guest_state.TIMEOUT
-    assert not copies.look(stage.process("two").site()).leases
+    assert not journal_copies.read_runs(stage.process("two").site()).leases
 
 
 def test_the_step_does_not_wait_for_hours_while_ha_retries_a_failing_migration(tmp_path: Path) -> None:

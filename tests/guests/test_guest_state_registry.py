@@ -16,10 +16,10 @@ from pvefleet.core.errors import ExitCode
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 from pvefleet.ha.manage_groups import SetGroup
-from pvefleet.ha.manage_guests import SetGuests
+from pvefleet.ha.manage_resources import SetGuests
 from pvefleet.ha.manage_rules import AddRule, SetRule
-from pvefleet.ha.recover_guest import RecoverGuest
-from pvefleet.ha.rule_request import RuleWish
+from pvefleet.ha.recover import RecoverGuest
+from pvefleet.ha.rule_request import RuleRequest
 from tests.released.changes import CHANGES, Change
 from tests.released.journals import begin
 from tests.support.scenarios import joining_remove_with_guests as remove_with_guests
@@ -124,7 +124,7 @@ def without_rules(folder: Path) -> Stage:
     return stage
 
 
-ON_PVE03 = RuleWish("101", prefer=(("pve03",),), strict=True)
+ON_PVE03 = RuleRequest("101", prefer=(("pve03",),), strict=True)
 SCENARIOS = (
     Scenario(Change(remove_with_guests.EMPTY, remove_with_guests.staged, ""), 100),
     released("cluster.shutdown", 100),
@@ -142,8 +142,8 @@ SCENARIOS = (
     released("ha.recover", 100, RecoverGuest("100", "restart")),
     released("ha.relocate", 100),
     released("ha.set", 101, SetGuests("101", "stopped")),
-    released("ha.set-group", 101, SetGroup("web", RuleWish(more="101")), ha_moves_to="pve01"),
-    released("ha.set-rule", 101, SetRule("web", RuleWish(prefer=(("pve03",),))), ha_moves_to="pve03"),
+    released("ha.set-group", 101, SetGroup("web", RuleRequest(add_guests="101")), ha_moves_to="pve01"),
+    released("ha.set-rule", 101, SetRule("web", RuleRequest(prefer=(("pve03",),))), ha_moves_to="pve03"),
     released("node.drain", 103),
     released("node.reboot", 103),
     released("node.shutdown", 103),

@@ -10,9 +10,9 @@ from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.zfs import ZFS
 from pvefleet.guests import last_copy, lost_disks
-from pvefleet.guests.snapshot_disks import view
+from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.replication.checks import replication_report
-from pvefleet.status.checks import status_report
+from pvefleet.status.reports import status_report
 from tests.support.pools import DATA
 from tests.support.replication_reading import codes, report_of
 from tests.support.replication_stage import copied
@@ -120,15 +120,15 @@ def test_two_copies_do_not_stand_in_for_one_another(world: ReplicationWorld) -> 
     another_copy(HOUR)(world)
     facts = world.replication(ZFS)
 
-    assert last_copy.nothing_last(facts, going=[(100, "pve02")]).met
-    assert last_copy.nothing_last(facts, going=[(100, "pve03")]).met
-    assert not last_copy.nothing_last(facts, going=[(100, "pve02"), (100, "pve03")]).met
+    assert last_copy.no_last_copy_lost(facts, removed=[(100, "pve02")]).met
+    assert last_copy.no_last_copy_lost(facts, removed=[(100, "pve03")]).met
+    assert not last_copy.no_last_copy_lost(facts, removed=[(100, "pve02"), (100, "pve03")]).met
 
 
 def test_a_run_takes_nothing_away_that_is_no_copy(world: ReplicationWorld) -> None:
     of_another_guest(world)
 
-    assert last_copy.nothing_last(world.replication(ZFS), going=[(100, "pve02")], overwritten=True).met
+    assert last_copy.no_last_copy_lost(world.replication(ZFS), removed=[(100, "pve02")], overwritten=True).met
 
 
 def test_the_report_names_the_copy_and_the_command(world: ReplicationWorld) -> None:
@@ -162,9 +162,9 @@ def test_a_pool_that_is_not_there_may_only_have_to_be_imported(world: Replicatio
 
 
 def test_the_status_looks_at_configurations_only_where_a_disk_may_be_missing(world: ReplicationWorld) -> None:
-    assert not lost_disks.unsure(view(world.facts(REPLICATION)))
+    assert not lost_disks.may_have_lost_disks(cached_replication_view(world.facts(REPLICATION)))
     without("pve01")(world)
-    assert lost_disks.unsure(view(world.facts(REPLICATION)))
+    assert lost_disks.may_have_lost_disks(cached_replication_view(world.facts(REPLICATION)))
     found = status_report(world.facts(REPLICATION, GUEST_CONFIGS)).findings
     assert "REP-E-0026" in {one.code for one in found}
 

@@ -21,16 +21,16 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.facts.room import ROOM
-from pvefleet.failover.checks import Start, Wish, decide
+from pvefleet.failover.decide import FailoverOptions, StartPolicy, decide_failover
 from pvefleet.ha import rules_command
-from pvefleet.ha.forecast import Fate
+from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.manage_groups import AddGroup
 from pvefleet.ha.manage_rules import AddRule
-from pvefleet.ha.what_if import Supposition, what_if
+from pvefleet.ha.what_if import Scenario, simulate_scenario
 from pvefleet.migration.ha_migrate import MigrateGuest
 from pvefleet.migration.migrate import Migrate
 from pvefleet.runbooks import drill
-from pvefleet.runbooks.drill_report import Way
+from pvefleet.runbooks.drill_report import DrillMethod
 from tests.support.drain_stage import DrainWorld, with_storages
 
 UNKNOWN_CODE = "FOV-W-0026"
@@ -129,7 +129,7 @@ def answer_of_group(case: Case) -> str:
     world = world_of(case, under_ha=True)
     for node in world.nodes.values():
         node.version = "8.4.14"
-    return answer_of_plan(AddGroup("away", rules_command.wish(guests="100", prefer="pve03")), world)
+    return answer_of_plan(AddGroup("away", rules_command.parse_rule_options(guests="100", prefer="pve03")), world)
 
 
 def answer_of_ha_migrate(case: Case) -> str:
@@ -145,33 +145,35 @@ def answer_of_report(report: ClusterReport) -> str:
     return "unknown" if report.exit_code and about_the_guest else "yes"
 
 
-def answer_of_what_if(case: Case, supposed: Supposition) -> str:
+def answer_of_what_if(case: Case, supposed: Scenario) -> str:
     sections = (HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM)
-    report = what_if(world_of(case, under_ha=True).facts(*sections), supposed)
+    report = simulate_scenario(world_of(case, under_ha=True).facts(*sections), supposed)
     (guest,) = report.guests
-    if guest.fate is Fate.STUCK:
+    if guest.fate is OutcomeKind.STUCK:
         return guest.why
     return answer_of_report(report)
 
 
 def answer_of_failover(case: Case) -> str:
-    facts = world_of(case, under_ha=False).facts(*drill.READS)
-    decision = decide(facts, Wish("pve02", start=Start.ALL), supposed=True)
+    facts = world_of(case, under_ha=False).facts(*drill.DRILL_SECTIONS)
+    decision = decide_failover(facts, FailoverOptions("pve02", start=StartPolicy.ALL), hypothetical=True)
     for guest in decision.staying:
         return "; ".join((guest.why, *(node.why for node in guest.rejected)))
     return "unknown" if getattr(decision, "doubts", None) else "yes"
 
 
 def answer_of_drill(case: Case, *, under_ha: bool) -> str:
-    report = drill.drill(world_of(case, under_ha=under_ha).facts(*drill.READS), "pve02", drill.Objectives(), {})
+    report = drill.predict_recovery(
+        world_of(case, under_ha=under_ha).facts(*drill.DRILL_SECTIONS), "pve02", drill.Objectives(), {}
+    )
     (guest,) = report.guests
     if guest.obstacles:
         return "; ".join(guest.obstacles)
-    assert guest.way is (Way.HA if under_ha else Way.FAILOVER)
+    assert guest.way is (DrillMethod.HA if under_ha else DrillMethod.FAILOVER)
     return answer_of_report(report)
 
 
-RULE = AddRule("away", rules_command.wish(guests="100", prefer="pve03"))
+RULE = AddRule("away", rules_command.parse_rule_options(guests="100", prefer="pve03"))
 MIGRATORS: Mapping[str, Callable[[Case], str]] = {
     "guest.migrate": lambda case: answer_of_plan(Migrate("pve03", "100"), world_of(case, under_ha=False)),
     "guest.migrate by HA": lambda case: answer_of_plan(Migrate("pve03", "100"), world_of(case, under_ha=True)),
@@ -180,13 +182,13 @@ MIGRATORS: Mapping[str, Callable[[Case], str]] = {
     "ha.add-rule": lambda case: answer_of_plan(RULE, world_of(case, under_ha=True)),
     "ha.add-group": answer_of_group,
     "ha.migrate": answer_of_ha_migrate,
-    "ha.what-if --drain": lambda case: answer_of_what_if(case, Supposition(drained=("pve02",))),
+    "ha.what-if --drain": lambda case: answer_of_what_if(case, Scenario(drained=("pve02",))),
 }
 RECOVERERS: Mapping[str, Callable[[Case], str]] = {
     "guest.failover": answer_of_failover,
     "drill": lambda case: answer_of_drill(case, under_ha=False),
     "drill by HA": lambda case: answer_of_drill(case, under_ha=True),
-    "ha.what-if --lost": lambda case: answer_of_what_if(case, Supposition(lost=("pve02",))),
+    "ha.what-if --lost": lambda case: answer_of_what_if(case, Scenario(lost=("pve02",))),
 }
 
 
@@ -218,21 +220,21 @@ def test_all_commands_agree_whether_a_guest_can_start_elsewhere(name: str) -> No
 def test_what_if_reports_a_container_as_down_when_ha_cannot_migrate_it() -> None:
     container, vm = CASES["bind mount"], CASES["ivshmem"]
     for case, runs in ((container, False), (vm, True)):
-        facts = world_of(case, under_ha=True).facts(*drill.READS)
+        facts = world_of(case, under_ha=True).facts(*drill.DRILL_SECTIONS)
 
-        (guest,) = what_if(facts, Supposition(drained=("pve02",))).guests
+        (guest,) = simulate_scenario(facts, Scenario(drained=("pve02",))).guests
 
-        assert (guest.fate, guest.target, guest.runs) == (Fate.STUCK, "pve02", runs)
+        assert (guest.fate, guest.target, guest.runs) == (OutcomeKind.STUCK, "pve02", runs)
 
 
 def test_a_recording_without_the_newer_sources_replays_with_unknown_answers() -> None:
-    look = world_of(CASES["VM hookscript missing"], under_ha=True).look(*drill.READS)
+    look = world_of(CASES["VM hookscript missing"], under_ha=True).look(*drill.DRILL_SECTIONS)
     for outcome in look.outcomes:
         assert outcome.value is not None
         for source in ("room-qemu", "room-files", "room-host-paths"):
             outcome.value.answers.by_name.pop(source, None)  # type: ignore[attr-defined]
 
-    report = what_if(assemble(look), Supposition(lost=("pve02",)))
+    report = simulate_scenario(assemble(look), Scenario(lost=("pve02",)))
 
     assert [finding.code for finding in report.findings] == [UNKNOWN_CODE]
     assert "could not read the files of storage local" in report.guests[0].unknown[0]

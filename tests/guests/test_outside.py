@@ -7,18 +7,18 @@ from collections.abc import Callable
 
 import pytest
 
-from pvefleet.cluster.outside import with_the_clusters_disks
-from pvefleet.cluster.standing_checks import Standing
-from pvefleet.cluster.status import GuestState
+from pvefleet.cluster.node_standing import Standing
+from pvefleet.cluster.outside_hosts import without_outside_disks
+from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.finding import Severity
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.volumes import VOLUMES
 from pvefleet.facts.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.guests import selection
-from pvefleet.guests.checks import guest_rows
 from pvefleet.guests.selector import SelectorError, parse
+from pvefleet.guests.status_rows import guest_rows
 from pvefleet.snapshots import snapshot_guests
-from pvefleet.snapshots.orphans import orphans
+from pvefleet.snapshots.orphans import find_orphans
 from tests.support.guest_listing import codes, listed
 from tests.support.guest_world import Copy, GuestWorld
 from tests.support.replication_world import ReplicationWorld
@@ -47,7 +47,7 @@ def not_yet_joined(world: GuestWorld) -> str:
 
 def removed(world: GuestWorld) -> str:
     """It was taken out of the nodelist, and has booted again with what it had of the cluster."""
-    world.newcomer("pve04").corosync = "stopped"
+    world.newcomer("pve04").corosync = "are_ha_services_stopped"
     old = world._conf(2).replace("name: pve03", "name: pve04")
     for source in ("conf-local", "conf-cluster"):
         world["pve04"].overrides[source] = (0, old, "")
@@ -72,7 +72,7 @@ def of_another_cluster_of_that_name(world: GuestWorld) -> str:
 
 
 def set_up_anew(world: GuestWorld) -> str:
-    world["pve03"].corosync = "absent"
+    world["pve03"].corosync = "jobs_are_removed"
     return "pve03"
 
 
@@ -120,7 +120,9 @@ def test_a_member_that_is_cut_off_and_still_runs_its_guest_stays_critical() -> N
 
 @pytest.mark.parametrize("way", [removed, not_yet_joined], ids=["removed", "reset"])
 @pytest.mark.parametrize(
-    ("here", "code"), [("running", "GST-E-0002"), ("stopped", "GST-E-0015")], ids=["runs-twice", "could-be-started"]
+    ("here", "code"),
+    [("running", "GST-E-0002"), ("are_ha_services_stopped", "GST-E-0015")],
+    ids=["runs-twice", "could-be-started"],
 )
 def test_a_guest_of_the_cluster_left_running_on_a_machine_outside_is_critical_by_its_marks(
     way: object, here: str, code: str
@@ -152,8 +154,8 @@ def test_guests_in_the_name_of_a_machine_that_was_set_up_anew_stay_listed_and_no
     has_own(world, "pve03", 101)
 
     report = listed(world)
-    meant = selection.meant(world.listing(), "@all", ())
-    findings = list(snapshot_guests.findings(world.listing(), meant))
+    meant = selection.select_guests(world.listing(), "@all", ())
+    findings = list(snapshot_guests.selection_findings(world.listing(), meant))
 
     assert [(one.vmid, one.node, one.state) for one in report.guests] == [
         (100, "pve01", GuestState.RUNNING),
@@ -185,14 +187,14 @@ def test_a_selector_means_the_clusters_guests_and_the_machine_that_is_named_alon
     has_own(world, "pve04", 100)
     facts = world.listing()
 
-    everywhere = selection.meant(facts, "100", ())
-    there = selection.meant(facts, "100", ("pve04",))
+    everywhere = selection.select_guests(facts, "100", ())
+    there = selection.select_guests(facts, "100", ("pve04",))
 
     assert [guest.node for guest in everywhere.guests] == ["pve01"]
     assert [guest.node for guest in everywhere.outside] == ["pve04"]
     assert [guest.node for guest in there.guests] == ["pve04"]
     assert there.outside == ()
-    assert [one.subject for one in snapshot_guests.findings(facts, everywhere)] == ["pve04"]
+    assert [one.subject for one in snapshot_guests.selection_findings(facts, everywhere)] == ["pve04"]
 
 
 def test_a_number_that_only_a_machine_outside_has_is_refused_for_a_change_and_says_how_it_is_meant() -> None:
@@ -201,7 +203,7 @@ def test_a_number_that_only_a_machine_outside_has_is_refused_for_a_change_and_sa
     has_own(world, "pve04", 150)
 
     with pytest.raises(SelectorError, match="pve04") as refused:
-        selection.meant(world.listing(), "150", ())
+        selection.select_guests(world.listing(), "150", ())
 
     assert "-H pve04" in refused.value.hint
     assert [one.vmid for one in listed(world, "150").outside] == [150]
@@ -243,5 +245,5 @@ def test_the_disks_of_a_machine_outside_are_no_orphans_of_the_cluster() -> None:
     sections = (REPLICATION, ZFS, SNAPSHOT_SIZES, VOLUMES)
     facts = world.listing(*sections)
 
-    assert [one.vmid for one in orphans(facts, parse("@all")).orphans] == [150], "the test must be able to fail"
-    assert orphans(with_the_clusters_disks(facts), parse("@all")).orphans == ()
+    assert [one.vmid for one in find_orphans(facts, parse("@all")).orphans] == [150], "the test must be able to fail"
+    assert find_orphans(without_outside_disks(facts), parse("@all")).orphans == ()

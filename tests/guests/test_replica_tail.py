@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pvefleet.facts.zfs import ZFS
-from pvefleet.guests.replica_tail import Tail, tails
+from pvefleet.guests.unreplicated_data import TargetOnlyData, target_only_data
 from tests.support.replication_world import ReplicationWorld
 from tests.support.world import NOW
 
@@ -26,8 +26,10 @@ def world() -> ReplicationWorld:
     return world
 
 
-def found(world: ReplicationWorld, *, source: str = "pve01", target: str = "pve02") -> tuple[Tail, ...] | None:
-    return tails(world.replication(ZFS), "100-0", source=source, target=target)
+def found(
+    world: ReplicationWorld, *, source: str = "pve01", target: str = "pve02"
+) -> tuple[TargetOnlyData, ...] | None:
+    return target_only_data(world.replication(ZFS), "100-0", source=source, target=target)
 
 
 def test_a_plain_copy_loses_nothing(world: ReplicationWorld) -> None:
@@ -44,7 +46,7 @@ def test_what_a_former_source_wrote_after_its_last_run_would_go(world: Replicati
     world.pools.snapshot(DISK, "before-upgrade", 60, "pve01")
 
     assert found(world, source="pve02", target="pve01") == (
-        Tail(VOLUME, DATASET, 7_000_000, ("before-upgrade",), stranger=False),
+        TargetOnlyData(VOLUME, DATASET, 7_000_000, ("before-upgrade",), unrelated=False),
     )
 
 
@@ -68,13 +70,13 @@ def test_an_old_snapshot_of_replication_is_no_loss_and_an_operators_is(world: Re
     copy = world.pools.volume("pve02", DISK)
     copy.snapshots[:0] = [("kept", 1, 900), (synced(800), 2, 800)]
 
-    assert found(world) == (Tail(VOLUME, DATASET, 0, ("kept",), stranger=False),)
+    assert found(world) == (TargetOnlyData(VOLUME, DATASET, 0, ("kept",), unrelated=False),)
 
 
 def test_a_volume_of_another_origin_is_a_stranger(world: ReplicationWorld) -> None:
     world.pools.snapshot(DISK, "base", 4000, "pve03")
 
-    assert found(world, target="pve03") == (Tail(VOLUME, DATASET, 0, ("base",), stranger=True),)
+    assert found(world, target="pve03") == (TargetOnlyData(VOLUME, DATASET, 0, ("base",), unrelated=True),)
 
 
 @pytest.mark.parametrize(("size", "written", "lost"), [(None, 65536, False), (None, 2**20, True), (4, 1, True)])
@@ -95,7 +97,7 @@ def test_where_the_job_was_off_a_containers_smallest_write_counts(world: Replica
 
     world.cfg = (world.cfg or "").replace("\ttarget pve02\n", "\ttarget pve02\n\tdisable\n")
 
-    assert found(world) == (Tail(VOLUME, DATASET, 4096, (), stranger=False),)
+    assert found(world) == (TargetOnlyData(VOLUME, DATASET, 4096, (), unrelated=False),)
 
 
 def test_a_pool_that_was_not_read_is_no_proof(world: ReplicationWorld) -> None:

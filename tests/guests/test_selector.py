@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from pvefleet.core.errors import ExitCode
-from pvefleet.guests.selector import Candidate, SelectorError, TermKind, Universe, parse, select
+from pvefleet.guests.selector import Candidate, SelectorError, SelectorScope, TermKind, parse, select
 from tests.support.operations import count_operations
 
 NODES = (("pve01", "one"), ("pve02", "two"), ("one", "one"), ("two", "two"), ("three", "three"))
@@ -40,8 +40,8 @@ POOLS = ("prod", "prod/db", "empty")
 ALL = (100, 101, 105, 120, 200, 201, 900)
 
 
-def universe(guests: Sequence[Candidate] = GUESTS, pools: Sequence[str] | None = POOLS) -> Universe:
-    return Universe(guests, NODES, pools)
+def universe(guests: Sequence[Candidate] = GUESTS, pools: Sequence[str] | None = POOLS) -> SelectorScope:
+    return SelectorScope(guests, NODES, pools)
 
 
 def chosen(text: str, guests: Sequence[Candidate] = GUESTS, pools: Sequence[str] | None = POOLS) -> tuple[int, ...]:
@@ -177,11 +177,11 @@ def test_what_was_not_seen_is_never_selected_and_never_spared() -> None:
     for text, term in (("@running", "@running"), ("@stopped", "@stopped"), ("@tag-prod", "@tag-prod")):
         selection = select(parse(text), universe(dead))
         assert not {300, 301} & set(selection.vmids)
-        assert {(300, term), (301, term)} <= set(selection.unsure)
+        assert {(300, term), (301, term)} <= set(selection.uncertain)
     for term in ("-@running", "-@stopped", "-@tag-prod", "-@pool-prod"):
         selection = select(parse(f"@all,{term}"), universe(dead))
         assert not {300, 301} & set(selection.vmids), "it may be the very guest that was to be spared"
-        assert {(300, term), (301, term)} <= set(selection.unsure)
+        assert {(300, term), (301, term)} <= set(selection.uncertain)
     assert 301 not in chosen("@all,-web01", dead)
     assert 300 in chosen("@all,-web01", dead)
 
@@ -192,7 +192,7 @@ def test_a_guest_that_another_term_selects_for_sure_is_in_no_doubt() -> None:
     selection = select(parse("@running,300"), universe(dead))
 
     assert 300 in selection.vmids
-    assert selection.unsure == ()
+    assert selection.uncertain == ()
 
 
 def test_a_term_that_matches_nothing_for_lack_of_knowledge_says_so() -> None:
@@ -214,8 +214,8 @@ def test_pools_that_nobody_could_read_cannot_be_asked_for() -> None:
 
 
 def test_a_selector_knows_what_has_to_be_read_for_it() -> None:
-    assert parse("@all,-@running").asks_for(TermKind.RUNNING, TermKind.STOPPED)
-    assert not parse("@all,-100").asks_for(TermKind.RUNNING, TermKind.STOPPED)
+    assert parse("@all,-@running").has_term(TermKind.RUNNING, TermKind.STOPPED)
+    assert not parse("@all,-100").has_term(TermKind.RUNNING, TermKind.STOPPED)
 
 
 def test_a_selector_with_many_terms_grows_linearly_with_the_guests() -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from pvefleet.facts.zfs import ZFS
 from pvefleet.guests.replication_view import JobPlace
-from pvefleet.guests.snapshot_disks import job_has_copied, job_has_snapshot
+from pvefleet.guests.snapshot_disks import job_has_replicated, job_has_snapshot
 from tests.support.replication_world import ReplicationWorld
 from tests.support.world import NOW
 
@@ -19,4 +19,4 @@ def test_only_the_snapshot_of_the_last_good_run_says_so(age: int, copied: bool) 
     facts, place = made.replication(ZFS), JobPlace("100-0", "pve01", "pve02")
 
     assert job_has_snapshot(facts, place=place).met
-    assert job_has_copied(facts, place=place).met is copied
+    assert job_has_replicated(facts, place=place).met is copied

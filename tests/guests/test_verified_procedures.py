@@ -10,13 +10,13 @@ import pytest
 
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.core.errors import ExitCode
-from pvefleet.engine import copies, planning, runs
-from pvefleet.failover.checks import Wish
+from pvefleet.engine import journal_copies, planning, runs
+from pvefleet.failover.decide import FailoverOptions
 from pvefleet.failover.procedure import Failover
-from pvefleet.ha.recover_guest import RecoverGuest
+from pvefleet.ha.recover import RecoverGuest
 from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
 from pvefleet.migration.migrate import Failback, Migrate, Switchover
-from pvefleet.snapshots.rollback_guest import RollbackGuest
+from pvefleet.snapshots.rollback import RollbackGuest
 from tests.support import drain_stage, failover_stage, snapshot_stage
 from tests.support.failover_world import FailoverWorld
 from tests.support.scenarios.drain_move_guest import staged as managed
@@ -44,7 +44,7 @@ def run(process: Process, procedure: Any, run_id: str = RUN) -> RunReport:
 def failure(stage: Stage, report: RunReport) -> str:
     """Return why the run failed, after checking its exit code and that it has released the lease."""
     assert report.exit_code is ExitCode.NEEDS_HANDS, report.steps
-    assert not copies.look(stage.process("leases").site()).leases
+    assert not journal_copies.read_runs(stage.process("leases").site()).leases
     return "; ".join(step.why for step in report.steps if step.phase == "stuck")
 
 
@@ -129,7 +129,7 @@ def test_a_failover_notices_a_dead_container_although_its_last_start_step_is_ski
 
     stage.run_guest = container_dies_and_the_operator_starts_the_vm  # type: ignore[method-assign]
 
-    report = run(stage.process("one"), Failover(Wish("pve02"), (("pve02", "its cord is pulled"),)))
+    report = run(stage.process("one"), Failover(FailoverOptions("pve02"), (("pve02", "its cord is pulled"),)))
 
     node = stage.places[101]
     assert failure(stage, report) == f"CT 101 is stopped on {node}, expected running on {node}"

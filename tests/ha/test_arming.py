@@ -13,9 +13,9 @@ from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.evidence import Level, Proof
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.engine import planning, runs
-from pvefleet.facts.departure import EVIDENCE
 from pvefleet.facts.ha import HA
-from pvefleet.ha import disarmed_ha
+from pvefleet.facts.memberships import EVIDENCE
+from pvefleet.ha import disarm_steps
 from pvefleet.ha.disarm import ArmHa, DisarmHa
 from tests.support import takeover
 from tests.support.gates import name_of
@@ -67,15 +67,15 @@ def test_it_opens_only_where_nobody_can_be_running_elsewhere(
     world.add("vm:100", "pve02")
     broken(world)
 
-    verdict = disarmed_ha.may_arm(replace(world.facts(HA), proofs=proofs))
+    verdict = disarm_steps.is_safe_to_arm(replace(world.facts(HA), proofs=proofs))
 
     assert (verdict.met, verdict.why) == (not why, why)
 
 
 def test_every_way_to_it_is_the_same_step() -> None:
-    alone, ending = disarmed_ha.arm_step("pve01"), disarmed_ha.around((), through="pve01")[-1]
+    alone, ending = disarm_steps.arm_step("pve01"), disarm_steps.with_ha_disarmed((), through="pve01")[-1]
     for step in (alone, ending):
-        assert [name_of(check) for check in step.gate] == ["may_arm", "pmxcfs_writable"]
+        assert [name_of(check) for check in step.gate] == ["is_safe_to_arm", "is_pmxcfs_writable"]
         assert EVIDENCE in step.gate_reads
 
 

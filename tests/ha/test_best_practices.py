@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app.on_node import replayed
+from pvefleet.app.on_node import replay_fleet
 from pvefleet.cluster.membership import membership
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
@@ -19,9 +19,9 @@ from pvefleet.facts.health import HEALTH
 from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.room import ROOM
 from pvefleet.fleet.environment import Environment
-from pvefleet.ha.best_practices import best_practices
-from pvefleet.ha.status_command import ha_status, with_best_practices
-from pvefleet.ha.what_if import Supposition, what_if
+from pvefleet.ha.best_practices import best_practice_findings
+from pvefleet.ha.status_command import ha_status, ha_status_report
+from pvefleet.ha.what_if import Scenario, simulate_scenario
 from pvefleet.status.check import check_report
 from tests.support.fixes import objection
 from tests.support.ha_world import HaWorld
@@ -64,7 +64,7 @@ def cluster(nodes: int = 3) -> Cluster:
 
 def found(world: Cluster) -> Sequence[Finding]:
     facts = world.facts(*SECTIONS)
-    return tuple(best_practices(facts, membership(facts)))
+    return tuple(best_practice_findings(facts, membership(facts)))
 
 
 def said(world: Cluster) -> list[str]:
@@ -166,12 +166,12 @@ def test_a_daemon_of_ha_that_is_down_is_told_once() -> None:
 
 def test_ha_status_says_it_too() -> None:
     world = cluster()
-    assert with_best_practices(world.facts(*SECTIONS)).exit_code is ExitCode.OK
+    assert ha_status_report(world.facts(*SECTIONS)).exit_code is ExitCode.OK
     world.guest(200, THICK)
     world.guest(201, ZFS)
     world.job("201-0", "pve02")
 
-    report = with_best_practices(world.facts(*SECTIONS))
+    report = ha_status_report(world.facts(*SECTIONS))
 
     assert [one.code for one in report.findings] == ["HAV-W-0034", "REP-W-0020"]
     assert report.exit_code is ExitCode.WARNING
@@ -182,7 +182,7 @@ def test_ha_status_asks_for_it_and_an_older_recording_does_without(tmp_path: Pat
     world.guest(200, THICK)
     for name, sections in (("new", (*SECTIONS, REPLICATION_CONFIG)), ("old", (HA,))):
         recording.save(world.look(*sections, HA_HISTORY), tmp_path / name)
-    new, old = (ha_status(replayed(Environment({}, interactive=False), tmp_path / name)) for name in ("new", "old"))
+    new, old = (ha_status(replay_fleet(Environment({}, interactive=False), tmp_path / name)) for name in ("new", "old"))
 
     assert [one.code for one in new.findings] == ["HAV-W-0034"]
     assert [finding.code for finding in old.findings] == ["OUT-W-0003"]
@@ -251,11 +251,11 @@ def test_they_are_those_that_what_if_names() -> None:
     foretold = {
         (one.subject, lost)
         for lost in world.nodes
-        for one in what_if(facts, Supposition(lost=(lost,))).findings
+        for one in simulate_scenario(facts, Scenario(lost=(lost,))).findings
         if one.code == "HAV-W-0039"
     }
 
-    findings = [one for one in best_practices(facts, membership(facts)) if one.code == "HAV-W-0039"]
+    findings = [one for one in best_practice_findings(facts, membership(facts)) if one.code == "HAV-W-0039"]
 
     assert foretold
     assert {one.subject for one in findings} == {node for node, _ in foretold}
@@ -297,7 +297,7 @@ def test_the_best_practice_checks_grow_linearly_with_the_guests() -> None:
         facts = world.facts(*SECTIONS)
 
         def check() -> None:
-            assert tuple(best_practices(facts, membership(facts))) == ()
+            assert tuple(best_practice_findings(facts, membership(facts))) == ()
 
         return count_operations(check)
 
@@ -311,7 +311,7 @@ def test_check_names_the_nodes_that_lack_the_hookscript_of_an_ha_guest() -> None
     world.add("vm:200", "pve01")
     world["pve02"].overrides["room-files"] = (0, "executable local:snippets/hook.sh\nstorage local\n", "")
 
-    (finding,) = with_best_practices(world.facts(*SECTIONS)).findings
+    (finding,) = ha_status_report(world.facts(*SECTIONS)).findings
 
     assert (finding.code, finding.subject) == ("HAV-W-0034", "pve03")
     assert finding.evidence == ("vm:200: hookscript needs local:snippets/hook.sh, which does not exist on pve03",)

@@ -8,7 +8,7 @@ import tarfile
 import pytest
 
 from pvefleet.facts import ha
-from pvefleet.ha import guests_command
+from pvefleet.ha import resources_command
 
 
 def read_files(name: str, content: bytes) -> ha.HaFiles:
@@ -38,4 +38,4 @@ def test_group_comment_is_decoded_as_latin1() -> None:
 
 @pytest.mark.parametrize(("typed", "read_back"), [("  db é ", "db é"), ("caf\xc3\xa9", "café")])
 def test_typed_comment_is_compared_as_it_is_read_back(typed: str, read_back: str) -> None:
-    assert guests_command._options({"comment": typed}) == (("comment", read_back),)
+    assert resources_command._validated_options({"comment": typed}) == (("comment", read_back),)

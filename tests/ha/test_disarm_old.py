@@ -14,7 +14,7 @@ from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Step
 from pvefleet.facts.ha import HA
-from pvefleet.ha import stopped_ha
+from pvefleet.ha import systemd_services
 from pvefleet.ha.disarm import ArmHa, DisarmHa
 from tests.support import branches, takeover
 from tests.support.gates import name_of
@@ -151,7 +151,7 @@ def test_it_does_not_begin_where_a_node_could_be_fenced_for_it(tmp_path: Path, w
 
 def test_each_gate_is_the_only_one_that_notices(tmp_path: Path) -> None:
     """Without it the plan would be let through."""
-    noticed = {"all_nodes_are_members": "cut off", "may_stop": "order", "calm": "maintenance"}
+    noticed = {"all_nodes_are_members": "cut off", "may_stop": "order", "is_ha_idle": "maintenance"}
     for gate, what in noticed.items():
         stage = staged(tmp_path / gate)
         BROKEN[what][0](world(stage))
@@ -199,7 +199,7 @@ def test_a_manager_stops_only_when_no_agent_renews_its_lock(tmp_path: Path, rene
     (shims / "systemctl").write_text(f'#!/bin/sh\necho "$*" >>{asked}\n')
     for shim in shims.iterdir():
         shim.chmod(0o755)
-    command = stopped_ha.stop(("pve01",))[-1]
+    command = systemd_services.stop_commands(("pve01",))[-1]
     argv = [word.replace("/etc/pve/priv/lock", str(tmp_path)) for word in command.argv]
 
     done = subprocess.run(argv, env={"PATH": f"{shims}:/usr/bin:/bin"}, capture_output=True, text=True, check=False)
@@ -217,7 +217,9 @@ def wanted(stage: Stage) -> list[str]:
 def of_two(folder: Path) -> Stage:
     """vm:101 is under HA as well, and is to be off."""
     stage = staged(folder)
-    world(stage).add("vm:101", "pve03", state="stopped", wanted="stopped", running=False)
+    world(stage).add(
+        "vm:101", "pve03", state="are_ha_services_stopped", wanted="are_ha_services_stopped", running=False
+    )
     return stage
 
 
@@ -230,7 +232,7 @@ def test_guests_are_ignored_for_the_time_where_that_is_wanted(tmp_path: Path) ->
     # Somebody takes one out for good meanwhile.
     (stage.root / "ha" / "pvefleet-states").write_text("vm:100 started\nvm:101 stopped\nvm:102 started\n")
     assert run(stage, ArmHa(), number=2).state is RunState.DONE
-    assert (is_on(stage), wanted(stage), world(stage).keeps) == (True, ["started", "stopped"], False)
+    assert (is_on(stage), wanted(stage), world(stage).keeps) == (True, ["started", "are_ha_services_stopped"], False)
 
 
 @pytest.mark.sweep
@@ -242,7 +244,7 @@ def test_ignoring_killed_at_any_moment(tmp_path: Path, how: str) -> None:
         report = takeover.take_up(stage.process("two"), DisarmHa, take_up, sweep=f"ignoring before 9.2 {how}")
         assert report is None or str(report.state) == ("done" if how == "resumed" else how), (moment, report)
         if report is not None:
-            states = ["ignored", "ignored"] if how == "resumed" else ["started", "stopped"]
+            states = ["ignored", "ignored"] if how == "resumed" else ["started", "are_ha_services_stopped"]
             assert wanted(stage) == states, moment
             assert is_off(stage) if how == "resumed" else is_on(stage), moment
 
@@ -295,7 +297,7 @@ def test_an_agent_that_has_died_was_not_stopped(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     for name in stage.world.nodes:
         world(stage).states[name, AGENT] = world(stage).states[name, MANAGER] = "failed"
-    assert not stopped_ha.stopped(stage.world.facts(HA)).met
+    assert not systemd_services.are_ha_services_stopped(stage.world.facts(HA)).met
     assert planned(stage.process("one"), ArmHa()).report.idle == "HA is already armed"
 
     world(stage).states["pve02", AGENT], world(stage).ha.agents["pve02"]["mode"] = "inactive", "restart"
@@ -307,7 +309,10 @@ def test_what_was_not_seen_is_not_stopped() -> None:
     there["pve02"].overrides["ha-units"] = (124, "", "")
     facts = there.facts(HA)
     why = "the state of the HA services on pve02 is unknown"
-    assert (stopped_ha.stopped(facts).why, stopped_ha.may_stop(facts).why) == (why, why)
+    assert (systemd_services.are_ha_services_stopped(facts).why, systemd_services.can_stop_ha_services(facts).why) == (
+        why,
+        why,
+    )
 
 
 def test_both_ways_are_one_step_to_the_journal(tmp_path: Path) -> None:

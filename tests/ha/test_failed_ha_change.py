@@ -7,8 +7,8 @@ from pathlib import Path
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import ExitCode
 from pvefleet.engine import runs
-from pvefleet.ha.manage_guests import SetGuests
-from pvefleet.ha.recover_guest import RecoverGuest
+from pvefleet.ha.manage_resources import SetGuests
+from pvefleet.ha.recover import RecoverGuest
 from tests.support.scenarios.ha_failed_ha_change import guest_fails_to_start
 from tests.support.scenarios.ha_manage_guests import planned, run
 from tests.support.task_logs import add_task
@@ -47,4 +47,4 @@ def test_repeated_ha_set_is_refused_while_the_guest_is_in_state_error(tmp_path: 
     plan = planned(stage.process("second"), SetGuests("100", state="started")).report
 
     assert plan.exit_code is ExitCode.REFUSED
-    assert "fab ha.recover 100" in plan.refusing[0].fix
+    assert "fab ha.recover 100" in plan.blocking_findings[0].fix

@@ -14,9 +14,9 @@ from lab.pve.ha import section
 from lab.pve.ha.crm import Manager, Seen
 from lab.pve.ha.placement import from_rules
 from lab.pve.ha.timing import Timing
-from pvefleet.ha.forecast import Fate, forecast
-from pvefleet.ha.ha_placement import followed
-from pvefleet.ha.node_choice import Load, Size, bonds
+from pvefleet.ha.forecast import OutcomeKind, simulate_crm
+from pvefleet.ha.node_selection import Capacity, NodeLoads, placement_constraints
+from pvefleet.ha.rule_compliance import resolve_rules
 from tests.support.ha_clusters import Case, foretold, made_up, view_of
 from tests.support.operations import count_operations
 
@@ -80,7 +80,7 @@ def test_it_is_what_the_labs_manager_does() -> None:
     """The lab has no rules that contradict each other: its commands refuse them."""
     rng = Random(9)
     made = (made_up(rng) for _ in range(450))
-    cases = [case for case in made if not followed(view_of(case))[1]]
+    cases = [case for case in made if not resolve_rules(view_of(case))[1]]
 
     assert len(cases) > 200
     assert [case for case in cases if places(case) != of_the_lab(case)] == []
@@ -118,7 +118,7 @@ APART = "resource-affinity: apart\n\taffinity negative\n\tresources vm:100,vm:10
 def test_a_guest_that_no_node_may_take_says_why(made: Case, why: str) -> None:
     outcome = foretold(made)["vm:100"]
 
-    assert (outcome.fate, outcome.why) == (Fate.STUCK, why)
+    assert (outcome.kind, outcome.reason) == (OutcomeKind.STUCK, why)
     assert outcome.target == ("n1" if made["drained"] else "")
 
 
@@ -126,8 +126,8 @@ def test_a_guest_that_is_to_be_off_is_left_on_a_node_that_is_drained_and_taken_a
     made = case({"vm:100": "n1"}, drained="n1")
     made["resources"]["vm:100"]["state"] = "stopped"
 
-    assert foretold(made)["vm:100"].fate is Fate.LEFT
-    assert foretold(made | {"drained": [], "lost": ["n1"]})["vm:100"].fate is Fate.RECOVERED
+    assert foretold(made)["vm:100"].kind is OutcomeKind.LEFT
+    assert foretold(made | {"drained": [], "lost": ["n1"]})["vm:100"].kind is OutcomeKind.RECOVERED
 
 
 @pytest.mark.parametrize("static", [False, True])
@@ -142,12 +142,12 @@ def test_the_forecast_grows_linearly_with_the_guests(static: bool) -> None:
             for at, pair in enumerate(rules)
         )
         view = view_of(made | {"nodes": nodes})
-        sizes = {sid: Size(2, 2**32) for sid in made["resources"]}
-        load = Load(nodes[1:], {node: Size(64, 2**40) for node in nodes} if static else None, sizes)
+        sizes = {sid: Capacity(2, 2**32) for sid in made["resources"]}
+        load = NodeLoads(nodes[1:], {node: Capacity(64, 2**40) for node in nodes} if static else None, sizes)
 
         def predict() -> None:
-            outcomes = forecast(view, bonds(view), load)
-            assert sum(outcome.fate is Fate.RECOVERED for outcome in outcomes.values()) > guests // 50
+            outcomes = simulate_crm(view, placement_constraints(view), load)
+            assert sum(outcome.kind is OutcomeKind.RECOVERED for outcome in outcomes.values()) > guests // 50
 
         return count_operations(predict)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from pvefleet.cluster.run import RunState
-from pvefleet.engine import copies, runs
+from pvefleet.engine import journal_copies, runs
 from tests.support.scenarios.ha_manage_groups import change, old_cluster
 from tests.support.scenarios.ha_manage_rules import RUN, planned
 
@@ -18,4 +18,4 @@ def test_a_failed_one_step_group_change_releases_its_lease(tmp_path: Path) -> No
     report = runs.start(planned(process, change("old", prefer="pve01,pve02")), process.site(), RUN)
 
     assert report.state is not RunState.DONE
-    assert not copies.look(stage.process("look").site()).leases
+    assert not journal_copies.read_runs(stage.process("look").site()).leases

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.ha.what_if import Supposition, what_if
+from pvefleet.ha.what_if import Scenario, simulate_scenario
 from tests.support.scenarios.ha_what_if import cluster, facts, fates
 
 
@@ -12,8 +12,8 @@ from tests.support.scenarios.ha_what_if import cluster, facts, fates
 def test_one_that_was_destroyed_is_in_nobodys_way(crs: str) -> None:
     world = cluster()
     world.ha.datacenter = f"crs: ha={crs}\n"
-    before = fates(what_if(facts(world), Supposition(drained=("pve01",))))
+    before = fates(simulate_scenario(facts(world), Scenario(drained=("pve01",))))
 
     world.add("vm:199", "pve01", exists=False)
 
-    assert fates(what_if(facts(world), Supposition(drained=("pve01",)))) == before
+    assert fates(simulate_scenario(facts(world), Scenario(drained=("pve01",)))) == before

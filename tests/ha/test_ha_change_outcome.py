@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from pvefleet.core.errors import ExitCode
-from pvefleet.ha.manage_guests import AddGuests, DisableGuests, SetGuests
+from pvefleet.ha.manage_resources import AddGuests, DisableGuests, SetGuests
 from tests.support.ha_stage import HaCluster
 from tests.support.scenarios.ha_manage_guests import CONF, planned, run, staged
 

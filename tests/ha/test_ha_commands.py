@@ -12,8 +12,8 @@ from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.engine import runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.failover.procedure import Failover
-from pvefleet.findings.failover import HA_DOES_NOTHING
-from pvefleet.snapshots.rollback_guest import RollbackGuest
+from pvefleet.findings.failover import HA_NOT_RECOVERING
+from pvefleet.snapshots.rollback import RollbackGuest
 from tests.support import branches
 from tests.support.cut_short import cut_short
 from tests.support.failover_stage import FailoverStage
@@ -27,7 +27,7 @@ from tests.support.takeover import take_up
 
 OPTIONS = {"max_restart": 3, "failback": 0, "comment": "the one db"}
 CONFIGURED = "vm: 100\n\tstate started\n\tmax_restart 3\n\tfailback 0\n\tcomment the one db\n\n"
-ACCEPT = Accept(HA_DOES_NOTHING, "100", "HA has given it up")
+ACCEPT = Accept(HA_NOT_RECOVERING, "100", "HA has given it up")
 
 
 def given_up(world: HaWorld, node: str, *, managed: bool) -> None:

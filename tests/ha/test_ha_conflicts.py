@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.cluster.ha_status import NodePriority, RuleKind
-from pvefleet.ha.ha_conflicts import Constraint, conflicts
+from pvefleet.cluster.ha_report import NodePriority, RuleKind
+from pvefleet.ha.rule_conflicts import Constraint, find_rule_conflicts
 
 NODES = ("n1", "n2", "n3")
 
@@ -95,15 +95,15 @@ def apart(name: str, guests: str) -> Constraint:
     ],
 )
 def test_what_is_dropped_in_a_cluster_of_three_nodes(rules: list[Constraint], dropped: set[str]) -> None:
-    assert {name for _, name in conflicts(rules, NODES)} == dropped
+    assert {name for _, name in find_rule_conflicts(rules, NODES)} == dropped
 
 
 def test_a_cluster_of_unknown_size_drops_no_rule_for_its_size() -> None:
-    assert conflicts([apart("s", "a b c d e f g h")], None) == {}
+    assert find_rule_conflicts([apart("s", "a b c d e f g h")], None) == {}
 
 
 def test_every_reason_names_the_other_side() -> None:
-    found = conflicts([together("t", "a b"), apart("s", "a b"), on_nodes("n", "a", "n1:2 n2:1")], NODES)
+    found = find_rule_conflicts([together("t", "a b"), apart("s", "a b"), on_nodes("n", "a", "n1:2 n2:1")], NODES)
 
     reasons = {name: " ".join(why) for (_, name), why in found.items()}
     assert "rule s separates resources" in reasons["t"]
@@ -114,7 +114,7 @@ def test_every_reason_names_the_other_side() -> None:
 def test_a_rule_that_falls_through_others_names_them() -> None:
     rules = [together("web-with-cache", "a b"), together("cache-with-db", "b c"), apart("web-apart-from-db", "a c")]
 
-    found = conflicts(rules, NODES)
+    found = find_rule_conflicts(rules, NODES)
 
     assert {name: why for (_, name), why in found.items()} == {
         "web-with-cache": (
@@ -132,7 +132,7 @@ def test_a_group_and_a_rule_of_the_same_name_are_two_things() -> None:
 
     group = replace(on_nodes("x", "a", "n1"), kind=RuleKind.GROUP)
 
-    assert set(conflicts([group, on_nodes("x", "a", "n2")], NODES)) == {
+    assert set(find_rule_conflicts([group, on_nodes("x", "a", "n2")], NODES)) == {
         (RuleKind.GROUP, "x"),
         (RuleKind.NODE_AFFINITY, "x"),
     }

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.cluster.ha_status import HaReport, Verdict
+from pvefleet.cluster.ha_report import Compliance, HaReport
 from pvefleet.ha.checks import ha_report
 from tests.support.ha_world import HaWorld
 
 
-def verdicts(report: HaReport) -> dict[str, Verdict]:
+def verdicts(report: HaReport) -> dict[str, Compliance]:
     """Name of each rule or group to its verdict."""
     return {row.name: row.verdict for row in (*report.groups, *report.rules)}
 
@@ -22,19 +22,19 @@ def reason(report: HaReport, sid: str) -> str:
 @pytest.mark.parametrize(
     ("node", "nodes", "strict", "verdict", "why"),
     [
-        ("pve01", "pve01", False, Verdict.SATISFIED, ""),
-        ("pve01", "pve01:2,pve02:1", False, Verdict.SATISFIED, ""),
-        ("pve02", "pve01:2,pve02:1", False, Verdict.BEST_EFFORT, "prefers pve01, which is available"),
-        ("pve02", "pve01:2,pve02:1", True, Verdict.BEST_EFFORT, "prefers pve01, which is available"),
-        ("pve03", "pve01:2,pve02:1", False, Verdict.BEST_EFFORT, "prefers pve01, which is available"),
-        ("pve03", "pve01:2,pve02:1", True, Verdict.VIOLATED, "is restricted to pve01, pve02"),
-        ("pve01", "pve01:1,pve02:2,pve03:3", False, Verdict.BEST_EFFORT, "prefers pve03, which is available"),
-        ("pve02", "pve01,pve02", True, Verdict.SATISFIED, ""),
-        ("pve02", "pve01:1,pve02", True, Verdict.BEST_EFFORT, "prefers pve01, which is available"),
+        ("pve01", "pve01", False, Compliance.SATISFIED, ""),
+        ("pve01", "pve01:2,pve02:1", False, Compliance.SATISFIED, ""),
+        ("pve02", "pve01:2,pve02:1", False, Compliance.BEST_EFFORT, "prefers pve01, which is available"),
+        ("pve02", "pve01:2,pve02:1", True, Compliance.BEST_EFFORT, "prefers pve01, which is available"),
+        ("pve03", "pve01:2,pve02:1", False, Compliance.BEST_EFFORT, "prefers pve01, which is available"),
+        ("pve03", "pve01:2,pve02:1", True, Compliance.VIOLATED, "is restricted to pve01, pve02"),
+        ("pve01", "pve01:1,pve02:2,pve03:3", False, Compliance.BEST_EFFORT, "prefers pve03, which is available"),
+        ("pve02", "pve01,pve02", True, Compliance.SATISFIED, ""),
+        ("pve02", "pve01:1,pve02", True, Compliance.BEST_EFFORT, "prefers pve01, which is available"),
     ],
 )
 def test_node_affinity_where_the_higher_priority_is_preferred(
-    node: str, nodes: str, strict: bool, verdict: Verdict, why: str
+    node: str, nodes: str, strict: bool, verdict: Compliance, why: str
 ) -> None:
     world = HaWorld(3)
     world.add("vm:100", node)
@@ -54,7 +54,7 @@ def test_a_preferred_node_that_is_gone_makes_it_the_best_that_can_be() -> None:
 
     report = ha_report(world.ha_facts())
 
-    assert verdicts(report) == {"rule": Verdict.BEST_EFFORT}
+    assert verdicts(report) == {"rule": Compliance.BEST_EFFORT}
     assert reason(report, "vm:100") == "prefers pve03, which is not available"
 
 
@@ -79,11 +79,11 @@ def test_a_guest_on_its_way_to_where_it_belongs() -> None:
 
     assert reason(report, "vm:100") == "is migrating to pve03"
     assert reason(report, "vm:101") == "is restricted to pve03 (migrating to pve03)"
-    assert verdicts(report) == {"prefer": Verdict.BEST_EFFORT, "must": Verdict.VIOLATED}
+    assert verdicts(report) == {"prefer": Compliance.BEST_EFFORT, "must": Compliance.VIOLATED}
 
 
-@pytest.mark.parametrize(("strict", "verdict"), [(False, Verdict.BEST_EFFORT), (True, Verdict.VIOLATED)])
-def test_a_rule_to_keep_away_from_nodes(strict: bool, verdict: Verdict) -> None:
+@pytest.mark.parametrize(("strict", "verdict"), [(False, Compliance.BEST_EFFORT), (True, Compliance.VIOLATED)])
+def test_a_rule_to_keep_away_from_nodes(strict: bool, verdict: Compliance) -> None:
     world = HaWorld(3)
     world.add("vm:100", "pve02")
     world.add("vm:101", "pve03")
@@ -127,11 +127,11 @@ def test_a_rule_binds_the_guests_that_are_kept_with_its_own() -> None:
 
     report = ha_report(world.ha_facts())
 
-    assert verdicts(report) == {"db-on-pve2": Verdict.VIOLATED, "together": Verdict.SATISFIED}
+    assert verdicts(report) == {"db-on-pve2": Compliance.VIOLATED, "together": Compliance.SATISFIED}
     assert reason(report, "vm:101") == "is restricted to pve02, because it is kept together with vm:102; "
     assert {row.sid: row.verdict for row in report.services} == {
-        "vm:101": Verdict.VIOLATED,
-        "vm:102": Verdict.VIOLATED,
+        "vm:101": Compliance.VIOLATED,
+        "vm:102": Compliance.VIOLATED,
     }
     assert report.rules[0].resources == ("vm:102",)
 
@@ -142,12 +142,12 @@ def test_who_is_kept_with_a_guest_is_kept_apart_from_its_rivals() -> None:
         world.add(sid, node)
     world.resource_affinity("together", "positive", "vm:101,vm:102")
     world.resource_affinity("apart", "negative", "vm:102,vm:103")
-    assert verdicts(ha_report(world.ha_facts())) == {"together": Verdict.SATISFIED, "apart": Verdict.SATISFIED}
+    assert verdicts(ha_report(world.ha_facts())) == {"together": Compliance.SATISFIED, "apart": Compliance.SATISFIED}
 
     world.ha.manager["service_status"]["vm:101"]["node"] = "pve02"
     report = ha_report(world.ha_facts())
 
-    assert verdicts(report) == {"together": Verdict.VIOLATED, "apart": Verdict.VIOLATED}
+    assert verdicts(report) == {"together": Compliance.VIOLATED, "apart": Compliance.VIOLATED}
     assert reason(report, "vm:101") == "must be together with vm:102 on pve01; must not share a node with vm:103"
     assert reason(report, "vm:103") == "must not share a node with vm:101"
 
@@ -160,19 +160,19 @@ def test_rules_that_share_a_guest_keep_all_of_theirs_together() -> None:
     world.resource_affinity("one", "positive", "vm:101,vm:102")
     world.resource_affinity("two", "positive", "vm:102,vm:103")
 
-    assert verdicts(ha_report(world.ha_facts())) == {"one": Verdict.VIOLATED, "two": Verdict.VIOLATED}
+    assert verdicts(ha_report(world.ha_facts())) == {"one": Compliance.VIOLATED, "two": Compliance.VIOLATED}
 
 
 @pytest.mark.parametrize(
     ("affinity", "places", "verdict"),
     [
-        ("positive", ("pve01", "pve01"), Verdict.SATISFIED),
-        ("positive", ("pve01", "pve02"), Verdict.VIOLATED),
-        ("negative", ("pve01", "pve02"), Verdict.SATISFIED),
-        ("negative", ("pve01", "pve01"), Verdict.VIOLATED),
+        ("positive", ("pve01", "pve01"), Compliance.SATISFIED),
+        ("positive", ("pve01", "pve02"), Compliance.VIOLATED),
+        ("negative", ("pve01", "pve02"), Compliance.SATISFIED),
+        ("negative", ("pve01", "pve01"), Compliance.VIOLATED),
     ],
 )
-def test_guests_together_and_apart_always_strictly(affinity: str, places: tuple[str, str], verdict: Verdict) -> None:
+def test_guests_together_and_apart_always_strictly(affinity: str, places: tuple[str, str], verdict: Compliance) -> None:
     world = HaWorld(3)
     world.add("vm:100", places[0])
     world.add("vm:101", places[1])
@@ -190,9 +190,9 @@ def test_only_the_guests_that_share_a_node_break_a_rule_to_keep_apart() -> None:
     report = ha_report(world.ha_facts())
 
     assert {row.sid: row.verdict for row in report.services} == {
-        "vm:100": Verdict.VIOLATED,
-        "vm:101": Verdict.VIOLATED,
-        "vm:102": Verdict.SATISFIED,
+        "vm:100": Compliance.VIOLATED,
+        "vm:101": Compliance.VIOLATED,
+        "vm:102": Compliance.SATISFIED,
     }
     assert reason(report, "vm:100") == "must not share a node with vm:101"
     assert report.summary.violated == 2
@@ -215,7 +215,7 @@ def test_a_guest_that_takes_no_place_violates_nothing(state: str | None, wanted:
 
     report = ha_report(world.ha_facts())
 
-    assert verdicts(report) == {"apart": Verdict.SATISFIED}
+    assert verdicts(report) == {"apart": Compliance.SATISFIED}
     assert reason(report, "vm:101") == why
 
 
@@ -224,7 +224,7 @@ def test_a_rule_none_of_whose_guests_run_has_nothing_to_hold() -> None:
     world.add("vm:100", "pve02", state="stopped", wanted="stopped", running=False)
     world.node_affinity("must", "vm:100", "pve01", strict=True)
 
-    assert verdicts(ha_report(world.ha_facts())) == {"must": Verdict.NOT_RUNNING}
+    assert verdicts(ha_report(world.ha_facts())) == {"must": Compliance.NOT_RUNNING}
 
 
 def test_a_guest_that_ha_ignores_is_bound_by_nothing() -> None:
@@ -232,7 +232,7 @@ def test_a_guest_that_ha_ignores_is_bound_by_nothing() -> None:
     world.add("vm:100", "pve02", state=None, wanted="ignored")
     world.node_affinity("must", "vm:100", "pve01", strict=True)
 
-    assert verdicts(ha_report(world.ha_facts())) == {"must": Verdict.IGNORED}
+    assert verdicts(ha_report(world.ha_facts())) == {"must": Compliance.IGNORED}
 
 
 def test_a_rule_that_is_switched_off_and_one_of_a_type_nobody_knows() -> None:
@@ -241,7 +241,7 @@ def test_a_rule_that_is_switched_off_and_one_of_a_type_nobody_knows() -> None:
     world.node_affinity("off", "vm:100", "pve01", strict=True, more="\tdisable\n")
     world.ha.rules = (world.ha.rules or "") + "moon-phase: full\n\tresources vm:100\n\n"
 
-    assert verdicts(ha_report(world.ha_facts())) == {"off": Verdict.DISABLED, "full": Verdict.UNKNOWN}
+    assert verdicts(ha_report(world.ha_facts())) == {"off": Compliance.DISABLED, "full": Compliance.UNKNOWN}
 
 
 def test_where_the_managers_file_was_not_understood_no_verdict_is_given() -> None:
@@ -252,7 +252,7 @@ def test_where_the_managers_file_was_not_understood_no_verdict_is_given() -> Non
 
     report = ha_report(world.ha_facts())
 
-    assert verdicts(report) == {"rule": Verdict.UNKNOWN}
+    assert verdicts(report) == {"rule": Compliance.UNKNOWN}
     assert report.services[0].state == "?"
 
 
@@ -266,19 +266,19 @@ def old(world: HaWorld) -> HaWorld:
 @pytest.mark.parametrize(
     ("node", "more", "verdict", "why"),
     [
-        ("pve03", "", Verdict.SATISFIED, ""),
-        ("pve01", "", Verdict.BEST_EFFORT, "prefers pve03, which is available"),
+        ("pve03", "", Compliance.SATISFIED, ""),
+        ("pve01", "", Compliance.BEST_EFFORT, "prefers pve03, which is available"),
         (
             "pve01",
             "\tnofailback 1\n",
-            Verdict.BEST_EFFORT,
+            Compliance.BEST_EFFORT,
             "prefers pve03, which is available, but failback is disabled",
         ),
-        ("pve02", "", Verdict.BEST_EFFORT, "prefers pve03, which is available"),
-        ("pve02", "\trestricted 1\n", Verdict.VIOLATED, "is restricted to pve03, pve01"),
+        ("pve02", "", Compliance.BEST_EFFORT, "prefers pve03, which is available"),
+        ("pve02", "\trestricted 1\n", Compliance.VIOLATED, "is restricted to pve03, pve01"),
     ],
 )
-def test_groups_of_an_older_cluster(node: str, more: str, verdict: Verdict, why: str) -> None:
+def test_groups_of_an_older_cluster(node: str, more: str, verdict: Compliance, why: str) -> None:
     world = old(HaWorld(3))
     world.add("vm:104", node, group="database")
     world.group("database", "pve03:2,pve01:1", more=more)
@@ -297,7 +297,7 @@ def test_an_old_manager_follows_groups_and_reads_no_rules() -> None:
     world.group("g", "pve02")
     world.node_affinity("rule", "vm:100", "pve03", strict=True)
 
-    assert verdicts(ha_report(world.ha_facts())) == {"g": Verdict.SATISFIED, "rule": Verdict.IGNORED}
+    assert verdicts(ha_report(world.ha_facts())) == {"g": Compliance.SATISFIED, "rule": Compliance.IGNORED}
 
 
 def test_names_of_hosts_toml_are_used_throughout() -> None:
@@ -317,5 +317,5 @@ def test_names_of_hosts_toml_are_used_throughout() -> None:
     assert report.rules[0].nodes[0].node == "lab-pve02"
     assert report.manager.node == "lab-pve01"
     assert {row.name for row in report.nodes} == {"lab-pve01", "lab-pve02", "lab-pve03"}
-    assert verdicts(report) == {"rule": Verdict.VIOLATED}
+    assert verdicts(report) == {"rule": Compliance.VIOLATED}
     assert {one.code for one in report.findings} == {"HAV-W-0016"}

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.cluster.ha_status import HaState, Maintenance, ManagerState
+from pvefleet.cluster.ha_report import HaState, Maintenance, ManagerState
 from pvefleet.cluster.membership import membership
 from pvefleet.core.errors import ExitCode
 from pvefleet.facts.ha import HA

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.cluster.ha_view import ha_view
+from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.facts.ha import HA
 from pvefleet.ha.hardware_watchdog import watchdog_findings
@@ -17,7 +17,7 @@ def told(node: str, watchdog: str) -> list[str]:
     world.add("vm:100", "pve01")
     world[node].overrides["ha-watchdog"] = (0, f"armed\n{watchdog}\n", "")
     facts = world.facts(HA)
-    findings = list(watchdog_findings(ha_view(facts, membership(facts))))
+    findings = list(watchdog_findings(build_ha_model(facts, membership(facts))))
     assert all(objection(one) == "" for one in findings)
     return [one.message for one in findings]
 

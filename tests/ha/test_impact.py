@@ -10,8 +10,8 @@ import pytest
 from pvefleet.engine import planning
 from pvefleet.ha import rules_command
 from pvefleet.ha.disarm import DisarmHa
-from pvefleet.ha.manage_guests import AddGuests, DisableGuests, RemoveGuests, SetGuests
-from pvefleet.ha.recover_guest import RecoverGuest
+from pvefleet.ha.manage_resources import AddGuests, DisableGuests, RemoveGuests, SetGuests
+from pvefleet.ha.recover import RecoverGuest
 from tests.support.ha_stage import HaCluster, staged
 
 CONF = "memory: 512\n"
@@ -46,7 +46,7 @@ def cluster() -> HaCluster:
         (RecoverGuest("104", "keep"), ("no downtime; vm:104 has no HA protection for about 30 s",)),
         (RecoverGuest("104", "restart"), ("HA restarts vm:104; expect a minute or more of downtime", FORCED_STOP)),
         (
-            rules_command.add("web", rules_command.wish(guests="102,103", prefer="pve03")),
+            rules_command.add_rule("web", rules_command.parse_rule_options(guests="102,103", prefer="pve03")),
             ("HA live-migrates vm:102 without downtime", "HA restarts ct:103 on another node, with a short downtime"),
         ),
     ],

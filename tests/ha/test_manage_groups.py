@@ -10,7 +10,7 @@ import pytest
 
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import Refused, UsageError
-from pvefleet.engine import copies, runs
+from pvefleet.engine import journal_copies, runs
 from pvefleet.ha import rules_command
 from pvefleet.ha.manage_groups import AddGroup, RemoveGroup
 from tests.support import branches
@@ -22,7 +22,7 @@ from tests.support.takeover import take_up
 
 
 def add_group(group: str, **words: Any) -> AddGroup:
-    return rules_command.add_group(group, rules_command.wish(**words))
+    return rules_command.add_group(group, rules_command.parse_rule_options(**words))
 
 
 def members(stage: Stage) -> dict[str, str]:
@@ -106,7 +106,7 @@ def test_killed_at_any_moment_it_is_gone_on_with_and_taken_back(tmp_path: Path, 
         if report is not None:
             assert report.state in (RunState.DONE, RunState.UNDONE), (moment, report.steps)
             assert said(stage) == end, moment
-            assert not copies.look(stage.process("three").site()).leases, moment
+            assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
 
     branches.sweep(tmp_path / "resumed", old_cluster, begin, partial(check, runs.resume, wanted))
     branches.sweep(tmp_path / "undone", old_cluster, begin, partial(check, runs.undo, before))

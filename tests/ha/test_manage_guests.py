@@ -9,8 +9,8 @@ import pytest
 
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import Refused, UsageError
-from pvefleet.engine import copies, runs
-from pvefleet.ha.manage_guests import AddGuests, DisableGuests, EnableGuests, RemoveGuests, SetGuests
+from pvefleet.engine import journal_copies, runs
+from pvefleet.ha.manage_resources import AddGuests, DisableGuests, EnableGuests, RemoveGuests, SetGuests
 from tests.support import branches
 from tests.support.ha_stage import HaCluster, asked
 from tests.support.scenarios.ha_manage_guests import CONF, RUN, planned, run, staged
@@ -193,6 +193,6 @@ def test_killed_at_any_moment_and_resumed_it_ends_as_if_undisturbed(tmp_path: Pa
             assert report.state is RunState.DONE, (moment, report.steps)
             assert isinstance(stage.world, HaCluster)
             assert {"vm:100", "vm:101"} <= stage.world.ha.manager["service_status"].keys(), moment
-            assert not copies.look(stage.process("three").site()).leases, moment
+            assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
 
     branches.sweep(tmp_path, staged, begin, check)

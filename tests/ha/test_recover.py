@@ -11,13 +11,13 @@ import pytest
 from pvefleet.app.change import ChangeOptions
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.core.errors import Refused, UsageError
-from pvefleet.engine import copies, planning, runs
+from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.ha import guest_journal
-from pvefleet.ha.recover_command import recover
-from pvefleet.ha.recover_guest import RecoverGuest, not_running
-from pvefleet.ha.recover_report import RecoverReport, Way
-from pvefleet.ha.recover_ways import ways
-from pvefleet.ha.stranded import READS, reasons, stranded
+from pvefleet.ha.recover import RecoverGuest, is_not_running_anywhere
+from pvefleet.ha.recover_command import recover_resource
+from pvefleet.ha.recover_diagnosis import READS, diagnose_resource, stuck_reasons
+from pvefleet.ha.recover_methods import recovery_methods
+from pvefleet.ha.recover_report import HaRecoveryMethod, RecoverReport
 from tests.support import branches, ha_stage
 from tests.support.ha_stage import HaCluster, asked
 from tests.support.presented import present
@@ -43,17 +43,17 @@ def homeless(folder: Path, *, disk: str = "ceph:vm-100-disk-0", apart: bool = Fa
         for vmid, node in ((101, "pve01"), (102, "pve03")):
             world.vm(vmid, node, SHARED, status="running")
             world.add(f"vm:{vmid}", node)
-        world.resource_affinity("apart", "negative", "vm:100,vm:101,vm:102")
+        world.resource_affinity("is_safe_to_reset", "negative", "vm:100,vm:101,vm:102")
     else:
         world.node_affinity("license", "vm:100", "pve02", strict=True)
     world.die("pve02", seconds=400)
     return ha_stage.staged(folder, world)
 
 
-def looked_at(stage: Stage) -> tuple[dict[str, Way], list[str]]:
+def looked_at(stage: Stage) -> tuple[dict[str, HaRecoveryMethod], list[str]]:
     facts = stage.process("look").site().observe(READS)
-    one = stranded(facts, "100")
-    return {way.name or way.command: way for way in ways(facts, one)}, list(reasons(facts, one))
+    one = diagnose_resource(facts, "100")
+    return {way.name or way.command: way for way in recovery_methods(facts, one)}, list(stuck_reasons(facts, one))
 
 
 def plan(stage: Stage, way: str) -> PlanReport:
@@ -102,12 +102,15 @@ def test_stopped_it_stays_off_to_be_mended(tmp_path: Path) -> None:
     report = go(stage.process("one"), "stop")
 
     assert report.state is RunState.DONE, report.steps
-    assert (service(stage)["state"], stage.world["pve02"].vms[100]) == ("stopped", "stopped")
+    assert (service(stage)["state"], stage.world["pve02"].vms[100]) == (
+        "are_ha_services_stopped",
+        "are_ha_services_stopped",
+    )
     assert report.next == ("When the cause is fixed, start the guest: fab ha.set 100 --state started",)
 
 
 def test_the_cause_is_told_and_keeps_it_from_being_started_in_vain(tmp_path: Path) -> None:
-    stage = given_up(tmp_path, status="stopped", lock="backup")
+    stage = given_up(tmp_path, status="are_ha_services_stopped", lock="backup")
 
     _, why = looked_at(stage)
 
@@ -119,7 +122,7 @@ def test_the_cause_is_told_and_keeps_it_from_being_started_in_vain(tmp_path: Pat
 
 
 def test_one_that_was_moved_by_hand_comes_back_where_it_is(tmp_path: Path) -> None:
-    stage = given_up(tmp_path, status="stopped", on="pve03")
+    stage = given_up(tmp_path, status="are_ha_services_stopped", on="pve03")
 
     known, why = looked_at(stage)
     assert why[0] == "the guest's configuration is on pve03, but the CRM expects the guest on pve02"
@@ -140,7 +143,7 @@ def test_a_guest_that_nobody_sees_is_not_started_by_ha_a_second_time(tmp_path: P
 
 
 @pytest.mark.parametrize(
-    ("apart", "why", "order"),
+    ("is_safe_to_reset", "why", "order"),
     [
         (
             False,
@@ -191,7 +194,10 @@ def test_a_guest_that_still_runs_on_its_fenced_node_is_not_started_again(tmp_pat
     stage.world["pve02"].unreachable = None
 
     assert "widen" not in looked_at(stage)[0]
-    assert not_running(stage.process("gate").site().observe(READS), vmid=100).why == "guest 100 is running on pve02"
+    assert (
+        is_not_running_anywhere(stage.process("gate").site().observe(READS), vmid=100).why
+        == "guest 100 is running on pve02"
+    )
 
 
 def test_where_ha_deals_with_it_nothing_is_done(tmp_path: Path) -> None:
@@ -207,7 +213,7 @@ def test_the_command_shows_every_way_and_goes_one(tmp_path: Path) -> None:
     stage = given_up(tmp_path)
     fleet = fleet_on(stage, tmp_path / "state")
 
-    shown = recover(fleet, "100", way="", options=ChangeOptions(plan=True))
+    shown = recover_resource(fleet, "100", way="", options=ChangeOptions(plan=True))
     assert isinstance(shown, RecoverReport)
     assert [way.name for way in shown.ways] == ["keep", "restart", "stop", "remove"]
     out = io.StringIO()
@@ -215,10 +221,10 @@ def test_the_command_shows_every_way_and_goes_one(tmp_path: Path) -> None:
     assert "fab ha.recover 100 --way keep" in out.getvalue()
 
     with pytest.raises(Refused, match="no recovery option was chosen"):
-        recover(fleet, "100", way="", options=ChangeOptions())
+        recover_resource(fleet, "100", way="", options=ChangeOptions())
     with pytest.raises(UsageError, match="widen is not a recovery option"):
-        recover(fleet, "100", way="widen", options=ChangeOptions())
-    done = recover(fleet, "100", way="remove", options=ChangeOptions(yes=True, as_json=True))
+        recover_resource(fleet, "100", way="widen", options=ChangeOptions())
+    done = recover_resource(fleet, "100", way="remove", options=ChangeOptions(yes=True, as_json=True))
     assert isinstance(done, RunReport)
     assert (done.state, done.procedure) == (RunState.DONE, "ha.remove")
 
@@ -232,11 +238,11 @@ def test_on_a_terminal_it_asks_and_enter_changes_nothing(
 
     monkeypatch.setattr("sys.stdin", io.StringIO("\n"))
     with pytest.raises(Refused, match="no recovery option was chosen"):
-        recover(fleet, "100", way="", options=ChangeOptions())
+        recover_resource(fleet, "100", way="", options=ChangeOptions())
     assert "Recovery option (keep, restart, stop, remove; Enter cancels):" in capsys.readouterr().err
 
     monkeypatch.setattr("sys.stdin", io.StringIO("keep\ny\n"))
-    done = recover(fleet, "100", way="", options=ChangeOptions(as_json=True))
+    done = recover_resource(fleet, "100", way="", options=ChangeOptions(as_json=True))
     assert isinstance(done, RunReport)
     assert (done.state, done.procedure) == (RunState.DONE, "ha.recover")
 
@@ -249,7 +255,7 @@ def test_the_journals_tell_what_went_wrong_and_no_more() -> None:
         "1795230000.0 pve01 pve-ha-crm[7]: adding new service 'vm:100' on node 'pve02'\n-- No entries --\n",
     }
 
-    assert guest_journal.troubles(said) == (
+    assert guest_journal.recent_errors(said) == (
         "2026-11-21T03:00:10Z pve02 <root@pam> end task UPID:pve02:1:2:3:qmstart:100:root@pam: VM is locked (backup)",
         "2026-11-21T03:00:20Z pve01 service 'vm:100': state changed from 'started' to 'error'",
     )
@@ -268,7 +274,7 @@ def test_killed_at_any_moment_it_is_under_ha_again_and_runs(tmp_path: Path, way:
             return
         assert (service(stage) or {}).get("state") == "started", moment
         assert stage.world["pve02"].vms[100] == "running", moment
-        assert not copies.look(stage.process("three").site()).leases, moment
+        assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
 
     branches.sweep(tmp_path, given_up, lambda process: go(process, way), check)
 
@@ -277,7 +283,10 @@ def test_each_gate_of_it_is_needed(tmp_path: Path) -> None:
     """While HA is disarmed, or nobody manages it, the orders succeed and nothing comes of them."""
     for at, (spoil, why) in enumerate(
         (
-            (lambda world: world.ha.manager.update(disarm={"mode": "freeze", "state": "disarmed"}), "HA is disarmed"),
+            (
+                lambda world: world.ha.manager.update(disarm={"mode": "freeze", "state": "is_ha_disarmed"}),
+                "HA is disarmed",
+            ),
             (lambda world: setattr(world.ha, "manager_age", 90), "no CRM master is active"),
         )
     ):

@@ -11,7 +11,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.facts.cluster import assemble
 from pvefleet.facts.ha import HA, HA_HISTORY
 from pvefleet.ha.checks import ha_groups_report, ha_report, ha_rules_report, ha_summary
-from pvefleet.ha.view import ha_text
+from pvefleet.ha.view import ha_summary_text
 from tests.support.ha_world import HaWorld
 from tests.support.operations import count_operations
 from tests.support.presented import before_next, fitting, present
@@ -182,7 +182,7 @@ def test_values_that_could_not_be_read_are_shown_as_unknown(monkeypatch: pytest.
 
 def line(world: HaWorld) -> str:
     facts = world.facts(HA)
-    return ha_text(ha_summary(facts, membership(facts))).plain
+    return ha_summary_text(ha_summary(facts, membership(facts))).plain
 
 
 def test_ha_in_one_line() -> None:

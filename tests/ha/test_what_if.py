@@ -10,8 +10,8 @@ import pytest
 
 from pvefleet.core.errors import ExitCode, Refused, UsageError
 from pvefleet.ha import rules_command
-from pvefleet.ha.forecast import Fate
-from pvefleet.ha.what_if import Supposition, what_if
+from pvefleet.ha.forecast import OutcomeKind
+from pvefleet.ha.what_if import Scenario, simulate_scenario
 from pvefleet.ha.what_if_report import WhatIfReport
 from tests.support.operations import count_operations
 from tests.support.presented import present
@@ -19,18 +19,20 @@ from tests.support.scenarios.ha_what_if import SHARED, Cluster, cluster, facts, 
 
 
 def asked(world: Cluster, lost: str = "", drained: str = "", **words: Any) -> WhatIfReport:
-    wish = rules_command.wish(**words)
-    return what_if(facts(world), Supposition(tuple(lost.split()), tuple(drained.split()), "new" if words else "", wish))
+    wish = rules_command.parse_rule_options(**words)
+    return simulate_scenario(
+        facts(world), Scenario(tuple(lost.split()), tuple(drained.split()), "new" if words else "", wish)
+    )
 
 
 def test_a_lost_nodes_guests_are_started_again_and_those_beside_ha_are_not() -> None:
     report = asked(cluster(), lost="pve01")
 
     assert fates(report) == {
-        100: (Fate.RECOVERED, "pve03"),
-        101: (Fate.RECOVERED, "pve02"),
-        102: (Fate.LEFT, None),
-        103: (Fate.STAYS, "pve02"),
+        100: (OutcomeKind.RECOVERED, "pve03"),
+        101: (OutcomeKind.RECOVERED, "pve02"),
+        102: (OutcomeKind.LEFT, None),
+        103: (OutcomeKind.STAYS, "pve02"),
     }
     assert next(one.why for one in report.guests if one.vmid == 102) == "fail over with fab guest.failover pve01"
     assert report.exit_code is ExitCode.OK
@@ -40,15 +42,15 @@ def test_a_lost_nodes_guests_are_started_again_and_those_beside_ha_are_not() -> 
 def test_from_a_drained_node_they_move_and_those_beside_ha_stay() -> None:
     report = asked(cluster(), drained="pve01")
 
-    assert fates(report)[100] == (Fate.MOVES, "pve03")
-    assert fates(report)[102] == (Fate.LEFT, "pve01")
+    assert fates(report)[100] == (OutcomeKind.MOVES, "pve03")
+    assert fates(report)[102] == (OutcomeKind.LEFT, "pve01")
 
 
 def test_a_rule_moves_those_that_it_is_about() -> None:
     report = asked(cluster(), guests="100", prefer="pve02")
 
     assert report.rule == "run vm:100 preferably on pve02"
-    assert {vmid for vmid, (fate, _) in fates(report).items() if fate is Fate.MOVES} == {100}
+    assert {vmid for vmid, (fate, _) in fates(report).items() if fate is OutcomeKind.MOVES} == {100}
 
 
 def test_a_rule_that_would_not_be_followed_is_critical() -> None:
@@ -73,7 +75,7 @@ def test_what_a_guest_needs_of_its_own_node_keeps_it_down(disk: str, why: str) -
 
     report = asked(world, lost="pve01")
 
-    (stuck,) = [one for one in report.guests if one.fate is Fate.STUCK]
+    (stuck,) = [one for one in report.guests if one.fate is OutcomeKind.STUCK]
     assert (stuck.vmid, stuck.target, stuck.why) == (100, None, why)
     assert [one.message for one in report.findings] == ["HA would find no suitable node for vm:100"]
 
@@ -83,7 +85,7 @@ def test_a_copy_on_the_node_that_ha_chooses_will_do() -> None:
     world.vm(100, "pve01", "scsi1: local-zfs:vm-100-disk-1,size=4G\n", status="running")
     world.job("100-0", "pve03")
 
-    assert fates(asked(world, lost="pve01"))[100] == (Fate.RECOVERED, "pve03")
+    assert fates(asked(world, lost="pve01"))[100] == (OutcomeKind.RECOVERED, "pve03")
 
 
 def test_a_node_that_would_get_more_than_it_has_is_named() -> None:
@@ -100,7 +102,7 @@ def test_a_node_that_would_get_more_than_it_has_is_named() -> None:
 def test_without_quorum_nothing_is_started() -> None:
     report = asked(cluster(), lost="pve01 pve02")
 
-    assert {one.fate for one in report.guests if one.under_ha} == {Fate.STUCK}
+    assert {one.fate for one in report.guests if one.under_ha} == {OutcomeKind.STUCK}
     assert ([one.code for one in report.findings], report.exit_code) == (["HAV-E-0040"], ExitCode.CRITICAL)
 
 
@@ -138,9 +140,9 @@ def test_by_memory_a_guest_goes_where_there_is_more_of_it() -> None:
         world.vm(vmid, "pve02", "memory: 512\n", status="running")
     world.vm(203, "pve03", "memory: 32768\n", status="running")
 
-    assert fates(asked(world, lost="pve01"))[100] == (Fate.RECOVERED, "pve03")
+    assert fates(asked(world, lost="pve01"))[100] == (OutcomeKind.RECOVERED, "pve03")
     world.ha.datacenter = "crs: ha=static\n"
-    assert fates(asked(world, lost="pve01"))[100] == (Fate.RECOVERED, "pve02")
+    assert fates(asked(world, lost="pve01"))[100] == (OutcomeKind.RECOVERED, "pve02")
 
 
 def test_a_node_that_there_is_not() -> None:
@@ -169,15 +171,20 @@ def test_the_forecast_grows_linearly_with_the_guests() -> None:
             world.add(f"vm:{vmid}", names[vmid % 4])
             if vmid % 10 == 0:
                 world.resource_affinity(f"apart{vmid}", "negative", f"vm:{vmid},vm:{vmid + 1}")
-        seen, supposed = facts(world), Supposition(lost=("pve02",))
-        assert sum(guest.fate is Fate.RECOVERED for guest in what_if(seen, supposed).guests) == guests // 4
-        return count_operations(lambda: what_if(replace(seen), supposed))
+        seen, supposed = facts(world), Scenario(lost=("pve02",))
+        assert (
+            sum(guest.fate is OutcomeKind.RECOVERED for guest in simulate_scenario(seen, supposed).guests)
+            == guests // 4
+        )
+        return count_operations(lambda: simulate_scenario(replace(seen), supposed))
 
     assert operations(400) <= 12 * operations(40)
 
 
-@pytest.mark.parametrize(("other_runs", "fate"), [(False, Fate.LEFT), (True, Fate.RECOVERED)])
-def test_a_stopped_guest_stays_on_a_lost_node_in_maintenance_unless_it_is_fenced(other_runs: bool, fate: Fate) -> None:
+@pytest.mark.parametrize(("other_runs", "fate"), [(False, OutcomeKind.LEFT), (True, OutcomeKind.RECOVERED)])
+def test_a_stopped_guest_stays_on_a_lost_node_in_maintenance_unless_it_is_fenced(
+    other_runs: bool, fate: OutcomeKind
+) -> None:
     world = Cluster(3)
     world.vm(100, "pve01", SHARED.format(100))
     world.add("vm:100", "pve01", state="stopped", wanted="stopped", running=False)

@@ -8,14 +8,14 @@ import pytest
 
 from pvefleet.core.errors import UsageError
 from pvefleet.findings.quorum import QDEVICE_NOT_CONNECTED, QDEVICE_NOT_RUNNING, QDEVICE_WITHOUT_VOTE
-from pvefleet.help.emergency_and_explain import EmergencyReport, explained
+from pvefleet.help.emergency_and_explain import EmergencyReport, explain_code
 from tests.support.parsed import parse
 from tests.support.presented import present
 
 
 def text(code: str) -> str:
     out = io.StringIO()
-    present(explained(code), as_json=False, out=out, width=80)
+    present(explain_code(code), as_json=False, out=out, width=80)
     return out.getvalue()
 
 
@@ -34,7 +34,7 @@ def test_one_is_explained_with_what_to_do() -> None:
     assert lines[0] == f"QDV-W-0002  {QDEVICE_NOT_RUNNING.name}"
     assert lines[1] == "warning, can be accepted with --accept QDV-W-0002:SUBJECT='REASON'"
     assert lines[-2].startswith("fix: ")
-    assert [lines[-1].strip()] == list(QDEVICE_NOT_RUNNING.usual_commands)
+    assert [lines[-1].strip()] == list(QDEVICE_NOT_RUNNING.generic_commands)
 
 
 def test_the_beginning_of_a_code_lists_all_of_them() -> None:
@@ -46,5 +46,5 @@ def test_the_beginning_of_a_code_lists_all_of_them() -> None:
 @pytest.mark.parametrize(("code", "hint"), [("NOD-W-9", "did you mean NOD-W-0009?"), ("", "fab explain QUO")])
 def test_one_that_there_is_not_is_answered_with_the_nearest(code: str, hint: str) -> None:
     with pytest.raises(UsageError) as caught:
-        explained(code)
+        explain_code(code)
     assert caught.value.hint.endswith(hint)

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.preflight import Candidate
+from pvefleet.cluster.preflight_report import Candidate
 from pvefleet.cluster.run import RunState
-from pvefleet.engine import copies
+from pvefleet.engine import journal_copies
 from pvefleet.engine.acceptance import Accept
-from pvefleet.joining.create import Create
+from pvefleet.joining.create import CreateCluster
 from tests.support import branches
 from tests.support.scenarios.joining_create import (
     CreateStage,
@@ -38,7 +38,7 @@ def test_a_node_begins_a_cluster_and_keeps_its_guest(tmp_path: Path) -> None:
 
 
 def test_votes_are_written_down_where_they_are_others_than_one(tmp_path: Path) -> None:
-    procedure = Create(Candidate("pve01", ((0, "10.77.0.1"),), 2))
+    procedure = CreateCluster(Candidate("pve01", ((0, "10.77.0.1"),), 2))
 
     (step,) = planned(staged(tmp_path / "stage").process("one"), procedure=procedure).report.steps
 
@@ -62,11 +62,11 @@ def test_killed_at_any_moment_and_resumed_it_ends_as_if_undisturbed(tmp_path: Pa
     start(process)
 
     def check(stage: CreateStage, moment: int) -> None:
-        report = take_up(stage.process("two"), Create)
+        report = take_up(stage.process("two"), CreateCluster)
         if report is not None:
             assert report.state is RunState.DONE, (moment, report.steps)
             assert native(stage) == native(calm), moment
-            assert not copies.look(stage.process("three").site()).leases, moment
+            assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
 
     branches.sweep(tmp_path, staged, start, check)
 
@@ -102,7 +102,7 @@ def test_beside_a_node_that_is_still_in_its_box_a_cluster_can_be_begun(tmp_path:
 
 def test_there_is_no_second_cluster_of_the_same_name(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", members=2)
-    procedure = Create(Candidate("pve03", ((0, "10.77.0.3"), (1, "10.78.0.3"))))
+    procedure = CreateCluster(Candidate("pve03", ((0, "10.77.0.3"), (1, "10.78.0.3"))))
 
     refusals = planned(stage.process("one"), procedure=procedure).report.refusals
 

@@ -13,7 +13,7 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
-from pvefleet.joining.delnode import Leaving, delnode_step
+from pvefleet.joining.delnode import LeavingNode, delnode_step
 from tests.support.member_stage import MemberStage
 from tests.support.stage import Process
 from tests.support.world import World
@@ -49,8 +49,8 @@ class Leave(Procedure[Premise]):
         return Premise()
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        leaving = [Leaving(node, node, self.staying[0], self.staying, self.votes) for node in self.nodes]
-        yield Lane(tuple(delnode_step(one, gate=(), within=20.0) for one in leaving))
+        leaving = [LeavingNode(node, node, self.staying[0], self.staying, self.votes) for node in self.nodes]
+        yield Lane(tuple(delnode_step(one, gate=(), timeout=20.0) for one in leaving))
 
 
 LAST = Leave(("pve03", "pve02"), ("pve01",), votes=1)

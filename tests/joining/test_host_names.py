@@ -27,16 +27,16 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.health import HEALTH
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
-from pvefleet.fleet.inventory import load
-from pvefleet.guests.guest_list import guest_list
+from pvefleet.fleet.inventory import load_inventory
+from pvefleet.guests.listing import guest_list
 from pvefleet.guests.selector import parse
 from pvefleet.ha.checks import ha_report
-from pvefleet.joining.remove_node import RemoveNode
-from pvefleet.joining.reset_node import ResetNode
+from pvefleet.joining.remove import RemoveNode
+from pvefleet.joining.reset import ResetNode
 from pvefleet.replication.checks import replication_report
-from pvefleet.snapshots.create_snapshots import CreateSnapshots
+from pvefleet.snapshots.create import CreateSnapshots
 from pvefleet.status.check import check_report
-from pvefleet.status.checks import status_report
+from pvefleet.status.reports import status_report
 from tests.support.ha_world import HaWorld
 from tests.support.replication_world import ReplicationWorld
 
@@ -101,7 +101,7 @@ def inventory(called: tuple[Name, ...]) -> Inventory:
     with TemporaryDirectory() as folder:
         path = Path(folder, "hosts.toml")
         path.write_text(text)
-        return load(path)
+        return load_inventory(path)
 
 
 def well(_world: NamedWorld) -> None:

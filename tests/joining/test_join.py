@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from pvefleet.cluster.run import RunReport, RunState
-from pvefleet.engine import copies, planning, runs
+from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.procedure import Lane, Step
-from pvefleet.joining.join import Join, Premise, Transport
+from pvefleet.joining.join import JoinCluster, JoinPremise, Transport
 from tests.support import branches
 from tests.support.join_stage import JoinStage, staged
 from tests.support.joining import (
@@ -42,7 +42,7 @@ def test_nodes_join_one_after_another(tmp_path: Path) -> None:
         "pvecm add 10.77.0.1 --use_ssh 1 --link0 10.77.0.3 --link1 10.78.0.3",
         "pvecm add 10.77.0.1 --use_ssh 1 --link0 10.77.0.4 --link1 10.78.0.4",
     ]
-    assert not copies.look(stage.process("two").site()).leases
+    assert not journal_copies.read_runs(stage.process("two").site()).leases
 
 
 def test_members_are_skipped(tmp_path: Path) -> None:
@@ -97,21 +97,21 @@ def sweep(folder: Path, check: Callable[[JoinStage, int], object], members: int,
 
 
 def resumed(stage: JoinStage, moment: int) -> None:
-    report = take_up(stage.process("two"), Join)
+    report = take_up(stage.process("two"), JoinCluster)
     if report is not None:
         assert report.state is RunState.DONE, (moment, report.steps)
         assert added(stage) == ["pve03", "pve04"], moment
         assert whole(stage), moment
-        assert not copies.look(stage.process("three").site()).leases, moment
+        assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
 
 
 def undone(stage: JoinStage, moment: int) -> bool:
     """Who has become a member stays one; who is on the way is out, and the first node has its quorum."""
-    report = take_up(stage.process("two"), Join, runs.undo, sweep="undone")
+    report = take_up(stage.process("two"), JoinCluster, runs.undo, sweep="undone")
     if report is not None:
         assert report.state is RunState.UNDONE, (moment, report.steps)
         assert whole(stage), moment
-        assert not copies.look(stage.process("three").site()).leases, moment
+        assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
     return report is not None
 
 
@@ -146,7 +146,7 @@ def test_a_newcomer_that_dies_on_its_way_is_taken_out_again(tmp_path: Path, coun
 
     report = start(stage.process("one"), node)
     lost = stage.world._quorum(stage.world["pve01"])[0]
-    undone = take_up(stage.process("two"), Join, runs.undo, sweep="undone")
+    undone = take_up(stage.process("two"), JoinCluster, runs.undo, sweep="undone")
 
     assert phases(report) == {"keys": "done", f"join/{node}": "stuck", f"finish/{node}": "waiting"}
     assert lost == (2 if count == 1 else 0)
@@ -181,7 +181,7 @@ def test_a_join_that_breaks_off_is_taken_up_where_it_stands(
     if first == "stuck":
         assert report is not None
         assert report.next[0].endswith(f"fab run.clean; fab -H {node} cluster.reset")
-        report = take_up(stage.process("two"), Join)
+        report = take_up(stage.process("two"), JoinCluster)
 
     assert report is not None
     assert report.state is RunState.DONE, report.steps
@@ -193,7 +193,7 @@ def test_over_the_api_too_a_stale_configuration_is_fetched_from_a_member_whose_k
     stage = staged(tmp_path / "stage", 2, "pve03", pve03="outdated")
     process = stage.process("one")
     procedure = replace(join(stage, "pve03"), transport=Transport.API)
-    site = replace(process.site(), typed=lambda _name: b"hunter2")
+    site = replace(process.site(), read_secret=lambda _name: b"hunter2")
 
     report = runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, RUN)
 
@@ -211,7 +211,7 @@ def test_a_new_join_looks_first_what_an_earlier_one_has_left(tmp_path: Path, how
     with pytest.raises(Killed):
         start(stage.process("one", at_moment=lambda _moment: kill_once(added(stage))), "pve03")
     stage.pass_time(20.0)
-    take_up(stage.process("two"), Join, runs.clean, sweep="cleaned")
+    take_up(stage.process("two"), JoinCluster, runs.clean, sweep="cleaned")
     before = len(stage.asked)
     stage.world["pve01"].vms[100] = "running"
 
@@ -225,13 +225,13 @@ def test_a_new_join_looks_first_what_an_earlier_one_has_left(tmp_path: Path, how
 
 
 @dataclass(frozen=True, slots=True)
-class Without(Join):
+class Without(JoinCluster):
     """The procedure with one gate left out, also of what takes it back."""
 
     dropped: str = ""
 
-    def lanes(self, premise: Premise) -> Iterator[Lane]:
-        for lane in Join.lanes(self, premise):
+    def lanes(self, premise: JoinPremise) -> Iterator[Lane]:
+        for lane in JoinCluster.lanes(self, premise):
             yield Lane(tuple(self.careless(step) for step in lane.steps))
 
     def careless(self, step: Step) -> Step:
@@ -244,7 +244,7 @@ def without(stage: JoinStage, gate: str) -> Without:
     return Without(whole_one.joiners, login=whole_one.login, dropped=gate)
 
 
-@pytest.mark.parametrize("gate", ["", "may_join"])
+@pytest.mark.parametrize("gate", ["", "join_prechecks_pass"])
 def test_a_guest_that_was_made_meanwhile_would_be_lost_without_the_last_look(tmp_path: Path, gate: str) -> None:
     stage = staged(tmp_path / "stage", 2, "pve03")
     process = stage.process("one")
@@ -261,7 +261,7 @@ def test_a_guest_that_was_made_meanwhile_would_be_lost_without_the_last_look(tmp
     assert added(stage) == (["pve03"] if gate else [])
 
 
-@pytest.mark.parametrize("gate", ["", "others_together"])
+@pytest.mark.parametrize("gate", ["", "members_see_each_other"])
 def test_nobody_is_given_quorum_while_the_other_members_may_have_it(tmp_path: Path, gate: str) -> None:
     stage = staged(tmp_path / "stage", 2, "pve03", pve03="dies")
     process = stage.process("one")

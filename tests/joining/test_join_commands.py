@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.engine.procedure import Command
-from pvefleet.joining.join_commands import accept_keys, forget_key
+from pvefleet.joining.join_scripts import authorize_keys, revoke_key
 from tests.support.waiting import HANGS
 
 BEFORE = "ssh-rsa AAAAone root@pve01\nssh-ed25519 AAAAours me@here\nssh-rsa AAAAtwo root@pve02\n"
@@ -47,7 +47,7 @@ def cluster(tmp_path: Path) -> Cluster:
 
 def test_keys_are_added_once_and_everybody_else_keeps_theirs(cluster: Cluster) -> None:
     for _ in range(2):
-        assert cluster.run(accept_keys("pve01", (NEW, "ssh-ed25519 AAAAours another comment"))) == 0
+        assert cluster.run(authorize_keys("pve01", (NEW, "ssh-ed25519 AAAAours another comment"))) == 0
         assert cluster.keys.read_text() == f"{BEFORE}{NEW}\n"
     assert cluster.left() == ["authorized_keys"]
 
@@ -55,28 +55,28 @@ def test_keys_are_added_once_and_everybody_else_keeps_theirs(cluster: Cluster) -
 def test_a_cluster_without_any_gets_its_first(cluster: Cluster) -> None:
     cluster.keys.unlink()
 
-    assert cluster.run(accept_keys("pve01", (NEW,))) == 0
+    assert cluster.run(authorize_keys("pve01", (NEW,))) == 0
     assert cluster.keys.read_text() == f"{NEW}\n"
 
 
 def test_a_key_is_taken_out_unless_its_node_is_a_member(cluster: Cluster) -> None:
-    cluster.run(accept_keys("pve01", (NEW,)))
+    cluster.run(authorize_keys("pve01", (NEW,)))
 
-    assert cluster.run(forget_key("pve01", NEW, "pve03")) == 0
+    assert cluster.run(revoke_key("pve01", NEW, "pve03")) == 0
     assert cluster.keys.read_text() == BEFORE
-    assert cluster.run(forget_key("pve01", "ssh-rsa AAAAone root@pve01", "pve01")) == 0
+    assert cluster.run(revoke_key("pve01", "ssh-rsa AAAAone root@pve01", "pve01")) == 0
     assert cluster.keys.read_text() == BEFORE
 
 
 @pytest.mark.parametrize(
     ("command", "breaks", "status"),
     [
-        (accept_keys("pve01", (NEW,)), "dd", 124),
-        (accept_keys("pve01", (NEW,)), "mv", 1),
-        (forget_key("pve01", "ssh-rsa AAAAtwo root@pve02", "pve02"), "dd", 124),
-        (forget_key("pve01", "ssh-rsa AAAAtwo root@pve02", "pve02"), "grep", 124),
-        (forget_key("pve01", "ssh-rsa AAAAtwo root@pve02", "pve02"), "grep", 2),
-        (forget_key("pve01", "ssh-rsa AAAAtwo root@pve02", "pve02"), "mv", 1),
+        (authorize_keys("pve01", (NEW,)), "dd", 124),
+        (authorize_keys("pve01", (NEW,)), "mv", 1),
+        (revoke_key("pve01", "ssh-rsa AAAAtwo root@pve02", "pve02"), "dd", 124),
+        (revoke_key("pve01", "ssh-rsa AAAAtwo root@pve02", "pve02"), "grep", 124),
+        (revoke_key("pve01", "ssh-rsa AAAAtwo root@pve02", "pve02"), "grep", 2),
+        (revoke_key("pve01", "ssh-rsa AAAAtwo root@pve02", "pve02"), "mv", 1),
     ],
 )
 def test_what_was_not_read_or_written_whole_changes_nothing(
@@ -92,5 +92,5 @@ def test_what_was_not_read_or_written_whole_changes_nothing(
 def test_who_cannot_say_whether_the_node_is_a_member_takes_no_key_out(cluster: Cluster) -> None:
     (cluster.root / "corosync.conf").unlink()
 
-    assert cluster.run(forget_key("pve01", "ssh-rsa AAAAtwo root@pve02", "pve02")) != 0
+    assert cluster.run(revoke_key("pve01", "ssh-rsa AAAAtwo root@pve02", "pve02")) != 0
     assert cluster.keys.read_text() == BEFORE

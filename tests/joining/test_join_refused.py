@@ -8,15 +8,15 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app.change import ChangeOptions, change
+from pvefleet.app.change import ChangeOptions, run_change
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import Refused
 from pvefleet.core.inventory import NodeEntry
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.fleet.environment import Environment
-from pvefleet.joining.join import Join, Transport
-from pvefleet.joining.participants import completed, participants
+from pvefleet.joining.connectivity_participants import select_participants, supplement_from_facts
+from pvefleet.joining.join import JoinCluster, Transport
 from tests.support.fleets import fleet_of
 from tests.support.join_stage import JoinStage, joins, staged
 from tests.support.joining import RUN, added, has_a_guest, join, kill_once, phases, planned, start
@@ -82,7 +82,7 @@ def refuses(stage: JoinStage, network: Network | None = None) -> list[str]:
     surroundings = Environment({"PVEFLEET_STATE": str(process.folder)}, False)
     fleet = replace(fleet, environment=surroundings, nodes=opened(fleet.entries), _open=opened)
     with pytest.raises(Refused, match="refused, no changes were made"):
-        change(fleet, plan.procedure, ChangeOptions(yes=True, as_json=True))
+        run_change(fleet, plan.procedure, ChangeOptions(yes=True, as_json=True))
     return [one for one in plan.report.refusals if " " not in one]
 
 
@@ -236,7 +236,7 @@ def test_over_the_api_a_member_is_asked_that_the_newcomer_reaches(
     process, network = staged(tmp_path / "stage", 2, "pve03").process("one"), Network(closed={(closed, 8006)})
     procedure = replace(join(process.stage, "pve03"), through=through, transport=transport)  # type: ignore[arg-type]
     facts = process.site().observe(procedure.reads)
-    pairs = completed(facts, network.look(participants(facts, procedure.joiners)))
+    pairs = supplement_from_facts(facts, network.look(select_participants(facts, procedure.joiners)))
 
     plan = planning.plan(replace(procedure, pairs=pairs), facts, ())
 
@@ -252,7 +252,7 @@ def test_a_join_that_hangs_because_nothing_gets_through_is_not_tried_again_blind
     with pytest.raises(Killed):
         start(stage.process("one", at_moment=lambda _moment: kill_once(added(stage))), "pve03")
     stage.pass_time(20.0)
-    take_up(stage.process("two"), Join, runs.clean, sweep="cleaned")
+    take_up(stage.process("two"), JoinCluster, runs.clean, sweep="cleaned")
 
     refusals = [planned(stage.process("three"), "pve03", network=one).report.refusals for one in (blocked, Network())]
 

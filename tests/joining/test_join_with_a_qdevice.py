@@ -9,7 +9,7 @@ import pytest
 
 from pvefleet.cluster.run import RunState
 from pvefleet.engine import planning, runs
-from pvefleet.joining.join import Join
+from pvefleet.joining.join import JoinCluster
 from tests.support import branches
 from tests.support.join_stage import JoinStage, staged
 from tests.support.joining import RUN, added, join, left_by, planned, whole
@@ -90,7 +90,7 @@ def test_killed_at_any_moment_and_resumed_a_node_that_was_only_listed_is_joined_
     tmp_path: Path,
 ) -> None:
     def check(stage: JoinStage, moment: int) -> None:
-        report = take_up(stage.process("two"), Join)
+        report = take_up(stage.process("two"), JoinCluster)
         if report is not None:
             assert report.state is RunState.DONE, (moment, report.steps)
             assert added(stage) == ["pve03"], moment

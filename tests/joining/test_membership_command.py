@@ -7,19 +7,19 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app.change import Informed
+from pvefleet.app.change import ProcedureWithFacts
 from pvefleet.core.errors import Refused
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.joining import membership_command as membership
-from pvefleet.joining.create import Create
-from pvefleet.joining.join import Join
+from pvefleet.joining.create import CreateCluster
+from pvefleet.joining.join import JoinCluster
 from tests.support.fleets import fleet_of
 from tests.support.world import World
 
 KEY = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIours"
 
 
-def join(fleet: Fleet) -> Informed:
+def join(fleet: Fleet) -> ProcedureWithFacts:
     return membership.join(fleet, to="", addresses=(), votes="1", transport="ssh", fingerprint="", redo_qdevice=False)
 
 
@@ -48,7 +48,7 @@ def test_where_everybody_says_that_there_is_none_it_is_to_be_begun() -> None:
 
 def login(fleet: Fleet) -> str:
     procedure = join(fleet).procedure
-    assert isinstance(procedure, Join)
+    assert isinstance(procedure, JoinCluster)
     return procedure.login
 
 
@@ -82,5 +82,5 @@ def test_what_is_read_beforehand_is_all_that_the_procedures_read() -> None:
 
     created = membership.create(fleet_of(new, "pve01"), "lab", addresses=(), votes="1")
 
-    assert created.look.sections == Create.reads
-    assert join(fleet_of(world, "pve03")).look.sections == Join.reads
+    assert created.poll.sections == CreateCluster.reads
+    assert join(fleet_of(world, "pve03")).poll.sections == JoinCluster.reads

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.preflight import Candidate, LinkEnd, Participant
+from pvefleet.cluster.preflight_report import Candidate, LinkEnd, Participant
 from pvefleet.facts.preflight import PREFLIGHT
-from pvefleet.joining.participants import participants
+from pvefleet.joining.connectivity_participants import select_participants
 from tests.support.world import World
 
 
 def members_of(world: World, *candidates: Candidate) -> tuple[Participant, ...]:
-    return participants(world.facts(PREFLIGHT), candidates)
+    return select_participants(world.facts(PREFLIGHT), candidates)
 
 
 def conf(world: World, old: str, new: str) -> None:

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from pvefleet.cluster.preflight import Candidate, Pairs, PreflightReport, Standing, SuiteOutcome, SuiteTest
-from pvefleet.cluster.standing_checks import members, standing
+from pvefleet.cluster.node_standing import node_standing, restrict_to_nodelist
+from pvefleet.cluster.preflight_report import Candidate, Pairs, PreflightReport, Standing, SuiteOutcome, SuiteTest
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Severity
 from pvefleet.core.node import CommandResult
@@ -16,7 +16,7 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.joining import preflight
-from pvefleet.joining.participants import completed, participants
+from pvefleet.joining.connectivity_participants import select_participants, supplement_from_facts
 from pvefleet.joining.preflight_report import preflight_report
 from pvefleet.wizards import cluster_plan
 from tests.support.device import Device
@@ -45,7 +45,9 @@ class Site:
     def report(self, *names: str) -> PreflightReport:
         facts = self.world.facts(PREFLIGHT, HA)
         chosen = [self.candidate(name) for name in names or self.newcomers]
-        return preflight_report(facts, chosen, completed(facts, self.network.look(participants(facts, chosen))))
+        return preflight_report(
+            facts, chosen, supplement_from_facts(facts, self.network.look(select_participants(facts, chosen)))
+        )
 
     def found(self, *names: str) -> list[tuple[str, str]]:
         return [(one.code, one.subject) for one in self.report(*names).findings if one.code != KEYS]
@@ -196,7 +198,9 @@ def test_where_nobody_comes_the_members_are_looked_at_among_themselves() -> None
     site = Site(newcomers=())
     site.network.closed.add(("pve02", 22))
     facts = site.world.facts(PREFLIGHT)
-    report = preflight_report(facts, [], completed(facts, site.network.look(participants(facts, []))))
+    report = preflight_report(
+        facts, [], supplement_from_facts(facts, site.network.look(select_participants(facts, [])))
+    )
     assert [(one.code, one.subject) for one in report.findings if one.code != KEYS] == [("PFL-E-0025", "pve02")]
 
 
@@ -242,7 +246,7 @@ def test_a_node_that_is_still_listed_is_judged_as_if_it_were_not_which_the_join_
     found = site.report(NEW).findings
 
     assert [one.code for one in found if one.code != KEYS] == ["PFL-E-0006"], "its vote is not missing: it goes"
-    assert not cluster_plan.in_the_way(found)
+    assert not cluster_plan.blocking_findings(found)
 
 
 def armed(site: Site, name: str) -> None:
@@ -272,7 +276,7 @@ def test_the_watchdog_that_the_first_join_will_ask_about_is_told_before_the_clus
 def test_a_newcomer_has_an_address_of_its_own_on_each_link_of_the_cluster(
     links: tuple[tuple[int, str], ...], subjects: list[str]
 ) -> None:
-    found = preflight.findings(Site().world.facts(PREFLIGHT), joiners=[Candidate(NEW, links)])
+    found = preflight.preflight_findings(Site().world.facts(PREFLIGHT), joiners=[Candidate(NEW, links)])
     assert [(one.code, one.subject) for one in found] == [("PFL-E-0011", subject) for subject in subjects]
 
 
@@ -336,7 +340,7 @@ def test_the_second_node_of_a_cluster_is_a_risk_that_can_be_taken_later_ones_are
 
 def test_a_newcomer_with_too_many_votes_would_cost_the_cluster_its_quorum() -> None:
     site = Site(World(2))
-    found = preflight.findings(site.world.facts(PREFLIGHT), joiners=[site.candidate(NEW, votes=3)])
+    found = preflight.preflight_findings(site.world.facts(PREFLIGHT), joiners=[site.candidate(NEW, votes=3)])
     assert [(one.code, one.subject) for one in found] == [("PFL-E-0023", NEW)]
 
 
@@ -353,13 +357,13 @@ def test_where_there_is_no_cluster_the_first_node_would_begin_it_and_may_have_gu
 
 def test_a_join_needs_a_cluster() -> None:
     site = Site(World(0))
-    found = preflight.findings(site.world.facts(PREFLIGHT), joiners=[site.candidate(NEW)])
+    found = preflight.preflight_findings(site.world.facts(PREFLIGHT), joiners=[site.candidate(NEW)])
     assert [one.code for one in found] == ["PFL-E-0001"]
 
 
 def test_a_cluster_is_begun_once() -> None:
     site = Site()
-    found = preflight.founding(site.world.facts(PREFLIGHT), founder=site.candidate(NEW))
+    found = preflight.create_findings(site.world.facts(PREFLIGHT), founder=site.candidate(NEW))
     assert [one.code for one in found] == ["PFL-E-0003"]
 
 
@@ -372,7 +376,7 @@ def test_no_cluster_is_begun_beside_nodes_that_may_be_in_one() -> None:
 
     assert site.found(NEW) == [("PFL-E-0037", "pve01"), ("PFL-E-0037", "pve02"), *[("OUT-W-0002", "pve02")] * 2]
     assert site.report(NEW).exit_code is ExitCode.CRITICAL
-    found = preflight.founding(site.world.facts(PREFLIGHT), founder=site.candidate(NEW))
+    found = preflight.create_findings(site.world.facts(PREFLIGHT), founder=site.candidate(NEW))
     assert [(one.code, one.subject, one.acceptable) for one in found] == [
         ("PFL-E-0037", "pve01", True),
         ("PFL-E-0037", "pve02", True),
@@ -404,9 +408,9 @@ def test_how_a_node_stands_to_the_cluster_that_lists_it(spoil: Spoil, stands: St
     site = Site()
     spoil(site)
     facts = site.world.facts(PREFLIGHT)
-    assert standing(facts, NEW) is stands
-    assert standing(facts, "pve01") is Standing.MEMBER
+    assert node_standing(facts, NEW) is stands
+    assert node_standing(facts, "pve01") is Standing.MEMBER
 
 
 def test_a_node_that_is_still_to_join_is_no_part_of_the_cluster() -> None:
-    assert [node.name for node in members(Site().world.facts()).nodes] == ["pve01", "pve02", "pve03"]
+    assert [node.name for node in restrict_to_nodelist(Site().world.facts()).nodes] == ["pve01", "pve02", "pve03"]

@@ -6,11 +6,11 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
-from pvefleet.cluster.preflight import Candidate, Pairs
+from pvefleet.cluster.preflight_report import Candidate, Pairs
 from pvefleet.core.node import CommandResult
 from pvefleet.facts.preflight import PREFLIGHT
-from pvefleet.joining.participants import completed, participants
-from pvefleet.joining.preflight_pairs import findings
+from pvefleet.joining.connectivity_participants import select_participants, supplement_from_facts
+from pvefleet.joining.preflight_network import network_findings
 from tests.support.network import Network
 from tests.support.world import World
 
@@ -25,13 +25,13 @@ def looked(network: Network, world: World | None = None) -> tuple[World, Pairs]:
         world = World(3)
         world.newcomer(NEW)
     facts = world.facts(PREFLIGHT)
-    taking_part = participants(facts, [Candidate(NEW, ((0, "10.77.0.4"), (1, "10.78.0.4")))])
-    return world, completed(facts, network.look(taking_part))
+    taking_part = select_participants(facts, [Candidate(NEW, ((0, "10.77.0.4"), (1, "10.78.0.4")))])
+    return world, supplement_from_facts(facts, network.look(taking_part))
 
 
 def judged(network: Network, world: World | None = None) -> list[tuple[str, str]]:
     made, pairs = looked(network, world)
-    found = findings(made.facts(PREFLIGHT), pairs, [NEW])
+    found = network_findings(made.facts(PREFLIGHT), pairs, [NEW])
     return [(one.code, one.subject) for one in found if one.code != "PFL-I-0032"]
 
 
@@ -93,7 +93,7 @@ def test_each_fault_is_one_finding(spoil: Spoil, found: Sequence[tuple[str, str]
 
 def test_it_is_told_how_many_pings_came_back() -> None:
     made, pairs = looked(Network(lossy={(NEW, "pve02", 0)}))
-    (found,) = [one for one in findings(made.facts(PREFLIGHT), pairs, [NEW]) if one.code == "PFL-W-0041"]
+    (found,) = [one for one in network_findings(made.facts(PREFLIGHT), pairs, [NEW]) if one.code == "PFL-W-0041"]
     assert found.evidence == (f"{NEW} to pve02: 2 of 7 pings lost",)
 
 
@@ -117,5 +117,5 @@ def test_silence_of_somebody_who_came_late_says_nothing() -> None:
 
 def test_keys_that_are_not_exchanged_are_one_remark() -> None:
     made, pairs = looked(Network())
-    remarks = [one for one in findings(made.facts(PREFLIGHT), pairs, [NEW]) if one.code == "PFL-I-0032"]
+    remarks = [one for one in network_findings(made.facts(PREFLIGHT), pairs, [NEW]) if one.code == "PFL-I-0032"]
     assert [one.evidence for one in remarks] == [(NEW,)]

@@ -6,9 +6,9 @@ import io
 
 import pytest
 
-from pvefleet.cluster.preflight import Candidate
+from pvefleet.cluster.preflight_report import Candidate
 from pvefleet.facts.preflight import PREFLIGHT
-from pvefleet.joining.participants import completed, participants
+from pvefleet.joining.connectivity_participants import select_participants, supplement_from_facts
 from pvefleet.joining.preflight_report import preflight_report
 from tests.support.network import Network
 from tests.support.presented import present
@@ -22,7 +22,9 @@ def text(count: int, network: Network, width: int = 80) -> str:
     world.newcomer(name)
     facts = world.facts(PREFLIGHT)
     chosen = [Candidate(name, ((0, f"10.77.0.{count}"), (1, f"10.78.0.{count}")))]
-    report = preflight_report(facts, chosen, completed(facts, network.look(participants(facts, chosen))))
+    report = preflight_report(
+        facts, chosen, supplement_from_facts(facts, network.look(select_participants(facts, chosen)))
+    )
     out = io.StringIO()
     present(report, as_json=False, out=out, width=width)
     return out.getvalue()

@@ -6,7 +6,7 @@ import io
 
 from pvefleet.cluster.report import QdeviceNode, QdeviceRow
 from pvefleet.core.errors import ExitCode
-from pvefleet.joining.qdevice_checks import QdeviceNodeRow, QdeviceReport, QnetdRow
+from pvefleet.joining.qdevice_status import QdeviceNodeRow, QdeviceReport, QnetdRow
 from tests.support.presented import present
 
 ROW = QdeviceRow("192.0.2.9:5403", "ffsplit", 1, 1, ("pve01",), (QdeviceNode("pve02", "Connecting"),))

@@ -14,8 +14,8 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.qnetd import QnetdFacts, QnetdServer, QnetdSide
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.joining.qdevice import RemoveQdevice, SetUpQdevice
-from pvefleet.joining.qdevice_checks import QdeviceNodeRow, QnetdRow, qdevice_report
-from pvefleet.joining.qnetd import configured_host
+from pvefleet.joining.qdevice_status import QdeviceNodeRow, QnetdRow, qdevice_report
+from pvefleet.joining.qnetd_checks import configured_qnetd_host
 from tests.support.device import Device
 from tests.support.world import World
 
@@ -35,7 +35,7 @@ def facts(count: int = 2, spoil: Spoil | None = None, *, device: bool = False) -
     world = World(count)
     world.device = Device() if device else None
     names = list(world.nodes)
-    sides = tuple(QnetdSide(name, installed=True, runs=device, reaches=True, server=SERVER) for name in names)
+    sides = tuple(QnetdSide(name, installed=True, runs=device, can_connect=True, server=SERVER) for name in names)
     seen = QnetdFacts(HOST, sides)
     seen = spoil(world, seen) if spoil else seen
     return replace(world.facts(), qnetd=seen)
@@ -150,7 +150,7 @@ def test_a_node_that_looks_at_itself_finds_the_server_as_well() -> None:
     world = World(2)
     world.device = Device()
 
-    assert configured_host(world.facts(here="pve01")) == HOST
+    assert configured_qnetd_host(world.facts(here="pve01")) == HOST
 
 
 def test_a_daemon_that_lives_and_gets_no_vote_is_a_warning() -> None:

@@ -17,8 +17,8 @@ from pvefleet.facts.mentions import MENTIONS
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.zfs import ZFS
 from pvefleet.findings import removal
-from pvefleet.findings.catalogue import kind_of, kinds_in
-from pvefleet.joining.removal_findings import removal_findings
+from pvefleet.findings.catalogue import kind_by_code, kinds_in
+from pvefleet.joining.remove_findings import removal_findings
 from tests.support.device import Device
 from tests.support.guest_world import archive
 from tests.support.ha_world import HaWorld
@@ -217,7 +217,7 @@ def test_a_dead_nodes_part_of_ceph_comes_with_the_commands_that_take_it_out() ->
 def test_a_node_that_may_live_is_what_its_evidence_says() -> None:
     world = HaWorld(4)
     world.kill("pve04")
-    alive = kind_of("EVD-E-0001").finding("pve04", "pve04 is not down")
+    alive = kind_by_code("EVD-E-0001").finding("pve04", "pve04 is not down")
     facts = replace(world.facts(*SECTIONS), proofs=(Proof("pve04", True, Level.E0, Level.E4, False, (), (alive,)),))
 
     assert alive in list(removal_findings(facts, ("pve04",), dead=True, provable=True))

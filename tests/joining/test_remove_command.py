@@ -9,16 +9,16 @@ import pytest
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import Endpoint, NodeEntry
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.skipped_node import unlisted
+from pvefleet.fleet.skipped_node import unlisted_node
 from pvefleet.joining.membership_command import remove
-from pvefleet.joining.removal_findings import removal_findings
+from pvefleet.joining.remove_findings import removal_findings
 from tests.support.fleets import fleet_of
 from tests.support.world import World
 
 
 def asked(world: World, name: str) -> Fleet:
     fleet, entry = fleet_of(world), NodeEntry(name, name, world.name, Endpoint("", 0))
-    return replace(fleet, targets=(entry,), entries=(*fleet.entries, entry), nodes=(*fleet.nodes, unlisted(name)))
+    return replace(fleet, targets=(entry,), entries=(*fleet.entries, entry), nodes=(*fleet.nodes, unlisted_node(name)))
 
 
 def test_one_whose_directory_is_still_there_is_cleaned_up() -> None:

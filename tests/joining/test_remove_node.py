@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from pvefleet.cluster.run import RunState
-from pvefleet.engine import copies, planning, runs
+from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.joining.remove_node import RemoveNode
+from pvefleet.joining.remove import RemoveNode
 from tests.support.kill_points import KillPoints
 from tests.support.member_stage import MemberStage
 from tests.support.scenarios.joining_remove_node import ALIVE, RESCUE, RUN, planned, powers_off, proof, staged, start
@@ -208,7 +208,7 @@ def test_killed_at_any_moment_and_resumed_it_ends_as_if_undisturbed(tmp_path: Pa
             assert stage.record.read_text() == calm.record.read_text(), moment
             assert stage.keys.read_text() == calm.keys.read_text(), moment
             assert not stage.lock, moment
-            assert not copies.look(stage.process("three").site()).leases, moment
+            assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
 
 
 def test_a_guest_that_comes_while_the_directory_goes_keeps_its_configuration(tmp_path: Path) -> None:

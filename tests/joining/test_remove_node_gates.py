@@ -10,7 +10,7 @@ import pytest
 
 from pvefleet.engine import runs
 from pvefleet.engine.procedure import Lane
-from pvefleet.joining.remove_node import Premise, RemoveNode
+from pvefleet.joining.remove import RemoveNode, RemovePremise
 from tests.support.gates import name_of
 from tests.support.member_stage import MemberStage
 from tests.support.scenarios.joining_remove_node import ALIVE, RESCUE, RUN, planned, proof, staged
@@ -31,7 +31,7 @@ def gets_a_guest(stage: MemberStage) -> None:
 
 
 def loses_a_member(stage: MemberStage) -> None:
-    stage.world["pve02"].corosync = "stopped"
+    stage.world["pve02"].corosync = "are_ha_services_stopped"
 
 
 def is_listed_again(stage: MemberStage) -> None:
@@ -48,16 +48,16 @@ def has_the_last_data(stage: MemberStage) -> None:
 
 
 GATES: list[tuple[RemoveNode, str, str, Callable[[MemberStage], None]]] = [
-    (ALIVE, "off/pve04", "empty", gets_a_guest),
+    (ALIVE, "off/pve04", "has_no_guests", gets_a_guest),
     (ALIVE, "off/pve04", "well", loses_a_member),
-    (ALIVE, "off/pve04", "copies_kept", has_the_last_data),
-    (ALIVE, "delnode/pve04", "empty", gets_a_guest),
-    (ALIVE, "delnode/pve04", "out", wakes_up),
-    (ALIVE, "delnode/pve04", "quorate", loses_a_member),
-    (ALIVE, "tidy", "unlisted", is_listed_again),
-    (ALIVE, "tidy", "well", loses_a_member),
-    (RESCUE, "delnode/pve02", "out", wakes_up),
-    (RESCUE, "delnode/pve02", "members_are", comes_back),
+    (ALIVE, "off/pve04", "data_survives_node_removal", has_the_last_data),
+    (ALIVE, "delnode/pve04", "has_no_guests", gets_a_guest),
+    (ALIVE, "delnode/pve04", "are_down_or_unconfigured", wakes_up),
+    (ALIVE, "delnode/pve04", "are_nodes_quorate", loses_a_member),
+    (ALIVE, "is_node_cleaned_up", "is_removed_from_nodelist", is_listed_again),
+    (ALIVE, "is_node_cleaned_up", "well", loses_a_member),
+    (RESCUE, "delnode/pve02", "are_down_or_unconfigured", wakes_up),
+    (RESCUE, "delnode/pve02", "has_exact_members", comes_back),
 ]
 
 
@@ -68,7 +68,7 @@ class Without(RemoveNode):
     step: str = ""
     dropped: str = ""
 
-    def lanes(self, premise: Premise) -> Iterator[Lane]:
+    def lanes(self, premise: RemovePremise) -> Iterator[Lane]:
         whole = RemoveNode(self.nodes, self.dead, self.provable, self.off)
         for lane in whole.lanes(premise):
             yield Lane(

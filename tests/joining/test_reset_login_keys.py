@@ -23,7 +23,7 @@ def fleet(tmp_path: Path) -> Fleet:
 
 @pytest.mark.parametrize("stands_on", ["", "pve01"])
 def test_reset_over_ssh_keeps_the_login_key(fleet: Fleet, stands_on: str) -> None:
-    assert reset(replace(fleet, stands_on=stands_on)).login_keys == ("LOGIN",)
+    assert reset(replace(fleet, origin_node=stands_on)).login_keys == ("LOGIN",)
 
 
 def test_reset_on_the_node_itself_needs_no_key(fleet: Fleet) -> None:

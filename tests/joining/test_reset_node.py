@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from pvefleet.cluster.run import RunState
-from pvefleet.engine import copies, runs
+from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.procedure import Lane
-from pvefleet.joining.reset_node import Premise, ResetNode
+from pvefleet.joining.reset import ResetNode, ResetPremise
 from tests.support import branches
 from tests.support.gates import name_of
 from tests.support.scenarios.joining_reset_node import (
@@ -77,7 +77,7 @@ def test_a_script_that_fails_is_quoted_at_once(tmp_path: Path) -> None:
 @pytest.mark.sweep
 @pytest.mark.parametrize("listed", [False, True], ids=["removed", "broken-join"])
 def test_killed_at_any_moment_and_resumed_it_ends_as_if_undisturbed(tmp_path: Path, listed: bool) -> None:
-    calm = staged(tmp_path / "calm", listed=listed)
+    calm = staged(tmp_path / "is_ha_idle", listed=listed)
     process = calm.process("one")
     start(process)
 
@@ -86,7 +86,7 @@ def test_killed_at_any_moment_and_resumed_it_ends_as_if_undisturbed(tmp_path: Pa
         if report is not None:
             assert report.state is RunState.DONE, (moment, report.steps)
             assert native(stage) == native(calm), moment
-            assert not copies.look(stage.process("three").site()).leases, moment
+            assert not journal_copies.read_runs(stage.process("three").site()).leases, moment
 
     branches.sweep(tmp_path, lambda folder: staged(folder, listed=listed), start, check)
 
@@ -109,7 +109,7 @@ def is_at_it(stage: ResetStage) -> None:
 
 
 GATES: dict[str, Callable[[ResetStage], None]] = {
-    "apart": comes_back,
+    "is_safe_to_reset": comes_back,
     "watchdog_released": is_armed,
     "idle": is_at_it,
 }
@@ -121,7 +121,7 @@ class Without(ResetNode):
 
     dropped: str = ""
 
-    def lanes(self, premise: Premise) -> Iterator[Lane]:
+    def lanes(self, premise: ResetPremise) -> Iterator[Lane]:
         for lane in ResetNode(self.node).lanes(premise):
             first, *others = lane.steps
             kept = tuple(one for one in first.gate if name_of(one) != self.dropped)

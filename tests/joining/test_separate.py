@@ -12,7 +12,7 @@ import pytest
 
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import REFUSED
-from pvefleet.joining.separate import separate
+from pvefleet.joining.reset_script import start_reset
 from tests.support.waiting import HANGS
 
 _SHIMS = {
@@ -90,7 +90,7 @@ class Machine:
         self, *storages: str, elsewhere: tuple[int, ...] = (100,), **options: Any
     ) -> subprocess.CompletedProcess[str]:
         """Run what the detached unit runs, as systemd hands it on."""
-        argv = separate("pve03", storages, elsewhere, **options).argv
+        argv = start_reset("pve03", storages, elsewhere, **options).argv
         script = [_UNSET.sub("", word).replace("$$", "$") for word in argv[argv.index("/bin/sh", 1) :]]
         for part in ("/etc/pve", "/etc/corosync", "/etc/ssh", "/var/lib", "/run/pve-cluster.pid"):
             script = [word.replace(part, f"{self.root}{part}") for word in script]

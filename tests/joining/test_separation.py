@@ -13,7 +13,7 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.findings import separation as catalogue
 from pvefleet.findings.catalogue import kinds_in
-from pvefleet.joining.separation import may_go, separation_findings
+from pvefleet.joining.reset_checks import deletable_guests, reset_findings
 from tests.support.guest_world import GuestWorld, archive
 from tests.support.ha_world import HaWorld
 
@@ -36,7 +36,7 @@ def removed(count: int = 3, world: HaWorld | None = None) -> HaWorld:
 
 
 def codes(world: HaWorld, name: str = NODE) -> set[str]:
-    return {one.code for one in separation_findings(world.facts(*SECTIONS), name)}
+    return {one.code for one in reset_findings(world.facts(*SECTIONS), name)}
 
 
 def member(world: HaWorld) -> None:
@@ -100,7 +100,7 @@ def test_what_is_changed_on_the_node_is_told() -> None:
     shares(world)
     world[NODE].overrides["cluster-files"] = (0, f"node {NODE}\nnode pve01\nfile replication.cfg\nfile jobs.cfg\n", "")
 
-    (found,) = separation_findings(world.facts(*SECTIONS), NODE)
+    (found,) = reset_findings(world.facts(*SECTIONS), NODE)
 
     assert found.evidence == ("/etc/pve/replication.cfg will be deleted", "storage backup will be disabled")
 
@@ -124,7 +124,7 @@ def test_the_last_node_does_not_lose_the_guests_of_those_that_are_gone_without_a
 "105": {"node": "pve02", "type": "lxc", "version": 1}}}"""
     world["pve01"].overrides["vmlist"] = (0, listing, "")
 
-    (found,) = separation_findings(world.facts(*SECTIONS), "pve01")
+    (found,) = reset_findings(world.facts(*SECTIONS), "pve01")
 
     assert (found.code, found.subject, found.acceptable) == ("SEP-E-0009", "pve01", True)
     assert found.evidence == ("105 (lxc), /etc/pve/nodes/pve02",)
@@ -174,8 +174,8 @@ def test_a_configuration_goes_only_where_the_cluster_was_seen_to_have_that_guest
 ) -> None:
     facts = with_guest(mine, theirs).facts(*SECTIONS, GUEST_CONFIGS)
 
-    found = [one for one in separation_findings(facts, NODE) if one.code == "SEP-E-0009"]
+    found = [one for one in reset_findings(facts, NODE) if one.code == "SEP-E-0009"]
 
     assert [one.evidence for one in found] == ([] if proven else [("100 (qemu), /etc/pve/nodes/pve01",)])
-    assert may_go(facts, NODE, ()) == ((100,) if proven else ())
-    assert may_go(facts, NODE, (f"SEP-E-0009:{NODE}",)) == (100,)
+    assert deletable_guests(facts, NODE, ()) == ((100,) if proven else ())
+    assert deletable_guests(facts, NODE, (f"SEP-E-0009:{NODE}",)) == (100,)

@@ -14,7 +14,7 @@ import pytest
 from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.core.node import CommandResult
 from pvefleet.fleet.local import LocalNode
-from pvefleet.logs.command import follow, look, query
+from pvefleet.logs.command import follow_logs, parse_query, read_logs
 from pvefleet.logs.report import LogsReport
 from tests.support.presented import present
 from tests.support.scenarios.logs import NOW, Journal, asked, fleet, row, said
@@ -39,7 +39,7 @@ def test_memory_does_not_follow_the_number_of_messages(as_json: bool) -> None:
         del rows
         tracemalloc.start()
         try:
-            present(look(fleet(node), asked(lines=count)), as_json=as_json, out=Nowhere())
+            present(read_logs(fleet(node), asked(lines=count)), as_json=as_json, out=Nowhere())
             return tracemalloc.get_traced_memory()[1]
         finally:
             tracemalloc.stop()
@@ -64,7 +64,7 @@ def test_how_journalctl_ended_is_known(journalctl: str, messages: list[str], err
     program.write_text(f"#!/bin/sh\n{journalctl}\n")
     program.chmod(0o755)
 
-    report = look(fleet(LocalNode("pve01", {"PATH": f"{tmp_path}:/usr/bin:/bin"})), asked())
+    report = read_logs(fleet(LocalNode("pve01", {"PATH": f"{tmp_path}:/usr/bin:/bin"})), asked())
 
     assert [line.message for line in report.lines] == messages
     assert report.nodes[0].error == error
@@ -75,7 +75,7 @@ def test_an_answer_without_end_or_without_its_end_is_none() -> None:
     endless = Journal("pve01", result=CommandResult(0, a_megabyte * 129, b""))
     broken_off = Journal("pve02", result=CommandResult(0, said(row(NOW, "up")).stdout[:-9], b""))
 
-    errors = [source.error for source in look(fleet(endless, broken_off), asked()).nodes]
+    errors = [source.error for source in read_logs(fleet(endless, broken_off), asked()).nodes]
 
     assert "printed more than 128 MB" in errors[0]
     assert "is incomplete" in errors[1]
@@ -85,7 +85,7 @@ def test_messages_are_merged_by_corrected_time() -> None:
     one = Journal("pve01", 0.0, [(NOW - 30, "first"), (NOW - 10, "third")])
     two = Journal("pve02", 300.0, [(NOW - 20, "second"), (NOW - 5, "fourth")])
 
-    report = look(fleet(one, two), asked())
+    report = read_logs(fleet(one, two), asked())
 
     assert [(line.node, line.message) for line in report.lines] == [
         ("pve01", "first"),
@@ -100,11 +100,11 @@ def test_messages_are_merged_by_corrected_time() -> None:
 def test_the_newest_are_kept_and_the_cut_is_said() -> None:
     node = Journal("pve01", 0.0, [(NOW - 100 + at, f"m{at}") for at in range(50)])
 
-    report = look(fleet(node), asked(lines=3))
+    report = read_logs(fleet(node), asked(lines=3))
 
     assert [line.message for line in report.lines] == ["m47", "m48", "m49"]
     assert report.nodes[0].cut
-    assert not look(fleet(node), asked(lines=50)).nodes[0].cut
+    assert not read_logs(fleet(node), asked(lines=50)).nodes[0].cut
 
 
 @pytest.mark.parametrize("turns", [True, False])
@@ -114,36 +114,36 @@ def test_what_a_pattern_finds_comes_in_order_and_the_newest_are_kept(tmp_path: P
         for odd, name in enumerate(("pve01", "pve02"))
     ]
 
-    report = look(replace(fleet(*nodes), record=tmp_path / "rec"), asked(lines=2, grep="m"))
+    report = read_logs(replace(fleet(*nodes), record=tmp_path / "rec"), asked(lines=2, grep="m"))
 
     assert [line.message for line in report.lines] == ["m36", "m37", "m38", "m39"]
     assert all(node.cut for node in report.nodes)
-    assert printed(look(replace(fleet(), replay=tmp_path / "rec"), asked(lines=2, grep="m"))) == printed(report)
+    assert printed(read_logs(replace(fleet(), replay=tmp_path / "rec"), asked(lines=2, grep="m"))) == printed(report)
 
 
 def test_a_node_that_is_not_read_is_named_and_costs_no_other() -> None:
-    report = look(fleet(Journal("pve01", messages=[(NOW, "here")]), Journal("pve02", dead=True)), asked())
+    report = read_logs(fleet(Journal("pve01", messages=[(NOW, "here")]), Journal("pve02", dead=True)), asked())
 
     assert [line.message for line in report.lines] == ["here"]
     assert report.nodes[1].error == "pve02: no answer"
     assert report.exit_code is ExitCode.WARNING
-    assert look(fleet(Journal("pve02", dead=True)), asked()).exit_code is ExitCode.NO_NODE_READ
+    assert read_logs(fleet(Journal("pve02", dead=True)), asked()).exit_code is ExitCode.NO_NODE_READ
 
 
 def test_nothing_that_matches_is_no_error_but_a_complaint_is() -> None:
     nothing = Journal("pve01", result=CommandResult(1, f"{NOW}\n".encode(), b""))
-    assert look(fleet(nothing), asked(grep="x")).exit_code is ExitCode.OK
+    assert read_logs(fleet(nothing), asked(grep="x")).exit_code is ExitCode.OK
 
     broken = Journal("pve01", result=CommandResult(1, f"{NOW}\n".encode(), b"Failed to open journal"))
-    assert "Failed to open journal" in look(fleet(broken), asked()).nodes[0].error
+    assert "Failed to open journal" in read_logs(fleet(broken), asked()).nodes[0].error
 
     garbage = Journal("pve01", result=CommandResult(0, f"{NOW}\nnot json\n".encode(), b""))
-    assert look(fleet(garbage), asked()).nodes[0].error
+    assert read_logs(fleet(garbage), asked()).nodes[0].error
 
 
 def test_following_shows_each_message_once_also_two_of_the_same_moment() -> None:
     node = Journal("pve01", 0.0, [(NOW - 2, "a"), (NOW - 1, "b")])
-    rounds = follow(fleet(node), asked())
+    rounds = follow_logs(fleet(node), asked())
 
     assert [line.message for line in next(rounds).lines] == ["a", "b"]
     node.messages.append((NOW - 1, "c"))
@@ -157,7 +157,7 @@ def test_following_shows_each_message_once_also_two_of_the_same_moment() -> None
     "since", ["2h", "90s", "15min", "1d", "@1795000000", "today", "2026-11-24", "2026-11-24 22:00"]
 )
 def test_moments_and_ages(since: str) -> None:
-    assert query(unit="", since=since, grep="", lines="5").since
+    assert parse_query(unit="", since=since, grep="", lines="5").since
 
 
 @pytest.mark.parametrize(
@@ -166,7 +166,7 @@ def test_moments_and_ages(since: str) -> None:
 )
 def test_options_that_mean_nothing_are_refused(options: dict[str, str]) -> None:
     with pytest.raises(UsageError):
-        query(**({"unit": "", "since": "1h", "grep": "", "lines": "5"} | options))
+        parse_query(**({"unit": "", "since": "1h", "grep": "", "lines": "5"} | options))
 
 
 @pytest.mark.parametrize(
@@ -180,7 +180,7 @@ def test_options_that_mean_nothing_are_refused(options: dict[str, str]) -> None:
     ],
 )
 def test_how_much_is_wanted_is_said_by_a_time_a_pattern_or_a_number(options: dict[str, str], chosen: bool) -> None:
-    what = query(**({"unit": "", "since": "", "grep": "", "lines": ""} | options))
+    what = parse_query(**({"unit": "", "since": "", "grep": "", "lines": ""} | options))
 
     assert what.chosen is chosen
     assert what.since == "-1h"
@@ -189,7 +189,7 @@ def test_how_much_is_wanted_is_said_by_a_time_a_pattern_or_a_number(options: dic
 
 def test_a_pattern_that_looks_like_an_option_stays_a_pattern() -> None:
     node = Journal("pve01", messages=[(NOW, "x")])
-    look(fleet(node), asked(grep="--flush"))
+    read_logs(fleet(node), asked(grep="--flush"))
 
     argv = node.asked[0]
     assert argv[argv.index("-g") + 1] == "--flush"
@@ -197,7 +197,7 @@ def test_a_pattern_that_looks_like_an_option_stays_a_pattern() -> None:
 
 def test_following_tells_once_who_is_not_read_and_that_there_is_nothing() -> None:
     dead = Journal("pve02", dead=True)
-    rounds = follow(fleet(Journal("pve01"), dead), query(unit="", since="", grep="", lines=""))
+    rounds = follow_logs(fleet(Journal("pve01"), dead), parse_query(unit="", since="", grep="", lines=""))
 
     def text() -> str:
         out = io.StringIO()
@@ -222,8 +222,8 @@ def test_a_recording_gives_the_same_messages_again(tmp_path: Path) -> None:
         Journal("pve05", result=CommandResult(0, b"1795000000.0\nno JSON\n", b"")),
     )
 
-    report = look(replace(fleet(*nodes), record=tmp_path / "rec"), asked())
-    again = look(replace(fleet(), replay=tmp_path / "rec"), asked())
+    report = read_logs(replace(fleet(*nodes), record=tmp_path / "rec"), asked())
+    again = read_logs(replace(fleet(), replay=tmp_path / "rec"), asked())
 
     assert printed(again) == printed(report)
     assert [line.message for line in again.lines] == ["first", "second", "third"]
@@ -233,27 +233,27 @@ def test_a_recording_gives_the_same_messages_again(tmp_path: Path) -> None:
 def test_a_recording_says_which_cluster_it_is_of(tmp_path: Path) -> None:
     key = "a" * 64
     nodes = Journal("pve01", result=said(key=key)), Journal("pve02", messages=[(NOW - 5, "up")])
-    look(replace(fleet(*nodes), record=tmp_path / "rec"), asked())
+    read_logs(replace(fleet(*nodes), record=tmp_path / "rec"), asked())
 
     assert json.loads((tmp_path / "rec" / "logs.json").read_text())["fingerprint"] == key
-    assert look(replace(fleet(), replay=tmp_path / "rec"), asked()).exit_code is ExitCode.OK
+    assert read_logs(replace(fleet(), replay=tmp_path / "rec"), asked()).exit_code is ExitCode.OK
 
 
 def test_a_recording_answers_its_own_question_only(tmp_path: Path) -> None:
-    look(replace(fleet(Journal("pve01")), record=tmp_path / "rec"), asked())
+    read_logs(replace(fleet(Journal("pve01")), record=tmp_path / "rec"), asked())
 
     with pytest.raises(UsageError, match="made with different options"):
-        look(replace(fleet(), replay=tmp_path / "rec"), asked(grep="quorum"))
+        read_logs(replace(fleet(), replay=tmp_path / "rec"), asked(grep="quorum"))
 
 
 def test_what_is_no_recording_of_journals_is_refused(tmp_path: Path) -> None:
     with pytest.raises(UsageError):
-        look(replace(fleet(), replay=tmp_path), asked())
+        read_logs(replace(fleet(), replay=tmp_path), asked())
     (tmp_path / "logs.json").write_text('{"format": 1, "asked": {}, "nodes": []}')
     with pytest.raises(UsageError, match="not a valid recording"):
-        look(replace(fleet(), replay=tmp_path), asked())
+        read_logs(replace(fleet(), replay=tmp_path), asked())
 
 
 def test_following_is_neither_recorded_nor_replayed(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="--follow"):
-        next(follow(replace(fleet(Journal("pve01")), record=tmp_path / "rec"), asked()))
+        next(follow_logs(replace(fleet(Journal("pve01")), record=tmp_path / "rec"), asked()))

@@ -14,9 +14,9 @@ from pvefleet.core.inventory import BmcEntry, Endpoint, PasswordSource
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.engine import planning, runs
 from pvefleet.evidence.power import PowerOutcome, PowerReport
-from pvefleet.expected_votes.procedure import Expected
+from pvefleet.expected_votes.procedure import SetExpectedVotes
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.power.power_on_command import power
+from pvefleet.power.on_cycle_command import node_power
 from tests.support.scenarios.evidence_expected_votes import RUN, proof, votequorum
 from tests.support.scenarios.evidence_returning import Cluster
 from tests.support.stage import Stage
@@ -86,7 +86,7 @@ class Site:
         return replace(fleet, entries=entries, targets=(entries[1],), nodes=nodes)  # type: ignore[arg-type]
 
     def type(self, action: str, *, confirm: str = "", plan: bool = False, accept: Sequence[str] = ()) -> PowerReport:
-        return power(self.fleet(), action, confirm=confirm, plan=plan, accept=accept)
+        return node_power(self.fleet(), action, confirm=confirm, plan=plan, accept=accept)
 
 
 @pytest.fixture
@@ -105,7 +105,7 @@ def forced(tmp_path: Path) -> Site:
         stage.world.kill(name)
     stage.proofs = (proof("pve02"), proof("pve03"))
     process = stage.process("one")
-    procedure = Expected(1, (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled")))
+    procedure = SetExpectedVotes(1, (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled")))
     plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
     runs.start(plan, process.site(), RUN)
     stage.world["pve03"].unreachable, stage.world["pve03"].corosync = None, "running"
@@ -177,7 +177,7 @@ def test_what_went_wrong_while_somebody_was_asked_is_seen(site: Site, monkeypatc
             return True
 
     with pytest.raises(Refused, match="quorum was forced"):
-        power(fleet, "on", confirm=Slow("pve02"), plan=False)
+        node_power(fleet, "on", confirm=Slow("pve02"), plan=False)
     assert site.orders == []
 
 

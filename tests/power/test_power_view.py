@@ -11,18 +11,18 @@ from pvefleet.cluster.run import TakenRisk
 from pvefleet.core.bmc import Power, PowerReading
 from pvefleet.core.evidence import Level
 from pvefleet.core.finding import Finding
-from pvefleet.evidence.checks import judge
+from pvefleet.evidence.checks import evaluate_evidence
 from pvefleet.evidence.power import PowerOutcome, PowerReport
-from pvefleet.findings.evidence import OTHER_MACHINES_BMC
-from pvefleet.findings.quorum import EXPECTED_VOTES_SET_BY_HAND
+from pvefleet.findings.evidence import BMC_OF_ANOTHER_SERVER
+from pvefleet.findings.quorum import EXPECTED_VOTES_SET_MANUALLY
 from pvefleet.findings.removal import MUST_NOT_BOOT_AGAIN
 from tests.support.presented import present
 from tests.support.scenarios.evidence_checks import WORD, silent
 
 UNPLUGGED = "fab node.power pve02 on --accept QUO-W-0003:pve02='its cluster network is unplugged'"
-FORCED = EXPECTED_VOTES_SET_BY_HAND.finding("pve02", "quorum was set by hand", fix=f"Unplug it, then: `{UNPLUGGED}`")
+FORCED = EXPECTED_VOTES_SET_MANUALLY.finding("pve02", "quorum was set by hand", fix=f"Unplug it, then: `{UNPLUGGED}`")
 REMOVED = MUST_NOT_BOOT_AGAIN.finding("pve02", "it was removed")
-FOREIGN = OTHER_MACHINES_BMC.finding("pve02", "it is another machine's")
+FOREIGN = BMC_OF_ANOTHER_SERVER.finding("pve02", "it is another machine's")
 
 
 def shown(outcome: PowerOutcome, **more: Any) -> str:
@@ -83,12 +83,12 @@ def test_a_node_that_came_back_without_its_network_is_compared_first() -> None:
 def test_evidence_that_is_too_weak_says_how_it_gets_stronger(
     power: tuple[PowerReading, ...], minimum: Level, says: str
 ) -> None:
-    (found,) = judge(silent(power=power, word=WORD if minimum is Level.E4 else None), minimum).findings
+    (found,) = evaluate_evidence(silent(power=power, word=WORD if minimum is Level.E4 else None), minimum).findings
     assert says in found.fix
 
 
 def test_who_is_not_looked_for_well_enough_is_helped_by_more_nodes() -> None:
-    (found,) = judge(silent("pve01"), Level.E3).findings
+    (found,) = evaluate_evidence(silent("pve01"), Level.E3).findings
     assert found.code == "EVD-E-0002"
     assert "fab cluster.nodes. Then check again: fab node.evidence pve02" in found.fix
 

@@ -11,10 +11,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from pvefleet.certificates.acme import AddPlugin, Order, Register
+from pvefleet.certificates.acme import AddAcmePlugin, OrderCertificate, RegisterAcmeAccount
 from pvefleet.certificates.custom_certificate import DeleteCertificate, SetCertificate
 from pvefleet.certificates.renew_certificates import RenewCertificates
-from pvefleet.cluster.preflight import Candidate
+from pvefleet.cluster.preflight_report import Candidate
 from pvefleet.corosync.change_links import AddLink, ChangeLink, RemoveLink
 from pvefleet.corosync.refresh_node import RefreshNode
 from pvefleet.corosync.restart_corosync import RestartCorosync
@@ -26,38 +26,38 @@ from pvefleet.drain.shutdown_cluster import ShutdownCluster
 from pvefleet.drain.shutdown_node import Shutdown
 from pvefleet.drain.start_cluster import StartCluster
 from pvefleet.drain.undrain_node import Undrain
-from pvefleet.expected_votes.procedure import Expected, RestoreExpected
+from pvefleet.expected_votes.procedure import RestoreExpectedVotes, SetExpectedVotes
 from pvefleet.facts.acme import STAGING
-from pvefleet.failover.checks import Wish
+from pvefleet.failover.decide import FailoverOptions
 from pvefleet.failover.procedure import Failover
 from pvefleet.failover.salvage import Salvage
 from pvefleet.guests.replication_jobs import JobSettings
 from pvefleet.ha.disarm import ArmHa, DisarmHa
 from pvefleet.ha.manage_groups import AddGroup, RemoveGroup, SetGroup
-from pvefleet.ha.manage_guests import AddGuests, DisableGuests, EnableGuests, RemoveGuests, SetGuests
+from pvefleet.ha.manage_resources import AddGuests, DisableGuests, EnableGuests, RemoveGuests, SetGuests
 from pvefleet.ha.manage_rules import AddRule, RemoveRule, SetRule
-from pvefleet.ha.recover_guest import RecoverGuest
-from pvefleet.ha.rule_request import RuleWish
-from pvefleet.joining.create import Create
-from pvefleet.joining.join import Join
+from pvefleet.ha.recover import RecoverGuest
+from pvefleet.ha.rule_request import RuleRequest
+from pvefleet.joining.create import CreateCluster
+from pvefleet.joining.join import JoinCluster
 from pvefleet.joining.qdevice import RemoveQdevice, SetUpQdevice
-from pvefleet.joining.remove_node import RemoveNode
-from pvefleet.joining.reset_node import ResetNode
+from pvefleet.joining.remove import RemoveNode
+from pvefleet.joining.reset import ResetNode
 from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
 from pvefleet.migration.migrate import Failback, Migrate, Switchover
+from pvefleet.replication.apply import ApplyJobs
+from pvefleet.replication.create import CreateJob
 from pvefleet.replication.declared_jobs import Declaration
-from pvefleet.replication.replication_apply import ApplyJobs
-from pvefleet.replication.replication_change import DisableJob, EnableJob, UpdateJob
-from pvefleet.replication.replication_create import CreateJob
-from pvefleet.replication.replication_delete import DeleteJob
-from pvefleet.replication.replication_run import RunJob
-from pvefleet.snapshots.apply_snapshots import ApplySnapshots
-from pvefleet.snapshots.create_snapshots import CreateSnapshots
-from pvefleet.snapshots.delete_snapshots import DeleteSnapshots, PruneSnapshots
+from pvefleet.replication.delete import DeleteJob
+from pvefleet.replication.run import RunJob
+from pvefleet.replication.update import DisableJob, EnableJob, UpdateJob
+from pvefleet.snapshots.apply import ApplySnapshots
+from pvefleet.snapshots.create import CreateSnapshots
+from pvefleet.snapshots.delete_and_prune import DeleteSnapshots, PruneSnapshots
+from pvefleet.snapshots.delete_checks import Series
 from pvefleet.snapshots.retention import Keep
-from pvefleet.snapshots.rollback_guest import RollbackGuest
-from pvefleet.snapshots.snapshot_removal import Series
-from pvefleet.snapshots.unlock_guest import UnlockGuest
+from pvefleet.snapshots.rollback import RollbackGuest
+from pvefleet.snapshots.unlock import UnlockGuest
 from tests.released import clusters
 from tests.support.certificate_stage import fingerprint
 from tests.support.certificate_stage import staged as certified
@@ -110,9 +110,18 @@ _PRUNE = PruneSnapshots(guests="@all", series=Series("daily"), keep=Keep(last=2)
 _APPLY = ApplySnapshots(CreateSnapshots("@all", _NEXT), replace(_PRUNE, coming=_NEXT))
 
 _TABLE = (
-    Change(Order(node="pve01", account="staging", domains={"pve01.lab": "standalone"}), clusters.ordering, "order/"),
-    Change(AddPlugin(plugin="new", api="cf", data="cf.env"), certified, "plugin/", typed="CF_Token=made-up\n"),
-    Change(Register(account="new", contact="a@lab", directory=STAGING, eab="eab"), certified, "register/", typed=_EAB),
+    Change(
+        OrderCertificate(node="pve01", account="staging", domains={"pve01.lab": "standalone"}),
+        clusters.ordering,
+        "order/",
+    ),
+    Change(AddAcmePlugin(plugin="new", api="cf", data="cf.env"), certified, "plugin/", typed="CF_Token=made-up\n"),
+    Change(
+        RegisterAcmeAccount(account="new", contact="a@lab", directory=STAGING, eab="eab"),
+        certified,
+        "register/",
+        typed=_EAB,
+    ),
     Change(_CERTIFICATE, certified, "set/", typed=KEY),
     Change(DeleteCertificate("pve02"), clusters.with_own_certificate, "delete/"),
     Change(RenewCertificates(), certified, "renew/pve02"),
@@ -123,15 +132,15 @@ _TABLE = (
     Change(SetTotem(("token=5000",)), clusters.two_links, "write/"),
     Change(RestartCorosync(), clusters.members, "restart/pve02"),
     Change(RefreshNode("pve03"), asleep, "start/"),
-    Change(Create(_FOUNDER), apart, "create/"),
-    Change(Join((_NEWCOMER,), login="ssh-ed25519 AAAAours me@here"), clusters.joining, "join/"),
+    Change(CreateCluster(_FOUNDER), apart, "create/"),
+    Change(JoinCluster((_NEWCOMER,), login="ssh-ed25519 AAAAours me@here"), clusters.joining, "join/"),
     Change(RemoveNode(("pve04",), provable=True), clusters.leaving, "delnode/"),
     Change(ResetNode("pve03"), removed, "separate/"),
     Change(SetUpQdevice(HOST), clusters.without_device, "qdevice/setup"),
     Change(RemoveQdevice(HOST), clusters.with_device, "qdevice/remove"),
-    Change(Expected(1, _OFF), clusters.one_left, "expect/"),
-    Change(RestoreExpected(), clusters.votes_forced, "restore-expected"),
-    Change(Failover(Wish("pve02"), _OFF[:1]), clusters.dead, "take"),
+    Change(SetExpectedVotes(1, _OFF), clusters.one_left, "expect/"),
+    Change(RestoreExpectedVotes(), clusters.votes_forced, "restore-expected"),
+    Change(Failover(FailoverOptions("pve02"), _OFF[:1]), clusters.dead, "take"),
     Change(Failback("pve02", "101"), returned, "move/"),
     Change(Migrate("pve01", "101"), returned, "move/"),
     Change(Switchover("pve02", "101"), returned, "move/"),
@@ -165,11 +174,11 @@ _TABLE = (
     Change(DisableGuests("101"), clusters.under_ha, "ha.disable"),
     Change(EnableGuests("100"), clusters.under_ha, "ha.enable"),
     Change(RemoveGuests("101"), clusters.under_ha, "ha.remove"),
-    Change(AddRule("apart", RuleWish("100,101", affinity="negative")), clusters.under_ha, "rule/apart"),
-    Change(SetRule("web", RuleWish(prefer=(("pve02",), ("pve03", "pve01")))), clusters.under_ha, "rule/web"),
+    Change(AddRule("apart", RuleRequest("100,101", affinity="negative")), clusters.under_ha, "rule/apart"),
+    Change(SetRule("web", RuleRequest(prefer=(("pve02",), ("pve03", "pve01")))), clusters.under_ha, "rule/web"),
     Change(RemoveRule("web"), clusters.under_ha, "rule/web"),
-    Change(AddGroup("shop", RuleWish("101", prefer=(("pve03",),), strict=True)), clusters.with_groups, "group/shop"),
-    Change(SetGroup("web", RuleWish(more="101", failback=False)), clusters.with_groups, "group/web"),
+    Change(AddGroup("shop", RuleRequest("101", prefer=(("pve03",),), strict=True)), clusters.with_groups, "group/shop"),
+    Change(SetGroup("web", RuleRequest(add_guests="101", failback=False)), clusters.with_groups, "group/web"),
     Change(RemoveGroup("web"), clusters.with_groups, "group/web"),
 )
 CHANGES = {change.procedure.name: change for change in _TABLE}

@@ -13,12 +13,12 @@ from typing import Any
 
 from pvefleet.app.change import ChangeOptions
 from pvefleet.core.fingerprint import ClusterFingerprint
-from pvefleet.fleet.inventory import load
-from pvefleet.replication.replication_jobs_command import apply
-from pvefleet.runbooks.proofs_command import rehearsed
+from pvefleet.fleet.inventory import load_inventory
+from pvefleet.replication.jobs_command import apply
+from pvefleet.runbooks.recovery_history_command import last_rehearsals
 from pvefleet.status.waivers_command import load_waivers
 from pvefleet.wizards.cluster_command import wizard
-from pvefleet.wizards.command import answers_of
+from pvefleet.wizards.command import read_answers
 from pvefleet.wizards.ha_report import HaAnswers
 from tests.support.fleets import fleet_of
 from tests.support.waiting import HANGS
@@ -32,7 +32,7 @@ REHEARSED_CLUSTER = ClusterFingerprint(authkey="a" * 64)
 
 
 def _hosts(path: Path) -> Any:
-    return asdict(load(path))
+    return asdict(load_inventory(path))
 
 
 def _waivers(path: Path) -> Any:
@@ -51,11 +51,11 @@ def _answers(path: Path) -> Any:
 
 
 def _ha_answers(path: Path) -> Any:
-    return asdict(answers_of(fleet_of(World(3)), str(path), HaAnswers, example=""))
+    return asdict(read_answers(fleet_of(World(3)), str(path), HaAnswers, example=""))
 
 
 def _rehearsals(path: Path) -> Any:
-    proofs = rehearsed(state_in(path.parent), REHEARSED_CLUSTER)
+    proofs = last_rehearsals(state_in(path.parent), REHEARSED_CLUSTER)
     return {vmid: asdict(proof) for vmid, proof in proofs.items()}
 
 

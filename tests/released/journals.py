@@ -59,7 +59,7 @@ class Left:
 
 def begin(process: Process, change: Change) -> RunReport:
     """Plan a change, take the risks that it asks for, and run it."""
-    site = replace(process.site(), typed=lambda _name: change.typed.encode())
+    site = replace(process.site(), read_secret=lambda _name: change.typed.encode())
     facts = site.observe(change.procedure.reads)
     asked = planning.plan(change.procedure, facts, ()).report
     risks = [one for one in asked.findings if one.acceptable and f"{one.code}:{one.subject}" in asked.refusals]

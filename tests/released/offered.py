@@ -13,7 +13,7 @@ from fabfile import ns as from_a_workstation
 from pvefleet.app.registry import PROCEDURES
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import ExitCode
-from pvefleet.engine.drive import Phase
+from pvefleet.engine.state_machine import Phase
 from pvefleet.facts.section import all_sections
 from pvefleet.findings.catalogue import CATALOGUE
 from tests.parsers.cases import understood

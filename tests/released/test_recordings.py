@@ -10,10 +10,10 @@ import pytest
 
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import ExitCode
-from pvefleet.engine.copies import KnownRun
 from pvefleet.engine.journal import read_entries, read_header
-from pvefleet.runbooks.following import Follower
-from pvefleet.runbooks.run_report import awaited, filled_of, run_report
+from pvefleet.engine.journal_copies import KnownRun
+from pvefleet.runbooks.execution import RunbookExecutor
+from pvefleet.runbooks.run_report import awaited_confirmation, journaled_runbook, run_report
 from tests.released.files import KEPT
 from tests.released.reports import OWN_RUNBOOK, Result, recorded_reports, replay, unpack
 from tests.support.scenarios.released_files import lost
@@ -99,10 +99,10 @@ def test_a_black_box_opens_with_the_same_content(release: Path) -> None:
 def test_a_paused_runbook_resumes_after_its_completed_steps(release: Path) -> None:
     header = read_header((release / "runbook-run/header").read_text())
     entries = read_entries((release / "runbook-run/journal").read_text())
-    (confirmation,) = filter(None, map(awaited, run_report(KnownRun(header, tuple(entries))).steps))
+    (confirmation,) = filter(None, map(awaited_confirmation, run_report(KnownRun(header, tuple(entries))).steps))
     surroundings = Room(person=False)
 
-    state = Follower(filled_of(header).steps, entries, surroundings, confirmation).follow()
+    state = RunbookExecutor(journaled_runbook(header).steps, entries, surroundings, confirmation).execute()
 
     assert (confirmation, state) == ("4 done", RunState.DONE)
     assert surroundings.given == ["uptime", "uptime"]

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.cluster.run import RunState
-from pvefleet.engine import copies, runs
+from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.backup_on_node import keep
 from tests.released.changes import CHAIN, CHANGES
 from tests.released.files import KEPT
@@ -55,7 +55,7 @@ def test_gone_on_with_it_ends_as_an_undisturbed_one(path: Path, tmp_path: Path) 
         cluster.process("idle").pause(60)
     assert world(stage) == world(calm)
     assert commands(stage) <= commands(calm), "nothing is done twice"
-    assert not copies.look(stage.process("three").site()).leases
+    assert not journal_copies.read_runs(stage.process("three").site()).leases
 
 
 @of_each_release

@@ -18,12 +18,12 @@ from pathlib import Path
 from lab.pve.pmxcfs.memdb import Change as Put
 from lab.pve.pmxcfs.memdb import Memdb
 from lab.pve.pmxcfs.store import Store
-from pvefleet.engine.backups import program
+from pvefleet.engine.backups import backup_program
 from pvefleet.facts import recording
 from pvefleet.facts.guests import GUESTS
 from pvefleet.logs import command as logs
-from pvefleet.runbooks import proofs_command
-from pvefleet.runbooks.drill import Proof
+from pvefleet.runbooks import recovery_history_command
+from pvefleet.runbooks.drill import PastRecovery
 from tests.released import offered
 from tests.released.changes import CHANGES
 from tests.released.clusters import certificate
@@ -42,7 +42,9 @@ def write(folder: Path) -> None:
     for name, text in offered.schemas().items():
         _write(folder / f"schemas/{name}.json", text)
     _record(folder)
-    proofs_command.keep(state_in(folder), REHEARSED_CLUSTER, "lost-node", {105: Proof("", 42)})
+    recovery_history_command.record_rehearsal(
+        state_in(folder), REHEARSED_CLUSTER, "lost-node", {105: PastRecovery("", 42)}
+    )
     for name in READERS:
         _write(folder / f"{name}.json", json.dumps(meaning(folder / name), indent=1) + "\n")
     with tempfile.TemporaryDirectory() as place:
@@ -69,8 +71,8 @@ def _record(folder: Path) -> None:
         journals_of_nodes.Journal("pve02", 300.0, [(now - 20, "second")]),
         journals_of_nodes.Journal("pve03", dead=True),
     )
-    asked = logs.query(unit="", since="1h", grep="", lines="500")
-    logs.look(replace(journals_of_nodes.fleet(*nodes), record=folder / "recorded-logs"), asked)
+    asked = logs.parse_query(unit="", since="1h", grep="", lines="500")
+    logs.read_logs(replace(journals_of_nodes.fleet(*nodes), record=folder / "recorded-logs"), asked)
 
 
 def _back_up(node: Path, made: Path) -> None:
@@ -91,7 +93,7 @@ def _back_up(node: Path, made: Path) -> None:
     (node / "etc").mkdir()
     (node / "etc/hosts").write_text("127.0.0.1 localhost\n")
     # As on the node, whose name is in it.
-    text = program().replace('Path("/")', f'Path("{node}")')
+    text = backup_program().replace('Path("/")', f'Path("{node}")')
     named = 'echo pve02 >/proc/sys/kernel/hostname && exec python3 -ISB - "$@"'
     argv = ["unshare", "--map-root-user", "--uts", "/bin/sh", "-c", named, "sh", RUN, "cluster.remove"]
     subprocess.run(argv, input=text, text=True, stdout=subprocess.DEVNULL, check=True)

@@ -16,13 +16,13 @@ from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.procedure import Procedure
 from pvefleet.failover.salvage import Salvage
 from pvefleet.guests.replication_jobs import JobSettings
-from pvefleet.joining.remove_node import RemoveNode
+from pvefleet.joining.remove import RemoveNode
 from pvefleet.migration.migrate import Failback, Migrate, Switchover
-from pvefleet.replication.replication_apply import ApplyJobs
-from pvefleet.replication.replication_change import EnableJob
-from pvefleet.replication.replication_create import CreateJob
-from pvefleet.replication.replication_delete import DeleteJob
-from pvefleet.replication.replication_run import RunJob
+from pvefleet.replication.apply import ApplyJobs
+from pvefleet.replication.create import CreateJob
+from pvefleet.replication.delete import DeleteJob
+from pvefleet.replication.run import RunJob
+from pvefleet.replication.update import EnableJob
 from tests.support.failover_world import FailoverWorld
 from tests.support.world import NOW
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.cluster.replication import JobRow, JobState
+from pvefleet.cluster.replication_report import JobRow, JobState
 from pvefleet.replication.checks import replication_report
 from tests.support.replication_reading import codes, report_of
 from tests.support.replication_stage import copied

@@ -12,8 +12,8 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.guests.replication_jobs import JobSettings
+from pvefleet.replication.apply import ApplyJobs
 from pvefleet.replication.declared_jobs import Declaration
-from pvefleet.replication.replication_apply import ApplyJobs
 from tests.support.kill_points import KillPoints
 from tests.support.operations import count_operations
 from tests.support.replication_stage import cluster, commands, copied, jobs

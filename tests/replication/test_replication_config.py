@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from pvefleet.cluster.replication import JobState, NextRun
+from pvefleet.cluster.replication_report import JobState, NextRun
 from pvefleet.core.errors import ExitCode
 from pvefleet.replication.checks import (
     replication_report,

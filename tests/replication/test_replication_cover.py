@@ -8,7 +8,7 @@ from parsers import guest_conf, storage_cfg
 from pvefleet.facts.ha import HA
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
-from pvefleet.guests.replication_cover import replicated_volumes
+from pvefleet.guests.replication_coverage import replicated_volumes
 from pvefleet.replication.checks import replication_report
 from tests.support.ha_world import HaWorld
 from tests.support.replication_world import STORAGES, ReplicationWorld
@@ -54,7 +54,7 @@ def codes(world: ReplicationWorld, *sections: Section) -> list[tuple[str, str]]:
 def test_what_replication_looks_at(line: str, found: tuple[bool, bool] | None) -> None:
     volumes = replicated_volumes(100, guest_conf.read(line + "\n"), STORAGE)
 
-    assert [(one.replicable, one.left_out) for one in volumes] == ([found] if found else [])
+    assert [(one.replicable, one.excluded) for one in volumes] == ([found] if found else [])
 
 
 def test_the_memory_of_a_snapshot_is_a_volume_too() -> None:

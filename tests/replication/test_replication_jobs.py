@@ -14,12 +14,12 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.procedure import Procedure
 from pvefleet.facts.replication import REPLICATION
-from pvefleet.guests.replication_jobs import JobSettings, absent
-from pvefleet.replication.replication_change import DisableJob, EnableJob, UpdateJob
-from pvefleet.replication.replication_create import CreateJob
-from pvefleet.replication.replication_delete import DeleteJob
-from pvefleet.replication.replication_run import RunJob
-from pvefleet.replication.replication_steps import Removal
+from pvefleet.guests.replication_jobs import JobSettings, jobs_are_removed
+from pvefleet.replication.create import CreateJob
+from pvefleet.replication.delete import DeleteJob
+from pvefleet.replication.run import RunJob
+from pvefleet.replication.steps import RemovalMode
+from pvefleet.replication.update import DisableJob, EnableJob, UpdateJob
 from tests.support.kill_points import KillPoints
 from tests.support.pools import GIB
 from tests.support.replication_stage import cluster, commands, copied, jobs, options
@@ -250,7 +250,7 @@ def test_a_job_is_waited_for_until_its_scheduler_has_removed_it(stage: Stage) ->
 
 
 def test_the_plan_says_what_becomes_of_the_copy_and_asks_for_words_to_delete_it(stage: Stage) -> None:
-    deleted, kept = plan(stage, DeleteJob("100-0")), plan(stage, DeleteJob("100-0", Removal.KEEP))
+    deleted, kept = plan(stage, DeleteJob("100-0")), plan(stage, DeleteJob("100-0", RemovalMode.KEEP))
 
     assert deleted.confirmation == "delete the replica of 100-0"
     assert deleted.findings[0].message == "the replica of guest 100 on pve02 will be deleted"
@@ -266,7 +266,7 @@ def test_the_plan_says_what_becomes_of_the_copy_and_asks_for_words_to_delete_it(
 
 def test_a_disabled_job_is_enabled_once_it_is_marked_or_an_older_scheduler_never_comes_to_it(stage: Stage) -> None:
     start(stage.process("one"), DisableJob("100-0"))
-    start(stage.process("two"), DeleteJob("100-0", Removal.KEEP))
+    start(stage.process("two"), DeleteJob("100-0", RemovalMode.KEEP))
 
     assert commands(stage)[1:] == ["pvesr delete 100-0 --keep 1", "pvesr enable 100-0"]
 
@@ -274,13 +274,13 @@ def test_a_disabled_job_is_enabled_once_it_is_marked_or_an_older_scheduler_never
 @pytest.mark.parametrize(
     ("dead", "how", "refused"),
     [
-        ("pve02", Removal.DELETE, True),
-        ("pve02", Removal.KEEP, False),
-        ("pve01", Removal.KEEP, True),
-        ("pve01", Removal.FORGET, False),
+        ("pve02", RemovalMode.DELETE, True),
+        ("pve02", RemovalMode.KEEP, False),
+        ("pve01", RemovalMode.KEEP, True),
+        ("pve01", RemovalMode.FORGET, False),
     ],
 )
-def test_what_nobody_would_ever_remove_is_refused(stage: Stage, dead: str, how: Removal, refused: bool) -> None:
+def test_what_nobody_would_ever_remove_is_refused(stage: Stage, dead: str, how: RemovalMode, refused: bool) -> None:
     stage.world.kill(dead)
 
     assert plan(stage, DeleteJob("100-0", how)).refusals == (("JOB-E-0008:100-0",) if refused else ())
@@ -289,7 +289,7 @@ def test_what_nobody_would_ever_remove_is_refused(stage: Stage, dead: str, how: 
 def test_while_it_is_removed_the_error_that_keeps_it_there_is_told(stage: Stage) -> None:
     world_of(stage).states["pve01"]["100"]["local/pve02"] |= {"fail_count": 2, "error": "dataset is busy\nand more"}
 
-    told = absent(stage.world.facts(REPLICATION), jobs=("100-0",))
+    told = jobs_are_removed(stage.world.facts(REPLICATION), jobs=("100-0",))
 
     assert told.why == "replication job 100-0 still exists: dataset is busy"
 
@@ -297,7 +297,7 @@ def test_while_it_is_removed_the_error_that_keeps_it_there_is_told(stage: Stage)
 def test_a_job_that_hangs_in_its_removal_can_still_be_forgotten(stage: Stage) -> None:
     world_of(stage).cfg = "local: 100-0\n\tremove_job full\n\ttarget pve02\n\tsource pve01\n\n"
 
-    start(stage.process("one"), DeleteJob("100-0", Removal.FORGET))
+    start(stage.process("one"), DeleteJob("100-0", RemovalMode.FORGET))
 
     assert commands(stage) == ["pvesr delete 100-0 --force 1"]
     assert jobs(stage) == {}

@@ -11,10 +11,10 @@ from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.replication_jobs import JobSettings
-from pvefleet.replication import replication_jobs_command as replication_jobs
+from pvefleet.replication import jobs_command as replication_jobs
+from pvefleet.replication.create import CreateJob
 from pvefleet.replication.declared_jobs import Declaration
-from pvefleet.replication.replication_change import UpdateJob
-from pvefleet.replication.replication_create import CreateJob
+from pvefleet.replication.update import UpdateJob
 
 ENTRIES = tuple(NodeEntry(name, name, "lab", Endpoint("192.0.2.1", 22)) for name in ("pve01", "pve02"))
 FLEET = Fleet(Environment({}, False), "lab", ENTRIES, ENTRIES, (), Policy())

@@ -11,7 +11,7 @@ import pytest
 from pvefleet.cluster.run import PlanReport, RunEvent, RunReport, RunState
 from pvefleet.core.errors import ExitCode, Interrupted
 from pvefleet.engine import planning, runs
-from pvefleet.replication.replication_run import RunJob
+from pvefleet.replication.run import RunJob
 from tests.support.replication_stage import PASS, TAKES, cluster, options, run
 from tests.support.replication_world import ReplicationWorld
 from tests.support.stage import Process, Stage
@@ -78,7 +78,7 @@ def test_whoever_no_longer_waits_for_the_copy_keeps_nobody_out(stage: Stage) -> 
             raise KeyboardInterrupt
 
     with pytest.raises(Interrupted, match="is closed; commands already started on the nodes keep running"):
-        runs.start(planned(process), replace(process.site(), tell=interrupt), "20261121-032104-0001")
+        runs.start(planned(process), replace(process.site(), on_event=interrupt), "20261121-032104-0001")
     stage.pass_time(PASS + TAKES)
 
     assert start(stage.process("two"), "20261121-032204-0002").state is RunState.DONE

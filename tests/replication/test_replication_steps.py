@@ -16,8 +16,8 @@ from pvefleet.engine.procedure import Lane, Procedure
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
-from pvefleet.guests.replication_jobs import disabled, enabled
-from pvefleet.replication.replication_steps import READS, disable_step, enable_step
+from pvefleet.guests.replication_jobs import job_is_disabled, job_is_enabled
+from pvefleet.replication.steps import READS, disable_step, enable_step
 from tests.support.kill_points import KillPoints
 from tests.support.replication_stage import pvesr
 from tests.support.replication_world import ReplicationWorld
@@ -54,7 +54,7 @@ class Pause(Procedure[Premise]):
         return Premise()
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        off = disable_step(self.job, through="pve01", until=f"enable/{self.job}")
+        off = disable_step(self.job, through="pve01", restored_by=f"enable/{self.job}")
         yield Lane((off, enable_step(self.job, through="pve01")))
 
 
@@ -81,7 +81,7 @@ def test_a_job_is_disabled_for_the_time_and_enabled_again(tmp_path: Path) -> Non
 
     assert report.state is RunState.DONE
     assert [line for _, line in stage.asked] == [OFF, ON]
-    assert enabled(facts(stage), job="100-0").met
+    assert job_is_enabled(facts(stage), job="100-0").met
 
 
 @pytest.mark.sweep
@@ -95,7 +95,7 @@ def test_killed_at_any_moment_it_is_enabled_in_the_end(tmp_path: Path, how: obje
         with pytest.raises(Killed):
             start(stage.process("one", kill_at=moment))
         take_up(stage.process("two"), Pause, how, sweep="taken up")  # type: ignore[arg-type]
-        assert enabled(facts(stage), job="100-0").met, moment
+        assert job_is_enabled(facts(stage), job="100-0").met, moment
 
 
 def test_a_copy_of_the_jobs_without_quorum_proves_nothing(tmp_path: Path) -> None:
@@ -103,12 +103,12 @@ def test_a_copy_of_the_jobs_without_quorum_proves_nothing(tmp_path: Path) -> Non
     stage.world.kill("pve02")
     stage.world.kill("pve03")
 
-    assert disabled(facts(stage), job="100-0").why == "replication.cfg could not be read on any quorate node"
-    assert disabled(facts(stage), job="999-0").met is False
+    assert job_is_disabled(facts(stage), job="100-0").why == "replication.cfg could not be read on any quorate node"
+    assert job_is_disabled(facts(stage), job="999-0").met is False
 
 
 def test_a_job_that_is_gone_is_not_run_and_cannot_be_enabled(tmp_path: Path) -> None:
     seen = facts(staged(tmp_path / "stage"))
 
-    assert disabled(seen, job="100-7").met
-    assert enabled(seen, job="100-7").why == "replication job 100-7 does not exist"
+    assert job_is_disabled(seen, job="100-7").met
+    assert job_is_enabled(seen, job="100-7").why == "replication job 100-7 does not exist"

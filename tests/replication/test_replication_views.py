@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.replication import JobState, LogEnd, NextRun
+from pvefleet.cluster.replication_report import JobState, LogEnd, NextRun
 from pvefleet.core.errors import ExitCode, UnreachableReason, UsageError
 from pvefleet.guests.selector import SelectorError, parse
 from pvefleet.replication.checks import (
@@ -267,7 +267,7 @@ def test_the_log_of_one_job_is_whole_where_it_was_read() -> None:
 
     assert log_owner(facts, "100-0") == "pve01"
     whole = [f"2026-11-18 12:00:01 100-0: line {n}" for n in range(50)]
-    log = replication_log(facts, job="100-0", whole=whole).logs[0]
+    log = replication_log(facts, job="100-0", full_log=whole).logs[0]
     assert (len(log.lines), log.whole, log.node, log.end) == (50, True, "pve01", LogEnd.OPEN)
     kept = replication_log(facts, job="100-0").logs[0]
     assert (len(kept.lines), kept.whole) == (2, False)

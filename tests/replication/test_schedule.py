@@ -13,7 +13,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from pvefleet.replication.schedule import _Clock
-from pvefleet.replication.schedule_text import ScheduleError, parse
+from pvefleet.replication.schedule_parser import ScheduleError, parse
 
 BERLIN = ZoneInfo("Europe/Berlin")
 SANTIAGO = ZoneInfo("America/Santiago")
@@ -341,4 +341,4 @@ def test_a_reading_that_no_clock_shows_is_taken_as_the_c_library_takes_it(
     for minutes in range(0, 30, 5):
         reading = datetime.fromisoformat(gap) + timedelta(minutes=minutes)
         assert clock.epoch(reading) == time.mktime((*reading.timetuple()[:6], 0, 0, -1))
-        assert clock.settle(reading, reading) > reading
+        assert clock.normalize(reading, reading) > reading

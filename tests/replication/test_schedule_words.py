@@ -9,8 +9,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pvefleet.replication.schedule_text import ScheduleError, parse
-from pvefleet.replication.schedule_words import clock_changes, instead, meaning, reached, traps
+from pvefleet.replication.schedule_description import (
+    clock_changes,
+    describe_schedule,
+    effective_values,
+    schedule_pitfalls,
+    suggest_correction,
+)
+from pvefleet.replication.schedule_parser import ScheduleError, parse
 
 BERLIN = ZoneInfo("Europe/Berlin")
 START = int(datetime(2026, 1, 1, tzinfo=UTC).timestamp())
@@ -39,7 +45,7 @@ START = int(datetime(2026, 1, 1, tzinfo=UTC).timestamp())
     ],
 )
 def test_meaning(text: str, words: str) -> None:
-    assert meaning(parse(text)) == words
+    assert describe_schedule(parse(text)) == words
 
 
 @pytest.mark.parametrize(
@@ -66,7 +72,7 @@ def test_meaning(text: str, words: str) -> None:
     ],
 )
 def test_traps_are_told(text: str, said: str) -> None:
-    assert said in " / ".join(traps(parse(text)))
+    assert said in " / ".join(schedule_pitfalls(parse(text)))
 
 
 @pytest.mark.parametrize(
@@ -74,7 +80,7 @@ def test_traps_are_told(text: str, said: str) -> None:
     ["*/15", "0", "30", "22:00", "mon..fri 8..17:0/15", "hourly", "monthly", "12-25 8:00", "0/2:30", "sun 3:00 UTC"],
 )
 def test_a_plain_event_has_no_trap(text: str) -> None:
-    assert traps(parse(text)) == ()
+    assert schedule_pitfalls(parse(text)) == ()
 
 
 @pytest.mark.parametrize(
@@ -102,8 +108,8 @@ def test_a_plain_event_has_no_trap(text: str) -> None:
 def test_what_was_probably_meant(text: str, hint: str) -> None:
     with pytest.raises(ScheduleError):
         parse(text)
-    assert hint in instead(text)
-    assert hint or not instead(text)
+    assert hint in suggest_correction(text)
+    assert hint or not suggest_correction(text)
 
 
 def test_what_is_offered_instead_is_an_event() -> None:
@@ -123,7 +129,7 @@ def test_the_minutes_that_are_told_are_those_that_come(start: int, step: int, mo
     schedule = parse(",".join([first, *map(str, more)]))
     runs = list(schedule.runs(START, UTC, 200))
     settled = {run // 60 % 60 for run in runs if run >= START + 2 * 3600}
-    assert settled == set(reached(schedule.minute, 0, 59))
+    assert settled == set(effective_values(schedule.minute, 0, 59))
 
 
 def test_a_change_of_the_clocks_is_told_with_the_runs_around_it() -> None:

@@ -15,7 +15,7 @@ import jsonschema
 import pytest
 
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.replication import ScheduleReport
+from pvefleet.cluster.replication_report import ScheduleReport
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.replication.checks import (
     replication_list,
@@ -23,8 +23,8 @@ from pvefleet.replication.checks import (
     replication_report,
     replication_summary,
 )
-from pvefleet.replication.replication_schedule import schedule_report
-from pvefleet.replication.schedule_text import parse
+from pvefleet.replication.explain_schedule import schedule_report
+from pvefleet.replication.schedule_parser import parse
 from pvefleet.replication.view import summary_line
 from tests.support.operations import count_operations
 from tests.support.presented import fitting, present

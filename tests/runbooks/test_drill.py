@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from pvefleet.core.fingerprint import ClusterFingerprint
-from pvefleet.failover.checks import Wish, decide
+from pvefleet.failover.decide import FailoverOptions, decide_failover
 from pvefleet.fleet.environment import Environment
-from pvefleet.runbooks import proofs_command
-from pvefleet.runbooks.drill import READS, Objectives, Proof, drill
-from pvefleet.runbooks.drill_report import DrillReport, Way
+from pvefleet.runbooks import recovery_history_command
+from pvefleet.runbooks.drill import DRILL_SECTIONS, Objectives, PastRecovery, predict_recovery
+from pvefleet.runbooks.drill_report import DrillMethod, DrillReport
 from tests.support.failover_world import DEAD_FOR, FailoverWorld
 from tests.support.fixes import objection
 from tests.support.runbooks import with_a_dead_node
@@ -20,8 +20,12 @@ AGE = DEAD_FOR + 60
 HEAD = "Volid Format Type Size VMID\n"
 
 
-def drilled(world: FailoverWorld, rpo: float | None = None, rto: float | None = None, **proofs: Proof) -> DrillReport:
-    report = drill(world.facts(*READS), "pve02", Objectives(rpo, rto), dict.fromkeys([200], *proofs.values()))
+def drilled(
+    world: FailoverWorld, rpo: float | None = None, rto: float | None = None, **proofs: PastRecovery
+) -> DrillReport:
+    report = predict_recovery(
+        world.facts(*DRILL_SECTIONS), "pve02", Objectives(rpo, rto), dict.fromkeys([200], *proofs.values())
+    )
     assert not any(objection(one) for one in report.findings)
     return report
 
@@ -40,10 +44,10 @@ def test_it_says_what_the_failover_would_do() -> None:
 
     copied, lost = drilled(world).guests
 
-    (going,) = decide(world.failover(), Wish("pve02")).going
-    assert (copied.way, copied.target, copied.moment) == (Way.FAILOVER, going.target, going.moment)
+    (going,) = decide_failover(world.failover(), FailoverOptions("pve02")).going
+    assert (copied.way, copied.target, copied.moment) == (DrillMethod.FAILOVER, going.target, going.moment)
     assert (copied.age_seconds, copied.measured, copied.proven_at) == (AGE, False, "")
-    assert (lost.way, lost.recovery_seconds) == (Way.NONE, None)
+    assert (lost.way, lost.recovery_seconds) == (DrillMethod.NONE, None)
     assert missed(drilled(world)) == {("DRL-E-0001", "201")}
 
 
@@ -64,7 +68,12 @@ def test_the_newest_backup_counts_whether_by_vzdump_or_the_server() -> None:
 
     newer = drilled(has_backups(world, "pve03", by_server)).guests[1]
 
-    assert (older.way, older.target, older.moment, older.recovery_seconds) == (Way.BACKUP, "pve01", 1767312000, 70)
+    assert (older.way, older.target, older.moment, older.recovery_seconds) == (
+        DrillMethod.BACKUP,
+        "pve01",
+        1767312000,
+        70,
+    )
     assert (newer.target, newer.backup, newer.moment) == ("pve03", by_server.split()[0], 1767312000 + 1800)
 
 
@@ -73,7 +82,7 @@ def test_a_backup_on_the_lost_node_itself_is_lost_with_it() -> None:
     world.guest(201, {}, node="pve03")
     has_backups(world, "pve03", "local:backup/vzdump-qemu-201-2026_01_02-01_00_00.vma vma backup 10 201\n")
 
-    (guest,) = drill(world.facts(*READS), "pve03", Objectives(), {}).guests
+    (guest,) = predict_recovery(world.facts(*DRILL_SECTIONS), "pve03", Objectives(), {}).guests
 
     assert guest.backup == ""
 
@@ -89,7 +98,7 @@ def test_no_guest_is_called_lost_for_what_was_not_read(source: str) -> None:
 
     report = drilled(world)
 
-    assert (report.guests[1].way, missed(report)) == (Way.UNKNOWN, {("DRL-W-0004", "201")})
+    assert (report.guests[1].way, missed(report)) == (DrillMethod.UNKNOWN, {("DRL-W-0004", "201")})
 
 
 def test_a_node_without_zfs_is_known_to_have_no_copy() -> None:
@@ -111,7 +120,7 @@ def test_a_copy_that_could_not_start_is_hindered() -> None:
 
 
 def test_a_rehearsal_takes_the_place_of_the_estimate() -> None:
-    guest = drilled(with_a_dead_node(), proof=Proof("2026-12-01T00:00:00Z", 42)).guests[0]
+    guest = drilled(with_a_dead_node(), proof=PastRecovery("2026-12-01T00:00:00Z", 42)).guests[0]
 
     assert (guest.recovery_seconds, guest.measured, guest.proven_at) == (42, True, "2026-12-01T00:00:00Z")
 
@@ -121,7 +130,7 @@ def test_rehearsals_are_kept_for_their_own_cluster_and_past_a_damaged_line(tmp_p
     ours, theirs = ClusterFingerprint(authkey="a"), ClusterFingerprint(authkey="b")
     (tmp_path / "rehearsals").write_text('[]\n{"format": 1, "auth')
 
-    proofs_command.keep(here, ours, "lost-node", {200: Proof("", 42)})
+    recovery_history_command.record_rehearsal(here, ours, "lost-node", {200: PastRecovery("", 42)})
 
-    assert [one.seconds for one in proofs_command.rehearsed(here, ours).values()] == [42]
-    assert proofs_command.rehearsed(here, theirs) == {}
+    assert [one.seconds for one in recovery_history_command.last_rehearsals(here, ours).values()] == [42]
+    assert recovery_history_command.last_rehearsals(here, theirs) == {}

@@ -70,7 +70,7 @@ def test_without_a_person_it_pauses_for_each_of_their_steps_alone() -> None:
     assert "+started" not in room.given
 
 
-@pytest.mark.parametrize("room", [Room({"broken"}, consent=False), Room({"broken"}, pause_asked=True)])
+@pytest.mark.parametrize("room", [Room({"broken"}, consent=False), Room({"broken"}, pause_requested=True)])
 def test_nothing_is_run_against_somebodys_will(room: Room) -> None:
     assert (room.follow(MENDS), room.given) == (RunState.PAUSED, [])
 

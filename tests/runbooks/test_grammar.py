@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from pvefleet.core.errors import UsageError
 from pvefleet.runbooks import grammar
-from pvefleet.runbooks.conditions import NAMES
+from pvefleet.runbooks.conditions import CONDITION_NAMES
 from pvefleet.runbooks.runbook import RunbookError
 from pvefleet.runbooks.values import GuestValue, JobValue, NodeValue
 from tests.support.runbooks import FRONT, filled, written
@@ -26,7 +26,9 @@ WORD = '[parameters.word]\nabout = "anything"\n'
 def test_the_example_of_the_manual() -> None:
     text = PAGE.partition("````markdown\n")[2].partition("````")[0]
 
-    look, restart, tell = filled(grammar.read(text, name="a", language="en", file="a.md"), {"node": "pve03"}).steps
+    look, restart, tell = filled(
+        grammar.parse_runbook(text, name="a", language="en", file="a.md"), {"node": "pve03"}
+    ).steps
 
     assert ([one.words for one in look.before], look.ours) == (
         ["pve03 has quorum"],
@@ -48,7 +50,7 @@ def test_the_manual_names_every_condition_and_value() -> None:
         if not name.startswith("_")
     }
 
-    assert (values | set(NAMES)) - named == {"pve", "login"}
+    assert (values | set(CONDITION_NAMES)) - named == {"pve", "login"}
 
 
 @pytest.mark.parametrize(
@@ -104,7 +106,7 @@ def test_so_is_one_in_the_front_matter(front: str, said: str) -> None:
 )
 def test_any_text_is_a_runbook_or_is_refused(parts: list[str]) -> None:
     try:
-        assert grammar.read(FRONT.format("") + "".join(parts), name="a", language="en", file="a.md").steps
+        assert grammar.parse_runbook(FRONT.format("") + "".join(parts), name="a", language="en", file="a.md").steps
     except RunbookError as error:
         assert error.message.startswith("a.md")  # noqa: PT017
 
@@ -159,4 +161,4 @@ def test_what_is_set_has_to_exist(setting: dict[str, str], said: str) -> None:
 def test_in_a_rehearsal_no_step_waits_for_a_day() -> None:
     runbook = written("## a\n- human: Wait.\n- within: 86400\n## b\n- human: Look.\n- within: 10\n")
 
-    assert [one.within for one in filled(runbook.hurried(600)).steps] == [600, 10]
+    assert [one.within for one in filled(runbook.with_max_timeout(600)).steps] == [600, 10]

@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from pvefleet.fleet.environment import Environment
-from pvefleet.runbooks.command import list_runbooks
 from pvefleet.runbooks.filling import templates_for
 from pvefleet.runbooks.lint import sample_values
+from pvefleet.runbooks.list_show_print_command import list_runbooks
 from pvefleet.runbooks.runbook import Piece, RunbookError
 from pvefleet.runbooks.templates import Templates
 from tests.support.fleets import fleet_of

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from pvefleet.core.errors import Refused
-from pvefleet.engine.copies import Known
-from pvefleet.evidence import returning
+from pvefleet.engine.journal_copies import KnownRuns
+from pvefleet.evidence import power_on_checks
 from pvefleet.facts.black_box import LastGuest, LastSeen
 from pvefleet.failover.salvage import Salvage
-from pvefleet.runbooks.command import show
 from pvefleet.runbooks.filled import FilledStep
+from pvefleet.runbooks.list_show_print_command import show_runbook
 from pvefleet.status.command import cluster_status
 from tests.support.failover_world import FailoverWorld
 from tests.support.fleets import fleet_of
@@ -20,7 +20,7 @@ from tests.support.world import NOW
 
 
 def steps(world: FailoverWorld, *settings: str) -> tuple[FilledStep, ...]:
-    return show(fleet_of(world), "lost-node", settings=("node=pve02", *settings), language="en").runbook.steps
+    return show_runbook(fleet_of(world), "lost-node", settings=("node=pve02", *settings), language="en").runbook.steps
 
 
 def actions(world: FailoverWorld) -> list[str]:
@@ -93,7 +93,7 @@ def test_status_and_power_on_warn_while_the_data_would_be_overwritten(
     world = with_a_recovered_guest(prefers_dead_node=prefers_dead_node, job_disabled=job_disabled, failback=failback)
     entry = fleet_of(world).entries[1]
 
-    refusals = returning.return_findings(world.facts(*returning.READS), entry, Known((), (), (), ()))
+    refusals = power_on_checks.power_on_findings(world.facts(*power_on_checks.READS), entry, KnownRuns((), (), (), ()))
 
     assert ("FOV-W-0020" in [finding.code for finding in refusals]) is overwrites
     assert (

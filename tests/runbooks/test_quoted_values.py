@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.runbooks.lint import mistakes, sample_values
+from pvefleet.runbooks.lint import lint_errors, sample_values
 from pvefleet.runbooks.runbook import RunbookError
 from tests.support.fleets import fleet_of
 from tests.support.runbooks import filled, written
@@ -32,7 +32,7 @@ def native_line(template: str, value: str) -> str:
 
 def lint(body: str, front: str = "") -> list[str]:
     values = sample_values("lab", fleet_of(World(3)).entries)
-    return list(mistakes(written(body, front + WORD), values, lambda _: {}, None))
+    return list(lint_errors(written(body, front + WORD), values, lambda _: {}, None))
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.runbooks.command import list_runbooks, paper, show
+from pvefleet.runbooks.list_show_print_command import list_runbooks, printable_runbook, show_runbook
 from tests.support.device import Device
 from tests.support.drain_stage import inhabited, with_ceph
 from tests.support.fleets import fleet_of
@@ -85,7 +85,7 @@ def test_a_storage_that_is_not_online() -> None:
 
 
 def test_the_native_commands_move_what_the_failover_would() -> None:
-    steps = show(fleet_of(with_a_dead_node()), "lost-node", settings=(), language="en").runbook.steps
+    steps = show_runbook(fleet_of(with_a_dead_node()), "lost-node", settings=(), language="en").runbook.steps
 
     (step,) = (one for one in steps if one.ours and one.ours[0][0] == "guest.failover")
     assert [str(one) for one in step.native] == [
@@ -104,7 +104,7 @@ def test_both_languages_print_the_same_commands_and_a_shell_takes_them(name: str
     english, french = (
         [
             one.line
-            for copy in paper(fleet, name, settings=(), language=language).copies
+            for copy in printable_runbook(fleet, name, settings=(), language=language).copies
             for step in copy.steps
             for one in (*step.native, *(it.test for it in (*step.when, *step.before, *step.after)))
         ]

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from pvefleet.core.errors import UsageError
-from pvefleet.runbooks.command import list_runbooks, paper, show
 from pvefleet.runbooks.filled import FilledStep
-from pvefleet.runbooks.paper_view import paper as printed
+from pvefleet.runbooks.list_show_print_command import list_runbooks, printable_runbook, show_runbook
+from pvefleet.runbooks.print_view import paper_markdown as printed
 from tests.support.drain_stage import inhabited, with_ceph
 from tests.support.failover_world import FailoverWorld
 from tests.support.fleets import fleet_of
@@ -61,11 +61,11 @@ def shell(tmp_path: Path) -> Shell:
 
 
 def steps(world: World, name: str, *settings: str) -> tuple[FilledStep, ...]:
-    return show(fleet_of(world), name, settings=settings, language="en").runbook.steps
+    return show_runbook(fleet_of(world), name, settings=settings, language="en").runbook.steps
 
 
 def printed_line(world: World, name: str, pattern: str, *settings: str) -> str:
-    page = printed(paper(fleet_of(world), name, settings=settings, language="en"))
+    page = printed(printable_runbook(fleet_of(world), name, settings=settings, language="en"))
     return next(line.partition("# ")[2] for line in page.splitlines() if re.match(rf"pve0\d# .*{pattern}", line))
 
 
@@ -76,7 +76,9 @@ def test_every_destructive_line_tests_a_precondition_first() -> None:
     lines = {
         OWN_FILES.sub("", command.line)
         for name in SHIPPED
-        for step in paper(fleet, name, settings=["node=pve02"] * (name == "lost-node"), language="en").copies[0].steps
+        for step in printable_runbook(fleet, name, settings=["node=pve02"] * (name == "lost-node"), language="en")
+        .copies[0]
+        .steps
         for command in step.native
     }
 

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.runbooks.command import show
+from pvefleet.runbooks.list_show_print_command import show_runbook
 from tests.support.drain_stage import inhabited
 from tests.support.fleets import fleet_of
 
 
 def native_lines(name: str, *settings: str, language: str = "en") -> list[str]:
-    steps = show(fleet_of(inhabited()), name, settings=settings, language=language).runbook.steps
+    steps = show_runbook(fleet_of(inhabited()), name, settings=settings, language=language).runbook.steps
     return [
         command.line
         for step in steps

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from pvefleet.core.errors import Refused, UsageError
-from pvefleet.runbooks.command import looked_at, paper, show
+from pvefleet.runbooks.list_show_print_command import load_runbook_context, printable_runbook, show_runbook
 from tests.support.fleets import fleet_of
 from tests.support.runbooks import with_a_dead_node
 from tests.support.world import World
@@ -23,7 +23,7 @@ def timing_out(source: str) -> World:
     return world
 
 
-@pytest.mark.parametrize("command", [show, paper])
+@pytest.mark.parametrize("command", [show_runbook, printable_runbook])
 @pytest.mark.parametrize(
     ("source", "code", "named"),
     [
@@ -47,10 +47,10 @@ def test_show_and_print_stop_and_name_the_source(
 
 
 def test_the_plan_of_a_run_is_refused() -> None:
-    look = looked_at(fleet_of(timing_out("room-machinery")), "lost-node", NODE, "en")
+    look = load_runbook_context(fleet_of(timing_out("room-machinery")), "lost-node", NODE, "en")
 
     with pytest.raises(Refused) as refusal:
-        look.report(look.resolved())
+        look.report(look.resolve_parameters())
 
     assert refusal.value.exit_code == 3
 
@@ -59,7 +59,7 @@ def test_the_plan_of_a_run_is_refused() -> None:
 def test_an_accepted_timeout_keeps_the_failover_step_and_is_stated(source: str) -> None:
     fleet = fleet_of(timing_out(source))
 
-    report = show(fleet, "lost-node", settings=NODE, language="en", accept=["RBK-W-0001=overloaded"])
+    report = show_runbook(fleet, "lost-node", settings=NODE, language="en", accept=["RBK-W-0001=overloaded"])
 
     assert "/etc/pve/nodes/pve03/qemu-server/200.conf" in repr(report.runbook.steps[2].native)
     assert report.runbook.intro[0].endswith("(accepted: overloaded)")
@@ -73,7 +73,7 @@ def test_an_accepted_timeout_does_not_move_a_guest_whose_disk_cannot_be_elsewher
     for node in world.nodes.values():
         node.overrides["room-storages"] = (124, "", "")
 
-    report = show(fleet_of(world), "lost-node", settings=NODE, language="en", accept=["RBK-W-0001=overloaded"])
+    report = show_runbook(fleet_of(world), "lost-node", settings=NODE, language="en", accept=["RBK-W-0001=overloaded"])
 
     failover = repr(report.runbook.steps[2].native)
     assert ("210.conf" in failover, "211.conf" in failover) == (False, True)
@@ -83,13 +83,13 @@ def test_a_source_that_protects_data_cannot_be_accepted() -> None:
     fleet = fleet_of(timing_out("replication-cfg"))
 
     with pytest.raises(UsageError, match="cannot be overridden with --accept"):
-        show(fleet, "lost-node", settings=NODE, language="en", accept=["RBK-E-0002=in a hurry"])
+        show_runbook(fleet, "lost-node", settings=NODE, language="en", accept=["RBK-E-0002=in a hurry"])
 
 
 @pytest.mark.parametrize(("name", "source"), [("pmxcfs-hangs", "guest-configs"), ("lost-node", "ntp")])
 def test_a_source_that_the_runbook_does_not_use_changes_nothing(name: str, source: str) -> None:
     healthy, slow = (
-        show(fleet_of(world), name, settings=NODE, language="en").runbook
+        show_runbook(fleet_of(world), name, settings=NODE, language="en").runbook
         for world in (with_a_dead_node(), timing_out(source))
     )
 

@@ -12,13 +12,13 @@ import pytest
 from invoke import Collection
 
 from pvefleet.app.change import ChangeOptions
-from pvefleet.app.own_commands import OwnCommands
+from pvefleet.app.child_commands import ChildCommands
 from pvefleet.core.errors import ExitCode, PvefleetError, Refused, UsageError
 from pvefleet.core.node import CommandResult
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks import library_command, run_command
-from pvefleet.runbooks.command import list_runbooks, show
+from pvefleet.runbooks.list_show_print_command import list_runbooks, show_runbook
 from tests.support.fleets import Wired, fleet_of
 from tests.support.presented import present
 from tests.support.runbooks import FRONT, with_a_dead_node
@@ -49,8 +49,8 @@ class Site:
     tests: list[str]
 
     def run(self, name: str = "lost-node", **options: bool) -> Any:
-        commands, change = OwnCommands(Collection()), ChangeOptions(**options)  # type: ignore[arg-type]
-        return run_command.run(self.fleet, commands, name, settings=(), language="en", options=change)
+        commands, change = ChildCommands(Collection()), ChangeOptions(**options)  # type: ignore[arg-type]
+        return run_command.run_runbook(self.fleet, commands, name, settings=(), language="en", options=change)
 
 
 @pytest.fixture
@@ -79,7 +79,9 @@ def test_plan_shows_the_path_and_every_command_and_runs_nothing(site: Site) -> N
 
 
 def test_show_prints_the_path_and_every_command(site: Site) -> None:
-    present(show(site.fleet, "lost-node", settings=(), language="en"), as_json=False, out=(out := io.StringIO()))
+    present(
+        show_runbook(site.fleet, "lost-node", settings=(), language="en"), as_json=False, out=(out := io.StringIO())
+    )
 
     assert_shows_everything(out.getvalue(), site)
 

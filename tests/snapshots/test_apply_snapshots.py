@@ -11,7 +11,7 @@ from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.core.errors import ExitCode
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.snapshots.apply_snapshots import ApplySnapshots
+from pvefleet.snapshots.apply import ApplySnapshots
 from tests.support.kill_points import KillPoints
 from tests.support.scenarios.apply_snapshots import APPLY, DONE, NEXT, OLD, left, world
 from tests.support.snapshot_stage import staged

@@ -12,7 +12,7 @@ from parsers import guest_conf, guest_listsnapshot
 from pvefleet.core.errors import ExitCode, UnreachableReason
 from pvefleet.facts.zfs import SNAPSHOT_SIZES
 from pvefleet.guests.selector import parse
-from pvefleet.snapshots.checks import snapshot_list, tree
+from pvefleet.snapshots.listing import snapshot_list, walk_snapshot_tree
 from pvefleet.snapshots.report import GuestSnapshots, SnapshotListReport, SnapshotOrigin, SnapshotState
 from tests.support.guest_world import GuestWorld
 
@@ -99,7 +99,7 @@ def test_the_tree_is_the_native_lists_tree() -> None:
     conf = guest_conf.read((FIXTURES / "guest_conf--snapshots.out").read_text())
     native = guest_listsnapshot.read((FIXTURES / "guest_listsnapshot--qm-tree.out").read_text())
 
-    ours = [(one.name, depth, parent) for one, depth, parent in tree(conf)]
+    ours = [(one.name, depth, parent) for one, depth, parent in walk_snapshot_tree(conf)]
 
     assert ours == [(one.name, one.depth, one.parent) for one in native.snapshots]
     assert conf.get("parent") == native.current_parent
@@ -286,7 +286,7 @@ def test_any_parentage_makes_a_tree_of_each_snapshot_once_after_its_parent(
     text = "".join(snapshot(f"s{name}", at, "" if parent is None else f"s{parent}") for name, parent, at in rows)
     conf = guest_conf.read("cores: 1\n" + text)
 
-    placed = list(tree(conf))
+    placed = list(walk_snapshot_tree(conf))
 
     assert sorted(one.name for one, _, _ in placed) == sorted(one.name for one in conf.snapshots)
     depths: dict[str, int] = {}
@@ -299,4 +299,4 @@ def test_any_parentage_makes_a_tree_of_each_snapshot_once_after_its_parent(
 def test_a_chain_of_thousands_is_no_matter() -> None:
     text = "cores: 1\n" + "".join(snapshot(f"s{n}", n, f"s{n - 1}" if n else "") for n in range(5000))
 
-    assert [depth for _, depth, _ in tree(guest_conf.read(text))] == list(range(5000))
+    assert [depth for _, depth, _ in walk_snapshot_tree(guest_conf.read(text))] == list(range(5000))

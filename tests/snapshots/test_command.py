@@ -11,11 +11,11 @@ from pvefleet.core.inventory import Policy, SnapshotPolicy
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.snapshots import command as snapshot_create
-from pvefleet.snapshots.command import age, apply, prune, seconds, whole
-from pvefleet.snapshots.create_snapshots import CreateSnapshots
+from pvefleet.snapshots.command import apply, parse_age, parse_count, parse_wait, prune
+from pvefleet.snapshots.create import CreateSnapshots
+from pvefleet.snapshots.delete_checks import Series
+from pvefleet.snapshots.naming import check_name, generate_name, label_of, unique_name
 from pvefleet.snapshots.retention import Keep
-from pvefleet.snapshots.snapshot_names import check_name, label_of, made_up, unique
-from pvefleet.snapshots.snapshot_removal import Series
 from tests.support.fleets import fleet_of
 from tests.support.world import World
 
@@ -42,25 +42,29 @@ def test_names_that_proxmox_ve_does_not_take(name: str, said: str) -> None:
 
 def test_names_that_are_made_up_are_ours_and_have_a_label() -> None:
     now = "2026-11-25T02:13:04Z"
-    assert made_up(now) == "auto-20261125-021304"
-    assert made_up(now, "daily") == "auto-daily-20261125-021304"
-    longest = unique(made_up(now, "abcdefghijkl"), {made_up(now, "abcdefghijkl")})
+    assert generate_name(now) == "auto-20261125-021304"
+    assert generate_name(now, "daily") == "auto-daily-20261125-021304"
+    longest = unique_name(generate_name(now, "abcdefghijkl"), {generate_name(now, "abcdefghijkl")})
     check_name(longest)
-    assert [label_of(name) for name in (made_up(now), made_up(now, "daily"), longest)] == ["", "daily", "abcdefghijkl"]
+    assert [label_of(name) for name in (generate_name(now), generate_name(now, "daily"), longest)] == [
+        "",
+        "daily",
+        "abcdefghijkl",
+    ]
     assert label_of("autodaily240101000000") is None
     assert label_of("before") is None
     with pytest.raises(UsageError, match="not a valid label"):
-        made_up(now, "every day")
+        generate_name(now, "every day")
 
 
 def test_ages_and_numbers() -> None:
-    assert [age(text) for text in ("30d", "30", "12h", "2w")] == [30 * 86400, 30 * 86400, 12 * 3600, 14 * 86400]
+    assert [parse_age(text) for text in ("30d", "30", "12h", "2w")] == [30 * 86400, 30 * 86400, 12 * 3600, 14 * 86400]
     for wrong in ("", "d", "3m", "-1d", "1.5d"):
         with pytest.raises(UsageError):
-            age(wrong)
-    assert (whole("7", "daily"), seconds("600")) == (7, 600.0)
+            parse_age(wrong)
+    assert (parse_count("7", "daily"), parse_wait("600")) == (7, 600.0)
     with pytest.raises(UsageError, match="--keep-daily must be a number, not 'seven'"):
-        whole("seven", "daily")
+        parse_count("seven", "daily")
 
 
 @pytest.mark.parametrize("rule", ["last", "hourly", "daily", "weekly", "monthly"])
@@ -112,4 +116,4 @@ def test_a_series_that_means_nothing_is_an_error_before_any_node_is_asked(
 def test_what_is_read_beforehand_is_all_that_the_procedure_reads() -> None:
     made = snapshot_create.create(fleet_of(World(1)), "@all", "before", label="", wait="600")
 
-    assert made.look.sections == CreateSnapshots.reads
+    assert made.poll.sections == CreateSnapshots.reads

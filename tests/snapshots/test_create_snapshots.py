@@ -10,13 +10,13 @@ import pytest
 
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.core.errors import ExitCode, UsageError
-from pvefleet.engine import copies, runs
+from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.procedure import Use
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Reads
 from pvefleet.guests.guest_lanes import Limits
-from pvefleet.snapshots.create_snapshots import CreateSnapshots
+from pvefleet.snapshots.create import CreateSnapshots
 from tests.support.kill_points import KillPoints
 from tests.support.scenarios.create_snapshots import NAME, RUN, planned, world
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
@@ -361,7 +361,7 @@ def test_what_fails_is_told_and_stops_nobody_and_the_same_command_takes_up_the_r
         107: ("refused", "VM 107 is locked (migrate), but no task is running for it"),
     }
     assert (report.state, report.exit_code) == (RunState.PARTLY, ExitCode.NEEDS_HANDS)
-    assert not copies.look(stage.process("two").site()).leases
+    assert not journal_copies.read_runs(stage.process("two").site()).leases
 
     stage.fails.clear()
     del conf.options["lock"]

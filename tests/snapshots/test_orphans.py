@@ -11,7 +11,7 @@ from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.volumes import VOLUMES
 from pvefleet.facts.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.guests.selector import parse
-from pvefleet.snapshots.orphans import orphans
+from pvefleet.snapshots.orphans import find_orphans
 from pvefleet.snapshots.report import OrphansReport
 from tests.support.replication_world import ReplicationWorld
 
@@ -31,7 +31,7 @@ def world() -> ReplicationWorld:
 
 def found(made: ReplicationWorld, selector: str = "@all") -> OrphansReport:
     sections = (REPLICATION, ZFS, SNAPSHOT_SIZES, VOLUMES)
-    return orphans(made.listing(*sections), parse(selector))
+    return find_orphans(made.listing(*sections), parse(selector))
 
 
 def rows(report: OrphansReport) -> list[tuple[str, str, str]]:

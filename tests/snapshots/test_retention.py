@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pvefleet.snapshots.retention import DatedSnapshot, Keep, day, month, to_delete, week
+from pvefleet.snapshots.retention import DatedSnapshot, Keep, day, expired_snapshots, month, week
 from tests.support.operations import count_operations
 
 BERLIN = ZoneInfo("Europe/Berlin")
@@ -28,7 +28,7 @@ def taken(*moments: int) -> list[DatedSnapshot]:
 def kept(
     series: list[DatedSnapshot], keep: Keep, *, now: float | None = None, zone: ZoneInfo = BERLIN, newest: int = 0
 ) -> list[str]:
-    gone = to_delete(series, keep, now=series[-1].at + 1 if now is None else now, zone=zone, newest=newest)
+    gone = expired_snapshots(series, keep, now=series[-1].at + 1 if now is None else now, zone=zone, newest=newest)
     return [one.name for one in series if one.name not in gone]
 
 
@@ -47,7 +47,7 @@ def test_years_of_snapshots_every_two_hours_pruned_each_night() -> None:
         series.append(DatedSnapshot(f"auto-{number}", moment))
         if number % 12:
             continue
-        gone = set(to_delete(series, keep, now=moment, zone=BERLIN))
+        gone = set(expired_snapshots(series, keep, now=moment, zone=BERLIN))
         assert series[-1].name not in gone
         series = [one for one in series if one.name not in gone]
         if moment > at("2024-07-15T00:00:00"):
@@ -131,12 +131,12 @@ _NUMBERS = st.integers(0, 6)
 )
 def test_whatever_the_rules_the_newest_stays_and_pruning_again_takes_no_more(moments: list[int], keep: Keep) -> None:
     series = taken(*sorted(moments))
-    gone = to_delete(series, keep, now=1_730_000_001, zone=BERLIN)
+    gone = expired_snapshots(series, keep, now=1_730_000_001, zone=BERLIN)
     left = [one for one in series if one.name not in gone]
 
     assert len(left) <= keep.last + keep.hourly + keep.daily + keep.weekly + keep.monthly or not keep.by_number
     assert not series or left[-1] == series[-1]
-    assert to_delete(left, keep, now=1_730_000_001, zone=BERLIN) == ()
+    assert expired_snapshots(left, keep, now=1_730_000_001, zone=BERLIN) == ()
 
 
 def test_retention_grows_linearly_with_the_snapshots() -> None:
@@ -144,6 +144,6 @@ def test_retention_grows_linearly_with_the_snapshots() -> None:
 
     def operations(count: int) -> int:
         series = taken(*range(1_700_000_000, 1_700_000_000 + count * 3600, 3600))
-        return count_operations(lambda: to_delete(series, keep, now=1_730_000_000, zone=BERLIN))
+        return count_operations(lambda: expired_snapshots(series, keep, now=1_730_000_000, zone=BERLIN))
 
     assert operations(1000) <= 12 * operations(100)

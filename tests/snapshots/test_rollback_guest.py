@@ -10,7 +10,7 @@ from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.core.errors import UsageError
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.snapshots.rollback_guest import RollbackGuest
+from pvefleet.snapshots.rollback import RollbackGuest
 from tests.support.kill_points import KillPoints
 from tests.support.scenarios.snapshots_rollback_guest import RUN, back, planned, world
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pvefleet.core.errors import UsageError
-from pvefleet.snapshots.snapshot_config import snapshot_config
+from pvefleet.snapshots.config import snapshot_config
 from tests.support.guest_world import GuestWorld
 
 CONF = """\

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.facts.zfs import ZFS
-from pvefleet.snapshots.snapshot_guests import apart
+from pvefleet.snapshots.snapshot_guests import time_spread_note
 from tests.support.replication_world import ReplicationWorld
 
 
@@ -16,7 +16,7 @@ def said(storage: str, *with_ram: int) -> str:
         # The disks of 101 followed a minute after those of 100.
         made.pools.snapshot(f"vm-{vmid}-disk-0", "live", 600 - 60 * (vmid - 100), "pve01")
     facts = made.listing(ZFS, REPLICATION_CONFIG)
-    return apart(facts, (100, 101), name="live", with_ram=with_ram).partition(",")[0]
+    return time_spread_note(facts, (100, 101), name="live", with_ram=with_ram).partition(",")[0]
 
 
 def test_without_memory_the_configuration_says_it() -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from parsers import guest_conf, storage_cfg
-from pvefleet.snapshots.snapshot_memory import storage_of_memory
+from pvefleet.snapshots.saved_ram import storage_of_memory
 
 STORAGES = {
     one.id: one

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from pvefleet.facts.replication import REPLICATION_CONFIG
-from pvefleet.guests.guest_inventory import guest_inventory
-from pvefleet.snapshots.snapshot_obstacles import impossible
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.snapshots.create_checks import snapshot_blockers
 from tests.support.replication_world import ReplicationWorld
 
 
@@ -14,7 +14,7 @@ def why(kind: str, line: str, *, ram: bool = False) -> str:
     world = ReplicationWorld(3)
     (world.vm if kind == "qemu" else world.ct)(100, "pve01", f"{line}\n", status="running")
     facts = world.listing(REPLICATION_CONFIG)
-    return impossible(facts, guest_inventory(facts).guests, ram=ram).get(100, "")
+    return snapshot_blockers(facts, guest_inventory(facts).guests, ram=ram).get(100, "")
 
 
 @pytest.mark.parametrize(

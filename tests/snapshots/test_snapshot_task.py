@@ -14,9 +14,9 @@ import pytest
 from pvefleet.engine.procedure import REFUSED, Command
 from pvefleet.facts.replication import LOGS
 from pvefleet.guests.guest_lanes import PlacedGuest
-from pvefleet.guests.guest_locks import unlock
-from pvefleet.snapshots.snapshot_task import drop, take
-from pvefleet.snapshots.unlock_guest import LEFT
+from pvefleet.guests.locks import unlock_command
+from pvefleet.snapshots.node_tasks import queue_deletion, queue_snapshot
+from pvefleet.snapshots.unlock import TASK_LOCKS
 from tests.support.cut_short import trapped
 from tests.support.swept import moments
 from tests.support.waiting import HANGS
@@ -106,7 +106,7 @@ def place(program: str = "qm") -> PlacedGuest:
 def test_a_failed_deletion_takes_its_lock_off_while_a_backup_of_others_runs(tmp_path: Path, program: str) -> None:
     node = NodeOfOne(tmp_path, program, ["vzdump:"], {"delsnapshot": FAILS})
 
-    code, said = node.run(drop(place(program), "before", force=False, most=1), LOCKED)
+    code, said = node.run(queue_deletion(place(program), "before", force=False, max_parallel=1), LOCKED)
 
     assert (code, said) == (255, "dataset is busy\ndataset is busy\n")
     assert node.asked == ["delsnapshot 100 before", "unlock 100"]
@@ -116,7 +116,7 @@ def test_a_failed_deletion_takes_its_lock_off_while_a_backup_of_others_runs(tmp_
 def test_a_lock_that_was_there_before_a_deletion_is_anothers(tmp_path: Path) -> None:
     node = NodeOfOne(tmp_path, does={"delsnapshot": 'echo "VM is locked (backup)"; exit 255'})
 
-    assert node.run(drop(place(), "before", force=False, most=1), "lock: backup\n")[0] == 255
+    assert node.run(queue_deletion(place(), "before", force=False, max_parallel=1), "lock: backup\n")[0] == 255
     assert node.asked == ["delsnapshot 100 before"]
 
 
@@ -127,7 +127,7 @@ GONE = "sed -i '/^.before]/,$d' \"$conf\""
 def test_what_lost_quorum_has_left_half_made_goes(tmp_path: Path) -> None:
     node = NodeOfOne(tmp_path, does={"snapshot": f'echo "{SHUT}"; exit 13', "delsnapshot": GONE})
 
-    code, said = node.run(take(place(), "before", (), most=1), HALF)
+    code, said = node.run(queue_snapshot(place(), "before", (), max_parallel=1), HALF)
 
     assert (code, said.splitlines()[-1]) == (13, SHUT)
     assert node.asked == ["snapshot 100 before", "unlock 100", "delsnapshot 100 before"]
@@ -137,7 +137,7 @@ def test_a_cleanup_that_fails_leaves_no_lock_either(tmp_path: Path) -> None:
     fails = "sed -i '1i lock: snapshot-delete' \"$conf\"; exit 255"
     node = NodeOfOne(tmp_path, does={"snapshot": f'echo "{SHUT}"; exit 13', "delsnapshot": fails})
 
-    assert node.run(take(place(), "before", (), most=1), HALF)[0] == 13
+    assert node.run(queue_snapshot(place(), "before", (), max_parallel=1), HALF)[0] == 13
     assert node.asked.count("delsnapshot 100 before") == 5
     assert "lock" not in node.conf.read_text()
 
@@ -164,7 +164,7 @@ def test_a_lock_is_taken_off_where_no_task_can_hold_it(
 ) -> None:
     node = NodeOfOne(tmp_path, program, [task])
 
-    code, said = node.run(unlock(place(program), (lock,)), f"lock: {lock}\n\n{rest}")
+    code, said = node.run(unlock_command(place(program), (lock,)), f"lock: {lock}\n\n{rest}")
 
     assert (code, said) == ((REFUSED, f"{why}\n") if why else (0, ""))
     assert node.asked == ([] if why else ["unlock 100"])
@@ -182,7 +182,7 @@ def test_what_is_done_by_hand_has_a_lock_and_no_task(tmp_path: Path, lock: str, 
     for at, status in enumerate((0, 1)):
         (tmp_path / str(at)).mkdir()
         node = NodeOfOne(tmp_path / str(at), "pct", does={holder: f"exit {status}"})
-        code, said = node.run(unlock(place("pct"), (lock,)), f"lock: {lock}\n")
+        code, said = node.run(unlock_command(place("pct"), (lock,)), f"lock: {lock}\n")
         assert (code, said) == ((0, "") if status else (REFUSED, f"{why}\n"))
 
 
@@ -206,7 +206,7 @@ def test_a_deletion_that_a_replication_job_has_to_run_before_has_it_run_and_is_t
     node = NodeOfOne(tmp_path, program)
     needing(node, runs="echo begun >{log}; {ran}")
 
-    code, _ = node.run(drop(place(program), "before", force=False, jobs=("100-0",), most=1), HALF)
+    code, _ = node.run(queue_deletion(place(program), "before", force=False, jobs=("100-0",), max_parallel=1), HALF)
 
     assert code == 0
     assert node.asked == ["delsnapshot 100 before", "pvesr schedule-now 100-0", "delsnapshot 100 before"]
@@ -216,7 +216,9 @@ def test_a_job_that_fails_is_run_once_and_says_why(tmp_path: Path) -> None:
     node = NodeOfOne(tmp_path)
     needing(node, runs="echo '2026-11-21 03:00:00 100-0: end replication job with error: no space left' >{log}")
 
-    code, said = node.run(drop(place(), "before", force=False, jobs=("100-0",), most=1), "memory: 64\n")
+    code, said = node.run(
+        queue_deletion(place(), "before", force=False, jobs=("100-0",), max_parallel=1), "memory: 64\n"
+    )
 
     assert (code, said.splitlines()[-1]) == (255, f"{NEEDED}: no space left")
     assert node.asked == ["delsnapshot 100 before", "pvesr schedule-now 100-0", "delsnapshot 100 before"]
@@ -226,7 +228,9 @@ def test_a_job_that_would_not_run_is_not_waited_for(tmp_path: Path) -> None:
     node = NodeOfOne(tmp_path)
     needing(node, runs="exit")
 
-    code, said = node.run(drop(place(), "before", force=False, jobs=("100-1",), most=1), "memory: 64\n")
+    code, said = node.run(
+        queue_deletion(place(), "before", force=False, jobs=("100-1",), max_parallel=1), "memory: 64\n"
+    )
 
     assert (code, said.splitlines()[-1]) == (255, NEEDED)
     assert node.asked == ["delsnapshot 100 before"]
@@ -236,8 +240,12 @@ def test_a_job_that_would_not_run_is_not_waited_for(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("command", "conf", "does"),
     [
-        (take(place(), "before", (), most=1), HALF, {"snapshot": f'echo "{SHUT}"; exit 13', "delsnapshot": GONE}),
-        (drop(place(), "before", force=False, most=1), LOCKED, {"delsnapshot": FAILS}),
+        (
+            queue_snapshot(place(), "before", (), max_parallel=1),
+            HALF,
+            {"snapshot": f'echo "{SHUT}"; exit 13', "delsnapshot": GONE},
+        ),
+        (queue_deletion(place(), "before", force=False, max_parallel=1), LOCKED, {"delsnapshot": FAILS}),
     ],
     ids=["take", "delete"],
 )
@@ -261,5 +269,5 @@ def test_cut_short_between_any_two_commands_it_leaves_a_lock_that_is_taken_off_a
         node.cut = None
         left = node.conf.read_text()
         assert "[before]" not in left or "snapstate: " in left, at
-        assert node.run(unlock(place(), tuple(LEFT)))[0] == 0, at
+        assert node.run(unlock_command(place(), tuple(TASK_LOCKS)))[0] == 0, at
         assert "lock: " not in node.conf.read_text(), at

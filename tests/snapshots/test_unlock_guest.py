@@ -12,10 +12,10 @@ from pvefleet.core.errors import UsageError
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.procedure import Procedure
-from pvefleet.snapshots.create_snapshots import CreateSnapshots
-from pvefleet.snapshots.delete_snapshots import DeleteSnapshots
-from pvefleet.snapshots.rollback_guest import RollbackGuest
-from pvefleet.snapshots.unlock_guest import UnlockGuest
+from pvefleet.snapshots.create import CreateSnapshots
+from pvefleet.snapshots.delete_and_prune import DeleteSnapshots
+from pvefleet.snapshots.rollback import RollbackGuest
+from pvefleet.snapshots.unlock import UnlockGuest
 from tests.support.kill_points import KillPoints
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
 from tests.support.stage import Killed, Process

@@ -9,7 +9,7 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.facts.section import Section
 from pvefleet.status.check import check_report
-from pvefleet.status.check_links import among_guests
+from pvefleet.status.link_checks import shared_bridge_findings
 from tests.support.fixes import objection
 from tests.support.guest_world import GuestWorld
 from tests.support.interfaces import lay_links
@@ -70,7 +70,7 @@ def test_links_that_all_go_over_bridges_of_guests_are_named() -> None:
     lay_links(world, "vmbr0", "vmbr1")
     facts = world.facts(GUESTS, GUEST_CONFIGS, PREFLIGHT)
 
-    (one,) = among_guests(facts, membership(facts))
+    (one,) = shared_bridge_findings(facts, membership(facts))
 
     assert one.message == "all corosync links use bridges that also carry guest traffic on pve01"
     assert one.evidence == ("pve01: vmbr0, shared with 1 guest", "pve01: vmbr1, shared with 1 guest")

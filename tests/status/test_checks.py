@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from pvefleet.cluster.status import GuestState, LinkState, NodeState, StatusReport
+from pvefleet.cluster.status_report import GuestState, LinkState, NodeState, StatusReport
 from pvefleet.core.errors import ExitCode, UnreachableReason
-from pvefleet.status.checks import links_report, nodes_report, status_report
+from pvefleet.status.reports import links_report, nodes_report, status_report
 from tests.support.world import World
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app.on_node import replayed
+from pvefleet.app.on_node import replay_fleet
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -20,7 +20,7 @@ from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.status import storage_checks
 from pvefleet.status.check import all_checks, checked_sections
-from pvefleet.status.check_command import checked
+from pvefleet.status.check_command import run_checks
 from pvefleet.status.health_check import HealthCheck
 from tests.support.fleets import fleet_of
 from tests.support.scenarios.status_replay import Cluster
@@ -57,11 +57,11 @@ def cluster(*, exit_status: int = 0) -> Cluster:
 
 
 def findings(fleet: Fleet, only: str = "STO") -> list[tuple[str, str]]:
-    return [(finding.code, finding.subject) for finding in checked(fleet, only=only)[1].findings]
+    return [(finding.code, finding.subject) for finding in run_checks(fleet, only=only)[1].findings]
 
 
 def replay(directory: Path) -> Fleet:
-    return replayed(Environment({}, interactive=False), directory)
+    return replay_fleet(Environment({}, interactive=False), directory)
 
 
 def test_a_new_check_reports_its_finding_live_and_from_a_recording(
@@ -77,7 +77,7 @@ def test_a_check_that_does_not_declare_its_section_raises(monkeypatch: pytest.Mo
     add(replace(CHECK, reads=()), monkeypatch)
 
     with pytest.raises(SectionNotRequested, match="example"):
-        checked(fleet_of(cluster()))
+        run_checks(fleet_of(cluster()))
 
 
 @pytest.mark.parametrize("exit_status", [1, 124])
@@ -87,7 +87,7 @@ def test_a_failed_source_of_a_new_section_is_reported_for_its_area(
     add(CHECK, monkeypatch)
     fleet = fleet_of(cluster(exit_status=exit_status))
 
-    (finding,) = checked(fleet, only="STO")[1].findings
+    (finding,) = run_checks(fleet, only="STO")[1].findings
 
     assert (finding.code[:3], finding.subject) == ("OUT", "pve02")
     assert "zpool list" in finding.message
@@ -97,10 +97,10 @@ def test_a_failed_source_of_a_new_section_is_reported_for_its_area(
 def test_a_recording_without_the_new_section_replays_it_as_unknown(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    checked(replace(fleet_of(cluster()), record=tmp_path / "old"))
+    run_checks(replace(fleet_of(cluster()), record=tmp_path / "old"))
     add(CHECK, monkeypatch)
 
-    report = checked(replay(tmp_path / "old"), only="STO")[1]
+    report = run_checks(replay(tmp_path / "old"), only="STO")[1]
 
     (finding,) = report.findings
     assert (finding.code, finding.evidence[0]) == ("OUT-W-0003", "sections not recorded: example")

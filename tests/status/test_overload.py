@@ -11,7 +11,7 @@ import pytest
 
 from pvefleet.certificates.checks import certificates_report
 from pvefleet.cluster.report import ClusterReport
-from pvefleet.cluster.status import NodeState
+from pvefleet.cluster.status_report import NodeState
 from pvefleet.core.errors import ExitCode, TimedOut
 from pvefleet.core.inventory import Policy
 from pvefleet.core.node import CommandResult
@@ -25,9 +25,9 @@ from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.room import ROOM
 from pvefleet.facts.section import all_sections
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.waiting import Waiting
+from pvefleet.fleet.waiting import WaitSnapshot
 from pvefleet.status.check import check_report
-from pvefleet.status.checks import links_report, nodes_report, status_report
+from pvefleet.status.reports import links_report, nodes_report, status_report
 from tests.support.fleets import Wired, fleet_of
 from tests.support.scenarios.findings_one_cause import cluster as cluster_with_guests
 from tests.support.world import World
@@ -135,7 +135,7 @@ def test_a_hung_pmxcfs_on_an_idle_node_is_reported_after_the_normal_timeout(load
     fleet, node = watching(world)
 
     assert codes(status_report(fleet.facts())) == [("PMX-E-0002", "pve02")]
-    assert node.timeouts == [cluster.question().seconds]
+    assert node.timeouts == [cluster.script_for_sections().seconds]
 
 
 def test_a_moderate_load_extends_the_timeout_but_does_not_hide_a_hang() -> None:
@@ -163,7 +163,7 @@ def test_the_policy_caps_the_wait(cap: float, expected: list[tuple[str, str]]) -
 
     assert codes(status_report(fleet.facts())) == expected
     assert cap < node.timeouts[1] <= cap + 13
-    assert sum(node.timeouts) <= cluster.question().max_seconds(cap)
+    assert sum(node.timeouts) <= cluster.script_for_sections().max_seconds(cap)
 
 
 def test_an_overloaded_node_whose_whole_script_times_out_gets_the_load_finding() -> None:
@@ -175,7 +175,7 @@ def test_an_overloaded_node_whose_whole_script_times_out_gets_the_load_finding()
 
 def test_the_extended_wait_is_shown_while_it_lasts() -> None:
     fleet, node = watching(cluster_with(OVERLOADED))
-    moments: list[Waiting] = []
+    moments: list[WaitSnapshot] = []
     node.on_run = lambda: moments.append(fleet.waits.now())
 
     fleet.facts()

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.status import Override, OverrideKind, StatusReport
+from pvefleet.cluster.status_report import Override, OverrideKind, StatusReport
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.replication import REPLICATION
-from pvefleet.status.checks import status_report
+from pvefleet.status.reports import status_report
 from tests.support.ha_world import HaWorld
 from tests.support.replication_world import ReplicationWorld
 from tests.support.world import World

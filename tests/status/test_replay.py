@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from pvefleet.app.on_node import replayed
+from pvefleet.app.on_node import replay_fleet
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.facts import cluster, recording
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
@@ -16,13 +16,13 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import all_sections
 from pvefleet.fleet.environment import Environment
-from pvefleet.guests.guest_list import guest_list
 from pvefleet.guests.list_command import list_guests
+from pvefleet.guests.listing import guest_list
 from pvefleet.guests.selector import parse
 from pvefleet.replication.checks import replication_report
-from pvefleet.replication.replication_log_command import read_log
-from pvefleet.replication.status_command import list_copies
-from pvefleet.status.checks import status_report
+from pvefleet.replication.log_command import read_log
+from pvefleet.replication.status_command import replication_status
+from pvefleet.status.reports import status_report
 from tests.support.replication_world import HOUR
 from tests.support.scenarios.status_replay import REPORTS, Cluster, printed
 
@@ -59,7 +59,7 @@ def test_a_report_of_a_recording_is_the_report_itself(command: str, tmp_path: Pa
 
 
 def fleet_of(folder: Path) -> Any:
-    return replayed(Environment({}, interactive=False), folder)
+    return replay_fleet(Environment({}, interactive=False), folder)
 
 
 def test_the_nodes_that_were_named_are_those_of_the_replay(tmp_path: Path) -> None:
@@ -78,7 +78,7 @@ def test_a_replay_shows_the_jobs_of_the_guests_that_are_asked_for(tmp_path: Path
     world.job("101-0", "pve02")
     recording.save(world.look(REPLICATION, GUEST_CONFIGS, HA), tmp_path / "rec")
 
-    report = list_copies(fleet_of(tmp_path / "rec"), "101", problems=False)
+    report = replication_status(fleet_of(tmp_path / "rec"), "101", problems=False)
 
     assert [row.job for row in report.jobs] == ["101-0"]
 
@@ -99,7 +99,7 @@ def test_the_whole_log_of_one_job_is_kept_beside_the_look(tmp_path: Path) -> Non
     world.job("100-0", "pve02", log="start replication job\nend replication job")
     recording.save(world.look(REPLICATION), tmp_path / "rec")
     whole = "".join(f"2026-11-18 12:00:01 100-0: line {n}\n" for n in range(50)).encode()
-    recording.add(tmp_path / "rec", "pve01", "replication-log-100-0", whole)
+    recording.add_output(tmp_path / "rec", "pve01", "replication-log-100-0", whole)
 
     log = read_log(fleet_of(tmp_path / "rec"), "100-0").logs[0]
 

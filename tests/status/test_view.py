@@ -8,7 +8,7 @@ import re
 
 import pytest
 
-from pvefleet.status.checks import links_report, nodes_report, status_report
+from pvefleet.status.reports import links_report, nodes_report, status_report
 from tests.support.device import Device
 from tests.support.presented import before_next, fitting, present
 from tests.support.world import World

@@ -10,7 +10,7 @@ from typing import Any
 from lab.client import Lab
 from parsers import corosync_conf
 from parsers.corosync_conf import CorosyncConf
-from pvefleet.corosync.corosync_edit import with_version
+from pvefleet.corosync.conf_edit import with_version
 from pvefleet.corosync.link_edit import link_numbers, without_link
 from tests.support.waiting import wait_until
 

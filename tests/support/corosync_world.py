@@ -6,7 +6,7 @@ import re
 from functools import lru_cache
 
 from parsers import corosync_conf
-from pvefleet.cluster.timers import configured
+from pvefleet.cluster.timers import configured_timers
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.corosync import SETTINGS
 from pvefleet.facts.ha import HA
@@ -80,10 +80,10 @@ def cmap_text(text: str, *, reload_status: int | None = 1, lag: str | None = Non
             elif key not in {"linknumber", "bindnetaddr"}:
                 links[f"{number}.{key} (u32)"] = value
     found += [f"totem.interface.{key} = {value}" for key, value in links.items()]
-    works = configured(conf)
+    works = configured_timers(conf)
     for key in ("token", "consensus", "join", "hold", "token_retransmit", "token_retransmits_before_loss_const"):
         found.append(f"runtime.config.totem.{key} (u32) = {getattr(works, key)}")
-    for link in configured(read_conf(lag or text)).links:
+    for link in configured_timers(read_conf(lag or text)).links:
         place = f"runtime.config.totem.interface.{link.link}"
         found.append(f"{place}.knet_ping_interval (u32) = {link.ping_interval}")
         found.append(f"{place}.knet_ping_timeout (u32) = {link.ping_timeout}")

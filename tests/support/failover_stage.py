@@ -17,7 +17,7 @@ from lab.pve.replication import config
 from pvefleet.core.evidence import Level, Proof
 from pvefleet.core.node import CommandResult
 from pvefleet.facts import detached
-from pvefleet.findings.catalogue import kind_of
+from pvefleet.findings.catalogue import kind_by_code
 from tests.support.failover_world import FailoverWorld
 from tests.support.guest_world import Place
 from tests.support.ha_world import HA_MANAGER
@@ -53,7 +53,9 @@ _MV = f'#!/bin/sh\n{_REFUSES}exec /bin/mv "$@"\n'
 
 def proof(node: str, *, suffices: bool = True) -> Proof:
     """What the evidence about a node amounts to."""
-    found = () if suffices else (kind_of("EVD-E-0001").finding(node, f"{node} is not down: it shows signs of life"),)
+    found = (
+        () if suffices else (kind_by_code("EVD-E-0001").finding(node, f"{node} is not down: it shows signs of life"),)
+    )
     return Proof(node, not suffices, Level.E3 if suffices else Level.E0, Level.E3, suffices, (), found)
 
 

@@ -6,7 +6,7 @@ import json
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from pvefleet.cluster.preflight import Participant
+from pvefleet.cluster.preflight_report import Participant
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.core.node import CommandResult
 from pvefleet.fleet.environment import Environment

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.guests.guest_list import guest_list
+from pvefleet.guests.listing import guest_list
 from pvefleet.guests.report import GuestListReport, ListedGuest
 from pvefleet.guests.selector import parse
 from tests.support.guest_world import GuestWorld

@@ -12,9 +12,9 @@ from dataclasses import dataclass, field
 
 from pvefleet.core.node import Outcome
 from pvefleet.facts import cluster as cluster_facts
-from pvefleet.facts import second_look
+from pvefleet.facts import follow_up_poll
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_configs import EVERYTHING, GUEST_CONFIGS
+from pvefleet.facts.guest_configs import ALL_NODES_SOURCE, GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.section import Section
 from tests.support.pools import Pools
@@ -102,7 +102,7 @@ class GuestWorld(World):
                 lambda node: cluster_facts.read_node(node, question, nonce="feedface", clock=lambda: 0.0),  # type: ignore[arg-type]
             )
 
-        whole = second_look.complete(look, facts, ask) if second else look
+        whole = follow_up_poll.with_missing_configs(look, facts, ask) if second else look
         return cluster_facts.assemble(whole)
 
     def speaks(self, name: str) -> bool:
@@ -110,7 +110,7 @@ class GuestWorld(World):
         return name in [node.name for node in sorted(self.members(name), key=lambda one: one.nodeid)[:2]]
 
     def answer(self, name: str, source: str) -> tuple[int, str | bytes, str]:
-        if source == EVERYTHING.name and source not in self.nodes[name].overrides:
+        if source == ALL_NODES_SOURCE.name and source not in self.nodes[name].overrides:
             return self._read(name, everything=True)
         return super().answer(name, source)
 

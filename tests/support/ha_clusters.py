@@ -8,9 +8,9 @@ from typing import Any
 
 from parsers import ha_groups_cfg, ha_resources_cfg, ha_rules_cfg
 from parsers.manager_status import ManagerStatus, ServiceStatus
-from pvefleet.cluster.ha_view import HaView
-from pvefleet.ha.forecast import Outcome, forecast
-from pvefleet.ha.node_choice import Load, Size, bonds
+from pvefleet.cluster.ha_model import HaModel
+from pvefleet.ha.forecast import PredictedOutcome, simulate_crm
+from pvefleet.ha.node_selection import Capacity, NodeLoads, placement_constraints
 
 Case = dict[str, Any]
 """``nodes``, those ``lost`` and ``drained``, ``resources`` by sid (node, state, failback, group), ``rules`` and
@@ -53,7 +53,7 @@ def _rule(rng: Random, name: str, nodes: list[str], sids: list[str]) -> str:
     return f"node-affinity: {name}\n\tnodes {','.join(named)}\n\tresources {','.join(some)}\n{strict}\n"
 
 
-def view_of(case: Case) -> HaView:
+def view_of(case: Case) -> HaModel:
     """Return what the product sees of a cluster, with every node still online."""
     text, services = "", {}
     for sid, one in case["resources"].items():
@@ -61,8 +61,8 @@ def view_of(case: Case) -> HaView:
         text += f"\tgroup {one['group']}\n\n" if "group" in one else "\n"
         state = one.get("crm") or ("started" if one["state"] == "started" else "stopped")
         services[sid] = ServiceStatus(sid, state, one["node"], None, None, True, (), None)
-    return HaView(
-        speaker="",
+    return HaModel(
+        source_node="",
         quorate=True,
         files=None,
         manager=ManagerStatus(case["nodes"][0], 1, (), (), (), None),
@@ -73,17 +73,17 @@ def view_of(case: Case) -> HaView:
         rules=ha_rules_cfg.read(case["rules"]),
         node_states=dict.fromkeys(case["nodes"], "online"),
         guests=None,
-        agents=(),
-        majors=dict.fromkeys(case["nodes"], 9),
+        lrms=(),
+        major_versions=dict.fromkeys(case["nodes"], 9),
     )
 
 
-def foretold(case: Case) -> Mapping[str, Outcome]:
+def foretold(case: Case) -> Mapping[str, PredictedOutcome]:
     """Return what the product says will become of the guests."""
     view = view_of(case)
     online = set(case["nodes"]).difference(case["lost"], case["drained"])
-    machines = {node: Size(*one) for node, one in case["machines"].items()} if case["crs"] == "static" else None
-    load = Load(online, machines, {sid: Size(*one) for sid, one in case.get("sizes", {}).items()})
+    machines = {node: Capacity(*one) for node, one in case["machines"].items()} if case["crs"] == "static" else None
+    load = NodeLoads(online, machines, {sid: Capacity(*one) for sid, one in case.get("sizes", {}).items()})
     for sid, node in case.get("others", {}).items():
-        load.put(sid, node)
-    return forecast(view, bonds(view), load, drained=frozenset(case["drained"]))
+        load.place(sid, node)
+    return simulate_crm(view, placement_constraints(view), load, drained=frozenset(case["drained"]))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.ha_status import HaNodeRow, HaReport
+from pvefleet.cluster.ha_report import HaNodeRow, HaReport
 from pvefleet.core.finding import Finding
 from tests.support.ha_world import HaWorld
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from pvefleet.cluster.preflight import Candidate
+from pvefleet.cluster.preflight_report import Candidate
 from pvefleet.cluster.run import RunReport
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.joining.join import Join
-from pvefleet.joining.participants import completed, participants
+from pvefleet.joining.connectivity_participants import select_participants, supplement_from_facts
+from pvefleet.joining.join import JoinCluster
 from tests.support.join_stage import JoinStage, joins, staged
 from tests.support.network import Network
 from tests.support.stage import Killed, Process
@@ -19,14 +19,14 @@ RUN = "20261121-032104-0001"
 OURS = "ssh-ed25519 AAAAours me@here"
 
 
-def join(stage: JoinStage, *names: str) -> Join:
+def join(stage: JoinStage, *names: str) -> JoinCluster:
     """The procedure for nodes, with the addresses that hosts.toml would give."""
     world = stage.world
     candidates = tuple(
         Candidate(name, tuple((link, f"10.{77 + link}.0.{world[name].nodeid}") for link in range(world.links)))
         for name in names
     )
-    return Join(candidates, login=OURS)
+    return JoinCluster(candidates, login=OURS)
 
 
 def planned(
@@ -35,7 +35,7 @@ def planned(
     procedure = join(process.stage, *names)  # type: ignore[arg-type]
     facts = process.site().observe(procedure.reads)
     if network:
-        found = completed(facts, network.look(participants(facts, procedure.joiners)))
+        found = supplement_from_facts(facts, network.look(select_participants(facts, procedure.joiners)))
         procedure = replace(procedure, pairs=found)
     return planning.plan(procedure, facts, accepts)
 

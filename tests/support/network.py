@@ -7,10 +7,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
-from pvefleet.cluster.preflight import Pairs, Participant
+from pvefleet.cluster.preflight_report import Pairs, Participant
 from pvefleet.core.errors import NodeError, Unreachable, UnreachableReason
 from pvefleet.core.node import CommandResult, Outcome
-from pvefleet.joining import pairs
+from pvefleet.joining import connectivity
 
 T = TypeVar("T")
 NOW = 1_795_000_000.0
@@ -56,7 +56,7 @@ class Network:
                     outcomes.append(Outcome(one.name, None, error, 0.1))
             return outcomes
 
-        return pairs.look(participants, fan_out, nonce="00ff", clock=lambda: clock["now"])
+        return connectivity.probe_all_pairs(participants, fan_out, nonce="00ff", clock=lambda: clock["now"])
 
     def answer(self, me: str, participants: Sequence[Participant], asked: dict[str, Any]) -> dict[str, Any]:
         """What the program says on the node *me*."""

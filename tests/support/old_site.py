@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from pathlib import Path
 
-from pvefleet.cluster.stopped_agents import KEPT_STATES
+from pvefleet.cluster.stopped_ha_services import SAVED_STATES_FILE
 from tests.support import site_stage
 from tests.support.drain_stage import DrainWorld
 from tests.support.site_stage import SiteStage
@@ -36,7 +36,7 @@ class OldWorld(DrainWorld):
     def _ha_files(self, node: WorldNode) -> tuple[int, str, str]:
         code, text, said = super()._ha_files(node)
         head, _, rest = text.partition("\n")
-        return code, f"{head}\n{f'file ./ha/{KEPT_STATES}{chr(10)}' if self.kept else ''}{rest}", said
+        return code, f"{head}\n{f'file ./ha/{SAVED_STATES_FILE}{chr(10)}' if self.kept else ''}{rest}", said
 
 
 class OldSite(SiteStage):
@@ -59,7 +59,7 @@ class OldSite(SiteStage):
         """The file of kept states is what the scripts have made of it."""
         super().pass_time(seconds)
         assert isinstance(self.world, OldWorld)
-        self.world.kept = (self.pve / "ha" / KEPT_STATES).exists()
+        self.world.kept = (self.pve / "ha" / SAVED_STATES_FILE).exists()
 
 
 def does(stage: Stage, name: str, argv: list[str]) -> None:

@@ -8,7 +8,7 @@ from invoke.exceptions import ParseError
 from invoke.parser import Parser
 
 from fabfile import ns
-from pvefleet.app.command_line import parser_for, placed
+from pvefleet.app.command_line import parser_for, rewrite_for_invoke
 from pvefleet.app.ssh_program import SshProgram
 
 
@@ -17,7 +17,7 @@ def parse(words: Sequence[str]) -> None:
     own = SshProgram(lambda: ns).initial_context
     core = Parser(initial=own, ignore_unknown=True).parse_argv(list(words))
     hosts = core[0].args.hosts.value or ""
-    tokens = placed(core.unparsed, ns, list(own.args.values()), hosts)
+    tokens = rewrite_for_invoke(core.unparsed, ns, list(own.args.values()), hosts)
     tasks = parser_for(tokens, ns).parse_argv(tokens)
     if len(tasks) != 1:
         raise ParseError(f"{len(tasks)} tasks")

@@ -86,8 +86,8 @@ class QdeviceStage(JoinStage):
             installed=name not in self.lacking,
             leftovers=self.keys_of(name).exists(),
             runs=(self.node(name) / "daemon").exists(),
-            reaches=self.server.runs and name not in self.shut,
-            refused="" if trusted else "Permission denied (publickey,password).",
+            can_connect=self.server.runs and name not in self.shut,
+            login_error="" if trusted else "Permission denied (publickey,password).",
             server=self.server if trusted else None,
         )
 

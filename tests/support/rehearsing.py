@@ -13,15 +13,21 @@ import fabfile
 from lab.client import Lab
 from lab.launch import free_block
 from lab.spec import LabSpec
-from pvefleet.app.own_commands import OwnCommands
+from pvefleet.app.child_commands import ChildCommands
 from pvefleet.core.errors import SourceUnread
 from pvefleet.fleet.environment import Environment
-from pvefleet.runbooks.command import list_runbooks, looked_at, paper
-from pvefleet.runbooks.lab_command import RehearsalLab, lab_in
-from pvefleet.runbooks.paper_view import paper as printed
-from pvefleet.runbooks.rehearse_command import Broken, broken, faults, is_new, rehearse_on
+from pvefleet.runbooks.lab_command import RehearsalLab, open_lab
+from pvefleet.runbooks.lab_model import TOKEN_TIMEOUT_MS
+from pvefleet.runbooks.list_show_print_command import list_runbooks, load_runbook_context, printable_runbook
+from pvefleet.runbooks.print_view import paper_markdown as printed
+from pvefleet.runbooks.rehearse_command import (
+    InjectedFault,
+    inject_fault,
+    new_fault_filter,
+    rehearse_on,
+    remaining_faults,
+)
 from pvefleet.runbooks.report import PaperReport
-from pvefleet.runbooks.twin import TOKEN
 from tests.support.labs import end
 from tests.support.paper import follow
 
@@ -54,8 +60,8 @@ class Rehearsal:
     lab: Lab
     ours: RehearsalLab
 
-    def break_it(self) -> Broken:
-        return broken(self.ours, self.name, ())
+    def break_it(self) -> InjectedFault:
+        return inject_fault(self.ours, self.name, ())
 
     def picture(self) -> dict[str, str]:
         """What each node says of votes, links, its release, guests, jobs, HA and storages."""
@@ -65,28 +71,30 @@ class Rehearsal:
         with self.ours.fleet() as fleet:
             return [row.name for row in list_runbooks(fleet, "en").runbooks if row.fits]
 
-    def by_the_tool(self, state: Broken) -> None:
+    def by_the_tool(self, state: InjectedFault) -> None:
         report, _ = rehearse_on(self.ours, self.name, state)
         assert (report.exit_code, report.findings) == (0, ()), report
 
     def by_paper(self) -> list[str]:
         """Print it while all is well, break the lab, follow the page, and return the steps that were done."""
-        faults(self.ours, lambda one: one.code.startswith("HAV-E"))
+        remaining_faults(self.ours, lambda one: one.code.startswith("HAV-E"))
         state = self.break_it() if self.name in MAKE_THEIR_SUBJECT else None
         report = self._whole_page(state.settings if state else ())
         state = state or self.break_it()
         done = follow(self.lab, printed(report), {step.id: step.lab for step in report.copies[0].steps})
-        assert faults(self.ours, is_new(state.before)) == ()
+        assert remaining_faults(self.ours, new_fault_filter(state.earlier_findings)) == ()
         return done
 
     def _whole_page(self, given: Sequence[str]) -> PaperReport:
         """Print it anew while it says that something was not read: a busy lab does not always answer in time."""
         for _ in range(5):
             with self.ours.fleet() as fleet:
-                look = looked_at(fleet, self.name, given, "en")
-                settings = [f"{one.name}={one.value}" for one in look.resolved(rehearsing=True).settings if one.value]
+                look = load_runbook_context(fleet, self.name, given, "en")
+                settings = [
+                    f"{one.name}={one.value}" for one in look.resolve_parameters(rehearsing=True).settings if one.value
+                ]
                 try:
-                    report = paper(fleet, self.name, settings=settings, language="en")
+                    report = printable_runbook(fleet, self.name, settings=settings, language="en")
                 except SourceUnread as error:
                     unread = [error.message]
                     continue
@@ -99,13 +107,15 @@ class Rehearsal:
 def rehearsal(name: str, folder: Path, **shape: Any) -> Iterator[Rehearsal]:
     end()
     usual = {"ha": name in WITH_HA, "nodes": 2 if name in OF_TWO else 3, "pve": "8" if "8-to-9" in name else "9.2"}
-    lab = Lab.of(LabSpec(**(usual | shape), block=free_block(FIRST_BLOCK), haste=2.5, token=TOKEN), folder, tied=True)
+    lab = Lab.of(
+        LabSpec(**(usual | shape), block=free_block(FIRST_BLOCK), haste=2.5, token=TOKEN_TIMEOUT_MS), folder, tied=True
+    )
     try:
-        with lab_in(folder, Environment(dict(os.environ), False), OwnCommands(fabfile.ns)) as ours:
+        with open_lab(folder, Environment(dict(os.environ), False), ChildCommands(fabfile.ns)) as ours:
             for order in (one for one in ("qdevice", "ceph") if one in name):
-                ours.order(order)
+                ours.request(order)
             if name in EMPTY_NODES:
-                ours.order("shell", "pve01", "qm delsnapshot 100 pre-upgrade && qm delsnapshot 100 base")
+                ours.request("shell", "pve01", "qm delsnapshot 100 pre-upgrade && qm delsnapshot 100 base")
             yield Rehearsal(name, lab, ours)
     finally:
         lab.down()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.cluster.replication import JobRow, ReplicationReport
+from pvefleet.cluster.replication_report import JobRow, ReplicationReport
 from pvefleet.replication.checks import (
     replication_report,
 )

@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from pvefleet.runbooks import grammar
-from pvefleet.runbooks.filled import Filled
-from pvefleet.runbooks.filling import fill, templates_for
-from pvefleet.runbooks.parameters import resolve
+from pvefleet.runbooks.filled import FilledRunbook
+from pvefleet.runbooks.filling import fill_runbook, templates_for
+from pvefleet.runbooks.parameters import resolve_parameters
 from pvefleet.runbooks.runbook import Runbook
 from pvefleet.runbooks.values import cluster_values
 from tests.support.failover_world import FailoverWorld
@@ -19,7 +19,7 @@ FRONT = '+++\nwhen = "now"\ntouches = "nothing"\ntakes = "1 minute"\n{}+++\n# Ti
 
 
 def written(body: str, front: str = "") -> Runbook:
-    return grammar.read(FRONT.format(front) + body, name="own", language="en", file="own.md")
+    return grammar.parse_runbook(FRONT.format(front) + body, name="own", language="en", file="own.md")
 
 
 def with_a_dead_node() -> FailoverWorld:
@@ -44,7 +44,9 @@ def with_a_recovered_guest(*, prefers_dead_node: bool = True, job_disabled: bool
     return world
 
 
-def filled(runbook: Runbook, given: Mapping[str, str] | None = None, world: FailoverWorld | None = None) -> Filled:
+def filled(
+    runbook: Runbook, given: Mapping[str, str] | None = None, world: FailoverWorld | None = None
+) -> FilledRunbook:
     world = world or with_a_dead_node()
     values = cluster_values(world.failover(), fleet_of(world).entries)
-    return fill(runbook, resolve(runbook, templates_for(runbook, values, str), given or {}))
+    return fill_runbook(runbook, resolve_parameters(runbook, templates_for(runbook, values, str), given or {}))

@@ -21,7 +21,7 @@ from pvefleet.core.node import CommandResult, Node, Outcome
 from pvefleet.engine.run_context import RunContext
 from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.departure import EVIDENCE
+from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.facts.qnetd import QNETD, QnetdFacts
 from pvefleet.facts.section import Login, Reads, Section
 from tests.support.waiting import HANGS
@@ -217,9 +217,9 @@ class Process:
             observe=self._observe,
             on_nodes=self._on_nodes,
             time=self,
-            folder=self.folder,
+            runs_dir=self.folder,
             owner="somebody@somewhere",
-            tell=self.events.append,
+            on_event=self.events.append,
         )
 
     def _observe(self, reads: Reads) -> ClusterFacts:

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
-from pvefleet.cluster.stopped_agents import KEPT_STATES
+from pvefleet.cluster.stopped_ha_services import SAVED_STATES_FILE
 from pvefleet.core.node import CommandResult
 from tests.support.ha_world import HaWorld
 from tests.support.stage import Stage, restarts
@@ -47,7 +47,7 @@ class StoppableHa(HaWorld):
     def _ha_files(self, node: WorldNode) -> tuple[int, str, str]:
         code, text, said = super()._ha_files(node)
         head, _, rest = text.partition("\n")
-        return code, f"{head}\n{f'file ./ha/{KEPT_STATES}{chr(10)}' if self.keeps else ''}{rest}", said
+        return code, f"{head}\n{f'file ./ha/{SAVED_STATES_FILE}{chr(10)}' if self.keeps else ''}{rest}", said
 
     @property
     def managers(self) -> list[str]:
@@ -117,7 +117,7 @@ class HaStage(Stage):
         (folder / "resources.cfg").write_text(world.ha.resources)
         (folder / "manager_status").write_text(json.dumps(world.ha.manager))
         result = super().run_script(name, argv, text.replace("/etc/pve/ha ", f"{folder} "))
-        world.keeps = (folder / KEPT_STATES).exists()
+        world.keeps = (folder / SAVED_STATES_FILE).exists()
         return result
 
 

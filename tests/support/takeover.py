@@ -6,14 +6,14 @@ from collections.abc import Callable
 from typing import Any
 
 from pvefleet.cluster.run import RunReport
-from pvefleet.engine import copies, runs
+from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.journal import last_epoch
 from tests.support.kill_points import ends_closed
 from tests.support.stage import Process
 from tests.support.swept import SWEPT
 
 
-def open_runs(known: copies.Known) -> list[copies.KnownRun]:
+def open_runs(known: journal_copies.KnownRuns) -> list[journal_copies.KnownRun]:
     """Return the runs that the product considers open, after checking that their journals agree."""
     for run in known.runs:
         closed = ends_closed((entry.step, entry.phase) for entry in run.entries)
@@ -33,7 +33,7 @@ def take_up(
         sweep: what it counts as.
     """
     site = process.site()
-    known = copies.look(site)
+    known = journal_copies.read_runs(site)
     if not (unfinished := open_runs(known)):
         return None
     (found,) = unfinished
@@ -50,7 +50,7 @@ def give_up_stray_leases(process: Process) -> None:
     from pvefleet.engine.lease import Lease, release, take
 
     site = process.site()
-    leases = copies.look(site).leases
+    leases = journal_copies.read_runs(site).leases
     if leases:
         mine = Lease(leases[0].run, max(one.epoch for one in leases) + 1, site.owner)
         there = [site.nodes[one.node] for one in leases]

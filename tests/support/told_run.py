@@ -14,13 +14,13 @@ from pathlib import Path
 from invoke.config import Config
 
 from pvefleet.app.context import FleetContext
-from pvefleet.app.hangup import hangup_interrupts
-from pvefleet.app.on_node import without_nodes
-from pvefleet.app.task import run
+from pvefleet.app.hangup import hangup_as_interrupt
+from pvefleet.app.on_node import empty_fleet
+from pvefleet.app.task import run_and_print
 from pvefleet.cluster.run import RunEvent, RunReport
-from pvefleet.engine import copies, runs
-from pvefleet.engine.journal import state
-from pvefleet.fleet.environment import current
+from pvefleet.engine import journal_copies, runs
+from pvefleet.engine.journal import run_state
+from pvefleet.fleet.environment import current_environment
 from pvefleet.views.pipes import quiet_on_a_closed_pipe
 from pvefleet.views.progress import progress
 from tests.support.scenarios.snapshots_rollback_guest import RUN, back, planned, world
@@ -51,12 +51,12 @@ def told_run(
                 process.events.append(event)
                 tell(event)
 
-            return runs.start(planned(process, back()), replace(process.site(), tell=told), RUN)
+            return runs.start(planned(process, back()), replace(process.site(), on_event=told), RUN)
 
-    with hangup_interrupts():
-        code = run(body, FleetContext(Config(), without_nodes(current())), None, lines=True)
-    (known,) = copies.look(stage.process("two").site()).runs
-    became = {"run": stage.run, "state": str(state(known.entries)), "ha": stage.guests.ha.resources}
+    with hangup_as_interrupt():
+        code = run_and_print(body, FleetContext(Config(), empty_fleet(current_environment())), None, json_lines=True)
+    (known,) = journal_copies.read_runs(stage.process("two").site()).runs
+    became = {"run": stage.run, "state": str(run_state(known.entries)), "ha": stage.guests.ha.resources}
     return int(code), became, len(process.events)
 
 

@@ -140,9 +140,9 @@ class World(UsualAnswers):
         def fan_out(work: Callable[[_Scripted], T]) -> Sequence[Outcome[T]]:
             return [self._outcome(name, work) for name in names]
 
-        return cluster_facts.look_at(
+        return cluster_facts.poll_nodes(
             entries,
-            cluster_facts.question(*(sections or (REACH, GUESTS))),
+            cluster_facts.script_for_sections(*(sections or (REACH, GUESTS))),
             fan_out,  # type: ignore[arg-type]
             cluster="" if here else self.name,
             taken_at="2026-11-21T03:21:04Z",

@@ -23,7 +23,7 @@ from tests.system.conftest import FIRST_BLOCK, Operator, Ran
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
 FILE, NODE = "/root/pvefleet.pyz", "pve03"
-made = cache(single_file.ours)
+made = cache(single_file.build_from_running_program)
 Console = Callable[..., Ran]
 
 

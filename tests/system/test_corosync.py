@@ -9,12 +9,12 @@ import pytest
 
 from lab.client import Lab
 from parsers import corosync_cfgtool_n, corosync_cmapctl, corosync_conf
-from pvefleet.cluster.timers import configured, running, timers
+from pvefleet.cluster.timers import configured_timers, derive_timeouts, running_timers
 from pvefleet.cluster.totem import Applies, ConfEdit
-from pvefleet.corosync.corosync_edit import with_version
+from pvefleet.corosync.conf_edit import with_version
 from pvefleet.corosync.link_edit import add_link, change_link, remove_link
-from pvefleet.corosync.totem import plan_totem
-from pvefleet.corosync.totem_keys import KEYS, parse_settings
+from pvefleet.corosync.totem_keys import TOTEM_KEYS, parse_settings
+from pvefleet.corosync.totem_plan import plan_totem
 from tests.support.waiting import wait_until
 from tests.system.conftest import Operator
 
@@ -62,7 +62,7 @@ class Corosync:
     def apply(self, text: str) -> None:
         """Write *text* and wait until every node runs its version, within the time that the timers give it."""
         wanted = corosync_conf.read(text).config_version
-        limit = timers(configured(self.conf())).reload
+        limit = derive_timeouts(configured_timers(self.conf())).reload
         self.write(text)
         assert wait_until(lambda: self.versions() == {wanted}, limit), self.versions()
 
@@ -90,8 +90,8 @@ def addresses(network: int) -> dict[str, str]:
 
 
 def test_running_timers_are_the_computed_ones(corosync: Corosync) -> None:
-    works = running(corosync.cmap())
-    assert works == configured(corosync.conf())
+    works = running_timers(corosync.cmap())
+    assert works == configured_timers(corosync.conf())
 
 
 def test_a_planned_token_runs_and_its_revert_takes_it_back(corosync: Corosync, operator: Operator) -> None:
@@ -101,7 +101,7 @@ def test_a_planned_token_runs_and_its_revert_takes_it_back(corosync: Corosync, o
 
     corosync.apply(plan.edit.text)
 
-    works = running(corosync.cmap("pve02"))
+    works = running_timers(corosync.cmap("pve02"))
     assert works is not None
     assert plan.after is not None
     assert (works.token, works.consensus, works.hold, works.token_retransmit) == (
@@ -116,9 +116,9 @@ def test_a_planned_token_runs_and_its_revert_takes_it_back(corosync: Corosync, o
     corosync.apply(plan.edit.revert)
 
     assert content(corosync.conf()) == content(before)
-    works = running(corosync.cmap("pve02"))
+    works = running_timers(corosync.cmap("pve02"))
     assert works is not None
-    assert works.token == configured(before).token
+    assert works.token == configured_timers(before).token
 
 
 OTHERS = {
@@ -144,7 +144,7 @@ OTHERS = {
 
 def test_every_live_setting_runs_after_one_reload(corosync: Corosync) -> None:
     shaped_otherwise = {"token_coefficient", "block_unlisted_ips"}
-    assert set(OTHERS) == {name for name, key in KEYS.items() if key.applies is Applies.LIVE} - shaped_otherwise
+    assert set(OTHERS) == {name for name, key in TOTEM_KEYS.items() if key.applies is Applies.LIVE} - shaped_otherwise
     link = {"interface.1.knet_ping_timeout": "900", "interface.1.knet_ping_interval": "300"}
     wanted = parse_settings([f"{key}={value}" for key, value in {**OTHERS, **link, "block_unlisted_ips": "no"}.items()])
     plan = plan_totem(corosync.conf(), wanted, 3, False)
@@ -176,7 +176,7 @@ def test_what_waits_for_a_restart_is_found(corosync: Corosync, operator: Operato
 
 def applied(corosync: Corosync, edits: tuple[ConfEdit, ...], after: tuple[set[int], ...]) -> None:
     """Apply one edit after the other; each ends with its links connected, and the cluster never loses quorum."""
-    limit = timers(configured(corosync.conf())).link_return
+    limit = derive_timeouts(configured_timers(corosync.conf())).link_return
     for one, links in zip(edits, after, strict=True):
         corosync.apply(one.text)
         assert wait_until(lambda links=links: corosync.links() == links, limit), (one.what, corosync.links())  # type: ignore[misc]
@@ -195,7 +195,7 @@ def test_a_link_is_added_and_removed_live(corosync: Corosync) -> None:
     added = add_link(start, 2, addresses(79), priority=5)
     applied(corosync, added, ({0, 1, 2},))
     applied(corosync, remove_link(corosync.conf(), 2), ({0, 1},))
-    assert running(corosync.cmap()) == configured(corosync.conf()), "nothing of it is left"
+    assert running_timers(corosync.cmap()) == configured_timers(corosync.conf()), "nothing of it is left"
 
     assert content(corosync.conf()) == content(start)
 

@@ -9,12 +9,12 @@ import pytest
 
 from lab.client import Lab
 from parsers import corosync_conf
-from pvefleet.cluster.timers import configured, timers
+from pvefleet.cluster.timers import configured_timers, derive_timeouts
 from pvefleet.cluster.totem import ConfEdit
-from pvefleet.corosync import fallback
-from pvefleet.corosync.corosync_edit import edits
+from pvefleet.corosync import rollback_timer
+from pvefleet.corosync.conf_edit import build_edits
 from pvefleet.corosync.link_edit import with_link, without_link
-from pvefleet.corosync.write_corosync_conf import Premise, digest, steps
+from pvefleet.corosync.write_conf import ConfChangePremise, conf_change_steps, digest
 from pvefleet.engine.procedure import Step
 from tests.support.changing import Changing
 from tests.support.corosync_lab import (
@@ -153,7 +153,7 @@ def test_a_node_that_slept_through_a_change_comes_back(changed: Lab, operator: O
     assert left_behind(changed) == []
 
 
-def breaking(lab: Lab, *together: str) -> tuple[Premise, ConfEdit]:
+def breaking(lab: Lab, *together: str) -> tuple[ConfChangePremise, ConfEdit]:
     """An edit that corosync takes and that cuts nodes off: one link, over addresses that only *together* reach."""
     now = corosync_conf.read(conf(lab))
     addresses = {
@@ -165,9 +165,9 @@ def breaking(lab: Lab, *together: str) -> tuple[Premise, ConfEdit]:
     made = with_link(now, 2, addresses)
     for link in {number for node in now.nodes for number, _ in node.addresses}:
         made = without_link(made, link)
-    (edit,) = edits(now, [("cut everybody off", made)])
-    times = timers(configured(now))
-    return Premise("pve01", NODES, (1, 2, 3), digest(conf(lab)), (edit,), times), edit
+    (edit,) = build_edits(now, [("cut everybody off", made)])
+    times = derive_timeouts(configured_timers(now))
+    return ConfChangePremise("pve01", NODES, (1, 2, 3), digest(conf(lab)), (edit,), times), edit
 
 
 def play(lab: Lab, *wanted: Step) -> None:
@@ -178,7 +178,7 @@ def play(lab: Lab, *wanted: Step) -> None:
     for step in wanted:
         for command in step.act:
             if step.id.startswith("arm/"):
-                command = fallback.arm(command.node, SOON)
+                command = rollback_timer.arm_command(command.node, SOON)
             code, out, err = lab.exec(command.node, list(command.argv), stdin=command.stdin, timeout=90)
             assert code == 0, (step.id, command.node, out, err)
 
@@ -193,7 +193,7 @@ def test_the_old_configuration_comes_back_on_all_nodes_when_nobody_is_there_any_
 ) -> None:
     """Also on one whose clock is set back by an hour meanwhile."""
     premise, edit = breaking(changed)
-    stage, arm, write, _cancel = steps(premise, accepted=(), guarded=True)
+    stage, arm, write, _cancel = conf_change_steps(premise, accepted=(), guarded=True)
 
     play(changed, stage, arm, write)
     changed.skew("pve02", -3600.0)
@@ -206,7 +206,7 @@ def test_the_old_configuration_comes_back_on_all_nodes_when_nobody_is_there_any_
 
 def test_it_comes_back_everywhere_where_one_node_alone_was_cut_off(changed: Lab, operator: Operator) -> None:
     premise, edit = breaking(changed, "pve01", "pve02")
-    stage, arm, write, _cancel = steps(premise, accepted=(), guarded=True)
+    stage, arm, write, _cancel = conf_change_steps(premise, accepted=(), guarded=True)
 
     play(changed, stage, arm, write)
     reload_the_rest(changed, edit.version)
@@ -217,7 +217,7 @@ def test_it_comes_back_everywhere_where_one_node_alone_was_cut_off(changed: Lab,
 
 def test_it_comes_back_after_a_reboot(changed: Lab, operator: Operator) -> None:
     premise, edit = breaking(changed)
-    stage, arm, write, _cancel = steps(premise, accepted=(), guarded=True)
+    stage, arm, write, _cancel = conf_change_steps(premise, accepted=(), guarded=True)
 
     play(changed, stage, arm, write)
     changed.kill("pve02")
@@ -232,13 +232,15 @@ def test_a_fallback_that_finds_the_cluster_whole_changes_nothing(
 ) -> None:
     before = state(changed)
     now = corosync_conf.read(conf(changed))
-    (edit,) = edits(now, [("nothing but the version", now)])
-    rests_on = Premise("pve01", NODES, (1, 2, 3), digest(conf(changed)), (edit,), timers(configured(now)))
-    stage, arm, write, _cancel = steps(rests_on, accepted=(), guarded=True)
+    (edit,) = build_edits(now, [("nothing but the version", now)])
+    rests_on = ConfChangePremise(
+        "pve01", NODES, (1, 2, 3), digest(conf(changed)), (edit,), derive_timeouts(configured_timers(now))
+    )
+    stage, arm, write, _cancel = conf_change_steps(rests_on, accepted=(), guarded=True)
 
     play(changed, stage, arm, write)
     for name in cancelled:
-        changed.exec(name, list(fallback.cancel(name).argv), timeout=60)
+        changed.exec(name, list(rollback_timer.cancel_command(name).argv), timeout=60)
 
     assert wait_until(lambda: left_behind(changed) == [], COMES_BACK)
     assert state(changed) == [(before[0][0] + 1,) * 3] * 3
@@ -248,12 +250,14 @@ def test_it_comes_back_everywhere_where_a_link_fails_once_one_node_has_given_its
     changed: Lab, operator: Operator
 ) -> None:
     now = corosync_conf.read(conf(changed))
-    (edit,) = edits(now, [("nothing but the version", now)])
-    rests_on = Premise("pve01", NODES, (1, 2, 3), digest(conf(changed)), (edit,), timers(configured(now)))
-    stage, arm, write, _cancel = steps(rests_on, accepted=(), guarded=True)
+    (edit,) = build_edits(now, [("nothing but the version", now)])
+    rests_on = ConfChangePremise(
+        "pve01", NODES, (1, 2, 3), digest(conf(changed)), (edit,), derive_timeouts(configured_timers(now))
+    )
+    stage, arm, write, _cancel = conf_change_steps(rests_on, accepted=(), guarded=True)
 
     play(changed, stage, arm, write)
-    changed.exec("pve03", list(fallback.cancel("pve03").argv), timeout=60)
+    changed.exec("pve03", list(rollback_timer.cancel_command("pve03").argv), timeout=60)
     changed.cut("pve02", link=1)
     try:
         assert wait_until(lambda: healed(changed, edit.version + 1), COMES_BACK), (state(changed), left_behind(changed))

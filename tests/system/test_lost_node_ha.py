@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from lab.scenes import shell
-from pvefleet.runbooks.rehearse_command import broken
+from pvefleet.runbooks.rehearse_command import inject_fault
 from tests.support.rehearsing import rehearsal
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
@@ -22,7 +22,7 @@ def test_data_written_before_the_failure_survives_the_failback(tmp_path: Path) -
         # The sample's rule prefers pve01 for VM 103. The schedule keeps the write from being replicated.
         shell(lab, "pve01", "pvesr create-local-job 103-0 pve02 --schedule yearly && " + FIRST_RUN)
         shell(lab, "pve01", "echo UNREPLICATED >/dev/zvol/rpool/data/vm-103-disk-0")
-        state = broken(rehearsed.ours, "lost-node", ["node=pve01"])
+        state = inject_fault(rehearsed.ours, "lost-node", ["node=pve01"])
         assert lab.exec("pve03", ["sh", "-c", RECOVERED], timeout=300)[0] == 0
 
         rehearsed.by_the_tool(state)

@@ -12,7 +12,7 @@ import pytest
 from lab.client import Lab
 from lab.launch import free_block
 from pvefleet.core.errors import ExitCode
-from pvefleet.engine.detached import queue_ended
+from pvefleet.engine.detached import watch_queue
 from tests.support.changing import Changing, resume
 from tests.support.labs import shared
 from tests.system.conftest import FIRST_BLOCK, Operator
@@ -79,7 +79,7 @@ def test_stopped_only_those_that_are_being_taken_go_on_and_resumed_every_guest_h
     code, _, err = first.end()
     assert code == (ExitCode.STOPPED_MIDWAY if how == "paused" else ExitCode.INTERRUPTED), err
     for name in crowded.names:
-        assert crowded.exec(name, queue_ended(name).argv)[0] == 0
+        assert crowded.exec(name, watch_queue(name).argv)[0] == 0
 
     assert 0 < taken() < 3 * EACH
     code, _, err = resume(crowded.hosts_toml, tmp_path / "two", run)

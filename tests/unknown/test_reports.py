@@ -16,9 +16,9 @@ from pvefleet.core.errors import ExitCode, PvefleetError
 from pvefleet.core.finding import Finding
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.runbooks import command as runbook_command
+from pvefleet.runbooks import list_show_print_command as runbook_command
 from pvefleet.runbooks.runbook import ParameterKind
-from pvefleet.views.plain import document
+from pvefleet.views.json_output import document
 from tests.support.drain_stage import with_ceph
 from tests.support.fleets import fleet_of
 from tests.support.timeouts import Timeout, Timeouts, names_an_unread_source
@@ -112,13 +112,13 @@ def test_a_timeout_never_gives_a_different_runbook(
     dead_node: bool, tmp_path: Path, timeouts: Timeouts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Covers runbook.print and runbook.run too: all three fill a runbook in by the same function."""
-    fleet, checked = cluster(tmp_path, dead_node=dead_node), runbook_command.checked
+    fleet, checked = cluster(tmp_path, dead_node=dead_node), runbook_command.run_checks
     poll = lru_cache(maxsize=2)(lambda _timeout, sections: checked(fleet, *sections))
-    monkeypatch.setattr(runbook_command, "checked", lambda _fleet, *sections: poll(timeouts.current, sections))
+    monkeypatch.setattr(runbook_command, "run_checks", lambda _fleet, *sections: poll(timeouts.current, sections))
 
     def settings_of(name: str) -> list[str]:
-        look = runbook_command.looked_at(fleet, name, (), "en")
-        pairs = zip(look.runbook.parameters, look.resolved(rehearsing=True).settings, strict=True)
+        look = runbook_command.load_runbook_context(fleet, name, (), "en")
+        pairs = zip(look.runbook.parameters, look.resolve_parameters(rehearsing=True).settings, strict=True)
         values = {kind.name: PARAMETERS.get(kind.kind, setting.value) for kind, setting in pairs}
         return [f"{key}={value}" for key, value in values.items() if value]
 
@@ -126,7 +126,7 @@ def test_a_timeout_never_gives_a_different_runbook(
 
     def filled(name: str) -> Result:
         try:
-            report = runbook_command.show(fleet, name, settings=settings[name], language="en")
+            report = runbook_command.show_runbook(fleet, name, settings=settings[name], language="en")
         except PvefleetError as error:
             return Result(error.exit_code, error.message, error=error.message)
         return Result(report.exit_code, (report.runbook, report.refusal, report.next_command))

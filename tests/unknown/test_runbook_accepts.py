@@ -9,19 +9,19 @@ import pytest
 
 from fabfile import ns
 from pvefleet.app.change import ChangeOptions
-from pvefleet.app.own_commands import OwnCommands
+from pvefleet.app.child_commands import ChildCommands
+from pvefleet.runbooks.execution_io_command import ClusterIO
 from pvefleet.runbooks.filled import FilledStep
-from pvefleet.runbooks.surroundings_command import AtWork
 
 
 def test_only_accepted_timeouts_reach_the_commands_that_take_them(monkeypatch: pytest.MonkeyPatch) -> None:
     started: list[Sequence[str]] = []
-    monkeypatch.setattr(OwnCommands, "run", lambda _self, _fleet, words: started.append(tuple(words)) or 0)
+    monkeypatch.setattr(ChildCommands, "run", lambda _self, _fleet, words: started.append(tuple(words)) or 0)
     options = ChangeOptions(accept=("RBK-W-0001=slow", "OUT-W-0004=slow"))
-    surroundings = AtWork(None, OwnCommands(ns), SimpleNamespace(entries=[]), None, options, ())
+    surroundings = ClusterIO(None, ChildCommands(ns), SimpleNamespace(entries=[]), None, options, ())
     step = FilledStep("1", "Fail over", ours=(("guest.failover", "pve02"), ("cluster.status",)))
 
     for number in (0, 1):
-        surroundings.give(step, number, "")
+        surroundings.run_command(step, number, "")
 
     assert started == [("guest.failover", "--accept=OUT-W-0004=slow", "pve02"), ("cluster.status",)]

@@ -7,12 +7,12 @@ from collections.abc import Sequence
 import pytest
 
 from pvefleet.core.finding import Finding
-from pvefleet.findings.catalogue import kind_of
-from pvefleet.views.alike import told
+from pvefleet.findings.catalogue import kind_by_code
+from pvefleet.views.finding_groups import group_findings
 
 
 def finding(subject: str, message: str, evidence: Sequence[str] = (), fix: str = "") -> Finding:
-    made = kind_of("NOD-E-0001").finding(subject, message, evidence)
+    made = kind_by_code("NOD-E-0001").finding(subject, message, evidence)
     return Finding(made.code, made.severity, subject, message, tuple(evidence), fix)
 
 
@@ -28,14 +28,14 @@ def finding(subject: str, message: str, evidence: Sequence[str] = (), fix: str =
 def test_subjects_head_a_group_and_no_sentence_is_rebuilt(
     message: str, heading: str, evidence: tuple[str, ...]
 ) -> None:
-    (group,) = told([finding(name, message.format(name)) for name in ("pve01", "pve02")])
+    (group,) = group_findings([finding(name, message.format(name)) for name in ("pve01", "pve02")])
 
     assert (group.finding.message, group.names, group.number) == (heading, "pve01, pve02", 2)
     assert group.finding.evidence == evidence
 
 
 def test_what_was_seen_of_all_is_said_once_and_what_was_seen_of_one_with_its_name() -> None:
-    (one,) = told(
+    (one,) = group_findings(
         [
             finding("pve01", "pve01 is down", ["pve01: no answer", "no member for pve03", "its guests: 100 (qemu)"]),
             finding("pve02", "pve02 is down", ["pve02: no answer", "no member for pve03"]),
@@ -51,7 +51,9 @@ def test_what_was_seen_of_all_is_said_once_and_what_was_seen_of_one_with_its_nam
 
 
 def test_where_numbers_differ_each_keeps_its_own_words() -> None:
-    (one,) = told([finding(name, f"link 0 of {name} takes {ms} ms") for name, ms in (("pve01", 9.0), ("pve02", 12.5))])
+    (one,) = group_findings(
+        [finding(name, f"link 0 of {name} takes {ms} ms") for name, ms in (("pve01", 9.0), ("pve02", 12.5))]
+    )
 
     assert one.finding.message == "pve01, pve02: node is down", "what kind of finding it is"
     assert one.finding.evidence == ("link 0 of pve01 takes 9.0 ms", "link 0 of pve02 takes 12.5 ms")
@@ -59,9 +61,9 @@ def test_where_numbers_differ_each_keeps_its_own_words() -> None:
 
 def test_other_words_or_another_kind_are_another_finding() -> None:
     same = finding("pve01", "pve01 is down")
-    other = kind_of("NOD-W-0010").finding("pve02", "pve02 is down")
+    other = kind_by_code("NOD-W-0010").finding("pve02", "pve02 is down")
 
-    assert len(told([same, finding("pve02", "pve02 hangs"), other])) == 3
+    assert len(group_findings([same, finding("pve02", "pve02 hangs"), other])) == 3
 
 
 @pytest.mark.parametrize(
@@ -78,12 +80,14 @@ def test_other_words_or_another_kind_are_another_finding() -> None:
     ],
 )
 def test_fix_of_a_group_accounts_for_every_subject(fix: str, for_both: str, command: str) -> None:
-    (group,) = told([kind_of("NOD-E-0001").finding(name, f"{name} is down", fix=fix) for name in ("pve01", "pve02")])
+    (group,) = group_findings(
+        [kind_by_code("NOD-E-0001").finding(name, f"{name} is down", fix=fix) for name in ("pve01", "pve02")]
+    )
 
     assert (group.finding.fix, group.finding.commands) == (for_both, (command,))
 
 
 def test_a_name_within_another_is_left_alone() -> None:
-    (one,) = told([finding(name, f"{name} is apart from pve10") for name in ("pve1", "pve2")])
+    (one,) = group_findings([finding(name, f"{name} is apart from pve10") for name in ("pve1", "pve2")])
 
     assert one.finding.evidence == ("pve1 is apart from pve10 (same for pve2)",)

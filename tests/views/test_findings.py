@@ -7,7 +7,7 @@ import io
 import pytest
 
 from pvefleet.core.finding import Finding
-from pvefleet.findings.catalogue import kind_of
+from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.views.console import console, print_error
 from pvefleet.views.findings import print_findings
 from pvefleet.views.translation import translator
@@ -17,14 +17,14 @@ SIX_LINKS = ", ".join(f"n{node}/link0" for node in range(6))
 
 def text(findings: list[Finding], width: int = 80) -> str:
     out = io.StringIO()
-    print_findings(findings, console(out, width), well="Nothing wrong was found.")
+    print_findings(findings, console(out, width), if_none="Nothing wrong was found.")
     return "".join(f"{line.rstrip()}\n" for line in out.getvalue().splitlines())
 
 
 def different(number: int, code: str = "LNK-W-0003") -> list[Finding]:
     """Findings of one kind that each have their own words."""
     return [
-        kind_of(code).finding(f"n{at}/link0", f"link 0 of n{at} is {'very ' * at}slow", ["seen"])
+        kind_by_code(code).finding(f"n{at}/link0", f"link 0 of n{at} is {'very ' * at}slow", ["seen"])
         for at in range(number)
     ]
 
@@ -35,7 +35,7 @@ def test_no_finding_is_a_line() -> None:
 
 def test_what_is_the_same_on_several_nodes_is_told_once_with_their_names() -> None:
     hung = [
-        kind_of("PMX-E-0002").finding(
+        kind_by_code("PMX-E-0002").finding(
             name,
             f"pmxcfs on {name} does not answer",
             ["reading /etc/pve hangs"],
@@ -82,8 +82,8 @@ WARNING   {SIX_LINKS} and 2 more: corosync link has high latency  [LNK-W-0003]
 
 
 def test_a_group_stands_where_its_first_one_stood_and_leaves_others_alone() -> None:
-    down = kind_of("NOD-E-0001").finding("pve02", "pve02 is down")
-    other = kind_of("CLK-W-0001").finding("pve03", "the clock of pve03 is +4.0 s off")
+    down = kind_by_code("NOD-E-0001").finding("pve02", "pve02 is down")
+    other = kind_by_code("CLK-W-0001").finding("pve03", "the clock of pve03 is +4.0 s off")
     slow = different(2)
     mixed = [down, slow[0], other, slow[0], slow[1]]
 
@@ -98,10 +98,10 @@ def test_a_group_stands_where_its_first_one_stood_and_leaves_others_alone() -> N
 
 
 def test_another_language_tells_what_is_the_same_as_one_as_well() -> None:
-    alone = [kind_of("PFL-W-0018").finding(name, f"the clock of {name} is off") for name in ("pve01", "pve03")]
+    alone = [kind_by_code("PFL-W-0018").finding(name, f"the clock of {name} is off") for name in ("pve01", "pve03")]
     out = io.StringIO()
 
-    print_findings(alone, console(out, 80), well="", say=translator("fr"))
+    print_findings(alone, console(out, 80), if_none="", translate=translator("fr"))
 
     assert "pve01, pve03 : les horloges des nœuds diffèrent  [PFL-W-0018]\n" in out.getvalue()
     assert "the clock of pve01 is off" in out.getvalue()
@@ -121,7 +121,7 @@ def test_each_command_of_a_fix_is_on_one_line_of_its_own() -> None:
     long = f"zfs rename tank/{'a' * 50} tank/{'b' * 50}"
     fix = f"Rename the volume on {{subject}}: `{long}`. Then check: `pvefleet cluster.status`"
 
-    assert text([kind_of("NOD-E-0001").finding("pve02", "pve02 is down", fix=fix)]).splitlines()[2:] == [
+    assert text([kind_by_code("NOD-E-0001").finding("pve02", "pve02 is down", fix=fix)]).splitlines()[2:] == [
         "          fix: Rename the volume on pve02:",
         f"            {long}",
         "          Then check:",

@@ -10,8 +10,8 @@ import pytest
 from pvefleet.cluster.report import ClusterReport
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding, Severity
-from pvefleet.findings.catalogue import kind_of
-from pvefleet.status.checks import links_report, status_report
+from pvefleet.findings.catalogue import kind_by_code
+from pvefleet.status.reports import links_report, status_report
 from pvefleet.views.console import console
 from pvefleet.views.heading import print_headline, print_next
 from pvefleet.views.headline import headline, next_step
@@ -40,18 +40,18 @@ def last(findings: list[Finding], width: int = 200) -> str:
 
 
 def finding(fix: str, severity: Severity = Severity.CRITICAL, message: str = "pve02 is down") -> Finding:
-    return replace(kind_of("NOD-E-0001").finding("pve02", message, fix=fix), severity=severity)
+    return replace(kind_by_code("NOD-E-0001").finding("pve02", message, fix=fix), severity=severity)
 
 
 def down(*names: str) -> tuple[Finding, ...]:
     return tuple(
-        kind_of("NOD-E-0001").finding(name, f"{name} is down: no answer, and no peer sees it") for name in names
+        kind_by_code("NOD-E-0001").finding(name, f"{name} is down: no answer, and no peer sees it") for name in names
     )
 
 
 def test_the_worst_thing_and_how_many_others() -> None:
-    split = kind_of("QUO-E-0002").finding("lab", "the nodes see two parts")
-    note = kind_of("PRE-I-0001").finding("pve01", "logins on pve01 depend on pmxcfs")
+    split = kind_by_code("QUO-E-0002").finding("lab", "the nodes see two parts")
+    note = kind_by_code("PRE-I-0001").finding("pve01", "logins on pve01 depend on pmxcfs")
     report = replace(WELL, exit_code=ExitCode.CRITICAL)
 
     assert first(replace(report, findings=(*down("pve02"), note))) == (
@@ -66,7 +66,7 @@ def test_the_worst_thing_and_how_many_others() -> None:
 
 
 def test_on_a_narrow_terminal_it_is_one_line_that_still_counts_the_others() -> None:
-    unclear = kind_of("OUT-E-0001").finding(
+    unclear = kind_by_code("OUT-E-0001").finding(
         "pve01", "the output of corosync-quorumtool -s -p on pve01 was not understood"
     )
     report = replace(WELL, findings=(*down("pve02"), unclear))

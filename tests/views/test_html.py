@@ -10,21 +10,21 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.app.timeline import spells
+from pvefleet.app.run_timeline import quorum_periods
 from pvefleet.cluster.run import RunReport, RunState
-from pvefleet.cluster.timeline import NodeQuorum, QuorumSpell, Span, TimelineReport
+from pvefleet.cluster.timeline import NodeQuorum, QuorumPeriod, Span, TimelineReport
 from pvefleet.engine.journal import Entry
-from pvefleet.engine.timeline import moment, spans
+from pvefleet.engine.timeline import step_spans, unix_time
 from pvefleet.facts.cluster import assemble
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.recording import load
-from pvefleet.runbooks.drill import READS, Objectives, drill
-from pvefleet.runbooks.drill_report import GuestDrill, Way
+from pvefleet.runbooks.drill import DRILL_SECTIONS, Objectives, predict_recovery
+from pvefleet.runbooks.drill_report import DrillMethod, GuestDrill
 from pvefleet.runbooks.drill_view import drill_page
-from pvefleet.runbooks.paper_view import paper_page
+from pvefleet.runbooks.print_view import paper_page
 from pvefleet.runbooks.report import NodeAddresses, PaperReport
-from pvefleet.status.checks import status_report
-from pvefleet.status.page_view import status_page
+from pvefleet.status.html_view import status_page
+from pvefleet.status.reports import status_report
 from pvefleet.status.view import node_table, status_lines
 from pvefleet.views.timeline import timeline_page
 from tests.support.runbooks import filled, with_a_dead_node, written
@@ -55,13 +55,13 @@ def of_status() -> str:
 
 
 def of_drill() -> str:
-    report = drill(with_a_dead_node().facts(*READS), "", Objectives(300), {})
+    report = predict_recovery(with_a_dead_node().facts(*DRILL_SECTIONS), "", Objectives(300), {})
     return drill_page(replace(report, guests=tuple(replace(one, name=HOSTILE) for one in report.guests)))
 
 
 def of_run() -> str:
     run = RunReport("20260101-000000-abcd", "lab", "node.reboot", RunState.STUCK, HOSTILE, "", (), next=(HOSTILE,))
-    quorum = (NodeQuorum(HOSTILE, (QuorumSpell(0, True, 3), QuorumSpell(4, False, 1))),)
+    quorum = (NodeQuorum(HOSTILE, (QuorumPeriod(0, True, 3), QuorumPeriod(4, False, 1))),)
     steps = (Span("a", HOSTILE, 0, 1, 9, "done", HOSTILE),)
     return timeline_page(TimelineReport(cluster="lab", run=run, seconds=9, spans=steps, quorum=quorum))
 
@@ -120,16 +120,16 @@ def test_the_status_page_has_every_line_and_cell_of_the_terminal() -> None:
 
 
 def drill_rows(*guests: GuestDrill, rpo: float | None = 600) -> list[str]:
-    report = drill(with_a_dead_node().facts(*READS), "", Objectives(rpo), {})
+    report = predict_recovery(with_a_dead_node().facts(*DRILL_SECTIONS), "", Objectives(rpo), {})
     return re.findall(r"<tbody class=.*?</tbody>", drill_page(replace(report, guests=guests)), re.DOTALL)
 
 
 def replicated(vmid: int, age: int) -> GuestDrill:
-    return GuestDrill(vmid, "", "pve01", Way.FAILOVER, "pve02", moment=1, age_seconds=age, recovery_seconds=30)
+    return GuestDrill(vmid, "", "pve01", DrillMethod.FAILOVER, "pve02", moment=1, age_seconds=age, recovery_seconds=30)
 
 
 def test_the_drill_lists_unprotected_guests_first_and_with_a_full_bar() -> None:
-    first, second = drill_rows(replicated(100, 60), GuestDrill(101, "", "pve01", Way.NONE))
+    first, second = drill_rows(replicated(100, 60), GuestDrill(101, "", "pve01", DrillMethod.NONE))
 
     assert first.startswith('<tbody class="guest bad">\n<tr><td><strong>101')
     assert 'class="bad total" style="left: 0.0%; width: 100.0%"' in first
@@ -149,7 +149,7 @@ def test_the_drill_draws_no_bar_without_an_objective() -> None:
     assert "track" not in row
 
 
-def timeline(*spells: QuorumSpell) -> str:
+def timeline(*spells: QuorumPeriod) -> str:
     run = RunReport("20260101-000000-abcd", "lab", "node.reboot", RunState.DONE, "root@pc", "", ())
     step = Span("a", "reboot pve03", 0, 55, 97, "done", "after 39 s")
     quorum = tuple(NodeQuorum(name, spells) for name in ("pve01", "pve02", "pve03"))
@@ -163,7 +163,7 @@ def test_a_step_has_one_duration() -> None:
 
 
 def test_a_missing_member_has_another_color_than_a_complete_membership() -> None:
-    html = timeline(QuorumSpell(0, True, 3), QuorumSpell(10, True, 2))
+    html = timeline(QuorumPeriod(0, True, 3), QuorumPeriod(10, True, 2))
 
     assert '<span class="good">quorate, 3 members' in html
     assert '<span class="warn">quorate, 2 members' in html
@@ -180,7 +180,7 @@ def test_a_timeline_has_each_attempt_with_its_gate() -> None:
     )
     entries = [Entry(1, 1, f"2026-01-01T00:00:{at:02}Z", step, phase, "") for at, step, phase in said]
 
-    found = spans(entries, {}, moment(entries[0].at))
+    found = step_spans(entries, {}, unix_time(entries[0].at))
 
     assert [(one.begun, one.acted, one.ended, one.phase) for one in found] == [
         (0, None, 2, "refused"),
@@ -194,11 +194,11 @@ def test_a_node_that_has_lost_its_power_is_not_shown_with_quorum() -> None:
     said = [(50, whole), (110, ["starting up"]), (112, whole), (120, ["exiting normally"]), (125, ["starting up"])]
     journal = "\n".join(reversed([f"{at}.1 pve03 corosync[1]: {line}" for at, lines in said for line in lines]))
 
-    assert [(one.since, one.quorate, one.members) for one in spells(journal, 100)] == [
+    assert [(one.since, one.quorate, one.members) for one in quorum_periods(journal, 100)] == [
         (0, None, None),
         (10, False, 1),
         (12, True, 3),
         (20, None, 0),
         (25, False, 1),
     ]
-    assert spells("", 0) == ()
+    assert quorum_periods("", 0) == ()

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.fleet.fanout import beside
+from pvefleet.fleet.fanout import start_in_background
 from pvefleet.views.live_line import live_line
 from pvefleet.views.outlet import outlet
-from pvefleet.views.present import present_aside
+from pvefleet.views.present import present_note
 from pvefleet.views.prompt import ask_yes
 from tests.support.terminal import standard_error, terminal
 
@@ -40,13 +40,13 @@ def text(seconds: float, room: int) -> str:
 def test_it_says_what_is_so_now_and_leaves_no_trace() -> None:
     clock = Clock()
     with standard_error() as there:
-        present_aside("before")
+        present_note("before")
         with live_line(text, clock):
             assert there.shows("note  before", "waiting, 0 s")
             clock.now = 2
             assert there.shows("note  before", "waiting, 2 s")
         assert there.shows("note  before")
-        present_aside("after")
+        present_note("after")
         assert there.shows("note  before", "note  after")
 
 
@@ -55,7 +55,7 @@ def test_what_is_done_at_once_has_none() -> None:
         with live_line(text, Clock()):
             pass
         time.sleep(0.5)
-        present_aside("done")
+        present_note("done")
 
         assert there.has("done\r\n")
         assert there.written == "note  done\r\n"
@@ -64,7 +64,7 @@ def test_what_is_done_at_once_has_none() -> None:
 def test_what_is_told_meanwhile_stands_above_it() -> None:
     with standard_error() as there, live_line(text, Clock()):
         assert there.shows("waiting, 0 s")
-        present_aside("news")
+        present_note("news")
         assert there.shows("note  news", "waiting, 0 s")
 
 
@@ -74,7 +74,7 @@ def test_a_question_has_the_terminal_for_itself(monkeypatch: pytest.MonkeyPatch)
     with standard_error() as there, os.fdopen(os.dup(there.its)) as typed, live_line(text, clock):
         monkeypatch.setattr(sys, "stdin", typed)
         assert there.shows("waiting, 0 s")
-        answer = beside(lambda: ask_yes("Do this?"))
+        answer = start_in_background(lambda: ask_yes("Do this?"))
         assert there.shows("Do this? [y/N]")
         clock.now = 60
         time.sleep(0.5)
@@ -134,7 +134,7 @@ def test_a_terminal_that_stands_still_holds_nobody_up() -> None:
         with live_line(text, Clock()):
             time.sleep(0.8)
         termios.tcflow(there.its, termios.TCOON)
-        present_aside("done")
+        present_note("done")
 
         assert there.has("done\r\n")
         assert there.written == "note  done\r\n"
@@ -148,7 +148,7 @@ def test_a_terminal_that_is_gone_is_no_error(monkeypatch: pytest.MonkeyPatch) ->
             seen = os.read(ours, 100)
             os.close(ours)
             time.sleep(0.3)
-        present_aside("nobody reads this")
+        present_note("nobody reads this")
         monkeypatch.undo()
 
     assert b"waiting" in seen
@@ -171,7 +171,7 @@ def test_a_text_that_fails_fails_nothing_else() -> None:
     with standard_error() as there:
         with live_line(fails, Clock()):
             time.sleep(0.5)
-        present_aside("done")
+        present_note("done")
 
         assert there.shows("note  done")
 

@@ -12,7 +12,7 @@ import pytest
 
 from pvefleet.cluster.run import RunState, ShownRun
 from pvefleet.views.local_time import local_time, with_local_times
-from pvefleet.views.untrusted_text import cleaned
+from pvefleet.views.untrusted_text import sanitized
 from tests.support.presented import present
 
 UTC, LOCAL = "2026-12-26T17:41:20Z", "2026-12-26 18:41:20 CET"
@@ -56,7 +56,7 @@ class Result:
 
 
 def test_native_output_and_commands_are_kept() -> None:
-    assert cleaned(Result(UTC, UTC, (f"date {UTC}",))) == Result(LOCAL, UTC, (f"date {UTC}",))
+    assert sanitized(Result(UTC, UTC, (f"date {UTC}",))) == Result(LOCAL, UTC, (f"date {UTC}",))
 
 
 def test_table_has_local_time_and_json_has_utc() -> None:

@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.cluster.run import RunEvent, RunState, ShownRun
-from pvefleet.views.outlet import Outlet, outlet, uninterrupted
+from pvefleet.views.outlet import Outlet, defer_interrupts, outlet
 from pvefleet.views.progress import progress
 from tests.support.presented import present
 from tests.support.scenarios.snapshots_rollback_guest import RUN
@@ -176,7 +176,7 @@ def test_an_interrupt_waits_for_the_end_of_what_is_being_told() -> None:
     told, before = [], signal.getsignal(signal.SIGINT)
 
     def tell() -> None:
-        with uninterrupted():
+        with defer_interrupts():
             signal.raise_signal(signal.SIGINT)
             told.append("all of it")
 

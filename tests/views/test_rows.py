@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import io
 
-from pvefleet.views.console import console, print_left_out
+from pvefleet.views.console import console, print_hidden_columns
 from pvefleet.views.rows import Column, print_rows
 
 
@@ -12,14 +12,14 @@ def rows(columns: list[Column], width: int, *lines: tuple[str, ...], wide: bool 
     out = io.StringIO()
     target = console(out, width, wide=wide)
     print_rows(columns, lines, target)
-    print_left_out(target)
+    print_hidden_columns(target)
     return out.getvalue()
 
 
 NAMED = Column("NAME")
-SIZE = Column("SIZE", right=True, gives=1, drops=True)
-NOTE = Column("NOTE", gives=2, free=True)
-SOURCE = Column("FROM", gives=3)
+SIZE = Column("SIZE", right=True, shrink_order=1, hide_if_cut=True)
+NOTE = Column("NOTE", shrink_order=2, free_text=True)
+SOURCE = Column("FROM", shrink_order=3)
 
 
 def test_texts_stand_in_columns() -> None:
@@ -40,7 +40,11 @@ def test_they_give_way_in_their_order_and_are_named_where_they_are_left_out() ->
 
 
 def test_what_is_left_out_leaves_its_room_to_the_most_important_that_went_before() -> None:
-    columns = [NAMED, Column("ID", gives=2, drops=True), Column("ADDRESS", gives=1, drops=True)]
+    columns = [
+        NAMED,
+        Column("ID", shrink_order=2, hide_if_cut=True),
+        Column("ADDRESS", shrink_order=1, hide_if_cut=True),
+    ]
 
     assert rows(columns, 24, ("a", "12", "10.77.0.1  10.78.0.1")).startswith(
         "NAME  ID\na     12\nhidden columns: ADDRESS;"
@@ -57,7 +61,7 @@ def test_what_never_gives_way_takes_several_lines() -> None:
 
 
 def test_a_reason_goes_below_its_row_before_anything_more_important_is_lost() -> None:
-    columns = [NAMED, SIZE, Column("WHY", gives=2, below=True)]
+    columns = [NAMED, SIZE, Column("WHY", shrink_order=2, below=True)]
     lines = ("a", "12", "no space left on device"), ("b", "3", "")
 
     assert rows(columns, 40, *lines) == ("NAME  SIZE  WHY\na       12  no space left on device\nb        3\n")

@@ -24,7 +24,7 @@ from pvefleet.cluster.run import (
     ShownRun,
     TakenRisk,
 )
-from pvefleet.findings.catalogue import kind_of
+from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.views.console import console
 from pvefleet.views.progress import Bar
 from pvefleet.views.run import print_plan, print_run, print_runs
@@ -102,7 +102,7 @@ def test_what_several_nodes_run_is_said_once_and_long_steps_stay_below_their_num
 
 def refused(*refusals: str) -> list[str]:
     findings = tuple(
-        kind_of(code).finding(subject, f"{subject} is armed")
+        kind_by_code(code).finding(subject, f"{subject} is armed")
         for code, _, subject in (refusal.partition(":") for refusal in refusals)
         if subject in ("pve01", "pve02", "100-0", "101-0")
     )

@@ -27,14 +27,14 @@ from pvefleet.cluster.run import (
 )
 from pvefleet.core.errors import ExitCode
 from pvefleet.execution.report import ExecReport, Execution
-from pvefleet.findings.catalogue import kind_of
+from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.logs.report import LogLine, LogSource, LogsReport
 from pvefleet.status.check_report import CheckReport
 from pvefleet.views.console import print_error
-from pvefleet.views.present import present_aside
+from pvefleet.views.present import present_note
 from pvefleet.views.progress import progress
 from pvefleet.views.prompt import ask_yes
-from pvefleet.views.untrusted_text import cleaned, one_line
+from pvefleet.views.untrusted_text import one_line, sanitized
 from tests.support.presented import present
 
 ODD = "a\x1b[2Jb\x1b]0;t\x07c\u2028d\u202ee\x9bf\rg\x85h\ni\ud800j\tk"
@@ -54,7 +54,7 @@ def run(text: str) -> RunReport:
 
 
 def plan(text: str) -> PlanReport:
-    found = kind_of("NOD-E-0001").finding("pve02", text, [text])
+    found = kind_by_code("NOD-E-0001").finding("pve02", text, [text])
     step = PlannedStep(text, text, (f"pve01: {text}",), 1, 0)
     return PlanReport(text, text, (step,), (found,), (TakenRisk("CHG-W-0001", text, text),), (), "", (text,))
 
@@ -65,7 +65,7 @@ def logs(text: str) -> LogsReport:
 
 
 def check(text: str) -> CheckReport:
-    found = tuple(kind_of("NOD-E-0001").finding(text, text, [text]) for _ in range(12))
+    found = tuple(kind_by_code("NOD-E-0001").finding(text, text, [text]) for _ in range(12))
     return CheckReport(
         cluster=text,
         taken_at="now",
@@ -127,7 +127,7 @@ def test_progress_errors_notes_and_questions(monkeypatch: pytest.MonkeyPatch) ->
         while "running" not in said.getvalue() and time.monotonic() < deadline:
             time.sleep(0.01)
     print_error(ODD, ODD)
-    present_aside(ODD)
+    present_note(ODD)
     assert ask_yes(ODD)
 
     assert said.getvalue() == (
@@ -153,14 +153,14 @@ def test_only_text_is_changed_and_what_is_clean_is_not_copied() -> None:
     clean = Sample("é", 1.5, several=(Sample("b"), None))
     odd = replace(clean, several=(Sample("b\n"), None), named={"c\n": ["d\n"]})
 
-    assert cleaned(clean) is clean
-    assert cleaned(odd) == replace(clean, several=(Sample("b "), None), named={"c ": ["d "]})
+    assert sanitized(clean) is clean
+    assert sanitized(odd) == replace(clean, several=(Sample("b "), None), named={"c ": ["d "]})
     assert one_line("") == ""
 
 
 @pytest.mark.parametrize("name", ["tank/vm 1", "x; reboot", "it's", "a\nreboot"])
 def test_a_name_is_one_word_of_the_command_to_paste(name: str) -> None:
-    found = kind_of("FOV-W-0020").finding(name, "a volume is there")
+    found = kind_by_code("FOV-W-0020").finding(name, "a volume is there")
     refused = PlanReport("c", "p", (), (found,), (), (f"FOV-W-0020:{name}",), "")
     out = io.StringIO()
     present(refused, as_json=False, out=out, width=200)

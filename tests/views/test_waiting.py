@@ -14,7 +14,7 @@ PVE = [f"pve{number:02}" for number in range(1, 33)]
 def line(
     asked: int, answered: Sequence[str], awaited: Sequence[str], *, sought: Sequence[str] = (), room: int = 79
 ) -> str:
-    return waiting_line(asked=asked, answered=answered, awaited=awaited, sought=sought, seconds=3.9, room=room)
+    return waiting_line(asked=asked, answered=answered, awaited=awaited, probed=sought, seconds=3.9, width=room)
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ def test_long_names_give_way_to_numbers_and_the_line_never_wraps() -> None:
 
 def test_the_time_is_told_from_the_first_second_on() -> None:
     told = [
-        waiting_line(asked=1, answered=(), awaited=["pve01"], sought=(), seconds=seconds, room=79)
+        waiting_line(asked=1, answered=(), awaited=["pve01"], probed=(), seconds=seconds, width=79)
         for seconds in (0.6, 1.2, 700)
     ]
     assert told == ["waiting for pve01", "waiting for pve01 (1 s)", "waiting for pve01 (11m)"]
@@ -57,7 +57,7 @@ def test_the_time_is_told_from_the_first_second_on() -> None:
 
 def test_a_busy_node_is_shown_with_its_extended_timeout() -> None:
     shown = waiting_line(
-        asked=3, answered=["pve01"], awaited=PVE[1:3], sought=[], busy=[("pve02", 42.5)], seconds=9.0, room=100
+        asked=3, answered=["pve01"], awaited=PVE[1:3], probed=[], busy=[("pve02", 42.5)], seconds=9.0, width=100
     )
 
     assert shown == "pve01 responded; waiting for pve03; high load on pve02, waiting up to 43 s (9 s)"

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from pvefleet.views.watched import changed, on_screen
+from pvefleet.views.watch_screen import changed_lines, fit_to_screen
 
 REPORT = ["OK  lab", "", *(f"row {at}" for at in range(20)), "next: x"]
 
 
 def screen(rows: int, marks: list[bool] | None = None, *, newest_last: bool = False, columns: int = 80) -> list[str]:
-    return on_screen(REPORT, marks or [False] * len(REPORT), rows=rows, columns=columns, newest_last=newest_last)
+    return fit_to_screen(REPORT, marks or [False] * len(REPORT), rows=rows, columns=columns, newest_last=newest_last)
 
 
 def test_what_fits_is_shown_whole() -> None:
@@ -29,7 +29,7 @@ def test_the_middle_gives_way_and_is_counted() -> None:
 
 
 def test_a_line_that_a_terminal_wraps_takes_as_many_rows() -> None:
-    assert len(on_screen(["a", "b" * 100, "c", "d"], [False] * 4, rows=4, columns=40, newest_last=False)) == 3
+    assert len(fit_to_screen(["a", "b" * 100, "c", "d"], [False] * 4, rows=4, columns=40, newest_last=False)) == 3
 
 
 def test_changes_that_are_not_shown_are_counted() -> None:
@@ -53,13 +53,13 @@ def test_clocks_widths_and_colours_are_no_change() -> None:
         "8s ago",
     ]
 
-    assert changed(now, before) == [False] * 4
+    assert changed_lines(now, before) == [False] * 4
 
 
 def test_what_says_something_else_or_was_not_there_is_a_change() -> None:
     before = ["pve01  online", "pve02  online", "", "same", "same"]
 
-    assert changed(["pve01  online", "pve02  offline", "", "", "same", "same", "same"], before) == [
+    assert changed_lines(["pve01  online", "pve02  offline", "", "", "same", "same", "same"], before) == [
         *(False, True, False, False),
         *(False, False, True),
     ]

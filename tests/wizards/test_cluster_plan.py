@@ -6,9 +6,9 @@ from dataclasses import replace
 
 import pytest
 
-from pvefleet.cluster.preflight import PreflightReport, PreflightRow, Standing
+from pvefleet.cluster.preflight_report import PreflightReport, PreflightRow, Standing
 from pvefleet.core.errors import ExitCode, UsageError
-from pvefleet.findings.catalogue import kind_of
+from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.wizards import cluster_plan as wizard
 from pvefleet.wizards.cluster_report import Answers, StageKind, Topic
 
@@ -38,8 +38,8 @@ def kinds(answers: Answers, report: PreflightReport) -> list[tuple[StageKind, tu
 
 
 def test_the_node_with_guests_should_begin() -> None:
-    assert wizard.likely_first(NEW) == "pve02"
-    assert wizard.likely_first(replace(NEW, nodes=(row("pve01"), row("pve03")))) == "pve01"
+    assert wizard.suggested_first_node(NEW) == "pve02"
+    assert wizard.suggested_first_node(replace(NEW, nodes=(row("pve01"), row("pve03")))) == "pve01"
 
 
 def test_a_new_cluster_is_begun_then_joined_then_given_its_odd_vote() -> None:
@@ -64,12 +64,12 @@ def test_an_even_number_of_nodes_wants_a_qdevice(nodes: tuple[str, ...], wanted:
 
 
 def test_a_qdevice_makes_way_for_those_who_join_and_is_not_asked_for_again() -> None:
-    there = replace(GROWING, findings=(kind_of("PFL-E-0021").finding("prod", "prod has a QDevice"),))
+    there = replace(GROWING, findings=(kind_by_code("PFL-E-0021").finding("prod", "prod has a QDevice"),))
 
     (join,) = wizard.stages(Answers(("pve02",)), there)
 
     assert join.command == "fab -H pve02 cluster.join --redo-qdevice"
-    assert not wizard.in_the_way(there.findings)
+    assert not wizard.blocking_findings(there.findings)
     assert not wizard.wants_qdevice(Answers(("pve02",)), there)
 
 
@@ -84,11 +84,11 @@ def test_a_qdevice_makes_way_for_those_who_join_and_is_not_asked_for_again() -> 
 )
 def test_answers_that_do_not_fit(answers: Answers, said: str) -> None:
     with pytest.raises(UsageError, match=said):
-        wizard.checked(answers, NEW)
+        wizard.validate_answers(answers, NEW)
 
 
 def test_the_checklist_follows_the_findings() -> None:
     points = {
-        one.topic: one.well for one in wizard.checklist([kind_of("PFL-W-0018").finding("pve02", "clocks differ")])
+        one.topic: one.well for one in wizard.checklist([kind_by_code("PFL-W-0018").finding("pve02", "clocks differ")])
     }
     assert points == {topic: topic is not Topic.CLOCKS for topic in Topic}

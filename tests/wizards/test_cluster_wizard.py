@@ -17,8 +17,8 @@ from pvefleet.fleet.environment import Environment
 from pvefleet.wizards.cluster_command import wizard
 from pvefleet.wizards.cluster_report import Stage, WizardReport
 from pvefleet.wizards.cluster_view import print_wizard
-from pvefleet.wizards.command import carried_out
-from pvefleet.wizards.questions_view import Voice
+from pvefleet.wizards.command import confirm_and_run
+from pvefleet.wizards.questions_view import Prompter
 from pvefleet.wizards.report import StageOutcome
 from tests.support.fleets import fleet_of
 from tests.support.network import Network
@@ -83,10 +83,10 @@ def test_one_that_is_accepted_does_not_and_every_stage_takes_what_is_about_it(
 ) -> None:
     stages = Ending(None, None)
 
-    report = carried_out(lead(f"{RISK}=a test", plan=True), YES, stages)
+    report = confirm_and_run(lead(f"{RISK}=a test", plan=True), YES, stages)
 
     assert (report.exit_code, [one.outcome for one in report.stages]) == (ExitCode.OK, [StageOutcome.DONE] * 2)
-    assert [one.one_of_several for one in stages.asked] == [True, True]
+    assert [one.shared_accepts for one in stages.asked] == [True, True]
 
 
 @pytest.mark.parametrize(
@@ -195,7 +195,7 @@ def test_only_a_yes_is_consent_and_what_is_neither_is_asked_again(
 ) -> None:
     def agrees(*lines: str) -> bool:
         monkeypatch.setattr("sys.stdin", io.StringIO("".join(f"{line}\n" for line in lines)))
-        return Voice(language).agrees()
+        return Prompter(language).confirm_plan()
 
     assert agrees("?", "yse", yes)
     assert capsys.readouterr().err.count("/N]") == 3
@@ -263,7 +263,7 @@ def test_an_accept_that_is_about_nothing_is_an_error(lead: Callable[..., WizardR
 def test_an_error_in_a_stage_does_not_hide_what_was_done(
     lead: Callable[..., WizardReport], error: PvefleetError, outcome: StageOutcome, code: ExitCode
 ) -> None:
-    report = carried_out(lead(narrow=False, plan=True), YES, Ending(None, error))
+    report = confirm_and_run(lead(narrow=False, plan=True), YES, Ending(None, error))
 
     assert [(one.outcome, one.why) for one in report.stages] == [
         (StageOutcome.DONE, ""),

@@ -12,7 +12,7 @@ from pvefleet.app.change import ChangeOptions
 from pvefleet.core.errors import ExitCode
 from pvefleet.fleet.environment import Environment
 from pvefleet.wizards.ha_command import wizard
-from pvefleet.wizards.ha_plan import procedure
+from pvefleet.wizards.ha_plan import stage_procedure
 from pvefleet.wizards.ha_report import HaWizardReport, Practice
 from tests.support.fleets import fleet_of
 from tests.support.ha_world import HaWorld
@@ -112,7 +112,7 @@ def test_strict_rule_makes_ha_recover_the_guest_on_its_replica_node(tmp_path: Pa
     report = planned(cluster(), tmp_path, RESTRICT_101)
 
     assert commands(report)[1:] == ["fab ha.add-rule replicas-101 --guests 101 --prefer pve01/pve03 --strict"]
-    assert procedure(report.stages[1].stage).wish.strict  # type: ignore[attr-defined]
+    assert stage_procedure(report.stages[1].stage).wish.strict  # type: ignore[attr-defined]
     assert [guest for loss in report.losses for guest in loss.restarted] == ["vm:101 -> pve03"]
     assert (disks_check_passes(report), report.findings, report.moves) == (True, (), ())
 

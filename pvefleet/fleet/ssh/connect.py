@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from pvefleet.core.inventory import Inventory, NodeEntry, Policy
-from pvefleet.fleet.ssh.hostkeys import fetch
+from pvefleet.fleet.ssh.hostkeys import fetch_host_key
 from pvefleet.fleet.ssh.identity import Keyring
 from pvefleet.fleet.ssh.known_hosts import HostKey, KnownHosts, read
 from pvefleet.fleet.ssh.node import SshNode
@@ -20,7 +20,7 @@ def ssh_nodes(
     passphrase: Callable[[Path], str | None],
     peers: Sequence[NodeEntry] = (),
     sudo: bool = True,
-    known: KnownHosts | None = None,
+    known_hosts: KnownHosts | None = None,
 ) -> tuple[SshNode, ...]:
     """Return a node for each entry. Nodes connect at their first command, but private keys are loaded now.
 
@@ -30,43 +30,45 @@ def ssh_nodes(
         passphrase: asks for the passphrase of an encrypted private key, once per file. Returns None if there is none.
         peers: additional nodes that may serve as jump hosts. They are connected only when needed.
         sudo: run commands through sudo if the login user is not root.
-        known: the trusted host keys, to use instead of the inventory's known_hosts file.
+        known_hosts: the trusted host keys, to use instead of the inventory's known_hosts file.
 
     Raises:
         HostKeysError: the known_hosts file exists but cannot be read.
     """
-    known = known or read(inventory.known_hosts)
+    known_hosts = known_hosts or read(inventory.known_hosts)
     keyring = Keyring(passphrase)
     policies = {cluster.name: cluster.policy for cluster in inventory.clusters}
-    finder = _route_finder((*entries, *peers), inventory, keyring, known)
+    finder = _route_finder((*entries, *peers), inventory, keyring, known_hosts)
 
     def node(entry: NodeEntry) -> SshNode:
         identity = keyring.identity(entry.identity)
         seconds = policies.get(entry.cluster, Policy()).connect_seconds
-        return SshNode(entry, identity=identity, known=known, finder=finder, connect_seconds=seconds, sudo=sudo)
+        return SshNode(entry, identity=identity, known=known_hosts, finder=finder, connect_seconds=seconds, sudo=sudo)
 
     wanted = {entry.name for entry in entries}
     nodes = tuple(node(entry) for entry in entries)
-    finder.lead_past(nodes, tuple(node(entry) for entry in peers if entry.name not in wanted))
+    finder.set_jump_nodes(nodes, tuple(node(entry) for entry in peers if entry.name not in wanted))
     return nodes
 
 
-def shown_host_key(
+def fetch_node_host_key(
     entry: NodeEntry,
     inventory: Inventory,
     *,
     passphrase: Callable[[Path], str | None],
     seconds: float = 7.0,
-    known: KnownHosts | None = None,
+    known_hosts: KnownHosts | None = None,
 ) -> HostKey:
     """Fetch the host key of *entry* like ``hostkeys.fetch``, but through the node's gateway if it has one.
 
-    The gateway's own key must be pinned. For *known*, see :func:`ssh_nodes`.
+    The gateway's own key must be pinned. For *known_hosts*, see :func:`ssh_nodes`.
     """
-    known = known or read(inventory.known_hosts)
-    finder = _route_finder((entry,), inventory, Keyring(passphrase), known)
+    known_hosts = known_hosts or read(inventory.known_hosts)
+    finder = _route_finder((entry,), inventory, Keyring(passphrase), known_hosts)
     try:
-        return fetch(entry, seconds=seconds, routes=finder.direct(entry), prefer=known.key_types(entry.name))
+        return fetch_host_key(
+            entry, seconds=seconds, routes=finder.direct(entry), prefer=known_hosts.key_types(entry.name)
+        )
     finally:
         finder.close()
 

@@ -13,8 +13,8 @@ from paramiko import Channel, MissingHostKeyPolicy, PKey, RejectPolicy, SSHClien
 from paramiko.ssh_exception import SSHException
 
 from pvefleet.core.inventory import Endpoint
-from pvefleet.fleet.ssh.dial import Deadline, Progress, hang_up, tune
-from pvefleet.fleet.ssh.failures import Stage
+from pvefleet.fleet.ssh.dial import Deadline, LoginProgress, close_stream, set_tcp_options
+from pvefleet.fleet.ssh.failures import LoginStage
 from pvefleet.fleet.ssh.identity import Identity
 from pvefleet.fleet.ssh.known_hosts import HostKey, KnownHosts
 from pvefleet.fleet.ssh.runner import NodeRunner
@@ -40,7 +40,7 @@ class HostKeyChangedError(SSHException):
 
     def __init__(self, shown: HostKey, known: KnownHosts, *, revoked: bool = False) -> None:
         super().__init__("host key changed")
-        self.shown = shown
+        self.presented = shown
         self.known = known
         self.revoked = revoked
 
@@ -68,28 +68,30 @@ class NodeConnection(Connection):  # type: ignore[misc]
         # Fabric's default policy trusts any host. Reject all hosts until `login` has the pinned keys.
         self.client.set_missing_host_key_policy(RejectPolicy())
 
-    def login(self, name: str, identity: Identity, known: KnownHosts, deadline: Deadline, progress: Progress) -> None:
+    def login(
+        self, name: str, identity: Identity, known: KnownHosts, deadline: Deadline, progress: LoginProgress
+    ) -> None:
         """Exchange banners, verify the host key that is pinned under *name*, and then authenticate.
 
         Raises:
             SSHException, OSError, EOFError, KeyFileError: :mod:`pvefleet.fleet.ssh.errors` translates all of these.
         """
-        progress.stage = Stage.GREETING
-        timeout = max(0.1, deadline.left)
+        progress.stage = LoginStage.GREETING
+        timeout = max(0.1, deadline.remaining)
         # Request the types of the pinned keys first.
         pinned = known.key_types(name)
 
         def transport(stream: Any, **options: Any) -> Transport:
-            tune(stream)
+            set_tcp_options(stream)
             new_transport = Transport(stream, **options)
             new_transport.handshake_timeout = timeout
             security = new_transport.get_security_options()
             prefer_key_types(new_transport, pinned)
-            security.ciphers = _first(_FAST_CIPHERS, security.ciphers)
+            security.ciphers = _prefer(_FAST_CIPHERS, security.ciphers)
             progress.transport = new_transport
             return new_transport
 
-        self.client.set_missing_host_key_policy(_Pinned(name, known, progress))
+        self.client.set_missing_host_key_policy(_PinnedKeyPolicy(name, known, progress))
         with identity.offered() as key:
             self.connect_kwargs = {
                 "sock": self.stream,
@@ -117,14 +119,14 @@ class NodeConnection(Connection):  # type: ignore[misc]
     def close(self) -> None:
         """Close the connection immediately, even while commands are running. This never raises."""
         self._spent = True
-        hang_up(self.stream)
+        close_stream(self.stream)
         self.client.close()
 
 
-class _Pinned(MissingHostKeyPolicy):
+class _PinnedKeyPolicy(MissingHostKeyPolicy):
     """Accepts a host key only if it is pinned under the node's name. It runs before any credentials are sent."""
 
-    def __init__(self, name: str, known: KnownHosts, progress: Progress) -> None:
+    def __init__(self, name: str, known: KnownHosts, progress: LoginProgress) -> None:
         self._name = name
         self._known = known
         self._progress = progress
@@ -138,17 +140,17 @@ class _Pinned(MissingHostKeyPolicy):
             raise HostKeyChangedError(presented, self._known, revoked=True)
         if all(pinned.base64 != presented.base64 for pinned in pinned_keys):
             raise HostKeyChangedError(presented, self._known)
-        self._progress.stage = Stage.LOGIN
+        self._progress.stage = LoginStage.LOGIN
 
 
 def prefer_key_types(transport: Transport, key_types: Sequence[str]) -> None:
     """Make *transport* request host keys of *key_types* before other types, in the given order."""
     algorithms = [algorithm for key_type in key_types for algorithm in _SIGNATURES.get(key_type, (key_type,))]
     security = transport.get_security_options()
-    security.key_types = _first(algorithms, security.key_types)
+    security.key_types = _prefer(algorithms, security.key_types)
 
 
-def _first(wanted: Sequence[str], offered: Sequence[str]) -> tuple[str, ...]:
+def _prefer(wanted: Sequence[str], offered: Sequence[str]) -> tuple[str, ...]:
     """Return the *offered* algorithms with those in *wanted* first, in the order of *wanted*."""
     found = [name for name in dict.fromkeys(wanted) if name in offered]
     return (*found, *(name for name in offered if name not in found))

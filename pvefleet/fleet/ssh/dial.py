@@ -10,21 +10,21 @@ from dataclasses import dataclass
 from paramiko import Channel, Transport
 
 from pvefleet.core.inventory import Endpoint
-from pvefleet.fleet.ssh.failures import Stage
+from pvefleet.fleet.ssh.failures import LoginStage
 
 
 @dataclass(slots=True)
-class Progress:
+class LoginProgress:
     """The progress of a login attempt. The attempt's thread writes it, and the waiting thread reads it.
 
     *transport* is set from the banner exchange onward.
     """
 
-    stage: Stage = Stage.RESOLVING
+    stage: LoginStage = LoginStage.RESOLVING
     transport: Transport | None = None
 
     @property
-    def greeted(self) -> bool:
+    def has_banner(self) -> bool:
         """Whether an SSH banner has been received. If so, other addresses would only lead to the same server."""
         return self.transport is not None and self.transport.remote_version != ""
 
@@ -41,13 +41,13 @@ class Deadline:
         return cls(time.monotonic() + seconds)
 
     @property
-    def left(self) -> float:
+    def remaining(self) -> float:
         """The remaining seconds, or 0 if the deadline has passed."""
         return max(0.0, self.at - time.monotonic())
 
 
 def dial(
-    endpoint: Endpoint, deadline: Deadline, progress: Progress, through: Transport | None = None
+    endpoint: Endpoint, deadline: Deadline, progress: LoginProgress, through: Transport | None = None
 ) -> socket.socket | Channel:
     """Connect to *endpoint*, directly or from the jump host at the other end of *through*.
 
@@ -58,15 +58,15 @@ def dial(
         paramiko.SSHException: the jump host cannot connect, or did not respond in time.
     """
     if through is not None:
-        progress.stage = Stage.CONNECTING
-        return through.open_channel("direct-tcpip", (endpoint.host, endpoint.port), ("", 0), timeout=deadline.left)
-    progress.stage = Stage.RESOLVING
+        progress.stage = LoginStage.CONNECTING
+        return through.open_channel("direct-tcpip", (endpoint.host, endpoint.port), ("", 0), timeout=deadline.remaining)
+    progress.stage = LoginStage.RESOLVING
     addresses = socket.getaddrinfo(endpoint.host, endpoint.port, type=socket.SOCK_STREAM)
-    progress.stage = Stage.CONNECTING
+    progress.stage = LoginStage.CONNECTING
     failure: OSError = TimeoutError(f"connection to {endpoint} timed out")
     for number, (family, kind, protocol, _, address) in enumerate(addresses):
         stream = socket.socket(family, kind, protocol)
-        stream.settimeout(max(0.01, deadline.left / (len(addresses) - number)))
+        stream.settimeout(max(0.01, deadline.remaining / (len(addresses) - number)))
         try:
             stream.connect(address)
         except OSError as error:
@@ -77,7 +77,7 @@ def dial(
     raise failure
 
 
-def tune(stream: object) -> None:
+def set_tcp_options(stream: object) -> None:
     """Set the TCP options for an SSH connection. Do nothing for a channel through a jump host.
 
     Without TCP_NODELAY, every command waits 40 ms for a delayed acknowledgement. A dead peer is detected after about
@@ -94,7 +94,7 @@ def tune(stream: object) -> None:
     stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 20_000)  # ms
 
 
-def hang_up(stream: socket.socket | Channel) -> None:
+def close_stream(stream: socket.socket | Channel) -> None:
     """Close *stream* and immediately wake any thread that reads from it. This never raises or blocks."""
     if isinstance(stream, socket.socket):
         with suppress(OSError):

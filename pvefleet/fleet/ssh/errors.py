@@ -10,51 +10,51 @@ from paramiko.ssh_exception import AuthenticationException, ChannelException, In
 
 from pvefleet.core.errors import NodeError, Unreachable
 from pvefleet.core.errors import UnreachableReason as Reason
-from pvefleet.core.node import printed_too_much
+from pvefleet.core.node import output_limit_error
 from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.ssh.connection import ConnectionDroppedError, HostKeyChangedError, HostKeyUnknownError
 from pvefleet.fleet.ssh.failures import (
     CONNECTION_REFUSED,
     KEY_REJECTED,
-    OVERRUN,
     REVOKED_KEY_HINT,
-    Failure,
-    Stage,
-    Unanswered,
+    TIMEOUT_FAILURES,
+    CommandErrors,
+    LoginFailure,
+    LoginStage,
     key_unknown,
 )
 from pvefleet.fleet.ssh.identity import KeyFileError
 from pvefleet.fleet.ssh.runner import FloodError, LostError, NotRunError, OverdueError
 
 
-def login_failure(error: BaseException, stage: Stage) -> Failure:
+def login_failure(error: BaseException, stage: LoginStage) -> LoginFailure:
     """Return the failure for a login attempt that raised *error* at *stage*."""
     match error:
         case KeyFileError():
-            return Failure(Reason.KEY_FILE, str(error), error.hint)
+            return LoginFailure(Reason.KEY_FILE, str(error), error.hint)
         case Unreachable():
-            return Failure(Reason.GATEWAY, f"SSH gateway {error.message}", error.hint)
+            return LoginFailure(Reason.GATEWAY, f"SSH gateway {error.message}", error.hint)
         case HostKeyUnknownError():
             return key_unknown(error.known)
         case HostKeyChangedError():
             return _key_changed(error)
         case ConnectionDroppedError():
-            return Failure(Reason.CLOSED, "SSH connection was dropped")
+            return LoginFailure(Reason.CLOSED, "SSH connection was dropped")
         case socket.gaierror():
-            return Failure(Reason.NAME, f"cannot resolve the host name: {error.strerror}")
+            return LoginFailure(Reason.NAME, f"cannot resolve the host name: {error.strerror}")
         case ConnectionRefusedError():
             return CONNECTION_REFUSED
         case ChannelException(code=code) if code == OPEN_FAILED_ADMINISTRATIVELY_PROHIBITED:
-            return Failure(Reason.NO_ROUTE, "the jump host does not allow TCP forwarding (AllowTcpForwarding)")
+            return LoginFailure(Reason.NO_ROUTE, "the jump host does not allow TCP forwarding (AllowTcpForwarding)")
         case ChannelException():
-            return Failure(Reason.NO_ROUTE, "the jump host could not connect to this address")
-        case TimeoutError() if stage <= Stage.CONNECTING:
-            return OVERRUN[Stage.CONNECTING]
-        case OSError() if stage <= Stage.CONNECTING:
+            return LoginFailure(Reason.NO_ROUTE, "the jump host could not connect to this address")
+        case TimeoutError() if stage <= LoginStage.CONNECTING:
+            return TIMEOUT_FAILURES[LoginStage.CONNECTING]
+        case OSError() if stage <= LoginStage.CONNECTING:
             return _no_route(error)
-    if stage is Stage.LOGIN:
+    if stage is LoginStage.LOGIN:
         return _refused_login(error)
-    return _no_greeting(error, stage)
+    return _handshake_failure(error, stage)
 
 
 def run_failure(node: str, program: str, error: BaseException, *, seconds: float, dropped: bool) -> NodeError:
@@ -64,10 +64,10 @@ def run_failure(node: str, program: str, error: BaseException, *, seconds: float
         seconds: the command's timeout.
         dropped: whether the connection has been lost.
     """
-    command = Unanswered(node, program, seconds)
+    command = CommandErrors(node, program, seconds)
     match error:
         case FloodError():
-            return printed_too_much(node, program)
+            return output_limit_error(node, program)
         case OverdueError(status=int(status)):
             return command.kept_open(status)
         case OverdueError():
@@ -79,44 +79,44 @@ def run_failure(node: str, program: str, error: BaseException, *, seconds: float
     return command.lost(error.status if isinstance(error, LostError) else None)
 
 
-def _key_changed(error: HostKeyChangedError) -> Failure:
+def _key_changed(error: HostKeyChangedError) -> LoginFailure:
     known = error.known
-    presented = f"SSH host key {error.shown.fingerprint} ({error.shown.type})"
+    presented = f"SSH host key {error.presented.fingerprint} ({error.presented.type})"
     if error.revoked:
-        return Failure(Reason.HOST_KEY_CHANGED, f"{presented} is revoked in {known.path}", REVOKED_KEY_HINT)
-    pinned = known.keys(error.shown.name)
+        return LoginFailure(Reason.HOST_KEY_CHANGED, f"{presented} is revoked in {known.path}", REVOKED_KEY_HINT)
+    pinned = known.keys(error.presented.name)
     expected = ", ".join(f"{key.fingerprint} ({key.type}, line {key.line})" for key in pinned)
     hint = (
         "another host may be using this address. If {node} was reinstalled, "
         f"remove line {pinned[0].line} of {known.path}, then run: {PROGRAM} -H {{node}} cluster.trust"
     )
-    return Failure(Reason.HOST_KEY_CHANGED, f"{presented} does not match {expected} in {known.path}", hint)
+    return LoginFailure(Reason.HOST_KEY_CHANGED, f"{presented} does not match {expected} in {known.path}", hint)
 
 
-def _no_route(error: OSError) -> Failure:
+def _no_route(error: OSError) -> LoginFailure:
     if error.errno in (errno.ENETUNREACH, errno.EHOSTUNREACH, errno.EACCES, errno.EPERM, errno.EADDRNOTAVAIL):
-        return Failure(Reason.NO_ROUTE, f"cannot connect: {error.strerror}")
+        return LoginFailure(Reason.NO_ROUTE, f"cannot connect: {error.strerror}")
     if error.errno == errno.ETIMEDOUT:
-        return OVERRUN[Stage.CONNECTING]
-    return Failure(Reason.CLOSED, f"SSH connection was dropped: {error.strerror}")
+        return TIMEOUT_FAILURES[LoginStage.CONNECTING]
+    return LoginFailure(Reason.CLOSED, f"SSH connection was dropped: {error.strerror}")
 
 
-def _no_greeting(error: BaseException, stage: Stage) -> Failure:
+def _handshake_failure(error: BaseException, stage: LoginStage) -> LoginFailure:
     if isinstance(error, IncompatiblePeer):
-        return Failure(Reason.CLOSED, f"incompatible SSH server: {error}")
+        return LoginFailure(Reason.CLOSED, f"incompatible SSH server: {error}")
     cause = error.__context__ if isinstance(error, SSHException) and error.__context__ else error
     if isinstance(cause, EOFError | ConnectionError):
-        return Failure(Reason.CLOSED, "SSH connection closed before authentication")
-    return OVERRUN[stage]
+        return LoginFailure(Reason.CLOSED, "SSH connection closed before authentication")
+    return TIMEOUT_FAILURES[stage]
 
 
-def _refused_login(error: BaseException) -> Failure:
+def _refused_login(error: BaseException) -> LoginFailure:
     text = str(error)
     if "No authentication methods" in text:
         hint = "set 'identity' in hosts.toml to a private key, or load a key with ssh-add"
-        return Failure(Reason.KEY_FILE, "no SSH private key found in hosts.toml, ssh-agent or ~/.ssh", hint)
+        return LoginFailure(Reason.KEY_FILE, "no SSH private key found in hosts.toml, ssh-agent or ~/.ssh", hint)
     if isinstance(error, AuthenticationException) and "timeout" in text.lower():
-        return OVERRUN[Stage.LOGIN]
+        return TIMEOUT_FAILURES[LoginStage.LOGIN]
     if isinstance(error, AuthenticationException) and "saw EOF" not in text:
         return KEY_REJECTED
-    return Failure(Reason.CLOSED, "SSH connection closed during authentication")
+    return LoginFailure(Reason.CLOSED, "SSH connection closed during authentication")

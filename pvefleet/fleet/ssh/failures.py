@@ -11,7 +11,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.ssh.known_hosts import KnownHosts
 
 
-class Stage(IntEnum):
+class LoginStage(IntEnum):
     """The stages of a login attempt. A failure at a later stage reveals more about the node."""
 
     RESOLVING = 0
@@ -21,7 +21,7 @@ class Stage(IntEnum):
     LOGIN = 4
 
 
-FINAL = frozenset(
+FINAL_REASONS = frozenset(
     {
         Reason.HOST_KEY_UNKNOWN,
         Reason.HOST_KEY_CHANGED,
@@ -33,7 +33,7 @@ FINAL = frozenset(
 )
 """Reasons that apply to every address, because they come from the node's sshd or from the local configuration."""
 
-_TELLING = (
+_BY_RELEVANCE = (
     Reason.KEY_FILE,
     Reason.HOST_KEY_CHANGED,
     Reason.HOST_KEY_UNKNOWN,
@@ -71,7 +71,7 @@ REVOKED_KEY_HINT = "do not log in to this host until you know why it uses a revo
 
 
 @dataclass(frozen=True, slots=True)
-class Failure:
+class LoginFailure:
     """The reason why a login attempt failed.
 
     Attributes:
@@ -84,28 +84,28 @@ class Failure:
     hint: str = ""
 
 
-CONNECTION_REFUSED = Failure(Reason.REFUSED, "connection refused (sshd is not listening)")
-KEY_REJECTED = Failure(Reason.AUTH_REJECTED, "SSH key rejected (permission denied)")
+CONNECTION_REFUSED = LoginFailure(Reason.REFUSED, "connection refused (sshd is not listening)")
+KEY_REJECTED = LoginFailure(Reason.AUTH_REJECTED, "SSH key rejected (permission denied)")
 
-OVERRUN = {
-    Stage.RESOLVING: Failure(Reason.NAME, "host name lookup timed out"),
-    Stage.GATEWAY: Failure(Reason.GATEWAY, "the SSH gateway did not respond"),
-    Stage.CONNECTING: Failure(Reason.TIMEOUT, "SSH connection timed out"),
-    Stage.GREETING: Failure(Reason.NO_BANNER, "TCP connection accepted, but no SSH banner received"),
-    Stage.LOGIN: Failure(Reason.AUTH_TIMEOUT, "SSH authentication timed out"),
+TIMEOUT_FAILURES = {
+    LoginStage.RESOLVING: LoginFailure(Reason.NAME, "host name lookup timed out"),
+    LoginStage.GATEWAY: LoginFailure(Reason.GATEWAY, "the SSH gateway did not respond"),
+    LoginStage.CONNECTING: LoginFailure(Reason.TIMEOUT, "SSH connection timed out"),
+    LoginStage.GREETING: LoginFailure(Reason.NO_BANNER, "TCP connection accepted, but no SSH banner received"),
+    LoginStage.LOGIN: LoginFailure(Reason.AUTH_TIMEOUT, "SSH authentication timed out"),
 }
 """The failure of an attempt that timed out, by the stage that it had reached."""
 
 
-def unreachable(node: str, failures: list[tuple[str, Failure]]) -> Unreachable:
+def unreachable(node: str, failures: list[tuple[str, LoginFailure]]) -> Unreachable:
     """Combine the failures of all routes into one error.
 
     *failures* are pairs of a route (``host:port`` or ``host:port via PEER``) and its failure, in the order tried.
     There must be at least one.
     """
-    worst_route, worst = min(failures, key=lambda item: _TELLING.index(item[1].reason))
+    worst_route, worst = min(failures, key=lambda item: _BY_RELEVANCE.index(item[1].reason))
     others = [route for route, _ in failures if route != worst_route]
-    also = f" (also tried: {', '.join(others)})" if others and worst.reason not in FINAL else ""
+    also = f" (also tried: {', '.join(others)})" if others and worst.reason not in FINAL_REASONS else ""
     subject = (
         f"{worst_route}: " if worst_route and worst.reason not in (Reason.KEY_FILE, Reason.HOST_KEY_UNKNOWN) else ""
     )
@@ -119,16 +119,16 @@ def unreachable(node: str, failures: list[tuple[str, Failure]]) -> Unreachable:
     )
 
 
-def key_unknown(known: KnownHosts) -> Failure:
+def key_unknown(known: KnownHosts) -> LoginFailure:
     """Return the failure for a node that has no pinned host key. This can be detected without connecting."""
     text = f"its SSH host key is not in {known.path}"
     if known.problems:
         text = f"{text}, or is on a line that could not be parsed: {known.problems[0]}"
-    return Failure(Reason.HOST_KEY_UNKNOWN, text)
+    return LoginFailure(Reason.HOST_KEY_UNKNOWN, text)
 
 
 @dataclass(frozen=True, slots=True)
-class Unanswered:
+class CommandErrors:
     """Builds the errors for a command that gave no result. *seconds* is the command's timeout."""
 
     node: str

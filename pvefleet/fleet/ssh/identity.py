@@ -16,7 +16,7 @@ _MAGIC = b"openssh-key-v1\0"
 _CLASSES: tuple[type[PKey], ...] = (Ed25519Key, ECDSAKey, RSAKey)
 
 
-_USUAL = ("~/.ssh/id_ed25519", "~/.ssh/id_ecdsa", "~/.ssh/id_rsa")
+_DEFAULT_KEY_FILES = ("~/.ssh/id_ed25519", "~/.ssh/id_ecdsa", "~/.ssh/id_rsa")
 """The key files that ssh also offers when no key is configured."""
 
 
@@ -48,7 +48,7 @@ class Identity:
         if self.agent_blob is None:
             yield self.key
             return
-        with _held_by_agent() as keys:
+        with _keys_in_agent() as keys:
             for key in keys:
                 if key.asbytes() == self.agent_blob:
                     yield key
@@ -70,20 +70,20 @@ class Keyring:
         """Return the credentials for *path*, or the error if it cannot be used. None selects ssh's default keys."""
         if path not in self._loaded:
             try:
-                self._loaded[path] = self._usual() if path is None else self._load(path)
+                self._loaded[path] = self._default_identity() if path is None else self._load(path)
             except KeyFileError as error:
                 self._loaded[path] = error
         return self._loaded[path]
 
-    def _usual(self) -> Identity:
+    def _default_identity(self) -> Identity:
         """Return the keys in ssh-agent and ``~/.ssh``. Prompt for a passphrase only if no other key is available."""
         unencrypted, encrypted = [], []
-        for name in _USUAL:
+        for name in _DEFAULT_KEY_FILES:
             with suppress(RuntimeError, KeyFileError):  # the user has no home directory
                 path = Path(name).expanduser()
                 if path.is_file():
                     try:
-                        _open(path, None)
+                        _load_key(path, None)
                         unencrypted.append(path)
                     except PasswordRequiredException:
                         encrypted.append(path)
@@ -93,12 +93,12 @@ class Keyring:
 
     def _load(self, path: Path) -> Identity:
         data = _read(path)
-        _refuse_others(path, data)
+        _require_private_key(path, data)
         try:
-            return Identity(key=_open(path, None))
+            return Identity(key=_load_key(path, None))
         except PasswordRequiredException:
             header = _openssh_header(data)
-            with _held_by_agent() as keys:
+            with _keys_in_agent() as keys:
                 if any(key.asbytes() == header for key in keys):
                     return Identity(agent_blob=header)
         secret = self._passphrase(path)
@@ -108,12 +108,12 @@ class Keyring:
                 f"load the key into ssh-agent: ssh-add {path}",
             )
         try:
-            return Identity(key=_open(path, secret))
+            return Identity(key=_load_key(path, secret))
         except KeyFileError as error:
             raise KeyFileError(f"incorrect passphrase for the private key {path}") from error
 
 
-def public_half(path: Path) -> str:
+def public_key_of(path: Path) -> str:
     """Return the public key of a private key file as an authorized_keys line, or "" if that needs the passphrase.
 
     The ``.pub`` file is preferred, because it has the comment. Otherwise an OpenSSH key file contains the public key
@@ -123,7 +123,7 @@ def public_half(path: Path) -> str:
         if line := path.with_name(f"{path.name}.pub").read_text(encoding="utf-8").strip():
             return line
     try:
-        blob = _openssh_header(_read(path)) or _open(path, None).asbytes()
+        blob = _openssh_header(_read(path)) or _load_key(path, None).asbytes()
     except (KeyFileError, PasswordRequiredException):
         return ""
     return _line(blob)
@@ -131,7 +131,7 @@ def public_half(path: Path) -> str:
 
 def agent_keys() -> tuple[str, ...]:
     """Return the public keys in ssh-agent, in order, each as its type and base64 text."""
-    with _held_by_agent() as keys:
+    with _keys_in_agent() as keys:
         return tuple(_line(key.asbytes()) for key in keys)
 
 
@@ -139,7 +139,7 @@ def default_public_keys() -> tuple[str, ...]:
     """Return the public keys that a login without a configured identity may use."""
     keys = list(agent_keys())
     with suppress(RuntimeError):  # the user has no home directory
-        keys += filter(None, (public_half(Path(name).expanduser()) for name in _USUAL))
+        keys += filter(None, (public_key_of(Path(name).expanduser()) for name in _DEFAULT_KEY_FILES))
     return tuple(keys)
 
 
@@ -157,7 +157,7 @@ def _read(path: Path) -> bytes:
         raise KeyFileError(f"the private key {path} could not be read: {error.strerror}", hint) from error
 
 
-def _refuse_others(path: Path, data: bytes) -> None:
+def _require_private_key(path: Path, data: bytes) -> None:
     if data.startswith((b"ssh-", b"ecdsa-", b"sk-")):
         raise KeyFileError(f"{path} is a public key", "specify the private key, usually the same path without .pub")
     if data.startswith(b"PuTTY-User-Key-File"):
@@ -187,7 +187,7 @@ def _field(data: bytes) -> tuple[bytes, bytes]:
 
 
 @contextmanager
-def _held_by_agent() -> Iterator[Sequence[PKey]]:
+def _keys_in_agent() -> Iterator[Sequence[PKey]]:
     """Yield the keys in ssh-agent, which are usable inside the context. Yield no keys if there is no agent."""
     try:
         agent = Agent()
@@ -200,10 +200,10 @@ def _held_by_agent() -> Iterator[Sequence[PKey]]:
         agent.close()
 
 
-def _open(path: Path, secret: str | None) -> PKey:
+def _load_key(path: Path, passphrase: str | None) -> PKey:
     for kind in _CLASSES:
         try:
-            key = kind.from_private_key_file(str(path), secret)
+            key = kind.from_private_key_file(str(path), passphrase)
         except PasswordRequiredException:
             raise
         except (SSHException, ValueError, TypeError):

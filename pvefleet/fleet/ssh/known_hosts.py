@@ -94,7 +94,7 @@ def read(path: Path) -> KnownHosts:
     return _parse(path, data)
 
 
-def known(path: Path, name: str) -> tuple[HostKey, ...]:
+def pinned_keys(path: Path, name: str) -> tuple[HostKey, ...]:
     """Return the keys that *path* pins under *name*.
 
     Raises:

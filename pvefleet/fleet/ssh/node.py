@@ -17,13 +17,13 @@ from pvefleet.fleet.debug_log import log_action, run_logged
 from pvefleet.fleet.ssh.connection import ConnectionDroppedError, NodeConnection
 from pvefleet.fleet.ssh.dial import Deadline
 from pvefleet.fleet.ssh.errors import run_failure
-from pvefleet.fleet.ssh.failures import OVERRUN, Stage, Unanswered, unreachable
+from pvefleet.fleet.ssh.failures import TIMEOUT_FAILURES, CommandErrors, LoginStage, unreachable
 from pvefleet.fleet.ssh.identity import Identity, KeyFileError
 from pvefleet.fleet.ssh.known_hosts import KnownHosts
-from pvefleet.fleet.ssh.reach import Route, log_in
+from pvefleet.fleet.ssh.remote_command import MAX_SESSIONS, SUDO_CHECK, SUDO_SECONDS, RemoteCommand, prepare_command
+from pvefleet.fleet.ssh.route_race import Route, log_in
 from pvefleet.fleet.ssh.routes import RouteFinder
 from pvefleet.fleet.ssh.runner import NotRunError, OverdueError
-from pvefleet.fleet.ssh.wire import BECOMES_ROOT, SESSIONS, SUDO_SECONDS, Request, request
 
 
 class SshNode:
@@ -52,23 +52,23 @@ class SshNode:
         self.name = entry.name
         self.via = ""
         """The route in use: ``address:port`` or ``address:port via PEER``. Empty before the first connection."""
-        self.coming = False
+        self.connecting = False
         """Whether a connection to one of the node's own addresses is being attempted."""
         self._identity = identity
         self._known = known
         self._finder = finder
         self._seconds = connect_seconds
         self._opening = threading.Lock()
-        self._sessions = threading.BoundedSemaphore(SESSIONS)
+        self._sessions = threading.BoundedSemaphore(MAX_SESSIONS)
         self._connection: NodeConnection | None = None
-        self._ended = 0
+        self._finished_attempts = 0
         self._failure: NodeError | None = None
-        self._shut = False
+        self._closed = False
         self._may_sudo = sudo and entry.user != "root"
         self._by_sudo = False
 
     @property
-    def standing(self) -> NodeConnection | None:
+    def open_connection(self) -> NodeConnection | None:
         """The connection if it is currently open, else None."""
         connection = self._connection
         return connection if connection is not None and connection.is_connected else None
@@ -76,16 +76,16 @@ class SshNode:
     @property
     def untried(self) -> bool:
         """Whether no connection attempt has been started yet."""
-        return self._ended == 0 and not self._opening.locked()
+        return self._finished_attempts == 0 and not self._opening.locked()
 
-    def wake(self) -> None:
+    def connect_in_background(self) -> None:
         """Start connecting to the node's own addresses in a background thread."""
 
         def connect() -> None:
             with suppress(NodeError):
                 self._connected()
 
-        self.coming = True
+        self.connecting = True
         threading.Thread(target=connect, name=f"wake-{self.name}", daemon=True).start()
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
@@ -103,35 +103,35 @@ class SshNode:
 
     def _run(self, connection: NodeConnection, argv: tuple[str, ...], timeout: float, stdin: bytes) -> CommandResult:
         program = PurePosixPath(argv[0]).name
-        prepared = request(argv, timeout, sudo=self._by_sudo)
+        prepared = prepare_command(argv, timeout, sudo=self._by_sudo)
         if not self._sessions.acquire(timeout=self._seconds):
-            busy = NotRunError(f"{SESSIONS} commands are already running", refused=True)
+            busy = NotRunError(f"{MAX_SESSIONS} commands are already running", refused=True)
             raise run_failure(self.name, program, busy, seconds=timeout, dropped=False)
         try:
-            result = _answer(connection, prepared, stdin)
+            result = _run_request(connection, prepared, stdin)
         except (SSHException, OSError, EOFError) as error:
-            raise self._lost(connection, program, error, timeout) from error
+            raise self._command_failure(connection, program, error, timeout) from error
         finally:
             self._sessions.release()
         if result is None:
-            raise Unanswered(self.name, program, timeout).stopped()
+            raise CommandErrors(self.name, program, timeout).stopped()
         return result
 
     def close(self) -> None:
         """Close the connection. This never raises and may be called twice. The next command reconnects."""
-        self._shut = True
+        self._closed = True
         connection, self._connection = self._connection, None
         if connection is not None:
             connection.close()
-        self._finder.leave(self)
+        self._finder.release(self)
 
     def _connected(self) -> NodeConnection:
         """Return the open connection. If there is none yet, one caller opens it while the others wait."""
-        deadline, attempts_before = Deadline.after(self._seconds), self._ended
-        if (open_connection := self.standing) is not None:
+        deadline, attempts_before = Deadline.after(self._seconds), self._finished_attempts
+        if (open_connection := self.open_connection) is not None:
             return open_connection
         if not self._opening.acquire(timeout=self._seconds):
-            raise unreachable(self.name, [("", OVERRUN[Stage.CONNECTING])])
+            raise unreachable(self.name, [("", TIMEOUT_FAILURES[LoginStage.CONNECTING])])
         try:
             connection = self._connection
             if connection is not None and connection.is_connected:
@@ -139,16 +139,16 @@ class SshNode:
             if connection is not None:
                 self._connection = None
                 raise ConnectionDroppedError("the connection was lost")
-            if self._ended != attempts_before and self._failure is not None:
+            if self._finished_attempts != attempts_before and self._failure is not None:
                 raise self._failure
-            self._connection = connection = self._reach(deadline)
+            self._connection = connection = self._connect(deadline)
             return connection
         finally:
             self._opening.release()
 
-    def _reach(self, deadline: Deadline) -> NodeConnection:
-        self._shut = False
-        self.coming = True
+    def _connect(self, deadline: Deadline) -> NodeConnection:
+        self._closed = False
+        self.connecting = True
         self._failure = None
         try:
             connection, self.via = log_in(
@@ -160,22 +160,22 @@ class SshNode:
                 channel_seconds=self._seconds,
                 detours=self._detours,
             )
-            self._by_sudo = self._may_sudo and self._becomes_root(connection)
+            self._by_sudo = self._may_sudo and self._can_sudo(connection)
         except NodeError as error:
             self._failure = error
             raise
         finally:
-            self._ended += 1
-            self.coming = False
-        if self._shut:
+            self._finished_attempts += 1
+            self.connecting = False
+        if self._closed:
             connection.close()
         return connection
 
-    def _becomes_root(self, connection: NodeConnection) -> bool:
+    def _can_sudo(self, connection: NodeConnection) -> bool:
         """Check whether the non-root login user has passwordless sudo. If not, commands run as that user."""
         started = time.monotonic()
         try:
-            result = _answer(connection, request(BECOMES_ROOT, SUDO_SECONDS), b"")
+            result = _run_request(connection, prepare_command(SUDO_CHECK, SUDO_SECONDS), b"")
         except (SSHException, OSError, EOFError) as error:
             connection.close()
             log_action(self.name, "check sudo", "error: the connection was lost", started)
@@ -185,10 +185,12 @@ class SshNode:
 
     def _detours(self) -> tuple[Route, ...] | None:
         """Return routes through peers. The node now waits for its peers, so they must stop waiting for it."""
-        self.coming = False
+        self.connecting = False
         return self._finder.detours(self.entry)
 
-    def _lost(self, connection: NodeConnection, program: str, error: BaseException, seconds: float) -> NodeError:
+    def _command_failure(
+        self, connection: NodeConnection, program: str, error: BaseException, seconds: float
+    ) -> NodeError:
         dropped = not connection.is_connected
         frozen = isinstance(error, OverdueError) and not error.alive
         unanswered = isinstance(error, NotRunError) and not error.refused
@@ -199,7 +201,7 @@ class SshNode:
         return run_failure(self.name, program, error, seconds=seconds, dropped=dropped)
 
 
-def _answer(connection: NodeConnection, prepared: Request, stdin: bytes) -> CommandResult | None:
+def _run_request(connection: NodeConnection, prepared: RemoteCommand, stdin: bytes) -> CommandResult | None:
     """Run the *prepared* command line. Return None if the node stopped the command at its timeout."""
     result = connection.run(
         prepared.line,

@@ -12,7 +12,7 @@ from pvefleet.fleet.addresses import SSH_PORT, parse_endpoint
 
 
 @dataclass(frozen=True, slots=True)
-class Stop:
+class Hop:
     """One host on a route. Its host key is pinned under *name*, or is one of *host_keys*.
 
     Without an *identity*, ssh uses ssh-agent and its default key files.
@@ -25,7 +25,7 @@ class Stop:
     host_keys: tuple[str, ...] = ()
 
 
-def stops(name: str, inventory: Inventory, vias: Mapping[str, str]) -> tuple[Stop, ...]:
+def hops_to(name: str, inventory: Inventory, vias: Mapping[str, str]) -> tuple[Hop, ...]:
     """Return the hops to the node or gateway called *name*, ending with that host.
 
     *vias* maps node names to the routes by which they were reached; see :attr:`~pvefleet.core.node.Node.via`.
@@ -34,31 +34,31 @@ def stops(name: str, inventory: Inventory, vias: Mapping[str, str]) -> tuple[Sto
     entry = next(host for host in hosts if host.name == name)
     address, _, jump_host = vias.get(name, "").partition(" via ")
     endpoint = parse_endpoint(address, SSH_PORT) if address else entry.endpoint
-    hop = Stop(name, endpoint, entry.user, entry.identity, entry.host_keys if isinstance(entry, NodeEntry) else ())
-    return (*stops(jump_host, inventory, vias), hop) if jump_host else (hop,)
+    hop = Hop(name, endpoint, entry.user, entry.identity, entry.host_keys if isinstance(entry, NodeEntry) else ())
+    return (*hops_to(jump_host, inventory, vias), hop) if jump_host else (hop,)
 
 
-def ssh_argv(way: Sequence[Stop], known_hosts: Path, command: str = "") -> tuple[str, ...]:
-    """Return the argv that opens a shell on the last hop of *way*, or runs *command* in the login shell there."""
-    return (*_to(way, known_hosts), *([command] if command else []))
+def ssh_argv(hops: Sequence[Hop], known_hosts: Path, command: str = "") -> tuple[str, ...]:
+    """Return the argv that opens a shell on the last hop of *hops*, or runs *command* in the login shell there."""
+    return (*_base_argv(hops, known_hosts), *([command] if command else []))
 
 
-def master_argv(way: Sequence[Stop], known_hosts: Path, socket: Path) -> tuple[str, ...]:
+def master_argv(hops: Sequence[Hop], known_hosts: Path, socket: Path) -> tuple[str, ...]:
     """Return the argv of a master process that logs in, prints its progress and accepts commands on *socket*."""
     options = ("BatchMode=yes", "ServerAliveInterval=5", "ServerAliveCountMax=3", "UpdateHostKeys=no")
     settings = [argument for option in options for argument in ("-o", option)]
-    return _to(way, known_hosts, "-v", "-N", "-M", "-S", _literal(str(socket)), *settings)
+    return _base_argv(hops, known_hosts, "-v", "-N", "-M", "-S", _escape_percent(str(socket)), *settings)
 
 
-def through_argv(socket: Path, line: str, *more: str) -> tuple[str, ...]:
+def via_master_argv(socket: Path, line: str, *extra_options: str) -> tuple[str, ...]:
     """Return the argv that runs *line* through the master at *socket*. It fails if the master is not running."""
-    options = ("-F", "none", "-T", "-S", _literal(str(socket)), "-o", "ProxyCommand=false", *more)
+    options = ("-F", "none", "-T", "-S", _escape_percent(str(socket)), "-o", "ProxyCommand=false", *extra_options)
     return ("ssh", *options, "--", "master", line)
 
 
-def _to(way: Sequence[Stop], known_hosts: Path, *more: str) -> tuple[str, ...]:
+def _base_argv(hops: Sequence[Hop], known_hosts: Path, *extra_options: str) -> tuple[str, ...]:
     """Return the argv up to and including the host. Like pvefleet's own connections, it ignores ssh_config."""
-    *jump_hosts, target = way
+    *jump_hosts, target = hops
     options = {
         "StrictHostKeyChecking": "yes",
         "HostKeyAlias": target.name,
@@ -70,20 +70,22 @@ def _to(way: Sequence[Stop], known_hosts: Path, *more: str) -> tuple[str, ...]:
         options |= {"IdentityFile": _quoted(target.identity), "IdentitiesOnly": "yes"}
     if target.host_keys:
         lines = " ".join(f'"{target.name} {key}"' for key in target.host_keys)
-        options["KnownHostsCommand"] = _literal(f"/usr/bin/printf %s\\n {lines}")
+        options["KnownHostsCommand"] = _escape_percent(f"/usr/bin/printf %s\\n {lines}")
     if jump_hosts:
-        options["ProxyCommand"] = _literal(shlex.join(_to(jump_hosts, known_hosts, "-W", str(target.endpoint))))
+        options["ProxyCommand"] = _escape_percent(
+            shlex.join(_base_argv(jump_hosts, known_hosts, "-W", str(target.endpoint)))
+        )
     settings = [argument for name, value in options.items() for argument in ("-o", f"{name}={value}")]
     port = str(target.endpoint.port)
-    return ("ssh", "-F", "none", *settings, "-p", port, "-l", target.user, *more, "--", target.endpoint.host)
+    return ("ssh", "-F", "none", *settings, "-p", port, "-l", target.user, *extra_options, "--", target.endpoint.host)
 
 
 def _quoted(path: Path) -> str:
     """Quote *path* as a single value of an ssh option."""
     text = str(path).replace("\\", "\\\\").replace('"', '\\"')
-    return f'"{_literal(text)}"'
+    return f'"{_escape_percent(text)}"'
 
 
-def _literal(text: str) -> str:
+def _escape_percent(text: str) -> str:
     """Escape percent signs, so that ssh does not expand them as tokens."""
     return text.replace("%", "%%")

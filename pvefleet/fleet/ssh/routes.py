@@ -10,25 +10,25 @@ from typing import TYPE_CHECKING
 from paramiko import Transport
 
 from pvefleet.core.inventory import GatewayEntry, NodeEntry
-from pvefleet.fleet.addresses import inner_addresses, outer_addresses
+from pvefleet.fleet.addresses import addresses_from_peers, direct_addresses
 from pvefleet.fleet.ssh.connection import ConnectionDroppedError, NodeConnection
 from pvefleet.fleet.ssh.dial import Deadline
 from pvefleet.fleet.ssh.identity import Identity, KeyFileError
 from pvefleet.fleet.ssh.known_hosts import KnownHosts
-from pvefleet.fleet.ssh.reach import Route, log_in
+from pvefleet.fleet.ssh.route_race import Route, log_in
 
 if TYPE_CHECKING:
     from pvefleet.fleet.ssh.node import SshNode
 
-_GATEWAY_PLACES = 8
+_MAX_GATEWAY_LOGINS = 8
 """Maximum concurrent logins through one gateway. sshd starts to drop connections at 10 (MaxStartups)."""
 
-_SHARE = 0.9
+_GATEWAY_TIMEOUT_SHARE = 0.9
 """The gateway's share of a node's connection timeout, so that its failure is reported before the node times out."""
 
-_PEERS_USED = 2
-_DETOURS = 4
-_PEERS_WOKEN = 3
+_MAX_JUMP_NODES = 2
+_MAX_DETOURS = 4
+_MAX_PEERS_TO_CONNECT = 3
 
 
 class Gateway:
@@ -36,7 +36,7 @@ class Gateway:
 
     def __init__(self, entry: GatewayEntry, identity: Identity | KeyFileError, known: KnownHosts) -> None:
         self.name = entry.name
-        self.places = threading.BoundedSemaphore(_GATEWAY_PLACES)
+        self.slots = threading.BoundedSemaphore(_MAX_GATEWAY_LOGINS)
         self._entry = entry
         self._identity = identity
         self._known = known
@@ -50,15 +50,15 @@ class Gateway:
         """
         with self._lock:
             opening = self._opening
-            must_open = opening is None or (opening.done() and not _stands(opening))
+            must_open = opening is None or (opening.done() and not _is_connected(opening))
             if opening is None or must_open:
                 opening = self._opening = Future()
         if must_open:
             try:
-                opening.set_result(self._log_in(Deadline.after(deadline.left * _SHARE)))
+                opening.set_result(self._log_in(Deadline.after(deadline.remaining * _GATEWAY_TIMEOUT_SHARE)))
             except Exception as error:
                 opening.set_exception(error)
-        transport: Transport = opening.result(deadline.left + 0.1).transport
+        transport: Transport = opening.result(deadline.remaining + 0.1).transport
         return transport
 
     def close(self) -> None:
@@ -70,7 +70,7 @@ class Gateway:
 
     def _log_in(self, deadline: Deadline) -> NodeConnection:
         routes = (Route(self._entry.endpoint, str(self._entry.endpoint)),)
-        return log_in(self._entry, self._identity, self._known, routes, deadline, channel_seconds=deadline.left)[0]
+        return log_in(self._entry, self._identity, self._known, routes, deadline, channel_seconds=deadline.remaining)[0]
 
 
 class RouteFinder:
@@ -78,32 +78,32 @@ class RouteFinder:
 
     def __init__(self, gateways: Sequence[Gateway]) -> None:
         self._gateways = {gateway.name: gateway for gateway in gateways}
-        self._stones: tuple[SshNode, ...] = ()
+        self._jump_only: tuple[SshNode, ...] = ()
         self._peers: tuple[SshNode, ...] = ()
         self._in_use: set[str] = set()
 
-    def lead_past(self, nodes: tuple[SshNode, ...], stones: tuple[SshNode, ...]) -> None:
-        """Allow routes through *nodes* and through *stones*, which serve only as jump hosts."""
-        self._stones = stones
-        self._peers = (*nodes, *stones)
+    def set_jump_nodes(self, nodes: tuple[SshNode, ...], jump_only: tuple[SshNode, ...]) -> None:
+        """Allow routes through *nodes* and through *jump_only*, which serve only as jump hosts."""
+        self._jump_only = jump_only
+        self._peers = (*nodes, *jump_only)
         self._in_use = {node.name for node in nodes}
 
-    def leave(self, node: SshNode) -> None:
+    def release(self, node: SshNode) -> None:
         """Record that *node* is closed. After the last node, close the jump nodes and gateways."""
         self._in_use.discard(node.name)
-        if not self._in_use and node not in self._stones:
-            for jump_node in self._stones:
+        if not self._in_use and node not in self._jump_only:
+            for jump_node in self._jump_only:
                 jump_node.close()
             self.close()
 
     def direct(self, entry: NodeEntry) -> tuple[Route, ...]:
         """Return the routes to the addresses of *entry*, through its gateway if it has one."""
-        addresses = outer_addresses(entry)
+        addresses = direct_addresses(entry)
         if not entry.gateway:
             return tuple(Route(address, str(address)) for address in addresses)
         gateway = self._gateways[entry.gateway]
         return tuple(
-            Route(address, f"{address} via {gateway.name}", gateway.transport, lambda: gateway.places)
+            Route(address, f"{address} via {gateway.name}", gateway.transport, lambda: gateway.slots)
             for address in addresses
         )
 
@@ -113,19 +113,19 @@ class RouteFinder:
         Return an empty tuple while a possible jump node is still connecting, and None if no node can serve as one.
         """
         peers = [peer for peer in self._peers if peer.entry.cluster == entry.cluster and peer.name != entry.name]
-        usable = [(peer.name, connection) for peer in peers if (connection := peer.standing) is not None]
+        usable = [(peer.name, connection) for peer in peers if (connection := peer.open_connection) is not None]
         if usable:
             routes = [
                 Route(address, f"{address} via {name}", _through(connection))
-                for address in inner_addresses(entry)
-                for name, connection in usable[:_PEERS_USED]
+                for address in addresses_from_peers(entry)
+                for name, connection in usable[:_MAX_JUMP_NODES]
             ]
-            return tuple(routes[:_DETOURS])
-        if any(peer.coming for peer in peers):
+            return tuple(routes[:_MAX_DETOURS])
+        if any(peer.connecting for peer in peers):
             return ()
-        untried = [peer for peer in peers if peer.untried][:_PEERS_WOKEN]
+        untried = [peer for peer in peers if peer.untried][:_MAX_PEERS_TO_CONNECT]
         for peer in untried:
-            peer.wake()
+            peer.connect_in_background()
         return () if untried else None
 
     def close(self) -> None:
@@ -134,7 +134,7 @@ class RouteFinder:
             gateway.close()
 
 
-def _stands(opening: Future[NodeConnection]) -> bool:
+def _is_connected(opening: Future[NodeConnection]) -> bool:
     return opening.exception() is None and opening.result().is_connected
 
 

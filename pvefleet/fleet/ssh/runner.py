@@ -17,15 +17,15 @@ from fabric.runners import Remote, Result
 from paramiko import Channel, Transport
 from paramiko.ssh_exception import ChannelException, SSHException
 
-from pvefleet.core.node import MOST_PRINTED
-from pvefleet.fleet.ssh.wire import KILL_AFTER
+from pvefleet.core.node import MAX_OUTPUT_BYTES
+from pvefleet.fleet.ssh.remote_command import KILL_AFTER
 
 _CHUNK = 1 << 22
 _PACKET = 1 << 15
 _MARGIN = 1.0
 """Seconds allowed for the response to arrive after the node has killed a command."""
 _PROBE_SECONDS = 1.0
-_LATE = 0.2
+_OPEN_MARGIN = 0.2
 """Seconds by which paramiko's timeout for opening a channel may be late. paramiko polls ten times a second."""
 _SETTLE = 0.2
 """Seconds to wait for paramiko's thread to exit after a connection is lost. It closes the channels just before that."""
@@ -92,14 +92,14 @@ class NodeRunner(Remote):  # type: ignore[misc]
     """
 
     def start(self, command: str, shell: str, env: dict[str, Any], timeout: float | None = None) -> None:  # noqa: ARG002
-        """Pass *command* to a background thread, because sending it may block; see :class:`Feeder`."""
+        """Pass *command* to a background thread, because sending it may block; see :class:`CommandSender`."""
         source: IO[bytes] | None = self.streams["in"]
         self._stdout: list[bytes] = []
         self._stderr: list[bytes] = []
-        self._room = MOST_PRINTED
+        self._output_budget = MAX_OUTPUT_BYTES
         self._seconds = 0.0
         data = source.read() if source else b""
-        self._feeder = Feeder(self.context.transport, command, data, self.context.channel_seconds)
+        self._feeder = CommandSender(self.context.transport, command, data, self.context.channel_seconds)
         self._feeder.start()
 
     def start_timer(self, timeout: float) -> None:
@@ -118,21 +118,21 @@ class NodeRunner(Remote):  # type: ignore[misc]
         complete = False
         while not complete:
             now = time.monotonic()
-            signaled = now < kill_deadline and self._feeder.bell.wait(
+            signaled = now < kill_deadline and self._feeder.data_ready.wait(
                 (deadline if now < deadline else kill_deadline) - now
             )
             status = _status(channel)
             if not signaled and (status is not None or now >= deadline):
-                raise OverdueError("the command timed out", status, alive=status is not None or self._answers())
+                raise OverdueError("the command timed out", status, alive=status is not None or self._sshd_responds())
             complete = channel.closed
             self._drain(channel)
         self._seconds = time.monotonic() - start
-        self._judge(channel)
+        self._check_complete(channel)
 
     def _channel(self) -> Channel:
         feeder = self._feeder
-        feeder.opened.wait(self.context.channel_seconds + _LATE)
-        channel = feeder.call_off()
+        feeder.opened.wait(self.context.channel_seconds + _OPEN_MARGIN)
+        channel = feeder.channel_or_cancel()
         if channel is not None:
             return channel
         refused = isinstance(feeder.failure, ChannelException)
@@ -150,7 +150,7 @@ class NodeRunner(Remote):  # type: ignore[misc]
 
     def stop(self) -> None:
         """Close the channel if it is still open. That sends a message and may block, so it is done in a thread."""
-        channel = self._feeder.call_off() if hasattr(self, "_feeder") else None
+        channel = self._feeder.channel_or_cancel() if hasattr(self, "_feeder") else None
         if channel is not None and not channel.closed:
             threading.Thread(target=_close, args=(channel,), name="close-channel", daemon=True).start()
 
@@ -161,15 +161,15 @@ class NodeRunner(Remote):  # type: ignore[misc]
             self._keep(self._stderr, channel.recv_stderr(_CHUNK))
 
     def _keep(self, stream: list[bytes], data: bytes) -> None:
-        self._room -= len(data)
-        if self._room < 0:
+        self._output_budget -= len(data)
+        if self._output_budget < 0:
             # Free the output, which the exception's traceback would otherwise keep in memory.
             self._stdout.clear()
             self._stderr.clear()
             raise FloodError("the output limit was exceeded")
         stream.append(data)
 
-    def _judge(self, channel: Channel) -> None:
+    def _check_complete(self, channel: Channel) -> None:
         status = _status(channel)
         if status is not None and channel.eof_received:
             return
@@ -179,14 +179,14 @@ class NodeRunner(Remote):  # type: ignore[misc]
             raise NotRunError("sshd refused to run the command", refused=True)
         raise LostError("the response was incomplete", status)
 
-    def _answers(self) -> bool:
-        probe = Feeder(self.context.transport, "", b"", _PROBE_SECONDS)
+    def _sshd_responds(self) -> bool:
+        probe = CommandSender(self.context.transport, "", b"", _PROBE_SECONDS)
         probe.start()
-        answered = probe.opened.wait(_PROBE_SECONDS + _LATE)
+        answered = probe.opened.wait(_PROBE_SECONDS + _OPEN_MARGIN)
         return answered and (probe.failure is None or isinstance(probe.failure, ChannelException))
 
 
-class _Bell(threading.Event):
+class _DataEvent(threading.Event):
     """An event that paramiko sets when either stream has data to read or has ended."""
 
     def clear(self) -> None:
@@ -199,7 +199,7 @@ class _Bell(threading.Event):
         return rung
 
 
-class Feeder(threading.Thread):
+class CommandSender(threading.Thread):
     """A thread that opens a channel and sends the command line and standard input. Each of these can block forever.
 
     With an empty command line, it only probes whether a channel can be opened.
@@ -215,20 +215,20 @@ class Feeder(threading.Thread):
         self._line = line
         self._data = data
         self._seconds = seconds
-        self.bell = _Bell()
+        self.data_ready = _DataEvent()
         self.opened = threading.Event()
         self.failure: Exception | None = None
         self._lock = threading.Lock()
         self._channel: Channel | None = None
-        self._called_off = False
+        self._canceled = False
 
-    def call_off(self) -> Channel | None:
+    def channel_or_cancel(self) -> Channel | None:
         """Return the channel on which the command is being sent or has been sent.
 
         If there is no channel yet, cancel the command and return None: an abandoned command must not run later.
         """
         with self._lock:
-            self._called_off = self._channel is None
+            self._canceled = self._channel is None
             return self._channel
 
     def run(self) -> None:
@@ -238,10 +238,10 @@ class Feeder(threading.Thread):
             self.failure = error
             self.opened.set()
             return
-        channel.in_buffer.set_event(self.bell)
-        channel.in_stderr_buffer.set_event(self.bell)
+        channel.in_buffer.set_event(self.data_ready)
+        channel.in_stderr_buffer.set_event(self.data_ready)
         with self._lock:
-            if not self._called_off:
+            if not self._canceled:
                 self._channel = channel
         self.opened.set()
         # Later failures are visible on the channel, where the reading thread detects them.

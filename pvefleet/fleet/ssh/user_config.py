@@ -14,16 +14,16 @@ from pvefleet.fleet.local import LocalNode
 
 _SECONDS = 5.0
 _TOKEN = re.compile(r"%(.)")
-_UNTOLD = 0
+_NO_PORT = 0
 """Marks an unspecified port; 0 is not a valid port number."""
 
 
 @dataclass(frozen=True, slots=True)
-class Typed:
+class SshDestination:
     """A parsed ``[USER@]HOST[:PORT]``. An omitted user is empty, and an omitted port is 0."""
 
     host: str
-    port: int = _UNTOLD
+    port: int = _NO_PORT
     user: str = ""
 
 
@@ -34,19 +34,19 @@ class SshSettings:
     Attributes:
         endpoint: the host and port.
         user: the login name.
-        names_user: whether the user was specified. Otherwise *user* is the name of the local user.
+        has_explicit_user: whether the user was specified. Otherwise *user* is the name of the local user.
         identity: the first configured private key that exists, or None.
         jump: the jump host, or None.
     """
 
     endpoint: Endpoint
     user: str
-    names_user: bool = False
+    has_explicit_user: bool = False
     identity: Path | None = None
-    jump: Typed | None = None
+    jump: SshDestination | None = None
 
 
-def typed_login(text: str) -> Typed:
+def parse_destination(text: str) -> SshDestination:
     """Parse ``[USER@]HOST[:PORT]``.
 
     Raises:
@@ -54,18 +54,18 @@ def typed_login(text: str) -> Typed:
     """
     user, _, address = text.rpartition("@")
     try:
-        endpoint = parse_endpoint(address, _UNTOLD)
+        endpoint = parse_endpoint(address, _NO_PORT)
     except ValueError as error:
         raise UsageError(f"{text!r}: {error}", hint="use HOST, HOST:PORT or [IPv6]:PORT") from error
-    return Typed(endpoint.host, endpoint.port, user)
+    return SshDestination(endpoint.host, endpoint.port, user)
 
 
-def ssh_settings(login: Typed, variables: Mapping[str, str], *, past_jump: bool = False) -> SshSettings:
+def ssh_settings(login: SshDestination, variables: Mapping[str, str], *, ignore_jump: bool = False) -> SshSettings:
     """Return the settings that ``ssh`` would use for *login*, or the defaults if ``ssh`` is not installed.
 
     Args:
         variables: the environment variables.
-        past_jump: ignore any configured jump host, because the route is already known.
+        ignore_jump: ignore any configured jump host, because the route is already known.
 
     Raises:
         UsageError: the configuration uses a kind of route that pvefleet does not support.
@@ -84,13 +84,13 @@ def ssh_settings(login: Typed, variables: Mapping[str, str], *, past_jump: bool 
     return SshSettings(
         endpoint=Endpoint(host, port),
         user=user,
-        names_user=bool(login.user) or settings.get("user") != defaults.get("user"),
+        has_explicit_user=bool(login.user) or settings.get("user") != defaults.get("user"),
         identity=next((file for file in files if file.is_file()), None),
-        jump=None if past_jump else _jump(login.host, settings),
+        jump=None if ignore_jump else _jump(login.host, settings),
     )
 
 
-def _settings(login: Typed, variables: Mapping[str, str], *options: str) -> dict[str, list[str]]:
+def _settings(login: SshDestination, variables: Mapping[str, str], *options: str) -> dict[str, list[str]]:
     """Return the values of each ssh option, in order."""
     user_option = ("-l", login.user) if login.user else ()
     try:
@@ -109,13 +109,13 @@ def _settings(login: Typed, variables: Mapping[str, str], *options: str) -> dict
     return settings
 
 
-def _jump(host: str, said: Mapping[str, list[str]]) -> Typed | None:
+def _jump(host: str, settings: Mapping[str, list[str]]) -> SshDestination | None:
     hint = "specify a single jump host: --gateway USER@HOST:PORT"
-    jump = said.get("proxyjump", ["none"])[0]
+    jump = settings.get("proxyjump", ["none"])[0]
     if jump == "none":
-        if said.get("proxycommand", ["none"])[0] != "none":
+        if settings.get("proxycommand", ["none"])[0] != "none":
             raise UsageError(f"~/.ssh/config uses a ProxyCommand for {host}, which is not supported", hint=hint)
         return None
     if "," in jump:
         raise UsageError(f"~/.ssh/config uses several jump hosts for {host}, which is not supported: {jump}", hint=hint)
-    return typed_login(jump)
+    return parse_destination(jump)

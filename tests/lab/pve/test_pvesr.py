@@ -16,7 +16,7 @@ from lab.pve.replication import calendar, config, state, volumes
 from lab.pve.replication.config import Job
 from lab.pve.storage import Storage, Volume
 from lab.pve.zfs.store import Store
-from pvefleet.replication import schedule_text
+from pvefleet.replication import schedule_parser
 from tests.lab.pve.holding import Capture
 
 NOW = 1_795_237_500
@@ -82,7 +82,7 @@ _DATES = st.sampled_from(["", "*-1 ", "*-*-15 ", "2027-*-* ", "*-2-29 ", "12..12
 def test_two_readings_of_the_calendar_agree(days: str, dates: str, hours: str, minutes: str, last: int) -> None:
     """The lab's scheduler and the tool's rules were written apart: where they part, one of them is wrong."""
     text = f"{days}{dates}{hours}:{minutes} UTC"
-    assert calendar.next_event(calendar.parse(text), last) == schedule_text.parse(text).next_after(last, UTC)
+    assert calendar.next_event(calendar.parse(text), last) == schedule_parser.parse(text).next_after(last, UTC)
 
 
 @pytest.mark.parametrize(("failures", "minutes"), [(1, 5), (2, 10), (3, 15), (4, 30), (9, 30)])

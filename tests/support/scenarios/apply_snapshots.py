@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from pvefleet.snapshots.apply_snapshots import ApplySnapshots
-from pvefleet.snapshots.create_snapshots import CreateSnapshots
-from pvefleet.snapshots.delete_snapshots import PruneSnapshots
+from pvefleet.snapshots.apply import ApplySnapshots
+from pvefleet.snapshots.create import CreateSnapshots
+from pvefleet.snapshots.delete_and_prune import PruneSnapshots
+from pvefleet.snapshots.delete_checks import Series
 from pvefleet.snapshots.retention import Keep
-from pvefleet.snapshots.snapshot_removal import Series
 from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld
 from tests.support.world import NOW
 

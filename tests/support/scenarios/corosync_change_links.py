@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from pvefleet.corosync.change_links import AddLink, ChangeLink, RemoveLink
-from pvefleet.corosync.link_findings import AddressAnswers
+from pvefleet.corosync.link_findings import AddressProbe
 from tests.support.conf_stage import ConfStage
 from tests.support.world import World
 
@@ -20,11 +20,11 @@ def nothing(_stage: object, _name: str, _argv: list[str]) -> None:
     """Native commands do nothing here beyond what the files show."""
 
 
-def asked() -> AddressAnswers:
+def asked() -> AddressProbe:
     """What nodes say that have every address a test may want, and reach each other on all of them."""
     configured = {name: tuple(f"10.{net}.0.{number}" for net in (77, 78, 79)) for number, name in enumerate(NAMES, 1)}
     answered = tuple((name, address) for name in NAMES for one in NAMES if one != name for address in configured[one])
-    return AddressAnswers(configured, answered, dict.fromkeys(NAMES, "3.1.9"))
+    return AddressProbe(configured, answered, dict.fromkeys(NAMES, "3.1.9"))
 
 
 @dataclass(frozen=True)

@@ -108,7 +108,7 @@ BREAKS: dict[str, Callable[[LinkStage], object]] = {
     "ha_settled": lambda stage: [
         node.overrides.update({"ha-files": (3, "", "cannot be read")}) for node in stage.world.nodes.values()
     ],
-    "watchdogs_let": lambda stage: stage.world[NODE].overrides.update(
+    "watchdogs_allow_change": lambda stage: stage.world[NODE].overrides.update(
         {"ha-watchdog": (0, "armed\nSoftware Watchdog\n", "")}
     ),
 }

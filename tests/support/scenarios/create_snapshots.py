@@ -6,7 +6,7 @@ from typing import Any
 
 from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
-from pvefleet.snapshots.create_snapshots import CreateSnapshots
+from pvefleet.snapshots.create import CreateSnapshots
 from tests.support.snapshot_stage import SnapshotWorld
 from tests.support.stage import Process
 

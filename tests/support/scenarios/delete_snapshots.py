@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from pvefleet.snapshots.delete_snapshots import PruneSnapshots
+from pvefleet.snapshots.delete_and_prune import PruneSnapshots
+from pvefleet.snapshots.delete_checks import Series
 from pvefleet.snapshots.retention import Keep
-from pvefleet.snapshots.snapshot_removal import Series
 from tests.support.snapshot_stage import SnapshotWorld
 from tests.support.world import NOW
 

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from pvefleet.drain.cluster_command import last_shutdown, start_from_shutdown
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
-from pvefleet.drain.site_command import last_shutdown, started
 from pvefleet.drain.start_cluster import StartCluster
-from pvefleet.engine import copies
+from pvefleet.engine import journal_copies
 from tests.support.site_stage import SiteStage
 
 NODES = ("pve01", "pve02", "pve03")
@@ -15,4 +15,4 @@ HOME = {100: "pve02", 102: "pve02", 103: "pve02", 104: "pve03", 110: "pve01"}
 
 def back(stage: SiteStage, key: str = "a") -> StartCluster:
     """What another machine starts, which has not seen the shutdown."""
-    return started(last_shutdown(copies.look(stage.process("later").site()).runs), key)
+    return start_from_shutdown(last_shutdown(journal_copies.read_runs(stage.process("later").site()).runs), key)

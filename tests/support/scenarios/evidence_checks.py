@@ -4,18 +4,38 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from pvefleet.core.evidence import HERE, Evidence, Look, OperatorStatement, Sign, Vantage, Way
+from pvefleet.core.evidence import (
+    WORKSTATION,
+    Evidence,
+    OperatorStatement,
+    ProbeMethod,
+    ProbeResult,
+    ProbeSign,
+    Vantage,
+)
 
 PATHS = {
-    HERE: ((Way.TCP, "192.0.2.2:22"),),
-    "pve01": ((Way.TCP, "10.77.0.2:22"), (Way.PING, "10.77.0.2"), (Way.LINK, "link 0"), (Way.MEMBER, "")),
-    "pve03": ((Way.TCP, "10.77.0.2:22"), (Way.PING, "10.77.0.2"), (Way.LINK, "link 0"), (Way.MEMBER, "")),
+    WORKSTATION: ((ProbeMethod.TCP, "192.0.2.2:22"),),
+    "pve01": (
+        (ProbeMethod.TCP, "10.77.0.2:22"),
+        (ProbeMethod.PING, "10.77.0.2"),
+        (ProbeMethod.LINK, "link 0"),
+        (ProbeMethod.MEMBER, ""),
+    ),
+    "pve03": (
+        (ProbeMethod.TCP, "10.77.0.2:22"),
+        (ProbeMethod.PING, "10.77.0.2"),
+        (ProbeMethod.LINK, "link 0"),
+        (ProbeMethod.MEMBER, ""),
+    ),
 }
 WORD = OperatorStatement("pve02 is off", "I pulled both plugs")
 
 
-def look(vantage: str, way: Way, place: str, sign: Sign = Sign.SILENT) -> Look:
-    return Look(vantage, way, place, sign, {Sign.SILENT: "no answer", Sign.ALIVE: "answers"}.get(sign, "not tried"))
+def look(vantage: str, way: ProbeMethod, place: str, sign: ProbeSign = ProbeSign.SILENT) -> ProbeResult:
+    return ProbeResult(
+        vantage, way, place, sign, {ProbeSign.SILENT: "no answer", ProbeSign.ALIVE: "answers"}.get(sign, "not tried")
+    )
 
 
 def silent(*names: str, **more: object) -> Evidence:

@@ -7,8 +7,8 @@ from pathlib import Path
 from pvefleet.cluster.run import RunReport
 from pvefleet.core.evidence import Level, Proof
 from pvefleet.engine import planning, runs
-from pvefleet.expected_votes.procedure import Expected
-from pvefleet.findings.catalogue import kind_of
+from pvefleet.expected_votes.procedure import SetExpectedVotes
+from pvefleet.findings.catalogue import kind_by_code
 from tests.support.stage import Process, Stage
 from tests.support.world import World
 
@@ -17,7 +17,7 @@ RUN = "20261121-032104-0001"
 
 def proof(node: str, *, suffices: bool = True, alive: bool = False) -> Proof:
     code = "EVD-E-0001" if alive else "EVD-E-0003"
-    findings = () if suffices else (kind_of(code).finding(node, f"{node} is not proven down"),)
+    findings = () if suffices else (kind_by_code(code).finding(node, f"{node} is not proven down"),)
     return Proof(node, alive, Level.E3 if suffices else Level.E0, Level.E3, suffices, (), findings)
 
 
@@ -40,7 +40,7 @@ def alone(folder: Path) -> Stage:
 
 
 def planned(process: Process, votes: int = 1) -> planning.Planned:
-    procedure = Expected(votes, (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled")))
+    procedure = SetExpectedVotes(votes, (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled")))
     return planning.plan(procedure, process.site().observe(procedure.reads), ())
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.failover.checks import Wish
+from pvefleet.failover.decide import FailoverOptions
 from pvefleet.failover.procedure import Failover
 from tests.support import takeover
 from tests.support.failover_stage import FailoverStage, does
@@ -16,7 +16,7 @@ from tests.support.failover_world import FailoverWorld
 from tests.support.stage import Process
 
 RUN = "20261121-032104-0001"
-FAILOVER = Failover(Wish("pve02"), (("pve02", "its cord is pulled"),))
+FAILOVER = Failover(FailoverOptions("pve02"), (("pve02", "its cord is pulled"),))
 
 
 def staged(folder: Path) -> FailoverStage:

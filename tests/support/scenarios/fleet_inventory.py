@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from pvefleet.core.inventory import Inventory
-from pvefleet.fleet.inventory import load
+from pvefleet.fleet.inventory import load_inventory
 
 NODE = '[clusters.prod.nodes.pve01]\naddress = "10.0.1.11"\n'
 TWO = NODE + '[clusters.prod.nodes.pve02]\naddress = "10.0.1.12"\n'
@@ -18,4 +18,4 @@ def written(folder: Path, text: str) -> Path:
 
 
 def loaded(folder: Path, text: str) -> Inventory:
-    return load(written(folder, text))
+    return load_inventory(written(folder, text))

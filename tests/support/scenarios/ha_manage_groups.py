@@ -12,7 +12,7 @@ from tests.support.stage import Stage
 
 
 def change(group: str, **words: Any) -> SetGroup:
-    return rules_command.change_group(group, rules_command.wish(**words))
+    return rules_command.set_group(group, rules_command.parse_rule_options(**words))
 
 
 def old_cluster(folder: Path) -> Stage:

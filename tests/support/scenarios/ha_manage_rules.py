@@ -17,7 +17,7 @@ CONF = "memory: 512\n"
 
 
 def add(rule: str, **words: Any) -> AddRule:
-    return rules_command.add(rule, rules_command.wish(**words))
+    return rules_command.add_rule(rule, rules_command.parse_rule_options(**words))
 
 
 def cluster(folder: Path, *, version: str = "9.2.11", nodes: int = 3) -> Stage:

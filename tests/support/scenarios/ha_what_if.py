@@ -8,7 +8,7 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.facts.room import ROOM
-from pvefleet.ha.forecast import Fate
+from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.what_if_report import WhatIfReport
 from tests.support.ha_world import HaWorld
 from tests.support.replication_world import ReplicationWorld
@@ -35,5 +35,5 @@ def facts(world: Cluster) -> ClusterFacts:
     return world.facts(*sections)
 
 
-def fates(report: WhatIfReport) -> dict[int, tuple[Fate, str | None]]:
+def fates(report: WhatIfReport) -> dict[int, tuple[OutcomeKind, str | None]]:
     return {one.vmid: (one.fate, one.target) for one in report.guests}

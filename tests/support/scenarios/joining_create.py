@@ -5,16 +5,16 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
-from pvefleet.cluster.preflight import Candidate
+from pvefleet.cluster.preflight_report import Candidate
 from pvefleet.cluster.run import RunReport
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.joining.create import Create
+from pvefleet.joining.create import CreateCluster
 from tests.support.stage import Process, Stage
 from tests.support.world import World
 
 RUN = "20261121-032104-0001"
-CREATE = Create(Candidate("pve01", ((0, "10.77.0.1"), (1, "10.78.0.1"))))
+CREATE = CreateCluster(Candidate("pve01", ((0, "10.77.0.1"), (1, "10.78.0.1"))))
 _SYSTEMD_RUN = """\
 #!/bin/sh
 while [ "$1" != pvecm ]; do shift; done
@@ -75,7 +75,7 @@ def staged(folder: Path, *, members: int = 0) -> CreateStage:
     return CreateStage(folder, world, creates)
 
 
-def planned(process: Process, *accepts: Accept, procedure: Create = CREATE) -> planning.Planned:
+def planned(process: Process, *accepts: Accept, procedure: CreateCluster = CREATE) -> planning.Planned:
     return planning.plan(procedure, process.site().observe(procedure.reads), accepts)
 
 

@@ -7,8 +7,8 @@ from pathlib import Path
 from pvefleet.cluster.run import RunReport
 from pvefleet.core.evidence import Level, Proof
 from pvefleet.engine import planning, runs
-from pvefleet.findings.catalogue import kind_of
-from pvefleet.joining.remove_node import RemoveNode
+from pvefleet.findings.catalogue import kind_by_code
+from pvefleet.joining.remove import RemoveNode
 from tests.support.device import Device
 from tests.support.member_stage import MemberStage
 from tests.support.stage import Process, Stage
@@ -18,7 +18,7 @@ RUN = "20261121-032104-0001"
 
 
 def proof(node: str, *, suffices: bool = True) -> Proof:
-    findings = () if suffices else (kind_of("EVD-E-0001").finding(node, f"{node} is not down"),)
+    findings = () if suffices else (kind_by_code("EVD-E-0001").finding(node, f"{node} is not down"),)
     return Proof(node, not suffices, Level.E4 if suffices else Level.E0, Level.E4, suffices, (), findings)
 
 

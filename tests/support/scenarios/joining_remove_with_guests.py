@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from pathlib import Path
 
-from pvefleet.joining.remove_node import RemoveNode
+from pvefleet.joining.remove import RemoveNode
 from tests.support.drain_stage import DrainStage, does, inhabited
 from tests.support.replication_stage import copied
 from tests.support.scenarios.joining_remove_node import proof

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from pvefleet.cluster.run import RunReport
 from pvefleet.engine import planning, runs
-from pvefleet.joining.reset_node import ResetNode
+from pvefleet.joining.reset import ResetNode
 from tests.support.device import Device
 from tests.support.member_stage import MemberStage
 from tests.support.stage import Process, Stage

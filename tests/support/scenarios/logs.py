@@ -11,8 +11,8 @@ from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.logs.command import query
-from pvefleet.logs.journals import Query
+from pvefleet.logs.command import parse_query
+from pvefleet.logs.journals import LogQuery
 
 NOW = 1_795_000_000.0
 
@@ -72,5 +72,5 @@ def fleet(*nodes: Node) -> Fleet:
     return Fleet(Clock({}, False), "lab", entries, entries, nodes, Policy())
 
 
-def asked(lines: int = 100, grep: str = "") -> Query:
-    return query(unit="", since="1h", grep=grep, lines=str(lines))
+def asked(lines: int = 100, grep: str = "") -> LogQuery:
+    return parse_query(unit="", since="1h", grep=grep, lines=str(lines))

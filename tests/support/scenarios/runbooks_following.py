@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 
 from pvefleet.cluster.run import RunState
 from pvefleet.engine.journal import Entry
+from pvefleet.runbooks.execution import RunbookExecutor, StepOutcome, UnmetCondition
 from pvefleet.runbooks.filled import Condition, FilledStep
-from pvefleet.runbooks.following import Follower, Outcome, Unmet
 
 
 class Killed(BaseException):
@@ -23,8 +23,8 @@ class Room:
     answer: bool | None = True
     person: bool = True
     consent: bool = True
-    pause_asked: bool = False
-    who: str = "ops@desk"
+    pause_requested: bool = False
+    operator: str = "ops@desk"
     lives: int = -1
     journal: list[Entry] = field(default_factory=list)
     given: list[str] = field(default_factory=list)
@@ -35,34 +35,36 @@ class Room:
             raise Killed
 
     def follow(self, steps: Sequence[FilledStep], confirm: str = "") -> RunState:
-        return Follower(steps, tuple(self.journal), self, confirm).follow()
+        return RunbookExecutor(steps, tuple(self.journal), self, confirm).execute()
 
     def said(self) -> dict[str, tuple[str, str]]:
         return {one.step: (one.phase, one.why) for one in self.journal}
 
-    def note(self, step: FilledStep, phase: str, why: str = "") -> None:
+    def record(self, step: FilledStep, phase: str, why: str = "") -> None:
         self._moment()
         self.journal.append(Entry(1, len(self.journal), "", step.id, phase, why))
         self._moment()
 
-    def show(self, step: FilledStep) -> None:
+    def show_step(self, step: FilledStep) -> None:
         self._moment()
 
-    def unmet(self, step: FilledStep, conditions: Sequence[Condition], seconds: float) -> Unmet | None:
+    def wait_for_conditions(
+        self, step: FilledStep, conditions: Sequence[Condition], seconds: float
+    ) -> UnmetCondition | None:
         lacking = (one.words for one in conditions if one.words not in self.facts)
-        return next((Unmet(one, "no answer" if f"?{one}" in self.facts else "") for one in lacking), None)
+        return next((UnmetCondition(one, "no answer" if f"?{one}" in self.facts else "") for one in lacking), None)
 
-    def decide(self, question: str) -> bool | None:
+    def ask_decision(self, question: str) -> bool | None:
         return self.answer
 
-    def tick(self, step: FilledStep) -> bool:
+    def ask_step_done(self, step: FilledStep) -> bool:
         return self.person
 
-    def agreed(self, step: FilledStep) -> bool:
+    def ask_approval(self, step: FilledStep) -> bool:
         return self.consent
 
-    def give(self, step: FilledStep, number: int, confirm: str) -> Outcome:
+    def run_command(self, step: FilledStep, number: int, confirm: str) -> StepOutcome:
         line = step.ours[number][0] if step.ours else step.native[number].line
         self.given.append(line)
         (self.facts.add if line[0] == "+" else self.facts.discard)(line[1:])
-        return Outcome("stuck", "it has failed") if line == "false" else Outcome("done")
+        return StepOutcome("stuck", "it has failed") if line == "false" else StepOutcome("done")

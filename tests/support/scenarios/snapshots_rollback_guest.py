@@ -6,7 +6,7 @@ from typing import Any
 
 from pvefleet.engine import planning
 from pvefleet.engine.acceptance import Accept
-from pvefleet.snapshots.rollback_guest import RollbackGuest
+from pvefleet.snapshots.rollback import RollbackGuest
 from tests.support.snapshot_stage import SnapshotWorld
 from tests.support.stage import Process
 from tests.support.world import NOW

@@ -7,13 +7,13 @@ from collections.abc import Callable
 from typing import Any
 
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.guest_list import guest_list
+from pvefleet.guests.listing import guest_list
 from pvefleet.guests.selector import parse
 from pvefleet.ha.checks import ha_groups_report, ha_report, ha_rules_report
 from pvefleet.replication.checks import replication_list, replication_log, replication_report
-from pvefleet.snapshots.checks import snapshot_list
+from pvefleet.snapshots.listing import snapshot_list
 from pvefleet.status.check import check_report
-from pvefleet.status.checks import links_report, nodes_report, status_report
+from pvefleet.status.reports import links_report, nodes_report, status_report
 from tests.support.ha_world import HaWorld
 from tests.support.presented import present
 from tests.support.replication_world import ReplicationWorld

@@ -1,0 +1,68 @@
+"""Decide what a black box records about the cluster, and which nodes store it."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+
+from pvefleet.core.fingerprint import is_in_another_cluster
+from pvefleet.facts.black_box import BLACK_BOX, LastGuest, LastReplica, LastSeen
+from pvefleet.facts.certificates import CERTIFICATES
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.corosync import REACH, SETTINGS
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.health import HEALTH
+from pvefleet.facts.held_run import RUNS
+from pvefleet.facts.next_boot import NEXT_BOOT
+from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.zfs import ZFS
+
+SECTIONS = (
+    *(BLACK_BOX, SETTINGS, REACH, RUNS, NEXT_BOOT, HEALTH),
+    *(GUESTS, GUEST_CONFIGS, HA, REPLICATION, CERTIFICATES),
+    ZFS,
+)
+"""The recorded sections. Those that activate storages, search system logs or start Proxmox VE's Perl are excluded."""
+
+
+def black_box_nodes(facts: ClusterFacts) -> tuple[str, ...]:
+    """Return the nodes that have the agent and keep a black box of this cluster."""
+    return tuple(
+        node.name
+        for node in facts.responding_nodes
+        if node.agent and not is_in_another_cluster(node.fingerprint, facts.fingerprint)
+    )
+
+
+def writing_order(nodes: Sequence[str], writer: str) -> dict[str, int]:
+    """Return each node's position in the order for writing the next recording. *writer* wrote this one and is last."""
+    first = nodes.index(writer) + 1 if writer in nodes else 0
+    return {name: (index - first) % len(nodes) for index, name in enumerate(nodes)}
+
+
+def node_summaries(facts: ClusterFacts) -> Iterator[LastSeen]:
+    """Yield a summary of each node whose guests were all read. For other nodes, the black box keeps the old summary."""
+    for node in facts.responding_nodes:
+        local_guests, machine = node.guests_here.value if node.guests_here else None, node.machine.value
+        replicas = _replicas(node)
+        if local_guests is None or machine is None or replicas is None:
+            continue
+        guests = (
+            LastGuest(guest.vmid, guest.name or "", guest.status, tuple(replicas[guest.vmid]))
+            for guest in (*local_guests.vms, *local_guests.containers)
+        )
+        yield LastSeen(node.pve_name, machine.clock, node.fingerprint.text, tuple(guests))
+
+
+def _replicas(node: NodeFacts) -> dict[int, list[LastReplica]] | None:
+    replication = node.replication
+    if replication is None or replication.jobs.value is None or replication.states.kind is ProblemKind.TIMED_OUT:
+        return None
+    synced = {(state.guest, state.target): state.last_sync for state in replication.states.value or ()}
+    replicas = defaultdict(list)
+    for job in replication.jobs.value.jobs:
+        replicas[job.guest].append(LastReplica(job.id, job.target, synced.get((job.guest, job.target), 0)))
+    return replicas

@@ -1,0 +1,155 @@
+"""``node.install`` and ``node.uninstall``: inspect, plan, confirm, then change each node completely or not at all.
+
+These commands are not runs: they need neither quorum nor the other nodes, and write no run journal. Repeating a command
+completes the remaining work.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import shlex
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+
+from pvefleet.agent import installation, single_file
+from pvefleet.agent.record_command import failure_reason, record_black_boxes, run_on_nodes
+from pvefleet.agent.report import AgentReport, AgentRow, AgentState
+from pvefleet.app.consent import require_consent
+from pvefleet.app.registry import view_of
+from pvefleet.core.node import Node
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.remote_files import run_script
+from pvefleet.facts.black_box import KEY_COMMENT_PREFIX
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.fleet.paths import expand_path
+from pvefleet.prepare import local_key
+from pvefleet.prepare.report import PrepareState
+from pvefleet.views.present import present_plan
+
+_SECONDS = 30.0
+_COPY_SECONDS = 300.0
+_PYTHON = (3, 11)
+
+InstallState = Mapping[str, str]
+"""The output of :data:`installation.LOOK` for one node, keyed by the first word of each line."""
+
+
+def install(fleet: Fleet, *, file: str, plan: bool, yes: bool) -> AgentReport:
+    """Install the single file, the timer and the other nodes' root keys on the targets, then write the black boxes."""
+    bundle = single_file.read(expand_path(file)) if file else b""
+    installations = _inspect_nodes(fleet)
+    rows = tuple(_plan_install(entry.name, installations[entry.name]) for entry in fleet.targets)
+    report = AgentReport(fleet.cluster, "install the agent", rows)
+    task = f"{PROGRAM} node.install --file {shlex.quote(file)}" if file else f"{PROGRAM} node.install"
+    if not (names := _confirm_nodes(fleet, report, plan=plan, yes=yes)):
+        return _with_results(report, (), task)
+    keys = {
+        entry.name: f"{installations[entry.name]['key']} {KEY_COMMENT_PREFIX}{entry.pve_name}"
+        for entry in fleet.entries
+        if "key" in installations[entry.name]
+    }
+    work = partial(_install, fleet, bundle or single_file.build_from_running_program(), keys, installations)
+    done = run_on_nodes(fleet, names, work, _COPY_SECONDS + 5 * _SECONDS)
+    if installed := {row.node for row in done if row.state is AgentState.DONE}:
+        done += tuple(
+            row for row in record_black_boxes(fleet).nodes if row.state is AgentState.FAILED and row.node in installed
+        )
+    return _with_results(report, done, task)
+
+
+def uninstall(fleet: Fleet, *, plan: bool, yes: bool) -> AgentReport:
+    """Remove everything that ``node.install`` put on the targets, and their black boxes."""
+    installations = _inspect_nodes(fleet)
+    rows = tuple(_plan_removal(entry.name, installations[entry.name]) for entry in fleet.targets)
+    report = AgentReport(fleet.cluster, "remove the agent", rows)
+    if not (names := _confirm_nodes(fleet, report, plan=plan, yes=yes)):
+        return _with_results(report, (), f"{PROGRAM} node.uninstall")
+    return _with_results(report, run_on_nodes(fleet, names, _remove, _SECONDS), f"{PROGRAM} node.uninstall")
+
+
+def _inspect_nodes(fleet: Fleet) -> dict[str, InstallState]:
+    def inspect(node: Node) -> InstallState:
+        result = run_script(node, installation.INSPECT, timeout=_SECONDS)
+        return dict(line.partition(" ")[::2] for line in result.text.splitlines())
+
+    outcomes = fleet.fan_out(inspect, nodes=fleet.nodes, seconds=_SECONDS)
+    return {
+        outcome.node: {"refused": str(outcome.error)} if outcome.value is None else outcome.value
+        for outcome in outcomes
+    }
+
+
+def _plan_install(name: str, found: InstallState) -> AgentRow:
+    python = tuple(map(int, found.get("python", "").split()))
+    if "refused" in found:
+        refusal = found["refused"]
+    elif not python:
+        refusal = f"python3 is not installed. Run on {name}: apt install python3"
+    elif python < _PYTHON:
+        refusal = f"{name} has Python {python[0]}.{python[1]}, but pvefleet requires 3.11 (Proxmox VE 8) or newer"
+    elif "key" not in found:
+        refusal = f"root has no SSH key. Run on {name}: pvecm updatecerts"
+    else:
+        replacing = f" (replacing version {found['version']})" if "version" in found else ""
+        keys = f"the root SSH keys of the cluster nodes in {local_key.KEYS_DIR}"
+        note = f"install {installation.PROGRAM}{replacing}, the black box timer, and {keys}"
+        return AgentRow(name, AgentState.WOULD, note)
+    return AgentRow(name, AgentState.REFUSED, refusal)
+
+
+def _plan_removal(name: str, found: InstallState) -> AgentRow:
+    if "refused" in found:
+        return AgentRow(name, AgentState.REFUSED, found["refused"])
+    if "traces" not in found:
+        return AgentRow(name, AgentState.ALREADY, "the agent is not installed")
+    note = f"remove {installation.PROGRAM}, the black box and its timer, and the SSH keys that the agent added"
+    return AgentRow(name, AgentState.WOULD, note)
+
+
+def _confirm_nodes(fleet: Fleet, report: AgentReport, *, plan: bool, yes: bool) -> list[str]:
+    """Ask for confirmation and return the nodes to change. With *plan*, return no nodes."""
+    names = [] if plan else [row.node for row in report.nodes if row.state is AgentState.WOULD]
+    if names:
+        present_plan(report, view_of)
+        require_consent(f"{report.summary.capitalize()} on {', '.join(names)}?", yes=yes, environment=fleet.environment)
+    return names
+
+
+def _with_results(plan: AgentReport, results: Sequence[AgentRow], task: str) -> AgentReport:
+    rows = tuple({row.node: row for row in (*plan.nodes, *results)}.values())
+    remaining = [row.node for row in rows if row.state not in (AgentState.DONE, AgentState.ALREADY)]
+    return replace(plan, nodes=rows, next_command=f"{task} {' '.join(remaining)}" if remaining else "")
+
+
+def _install(
+    fleet: Fleet, program: bytes, keys: Mapping[str, str], found: Mapping[str, InstallState], node: Node
+) -> AgentRow:
+    argv = ("/bin/sh", "-c", installation.STAGE, "pvefleet-install", hashlib.sha256(program).hexdigest())
+    staged = node.run(argv, timeout=_COPY_SECONDS, stdin=program)
+    if staged.exit:
+        return AgentRow(node.name, AgentState.REFUSED, f"nothing was installed: {failure_reason(staged)}")
+    entry = next(entry for entry in fleet.entries if entry.name == node.name)
+    failure = _prepare_local_keys(node, keys[node.name], partial(fleet.connect_again, entry))
+    if not failure and (committed := run_script(node, installation.COMMIT, *keys.values(), timeout=_SECONDS)).exit:
+        failure = failure_reason(committed)
+    if not failure:
+        return AgentRow(
+            node.name, AgentState.DONE, f"installed version {staged.text.strip()} as {installation.PROGRAM}"
+        )
+    run_script(node, installation.DISCARD if "traces" in found[node.name] else installation.REMOVE, timeout=_SECONDS)
+    return AgentRow(node.name, AgentState.FAILED, f"cannot install the agent: {failure}")
+
+
+def _prepare_local_keys(node: Node, key: str, login_again: Callable[[], Node]) -> str:
+    """Prepare *node* as ``node.prepare`` does. Return the reason for a failure, or an empty string."""
+    files = local_key.read_login_files(node, user="root", key=key)
+    row = local_key.prepare(node, files, user="root", key=key, login_again=login_again)
+    return "" if row.state in (PrepareState.PREPARED, PrepareState.ALREADY) else row.note
+
+
+def _remove(node: Node) -> AgentRow:
+    result = run_script(node, installation.REMOVE, timeout=_SECONDS)
+    if result.exit:
+        return AgentRow(node.name, AgentState.FAILED, failure_reason(result))
+    return AgentRow(node.name, AgentState.DONE, "removed the agent")

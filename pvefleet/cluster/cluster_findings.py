@@ -1,0 +1,27 @@
+"""Findings about the cluster itself (nodes, corosync and /etc/pve), regardless of its guests."""
+
+from __future__ import annotations
+
+from pvefleet.cluster.config_consistency import config_findings
+from pvefleet.cluster.links import link_findings, link_rows
+from pvefleet.cluster.membership import Membership
+from pvefleet.cluster.node_health import node_findings, pmxcfs_connection_findings
+from pvefleet.cluster.qdevice import qdevice_findings
+from pvefleet.cluster.quorum import corosync_findings, quorum_findings
+from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
+from pvefleet.core.finding import Finding
+from pvefleet.facts.cluster_facts import ClusterFacts
+
+
+def cluster_findings(facts: ClusterFacts, members: Membership) -> list[Finding]:
+    """Return the findings about nodes, corosync and /etc/pve, with causes before their consequences."""
+    return [
+        *quorum_findings(facts, members),
+        *unreachable_node_findings(facts, members),
+        *corosync_findings(facts),
+        *qdevice_findings(facts, members),
+        *node_findings(facts),
+        *pmxcfs_connection_findings(facts),
+        *config_findings(facts, members),
+        *link_findings(members, link_rows(facts, members)),
+    ]

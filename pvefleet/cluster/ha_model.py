@@ -1,0 +1,286 @@
+"""A cluster-wide model of HA: one authoritative copy of the HA files, and the state of each node's LRM."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import TypeVar
+
+from parsers.ha_groups_cfg import HaGroup
+from parsers.ha_resources_cfg import HaResource
+from parsers.ha_rules_cfg import HaRule
+from parsers.lrm_status import LrmStatus
+from parsers.manager_status import ManagerStatus, ServiceStatus
+from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.membership import Membership, in_no_cluster
+from pvefleet.cluster.stopped_ha_services import with_inferred_disarm
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.ha import HaFiles, HaUnits, Watchdog
+from pvefleet.facts.observation import ProblemKind
+
+HA_STATUS_MAX_AGE = 30.0
+"""A CRM or LRM whose status is older than this is presumed dead, as in ``ha-manager status``."""
+DRIFT_SECONDS = 2.0
+"""A timestamp further in the future than this indicates a wrong clock, as in ``ha-manager status``."""
+FIRST_VERSION_WITH_RULES = 9
+"""The first major version of Proxmox VE that has HA rules instead of HA groups."""
+
+GroupOrRule = TypeVar("GroupOrRule", HaGroup, HaRule)
+
+
+@dataclass(frozen=True, slots=True)
+class HaNode:
+    """The HA state of one node: its LRM, watchdog and services. A value that was not read is None.
+
+    Attributes:
+        member: whether the node is in the main partition.
+        quorate: whether the node reports itself as quorate.
+        age: seconds since the LRM's last status update, by the node's own clock if the node was read, otherwise by
+            the clock of the node from which the HA files were read.
+    """
+
+    name: str
+    member: bool | None
+    quorate: bool | None
+    status: LrmStatus | None
+    age: float | None
+    watchdog: Watchdog | None
+    units: HaUnits | None
+
+    @property
+    def is_fresh(self) -> bool:
+        """Whether the LRM status is recent enough to be trusted."""
+        return self.age is not None and self.age <= HA_STATUS_MAX_AGE
+
+
+@dataclass(frozen=True, slots=True)
+class HaModel:
+    """The state of HA according to one node's copy of the HA files. A value that was not read is None.
+
+    All node names are the names in hosts.toml.
+
+    Attributes:
+        source_node: the node from which the files were read; empty if they were not read.
+        quorate: whether that node's partition is quorate.
+        manager_age: seconds since the CRM's last status update, by the master's own clock if that node was read.
+        resources: the configured HA resources, by resource ID.
+        services: the resources in the manager status, by resource ID.
+        node_states: each node's state in the manager status.
+        guests: each guest's node and type by VMID, from the guest list of the same node.
+        major_versions: the major version of Proxmox VE on each responding node.
+    """
+
+    source_node: str
+    quorate: bool | None
+    files: HaFiles | None
+    manager: ManagerStatus | None
+    manager_age: float | None
+    resources: Mapping[str, HaResource] | None
+    services: Mapping[str, ServiceStatus]
+    groups: Mapping[str, HaGroup] | None
+    rules: tuple[HaRule, ...] | None
+    node_states: Mapping[str, str]
+    guests: Mapping[int, tuple[str, str]] | None
+    lrms: tuple[HaNode, ...]
+    major_versions: Mapping[str, int]
+
+    @property
+    def nodes(self) -> frozenset[str]:
+        """The cluster's nodes: those in the manager status or, if it lists none, all known nodes."""
+        return frozenset(self.node_states) or frozenset(lrm.name for lrm in self.lrms)
+
+    @property
+    def has_resources(self) -> bool:
+        """Whether the files that were read contain any HA resource."""
+        return bool(self.resources) or bool(self.services)
+
+    @property
+    def has_active_master(self) -> bool:
+        """Whether a CRM master is updating its status."""
+        return self.manager_age is not None and self.manager_age <= HA_STATUS_MAX_AGE
+
+    @property
+    def available_nodes(self) -> frozenset[str] | None:
+        """The nodes on which HA could start a guest, or None if unknown.
+
+        These are the nodes that the CRM reports as online or, without an active CRM, the corosync members.
+        """
+        if self.has_active_master and self.node_states:
+            return frozenset(node for node, state in self.node_states.items() if state == "online")
+        if all(lrm.member is None for lrm in self.lrms):
+            return None
+        return frozenset(lrm.name for lrm in self.lrms if lrm.member)
+
+    @property
+    def all_support_rules(self) -> bool | None:
+        """Whether every responding node runs a version that has HA rules; None if no version was read."""
+        return min(self.major_versions.values()) >= FIRST_VERSION_WITH_RULES if self.major_versions else None
+
+    @property
+    def master_uses_rules(self) -> bool | None:
+        """Whether the CRM applies rules, judged by the master's version or else by the version that all nodes share."""
+        major = self.major_versions.get(self.manager.master_node or "") if self.manager else None
+        if major is None and len(set(self.major_versions.values())) == 1:
+            major = next(iter(self.major_versions.values()))
+        return None if major is None else major >= FIRST_VERSION_WITH_RULES
+
+    def owner(self, vmid: int | None) -> tuple[str, str] | None:
+        """Return the node and type of a guest, or None if it does not exist or the guest list was not read."""
+        return None if vmid is None or self.guests is None else self.guests.get(vmid)
+
+
+def build_ha_model(facts: ClusterFacts, members: Membership) -> HaModel:
+    """Return the cluster-wide HA model. It is empty if the HA files could not be read on any node."""
+    cache = _model_cache(facts)
+    if members not in cache:
+        cache[members] = _build_model(facts, members)
+    return cache[members]
+
+
+@cached_per_facts
+def _model_cache(_facts: ClusterFacts) -> dict[Membership, HaModel]:
+    """Return the cache of the models built from these facts. The gate of every guest's lane needs the model."""
+    return {}
+
+
+def _build_model(facts: ClusterFacts, members: Membership) -> HaModel:
+    aliases = {node.pve_name: node.name for node in facts.nodes if node.pve_name != node.name}
+    source = _source_node(facts, members)
+    files = _ha_files(source)
+    manager = _manager_status(files, aliases)
+    resources = files.resources.value if files else None
+    agents = _ha_nodes(facts, members, files, manager, aliases)
+    manager = with_inferred_disarm(manager, agents, files.present if files else ())
+    groups = files.groups.value if files else None
+    rules = files.rules.value if files else None
+    return HaModel(
+        source_node=source.name if source else "",
+        quorate=members.main.quorate if members.main else None,
+        files=files,
+        manager=manager,
+        manager_age=_manager_age(facts, files, manager),
+        resources=None if resources is None else {resource.sid: resource for resource in resources},
+        services={service.sid: service for service in manager.services} if manager else {},
+        groups=None if groups is None else {group.name: _with_inventory_names(group, aliases) for group in groups},
+        rules=None if rules is None else tuple(_with_inventory_names(rule, aliases) for rule in rules),
+        node_states=dict(manager.node_status) if manager else {},
+        guests=_guest_owners(facts, source, aliases),
+        lrms=agents,
+        major_versions={
+            node.name: major for node in facts.responding_nodes if (major := _major_version(node)) is not None
+        },
+    )
+
+
+def _source_node(facts: ClusterFacts, members: Membership) -> NodeFacts | None:
+    """Return the first node on which the HA files were read, preferring the quorate partition."""
+    ranked = [name for part in members.partitions for name in part.viewers]
+    by_name = {node.name: node for node in facts.responding_nodes}
+    ordered = [by_name[name] for name in ranked] + [
+        node for node in facts.responding_nodes if node.name not in set(ranked)
+    ]
+    return next((node for node in ordered if _ha_files(node) is not None), None)
+
+
+def _ha_files(node: NodeFacts | None) -> HaFiles | None:
+    return node.ha.files.value if node and node.ha else None
+
+
+def _manager_status(files: HaFiles | None, aliases: Mapping[str, str]) -> ManagerStatus | None:
+    manager = files.manager.value if files else None
+    if manager is None or not aliases:
+        return manager
+    return replace(
+        manager,
+        master_node=aliases.get(manager.master_node, manager.master_node) if manager.master_node else None,
+        node_status=tuple((aliases.get(node, node), state) for node, state in manager.node_status),
+        maintenance_requested=tuple(aliases.get(node, node) for node in manager.maintenance_requested),
+        services=tuple(
+            replace(
+                service,
+                node=aliases.get(service.node, service.node),
+                target=aliases.get(service.target, service.target) if service.target else None,
+                maintenance_node=aliases.get(service.maintenance_node or "", service.maintenance_node),
+            )
+            for service in manager.services
+        ),
+    )
+
+
+def _with_inventory_names(group_or_rule: GroupOrRule, aliases: Mapping[str, str]) -> GroupOrRule:
+    return replace(
+        group_or_rule, nodes=tuple((aliases.get(node, node), priority) for node, priority in group_or_rule.nodes)
+    )
+
+
+def _guest_owners(
+    facts: ClusterFacts, source: NodeFacts | None, aliases: Mapping[str, str]
+) -> Mapping[int, tuple[str, str]] | None:
+    candidates = [source, *facts.responding_nodes] if source else list(facts.responding_nodes)
+    owned = next((node.guests_owned.value for node in candidates if node and node.guests_owned.value), None)
+    if owned is None:
+        return None
+    return {guest.vmid: (aliases.get(guest.node, guest.node), guest.type) for guest in owned.guests}
+
+
+def _ha_nodes(
+    facts: ClusterFacts,
+    members: Membership,
+    files: HaFiles | None,
+    manager: ManagerStatus | None,
+    aliases: Mapping[str, str],
+) -> tuple[HaNode, ...]:
+    by_name = {node.name: node for node in facts.nodes}
+    known = manager.node_status if manager else ()
+    names = (*by_name, *(peer.name for peer in members.peers), *(node for node, _ in known))
+    lrm_statuses = {aliases.get(node, node): seen.value for node, seen in files.lrms} if files else {}
+    ids = {peer.name: peer.nodeid for peer in members.peers}
+    agents = []
+    for name in dict.fromkeys(names):
+        node = by_name.get(name)
+        own_files = _ha_files(node)
+        status, clock = lrm_statuses.get(name), files.clock if files else 0.0
+        if node and own_files:
+            written = next((seen.value for pve_name, seen in own_files.lrms if pve_name == node.pve_name), None)
+            status, clock = written or status, own_files.clock
+        agents.append(
+            HaNode(
+                name=name,
+                member=ids.get(name) in members.main.members if members.main else None,
+                quorate=_is_quorate(node) if node and node.responded else None,
+                status=status,
+                age=clock - status.timestamp if status else None,
+                watchdog=node.ha.watchdog.value if node and node.ha else None,
+                units=node.ha.units.value if node and node.ha else None,
+            )
+        )
+    return tuple(agents)
+
+
+def _is_quorate(node: NodeFacts) -> bool | None:
+    """Return whether the node is quorate: False if its corosync is not running, None if its corosync hangs."""
+    if node.quorum.value:
+        return node.quorum.value.quorate
+    return False if node.quorum.kind in (ProblemKind.FAILED, ProblemKind.ABSENT) and not in_no_cluster(node) else None
+
+
+def _manager_age(facts: ClusterFacts, files: HaFiles | None, manager: ManagerStatus | None) -> float | None:
+    """Return the age of the CRM's last status update, by the master's own clock if that node was read."""
+    if files is None or manager is None or manager.timestamp is None:
+        return None
+    for node in facts.responding_nodes:
+        own_files = _ha_files(node)
+        if (
+            node.name == manager.master_node
+            and own_files
+            and own_files.manager.value
+            and own_files.manager.value.timestamp is not None
+        ):
+            return own_files.clock - own_files.manager.value.timestamp
+    return files.clock - manager.timestamp
+
+
+def _major_version(node: NodeFacts) -> int | None:
+    version = node.version.value
+    major = version.version.partition(".")[0] if version else ""
+    return int(major) if major.isdigit() else None

@@ -1,0 +1,108 @@
+"""Findings about nodes that could not be read: exactly one per node, chosen by the cause."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pvefleet.cluster.membership import Membership
+from pvefleet.core.errors import NodeError, Unreachable, UnreachableReason
+from pvefleet.core.finding import Finding
+from pvefleet.core.inventory import Endpoint
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.findings.node import (
+    GATEWAY_FAILED,
+    HOST_KEY_CHANGED,
+    HOST_KEY_UNTRUSTED,
+    KEY_FILE_UNUSABLE,
+    LOGIN_HANGS,
+    LOGIN_NOT_ROOT,
+    LOGIN_REFUSED,
+    NODE_DOWN,
+    NODE_STATE_UNKNOWN,
+    NOT_MEMBER_BUT_RESPONDS,
+    RESPONSE_INCOMPLETE,
+    UNREACHABLE_BUT_MEMBER,
+)
+
+_BY_REASON = {
+    UnreachableReason.HOST_KEY_CHANGED: (HOST_KEY_CHANGED, "the SSH host key of {name} differs from the trusted key"),
+    UnreachableReason.HOST_KEY_UNKNOWN: (HOST_KEY_UNTRUSTED, "the SSH host key of {name} is not trusted yet"),
+    UnreachableReason.AUTH_REJECTED: (LOGIN_REFUSED, "{name} rejected the SSH key"),
+    UnreachableReason.AUTH_TIMEOUT: (LOGIN_HANGS, "SSH authentication on {name} timed out"),
+    UnreachableReason.KEY_FILE: (KEY_FILE_UNUSABLE, "the SSH private key for {name} cannot be used"),
+    UnreachableReason.NOT_ROOT: (LOGIN_NOT_ROOT, "the login user on {name} does not have root privileges"),
+    UnreachableReason.GATEWAY: (GATEWAY_FAILED, "the connection to the SSH gateway of {name} failed"),
+}
+
+_CHECK_THE_NODE = (
+    "Check the console, BMC and power supply of {subject}. Then confirm that the node is down: "
+    "`pvefleet node.evidence {subject}`"
+)
+
+HOST_RESPONDED_REASONS = frozenset({UnreachableReason.REFUSED, UnreachableReason.NO_BANNER, UnreachableReason.CLOSED})
+"""Failures which show that a kernel responded. Behind a port forwarder, that may be only the forwarder's kernel."""
+
+
+def unreachable_node_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
+    """Yield one finding for each node that was not read."""
+    for node in facts.nodes:
+        if node.error is not None:
+            yield _unreachable_finding(facts, node, node.error, membership)
+
+
+def _unreachable_finding(facts: ClusterFacts, node: NodeFacts, error: NodeError, membership: Membership) -> Finding:
+    seen_by = membership.seen_by(node.name)
+    evidence = [error.message]
+    if isinstance(error, Unreachable) and error.tried and not _lists_addresses(error):
+        evidence.append("addresses tried: " + ", ".join(error.tried))
+    if seen_by:
+        evidence.append("in the corosync membership of " + ", ".join(seen_by))
+    elif membership.partitions:
+        viewers = ", ".join(name for part in membership.partitions for name in part.viewers)
+        evidence.append(f"not in the corosync membership of {viewers}")
+    guests = _guest_evidence(facts, node)
+    evidence += guests
+    if not isinstance(error, Unreachable):
+        return RESPONSE_INCOMPLETE.finding(node.name, f"the response from {node.name} was incomplete", evidence)
+    if error.reason in _BY_REASON:
+        code, message = _BY_REASON[error.reason]
+        return code.finding(node.name, message.format(name=node.name), evidence)
+    if seen_by:
+        message = f"{node.name} is unreachable over SSH, but other nodes see it as a corosync member"
+        return UNREACHABLE_BUT_MEMBER.finding(node.name, message, evidence, peer=seen_by[0], name=node.pve_name)
+    if membership.partitions and did_host_respond(error):
+        message = f"{node.name} responds on the network, but SSH fails and no other node sees it as a corosync member"
+        return NOT_MEMBER_BUT_RESPONDS.finding(node.name, message, evidence)
+    if membership.partitions:
+        message = f"{node.name} appears to be down: unreachable over SSH and offline in corosync"
+        # No guest can be started without quorum. Restoring quorum comes first and has its own finding.
+        fix = "" if guests and any(part.quorate for part in membership.partitions) else _CHECK_THE_NODE
+        return NODE_DOWN.finding(node.name, message, evidence, fix=fix)
+    message = f"the state of {node.name} is unknown: it is unreachable, and no node reported the corosync membership"
+    return NODE_STATE_UNKNOWN.finding(node.name, message, evidence)
+
+
+def _lists_addresses(error: Unreachable) -> bool:
+    """Return whether the error's message lists the addresses that were tried.
+
+    It does if there were several, unless the reason is the same at every address.
+    """
+    return len(set(error.tried)) > 1 and error.reason not in _BY_REASON
+
+
+def did_host_respond(error: Unreachable) -> bool:
+    """Return whether the host itself responded, even though no command could be run on it."""
+    if error.reason is UnreachableReason.NO_SESSION:
+        return True
+    hosts = [endpoint.rpartition(":")[0].strip("[]") for endpoint in error.tried if " via " not in endpoint]
+    return error.reason in HOST_RESPONDED_REASONS and not any(Endpoint(host, 0).is_loopback for host in hosts)
+
+
+def _guest_evidence(facts: ClusterFacts, node: NodeFacts) -> list[str]:
+    """Return an evidence line that lists the guests of an unread node, from any other node's guest list."""
+    for other in facts.responding_nodes:
+        owned = other.guests_owned.value
+        if owned is not None:
+            guests = [f"{guest.vmid} ({guest.type})" for guest in owned.guests if guest.node == node.pve_name]
+            return [f"guests on {node.name}: {', '.join(guests)}"] if guests else []
+    return []

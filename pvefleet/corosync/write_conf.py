@@ -1,0 +1,370 @@
+"""The steps that every change of corosync.conf uses to write the file safely.
+
+A rollback timer is first armed on every node. The write holds Proxmox VE's own lock, verifies that the file still has
+the content on which the plan is based, and is a single rename inside /etc/pve. After an edit partitions the cluster,
+nodes still report quorum and a writable /etc/pve for several seconds. Links are therefore checked first, and all checks
+must keep passing for longer than that before the timer is cancelled.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from parsers.corosync_conf import CorosyncConf, read, serialise
+from pvefleet.cluster import cluster_health, votes
+from pvefleet.cluster.membership import membership, newest_corosync_conf
+from pvefleet.cluster.timers import cluster_timers, configured_timers, derive_timeouts, max_timers
+from pvefleet.cluster.totem import ConfEdit, Timers
+from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
+from pvefleet.core.errors import Refused
+from pvefleet.corosync import change_checks, rollback_timer
+from pvefleet.corosync.conf_edit import with_version
+from pvefleet.corosync.link_edit import link_numbers
+from pvefleet.engine.cfs_locks import COROSYNC_CONF
+from pvefleet.engine.procedure import REFUSED, Command, Remedy, Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.corosync import COROSYNC, COROSYNC_START
+from pvefleet.facts.fallback import FALLBACK, FOLDER, UNIT
+from pvefleet.facts.ha import HA
+from pvefleet.findings.changes import LINK_CHANGE_WATCHDOG_ARMED
+from pvefleet.ha import disarm_steps
+
+_DISK_SPACE_READS = frozenset({COROSYNC_START})
+_STEP_READS = frozenset({COROSYNC, HA, FALLBACK})
+READS = _STEP_READS | _DISK_SPACE_READS
+"""The sections that are needed to plan these steps."""
+_POLL_TIMEOUT = 5.0
+"""Seconds allowed for polling and for cancelling over a slow connection."""
+_VERIFY_TIMEOUT = 20.0
+"""Seconds for every node to report the result of a step. A busy node may miss the first poll."""
+_SECONDS_PER_NODE = 1.5
+"""Seconds allowed to arm or cancel the timer on one node over a slow connection."""
+_SLACK = 12.0
+_LOCK_TRIES = 15
+_RELOAD_TIMEOUT = 20.0
+
+_WRITE = f"""\
+set -u
+umask 077
+record=/etc/pve/corosync.conf
+refuse() {{ echo "$1"; exit {REFUSED}; }}
+{rollback_timer.LOCK_FUNCTIONS}content=$(mktemp) || refuse "cannot create a temporary file; check the free disk space"
+trap 'release; rm -f "$content"' EXIT
+trap 'exit 1' HUP INT TERM
+cat >"$content"
+take() {{
+  # Use a separate process that survives if this one is killed: a lock without a recorded mtime could not be released.
+  timeout 10 sh -c 'mkdir "$1" 2>/dev/null && stat -c %Y "$1" >"$2"' take "$lock" "$mine"
+}}
+tries={_LOCK_TRIES}
+# First release a lock left behind by an earlier attempt that was killed.
+until release && take; do
+  tries=$((tries - 1))
+  [ "$tries" -gt 0 ] || refuse "corosync.conf is locked by another process"
+  # Request expiry of a stale lock, as Proxmox VE does.
+  timeout 5 touch -d @0 "$lock" 2>/dev/null
+  sleep 1
+done
+case " $1 " in
+*" $(timeout 5 sha256sum <"$record" | cut -d ' ' -f 1) "*) ;;
+*) refuse "$record has changed since the plan was made" ;;
+esac
+if [ "$2" -gt 0 ]; then
+  systemctl is-active --quiet {UNIT}.timer || refuse "the corosync.conf rollback timer is not armed"
+  [ "$(($(cat {FOLDER}/deadline) - $(date +%s)))" -ge "$2" ] ||
+    refuse "the rollback timer would fire before the corosync.conf change can be verified"
+fi
+timeout 5 cp "$content" "$record.new" && timeout 5 cmp -s "$content" "$record.new" || refuse "/etc/pve is not writable"
+timeout 30 mv -T "$record.new" "$record"
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class ConfChangePremise:
+    """The facts on which a change of corosync.conf depends.
+
+    Attributes:
+        ids: the corosync node IDs of all members.
+        base: the SHA-256 digest of the current file.
+        edits: the edits in order. Each causes one reload.
+        timers: the longest timers of the configurations before and after the edits.
+        disarms: whether HA is disarmed during the change.
+    """
+
+    editor: str
+    nodes: tuple[str, ...]
+    ids: tuple[int, ...]
+    base: str
+    edits: tuple[ConfEdit, ...]
+    timers: Timers
+    disarms: bool = False
+
+
+def conf_change_premise(facts: ClusterFacts, edits: Sequence[ConfEdit], *, disarms: bool = False) -> ConfChangePremise:
+    """Return the premise for writing *edits* in order."""
+    record, longest = newest_corosync_conf(facts), cluster_timers(facts)
+    if record is None or longest is None:
+        raise Refused("corosync.conf or the running corosync timers could not be read from any node")
+    if not edits:
+        raise Refused("the request does not change corosync.conf")
+    for edit in edits:
+        longest = max_timers(longest, derive_timeouts(configured_timers(read(edit.text))))
+    # The CRM master is last in this order, so that it is disturbed least.
+    editor = votes.corosync_restart_order(facts, ())[0]
+    ids = tuple(peer.nodeid for peer in membership(facts).peers)
+    names = tuple(node.name for node in facts.nodes)
+    return ConfChangePremise(editor, names, ids, record.digest, tuple(edits), longest, disarms)
+
+
+def versions_seen(facts: ClusterFacts) -> tuple[int, ...]:
+    """Return every config_version that any node has in a file or at runtime."""
+    versions = []
+    for node in facts.responding_nodes:
+        for copy in (node.conf_running_file.value, node.conf_cluster_file.value):
+            if copy is not None:
+                versions.append(copy.conf.config_version)
+        running = node.cmap.value.int("totem.config_version") if node.cmap.value else None
+        if running is not None:
+            versions.append(running)
+    return tuple(versions)
+
+
+def digest(text: str) -> str:
+    """Return the SHA-256 digest of *text* in hexadecimal."""
+    return hashlib.sha256(text.encode()).hexdigest()
+
+
+def conf_change_steps(premise: ConfChangePremise, *, accepted: tuple[str, ...], guarded: bool) -> Iterator[Step]:
+    """Yield four steps for each edit: stage, arm, write and cancel.
+
+    Set *guarded* for a change that could cost quorum. No watchdog may be armed then, unless that risk is *accepted*.
+    """
+    edits, base = premise.edits, premise.base
+    # An undo reverts the edits in reverse order, so the old content of the last edit gets the next version.
+    undo_confs = [
+        with_version(read(edit.revert), edits[-1].version + len(edits) - index) for index, edit in enumerate(edits)
+    ]
+    for index, edit in enumerate(edits):
+        later = tuple(digest(pending.text) for pending in edits[index:])
+        replaceable = [later[0]]
+        if index + 1 < len(edits):
+            replaceable += [digest(serialise(undo_confs[index + 1])), digest(edits[index + 1].revert)]
+        yield from _Edit(premise, edit, base, later, undo_confs[index], tuple(replaceable), accepted, guarded).steps()
+        base = later[0]
+
+
+@dataclass(frozen=True, slots=True)
+class _Edit:
+    """The steps of one edit in a series. File contents are identified by their SHA-256 digests.
+
+    Attributes:
+        base: the content that this edit replaces.
+        later: the contents that this edit and the following edits write.
+        undo_conf: the configuration that undoes this edit.
+        replaceable: the contents that the undo may replace: this edit's own, or the result of undoing the next edit.
+    """
+
+    premise: ConfChangePremise
+    edit: ConfEdit
+    base: str
+    later: tuple[str, ...]
+    undo_conf: CorosyncConf
+    replaceable: tuple[str, ...]
+    accepted: tuple[str, ...]
+    guarded: bool
+
+    @property
+    def verify_seconds(self) -> float:
+        """Seconds from the rename until links, membership and versions must be healthy."""
+        return self.premise.timers.reload + self.premise.timers.link_return + _POLL_TIMEOUT
+
+    def steps(self) -> Iterator[Step]:
+        version, nodes, cluster_times = self.edit.version, self.premise.nodes, self.premise.timers
+        # Tolerate a link that is briefly down, as can happen on a busy node.
+        gate_timeout = cluster_times.link_return
+        # The time from just before the rename until the timer is cancelled on all nodes.
+        needed = math.ceil(
+            self.verify_seconds
+            + cluster_times.cut_shows
+            + gate_timeout
+            + _POLL_TIMEOUT
+            + _SECONDS_PER_NODE * len(nodes)
+        )
+        # The time needed to re-arm the timer on every node before the previous deadline.
+        rearm_seconds = _SLACK + _SECONDS_PER_NODE * len(nodes)
+        links = link_numbers(read(self.edit.text))
+        connections = len(links) * (len(self.premise.ids) - 1)
+        preconditions = self._preconditions(links)
+        arm = tuple(rollback_timer.arm_command(name, needed + math.ceil(rearm_seconds)) for name in nodes)
+        # Leave time to wait for a write that was already started, and to re-arm the timer afterwards.
+        min_remaining = rearm_seconds + _POLL_TIMEOUT + self.verify_seconds
+        yield Step(
+            id=f"stage/{version}",
+            reads=_STEP_READS,
+            title=f"stage corosync.conf version {version} on all nodes: {self.edit.what}",
+            # Include the gates of the write, so that an unhealthy cluster is refused before anything is staged.
+            gate_reads=_DISK_SPACE_READS,
+            gate=(
+                cluster_health.all_nodes_responded,
+                change_checks.no_rollback_running,
+                change_checks.disk_space_on_all,
+                *preconditions,
+            ),
+            # Refusing is harmless before the first edit. Between two edits, it would leave the change half done.
+            gate_timeout=0.0 if self.base == self.premise.base else gate_timeout,
+            # Wait for a stale lock here, because the rollback timer would fire during a wait before the write.
+            cfs_locks=(COROSYNC_CONF,),
+            parallel=True,
+            act=tuple(rollback_timer.stage_command(name, self.edit, self.premise.ids, connections) for name in nodes),
+            done=(partial(change_checks.staged_or_written, later=self.later),),
+            timeout=_VERIFY_TIMEOUT,
+            restored_by=f"cancel/{version}",
+        )
+        yield Step(
+            id=f"arm/{version}",
+            reads=_STEP_READS,
+            title=f"arm the rollback timer for corosync.conf version {version} on all nodes",
+            gate=(change_checks.staged_conf_is_valid, *preconditions),
+            gate_timeout=gate_timeout,
+            parallel=True,
+            act=arm,
+            done=(partial(change_checks.armed_or_written, version=version, seconds=min_remaining, later=self.later),),
+            timeout=_VERIFY_TIMEOUT,
+            restored_by=f"cancel/{version}",
+        )
+        yield Step(
+            id=f"write/{version}",
+            reads=_STEP_READS,
+            title=f"write corosync.conf version {version}: {self.edit.what}",
+            gate_reads=_DISK_SPACE_READS,
+            gate=(
+                change_checks.disk_space_on_all,
+                *preconditions,
+                partial(change_checks.rollback_is_armed, version=version, seconds=rearm_seconds),
+            ),
+            gate_timeout=gate_timeout,
+            # Re-arm just before the write, so that the edit gets its full time however long ago the timer was armed.
+            act=(*arm, self._write_command(self.edit.text, version, (self.base,), needed)),
+            done=(partial(change_checks.conf_is_written, digests=self.later),),
+            # Check the links first: they are the earliest sign that the change has isolated a node.
+            settled=(
+                partial(change_checks.links_are_connected, links=links),
+                partial(change_checks.all_run_version, version=version),
+                cluster_health.all_nodes_are_members,
+                change_checks.pmxcfs_writable_on_all,
+                cluster_health.is_ha_settled,
+            ),
+            steady=cluster_health.ring_ids,
+            timeout=self.verify_seconds,
+            stable_for=cluster_times.cut_shows,
+            undo=self._undo_step(),
+            # Postpone the rollback only while it is not due and the edit has not isolated a node.
+            remedy=self._reload_again(
+                version,
+                digest(self.edit.text),
+                arm,
+                partial(change_checks.rollback_is_armed, version=version, seconds=rearm_seconds),
+            ),
+        )
+        yield Step(
+            id=f"cancel/{version}",
+            reads=_STEP_READS,
+            title=f"cancel the rollback timer for corosync.conf version {version} on all nodes",
+            gate=(
+                cluster_health.all_nodes_are_members,
+                cluster_health.all_run_same_config,
+                change_checks.pmxcfs_writable_on_all,
+                _current_links_connected,
+                change_checks.no_rollback_running,
+            ),
+            gate_timeout=gate_timeout,
+            parallel=True,
+            act=tuple(rollback_timer.cancel_command(name) for name in nodes),
+            done=(change_checks.rollback_is_removed,),
+            timeout=_VERIFY_TIMEOUT,
+        )
+
+    def _undo_step(self) -> Step:
+        text, version = serialise(self.undo_conf), self.undo_conf.config_version
+        # The original content, or the content that the rollback timer restored, also counts as undone.
+        equivalent = (self.base, digest(self.edit.revert), digest(text))
+        return Step(
+            id=f"unwrite/{self.edit.version}",
+            reads=_STEP_READS,
+            title=f"restore the previous corosync.conf as version {version}",
+            gate=(
+                cluster_health.all_nodes_responded,
+                change_checks.pmxcfs_writable_on_all,
+                change_checks.no_rollback_running,
+            ),
+            act=(self._write_command(text, version, self.replaceable, 0),),
+            done=(partial(change_checks.conf_is_written, digests=equivalent),),
+            settled=(
+                partial(change_checks.links_are_connected, links=link_numbers(self.undo_conf)),
+                cluster_health.all_nodes_are_members,
+                cluster_health.all_run_same_config,
+            ),
+            steady=cluster_health.ring_ids,
+            timeout=self.verify_seconds,
+            stable_for=self.premise.timers.cut_shows,
+            remedy=self._reload_again(version, digest(text), ()),
+        )
+
+    def _reload_again(self, version: int, content: str, first: tuple[Command, ...], *gate: Check) -> Remedy:
+        """Return the remedy for a node that has missed the reload of *version*, whose SHA-256 is *content*."""
+        return Remedy(
+            f"reload corosync again, because a node is not running config version {version}",
+            gate=(
+                partial(change_checks.conf_is_written, digests=(content,)),
+                partial(_reload_was_missed, version=version),
+                cluster_health.all_nodes_are_members,
+                change_checks.pmxcfs_writable_on_all,
+                *gate,
+            ),
+            act=(*first, reload_command(self.premise.editor)),
+        )
+
+    def _write_command(self, text: str, version: int, replaceable: tuple[str, ...], needed: int) -> Command:
+        """Return the command that writes *text*. The timer must have *needed* seconds left; 0 if none is armed."""
+        argv = ("/bin/sh", "-c", _WRITE, "pvefleet-write", " ".join(replaceable), str(needed))
+        note = f"lock corosync.conf; write /etc/pve/corosync.conf.new (version {version}); mv it to corosync.conf"
+        return Command(self.premise.editor, argv, 60.0, text.encode(), note, may_refuse=True)
+
+    def _preconditions(self, links: tuple[int, ...]) -> tuple[Check, ...]:
+        """Return the gates that must pass just before any change. *links* are the links after the edit."""
+        staying = tuple(link for link in link_numbers(self.undo_conf) if link in links)
+        checks: tuple[Check, ...] = (
+            cluster_health.all_nodes_are_members,
+            cluster_health.all_run_same_config,
+            partial(change_checks.conf_is_written, digests=(self.base,), rollback_digest=digest(self.edit.revert)),
+            partial(change_checks.links_are_connected, links=staying),
+            change_checks.pmxcfs_writable_on_all,
+            cluster_health.is_ha_settled,
+            disarm_steps.no_resource_in_transition,
+        )
+        if not self.guarded:
+            return checks
+        code = LINK_CHANGE_WATCHDOG_ARMED
+        return (*checks, partial(change_checks.watchdogs_allow_change, code=code, accepted=self.accepted))
+
+
+def reload_command(node: str) -> Command:
+    """Return the command that makes every member reload its corosync.conf."""
+    return Command(node, ("corosync-cfgtool", "-R"), _RELOAD_TIMEOUT)
+
+
+def _reload_was_missed(facts: ClusterFacts, *, version: int) -> Verdict:
+    """Check that a node is seen to run a configuration older than *version*."""
+    running = (node.cmap.value.int("totem.config_version") for node in facts.responding_nodes if node.cmap.value)
+    missed = any(running_version is not None and running_version < version for running_version in running)
+    return MET if missed else unmet(f"no node reports a corosync config version older than {version}")
+
+
+def _current_links_connected(facts: ClusterFacts) -> Verdict:
+    """Check that all links of the current configuration are connected, whether that is the old or the new one."""
+    record = newest_corosync_conf(facts)
+    return change_checks.links_are_connected(facts, links=link_numbers(record.conf) if record else ())

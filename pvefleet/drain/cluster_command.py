@@ -1,0 +1,180 @@
+"""``cluster.shutdown`` and ``cluster.start``: build the procedures, the latter from the last shutdown's journal."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+
+from pvefleet.app.change import ChangeOptions, run_change, run_context_for
+from pvefleet.app.consent import parse_accepts, require_consent
+from pvefleet.app.runs import resume_run
+from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.core.errors import PvefleetError, Refused, UsageError
+from pvefleet.core.formatting import duration, listed
+from pvefleet.core.program import PROGRAM
+from pvefleet.drain import cluster_checks
+from pvefleet.drain.shutdown_cluster import Premise, ShutdownCluster
+from pvefleet.drain.start_cluster import StartCluster
+from pvefleet.engine import journal_copies
+from pvefleet.engine.codec import decode
+from pvefleet.engine.journal import run_state as state
+from pvefleet.engine.journal_copies import KnownRun
+from pvefleet.findings.quorum import EXPECTED_VOTES_SET_MANUALLY
+from pvefleet.findings.site import SITE_NODE_UNREACHABLE
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.power.on_cycle_command import node_power
+from pvefleet.views.present import present_note
+
+RecordedShutdown = tuple[KnownRun, Premise]
+"""A ``cluster.shutdown`` run and its premise."""
+
+_REVERTED = frozenset({RunState.UNDONE, RunState.CLEANED, RunState.REFUSED})
+_PAUSE = 10.0
+
+
+def shutdown(fleet: Fleet, *, stop_rest: bool) -> ShutdownCluster:
+    """Return the procedure that powers off the whole cluster."""
+    _require_whole_cluster(fleet, "cluster.shutdown", "node.shutdown")
+    nodes = tuple(entry.name for entry in fleet.entries)
+    return ShutdownCluster(nodes, stop_rest=stop_rest, here=fleet.environment.hostname(), key=_key(fleet))
+
+
+def start(fleet: Fleet, minutes: str, options: ChangeOptions) -> PlanReport | RunReport:
+    """Wait up to *minutes* for the nodes, then start the guests that were running before the last shutdown."""
+    _require_whole_cluster(fleet, "cluster.start", "node.undrain")
+    if not minutes.isdecimal():
+        raise UsageError(f"--wait requires a whole number of minutes, not {minutes!r}")
+    known = journal_copies.read_runs(run_context_for(fleet))
+    recorded = last_shutdown(known.runs)
+    if missing := _nodes_to_wait_for([name for name, _ in known.unread], recorded, options):
+        _wait(fleet, missing, recorded, 60.0 * int(minutes), options)
+        # The nodes that have now responded may have a journal that records the end of the shutdown.
+        recorded = last_shutdown(journal_copies.read_runs(run_context_for(fleet)).runs)
+    if recorded and not options.plan:
+        _close(fleet, *recorded, options)
+    return run_change(fleet, start_from_shutdown(recorded, _key(fleet)), options)
+
+
+def _require_whole_cluster(fleet: Fleet, task: str, single: str) -> None:
+    if set(fleet.targets) != set(fleet.entries):
+        node = fleet.targets[0].name
+        raise UsageError(f"{task} applies to the whole cluster", hint=f"for a single node: {PROGRAM} {single} {node}")
+
+
+def last_shutdown(known: Iterable[KnownRun]) -> RecordedShutdown | None:
+    """Return the last cluster shutdown, unless it was reverted or a ``cluster.start`` has completed since."""
+    for run in known:
+        run_state = state(run.entries)
+        if run.header.procedure == StartCluster.name and run_state is RunState.DONE:
+            return None
+        if run.header.procedure == ShutdownCluster.name and run_state not in _REVERTED:
+            return run, decode(Premise, json.loads(run.header.premise))
+    return None
+
+
+def start_from_shutdown(last: RecordedShutdown | None, key: str) -> StartCluster:
+    """Return the procedure that reverses the *last* shutdown. If HA was disarmed before it, HA stays disarmed."""
+    if last is None:
+        return StartCluster(key=key)
+    run, before = last
+    return StartCluster(
+        before.guests,
+        run.header.started,
+        arms=bool(before.through),
+        through=before.through,
+        services=before.services,
+        ceph=before.ceph,
+        kept_off=tuple(guest.vmid for guest in before.kept_off),
+        key=key,
+    )
+
+
+def _key(fleet: Fleet) -> str:
+    return fleet.environment.nonce()[:8]
+
+
+def _nodes_to_wait_for(unreachable: Sequence[str], last: RecordedShutdown | None, options: ChangeOptions) -> list[str]:
+    """Return the nodes to wait for, without those that were offline before the shutdown or were accepted as absent."""
+    accepts = [accept for accept in parse_accepts(options.accept) if accept.code == SITE_NODE_UNREACHABLE.code]
+    left_out = {name for name in unreachable for accept in accepts if accept.subject in ("", name)}
+    return [name for name in unreachable if name not in left_out and (last is None or name in last[1].boots)]
+
+
+def _wait(
+    fleet: Fleet, unreachable: Sequence[str], last: RecordedShutdown | None, seconds: float, options: ChangeOptions
+) -> None:
+    """Power on the nodes that have a BMC, ask the operator to power on the others, and wait until all respond.
+
+    A workstation that did not run the *last* shutdown reads its journal from the first node that responds.
+    """
+    monitors = last[1].monitors if last else ()
+    unreachable = sorted(unreachable, key=lambda name: name not in monitors)
+    first, others = (
+        [name for name in unreachable if name in monitors],
+        [name for name in unreachable if name not in monitors],
+    )
+    order = f"{listed(first)} (Ceph monitors) first, then {listed(others)}" if first and others else listed(unreachable)
+    environment = fleet.environment
+    if options.plan or not (options.yes or environment.interactive):
+        raise Refused(f"cannot reach {listed(unreachable)}; no changes were made", hint=f"power on {order}")
+    left = _power_on(fleet, unreachable, last, options)
+    by_hand = f"power on {order if len(left) == len(unreachable) else listed(left)} now; " if left else ""
+    present_note(f"{by_hand}waiting up to {duration(seconds)} for {listed(unreachable)}")
+    end = environment.monotonic() + seconds
+    while unreachable:
+        if environment.monotonic() >= end:
+            raise Refused(
+                f"timed out waiting for {listed(unreachable)}; no changes were made",
+                hint=f"to continue without {unreachable[0]}, add --accept {SITE_NODE_UNREACHABLE}:{unreachable[0]}=REASON",
+            )
+        environment.pause(_PAUSE)
+        responding = {node.name for node in fleet.facts().responding_nodes}
+        last = last or (last_shutdown(journal_copies.read_runs(run_context_for(fleet)).runs) if responding else None)
+        unreachable = _nodes_to_wait_for([name for name in unreachable if name not in responding], last, options)
+
+
+def _power_on(
+    fleet: Fleet, unreachable: Sequence[str], last: RecordedShutdown | None, options: ChangeOptions
+) -> list[str]:
+    """Power on the nodes in *unreachable* that have a BMC, and return the nodes that must be powered on by hand.
+
+    Each node must pass the checks of ``node.power on``. While no node responds, it cannot be checked that the expected
+    votes were not lowered. That risk is accepted if the shutdown's journal shows that all nodes were powered off
+    together.
+    """
+    entries = {entry.name: entry for entry in fleet.entries}
+    able = [name for name in unreachable if entries[name].bmc is not None]
+    if not able:
+        return list(unreachable)
+    require_consent(f"Power on {listed(able)} through the BMC?", yes=options.yes, environment=fleet.environment)
+    vouched = last[0].header.id if last and len(unreachable) == len(entries) else ""
+    left = [name for name in unreachable if name not in able]
+    for name in able:
+        single_node, doubt = (
+            replace(fleet, targets=(entries[name],), named=True),
+            f"{EXPECTED_VOTES_SET_MANUALLY}:{name}",
+        )
+        try:
+            refusals = node_power(single_node, "on", confirm="", plan=True).refusals if vouched else ()
+            accept = [f"{doubt}=run {vouched} powered off all nodes"] if doubt in refusals else []
+            node_power(single_node, "on", confirm=name, plan=False, accept=accept)
+        except PvefleetError as error:
+            present_note(f"could not power on {name}: {error.message}")
+            left.append(name)
+    return left
+
+
+def _close(fleet: Fleet, run: KnownRun, before: Premise, options: ChangeOptions) -> None:
+    """Close the shutdown's run if all nodes have been off. Its process could not record the end on any node.
+
+    This changes nothing in the cluster. A shutdown that stopped midway stays open and blocks ``cluster.start``.
+    """
+    if run.closed:
+        return
+    facts = fleet.facts()
+    if (
+        facts.responding_nodes
+        and cluster_checks.were_powered_off(facts, nodes=tuple(before.boots), boots=before.boots).met
+    ):
+        resume_run(fleet, run.header.id, replace(options, yes=True, accept=()))

@@ -1,0 +1,49 @@
+"""Poll the cluster, and reuse a poll that is still fresh, because every poll puts load on every node."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from math import inf
+
+from pvefleet.engine.run_context import RunContext
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import Reads
+
+MAX_CACHE_AGE = 1.0
+"""Seconds for which a finished poll can be reused if nothing has acted since. A new poll takes about as long."""
+
+
+@dataclass
+class Poller:
+    """Performs the polls of a process that plans or executes a run, and caches the latest one."""
+
+    context: RunContext
+    _reads: Reads = frozenset()
+    _facts: ClusterFacts | None = None
+    _began: float = 0.0
+    _ended: float = 0.0
+
+    def poll(self, reads: Reads) -> ClusterFacts:
+        """Poll the cluster and return the facts."""
+        self._facts = None
+        began = self.context.time.monotonic()
+        facts = self.context.observe(reads)
+        return self.store(facts, reads, began, self.context.time.monotonic())
+
+    def store(self, facts: ClusterFacts, reads: Reads, began: float, ended: float) -> ClusterFacts:
+        """Cache and return the facts of a poll that lasted from *began* to *ended*."""
+        self._facts, self._reads, self._began, self._ended = facts, reads, began, ended
+        return facts
+
+    def cached(self, reads: Reads, *, idle_seconds: float = inf) -> ClusterFacts | None:
+        """Return the cached facts if they include *reads* and are still fresh, else None.
+
+        *idle_seconds* is the number of seconds in which no other run can have acted. The poll must have begun within them.
+        """
+        now = self.context.time.monotonic()
+        old = now - self._ended >= MAX_CACHE_AGE or now - self._began >= idle_seconds
+        return None if old or not reads <= self._reads else self._facts
+
+    def invalidate(self) -> None:
+        """Discard the cached facts, because a step is about to act."""
+        self._facts = None

@@ -1,0 +1,245 @@
+"""The state machine that executes a lane's steps, as a generator of effects. No I/O, no clock and no ``finally``.
+
+The caller performs each effect and sends back the result: facts, a verdict or None. The caller may be killed at any
+effect; another process then continues from the journal.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator
+from dataclasses import dataclass, replace
+from enum import StrEnum
+from typing import Any
+
+from pvefleet.cluster.verdict import Check, Verdict, first_unmet
+from pvefleet.engine.procedure import Lane, Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import Reads
+
+_RETRY_DELAYS = (0.0, 1.0, 3.0, 9.0, 27.0)
+"""For each attempt at a step that failed transiently: seconds for which the gate must pass before the attempt."""
+
+
+class Phase(StrEnum):
+    """The state of a step, as recorded in the journal."""
+
+    INTENT = "intent"
+    """The commands are about to run, or are running."""
+    RESULT = "result"
+    """The commands have ended, but their effect has not been verified yet."""
+    DONE = "done"
+    """The step has acted, and its checks pass."""
+    ALREADY = "already"
+    """The step was skipped, because its effect already existed."""
+    REFUSED = "refused"
+    """The gate failed, and the step has not acted."""
+    STUCK = "stuck"
+    """The step has acted, but its checks did not pass in time."""
+    PAUSED = "paused"
+    """A pause was requested before the step acted."""
+
+
+COMPLETED_PHASES = frozenset({Phase.DONE, Phase.ALREADY})
+"""The phases in which a step is complete."""
+
+
+@dataclass(frozen=True, slots=True)
+class Observe:
+    """Effect: poll the cluster and send back the facts. With *allow_cached*, a poll from a moment ago is good enough."""
+
+    step: Step
+    reads: Reads
+    allow_cached: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Act:
+    """Effect: journal the intent and run the step's commands, until they end or their outcome is unknown.
+
+    The result is None, :class:`NotRun` or :class:`Failed`. A failed command alone does not fail the step: its checks
+    decide.
+    """
+
+    step: Step
+
+
+@dataclass(frozen=True, slots=True)
+class Settle:
+    """Effect: poll until all checks have passed for the step's ``stable_for``, and send back the last verdict.
+
+    *next_reads* holds the sections that the next step needs first. A poll that may be the last one reads these too.
+    """
+
+    step: Step
+    checks: tuple[Check, ...]
+    next_reads: Reads = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
+class AwaitGate:
+    """Effect: poll until the gate has passed for *stable_for* seconds or ``gate_timeout`` expires; send back the verdict."""
+
+    step: Step
+    stable_for: float
+
+
+@dataclass(frozen=True, slots=True)
+class Record:
+    """Effect: journal the outcome of a step."""
+
+    step: Step
+    phase: Phase
+    why: str = ""
+
+
+Effect = Observe | Act | Settle | AwaitGate | Record
+
+
+@dataclass(frozen=True, slots=True)
+class History:
+    """The step ids of earlier attempts, according to the journal.
+
+    Attributes:
+        begun: steps whose commands may still be running.
+        acted: steps that have acted, or may have.
+        ended: steps that are complete.
+    """
+
+    begun: frozenset[str] = frozenset()
+    acted: frozenset[str] = frozenset()
+    ended: frozenset[str] = frozenset()
+
+
+@dataclass(frozen=True, slots=True)
+class Stopped:
+    """The step at which a lane stopped, and why. The phase is REFUSED, STUCK or PAUSED."""
+
+    step: Step
+    phase: Phase
+    why: str
+
+
+class NotRun(str):
+    """A result of :class:`Act`: the reason why the step's commands were not run."""
+
+
+class Pausing(NotRun):
+    """Nothing was run, because a pause was requested."""
+
+
+class Declined(NotRun):
+    """A script refused to act, for this reason. The step counts as not run, even if earlier commands prepared it."""
+
+
+class Delayed(NotRun):
+    """Nothing was run yet: the engine has waited for a lock, and the gate must be checked again."""
+
+
+class Failed(str):
+    """A result of :class:`Act`: the error message of a command that failed."""
+
+
+def drive_lane(lane: Lane, history: History) -> Generator[Effect, Any, Stopped | None]:
+    """Yield the effects of a lane in order. Return where the lane stopped, or None if it completed.
+
+    On resume, a step with an intent but no outcome is waited for first, because its commands may still be running.
+    A completed step is skipped as long as its ``done`` checks pass. A step with ``restored_by`` is skipped regardless
+    of its checks once the restoring step has started.
+    """
+    started = history.acted | history.ended
+    steps = [step for step in lane.steps if not (step.restored_by and step.restored_by in started)]
+    steps = [step for step in steps if not (step.trust_journal and step.id in history.ended)]
+    # Completed steps are checked again. Nothing acts between them, so one poll serves them all.
+    reads = Reads().union(*(step.reads for step in steps if step.id in history.ended))
+    facts: ClusterFacts | None = None
+    for index, step in enumerate(steps):
+        if step.id in history.ended:
+            if facts is None:
+                facts = yield Observe(step, reads)
+            if first_unmet(step.done, facts).met:
+                continue
+        following = (next_step for next_step in steps[index + 1 : index + 2] if next_step.allow_cached_facts)
+        ahead = Reads().union(*(next_step.reads | next_step.gate_reads for next_step in following))
+        stopped = yield from _drive_step(step, ahead, begun=step.id in history.begun)
+        if stopped is not None:
+            return stopped
+        facts = None
+    return None
+
+
+def _drive_step(step: Step, next_reads: Reads, *, begun: bool) -> Generator[Effect, Any, Stopped | None]:
+    settle = Settle(step, step.done + step.settled, next_reads)
+    if begun:
+        verdict = yield from _settle(settle)
+        if verdict.met:
+            yield Record(step, Phase.DONE)
+            return None
+    reads = step.reads | step.gate_reads
+    facts = yield Observe(step, reads, allow_cached=step.allow_cached_facts)
+    if first_unmet(step.done, facts).met:
+        if begun:
+            return (yield from _stop(step, Phase.STUCK, first_unmet(step.settled, facts).why or verdict.why))
+        yield Record(step, Phase.ALREADY)
+        return None
+    gate, failure_phase = first_unmet(step.gate, facts), Phase.REFUSED
+    if (step.allow_cached_facts or gate.transient) and not (
+        gate.met or gate.final or step.gate_timeout or step.stable_for
+    ):
+        # Poll again in case the problem has cleared, unless the step requires a period of stability.
+        gate = first_unmet(step.gate, (yield Observe(step, reads)))
+    for pause in _RETRY_DELAYS:
+        if not gate.met and step.gate_timeout:
+            gate = yield AwaitGate(step, pause)
+            # The operation that blocked the gate may have done this step's work, and so closed the gate permanently.
+            if (gate.met or gate.final) and first_unmet(step.done, (yield Observe(step, reads, allow_cached=True))).met:
+                yield Record(step, Phase.ALREADY)
+                return None
+        if not gate.met:
+            return (yield from _stop(step, failure_phase, gate.why))
+        outcome: NotRun | Failed | None = yield Act(step)
+        while isinstance(outcome, Delayed):
+            facts = yield Observe(step, reads)
+            if first_unmet(step.done, facts).met:
+                yield Record(step, Phase.ALREADY)
+                return None
+            gate = first_unmet(step.gate, facts)
+            if not gate.met and step.gate_timeout:
+                gate = yield AwaitGate(step, pause)
+            if not gate.met:
+                return (yield from _stop(step, failure_phase, gate.why))
+            outcome = yield Act(step)
+        if isinstance(outcome, NotRun):
+            return (
+                yield from _stop(step, Phase.PAUSED if isinstance(outcome, Pausing) else Phase.REFUSED, str(outcome))
+            )
+        verdict = yield from _settle(settle)
+        if verdict.met:
+            yield Record(step, Phase.DONE, verdict.why)
+            return None
+        failure_phase = Phase.REFUSED if verdict.undone else Phase.STUCK
+        why = f"{verdict.why}; {outcome}" if outcome else verdict.why
+        if not (verdict.transient and step.gate_timeout):
+            return (yield from _stop(step, failure_phase, why))
+        # Before the next attempt, wait for the gate and then for the retry delay.
+        gate = Verdict(False, why)
+    return (yield from _stop(step, failure_phase, f"{gate.why}, after {len(_RETRY_DELAYS)} attempts"))
+
+
+def _settle(settle: Settle) -> Generator[Effect, Any, Verdict]:
+    """Wait for a step's checks. If they fail and the gate of its remedy holds, run the remedy and wait once more."""
+    step, remedy = settle.step, settle.step.remedy
+    verdict: Verdict = yield settle
+    if verdict.met or remedy is None:
+        return verdict
+    facts = yield Observe(step, step.reads | step.gate_reads)
+    if first_unmet(remedy.gate, facts).met:
+        # The journal records the remedy as another attempt at the same step.
+        outcome = yield Act(replace(step, title=remedy.title, act=remedy.act))
+        if not isinstance(outcome, NotRun):
+            verdict = yield settle
+    return verdict
+
+
+def _stop(step: Step, phase: Phase, why: str) -> Generator[Effect, Any, Stopped]:
+    yield Record(step, phase, why)
+    return Stopped(step, phase, why)

@@ -1,0 +1,262 @@
+"""The pre-checks for powering on a node that is off.
+
+A node that returns to a cluster that has always had a majority is harmless: it adopts the cluster's /etc/pve before it
+starts a guest, and leaves HA resources to HA. Three cases are dangerous:
+
+- A node that was removed still has the cluster's key, storages and jobs.
+- After quorum was forced, the copy of /etc/pve with more writes wins, whichever node has it. Guests that were moved
+  away may then belong to the returning node again, and start there a second time.
+- Replication that now targets the node overwrites its unreplicated data.
+
+Missing information never counts as safe: the node stays off unless the checks pass or the operator accepts the risk.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Iterator
+from datetime import datetime
+from typing import Any
+
+from pvefleet.cluster import expected_votes as expected
+from pvefleet.cluster.node_standing import cluster_conf
+from pvefleet.cluster.run import RunState
+from pvefleet.cluster.unreplicated import displaced_guests, overwrite_cause
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count
+from pvefleet.core.inventory import NodeEntry
+from pvefleet.engine.journal import run_state, step_history
+from pvefleet.engine.journal_copies import KnownRun, KnownRuns
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.ha import HA
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.findings.config import NOT_IN_NODELIST
+from pvefleet.findings.failover import MEMBER_UNREACHABLE, UNREPLICATED_DATA
+from pvefleet.findings.quorum import EXPECTED_VOTES_SET_MANUALLY
+from pvefleet.findings.removal import MUST_NOT_BOOT_AGAIN
+from pvefleet.findings.runs import RUN_UNFINISHED
+
+READS = (HA, REPLICATION)
+BLOCKING_CODES = frozenset({MUST_NOT_BOOT_AGAIN.code, RUN_UNFINISHED.code})
+"""Codes that block a power-on and cannot be accepted, in addition to critical findings."""
+
+_MAX_CLOCK_SKEW = 300.0
+"""Seconds by which the node's clock, which dates its last report, may have been ahead of this host's clock."""
+
+_ACCEPT_COMMAND = "pvefleet node.power {subject} on --accept QUO-W-0003:{subject}="
+
+
+def power_on_findings(facts: ClusterFacts, entry: NodeEntry, known: KnownRuns) -> Iterator[Finding]:
+    """Yield the findings against powering on *entry*, from *facts* with :data:`READS` and the *known* runs."""
+    for run in known.runs:
+        if not run.closed and _presumes_down(run, entry.name):
+            message = f"an unfinished {run.header.procedure} run assumes that {entry.name} is down"
+            yield RUN_UNFINISHED.finding(
+                run.header.id, message, [f"{run_state(run.entries).words}: {run.header.owner}"]
+            )
+    not_a_member = tuple(_removal_findings(facts, entry, known))
+    yield from not_a_member
+    if not not_a_member:
+        yield from _forced_quorum_findings(facts, entry, known)
+        yield from _overwrite_findings(facts, entry)
+
+
+def _presumes_down(run: KnownRun, node: str) -> bool:
+    """Check whether a run relies on *node* being off."""
+    options = _options(run)
+    if run.header.procedure == "guest.failover":
+        return bool(options["wish"]["lost"] == node)
+    if run.header.procedure == "cluster.remove":
+        return node in options["nodes"]
+    return run.header.procedure == "cluster.expected" and node in _premise(run)["absent"]
+
+
+# -- The node was removed ----------------------------------------------------------------------------------------------
+
+
+def _removal_findings(facts: ClusterFacts, entry: NodeEntry, known: KnownRuns) -> Iterator[Finding]:
+    """Yield a finding if the node was removed from the nodelist or has never joined.
+
+    The nodelist of a node without quorum may be outdated, so a removal that a run has journaled takes precedence.
+    """
+    record, last = cluster_conf(facts), _last_change(known, entry.name)
+    removal = last if last and last.header.procedure == "cluster.remove" else None
+    listed = record is not None and any(member.name == entry.pve_name for member in record.conf.nodes)
+    if listed and (removal is None or any(map(_quorate, facts.responding_nodes))):
+        return
+    if last and last.header.procedure == "cluster.reset":
+        return  # A reset node has no cluster configuration left.
+    with_directory = [
+        node.name for node in facts.responding_nodes if node.folders and entry.pve_name in (node.folders.value or ())
+    ]
+    if removal is not None or (with_directory and record is not None):
+        evidence = [f"run {removal.header.id} by {removal.header.owner}"] if removal else []
+        evidence += (
+            [f"{with_directory[0]}: the directory /etc/pve/nodes/{entry.pve_name} still exists"]
+            if with_directory
+            else []
+        )
+        yield MUST_NOT_BOOT_AGAIN.finding(
+            entry.name,
+            f"{entry.name} was removed from the cluster",
+            evidence,
+            fix="Wipe the node's disk and reinstall it. To keep the disk, unplug the node from the cluster network, "
+            "power it on at its console, and reset its cluster configuration: `pvefleet -H {subject} cluster.reset`",
+        )
+    elif record is not None:
+        yield NOT_IN_NODELIST.finding(
+            entry.name,
+            f"{entry.name} is not in the corosync node list: the node was removed or has never joined",
+            fix="If this installation has never been a member of the cluster, power it on: "
+            "`pvefleet node.power {subject} on --accept CFG-W-0006:{subject}='new installation'`",
+        )
+
+
+def _last_change(known: KnownRuns, node: str) -> KnownRun | None:
+    """Return the latest known run that joined, reset or removed *node*."""
+    for run in known.runs:  # the newest first
+        procedure, done = run.header.procedure, run_state(run.entries) is RunState.DONE
+        if procedure == "cluster.join" and done and any(joiner["name"] == node for joiner in _options(run)["joiners"]):
+            return run
+        if procedure == "cluster.reset" and done and _options(run)["node"] == node:
+            return run
+        if procedure == "cluster.remove" and f"delnode/{node}" in step_history(run.entries).acted:
+            return run
+    return None
+
+
+# -- Quorum was forced without the node --------------------------------------------------------------------------------
+
+
+def _forced_quorum_findings(facts: ClusterFacts, entry: NodeEntry, known: KnownRuns) -> Iterator[Finding]:
+    if cluster_conf(facts) is None:
+        yield EXPECTED_VOTES_SET_MANUALLY.finding(
+            entry.name,
+            f"no node is reachable, so it is unknown whether quorum was forced while {entry.name} was off",
+            fix="Find out why the nodes are unreachable: `pvefleet cluster.nodes`. If all nodes were powered off "
+            f"together: `{_ACCEPT_COMMAND}'the whole site was off'`",
+        )
+        return
+    reasons = (
+        [] if entry.name in expected.online_nodes(facts) else [*_forced_now(facts), *_forcing_runs(facts, entry, known)]
+    )
+    if not reasons:
+        return
+    moved = sorted({guest for run in known.runs for guest in _moved_away(run, entry.name)})
+    if moved:
+        guests = ", ".join(map(str, moved))
+        reasons.append(f"guests that were moved to other nodes and could start a second time on {entry.name}: {guests}")
+    yield EXPECTED_VOTES_SET_MANUALLY.finding(
+        entry.name,
+        f"quorum was forced without {entry.name}: its outdated copy of /etc/pve could overwrite the cluster's",
+        reasons,
+        fix="Disconnect {subject} from the cluster network, then power it on: "
+        f"`{_ACCEPT_COMMAND}'its cluster network is unplugged'`",
+    )
+
+
+def _forced_now(facts: ClusterFacts) -> Iterator[str]:
+    """Yield each sign that /etc/pve is currently writable without a majority."""
+    status, configured = expected.main_quorum_status(facts), expected.configured_votes(facts)
+    if status is None or configured is None:
+        yield "expected votes could not be read on any node"
+    elif status.expected_votes < configured:
+        yield f"expected votes is {status.expected_votes}, but corosync.conf has {count(configured, 'vote')}"
+    for node in facts.responding_nodes:
+        if node.quorum.value and node.members.value and node.members.value.cluster is None:
+            yield f"{node.name}: pmxcfs is running in local mode"
+
+
+def _forcing_runs(facts: ClusterFacts, entry: NodeEntry, known: KnownRuns) -> Iterator[str]:
+    """Yield the runs that wrote without a majority, unless the node has reported to the cluster since."""
+    unread = {name for name, _ in known.unread}
+    if all(node.name in unread for node in facts.responding_nodes):
+        yield "the run journals could not be read on any node"
+    last_seen = last_lrm_update(facts, entry.pve_name)
+    for run in known.runs:  # the newest first
+        if run.header.procedure == "cluster.expected-restore" and run_state(run.entries) is RunState.DONE:
+            return  # All nodes were members again at that time.
+        began = datetime.fromisoformat(run.header.started).timestamp()
+        if _forced_quorum(run) and (last_seen is None or last_seen < began + _MAX_CLOCK_SKEW):
+            yield f"run {run.header.id} by {run.header.owner}: {run.header.procedure}"
+
+
+def _forced_quorum(run: KnownRun) -> bool:
+    """Check whether a run wrote to /etc/pve without a majority. An undone run does not count: undo needs all nodes."""
+    if not step_history(run.entries).acted or run_state(run.entries) is RunState.UNDONE:
+        return False
+    if run.header.procedure == "guest.failover":
+        return bool(_premise(run)["forced"])
+    if run.header.procedure == "cluster.remove":
+        return any(node["votes"] for node in _premise(run)["leaving"])
+    return run.header.procedure == "cluster.expected"
+
+
+def _moved_away(run: KnownRun, node: str) -> Collection[int]:
+    """Return the guests that a failover has moved away from *node*, unless the run was undone."""
+    is_failover = run.header.procedure == "guest.failover" and _options(run)["wish"]["lost"] == node
+    if not is_failover or not step_history(run.entries).acted or run_state(run.entries) is RunState.UNDONE:
+        return ()
+    return [guest["vmid"] for guest in _premise(run)["going"]]
+
+
+def last_lrm_update(facts: ClusterFacts, pve_name: str) -> int | None:
+    """Return when a node last wrote to the cluster's /etc/pve, by its own clock, or None if that is unknown.
+
+    Its LRM writes every few seconds, even without HA resources, but only while the node is a quorate member.
+    """
+    agents = [
+        dict(node.ha.files.value.lrms).get(pve_name)
+        for node in facts.responding_nodes
+        if node.ha and node.ha.files.value
+    ]
+    return max((status.value.timestamp for status in agents if status and status.value), default=None)
+
+
+# -- Replication would overwrite unreplicated data ---------------------------------------------------------------------
+
+
+def _overwrite_findings(facts: ClusterFacts, entry: NodeEntry) -> Iterator[Finding]:
+    """Yield the guests whose unreplicated data on the node a replication or an HA failback would overwrite."""
+    unread: dict[str, list[str]] = {}
+    for guest in displaced_guests(facts, entry.name):
+        job = guest.job
+        if not guest.at_risk:
+            continue
+        if not guest.confirmed:
+            unread.setdefault(guest.owner, []).append(job.id)
+            continue
+        keep_command = "runbook.run lost-node --set node={node}" if guest.fails_back else "replication.disable {job}"
+        yield UNREPLICATED_DATA.finding(
+            str(job.guest),
+            f"powering on {entry.name} lets replication overwrite its unreplicated data of guest {job.guest}",
+            [
+                f"replication job {job.id} has never run from {guest.owner}",
+                *([overwrite_cause(guest)] if guest.fails_back else []),
+            ],
+            fix=f"To keep the data: `pvefleet {keep_command}`. To discard it: "
+            "`pvefleet node.power {node} on --accept FOV-W-0020:{subject}='why'`",
+            job=job.id,
+            node=entry.name,
+        )
+    for name, jobs in unread.items():
+        yield MEMBER_UNREACHABLE.finding(
+            name,
+            f"{name} could not be read: its replication jobs may overwrite unreplicated data on {entry.name}",
+            [f"replication jobs to {entry.name}: {', '.join(jobs)}"],
+            fix="Find out why {subject} could not be read: `pvefleet cluster.nodes`. To continue without this check: "
+            "`pvefleet node.power {node} on --accept FOV-W-0024:{subject}='why'`",
+            node=entry.name,
+        )
+
+
+def _quorate(node: NodeFacts) -> bool:
+    return bool(node.quorum.value and node.quorum.value.quorate)
+
+
+def _options(run: KnownRun) -> Any:
+    return json.loads(run.header.options)
+
+
+def _premise(run: KnownRun) -> Any:
+    return json.loads(run.header.premise)

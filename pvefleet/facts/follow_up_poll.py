@@ -1,0 +1,86 @@
+"""Follow-up polls, made only when needed: for black boxes, and for guest configurations that no node has read.
+
+Configurations are missing if neither speaker (see :mod:`pvefleet.facts.guest_configs`) was reached and a third node was
+not reached either, if a node's member list is stale, or if a node polls only itself.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+
+from pvefleet.core.node import Outcome
+from pvefleet.facts import black_box, guest_configs
+from pvefleet.facts.cluster import FactsScript, NodeReading, RawFacts, facts_script
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.sources import Answer
+
+Readings = Sequence[Outcome[NodeReading]]
+
+_ALL, _REPLACED_SOURCE = guest_configs.ALL_NODES_SOURCE.name, guest_configs.SOURCES[0].name
+
+SCRIPT = facts_script([guest_configs.ALL_NODES_SOURCE])
+"""The script that reads the configuration files of all nodes from one node."""
+
+
+def with_missing_configs(
+    raw_facts: RawFacts, facts: ClusterFacts, ask: Callable[[str, FactsScript], Outcome[NodeReading]]
+) -> RawFacts:
+    """Return *raw_facts* with its missing guest configurations added. *ask* takes a node's name in hosts.toml."""
+    source_node = _node_to_poll(facts) if guest_configs.GUEST_CONFIGS in raw_facts.sections else None
+    if source_node is None:
+        return raw_facts
+    reading = ask(source_node.name, SCRIPT).value
+    return (
+        raw_facts
+        if reading is None
+        else _with_answers(raw_facts, source_node.name, {_REPLACED_SOURCE: reading.answers.by_name[_ALL]})
+    )
+
+
+def with_black_boxes(
+    raw_facts: RawFacts, facts: ClusterFacts, ask: Callable[[Sequence[str], FactsScript], Readings]
+) -> RawFacts:
+    """Return *raw_facts* with the agents' records of nodes that cannot report their guests. *ask* takes node names."""
+    agent_nodes = [node.name for node in facts.responding_nodes if node.agent]
+    unresponsive = [node.pve_name for node in facts.nodes if node.guests_owned.value is None]
+    if not agent_nodes or not unresponsive:
+        return raw_facts
+    source = black_box.last_seen_source(unresponsive)
+    for outcome in ask(agent_nodes, facts_script([], source)):
+        if outcome.value is not None:
+            raw_facts = _with_answers(
+                raw_facts, outcome.node, {source.name: outcome.value.answers.by_name[source.name]}
+            )
+    return raw_facts
+
+
+def _with_answers(raw_facts: RawFacts, node: str, more: Mapping[str, Answer]) -> RawFacts:
+    index = [name for name, _ in raw_facts.nodes].index(node)
+    before = raw_facts.outcomes[index]
+    assert before.value is not None
+    answers = replace(before.value.answers, by_name={**before.value.answers.by_name, **more})
+    patched = replace(before, value=replace(before.value, answers=answers))
+    return replace(raw_facts, outcomes=(*raw_facts.outcomes[:index], patched, *raw_facts.outcomes[index + 1 :]))
+
+
+def _node_to_poll(facts: ClusterFacts) -> NodeFacts | None:
+    """Return the node to poll, or None if no configuration is missing or no node can supply it."""
+    read = {
+        file.vmid
+        for node in facts.responding_nodes
+        if node.guests and node.guests.files.value
+        for file in node.guests.files.value.files
+    }
+
+    def missing(node: NodeFacts) -> int:
+        files = node.guests.files.value if node.guests else None
+        if files is None or files.everything or node.guests_owned.value is None:
+            return 0
+        return sum(guest.vmid not in read for guest in node.guests_owned.value.guests)
+
+    def rank(node: NodeFacts) -> tuple[bool, int]:
+        return bool(node.quorum.value and node.quorum.value.quorate), missing(node)
+
+    candidates = [node for node in facts.responding_nodes if missing(node)]
+    return max(candidates, key=rank) if candidates else None

@@ -1,0 +1,214 @@
+"""Decide what happens to each guest of a failed node: which node it moves to, or why it stays."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from enum import StrEnum
+
+from parsers.ha_resources_cfg import HaResource
+from parsers.manager_status import ServiceStatus
+from parsers.storage_cfg import Storage
+from pvefleet.cluster.departure import left_membership_at
+from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.membership import membership, newest_corosync_conf
+from pvefleet.cluster.timers import configured_timers, derive_timeouts
+from pvefleet.evidence.last_write import LastWriteBounds, last_write_bounds
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.failover.decision import Decision, NotMoved, Risk
+from pvefleet.failover.placement import PlacementTerms, place_guests
+from pvefleet.findings.failover import HA_NOT_RECOVERING
+from pvefleet.guests.gates import quorate_nodes
+from pvefleet.guests.inventory import Guest, GuestInventory, guest_inventory
+from pvefleet.guests.listing import selector_scope
+from pvefleet.guests.needs import Needs, needs_from_config
+from pvefleet.guests.replication_jobs import effective_target, quorate_jobs, quorate_view
+from pvefleet.guests.selector import ALL_GUESTS, parse, select
+from pvefleet.guests.target_node import TargetNode, target_node
+
+_NOT_RECOVERED = {
+    "error": "the HA resource is in the error state, so HA does not recover it",
+    "freeze": "the HA resource is frozen until its node is back online",
+    "recovery": "HA has not found an eligible node for the guest yet (HA state: recovery)",
+}
+"""Why HA does not recover a guest, or not yet, by the resource's CRM state."""
+_RECOVERED = "the guest is an HA resource, so HA recovers it automatically"
+_UNKNOWN_NOTICE = 60.0
+
+
+class StartPolicy(StrEnum):
+    """Which of the guests that are moved are started."""
+
+    ONBOOT = "onboot"
+    """The guests that would have started with their node."""
+    ALL = "all"
+    NONE = "none"
+
+
+@dataclass(frozen=True, slots=True)
+class FailoverOptions:
+    """The options of a failover.
+
+    Attributes:
+        lost: the failed node.
+        to: the only node that may receive guests; empty for any node.
+        most_lost: the seconds of writes that a guest may lose; None for no limit.
+        died: the Unix time at which the node stopped, if it is known. None means when it left the membership, or later.
+    """
+
+    lost: str
+    to: str = ""
+    guests: str = ALL_GUESTS
+    start: StartPolicy = StartPolicy.ONBOOT
+    most_lost: float | None = None
+    died: float | None = None
+
+
+def decide_failover(
+    facts: ClusterFacts, options: FailoverOptions, accepted: frozenset[str] = frozenset(), *, hypothetical: bool = False
+) -> Decision:
+    """Return where the failed node's guests go, and why others stay. *accepted* risks are ``CODE:SUBJECT``.
+
+    *facts* must hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS, ROOM and EVIDENCE. With *hypothetical*, the node is only
+    assumed to fail right now, and EVIDENCE is not needed.
+    """
+    inventory = guest_inventory(facts)
+    chosen = (
+        None
+        if options.guests == ALL_GUESTS
+        else frozenset(select(parse(options.guests), selector_scope(facts, inventory)).vmids)
+    )
+    storages = cluster_storages(facts)
+    ha = build_ha_model(facts, membership(facts))
+    untouchable = _unmovable_guests(facts, inventory, options.lost)
+    movable: list[Needs] = []
+    staying: list[NotMoved] = []
+    released: dict[int, str] = {}
+    ha_memory = 0
+    for guest in inventory.guests:
+        if guest.node != options.lost or (chosen is not None and guest.vmid not in chosen):
+            continue
+        if guest.conf is None or storages is None:
+            why = guest.problem or "the guest's configuration or storage.cfg could not be read"
+            staying.append(NotMoved(guest.vmid, guest.type, guest.name or "", why))
+            continue
+        wanted = needs_from_config(guest.vmid, guest.type, guest.conf, storages)
+        why, risk = why_left_to_ha(guest, ha)
+        if risk and f"{risk.code}:{guest.vmid}" in accepted:
+            why, risk = "", None
+            released[guest.vmid] = ha_sid(guest)
+            wanted = replace(wanted, onboot=_wanted_by_ha((ha.resources or {})[ha_sid(guest)]))
+        recovered_by_ha = bool(why) and risk is None and ha.resources is not None
+        if recovered_by_ha and _wanted_by_ha((ha.resources or {})[ha_sid(guest)]):
+            ha_memory += wanted.memory
+        why = untouchable.get(guest.vmid, why)
+        if why:
+            staying.append(NotMoved(guest.vmid, guest.type, wanted.name, why, risks=(risk,) if risk else ()))
+        else:
+            movable.append(wanted)
+    now = int(cluster_time(facts))
+    end = LastWriteBounds(now, now, now) if hypothetical else _last_write_bounds(facts, ha, options)
+    all_start, none_starts = options.start is StartPolicy.ALL, options.start is StartPolicy.NONE
+    terms = PlacementTerms(
+        end, options.most_lost, lambda needed: all_start or (needed.onboot and not none_starts), accepted
+    )
+    targets = candidate_nodes(facts, options)
+    for place in targets:
+        # HA chooses the targets of its own guests and spreads them, so assume an even share for each node.
+        place.memory -= ha_memory / len(targets)
+    placed = place_guests(movable, targets, terms)
+    going = tuple(
+        replace(guest, ha=released[guest.vmid]) if guest.vmid in released else guest for guest in placed.going
+    )
+    return Decision(going, tuple(sorted((*staying, *placed.staying), key=lambda guest: guest.vmid)), placed.doubts)
+
+
+def last_possible_write(facts: ClusterFacts, options: FailoverOptions) -> int:
+    """Return the latest time at which the failed node's guests may have written, by that node's clock."""
+    return _last_write_bounds(facts, build_ha_model(facts, membership(facts)), options).latest
+
+
+def _last_write_bounds(facts: ClusterFacts, ha: HaModel, options: FailoverOptions) -> LastWriteBounds:
+    missed = left_membership_at(facts, options.lost) or 0
+    # The seconds that the other nodes may have needed to notice the failure. Busy nodes take twice as long.
+    record = newest_corosync_conf(facts)
+    notice = 2 * derive_timeouts(configured_timers(record.conf)).cut_shows if record else _UNKNOWN_NOTICE
+    return last_write_bounds(ha, options.lost, missed=missed, now=cluster_time(facts), died=options.died, notice=notice)
+
+
+def candidate_nodes(facts: ClusterFacts, options: FailoverOptions) -> tuple[TargetNode, ...]:
+    """Return the remaining quorate nodes in hosts.toml order, including those that ``--to`` rules out."""
+    found = tuple(target_node(facts, node.name) for node in quorate_nodes(facts) if node.name != options.lost)
+    view = quorate_view(facts)
+    jobs = [(effective_target(view, job), job) for job in view.jobs] if view else []
+    for place in found:
+        place.allowed = options.to in ("", place.name)
+        place.replication_disabled = frozenset(
+            job.guest for target, job in jobs if target == place.name and job.disabled
+        )
+        place.replicas = frozenset(job.guest for target, job in jobs if target == place.name)
+    return found
+
+
+def cluster_time(facts: ClusterFacts) -> float:
+    """Return the Unix time of a quorate node, or 0 if none was read."""
+    return next((node.replication.clock for node in quorate_nodes(facts) if node.replication), 0.0)
+
+
+def cluster_storages(facts: ClusterFacts) -> Mapping[str, Storage] | None:
+    """Return the cluster's storages by name, or None if no node of the main partition reported them."""
+    main = membership(facts).main
+    for node in facts.responding_nodes:
+        found = node.replication.storages.value if node.replication else None
+        if found is not None and main and node.name in main.viewers:
+            return {storage.id: storage for storage in found}
+    return None
+
+
+def _unmovable_guests(facts: ClusterFacts, inventory: GuestInventory, lost: str) -> Mapping[int, str]:
+    """Return, by VMID, why a guest must not be moved under any circumstances."""
+    found = {
+        vmid: f"the guest is already running on {name}" for vmid, name in inventory.running_unowned if name != lost
+    }
+    found |= {vmid: f"the guest is running on {' and '.join(names)}" for vmid, names in inventory.running_twice}
+    found |= {dispute.vmid: "the nodes disagree on which node owns the guest" for dispute in inventory.owner_disputes}
+    for job in quorate_jobs(facts) or ():
+        if job.remove_job:
+            how = f"pvesr update {job.id} --delete remove_job"
+            found[job.guest] = (
+                f"replication job {job.id} is marked for removal, which would delete the replica; cancel the removal: "
+                f"{how}"
+            )
+    return found
+
+
+def ha_sid(guest: Guest) -> str:
+    """Return the guest's HA service ID, such as ``vm:100``."""
+    return f"{'vm' if guest.type == 'qemu' else 'ct'}:{guest.vmid}"
+
+
+def why_left_to_ha(guest: Guest, ha: HaModel) -> tuple[str, Risk | None]:
+    """Return why a guest is left to HA and, if HA will not recover it, the risk to accept to move it anyway."""
+    if ha.resources is None:
+        return "the HA configuration could not be read, so the guest may be an HA resource", None
+    resource = ha.resources.get(ha_sid(guest))
+    disarm = ha.manager.disarm if ha.manager else None
+    if resource is None or resource.state == "ignored" or (disarm is not None and disarm.mode == "ignore"):
+        return "", None
+    if ha.has_active_master and disarm is None:
+        why = _why_not_recovered(resource, ha.services.get(ha_sid(guest)))
+        return (why, Risk(HA_NOT_RECOVERING, why)) if why else (_RECOVERED, None)
+    why = f"the guest is an HA resource, but {'HA is disarmed' if disarm else 'no CRM is active'}"
+    return why, Risk(HA_NOT_RECOVERING, why)
+
+
+def _why_not_recovered(resource: HaResource, service: ServiceStatus | None) -> str:
+    """Return why an active CRM does not recover a guest, or an empty string if it does."""
+    if resource.state == "disabled":
+        return "the HA resource is disabled, so HA does not recover it"
+    return _NOT_RECOVERED[service.state] if service and service.state in _NOT_RECOVERED else ""
+
+
+def _wanted_by_ha(resource: HaResource) -> bool:
+    """Return whether HA would run the guest. HA starts its guests regardless of ``onboot``."""
+    return resource.state in (None, "started", "enabled")

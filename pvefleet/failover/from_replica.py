@@ -1,0 +1,251 @@
+"""Recover a guest from a replica when its node is running but has lost the guest's disks.
+
+The node was reinstalled, or its pool has failed. There is nothing to migrate, and no failover applies because the node
+is not down. Instead, the guest's configuration is moved to the node that has its data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from functools import partial
+
+from pvefleet.cluster import cluster_health
+from pvefleet.cluster import detached_tasks as detached
+from pvefleet.cluster.verdict import MET, Verdict, unmet
+from pvefleet.engine.procedure import REFUSED, Command, Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.zfs import ZFS
+from pvefleet.failover import takeover_checks
+from pvefleet.failover.decision import Relocated
+from pvefleet.failover.jobs import jobs_to_disable
+from pvefleet.failover.takeover_steps import CONFIG_DIRECTORIES, toggle_jobs_step
+from pvefleet.guests import gates, guest_lanes, guest_state, start_stop
+from pvefleet.guests.guest_lanes import TASK_SECONDS, PlacedGuest
+from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.guests.needs import Needs
+from pvefleet.guests.replicas import replica_of
+from pvefleet.guests.replication_view import ReplicationView
+from pvefleet.guests.target_node import TargetNode
+from pvefleet.guests.unreplicated_data import Pool, pool_of
+from pvefleet.replication.steps import REPLICA_READS, STEP_TIMEOUT
+
+_SECONDS = 30.0
+_READS = frozenset({GUESTS, *REPLICA_READS})
+
+_ROLLBACK = f"""\
+if ls /etc/pve/local/*/"$1.conf" >/dev/null 2>&1; then
+  echo "cannot roll back the disks: guest $1 is already on this node"
+  exit {REFUSED}
+fi
+shift
+for snapshot; do zfs rollback -r "$snapshot" || exit; done
+"""
+_MOVE = """\
+cd /etc/pve/nodes && { [ ! -e "$1" ] || timeout 5 mv -n "$1" "$2"; } && [ ! -e "$1" ]
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class ReplicaRecovery:
+    """A guest that is recovered from its replica.
+
+    Attributes:
+        source: the guest's own node, by its name in hosts.toml.
+        stopped: the replication jobs that stay disabled, because their target is the node that lost the disks or has a
+            newer replica.
+        held: the jobs that are disabled until the guest has moved.
+    """
+
+    guest: Relocated
+    source: str
+    stopped: tuple[str, ...]
+    held: tuple[str, ...]
+
+
+def promise_of(guest: Relocated) -> GuestPromise:
+    """Return the state in which a guest is left on the node that takes it over."""
+    return GuestPromise(guest.vmid, guest.type, guest.start, guest.target)
+
+
+def plan_replica_recovery(
+    facts: ClusterFacts,
+    view: ReplicationView,
+    guest: tuple[Needs, str],
+    target: TargetNode,
+    pools: Mapping[str, Pool | None],
+) -> ReplicaRecovery | str:
+    """Return how *guest*, given as its needs and its node, is recovered on *target*, or a clause saying why not."""
+    wanted, source = guest
+    copy = replica_of(wanted.disks, target.pool) if target.pool else None
+    if copy is None or copy.problem or copy.synced_at is None:
+        cause = copy.problem if copy else "its ZFS pools could not be read"
+        return f"the guest's disks are missing on {source}, and {target.name} cannot run it: {cause}"
+    copies = {job.target for job in view.jobs if job.guest == wanted.vmid} - {source, target.name}
+    for name in sorted(copies | pools.keys() - {source, target.name}):
+        pool = pools.get(name)
+        if pool is None:
+            if name in copies:
+                return f"{name} could not be read and may have a newer replica"
+        elif (replica_of(wanted.disks, pool).synced_at or 0) > copy.synced_at:
+            return f"{name} has a newer replica; use --to {name}"
+    going = Relocated(
+        vmid=wanted.vmid,
+        type=wanted.type,
+        name=wanted.name,
+        target=target.name,
+        moment=copy.synced_at,
+        lost=None,
+        disks=tuple(disk.dataset for disk in wanted.disks),
+        snapshot=copy.snapshot,
+        back=tuple(dict.fromkeys((*copy.newer_datasets, *copy.modified_datasets))),
+        start=not wanted.template,
+        order=None,
+        pause=0,
+        unlock="",
+        rejected=(),
+        risks=(),
+    )
+    jobs = jobs_to_disable(facts, (going,))
+    return ReplicaRecovery(going, source, jobs.stopped, jobs.held)
+
+
+def disks_are_missing(facts: ClusterFacts, *, node: str, disks: tuple[str, ...]) -> Verdict:
+    """Check that at least one of these disks is known to be missing on *node*."""
+    pool = pool_of(facts, node)
+    if pool is None:
+        return unmet(f"the ZFS pools of {node} could not be read")
+    return (
+        MET
+        if any(name not in pool.datasets for name in disks)
+        else unmet(f"the guest's disks are available on {node} again")
+    )
+
+
+def replica_is_intact(facts: ClusterFacts, *, guest: Relocated) -> Verdict:
+    """Check that the guest's target node still has the planned replica."""
+    pool = pool_of(facts, guest.target)
+    if pool is None:
+        return unmet(f"the ZFS pools of {guest.target} could not be read")
+    held = (pool.snapshots.get(name, ()) for name in guest.disks)
+    complete = all(any(snapshot.name == guest.snapshot for snapshot in snapshots) for snapshots in held)
+    return (
+        MET
+        if complete
+        else unmet(f"the replica of guest {guest.vmid} on {guest.target} has changed since the plan was made")
+    )
+
+
+def recovery_steps(recovery: ReplicaRecovery, names: tuple[str, str], *, max_parallel: int) -> Iterator[Step]:
+    """Yield the steps: disable jobs, roll back disks, move the configuration, enable held jobs, start the guest.
+
+    *names* are the cluster's names of the source node and the target node. *max_parallel* is the number of tasks that may run
+    on a node at the same time.
+    """
+    guest, through = recovery.guest, recovery.guest.target
+    if recovery.stopped:
+        yield toggle_jobs_step(f"stop/{guest.vmid}", recovery.stopped, on=False, through=through)
+    if recovery.held:
+        resume = f"resume/{guest.vmid}"
+        yield toggle_jobs_step(f"hold/{guest.vmid}", recovery.held, on=False, through=through, restored_by=resume)
+    if guest.back:
+        yield _rollback_step(recovery)
+    yield _move_config_step(recovery, names)
+    if recovery.held:
+        yield toggle_jobs_step(f"resume/{guest.vmid}", recovery.held, on=True, through=through)
+    if guest.start:
+        yield _start_step(recovery, max_parallel)
+
+
+def _rollback_step(recovery: ReplicaRecovery) -> Step:
+    guest = recovery.guest
+    snapshots = [f"{dataset}@{guest.snapshot}" for dataset in guest.back]
+    return Step(
+        id=f"back/{guest.vmid}",
+        title=f"roll back the disks of guest {guest.vmid} on {guest.target} to their last common snapshot",
+        reads=frozenset({ZFS}),
+        gate_reads=_READS,
+        gate=(
+            partial(gates.still_owns, node=recovery.source, vmids=(guest.vmid,)),
+            partial(gates.runs_nowhere_else, guests=(guest,)),
+            partial(gates.does_not_run, node=guest.target, vmid=guest.vmid),
+            partial(replica_is_intact, guest=guest),
+        ),
+        act=(
+            Command(
+                guest.target,
+                ("/bin/sh", "-c", _ROLLBACK, "pvefleet-back", str(guest.vmid), *snapshots),
+                _SECONDS * len(snapshots),
+                note="; ".join(f"zfs rollback -r {full}" for full in snapshots),
+                may_refuse=True,
+            ),
+        ),
+        done=(
+            partial(
+                takeover_checks.disks_rolled_back, node=guest.target, guests=(guest,), lost=recovery.source, key=""
+            ),
+        ),
+        timeout=STEP_TIMEOUT,
+    )
+
+
+def _move_config_step(recovery: ReplicaRecovery, names: tuple[str, str]) -> Step:
+    guest = recovery.guest
+    old, new = (f"{name}/{CONFIG_DIRECTORIES[guest.type]}/{guest.vmid}.conf" for name in names)
+    writable = partial(cluster_health.is_pmxcfs_writable, node=guest.target)
+    back = Step(
+        id=f"give/{guest.vmid}",
+        title=f"move the configuration of guest {guest.vmid} back to {recovery.source}",
+        reads=frozenset({GUESTS}),
+        gate_reads=frozenset({ZFS}),
+        gate=(writable, partial(takeover_checks.never_ran_on_target, guests=(guest,), lost=recovery.source)),
+        act=(_move(guest.target, new, old),),
+        done=(partial(gates.still_owns, node=recovery.source, vmids=(guest.vmid,)),),
+        timeout=STEP_TIMEOUT,
+    )
+    return Step(
+        id=f"take/{guest.vmid}",
+        title=(
+            f"move the configuration of guest {guest.vmid} from {recovery.source} to {guest.target}, which has its replica"
+        ),
+        reads=frozenset({GUESTS}),
+        gate_reads=_READS,
+        gate=(
+            writable,
+            partial(gates.is_quorate_and_owners_agree, node=guest.target),
+            partial(gates.still_owns, node=recovery.source, vmids=(guest.vmid,)),
+            partial(gates.does_not_run, node=recovery.source, vmid=guest.vmid),
+            partial(gates.runs_nowhere_else, guests=(guest,)),
+            partial(disks_are_missing, node=recovery.source, disks=guest.disks),
+            partial(replica_is_intact, guest=guest),
+        ),
+        act=(_move(guest.target, old, new),),
+        done=(partial(gates.no_longer_owns, node=recovery.source, vmids=(guest.vmid,)),),
+        timeout=STEP_TIMEOUT,
+        undo=back,
+    )
+
+
+def _move(through: str, old: str, new: str) -> Command:
+    argv = ("/bin/sh", "-c", _MOVE, "pvefleet-move", old, new)
+    return Command(through, argv, _SECONDS, note=f"in /etc/pve/nodes: mv -n {old} {new}")
+
+
+def _start_step(recovery: ReplicaRecovery, max_parallel: int) -> Step:
+    guest = recovery.guest
+    place = PlacedGuest(guest.vmid, guest.type, guest.target)
+    task_ended = partial(detached.queued_task_succeeded, node=guest.target, task=place.task)
+    step = start_stop.start_step(
+        (start_stop.plain_start(place, max_parallel=max_parallel),),
+        id=f"start/{guest.vmid}",
+        title=f"start guest {guest.vmid} on {guest.target}",
+        reads=guest_state.READS | guest_lanes.READS,
+        gate=(
+            partial(gates.is_quorate_and_owners_agree, node=guest.target),
+            partial(gates.no_longer_owns, node=recovery.source, vmids=(guest.vmid,)),
+        ),
+        done=(partial(gates.arrived_on_target, guest=guest, runs=True),),
+    )
+    as_promised = partial(guest_state.as_promised_after_task, task_ended=task_ended, promise=promise_of(guest))
+    return replace(step, settled=(as_promised,), timeout=TASK_SECONDS)

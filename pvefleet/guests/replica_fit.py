@@ -1,0 +1,213 @@
+"""Check whether a guest can be replicated to a node: storage, free space, name conflicts and overwritten data.
+
+Proxmox VE checks only the guest's own volumes when it creates a job. Any other problem shows up as a failed run.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator
+
+from parsers.storage_cfg import Storage
+from pvefleet.cluster.verdict import MET, Verdict, unmet
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import size
+from pvefleet.core.versions import version_numbers
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.observation import ProblemKind
+from pvefleet.findings.jobs import (
+    ENCRYPTED_DISK_NOT_REPLICABLE,
+    NO_SPACE_FOR_REPLICAS,
+    NOTHING_TO_REPLICATE,
+    REPLICATION_CHECKS_INCOMPLETE,
+    REPLICATION_OVERWRITES_DATA,
+    TARGET_HAS_OTHER_VOLUME,
+    TARGET_WITHOUT_STORAGE,
+)
+from pvefleet.guests import last_copy
+from pvefleet.guests.replication_coverage import config_command, replicated_volumes, volume_findings
+from pvefleet.guests.replication_view import JobPlace
+from pvefleet.guests.snapshot_disks import cached_replication_view, pools_by_node
+from pvefleet.guests.unreplicated_data import (
+    Pool,
+    TargetOnlyData,
+    replicated_datasets,
+    target_only_data,
+    target_only_data_in_pools,
+)
+
+_ENCRYPTED_SEND_SINCE = (9, 1, 3)
+_PACKAGE = "libpve-storage-perl"
+
+
+def why_unsendable(datasets: Iterable[str], source: tuple[str, Pool], target: tuple[str, Pool]) -> str:
+    """Return a clause that says why ``zfs send`` cannot send these disks; empty if it can or none is encrypted."""
+    source_datasets = source[1].datasets
+    name = next(
+        (dataset for dataset in datasets if dataset in source_datasets and source_datasets[dataset].encrypted), ""
+    )
+    if not name:
+        return ""
+    for (node, pool), risk in ((source, "cannot send it"), (target, "may store it unencrypted")):
+        if not pool.version:
+            return f"ZFS volume {name} is encrypted, and the version of {_PACKAGE} on {node} is unknown"
+        if version_numbers(pool.version) < _ENCRYPTED_SEND_SINCE:
+            return (
+                f"ZFS volume {name} is encrypted, and {node} {risk}: {_PACKAGE} 9.1.3 is required, but {pool.version} "
+                "is installed"
+            )
+    return ""
+
+
+PlannedReplica = JobPlace
+"""A replica that is to be created or updated, identified by its job and nodes."""
+
+
+def replica_fit_findings(facts: ClusterFacts, wanted: Iterable[JobPlace]) -> Iterator[Finding]:
+    """Yield what blocks these replicas, singly or together. *facts* must hold REPLICATION, GUEST_CONFIGS and ZFS."""
+    checker = _ReplicaChecker(facts)
+    for copy in wanted:
+        yield from checker.check(copy)
+    yield from checker.capacity_findings()
+
+
+def overwrite_findings(facts: ClusterFacts, copy: JobPlace) -> Iterator[Finding]:
+    """Yield the data that a run would destroy on its target, or that this is unknown.
+
+    *facts* must hold REPLICATION, GUEST_CONFIGS and ZFS.
+    """
+    last = tuple(last_copy.findings(facts, ((copy.guest, copy.target),), overwritten=True))
+    found = target_only_data(facts, copy.job, source=copy.owner, target=copy.target)
+    if last:
+        yield from last
+    elif found is None:
+        yield _unknown(copy, "the guest's configuration or a ZFS pool could not be read")
+    else:
+        yield from _losses(copy, found)
+
+
+def run_loses_no_data(facts: ClusterFacts, *, copy: JobPlace, accepted: Collection[str] = ()) -> Verdict:
+    """Check that a run destroys no data on its target, except for losses *accepted* as ``CODE:JOB``."""
+    for finding in overwrite_findings(facts, copy):
+        if not finding.acceptable or f"{finding.code}:{finding.subject}" not in accepted:
+            return unmet(finding.message)
+    return MET
+
+
+def jobs_with_existing_replica(facts: ClusterFacts, wanted: Iterable[JobPlace]) -> frozenset[str]:
+    """Return the jobs whose target already has at least one of the guest's volumes."""
+    seen = cached_replication_view(facts)
+    found = set()
+    for copy in wanted:
+        conf, target_pool = seen.configs.get(copy.guest), pools_by_node(facts).get(copy.target)
+        if conf is not None and seen.storages is not None and target_pool is not None:
+            volumes = replicated_datasets(copy.guest, conf, seen.storages)
+            if not target_pool.datasets.keys().isdisjoint(volumes.values()):
+                found.add(copy.job)
+    return frozenset(found)
+
+
+class _ReplicaChecker:
+    """Checks any number of replicas against one set of facts, and adds up the space that they need."""
+
+    def __init__(self, facts: ClusterFacts) -> None:
+        self._facts = facts
+        self._view = cached_replication_view(facts)
+        self._pools = pools_by_node(facts)
+        self._pve_names = {node.name: node.pve_name for node in facts.nodes}
+        self._without_zfs = {
+            node.name for node in facts.responding_nodes if node.zfs and node.zfs.datasets.kind is ProblemKind.ABSENT
+        }
+        self._needed: dict[tuple[str, str], list[tuple[str, int]]] = defaultdict(list)
+
+    def check(self, copy: JobPlace) -> Iterator[Finding]:
+        """Yield what blocks one replica, and record the space that it needs."""
+        conf, storages = self._view.configs.get(copy.guest), self._view.storages
+        if conf is None or storages is None:
+            unread = "storage.cfg" if storages is None else f"the configuration of guest {copy.guest}"
+            yield _unknown(copy, f"{unread} could not be read")
+            return
+        volumes_of_guest = replicated_volumes(copy.guest, conf, storages)
+        yield from volume_findings(self._view, copy.guest, [copy.job], volumes_of_guest)
+        volumes = replicated_datasets(copy.guest, conf, storages)
+        if not volumes:
+            message = f"guest {copy.guest} has no volume on local ZFS to replicate"
+            change = config_command(self._view, copy.guest)
+            yield NOTHING_TO_REPLICATE.finding(str(copy.guest), message, node=copy.owner, change=change)
+            return
+        used = sorted({name.partition(":")[0] for name in volumes})
+        missing = [why for storage in used if (why := self._missing(copy.target, storages[storage]))]
+        if missing:
+            message = f"job {copy.job} cannot replicate to {copy.target}: {missing[0]}"
+            yield TARGET_WITHOUT_STORAGE.finding(copy.target, message, missing)
+            return
+        last = tuple(last_copy.findings(self._facts, ((copy.guest, copy.target),), overwritten=True))
+        source_pool, target_pool = self._pools.get(copy.owner), self._pools.get(copy.target)
+        if source_pool is None or target_pool is None:
+            unread = copy.owner if source_pool is None else copy.target
+            yield from last or (_unknown(copy, f"the ZFS pools of {unread} could not be read"),)
+            return
+        if why := why_unsendable(volumes.values(), (copy.owner, source_pool), (copy.target, target_pool)):
+            yield ENCRYPTED_DISK_NOT_REPLICABLE.finding(copy.job, why, source=copy.owner, target=copy.target)
+        found = (
+            target_only_data_in_pools(self._view, copy.job, (copy.owner, source_pool), (copy.target, target_pool)) or ()
+        )
+        yield from last or (*_unrelated_volume_findings(copy, found), *_losses(copy, found))
+        for name, dataset in volumes.items():
+            if dataset not in target_pool.datasets and dataset in source_pool.datasets:
+                root = storages[name.partition(":")[0]].get("pool") or ""
+                self._needed[copy.target, root].append((copy.job, source_pool.datasets[dataset].used))
+
+    def _missing(self, target: str, storage: Storage) -> str:
+        """Return why *target* cannot store volumes of *storage*; empty if it can or was not read."""
+        if storage.disabled or (storage.nodes and self._pve_names.get(target, target) not in storage.nodes):
+            return f"storage {storage.id} is not enabled on {target}"
+        if target in self._without_zfs:
+            return f"{target} has no ZFS"
+        pool, root = self._pools.get(target), storage.get("pool") or ""
+        return (
+            f"{target} has no ZFS dataset {root} (storage {storage.id})" if pool and root not in pool.datasets else ""
+        )
+
+    def capacity_findings(self) -> Iterator[Finding]:
+        """Yield a finding for each pool that is too small for all of its new replicas."""
+        for (target, root), needs in self._needed.items():
+            free = self._pools[target].datasets[root].available
+            total = sum(used for _, used in needs)
+            if total > free:
+                evidence = [f"job {job}: {size(used)}" for job, used in needs]
+                message = f"ZFS pool {root} on {target} has {size(free)} free, but the new replicas need {size(total)}"
+                yield NO_SPACE_FOR_REPLICAS.finding(target, message, evidence)
+
+
+def _unrelated_volume_findings(copy: JobPlace, found: Iterable[TargetOnlyData]) -> Iterator[Finding]:
+    others = [tail for tail in found if tail.unrelated]
+    if others:
+        message = (
+            f"{copy.target} already has a volume {others[0].dataset} that has no snapshot in common with the volume "
+            f"on {copy.owner}"
+        )
+        evidence = [f"{tail.dataset}: {', '.join(tail.snapshots) or 'no snapshot'}" for tail in others]
+        root, _, name = others[0].dataset.rpartition("/")
+        yield TARGET_HAS_OTHER_VOLUME.finding(
+            copy.job, message, evidence, node=copy.target, dataset=others[0].dataset, aside=f"{root}/old-{name}"
+        )
+
+
+def _losses(copy: JobPlace, found: Iterable[TargetOnlyData]) -> Iterator[Finding]:
+    lost = [tail for tail in found if not tail.unrelated]
+    if lost:
+        message = f"the next run of replication job {copy.job} would overwrite data that exists only on {copy.target}"
+        evidence = [_loss(tail) for tail in lost]
+        yield REPLICATION_OVERWRITES_DATA.finding(copy.job, message, evidence, node=copy.target, guest=copy.guest)
+
+
+def _loss(tail: TargetOnlyData) -> str:
+    parts = [f"{size(tail.written)} written since its last snapshot"] if tail.written else []
+    parts += [f"snapshots {', '.join(tail.snapshots)}"] if tail.snapshots else []
+    return f"{tail.dataset}: {'; '.join(parts)}"
+
+
+def _unknown(copy: JobPlace, why: str) -> Finding:
+    message = f"cannot check whether job {copy.job} can replicate to {copy.target}: {why}"
+    return REPLICATION_CHECKS_INCOMPLETE.finding(copy.job, message)

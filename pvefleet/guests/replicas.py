@@ -1,0 +1,125 @@
+"""Find a node's usable replica of a guest: the latest replication snapshot that all of the guest's disks share.
+
+Replication copies one disk after another, so an interrupted run leaves some disks newer than others. Only a snapshot
+that all disks share is a state that the guest was ever in. The snapshots of any job qualify: their names contain the
+job and the start time of the run, and they may have arrived in the stream of another job.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import lru_cache
+
+from pvefleet.facts.zfs import Dataset
+from pvefleet.guests.needs import LocalDisk, Needs
+from pvefleet.guests.unreplicated_data import MOUNT_WRITE_BYTES, Pool
+
+_REPLICATION = re.compile(r"__replicate_[1-9][0-9]{2,8}-[0-9]{1,9}_([0-9]{1,12})__")
+
+
+def replication_time_of(snapshot: str) -> int | None:
+    """Return the Unix time at which the replication run that made *snapshot* began; None for other snapshots."""
+    match = _REPLICATION.fullmatch(snapshot)
+    return int(match[1]) if match else None
+
+
+def latest_common_snapshot(held: Sequence[frozenset[str] | set[str]]) -> tuple[int, str] | None:
+    """Return the time and name of the latest replication snapshot that is in every set, or None."""
+    common = held[0].intersection(*held[1:]) if held else ()
+    return max(((moment, name) for name in common if (moment := replication_time_of(name)) is not None), default=None)
+
+
+@dataclass(frozen=True, slots=True)
+class Replica:
+    """A node's replica of a guest's local disks.
+
+    Attributes:
+        problem: a clause that says why the replica is unusable; empty if it is usable.
+        synced_at: the Unix time at which the latest run that reached all disks began; None without local disks.
+        taken_at: when the last snapshot of that run was actually taken, if that was later than *synced_at*.
+        newer_datasets: the datasets with data newer than *synced_at*, which a rollback discards.
+        modified_datasets: the datasets that were modified since. Replication never does that, so the guest ran on this node.
+    """
+
+    problem: str = ""
+    synced_at: int | None = None
+    snapshot: str = ""
+    taken_at: int | None = None
+    newer_datasets: tuple[str, ...] = ()
+    modified_datasets: tuple[str, ...] = ()
+
+
+NO_REPLICA = Replica("no replica of the guest's disks")
+
+
+def replica_of(disks: Sequence[LocalDisk], pool: Pool, *, replication_disabled: bool = False) -> Replica:
+    """Return the replica of a guest's *disks* in a node's *pool*.
+
+    *replication_disabled* means that replication to the node is disabled, so the guest may have run there. Then every written byte
+    counts as a modification, and so does a newest snapshot that replication did not create.
+    """
+    if not disks:
+        return Replica()
+    datasets = pool.datasets
+    missing = [disk.key for disk in disks if disk.dataset not in datasets]
+    if missing:
+        return (
+            NO_REPLICA if len(missing) == len(disks) else Replica(f"the replica is missing disk {', '.join(missing)}")
+        )
+    disk_snapshots = [pool.snapshots.get(disk.dataset, ()) for disk in disks]
+    latest = latest_common_snapshot([{entry.name for entry in snapshots} for snapshots in disk_snapshots])
+    if latest is None:
+        return Replica("the replica's disks have no replication snapshot in common")
+    moment, snapshot = latest
+    behind, written = [], []
+    for disk, snapshots in zip(disks, disk_snapshots, strict=True):
+        found, newest = datasets[disk.dataset], snapshots[-1].name
+        if (found.written and (was_modified(found) or replication_disabled)) or (
+            replication_disabled and replication_time_of(newest) is None
+        ):
+            written.append(disk.dataset)
+        if newest != snapshot:
+            behind.append(disk.dataset)
+    taken = max(entry.created for snapshots in disk_snapshots for entry in snapshots if entry.name == snapshot)
+    return Replica("", moment, snapshot, taken if taken > moment else None, tuple(behind), tuple(written))
+
+
+def was_modified(dataset: Dataset) -> bool:
+    """Return whether the dataset was modified since its last snapshot, beyond what mounting a file system writes."""
+    return dataset.written > (0 if dataset.volume else MOUNT_WRITE_BYTES)
+
+
+def outdated_config_notes(guest: Needs, pool: Pool) -> Iterator[str]:
+    """Yield the configuration changes that are newer than the replica, each with its fix.
+
+    The guest starts regardless. But deleting a snapshot that exists only in the configuration fails and leaves a lock.
+    """
+    program = "qm" if guest.type == "qemu" else "pct"
+    memories = dict(guest.ram_states)
+    for name in guest.snapshots:
+        remove = f"{program} delsnapshot {guest.vmid} {name} --force 1"
+        if any(all(snapshot.name != name for snapshot in pool.snapshots.get(disk.dataset, ())) for disk in guest.disks):
+            yield f"snapshot {name} was taken after the last replication and is not in the replica; delete it: {remove}"
+        elif name in memories and memories[name] not in pool.datasets:
+            yield (
+                f"snapshot {name} cannot be rolled back because its RAM state is not in the replica; delete it: "
+                f"{remove}"
+            )
+    for disk in guest.disks:
+        found = pool.datasets.get(disk.dataset)
+        if found and found.volsize and disk.size and bytes_of(disk.size) not in (None, found.volsize):
+            rescan = "qm disk rescan" if guest.type == "qemu" else "pct rescan"
+            size = f"{found.volsize / 2**30:g}G"
+            yield (
+                f"{disk.key} was resized after the last replication, and the replica has {size}; update the "
+                f"configuration: {rescan} --vmid {guest.vmid}"
+            )
+
+
+@lru_cache(maxsize=1024)
+def bytes_of(size: str) -> int | None:
+    """Convert a Proxmox VE size such as ``32G`` to bytes. Return None if *size* is invalid."""
+    match = re.fullmatch(r"([0-9]+(?:\.[0-9]+)?)([KMGT]?)", size)
+    return int(float(match[1]) * 1024 ** " KMGT".index(match[2] or " ")) if match else None

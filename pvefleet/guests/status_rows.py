@@ -1,0 +1,55 @@
+"""List each guest once, with the state that its owner reports. Nodes outside the cluster list their own guests."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from pvefleet.cluster.outside_hosts import hosts_outside_cluster
+from pvefleet.cluster.status_report import GuestRow, GuestState
+from pvefleet.facts.cluster_facts import ClusterFacts, LocalGuests
+
+_STATES = {"running": GuestState.RUNNING, "stopped": GuestState.STOPPED}
+
+
+def guest_rows(facts: ClusterFacts) -> tuple[GuestRow, ...]:
+    """Return the guests sorted by VMID, from each node's own list or else from the cluster's guest list."""
+    aliases = {node.pve_name: node.name for node in facts.nodes}
+    strangers = hosts_outside_cluster(facts)
+    rows: dict[tuple[int, str], GuestRow] = {}
+    answered = set()
+    for node in facts.responding_nodes:
+        here = node.guests_here.value if node.guests_here else None
+        if here is not None:
+            # A node outside the cluster does not report the guests that the cluster still assigns to it.
+            if node.name not in strangers:
+                answered.add(node.name)
+            rows.update({(row.vmid, row.node): row for row in _listed(node.name, here)})
+    members = [node for node in facts.responding_nodes if node.name not in strangers]
+    quorate_first = sorted(members, key=lambda node: not (node.quorum.value and node.quorum.value.quorate))
+    owned = next((node.guests_owned.value for node in quorate_first if node.guests_owned.value), None)
+    for guest in owned.guests if owned else ():
+        owner = aliases.get(guest.node, guest.node)
+        # The owner's own list is newer than a copy of the cluster's list: a guest that it lacks has just left.
+        if owner not in answered:
+            state, status = GuestState.UNKNOWN, ""
+            if owner not in strangers:
+                state, status = _state_from_processes(facts, owner, guest.vmid, guest.type)
+            rows.setdefault((guest.vmid, owner), GuestRow(guest.vmid, guest.type, "", owner, state, status))
+    return tuple(replace(rows[key], outside=strangers.get(key[1])) for key in sorted(rows))
+
+
+def _state_from_processes(facts: ClusterFacts, owner: str, vmid: int, kind: str) -> tuple[GuestState, str]:
+    """Return a guest's state from its node's processes, for a node whose /etc/pve does not respond."""
+    node = next((node for node in facts.responding_nodes if node.name == owner), None)
+    running = node.guest_processes.value if node and node.guest_processes else None
+    if running is None:
+        return GuestState.UNKNOWN, ""
+    return (GuestState.RUNNING, "running") if vmid in running.of_type(kind) else (GuestState.STOPPED, "stopped")
+
+
+def _listed(node: str, guests: LocalGuests) -> Iterator[GuestRow]:
+    for vm in guests.vms:
+        yield GuestRow(vm.vmid, "qemu", vm.name or f"VM {vm.vmid}", node, _STATES[vm.status], vm.status)
+    for ct in guests.containers:
+        yield GuestRow(ct.vmid, "lxc", ct.name or f"CT{ct.vmid}", node, _STATES[ct.status], ct.status)

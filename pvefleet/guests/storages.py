@@ -1,0 +1,148 @@
+"""The storages that guests use: which of them are shared, and which are nearly full."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+
+from parsers.guest_conf import GuestConf, GuestSnapshot
+from parsers.storage_cfg import Storage
+from pvefleet.cluster import cluster_health
+from pvefleet.core.finding import Finding
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.findings.kind import Kind
+from pvefleet.findings.snapshots import FREE_SPACE_UNKNOWN, STORAGE_NEARLY_FULL
+from pvefleet.guests.inventory import Guest
+from pvefleet.guests.replication_coverage import FALSE_VALUES, first_volume, is_shared, is_volume
+from pvefleet.guests.snapshot_disks import cached_replication_view
+
+RamStates = Mapping[int, tuple[str, int]]
+"""For each VMID, the storage on which the VM's RAM is saved and the size in bytes."""
+_CHAIN = "snapshot-as-volume-chain"
+_GIB = 2**30
+
+
+def storages_of(conf: GuestConf) -> frozenset[str]:
+    """Return the storages that hold a guest's disks. CD-ROMs are not disks."""
+    return frozenset(storage for storage, _ in volumes_of(conf))
+
+
+def volumes_of(conf: GuestConf | GuestSnapshot) -> Iterator[tuple[str, str]]:
+    """Yield the storage and volume name of each disk in a configuration or snapshot."""
+    for key, value in conf.options:
+        if is_volume(key) and not key.startswith("unused") and "media=cdrom" not in value:
+            storage, colon, name = first_volume(value).partition(":")
+            if colon:
+                yield storage, name
+
+
+def ram_state_volumes(conf: GuestConf) -> frozenset[str]:
+    """Return the volumes that hold a VM's RAM state, for its snapshots and for hibernation."""
+    found = [conf.get("vmstate"), *(snapshot.get("vmstate") for snapshot in conf.snapshots)]
+    return frozenset(filter(None, found))
+
+
+def shared_storages(facts: ClusterFacts, guest: Guest) -> tuple[str, ...]:
+    """Return the shared storages that hold a guest's disks. *facts* must hold REPLICATION."""
+    known = cached_replication_view(facts).storages or {}
+    used = storages_of(guest.conf) if guest.conf else frozenset[str]()
+    return tuple(sorted(name for name in used if name in known and is_shared(known[name])))
+
+
+def uses_volume_chain(storage: Storage | None) -> bool:
+    """Return whether the storage keeps snapshots of qcow2 disks as a chain of backing volumes."""
+    return storage is not None and (storage.get(_CHAIN) or "0").lower() not in FALSE_VALUES
+
+
+def full_storage_findings(
+    facts: ClusterFacts, guests: Iterable[Guest], *, percent: float, memory: RamStates | None = None
+) -> Iterator[Finding]:
+    """Yield findings for the guests' storages that are more than *percent* full or whose usage is unknown.
+
+    The RAM states in *memory*, which are about to be saved, count as used. *facts* must hold ROOM and REPLICATION.
+    """
+    found: dict[tuple[Kind, str, str], dict[str, str]] = defaultdict(dict)
+    for (node, name), risk in _risks(facts, guests, percent, memory or {}).items():
+        found[risk.kind, name, risk.why][node] = f"{node}: {risk.evidence}"
+    for (kind, name, why), evidence in found.items():
+        yield kind.finding(name, why, tuple(evidence.values()), node=next(iter(evidence)))
+
+
+def guests_on_full_storage(
+    facts: ClusterFacts,
+    guests: Collection[Guest],
+    *,
+    percent: float,
+    accepted: Collection[str],
+    memory: RamStates | None = None,
+) -> dict[int, str]:
+    """Return the guests on a nearly full or unread storage, with the reason, unless *accepted* as ``CODE:SUBJECT``."""
+    risks = _risks(facts, guests, percent, memory or {})
+    found = {}
+    for guest in guests:
+        for name in _used(guest, memory or {}):
+            risk = risks.get((guest.node, name))
+            if risk and f"{risk.kind}:{name}" not in accepted:
+                found[guest.vmid] = f"{risk.why} ({risk.kind}:{name})"
+    return found
+
+
+@dataclass(frozen=True, slots=True)
+class _Risk:
+    """A risk for snapshots on a storage: the kind of finding, its message and its evidence."""
+
+    kind: Kind
+    why: str
+    evidence: str
+
+
+def _used(guest: Guest, memory: RamStates) -> tuple[str, ...]:
+    """Return the storages on which a snapshot of the guest uses space."""
+    saved = {memory[guest.vmid][0]} if guest.vmid in memory else frozenset[str]()
+    return tuple(sorted(saved | (storages_of(guest.conf) if guest.conf else frozenset())))
+
+
+def _risks(
+    facts: ClusterFacts, guests: Iterable[Guest], percent: float, memory: RamStates
+) -> Mapping[tuple[str, str], _Risk]:
+    """Return the risks for snapshots on these guests' storages, by node and storage.
+
+    Nodes whose /etc/pve is not writable are skipped, because their guests get a separate finding.
+    """
+    guests = tuple(guests)
+    ram_bytes = _ram_state_bytes(facts, guests, memory)
+    used: dict[str, set[str]] = defaultdict(set)
+    for guest in guests:
+        used[guest.node].update(_used(guest, memory))
+    found = {}
+    for node in facts.responding_nodes:
+        if node.name not in used or not cluster_health.is_pmxcfs_writable(facts, node=node.name).met:
+            continue
+        read = node.room.storages.value if node.room else None
+        rows = {storage.name: storage for storage in read or ()}
+        for name in sorted(used[node.name]):
+            row, more = rows.get(name), ram_bytes.get((node.name, name), 0)
+            if read is None or (row and row.status == "inactive"):
+                why = f"the usage of storage {name} is unknown"
+                seen = "pvesm status returned no result" if read is None else "the storage is inactive"
+                found[node.name, name] = _Risk(FREE_SPACE_UNKNOWN, why, seen)
+            elif row and row.total and (full := 100.0 * (1 - (row.available - more / 1024) / row.total)) > percent:
+                verb, saved = ("would be", f" including {more / _GIB:.1f} GiB of RAM state") if more else ("is", "")
+                why = f"storage {name} {verb} more than {percent:g} % full"
+                found[node.name, name] = _Risk(STORAGE_NEARLY_FULL, why, f"{full:.0f} % full{saved}")
+    return found
+
+
+def _ram_state_bytes(facts: ClusterFacts, guests: Iterable[Guest], memory: RamStates) -> Mapping[tuple[str, str], int]:
+    """Return the bytes of RAM state to be saved, by node and storage. A shared storage receives those of all nodes."""
+    known = cached_replication_view(facts).storages or {}
+    sums: dict[tuple[str, str], int] = {}
+    for guest in guests:
+        if guest.vmid not in memory:
+            continue
+        name, size = memory[guest.vmid]
+        shared = name in known and is_shared(known[name])
+        for node in [member.name for member in facts.responding_nodes] if shared else [guest.node]:
+            sums[node, name] = sums.get((node, name), 0) + size
+    return sums

@@ -1,0 +1,218 @@
+"""Steps that disarm HA around work that could trigger its watchdogs, such as a corosync restart or a link change.
+
+Guests keep running, and nothing is fenced or recovered meanwhile. HA is armed again at the end of the run, by undoing
+the run, or by ``run.clean``. If HA was already disarmed before the run, it is left disarmed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from functools import partial
+
+from pvefleet.cluster import cluster_health
+from pvefleet.cluster import expected_votes as expected
+from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.links import link_rows
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.verdict import MET, Verdict, unmet
+from pvefleet.core.finding import Finding
+from pvefleet.engine.procedure import Command, Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.ha import HA
+from pvefleet.facts.memberships import EVIDENCE
+from pvefleet.findings.restart import HA_NOT_DISARMABLE
+from pvefleet.ha import saved_states, systemd_services
+
+_TRANSITION_STATES = frozenset({"migrate", "relocate", "fence", "recovery"})
+_READS = frozenset({HA})
+_STEP_TIMEOUT = 120.0
+"""Seconds. HA works in fixed cycles of 10 s: disarming takes about 20 s and arming about 30 s, sometimes longer."""
+_MANAGER_LOCK_TIMEOUT = 120.0
+"""After a cluster has been powered on, the CRM waits this long for the manager lock of its previous boot to expire."""
+_GATE_TIMEOUT = 30.0
+"""Seconds to wait for the cluster to form again after an interrupted run."""
+_COMMAND_TIMEOUT = 15.0
+
+
+def must_disarm_ha(facts: ClusterFacts) -> bool:
+    """Return whether HA must be disarmed: it is not disarmed yet, and some watchdog is armed or unknown."""
+    return not cluster_health.is_ha_disarmed(facts).met and bool(cluster_health.armed_nodes(facts))
+
+
+def disarm_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """If HA must be disarmed, yield a finding for each node whose CRM cannot do that. Any node may become master."""
+    if not must_disarm_ha(facts):
+        return
+    for node in facts.responding_nodes:
+        version = node.version.value.version if node.version.value else ""
+        if version and systemd_services.lacks_disarm_command(version):
+            message = f"{node.name} runs Proxmox VE {version}, whose CRM does not support the disarm-ha command"
+            yield HA_NOT_DISARMABLE.finding(node.name, message)
+
+
+def with_ha_disarmed(steps: Iterable[Step], *, through: str) -> tuple[Step, ...]:
+    """Return *steps* preceded by a step that disarms HA and followed by one that arms it again.
+
+    Args:
+        through: the node on which ``ha-manager`` runs. If it is empty, no steps are added.
+    """
+    if not through:
+        return tuple(steps)
+    arm = arm_step(through)
+    return (replace(disarm_step(through), restored_by=arm.id), *steps, arm)
+
+
+def disarm_step(through: str, mode: str = "freeze", *, stop_services_on: Sequence[str] = ()) -> Step:
+    """Return the step that disarms HA.
+
+    Args:
+        through: the node on which ``ha-manager`` runs.
+        mode: the resource mode, ``freeze`` or ``ignore``.
+        stop_services_on: if the CRM does not support ``disarm-ha``, the nodes whose HA services are stopped instead, in order.
+    """
+    step = Step(
+        id="ha/disarm",
+        title="disarm HA: guests keep running, fencing and recovery are suspended",
+        reads=_READS,
+        gate=(cluster_health.all_nodes_are_members, cluster_health.is_ha_settled, is_ha_idle),
+        act=(Command(through, ("ha-manager", "crm-command", "disarm-ha", mode), _COMMAND_TIMEOUT),),
+        done=(cluster_health.is_ha_disarmed,),
+        timeout=_STEP_TIMEOUT,
+    )
+    if not stop_services_on:
+        return step
+    ignoring = mode == "ignore"
+    return replace(
+        step,
+        gate=(cluster_health.all_nodes_are_members, systemd_services.can_stop_ha_services, is_ha_idle),
+        act=(
+            *((saved_states.ignore_all_command(through),) if ignoring else ()),
+            *systemd_services.stop_commands(stop_services_on),
+        ),
+        done=(
+            systemd_services.are_ha_services_stopped,
+            *((saved_states.are_all_resources_ignored,) if ignoring else ()),
+        ),
+    )
+
+
+def arm_step(through: str, *, start_services_on: Sequence[str] = ()) -> Step:
+    """Return the step that arms HA. Every procedure, undo and cleanup that arms HA uses this step.
+
+    Args:
+        through: the node on which ``ha-manager`` runs.
+        start_services_on: if HA was disarmed by stopping its services, the nodes on which they are started instead.
+    """
+    step = Step(
+        id="ha/arm",
+        title="arm HA again",
+        reads=_READS,
+        gate_reads=frozenset({EVIDENCE}),
+        gate=(is_safe_to_arm, partial(cluster_health.is_pmxcfs_writable, node=through)),
+        gate_timeout=_GATE_TIMEOUT,
+        act=(Command(through, ("ha-manager", "crm-command", "arm-ha"), _COMMAND_TIMEOUT),),
+        done=(is_ha_armed,),
+        settled=(are_lrms_reporting, are_resources_protected),
+        timeout=_STEP_TIMEOUT + _MANAGER_LOCK_TIMEOUT,
+    )
+    if not start_services_on:
+        return step
+    act = (saved_states.restore_states_command(through), *systemd_services.start_commands(start_services_on))
+    return replace(step, act=act, done=(systemd_services.are_lrms_active, saved_states.are_states_restored))
+
+
+def is_safe_to_arm(facts: ClusterFacts) -> Verdict:
+    """Check that HA can be armed safely: there is one quorate partition, and every node is in it or confirmed down.
+
+    If a node were only isolated, HA would start its guests a second time. Nodes that are confirmed down are ignored;
+    all other nodes must be connected to each other on every link.
+    """
+    offline = expected.offline_nodes(facts)
+    members = membership(facts)
+    if members.main is None:
+        return unmet("the corosync membership could not be read on any node")
+    for node in facts.nodes:
+        if node.name in offline:
+            continue
+        if not node.responded:
+            return unmet(f"{node.name} could not be read: {node.error.message if node.error else 'no response'}")
+        status = node.quorum.value
+        if status is None:
+            return unmet(f"corosync on {node.name} does not respond")
+        if {member.nodeid for member in status.members} != set(members.main.members):
+            return unmet(f"{node.name} reports a different corosync membership than the other nodes")
+        if not status.quorate:
+            return unmet(f"{node.name} is not quorate")
+    if len({node.quorum.value.ring_id for node in facts.nodes if node.name not in offline and node.quorum.value}) > 1:
+        return unmet("the nodes report different corosync ring IDs")
+    confirmed_down = expected.are_confirmed_down(facts, names=offline)
+    if not confirmed_down.met:
+        return confirmed_down
+    rows = (row for row in link_rows(facts, members) if not {row.source, row.target} & set(offline))
+    return cluster_health.are_links_connected(rows)
+
+
+def no_resource_in_transition(facts: ClusterFacts) -> Verdict:
+    """Check that no HA resource is migrating, being relocated, waiting for fencing or being recovered."""
+    services = build_ha_model(facts, membership(facts)).services.values()
+    moving = next((service for service in services if service.state in _TRANSITION_STATES), None)
+    return unmet(f"HA resource {moving.sid} is still in state {moving.state}") if moving else MET
+
+
+def is_ha_idle(facts: ClusterFacts) -> Verdict:
+    """Check that no HA resource is in transition and no node is in maintenance. The CRM would postpone disarming."""
+    verdict = no_resource_in_transition(facts)
+    if not verdict.met:
+        return verdict
+    view = build_ha_model(facts, membership(facts))
+    in_maintenance = next((name for name, state in view.node_states.items() if state == "maintenance"), None)
+    return unmet(f"{in_maintenance} is in HA maintenance mode") if in_maintenance else MET
+
+
+def is_ha_armed(facts: ClusterFacts) -> Verdict:
+    """Check that the manager status no longer marks HA as disarmed."""
+    view = build_ha_model(facts, membership(facts))
+    if view.manager is None:
+        return unmet("the CRM status (manager_status) could not be read")
+    return unmet(f"HA is {view.manager.disarm.state}") if view.manager.disarm else MET
+
+
+def are_lrms_reporting(facts: ClusterFacts) -> Verdict:
+    """Check that HA has settled or, if nodes are offline, that the CRM and all online nodes' LRMs are reporting."""
+    offline = expected.offline_nodes(facts)
+    if not offline:
+        return cluster_health.is_ha_settled(facts)
+    view = build_ha_model(facts, membership(facts))
+    if view.has_resources and not view.has_active_master:
+        return unmet("no CRM master is active")
+    unresponsive = next((lrm.name for lrm in view.lrms if lrm.name not in offline and not lrm.is_fresh), None)
+    return (
+        unmet(f"the LRM on {unresponsive} is not updating its status") if view.has_resources and unresponsive else MET
+    )
+
+
+def are_resources_protected(facts: ClusterFacts) -> Verdict:
+    """Check that no resource is still frozen, and that no node with started resources reports a released watchdog.
+
+    Resources on an offline node are exempt, because they stay frozen until the node returns.
+    """
+    view = build_ha_model(facts, membership(facts))
+    stay_frozen = frozen_on_offline_nodes(facts, view)
+    frozen = next(
+        (service for service in view.services.values() if service.state == "freeze" and service.sid not in stay_frozen),
+        None,
+    )
+    if frozen is not None:
+        return unmet(f"HA resource {frozen.sid} is still frozen")
+    active_nodes = {service.node for service in view.services.values() if service.state == "started"}
+    unarmed = next((name for name in cluster_health.nodes_with_released_watchdog(facts) if name in active_nodes), None)
+    return unmet(f"the watchdog on {unarmed} is not armed yet") if unarmed else MET
+
+
+def frozen_on_offline_nodes(facts: ClusterFacts, view: HaModel) -> tuple[str, ...]:
+    """Return the frozen resources on offline nodes. HA does not recover them, whether it is armed or not."""
+    offline = expected.offline_nodes(facts)
+    return tuple(
+        service.sid for service in view.services.values() if service.state == "freeze" and service.node in offline
+    )

@@ -1,0 +1,250 @@
+"""A request to HA to move a guest: the guests that move with it, those that block it, and the step that sends it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.ha_report import RuleKind
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.verdict import Verdict
+from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.stored_names import stored_as
+from pvefleet.engine.procedure import Lane, Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.findings.drain import (
+    AFFINITY_BLOCKS_MIGRATION,
+    HA_NOT_PROCESSING_COMMANDS,
+    HA_WOULD_MIGRATE_BACK,
+    OTHER_RESOURCES_MIGRATE_TOO,
+)
+from pvefleet.guests import guest_state
+from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.ha import crm_commands
+from pvefleet.ha.forced_stop import shutdown_warning
+from pvefleet.ha.rule_compliance import evaluate_rules
+from pvefleet.ha.rule_conflicts import Constraint, merge_positive_rules
+
+MIGRATE, RELOCATE = "migrate", "relocate"
+_GATE_TIMEOUT = 300.0
+_STEP_TIMEOUT = 4 * 3600.0
+"""Seconds. A VM with a lot of memory or with local disks can take hours to migrate."""
+_KINDS = {"qemu": "vm", "lxc": "ct"}
+
+
+@dataclass(frozen=True, slots=True)
+class Premise:
+    """The state of the resource on which the plan depends.
+
+    Attributes:
+        through: the master node; empty if there is nothing to do.
+        along: the resources that a rule keeps together with this one.
+        state: the resource's requested state.
+        source_pve_name: the name of *source* in the cluster.
+        stopped_along: the resources in *along* that HA keeps stopped. None in the journal of an older release, which
+            made no promise for *along*.
+    """
+
+    sid: str
+    source: str
+    through: str
+    pve_name: str
+    along: tuple[str, ...]
+    state: str
+    source_pve_name: str = field(default="", metadata=stored_as("home"))
+    stopped_along: tuple[str, ...] | None = None
+
+    def promises(self, node: str) -> tuple[GuestPromise, ...]:
+        """Return the promised state of each guest after the move to *node*."""
+        running = {self.sid: self.state == "started"}
+        if self.stopped_along is not None:
+            running |= {sid: sid not in self.stopped_along for sid in self.along}
+        return tuple(GuestPromise.for_resource(sid, running=runs, node=node) for sid, runs in running.items())
+
+
+@dataclass(frozen=True, slots=True)
+class MoveRequest:
+    """A request to move one guest to another node. *guest* is its VMID, name or resource ID."""
+
+    verb: str
+    guest: str
+    node: str
+
+    def moving_sids(self, facts: ClusterFacts) -> tuple[str, ...]:
+        """Return the guest's resource ID, followed by those of the guests that move with it."""
+        view = build_ha_model(facts, membership(facts))
+        sid = _resolve_sid(facts, view, self.guest)
+        return (sid, *_kept_together_with(_active_rules(view), sid))
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Yield findings for guests that move too or block the move, and if HA would drop or revert the move."""
+        verdict = crm_commands.crm_accepts_commands(facts)
+        if not verdict.met:
+            yield HA_NOT_PROCESSING_COMMANDS.finding(facts.cluster or "cluster", verdict.why)
+        sid, *along = self.moving_sids(facts)
+        if along:
+            message = f"HA also moves {', '.join(along)}, which a resource affinity rule keeps together with {sid}"
+            yield OTHER_RESOURCES_MIGRATE_TOO.finding(sid, message)
+        yield from self._rule_findings(facts, {})
+
+    def rejection_reason(self, facts: ClusterFacts, planned_moves: Mapping[str, str]) -> str:
+        """Return why the node is not a suitable target, or an empty string.
+
+        *planned_moves* maps other HA resources to the nodes to which they are going to move.
+        """
+        if self.node not in (build_ha_model(facts, membership(facts)).available_nodes or ()):
+            return f"{self.node} is not available to HA"
+        for other in self.moving_sids(facts):
+            if planned_moves.get(other, self.node) != self.node:
+                return f"the guest is kept together with {other}, which moves to {planned_moves[other]}"
+        return next((finding.message for finding in self._rule_findings(facts, planned_moves)), "")
+
+    def _rule_findings(self, facts: ClusterFacts, planned_moves: Mapping[str, str]) -> Iterator[Finding]:
+        view = build_ha_model(facts, membership(facts))
+        sid, *along = self.moving_sids(facts)
+        for rule in _active_rules(view):
+            if rule.kind is RuleKind.RESOURCE_AFFINITY:
+                for mover, other in _separated_pairs(rule, (sid, *along)):
+                    service = view.services.get(other)
+                    is_on_target = service is not None and self.node in (service.node, service.target)
+                    if is_on_target or planned_moves.get(other) == self.node:
+                        where = f"{'is on' if is_on_target else 'is moving to'} {self.node}"
+                        message = f"HA rule {rule.name} keeps {mover} apart from {other}, which {where}"
+                        yield AFFINITY_BLOCKS_MIGRATION.finding(other, message)
+            elif {sid, *along}.intersection(rule.resources) and (
+                reason := _why_ha_moves_it_back(view, rule, sid, self.node)
+            ):
+                yield HA_WOULD_MIGRATE_BACK.finding(sid, reason, guest=self.guest)
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        """Record the guest's current node and the node on which the command runs."""
+        view = build_ha_model(facts, membership(facts))
+        sid = _resolve_sid(facts, view, self.guest)
+        service, resource = view.services.get(sid), (view.resources or {}).get(sid)
+        if service is None or resource is None or view.manager is None:
+            raise Refused(f"the CRM does not manage {sid}", hint=f"check its HA state: {PROGRAM} ha.status")
+        if self.node not in (view.available_nodes or ()):
+            state = view.node_states.get(self.node, "unknown")
+            raise Refused(f"cannot move {sid} to {self.node}: the node's HA state is {state}")
+        through = "" if service.node == self.node else view.manager.master_node or ""
+        names = {node.name: node.pve_name for node in facts.nodes}
+        stopped = {name for name, other in (view.resources or {}).items() if other.state in ("stopped", "disabled")}
+        state = "stopped" if sid in stopped else "started"
+        along, home = _kept_together_with(_active_rules(view), sid), names.get(service.node, service.node)
+        stopped_along = tuple(other for other in along if other in stopped)
+        return Premise(sid, service.node, through, names[self.node], along, state, home, stopped_along)
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        """Yield the step that moves the guest; nothing if the guest is already on the target node."""
+        if premise.through:
+            step = self._step(premise, self.node, premise.pve_name)
+            back = self._step(premise, premise.source, premise.source_pve_name or premise.source)
+            yield Lane((replace(step, undo=replace(back, id=f"{step.id}/back")),))
+
+    def _step(self, premise: Premise, node: str, pve_name: str) -> Step:
+        sids, promises = (premise.sid, *premise.along), premise.promises(node)
+        effect = "running VMs migrate live, containers restart"
+        if self.verb == RELOCATE:
+            effect = f"running guests are shut down and restarted ({shutdown_warning(sids)})"
+        return Step(
+            id=f"{self.verb}/{premise.sid}",
+            title=f"{self.verb} {', '.join(sids)} to {node} through HA: {effect}",
+            reads=guest_state.READS,
+            gate=(
+                crm_commands.crm_accepts_commands,
+                *(partial(crm_commands.resource_accepts_commands, sid=sid) for sid in sids),
+            ),
+            gate_timeout=_GATE_TIMEOUT,
+            act=(crm_commands.crm_move_command(premise.through, self.verb, premise.sid, pve_name),),
+            done=(partial(_has_moved, promise=promises[0]),),
+            settled=(
+                partial(guest_state.guests_as_promised, promises=promises),
+                *(partial(_has_moved, promise=companion) for companion in promises[1:]),
+            ),
+            timeout=_STEP_TIMEOUT,
+            atomic=True,
+        )
+
+
+def _has_moved(facts: ClusterFacts, *, promise: GuestPromise) -> Verdict:
+    """Check that HA has the guest on the promised node. If the move has failed, report the guest's state and tasks."""
+    verdict = crm_commands.is_resource_on_node(facts, sid=promise.sid, node=promise.node)
+    if not verdict.final:
+        return verdict
+    return replace(verdict, why=guest_state.guests_as_promised(facts, promises=(promise,)).why or verdict.why)
+
+
+def _resolve_sid(facts: ClusterFacts, view: HaModel, guest: str) -> str:
+    """Resolve the operator's name for a guest to its resource ID. Raise UsageError if HA does not manage the guest."""
+    if view.resources is None:
+        raise Refused("the HA resource configuration could not be read")
+    known = {str(vmid): f"{_KINDS[kind]}:{vmid}" for vmid, (_, kind) in (view.guests or {}).items()}
+    lists = [node.guests_here.value for node in facts.responding_nodes if node.guests_here and node.guests_here.value]
+    named = [
+        str(entry.vmid)
+        for guest_list in lists
+        for entry in (*guest_list.vms, *guest_list.containers)
+        if entry.name == guest
+    ]
+    if len(named) > 1:
+        raise UsageError(f"several guests are named {guest}: {', '.join(named)}", hint="specify the VMID instead")
+    sid = known.get(named[0] if named and guest not in known else guest, guest)
+    resource = view.resources.get(sid)
+    if resource is None or resource.state == "ignored":
+        exists = sid in known.values()
+        hint = f"list the HA resources: {PROGRAM} ha.status"
+        if exists:
+            hint = f"migrate the guest without HA: {PROGRAM} guest.migrate --guests {sid[3:]} --to NODE"
+        raise UsageError(f"guest {guest} is {'not an HA resource' if resource is None else 'ignored by HA'}", hint=hint)
+    return sid
+
+
+def _active_rules(view: HaModel) -> tuple[Constraint, ...]:
+    """Return the rules and groups that the CRM applies."""
+    return tuple(
+        evaluation.constraint
+        for evaluation in evaluate_rules(view)
+        if not (evaluation.conflicts or evaluation.constraint.disabled)
+    )
+
+
+def _kept_together_with(rules: tuple[Constraint, ...], sid: str) -> tuple[str, ...]:
+    together = (merged.guests for merged in merge_positive_rules(rules) if sid in merged.guests)
+    return tuple(sorted({other for guests in together for other in guests} - {sid}))
+
+
+def _separated_pairs(rule: Constraint, movers: tuple[str, ...]) -> Iterator[tuple[str, str]]:
+    """Yield pairs of one of the *movers* and a resource from which *rule* keeps it apart."""
+    mover = next((sid for sid in movers if sid in rule.resources), None)
+    if rule.positive is False and mover is not None:
+        yield from ((mover, other) for other in rule.resources if other not in movers)
+
+
+def _why_ha_moves_it_back(view: HaModel, rule: Constraint, sid: str, node: str) -> str:
+    """Return why HA would move the guest away from *node* again; empty if it would not."""
+    priorities = {entry.node: entry.priority for entry in rule.nodes}
+    allowed = rule.target_nodes(view.nodes)
+    if node not in allowed:
+        return (
+            f"{_label(rule)} restricts {sid} to {', '.join(sorted(allowed))}"
+            if rule.strict
+            else _failback_reason(view, rule, sid)
+        )
+    online = {name for name in allowed if name in (view.available_nodes or ())}
+    best = max((priorities.get(name, 0) for name in online), default=0)
+    return _failback_reason(view, rule, sid) if priorities.get(node, 0) < best else ""
+
+
+def _failback_reason(view: HaModel, rule: Constraint, sid: str) -> str:
+    resource = (view.resources or {}).get(sid)
+    if rule.failback is False or (resource is not None and resource.failback is False):
+        return ""
+    return f"{_label(rule)} prefers other nodes for {sid}, and failback is enabled"
+
+
+def _label(rule: Constraint) -> str:
+    return f"HA {'group' if rule.kind is RuleKind.GROUP else 'rule'} {rule.name}"

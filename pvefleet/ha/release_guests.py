@@ -1,0 +1,272 @@
+"""Commands that release guests from HA temporarily and restore them. A failure for one guest does not stop the rest.
+
+For a resource in state ``error``, HA accepts only the requested state ``disabled``. The CRM then clears the error
+within seconds, and the resource can be set to ``ignored``. If no CRM is active to do that, the resource is removed from
+HA and later added again with all of its settings. The rules that list it are left unchanged.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from parsers.ha_resources_cfg import HaResource
+from pvefleet.cluster import cluster_health
+from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.verdict import MET, Verdict, unmet
+from pvefleet.engine import attempts
+from pvefleet.engine.procedure import Command, Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.detached import FOLDER
+from pvefleet.facts.ha import HA
+
+IGNORED = "ignored"
+DISABLED = "disabled"
+_ERROR = "error"
+_READS = frozenset({HA})
+_STEP_TIMEOUT = 120.0
+"""Seconds. The CRM works in fixed cycles of 10 s."""
+_COMMAND_TIMEOUT = 30.0
+"""The timeout of each ``ha-manager`` call, which may wait 10 s for its lock."""
+_TRIES = 45
+"""The number of retries, one second apart, that all resources share. The CRM works in cycles of 10 s."""
+
+
+@dataclass(frozen=True, slots=True)
+class ResourceInError:
+    """An HA resource in state ``error``. The guest may or may not be running.
+
+    Attributes:
+        options: the resource's options besides its state, in the form that ``ha-manager add`` expects.
+        managed: whether a CRM is active that would clear the error.
+    """
+
+    sid: str
+    options: tuple[tuple[str, str], ...]
+    managed: bool
+
+
+def resources_in_error(facts: ClusterFacts, *, sids: Iterable[str]) -> tuple[ResourceInError, ...]:
+    """Return those resources in *sids* that are in state ``error``."""
+    view = build_ha_model(facts, membership(facts))
+    resources = view.resources or {}
+    managed = view.has_active_master and not (view.manager and view.manager.disarm)
+    return tuple(
+        ResourceInError(sid, _options_set(resources[sid]), managed)
+        for sid in sids
+        if sid in resources and (service := view.services.get(sid)) and service.state == _ERROR
+    )
+
+
+def _options_set(resource: HaResource) -> tuple[tuple[str, str], ...]:
+    named = {name: getattr(resource, name) for name in ("group", "max_restart", "max_relocate", "failback", "comment")}
+    given = {name: int(value) if isinstance(value, bool) else value for name, value in named.items()}
+    return (*((name, str(value)) for name, value in given.items() if value not in (None, "")), *resource.extra)
+
+
+def requested_state(facts: ClusterFacts, *, sid: str) -> str:
+    """Return the requested state of a guest, such as ``started``; empty if the guest is not an HA resource.
+
+    Raise ValueError if the HA resource configuration could not be read.
+    """
+    resources = build_ha_model(facts, membership(facts)).resources
+    if resources is None:
+        raise ValueError("the HA resource configuration could not be read")
+    return (resources[sid].state or "started") if sid in resources else ""
+
+
+def has_requested_state(facts: ClusterFacts, *, sid: str, state: str, or_state: str = "") -> Verdict:
+    """Check that the requested state of the resource is *state* or, if given, *or_state*."""
+    return _has_one_of(facts, sid, (state, or_state or state))
+
+
+def is_ignored_or_removed(facts: ClusterFacts, *, sid: str) -> Verdict:
+    """Check that the guest is set to ``ignored`` or is no longer an HA resource."""
+    return _has_one_of(facts, sid, ("", IGNORED))
+
+
+def _has_one_of(facts: ClusterFacts, sid: str, states: Collection[str]) -> Verdict:
+    try:
+        current = requested_state(facts, sid=sid)
+    except ValueError as error:
+        return unmet(str(error))
+    if current in states:
+        return MET
+    return unmet(f"the requested HA state of {sid} is {current}" if current else f"{sid} is not an HA resource")
+
+
+def is_released_by_crm(facts: ClusterFacts, *, sid: str) -> Verdict:
+    """Check that the CRM no longer manages the resource. Until then, the LRM may still start the guest."""
+    view = build_ha_model(facts, membership(facts))
+    if view.manager is None and view.has_resources:
+        return unmet("the CRM status (manager_status) could not be read")
+    service = view.services.get(sid)
+    if service and service.state == _ERROR and view.resources is not None and sid not in view.resources:
+        # No CRM is active that would drop the entry, and HA never acts on a resource in state error.
+        return MET
+    return MET if service is None else unmet(f"the CRM still manages {sid} (state {service.state})")
+
+
+# Releases before 5.0.7 have no --purge option and never change the rules.
+_IGNORE = f"""\
+set -u
+{attempts.RECORD_FUNCTION}
+key=$1 tries={_TRIES} waiting='' failed=0
+shift
+fail() {{
+  echo "$1: $2"
+  failed=1
+  [ -n "$key" ] || return 0
+  name=take-${{1#*:}}-$key
+  note "$name" && echo "could not release $1 from HA: $2" >"{FOLDER}/$name/log" && echo 1 >"{FOLDER}/$name/exit"
+}}
+remove() {{
+  said=$(ha-manager remove "$1" --purge 0 2>&1) && return
+  case $said in *purge*) said=$(ha-manager remove "$1" 2>&1) && return ;; esac
+  fail "$1" "$said"
+}}
+while [ $# -ge 2 ]; do
+  how=$1 sid=$2
+  shift 2
+  said=$(ha-manager set "$sid" --state {IGNORED} 2>&1) && continue
+  case $said in
+  *"no such resource"*) continue ;;
+  *"in error state"*)
+    if [ "$how" = remove ]; then remove "$sid"; continue; fi
+    said=$(ha-manager set "$sid" --state disabled 2>&1) || {{ fail "$sid" "$said"; continue; }} ;;
+  esac
+  # Also retry if another process held the lock.
+  waiting="$waiting $sid"
+done
+for sid in $waiting; do
+  until said=$(ha-manager set "$sid" --state {IGNORED} 2>&1); do
+    if [ "$tries" -eq 0 ]; then fail "$sid" "$said"; break; fi
+    tries=$((tries - 1))
+    sleep 1
+  done
+done
+exit "$failed"
+"""
+
+_RESTORE = """\
+sid=$1 state=$2
+shift 2
+ha-manager set "$sid" --state "$state" || ha-manager add "$sid" --state "$state" "$@"
+"""
+
+
+def ignore_command(
+    through: str, sids: Sequence[str], errored_resources: Sequence[ResourceInError] = (), *, key: str = ""
+) -> Command:
+    """Return the command that sets the resources in *sids* to ``ignored``.
+
+    Args:
+        through: the node on which ``ha-manager`` runs.
+        errored_resources: the resources that were in state ``error`` when the plan was made. No other resource is ever removed
+            from HA, because its settings would not be known for adding it again.
+        key: the key of a failover, under which the script records each guest that HA does not release and that must
+            therefore stay. If it is empty, nothing is recorded.
+    """
+    in_error = {resource.sid: resource for resource in errored_resources}
+    arguments: list[str] = []
+    notes = []
+    for sid in sids:
+        errored = in_error.get(sid)
+        arguments += ["set" if errored is None or errored.managed else "remove", sid]
+        notes.append(_command_note(sid, errored))
+    seconds = 3 * _COMMAND_TIMEOUT + 2 * _TRIES + _COMMAND_TIMEOUT * len(sids)
+    return Command(
+        through, ("/bin/sh", "-c", _IGNORE, "pvefleet-ignore", key, *arguments), seconds, note="; ".join(notes)
+    )
+
+
+def _command_note(sid: str, errored: ResourceInError | None) -> str:
+    if errored is None:
+        return f"ha-manager set {sid} --state {IGNORED}"
+    if not errored.managed:
+        return f"ha-manager remove {sid} --purge 0"
+    return f"ha-manager set {sid} --state disabled, then --state {IGNORED} once the error state is cleared"
+
+
+def restore_commands(
+    through: str, states: Mapping[str, str], errored_resources: Sequence[ResourceInError] = ()
+) -> tuple[Command, ...]:
+    """Return the commands that restore the requested *states*. Resources in *errored_resources* are added again if needed."""
+    in_error = {resource.sid: resource for resource in errored_resources}
+    commands = []
+    for sid, state in states.items():
+        argv: tuple[str, ...] = ("ha-manager", "set", sid, "--state", state)
+        note = ""
+        if sid in in_error:
+            note = " ".join(argv)
+            argv = ("/bin/sh", "-c", _RESTORE, "pvefleet-look-after", sid, state, *_option_arguments(in_error[sid]))
+        commands.append(Command(through, argv, 2 * _COMMAND_TIMEOUT, note=note))
+    return tuple(commands)
+
+
+def _option_arguments(resource: ResourceInError) -> list[str]:
+    return [f"--{key}={value}" for key, value in resource.options]
+
+
+def re_add_notes(states: Mapping[str, str], errored_resources: Sequence[ResourceInError]) -> Iterator[str]:
+    """Yield instructions for adding the removed resources to HA again once HA works."""
+    for resource in errored_resources:
+        if not resource.managed:
+            line = shlex.join(
+                ["ha-manager", "add", resource.sid, "--state", states[resource.sid], *_option_arguments(resource)]
+            )
+            yield f"{resource.sid} was in error state and was removed from HA. Add it again: {line}"
+
+
+def error_state_note(errored_resources: Sequence[ResourceInError]) -> str:
+    """Return the suffix for a step title that explains how resources in state ``error`` are handled."""
+    if not errored_resources:
+        return ""
+    handling = (
+        "disabled first, which stops the guest" if errored_resources[0].managed else "temporarily removed from HA"
+    )
+    return f" ({', '.join(resource.sid for resource in errored_resources)} in error state: {handling})"
+
+
+def with_resource_ignored(
+    steps: Iterable[Step], *, sid: str, state: str, through: str, errored_resources: Sequence[ResourceInError] = ()
+) -> tuple[Step, ...]:
+    """Return *steps* preceded by a step that sets the resource to ``ignored`` and followed by one that restores it.
+
+    Args:
+        state: the original requested state. If it is empty or ``ignored``, no steps are added.
+        through: the node on which ``ha-manager`` runs.
+        errored_resources: contains the resource if it is in state ``error``.
+    """
+    if state in ("", IGNORED):
+        return tuple(steps)
+    writable = partial(cluster_health.is_pmxcfs_writable, node=through)
+    # An interrupted attempt may have left the resource disabled.
+    has_original_state = partial(
+        has_requested_state, sid=sid, state=state, or_state=DISABLED if errored_resources else ""
+    )
+    is_ignored = partial(has_requested_state, sid=sid, state=IGNORED)
+    ignore_step = Step(
+        id=f"ha/ignore/{sid}",
+        title=f"set HA resource {sid} to ignored{error_state_note(errored_resources)}",
+        reads=_READS,
+        gate=(writable, has_original_state),
+        act=(ignore_command(through, (sid,), errored_resources),),
+        done=(partial(is_ignored_or_removed, sid=sid) if errored_resources else is_ignored,),
+        settled=(partial(is_released_by_crm, sid=sid),),
+        timeout=_STEP_TIMEOUT,
+        restored_by=f"ha/back/{sid}",
+    )
+    restore_step = Step(
+        id=f"ha/back/{sid}",
+        title=f"set HA resource {sid} back to {state}",
+        reads=_READS,
+        gate=(writable,),
+        act=restore_commands(through, {sid: state}, errored_resources),
+        done=(partial(has_requested_state, sid=sid, state=state),),
+        timeout=_STEP_TIMEOUT,
+    )
+    return (ignore_step, *steps, restore_step)

@@ -1,0 +1,191 @@
+"""Steps that change the settings of HA resources. A step ends when the CRM confirms it, not when a command succeeds.
+
+``ha-manager`` only writes a file. The CRM reads it in its next 10 s cycle, and an LRM acts on it in a cycle of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from parsers.ha_resources_cfg import HaResource
+from pvefleet.cluster import cluster_health
+from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
+from pvefleet.engine.procedure import Command, Step
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.ha import HA
+
+STARTED, STOPPED, DISABLED, IGNORED = "started", "stopped", "disabled", "ignored"
+READS = frozenset({HA})
+OPTIONS = ("max_restart", "max_relocate", "failback", "group", "comment")
+"""The options of a resource besides its state. Options that later versions add are preserved unchanged."""
+DEFAULTS = {"max_restart": "1", "max_relocate": "1", "failback": "1"}
+_COMMAND_TIMEOUT = 30.0
+"""The timeout of each ``ha-manager`` call, which may wait 10 s for its lock."""
+_STEP_TIMEOUT = 120.0
+_STOP_TIMEOUT = 420.0
+"""Seconds. HA gives each guest 60 s to shut down, and an LRM handles four guests at a time by default."""
+
+# Releases before 5.0.7 have no --purge option and never change the rules.
+_REMOVE = """\
+failed=0
+for sid; do
+  said=$(ha-manager remove "$sid" --purge 0 2>&1) && continue
+  case $said in
+  *"not HA managed"*) continue ;;
+  *purge*) said=$(ha-manager remove "$sid" 2>&1) && continue ;;
+  esac
+  echo "$said" >&2
+  failed=1
+done
+exit "$failed"
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class HaSettings:
+    """The settings of an HA resource: its requested state, and the options that differ from the defaults."""
+
+    state: str
+    options: tuple[tuple[str, str], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class ResourceChange:
+    """A change of one guest's HA settings.
+
+    Attributes:
+        shown: the label for the operator, such as ``vm:100 web``.
+        before: the current settings; None if the guest is not an HA resource.
+        after: the new settings; None if the guest is removed from HA.
+    """
+
+    sid: str
+    shown: str
+    before: HaSettings | None
+    after: HaSettings | None
+
+
+def settings_of(resource: HaResource) -> HaSettings:
+    """Return the requested state and the non-default options of an HA resource."""
+    options = dict(resource.extra)
+    for name in OPTIONS:
+        value = getattr(resource, name)
+        text = str(int(value)) if isinstance(value, bool) else str(value)
+        if value is not None and text != DEFAULTS.get(name, ""):
+            options[name] = text
+    state = STARTED if resource.state in (None, "enabled") else str(resource.state)
+    return HaSettings(state, tuple(sorted(options.items())))
+
+
+def has_settings(facts: ClusterFacts, *, sid: str, wanted: HaSettings | None) -> Verdict:
+    """Check that the resource has the *wanted* settings or, if *wanted* is None, that it is not an HA resource."""
+    resources = build_ha_model(facts, membership(facts)).resources
+    if resources is None:
+        return unmet("the HA resource configuration could not be read")
+    current = settings_of(resources[sid]) if sid in resources else None
+    if current == wanted:
+        return MET
+    if current is None or wanted is None:
+        return unmet(f"{sid} is {'still' if current else 'not'} an HA resource")
+    return unmet(f"HA resource {sid} is currently set to {_describe_settings(current)}")
+
+
+def has_reached_state(facts: ClusterFacts, *, sid: str, state: str) -> Verdict:
+    """Check that the CRM has brought the resource to *state*. An empty *state* means that it no longer manages it."""
+    view = build_ha_model(facts, membership(facts))
+    service = view.services.get(sid)
+    if state in ("", IGNORED):
+        return MET if service is None else unmet(f"the CRM still manages {sid}")
+    if service is None:
+        return unmet(f"the CRM does not manage {sid} yet")
+    if service.state == "error":
+        return failed_permanently(f"HA resource {sid} is in error state")
+    wanted = STARTED if state == STARTED else STOPPED
+    if service.state != wanted:
+        return unmet(f"HA resource {sid} is in state {service.state}")
+    return MET if wanted == STOPPED or service.running else unmet(f"HA resource {sid} is still starting")
+
+
+def is_ha_not_disarmed(facts: ClusterFacts) -> Verdict:
+    """Check that HA is not disarmed. While it is, commands succeed but are lost or wait until HA is armed."""
+    view = build_ha_model(facts, membership(facts))
+    return unmet(f"HA is {view.manager.disarm.state}") if view.manager and view.manager.disarm else MET
+
+
+def ha_manager_node(facts: ClusterFacts, view: HaModel) -> str:
+    """Return the node on which to run ``ha-manager``, or an empty string if no node can write to /etc/pve.
+
+    The node has the newest release, because an older one drops unknown options from the files that it writes.
+    """
+    releases = {
+        node.name: pve_release(node)
+        for node in facts.responding_nodes
+        if cluster_health.is_pmxcfs_writable(facts, node=node.name).met
+    }
+    newest = [name for name, release in releases.items() if release == max(releases.values())]
+    master = view.manager.master_node if view.manager else None
+    return master if master in newest else next(iter(newest), "")
+
+
+def pve_release(node: NodeFacts) -> tuple[int, ...]:
+    """Return the node's Proxmox VE version as a tuple of numbers; empty if it was not read."""
+    version = node.version.value.version if node.version.value else ""
+    return tuple(int(part) for part in version.split(".") if part.isdigit())
+
+
+def change_resources_step(guests: Sequence[ResourceChange], *, through: str, id: str, title: str) -> Step:
+    """Return the step that changes the HA settings of *guests*, with its undo."""
+    reverted = [ResourceChange(guest.sid, guest.shown, guest.after, guest.before) for guest in guests]
+    undo = _change_step(reverted, through, f"{id}/back", "restore the previous HA resource settings")
+    return _change_step(guests, through, id, title, undo=undo)
+
+
+def _change_step(guests: Sequence[ResourceChange], through: str, id: str, title: str, undo: Step | None = None) -> Step:
+    stops = any(guest.after and guest.after.state in (STOPPED, DISABLED) for guest in guests)
+    return Step(
+        id=id,
+        title=title,
+        reads=READS,
+        gate=(partial(cluster_health.is_pmxcfs_writable, node=through), is_ha_not_disarmed),
+        act=tuple(_commands(guests, through)),
+        done=tuple(partial(has_settings, sid=guest.sid, wanted=guest.after) for guest in guests),
+        settled=tuple(
+            partial(has_reached_state, sid=guest.sid, state=guest.after.state if guest.after else "")
+            for guest in guests
+        ),
+        timeout=_STOP_TIMEOUT if stops else _STEP_TIMEOUT,
+        undo=undo,
+    )
+
+
+def _commands(guests: Iterable[ResourceChange], through: str) -> Iterable[Command]:
+    removed = [guest.sid for guest in guests if guest.after is None]
+    if removed:
+        note = "; ".join(f"ha-manager remove {sid} --purge 0" for sid in removed)
+        argv = ("/bin/sh", "-c", _REMOVE, "pvefleet-remove", *removed)
+        yield Command(through, argv, _COMMAND_TIMEOUT * len(removed), note=note)
+    for guest in guests:
+        if guest.after is None:
+            continue
+        verb = "set" if guest.before else "add"
+        before = dict(guest.before.options) if guest.before else {}
+        after = dict(guest.after.options)
+        deleted = [name for name in before if name not in after]
+        changed = [f"--{name}={value}" for name, value in after.items() if before.get(name) != value]
+        argv = ("ha-manager", verb, guest.sid, "--state", guest.after.state, *changed)
+        yield Command(through, (*argv, "--delete", ",".join(deleted)) if deleted else argv, _COMMAND_TIMEOUT)
+
+
+def _describe_settings(settings: HaSettings) -> str:
+    return ", ".join((settings.state, *(f"{name} {value}" for name, value in settings.options)))
+
+
+def rules_listing(view: HaModel, sids: Iterable[str]) -> Mapping[str, tuple[str, ...]]:
+    """Map each rule that lists any of *sids* to those of them that it lists."""
+    wanted = frozenset(sids)
+    named = {rule.id: tuple(sid for sid in rule.resources if sid in wanted) for rule in view.rules or ()}
+    return {name: members for name, members in named.items() if members}

@@ -1,0 +1,82 @@
+"""Steps that remove a QDevice and set it up again. Its votes are valid for only one number of nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from pvefleet.cluster import cluster_health, removal
+from pvefleet.cluster.detached_tasks import is_not_running, not_failed
+from pvefleet.cluster.node_standing import check_cluster_nodes
+from pvefleet.cluster.qdevice import is_qdevice_voting
+from pvefleet.engine import detached
+from pvefleet.engine.procedure import REFUSED, Command, Step
+from pvefleet.facts.detached import TASKS
+
+QDEVICE_TASK = "qdevice"
+"""Name of the detached task that sets up the QDevice."""
+REMOVE_TIMEOUT = 90.0
+"""Timeout of the removal, which stops the daemon over SSH on one node after another."""
+_SETUP_TIMEOUT = 300.0
+"""Timeout of the setup, which creates keys and certificates over SSH on one node after another: 9 s for four nodes."""
+
+_PRECHECK = f"""\
+set -u
+refuse() {{ echo "$1"; exit {REFUSED}; }}
+command -v corosync-qdevice-net-certutil >/dev/null ||
+  refuse "a required package is missing on this node: apt install corosync-qdevice"
+[ -z "$1" ] || said=$(timeout 15 ssh -o BatchMode=yes -o ConnectTimeout=10 "root@$1" true 2>&1 </dev/null) ||
+  refuse "non-interactive SSH login from this node to root@$1 failed: $said"
+"""
+
+
+def setup_precheck_commands(through: str, nodes: Sequence[str], host: str) -> tuple[Command, ...]:
+    """Return the commands that refuse unless all *nodes* have corosync-qdevice and *through* can log in to *host*."""
+
+    def precheck(node: str, server: str) -> Command:
+        note = "check that corosync-qdevice is installed" + (f"; ssh -o BatchMode=yes {server} true" if server else "")
+        return Command(node, ("/bin/sh", "-c", _PRECHECK, "pvefleet-able", server), 20.0, note=note, may_refuse=True)
+
+    return (precheck(through, host), *(precheck(node, "") for node in nodes if node != through))
+
+
+def remove_qdevice_step(
+    through: str,
+    members: tuple[str, ...],
+    *,
+    timeout: float,
+    title: str = "remove the QDevice, which was set up for a different number of nodes",
+) -> Step:
+    """Return the step that removes the QDevice from every node and from corosync.conf.
+
+    *members* must be all nodes in the nodelist: ``pvecm`` refuses unless all of them are online.
+    """
+    return Step(
+        id="qdevice/remove",
+        title=title,
+        gate=(partial(removal.is_whole_cluster_online, names=members),),
+        act=(Command(through, ("pvecm", "qdevice", "remove"), REMOVE_TIMEOUT),),
+        done=(partial(removal.is_qdevice_removed, staying=members),),
+        settled=(partial(removal.are_remaining_nodes_healthy, staying=members),),
+        timeout=timeout,
+    )
+
+
+def restore_qdevice_step(through: str, host: str, *, timeout: float) -> Step:
+    """Return the step that sets up the QDevice again. It must vote at most *timeout* seconds after the command ends."""
+    return Step(
+        id="qdevice/setup",
+        title=f"set up the QDevice on {host} again",
+        reads=frozenset({TASKS}),
+        gate=(
+            partial(check_cluster_nodes, check=cluster_health.all_nodes_are_members),
+            partial(check_cluster_nodes, check=cluster_health.all_run_same_config),
+            partial(is_not_running, node=through, task=QDEVICE_TASK),
+        ),
+        allow_cached_facts=True,
+        act=(detached.start(through, QDEVICE_TASK, ("pvecm", "qdevice", "setup", host), seconds=_SETUP_TIMEOUT),),
+        done=(partial(check_cluster_nodes, check=is_qdevice_voting),),
+        settled=(partial(not_failed, node=through, task=QDEVICE_TASK),),
+        watch=(detached.watch_task(through, QDEVICE_TASK),),
+        timeout=_SETUP_TIMEOUT + timeout,
+    )

@@ -1,0 +1,235 @@
+"""Findings for ``cluster.remove``: its blockers, and the settings that still refer to the removed nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from pvefleet.cluster import cluster_health, node_references, removal
+from pvefleet.cluster import expected_votes as expected
+from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.node_standing import node_standing
+from pvefleet.cluster.preflight_report import Standing
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.findings.expected import OFFLINE_NODE_NOT_CHECKED
+from pvefleet.findings.removal import (
+    CEPH_MAY_NEED_NODE,
+    CEPH_ON_LEAVING_NODE,
+    CONFIG_REFERS_TO_LEAVING_NODE,
+    DEAD_NODE_HAS_LAST_DATA,
+    GUESTS_REMAIN_ON_REMOVED_NODE,
+    LEAVING_NODE_HAS_GUESTS,
+    LEAVING_NODE_IS_REPLICA_TARGET,
+    LEAVING_NODE_UNREACHABLE,
+    MUST_NOT_BOOT_AGAIN,
+    NO_MEMBER_WOULD_REMAIN,
+    NODE_NOT_DEAD,
+    NODE_NOT_IN_CLUSTER,
+    NODE_WOULD_MISS_CHANGE,
+    POWER_OFF_UNVERIFIABLE,
+    QDEVICE_REMOVED_WITH_NODE,
+    REMAINING_NODE_WOULD_SELF_FENCE,
+)
+from pvefleet.guests import last_copy
+from pvefleet.guests.replication_jobs import effective_target
+from pvefleet.guests.replication_view import replication_view
+
+_MIGRATE_COMMANDS = {
+    ("qemu", True): "qm migrate $id {target} --online 1 --with-local-disks 1",
+    ("qemu", False): "qm migrate $id {target}",
+    ("lxc", True): "pct migrate $id {target} --restart 1",
+    ("lxc", False): "pct migrate $id {target}",
+}
+"""The migration command for a guest, by guest type and whether the guest is running."""
+_SID_PREFIXES = {"qemu": "vm", "lxc": "ct"}
+
+
+def removal_findings(facts: ClusterFacts, names: Sequence[str], *, dead: bool, provable: bool) -> Iterator[Finding]:
+    """Yield the findings for removing the nodes *names*. See ``RemoveNode`` for *dead* and *provable*.
+
+    *facts* must include HA, EVIDENCE, GUESTS, MENTIONS, REPLICATION, GUEST_CONFIGS and ZFS.
+    """
+    staying = tuple(name for name in expected.online_nodes(facts) if name not in names)
+    if not staying:
+        yield NO_MEMBER_WOULD_REMAIN.finding(
+            names[0], f"removing {', '.join(names)} would leave no online cluster member"
+        )
+        return
+    for node in (node for node in facts.nodes if node.name in names):
+        if dead:
+            yield from _dead_node_findings(facts, node)
+            yield from _ceph_findings(facts, node, staying)
+            yield from _last_copy_findings(facts, node, names)
+        else:
+            yield from _running_node_findings(facts, node, staying, provable=provable)
+            yield from last_copy.findings(facts, last_copy.replicas_on_nodes(facts, (node.name,)))
+        yield from _reference_findings(facts, node, staying, dead=dead)
+    yield from _offline_node_findings(facts, names, staying, dead=dead)
+    runs = removal.needs_shutdown(facts, names, dead=dead)
+    device = removal.qdevice_to_remove(facts, names, leaving_node_runs=runs)
+    if device:
+        offline = ", ".join(name for name in expected.offline_nodes(facts) if name not in names)
+        timing = f"must be removed after {offline} is back online" if offline and not runs else "will also be removed"
+        yield QDEVICE_REMOVED_WITH_NODE.finding(facts.cluster, f"the QDevice on {device} {timing}", server=device)
+
+
+def _dead_node_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
+    if node_standing(facts, node.name) in (Standing.MEMBER, Standing.HALF_JOINED):
+        yield NODE_NOT_DEAD.finding(node.name, f"cannot remove {node.name} with --dead: the node is still running")
+    guests = removal.guests_owned_by(facts, node.pve_name)
+    if guests:
+        numbers = ", ".join(str(vmid) for vmid, _ in guests)
+        message = f"removing {node.name} would leave {count(len(guests), 'guest')} without a node: {numbers}"
+        yield GUESTS_REMAIN_ON_REMOVED_NODE.finding(node.name, message, tuple(_recovery_lines(facts, guests)))
+
+
+def _last_copy_findings(facts: ClusterFacts, node: NodeFacts, names: Sequence[str]) -> Iterator[Finding]:
+    """Yield a finding if the dead *node* may hold the only data of guests that belong to other nodes."""
+    view = replication_view(facts, membership(facts))
+    copied = {job.guest for job in view.jobs if effective_target(view, job) == node.name}
+    dropped = [replica for replica in last_copy.replicas_on_nodes(facts, names) if replica[0] in copied]
+    lost = [f"{finding.subject}: {', '.join(finding.evidence)}" for finding in last_copy.findings(facts, dropped)]
+    if lost:
+        yield DEAD_NODE_HAS_LAST_DATA.finding(
+            node.name, f"{node.name} may hold the only remaining data of {count(len(lost), 'guest')}", lost
+        )
+
+
+def _running_node_findings(
+    facts: ClusterFacts, node: NodeFacts, staying: Sequence[str], *, provable: bool
+) -> Iterator[Finding]:
+    state = node_standing(facts, node.name)
+    if state is Standing.AWAY or (state is Standing.MEMBER and not node.responded):
+        problem = "offline in corosync" if node.responded else "unreachable"
+        yield LEAVING_NODE_UNREACHABLE.finding(
+            node.name, f"cannot shut down {node.name} for removal: the node is {problem}"
+        )
+        return
+    empty = removal.has_no_guests(facts, node=node.name, pve_name=node.pve_name)
+    if not empty.met:
+        moves = tuple(_migration_commands(facts, node, staying))
+        yield LEAVING_NODE_HAS_GUESTS.finding(node.name, empty.why, moves, target=staying[0])
+    services = node.ceph_services.value if node.ceph_services else None
+    if services:
+        message = f"{node.name} runs Ceph services: {', '.join(services)}"
+        yield CEPH_ON_LEAVING_NODE.finding(node.name, message, name=node.pve_name)
+    if state is Standing.MEMBER and not provable:
+        message = f"no BMC is configured to confirm that {node.name} is powered off after its shutdown"
+        yield POWER_OFF_UNVERIFIABLE.finding(node.name, message)
+
+
+def _recovery_lines(facts: ClusterFacts, guests: Sequence[tuple[int, str]]) -> Iterator[str]:
+    """Yield lines that list which of a dead node's guests HA recovers and which need manual recovery."""
+    managed = build_ha_model(facts, membership(facts)).resources
+    if managed is None:
+        yield "could not determine which of these guests are HA resources"
+        return
+    recovered = {sid for sid, resource in managed.items() if resource.state not in ("disabled", "ignored")}
+    by_ha = [str(vmid) for vmid, kind in guests if f"{_SID_PREFIXES[kind]}:{vmid}" in recovered]
+    others = [str(vmid) for vmid, kind in guests if f"{_SID_PREFIXES[kind]}:{vmid}" not in recovered]
+    if by_ha:
+        yield f"guests that HA recovers: {', '.join(by_ha)}"
+    if others:
+        yield f"guests that need manual recovery: {', '.join(others)}"
+
+
+def _migration_commands(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str]) -> Iterator[str]:
+    """Yield the commands that migrate a node's guests: one per HA resource, and one loop per kind of non-HA guest."""
+    target = next(peer.pve_name for peer in facts.nodes if peer.name == staying[0])
+    managed = build_ha_model(facts, membership(facts)).resources or {}
+    running = node.guest_processes.value if node.guest_processes else None
+    others: dict[tuple[str, bool], list[str]] = {}
+    for vmid, kind in removal.guests_owned_by(facts, node.pve_name):
+        sid = f"{_SID_PREFIXES[kind]}:{vmid}"
+        if sid in managed:
+            yield f"ha-manager crm-command migrate {sid} {target}"
+        else:
+            others.setdefault((kind, running is not None and vmid in running.of_type(kind)), []).append(str(vmid))
+    for kinds, numbers in others.items():
+        yield f"on {node.name}: for id in {' '.join(numbers)}; do {_MIGRATE_COMMANDS[kinds].format(target=target)}; done"
+
+
+def _ceph_findings(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str]) -> Iterator[Finding]:
+    """Yield a finding if the cluster uses Ceph. The dead node cannot report its services, and Ceph is not queried."""
+    name = node.pve_name
+    if not any(
+        peer.ceph_services and peer.ceph_services.value for peer in facts.responding_nodes if peer.name in staying
+    ):
+        return
+    commands = [
+        f"ceph osd out $(ceph osd ls-tree {name})  # then wait for HEALTH_OK",
+        f"for id in $(ceph osd ls-tree {name}); do ceph osd purge $id --yes-i-really-mean-it; done",
+        f"ceph osd crush remove {name}",
+    ]
+    if node_references.has_ceph_monitor(node_references.find_node_references(facts, name, staying), name):
+        commands.insert(0, f"ceph mon remove {name}  # then delete its section from /etc/pve/ceph.conf")
+    message = f"Ceph may still have OSDs or a monitor registered on {node.name}"
+    yield CEPH_MAY_NEED_NODE.finding(node.name, message, commands, node=staying[0])
+
+
+def _reference_findings(
+    facts: ClusterFacts, node: NodeFacts, staying: Sequence[str], *, dead: bool
+) -> Iterator[Finding]:
+    """Yield the settings that refer to *node*, and the consequences of its former membership."""
+    lines = node_references.find_node_references(facts, node.pve_name, staying)
+    jobs = node_references.jobs_replicating_to(lines, node.pve_name)
+    if jobs and not dead:
+        commands = tuple(f"pvesr delete {job}" for job in jobs)
+        message = f"{node.name} is the target of {count(len(jobs), 'replication job')}"
+        yield LEAVING_NODE_IS_REPLICA_TARGET.finding(node.name, message, commands, job=jobs[0])
+    if not dead:
+        lines = tuple(
+            line for line in lines if line.file != node_references.REPLICATION_CFG or line.text.startswith("source ")
+        )
+    other = next(peer.pve_name for peer in facts.nodes if peer.name == staying[0])
+    settings = [
+        node_references.removal_advice(line, node.pve_name, other, dead=dead)
+        for line in lines
+        if not node_references.is_ssh_key_of(line, node.pve_name)
+    ]
+    if settings:
+        message = f"{node.name} is referenced by {count(len(settings), 'setting')} in /etc/pve"
+        yield CONFIG_REFERS_TO_LEAVING_NODE.finding(node.name, message, settings, node=staying[0], name=node.pve_name)
+    if node_standing(facts, node.name) in (Standing.MEMBER, Standing.AWAY):
+        message = f"after its removal, {node.name} must never boot on this network with its current installation"
+        yield MUST_NOT_BOOT_AGAIN.finding(node.name, message)
+    if (
+        not removal.is_in_nodelist(facts, node.name)
+        and removal.is_node_cleaned_up(facts, pve_name=node.pve_name, staying=staying).met
+    ):
+        message = f"{node.name} is not in the cluster and has no leftover files in /etc/pve"
+        yield NODE_NOT_IN_CLUSTER.finding(node.name, message)
+
+
+def _offline_node_findings(
+    facts: ClusterFacts, names: Sequence[str], staying: Sequence[str], *, dead: bool
+) -> Iterator[Finding]:
+    """Yield the findings for offline nodes, and for a temporary loss of quorum during the removal."""
+    lowered_votes = removal.expected_votes_for_removal(
+        facts, names, with_qdevice=not removal.needs_shutdown(facts, names, dead=dead)
+    )
+    proofs = {proof.node: proof for proof in facts.proofs}
+    for name in expected.offline_nodes(facts):
+        if name not in names and not lowered_votes:
+            yield NODE_WOULD_MISS_CHANGE.finding(
+                name, f"{name} is offline and would not rejoin the cluster automatically after the nodelist changes"
+            )
+        elif not removal.are_down_or_unconfigured(facts, names=(name,)).met and (dead or name not in names):
+            if name in proofs:
+                yield from proofs[name].findings
+            else:
+                message = f"{name} is offline and has not been checked for signs of life"
+                yield OFFLINE_NODE_NOT_CHECKED.finding(name, message)
+    status = expected.main_quorum_status(facts)
+    if (
+        lowered_votes
+        and not dead
+        and status is not None
+        and status.quorate
+        and not cluster_health.is_ha_disarmed(facts).met
+    ):
+        for name in cluster_health.armed_nodes(removal.restrict_to_nodes(facts, staying)):
+            message = f"{name} would temporarily lose quorum while its HA watchdog is armed"
+            yield REMAINING_NODE_WOULD_SELF_FENCE.finding(name, message)

@@ -1,0 +1,95 @@
+"""``replication.create``: create a job that maintains a replica of a guest on another node."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import ClassVar
+
+from pvefleet.cluster.ssh_trust import target_host_key_findings
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.health import HOST_KEY
+from pvefleet.facts.section import Section
+from pvefleet.guests import replication_jobs
+from pvefleet.guests.replica_fit import jobs_with_existing_replica, replica_fit_findings
+from pvefleet.guests.replication_jobs import JobSettings
+from pvefleet.guests.replication_view import JobPlace, ReplicationView
+from pvefleet.replication.job_schedule import schedule_findings
+from pvefleet.replication.steps import REPLICA_READS, NewJob, create_step
+
+
+@dataclass(frozen=True, slots=True)
+class CreateJobPremise:
+    """The node that runs ``pvesr``, and the job to create."""
+
+    through: str
+    job: NewJob
+
+
+@dataclass(frozen=True, slots=True)
+class CreateJob(Procedure[CreateJobPremise]):
+    """Create a replication job."""
+
+    name: ClassVar[str] = "replication.create"
+    reads: ClassVar[frozenset[Section]] = REPLICA_READS | {HOST_KEY}
+    premise_type: ClassVar[type[CreateJobPremise]] = CreateJobPremise
+    status_command: ClassVar[str] = f"{PROGRAM} replication.status"
+
+    guest: int
+    target: str
+    settings: JobSettings
+
+    @property
+    def summary(self) -> str:
+        return f"replicate guest {self.guest} to {self.target}"
+
+    @property
+    def next_command(self) -> str:
+        return f"{PROGRAM} replication.status --watch 10"
+
+    def follow_up_notes(self, premise: CreateJobPremise) -> tuple[str, ...]:  # noqa: ARG002
+        """Return a note that the scheduler starts the first run."""
+        if self.settings.disabled:
+            return ()
+        return ("The first replication starts within a minute and sends the guest's disks in full.",)
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Yield the problems that would make the job fail, and the times of its next runs."""
+        view = replication_jobs.quorate_view(facts)
+        if view is None:
+            return
+        source, job = replication_jobs.owner_of(view, self.guest), self._free_job_id(view)
+        if source != self.target:
+            yield from replica_fit_findings(facts, (JobPlace(job, source, self.target),))
+            yield from target_host_key_findings(facts, {self.target})
+        yield from schedule_findings(view, job, source, self.settings.schedule)
+
+    def premise(self, facts: ClusterFacts) -> CreateJobPremise:
+        """Return the new job with a free ID. Refuse if the guest is on the target or is already replicated to it."""
+        view = replication_jobs.require_quorate_view(facts)
+        source = replication_jobs.owner_of(view, self.guest)
+        if view.nodes is not None and self.target not in view.nodes:
+            raise Refused(f"{self.target} is not a cluster node")
+        if source == self.target:
+            raise Refused(f"cannot replicate guest {self.guest} to {self.target}: the guest is on that node")
+        for job in view.jobs:
+            if job.guest == self.guest and replication_jobs.effective_target(view, job) == self.target:
+                message = f"job {job.id} already replicates guest {self.guest} to {self.target}"
+                if job.remove_job:
+                    raise Refused(f"{message} and is being removed")
+                raise Refused(message, hint=f"change the existing job: {PROGRAM} replication.update {job.id}")
+        pve_name = next((node.pve_name for node in facts.nodes if node.name == self.target), self.target)
+        job_id = self._free_job_id(view)
+        copied = bool(jobs_with_existing_replica(facts, [JobPlace(job_id, source, self.target)]))
+        new_job = NewJob(job_id, self.target, pve_name, self.settings, copied)
+        return CreateJobPremise(replication_jobs.pvesr_node(view, self.guest), new_job)
+
+    def lanes(self, premise: CreateJobPremise) -> Iterator[Lane]:
+        yield Lane((create_step(premise.job, through=premise.through),))
+
+    def _free_job_id(self, view: ReplicationView) -> str:
+        return replication_jobs.next_job_id({job.id for job in view.jobs}, self.guest)

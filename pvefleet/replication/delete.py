@@ -1,0 +1,147 @@
+"""``replication.delete``: remove a job, and delete its replica, keep it, or skip all cleanup."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import ClassVar
+
+from parsers.replication_cfg import ReplicationJob
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import size
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import Section
+from pvefleet.findings.jobs import JOB_CANNOT_BE_REMOVED_NOW, JOB_REMOVAL_EFFECT
+from pvefleet.guests import last_copy, replication_jobs
+from pvefleet.guests.replication_jobs import effective_target
+from pvefleet.guests.replication_view import ReplicationView
+from pvefleet.guests.unreplicated_data import pool_of, replicated_datasets
+from pvefleet.replication.steps import REPLICA_READS, OldJob, RemovalMode, delete_step
+
+
+def job_removal_findings(view: ReplicationView, job: ReplicationJob, *, deletes: bool) -> Iterator[Finding]:
+    """Yield a finding if no node would carry out the removal of *job*. Deleting the replica also needs the target."""
+    node = view.node_of(job.guest)
+    owner = view.owners.get(node)
+    if not node:
+        reason = f"guest {job.guest} does not exist, so no node would carry out the removal"
+    elif owner is None:
+        reason = f"source node {node} could not be read"
+    elif owner.quorate is None:
+        reason = f"it is unknown whether source node {node} is quorate"
+    elif not owner.quorate:
+        reason = f"source node {node} is not quorate"
+    elif deletes and effective_target(view, job) not in (owner.members or ()):
+        reason = f"target node {effective_target(view, job)}, which has the replica, is offline"
+    else:
+        return
+    yield JOB_CANNOT_BE_REMOVED_NOW.finding(job.id, f"cannot remove replication job {job.id}: {reason}")
+
+
+@dataclass(frozen=True, slots=True)
+class DeleteJobPremise:
+    """The node that runs ``pvesr``, and the job to remove."""
+
+    through: str
+    job: OldJob
+
+
+@dataclass(frozen=True, slots=True)
+class DeleteJob(Procedure[DeleteJobPremise]):
+    """Remove a replication job. *how* determines what happens to its replica."""
+
+    name: ClassVar[str] = "replication.delete"
+    reads: ClassVar[frozenset[Section]] = REPLICA_READS
+    premise_type: ClassVar[type[DeleteJobPremise]] = DeleteJobPremise
+    status_command: ClassVar[str] = f"{PROGRAM} replication.status"
+
+    job: str
+    how: RemovalMode = RemovalMode.DELETE
+
+    @property
+    def summary(self) -> str:
+        return f"remove replication job {self.job}"
+
+    @property
+    def next_command(self) -> str:
+        return f"{PROGRAM} replication.status"
+
+    def confirmation_text(self, premise: DeleteJobPremise | None) -> str:  # noqa: ARG002
+        """Return the text to type if the replica is deleted. It contains the job ID."""
+        return f"delete the replica of {self.job}" if self.how is RemovalMode.DELETE else ""
+
+    def alternative_confirmations(self, premise: DeleteJobPremise) -> tuple[str, ...]:  # noqa: ARG002
+        """Return the text that release 0.2.0 asked for."""
+        return (f"delete the copy of {self.job}",) if self.how is RemovalMode.DELETE else ()
+
+    def impact(self, premise: DeleteJobPremise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Return what the guest loses with this job."""
+        view = replication_jobs.require_quorate_view(facts)
+        job = replication_jobs.require_job(view, self.job)
+        target = effective_target(view, job)
+        if self.how is not RemovalMode.DELETE:
+            return (f"guest {job.guest} is no longer replicated to {target}",)
+        remaining = _other_targets(view, job)
+        return (
+            f"guest {job.guest} is not interrupted, but can no longer fail over to {target}",
+            f"replicas that remain: {', '.join(remaining)}" if remaining else f"guest {job.guest} has no other replica",
+        )
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Yield what happens to the replica, and any reason why no node would carry out the removal."""
+        view = replication_jobs.quorate_view(facts)
+        if view is None:
+            return
+        job = replication_jobs.require_job(view, self.job)
+        if self.how is not RemovalMode.FORGET:
+            yield from job_removal_findings(view, job, deletes=self.how is RemovalMode.DELETE)
+        # A target that does not respond has already been reported.
+        if self.how is RemovalMode.DELETE and replication_jobs.effective_target(view, job) in view.owners:
+            yield from last_copy.findings(facts, last_copy.replicas_of_jobs(view, (self.job,)))
+        yield _replica_outcome_finding(facts, view, job, self.how)
+
+    def premise(self, facts: ClusterFacts) -> DeleteJobPremise:
+        view = replication_jobs.require_quorate_view(facts)
+        job = replication_jobs.require_job(view, self.job)
+        return DeleteJobPremise(replication_jobs.pvesr_node(view, job.guest), OldJob(self.job, job.disabled))
+
+    def lanes(self, premise: DeleteJobPremise) -> Iterator[Lane]:
+        yield Lane((delete_step((premise.job,), self.how, through=premise.through),))
+
+
+_KEPT = "is kept, but no longer updated"
+_REPLICA_OUTCOMES = {
+    RemovalMode.DELETE: ("will be deleted", ()),
+    RemovalMode.KEEP: (
+        _KEPT,
+        ("delete the replica before you create a new job to that node: no common snapshot remains",),
+    ),
+    RemovalMode.FORGET: (_KEPT, ("the job's snapshots are kept on both nodes, so a new job can continue from them",)),
+}
+"""The outcome for the replica and its consequences, for each removal mode."""
+
+
+def _replica_outcome_finding(
+    facts: ClusterFacts, view: ReplicationView, job: ReplicationJob, mode: RemovalMode
+) -> Finding:
+    """Return the finding that describes what happens to the job's replica, with its volumes and their sizes."""
+    target = effective_target(view, job)
+    conf, pool = view.configs.get(job.guest), pool_of(facts, target)
+    volumes = replicated_datasets(job.guest, conf, view.storages) if conf and view.storages else {}
+    if pool is None or not volumes:
+        evidence = [f"the guest's volumes on {target} could not be read"]
+    else:
+        datasets = [pool.datasets[name] for name in volumes.values() if name in pool.datasets]
+        evidence = [f"{dataset.name}: {size(dataset.used)}" for dataset in datasets] or [f"{target} has no replica"]
+    outcome, consequences = _REPLICA_OUTCOMES[mode]
+    evidence += [f"other replicas: {', '.join(_other_targets(view, job)) or 'none'}", *consequences]
+    return JOB_REMOVAL_EFFECT.finding(job.id, f"the replica of guest {job.guest} on {target} {outcome}", evidence)
+
+
+def _other_targets(view: ReplicationView, job: ReplicationJob) -> list[str]:
+    """Return the nodes to which other jobs replicate the same guest."""
+    return sorted(
+        {effective_target(view, other) for other in view.jobs if other.guest == job.guest and other.id != job.id}
+    )

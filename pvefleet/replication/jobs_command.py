@@ -1,0 +1,135 @@
+"""Build the procedures of ``replication.create``, ``update``, ``delete`` and ``apply`` from options and files."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+from unicodedata import category
+
+from pvefleet.core.errors import UsageError
+from pvefleet.core.inventory import node_key
+from pvefleet.core.node_name import unknown_node_hint
+from pvefleet.core.program import PROGRAM
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.fleet.toml_file import read_toml
+from pvefleet.guests.replication_jobs import JobSettings
+from pvefleet.guests.replication_view import DEFAULT_SCHEDULE
+from pvefleet.guests.selector import parse
+from pvefleet.replication.apply import ApplyJobs
+from pvefleet.replication.create import CreateJob
+from pvefleet.replication.declared_jobs import Declaration
+from pvefleet.replication.delete import DeleteJob
+from pvefleet.replication.job_schedule import validate_schedule
+from pvefleet.replication.steps import RemovalMode
+from pvefleet.replication.update import UpdateJob
+
+NO_RATE = "none"
+_MAX_COMMENT_LENGTH = 4096
+_ENTRY_KEYS: dict[str, tuple[tuple[type, ...], str]] = {
+    "guests": ((str, int), "a string or a single VMID"),
+    "nodes": ((list,), "a list of node names"),
+    "schedule": ((str,), "a string"),
+    "rate": ((int, float), "a number"),
+    "comment": ((str,), "a string"),
+    "disabled": ((bool,), "true or false"),
+}
+_EXAMPLE = 'each [[copies]] table needs two keys, such as guests = "100,@tag-db" and nodes = ["pve01", "pve02"]'
+_FORBIDDEN_CATEGORIES = frozenset({"Cc", "Cs", "Zl", "Zp"})
+
+
+def create(fleet: Fleet, guest: str, target: str, *, schedule: str, rate: str, comment: str) -> CreateJob:
+    """Return the procedure that creates a job."""
+    if not guest.isdecimal():
+        raise UsageError(f"{guest!r} is not a VMID", hint=f"list the guests: {PROGRAM} guest.list")
+    settings = JobSettings(
+        _parse_schedule(fleet, schedule or DEFAULT_SCHEDULE), _parse_rate(rate or NO_RATE), _parse_comment(comment)
+    )
+    return CreateJob(int(guest), _parse_node(fleet, target), settings)
+
+
+def update(fleet: Fleet, job: str, *, schedule: str, rate: str, comment: str | None) -> UpdateJob:
+    """Return the procedure that changes a job. An empty *schedule* or *rate*, or a *comment* of None, is unchanged."""
+    if not schedule and not rate and comment is None:
+        raise UsageError("no setting to change was given", hint="use --schedule, --rate or --comment")
+    return UpdateJob(
+        job,
+        _parse_schedule(fleet, schedule) if schedule else None,
+        (_parse_rate(rate) or 0.0) if rate else None,
+        None if comment is None else _parse_comment(comment),
+    )
+
+
+def delete(job: str, *, keep: bool, forget: bool) -> DeleteJob:
+    """Return the procedure that removes a job."""
+    if keep and forget:
+        raise UsageError("--keep and --forget cannot be used together")
+    return DeleteJob(job, RemovalMode.KEEP if keep else RemovalMode.FORGET if forget else RemovalMode.DELETE)
+
+
+def apply(fleet: Fleet, file: str, *, prune: bool) -> ApplyJobs:
+    """Return the procedure that makes the jobs match *file*, a TOML file of ``[[copies]]`` tables."""
+    tables = read_toml(Path(file))
+    if not tables:
+        # With --prune, an empty file would remove every job. That must be requested explicitly: copies = []
+        raise UsageError(f"{file} is empty", hint=f"{_EXAMPLE}; to declare no jobs at all, write copies = []")
+    rows = tables.get("copies", [])
+    if set(tables) - {"copies"} or not isinstance(rows, list) or not all(isinstance(row, dict) for row in rows):
+        raise UsageError(f"{file} must contain only [[copies]] tables", hint=_EXAMPLE)
+    return ApplyJobs(
+        tuple(_parse_entry(fleet, f"{file}: entry {number}", row) for number, row in enumerate(rows, 1)), prune
+    )
+
+
+def _parse_entry(fleet: Fleet, location: str, row: dict[str, Any]) -> Declaration:
+    unknown = set(row) - set(_ENTRY_KEYS)
+    if unknown:
+        raise UsageError(
+            f"{location}: unknown key {min(unknown)!r}", hint=f"known keys: {', '.join(sorted(_ENTRY_KEYS))}"
+        )
+    for key, (kinds, wanted) in _ENTRY_KEYS.items():
+        if key in row and type(row[key]) not in kinds:
+            raise UsageError(f"{location}: {key} must be {wanted}", hint=_EXAMPLE)
+    if missing := [key for key in ("guests", "nodes") if not row.get(key)]:
+        raise UsageError(f"{location}: {missing[0]} is missing", hint=_EXAMPLE)
+    guests, rate = str(row["guests"]), row.get("rate")
+    try:
+        parse(guests)
+        settings = JobSettings(
+            _parse_schedule(fleet, row.get("schedule", DEFAULT_SCHEDULE)),
+            _parse_rate(NO_RATE if rate is None else f"{rate:g}"),
+            _parse_comment(row.get("comment", "")),
+            row.get("disabled", False),
+        )
+        nodes = tuple(_parse_node(fleet, str(node)) for node in row["nodes"])
+        return Declaration(guests, nodes, settings, "comment" in row)
+    except UsageError as error:
+        raise UsageError(f"{location}: {error.message}", hint=error.hint) from error
+
+
+def _parse_node(fleet: Fleet, name: str) -> str:
+    key, names = node_key(name, fleet.entries), [entry.name for entry in fleet.entries]
+    if key not in names:
+        raise UsageError(f"node {name!r} is not defined in hosts.toml", hint=unknown_node_hint(name, names))
+    return key
+
+
+def _parse_schedule(fleet: Fleet, text: str) -> str:
+    return validate_schedule(text, now=int(fleet.environment.clock()))
+
+
+def _parse_rate(text: str) -> float | None:
+    if text == NO_RATE:
+        return None
+    try:
+        rate = float(text)
+    except ValueError:
+        rate = 0.0
+    if not 1 <= rate < float("inf"):
+        raise UsageError(f"the rate limit must be a number of at least 1 (MB/s) or {NO_RATE!r}, not {text!r}")
+    return rate
+
+
+def _parse_comment(text: str) -> str:
+    if len(text) > _MAX_COMMENT_LENGTH or any(category(character) in _FORBIDDEN_CATEGORIES for character in text):
+        raise UsageError(f"the comment must be a single line of at most {_MAX_COMMENT_LENGTH} characters")
+    return text.strip()

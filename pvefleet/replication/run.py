@@ -1,0 +1,122 @@
+"""``replication.run``: have the source node's scheduler run a job now, and wait until the replica is updated."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from functools import partial
+from typing import ClassVar
+
+from parsers.replication_cfg import ReplicationJob
+from pvefleet.cluster import cluster_health
+from pvefleet.cluster.ssh_trust import target_host_key_findings
+from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.stored_names import stored_as
+from pvefleet.engine.procedure import Command, Lane, Procedure, Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.health import HOST_KEY
+from pvefleet.facts.section import Section
+from pvefleet.guests import replication_jobs
+from pvefleet.guests.replica_fit import overwrite_findings
+from pvefleet.guests.replication_view import JobPlace, ReplicationView
+from pvefleet.replication import run_checks
+from pvefleet.replication.steps import COMMAND_TIMEOUT, READS, REPLICA_READS
+
+
+@dataclass(frozen=True, slots=True)
+class RunJobPremise:
+    """The facts on which a requested run depends. A scheduled run in the meantime does not invalidate the plan.
+
+    Attributes:
+        begun: the start of the job's last run as a Unix timestamp; 0 if it never ran.
+        running: whether that run is still in progress.
+        timeout: the timeout of the new run, in seconds.
+    """
+
+    place: JobPlace
+    begun: int = field(compare=False)
+    running: bool = field(compare=False)
+    timeout: float = field(compare=False, metadata=stored_as("within"))
+
+
+@dataclass(frozen=True, slots=True)
+class RunJob(Procedure[RunJobPremise]):
+    """Run a replication job now."""
+
+    name: ClassVar[str] = "replication.run"
+    reads: ClassVar[frozenset[Section]] = REPLICA_READS | {HOST_KEY}
+    premise_type: ClassVar[type[RunJobPremise]] = RunJobPremise
+    status_command: ClassVar[str] = f"{PROGRAM} replication.status"
+
+    job: str
+
+    @property
+    def summary(self) -> str:
+        return f"run replication job {self.job} now"
+
+    @property
+    def next_command(self) -> str:
+        return f"{PROGRAM} replication.status"
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Yield why the scheduler would skip the job, or else what the run would overwrite on the target."""
+        view = replication_jobs.quorate_view(facts)
+        if view is None:
+            return
+        job = replication_jobs.require_job(view, self.job)
+        place = _place(view, job)
+        blockers = tuple(run_checks.run_blocker_findings(view, job, place.owner))
+        yield from blockers
+        if not blockers:
+            yield from overwrite_findings(facts, place)
+            yield from target_host_key_findings(facts, {place.target})
+
+    def premise(self, facts: ClusterFacts) -> RunJobPremise:
+        """Return the job's source and target, and its last run."""
+        view = replication_jobs.require_quorate_view(facts)
+        place = _place(view, replication_jobs.require_job(view, self.job))
+        begun, running = run_checks.last_run_start(view, place)
+        return RunJobPremise(place, begun, running, run_checks.run_timeout(view, place))
+
+    def lanes(self, premise: RunJobPremise) -> Iterator[Lane]:
+        """Yield the run. First wait for any run in progress, because its snapshot predates this request."""
+        place = premise.place
+        steps = [run_job_step(place, since=premise.begun, timeout=premise.timeout)]
+        if premise.running:
+            steps.insert(0, _wait_step(place, premise))
+        yield Lane(tuple(steps))
+
+
+def _place(view: ReplicationView, job: ReplicationJob) -> JobPlace:
+    return JobPlace(job.id, replication_jobs.owner_of(view, job.guest), replication_jobs.effective_target(view, job))
+
+
+def run_job_step(place: JobPlace, *, since: int, timeout: float) -> Step:
+    """Return the step that triggers a job on its guest's node. On any other node, the command silently does nothing.
+
+    *since* is the start of the job's last run as a Unix timestamp. The new run must succeed *timeout* that many seconds.
+    """
+    return Step(
+        id=f"run/{place.job}",
+        title=f"replicate guest {place.guest} from {place.owner} to {place.target}",
+        reads=READS,
+        gate=(partial(cluster_health.is_pmxcfs_writable, node=place.owner),),
+        act=(Command(place.owner, ("pvesr", "schedule-now", place.job), COMMAND_TIMEOUT),),
+        done=(partial(run_checks.run_has_succeeded, place=place, since=since),),
+        timeout=timeout,
+        atomic=True,
+    )
+
+
+def _wait_step(place: JobPlace, premise: RunJobPremise) -> Step:
+    return Step(
+        id=f"wait/{place.job}",
+        title=f"wait for the current run of replication job {place.job} on {place.owner}",
+        reads=READS,
+        gate=(),
+        act=(),
+        done=(partial(run_checks.run_has_ended, place=place, started_at=premise.begun),),
+        timeout=premise.timeout,
+        atomic=True,
+    )

@@ -1,0 +1,108 @@
+"""Findings and gates for a requested replication run, based on the job state that its source node records."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from parsers.replication_cfg import ReplicationJob
+from parsers.replication_state import ReplicationState
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import span
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.findings.jobs import JOB_CANNOT_RUN_NOW
+from pvefleet.guests.replication_jobs import effective_target
+from pvefleet.guests.replication_view import JobPlace, Owner, ReplicationView
+from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.replication.log import diagnostic_lines, failure_reason
+from pvefleet.replication.rows import why_job_cannot_run
+
+_DAY = 86400.0
+_SCHEDULER_WAIT = 600.0
+"""Seconds allowed for the scheduler to start the job. It checks once a minute, but not while another job runs."""
+_SLOWDOWN_FACTOR = 10
+"""The factor by which a run may take longer than the previous one."""
+
+
+def run_blocker_findings(view: ReplicationView, job: ReplicationJob, owner: str) -> Iterator[Finding]:
+    """Yield a finding if the scheduler would skip *job* even when it is requested explicitly."""
+    node = view.owners.get(owner)
+    if job.remove_job:
+        cause = "the job is being removed"
+    elif job.disabled:
+        cause = f"the job is disabled; enable it with {PROGRAM} replication.enable {job.id}"
+    elif config_problem := why_job_cannot_run(view, job, owner):
+        cause = config_problem
+    elif node is None or node.states is None:
+        cause = f"the replication state of source node {owner} could not be read"
+    elif node.quorate is None:
+        cause = f"it is unknown whether source node {owner} is quorate"
+    elif not node.quorate:
+        cause = f"source node {owner} is not quorate"
+    elif effective_target(view, job) not in (node.members or ()):
+        cause = f"target node {effective_target(view, job)} is offline"
+    else:
+        return
+    yield JOB_CANNOT_RUN_NOW.finding(job.id, f"replication job {job.id} cannot run: {cause}")
+
+
+def last_run_start(view: ReplicationView, place: JobPlace) -> tuple[int, bool]:
+    """Return the start of the job's last run as a Unix timestamp (0 if it never ran), and whether it still runs."""
+    owner = view.owners.get(place.owner)
+    state = _state(owner, place)
+    running = bool(owner and owner.running and place.key in owner.running)
+    return (max(state.last_try, state.last_sync), running) if state else (0, False)
+
+
+def run_timeout(view: ReplicationView, place: JobPlace) -> float:
+    """Return the timeout in seconds for a successful run. The first run gets longer because it sends all data."""
+    owner = view.owners.get(place.owner)
+    state = _state(owner, place)
+    if owner is None or state is None or not state.last_sync:
+        return _DAY
+    return _SCHEDULER_WAIT + _SLOWDOWN_FACTOR * sum(
+        job_state.duration or 0.0 for job_state in (owner.states or {}).values()
+    )
+
+
+def run_has_ended(facts: ClusterFacts, *, place: JobPlace, started_at: int) -> Verdict:
+    """Check that the run that started at *started_at* has ended, whether or not it succeeded."""
+    owner = _owner(facts, place)
+    if owner is None or owner.states is None or owner.running is None:
+        return unmet(f"the replication state of {place.owner} could not be read")
+    state = _state(owner, place)
+    if state is None or state.last_try != started_at or place.key not in owner.running:
+        return MET
+    return unmet(f"replication job {place.job} has been running for {_elapsed(owner, started_at)}")
+
+
+def run_has_succeeded(facts: ClusterFacts, *, place: JobPlace, since: int) -> Verdict:
+    """Check that a run that started after *since* has succeeded. Fail permanently if that run failed."""
+    owner = _owner(facts, place)
+    if owner is None or owner.states is None:
+        return unmet(f"the replication state of {place.owner} could not be read")
+    state = _state(owner, place)
+    if state is None or state.last_try <= since:
+        return unmet(f"pvescheduler on {place.owner} has not started job {place.job} yet; it checks once a minute")
+    if state.last_sync > since:
+        return MET
+    if owner.running and place.key in owner.running:
+        return unmet(f"replication job {place.job} has been running for {_elapsed(owner, state.last_try)}")
+    if not state.fail_count:
+        return unmet(f"replication job {place.job} has just ended; waiting for its result")
+    log = diagnostic_lines((owner.logs or {}).get(place.job, ()))
+    return failed_permanently(f"replication job {place.job} failed: {failure_reason(state.error or '', log)}")
+
+
+def _elapsed(owner: Owner, started_at: float) -> str:
+    """Return the time since *started_at* as text. It is never negative, even if the clock was set back."""
+    return span(max(0.0, owner.clock - started_at))
+
+
+def _owner(facts: ClusterFacts, place: JobPlace) -> Owner | None:
+    return cached_replication_view(facts).owners.get(place.owner)
+
+
+def _state(owner: Owner | None, place: JobPlace) -> ReplicationState | None:
+    return owner.states.get(place.key) if owner and owner.states else None

@@ -1,0 +1,210 @@
+"""Steps that create, change, disable, enable and remove replication jobs. Each is verified in replication.cfg.
+
+``pvesr`` only writes that file, and works on any quorate node. The scheduler on the guest's node reads the file once a
+minute, and then runs or removes jobs. A run that has already started continues.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from enum import StrEnum
+from functools import partial
+
+from pvefleet.cluster import cluster_health
+from pvefleet.cluster.verdict import Check
+from pvefleet.core.formatting import listed
+from pvefleet.engine.procedure import Command, Step
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.section import Section
+from pvefleet.facts.zfs import ZFS
+from pvefleet.guests import last_copy, replication_jobs
+from pvefleet.guests.replication_jobs import JobSettings
+
+READS = frozenset({REPLICATION})
+REPLICA_READS = frozenset({REPLICATION, GUEST_CONFIGS, ZFS})
+"""The sections needed to determine whether a run or a removal would destroy data on the target."""
+COMMAND_TIMEOUT = 30.0
+"""Timeout of ``pvesr``. It takes a second, and waits up to ten more if another process is writing the file."""
+STEP_TIMEOUT = 20.0
+REMOVAL_TIMEOUT = 900.0
+"""Timeout of a removal. The scheduler removes the job on its next pass, after running the jobs that are due first."""
+
+
+@dataclass(frozen=True, slots=True)
+class NewJob:
+    """A replication job to create.
+
+    Attributes:
+        target: the node that receives the replica, by its name in hosts.toml.
+        pve_name: the Proxmox VE name of that node.
+        copied: whether a replica already existed, in which case an undo must not delete it.
+    """
+
+    id: str
+    target: str
+    pve_name: str
+    settings: JobSettings
+    copied: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class OldJob:
+    """A replication job to remove."""
+
+    id: str
+    disabled: bool = False
+
+
+class RemovalMode(StrEnum):
+    """What happens to the replica when its job is removed."""
+
+    DELETE = "delete"
+    """Delete the replica, and the job's snapshots on both nodes."""
+    KEEP = "keep"
+    """Keep the replica but delete the job's snapshots on the source, so a later job cannot continue incrementally."""
+    FORGET = "forget"
+    """Delete the job from replication.cfg immediately, and change nothing else."""
+
+
+_OPTIONS = {RemovalMode.DELETE: (), RemovalMode.KEEP: ("--keep", "1"), RemovalMode.FORGET: ("--force", "1")}
+_TITLE_SUFFIXES = {
+    RemovalMode.DELETE: " and delete the replica",
+    RemovalMode.KEEP: " and keep the replica",
+    RemovalMode.FORGET: " from replication.cfg without any cleanup",
+}
+_MARKS = {RemovalMode.DELETE: "full", RemovalMode.KEEP: "local"}
+"""The ``remove_job`` values with which replication.cfg marks a job for removal by the scheduler."""
+
+
+def _step(
+    step_id: str,
+    title: str,
+    argv: Sequence[str],
+    done: Check,
+    *,
+    through: str,
+    gate: tuple[Check, ...] = (),
+    reads: frozenset[Section] = frozenset(),
+) -> Step:
+    """Return a step that runs one ``pvesr`` command on a quorate node. *reads* are the sections that *gate* needs."""
+    return Step(
+        id=step_id,
+        title=title,
+        reads=READS,
+        gate_reads=reads,
+        gate=(partial(cluster_health.is_pmxcfs_writable, node=through), *gate),
+        act=(Command(through, ("pvesr", *argv), COMMAND_TIMEOUT),),
+        done=(done,),
+        timeout=STEP_TIMEOUT,
+        atomic=True,
+    )
+
+
+def disable_step(job: str, *, through: str, restored_by: str = "") -> Step:
+    """Return the step that disables a job. *restored_by* is the ID of the step that enables it again, if there is one."""
+    disabled = partial(replication_jobs.job_is_disabled, job=job)
+    step = _step(f"disable/{job}", f"disable replication job {job}", ("disable", job), disabled, through=through)
+    return replace(step, undo=None if restored_by else enable_step(job, through=through), restored_by=restored_by)
+
+
+def enable_step(
+    job: str, *, through: str, gate: tuple[Check, ...] = (), reads: frozenset[Section] = frozenset()
+) -> Step:
+    """Return the step that enables a job. Its next run makes the target an exact copy of the source.
+
+    *gate* must therefore prove that the target holds no data that is still needed. The step has no undo, because it is
+    usually itself the reversal of a :func:`disable_step`.
+    """
+    enabled = partial(replication_jobs.job_is_enabled, job=job)
+    title = f"enable replication job {job}"
+    return _step(f"enable/{job}", title, ("enable", job), enabled, through=through, gate=gate, reads=reads)
+
+
+def create_step(new: NewJob, *, through: str) -> Step:
+    """Return the step that creates a job. Its first run is due immediately and sends all data."""
+    settings = new.settings
+    argv = ["create-local-job", new.id, new.pve_name, "--schedule", settings.schedule]
+    argv += ["--rate", f"{settings.rate:g}"] if settings.rate is not None else []
+    argv += ["--comment", settings.comment] if settings.comment else []
+    argv += ["--disable", "1"] if settings.disabled else []
+    created = partial(replication_jobs.job_has_settings, job=new.id, target=new.target, settings=settings)
+    step = _step(f"create/{new.id}", f"create replication job {new.id} to {new.target}", argv, created, through=through)
+    undo = delete_step((OldJob(new.id),), RemovalMode.KEEP if new.copied else RemovalMode.DELETE, through=through)
+    return replace(step, undo=undo)
+
+
+def update_step(
+    job: str,
+    target: str,
+    before: JobSettings,
+    after: JobSettings,
+    *,
+    through: str,
+    gate: tuple[Check, ...] = (),
+) -> Step:
+    """Return the step that changes the settings of a job to *target*. Its undo restores the previous settings.
+
+    If the change enables the job, *gate* must prove that the target holds no data that is still needed.
+    """
+    step = _step(
+        f"update/{job}",
+        f"update replication job {job}",
+        ("update", job, *_update_options(before, after)),
+        partial(replication_jobs.job_has_settings, job=job, target=target, settings=after),
+        through=through,
+        gate=gate,
+        reads=REPLICA_READS if gate else frozenset(),
+    )
+    undo = _step(
+        f"restore/{job}",
+        f"restore the previous settings of replication job {job}",
+        ("update", job, *_update_options(after, before)),
+        partial(replication_jobs.job_has_settings, job=job, target=target, settings=before),
+        through=through,
+    )
+    return replace(step, undo=undo)
+
+
+def delete_step(jobs: Sequence[OldJob], mode: RemovalMode, *, through: str, step_id: str = "") -> Step:
+    """Return the step that marks all *jobs* for removal and then waits for them together. *step_id* is the step ID."""
+    act = []
+    for job in jobs:
+        act.append(Command(through, ("pvesr", "delete", job.id, *_OPTIONS[mode]), COMMAND_TIMEOUT))
+        if job.disabled and mode is not RemovalMode.FORGET:
+            # Schedulers older than April 2025 never remove a disabled job. Enabling is safe: a marked job never runs.
+            act.append(Command(through, ("pvesr", "enable", job.id), COMMAND_TIMEOUT))
+    ids = tuple(job.id for job in jobs)
+    gone = partial(replication_jobs.jobs_are_removed, jobs=ids)
+    last_copy_gate = (partial(last_copy.data_survives_job_removal, jobs=ids),) if mode is RemovalMode.DELETE else ()
+    return Step(
+        id=step_id or f"delete/{ids[0]}",
+        title=f"remove replication {'job' if len(ids) == 1 else 'jobs'} {listed(ids)}{_TITLE_SUFFIXES[mode]}",
+        reads=READS,
+        gate_reads=REPLICA_READS if mode is RemovalMode.DELETE else frozenset(),
+        gate=(partial(cluster_health.is_pmxcfs_writable, node=through), *last_copy_gate),
+        act=tuple(act),
+        done=(
+            partial(replication_jobs.jobs_marked_for_removal, jobs=ids, how=_MARKS[mode]) if mode in _MARKS else gone,
+        ),
+        settled=(gone,),
+        timeout=REMOVAL_TIMEOUT,
+        atomic=True,
+    )
+
+
+def _update_options(before: JobSettings, after: JobSettings) -> Iterator[str]:
+    """Yield the ``pvesr update`` options that change *before* into *after*."""
+    if after.schedule != before.schedule:
+        yield from ("--schedule", after.schedule)
+    if after.rate is not None and after.rate != before.rate:
+        yield from ("--rate", f"{after.rate:g}")
+    if after.comment and after.comment != before.comment:
+        yield from ("--comment", after.comment)
+    if after.disabled != before.disabled:
+        yield from ("--disable", str(int(after.disabled)))
+    unset = ["rate"] if before.rate is not None and after.rate is None else []
+    unset += ["comment"] if before.comment and not after.comment else []
+    if unset:
+        yield from ("--delete", ",".join(unset))

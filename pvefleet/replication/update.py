@@ -1,0 +1,165 @@
+"""``replication.update``, ``schedule``, ``enable`` and ``disable``: change the settings of a replication job."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import ClassVar
+
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.section import Section
+from pvefleet.guests import replication_jobs
+from pvefleet.guests.replica_fit import overwrite_findings, run_loses_no_data
+from pvefleet.guests.replication_jobs import JobSettings, settings_of
+from pvefleet.guests.replication_view import JobPlace
+from pvefleet.replication.job_schedule import schedule_findings
+from pvefleet.replication.steps import REPLICA_READS, disable_step, enable_step, update_step
+
+
+@dataclass(frozen=True, slots=True)
+class ChangeJobPremise:
+    """The facts on which a change of a job depends.
+
+    Attributes:
+        through: the node that runs ``pvesr``.
+        source: the node that the next run reads from; empty if the guest does not exist.
+        target: the node that the next run writes to.
+        before: the job's current settings.
+    """
+
+    through: str
+    source: str
+    target: str
+    before: JobSettings
+
+
+@dataclass(frozen=True, slots=True)
+class _ChangeJob(Procedure[ChangeJobPremise]):
+    """Base class of the procedures that change one job. The job must exist and must not be marked for removal."""
+
+    reads: ClassVar[frozenset[Section]] = frozenset({REPLICATION})
+    premise_type: ClassVar[type[ChangeJobPremise]] = ChangeJobPremise
+    status_command: ClassVar[str] = f"{PROGRAM} replication.status"
+
+    job: str
+
+    @property
+    def next_command(self) -> str:
+        return f"{PROGRAM} replication.status"
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
+        """Yield no findings by default."""
+        yield from ()
+
+    def premise(self, facts: ClusterFacts) -> ChangeJobPremise:
+        """Return the job's current nodes and settings."""
+        view = replication_jobs.require_quorate_view(facts)
+        job = replication_jobs.require_job(view, self.job)
+        if job.remove_job:
+            raise Refused(f"replication job {job.id} is being removed")
+        through, target = replication_jobs.pvesr_node(view, job.guest), replication_jobs.effective_target(view, job)
+        return ChangeJobPremise(through, view.node_of(job.guest), target, settings_of(job))
+
+
+@dataclass(frozen=True, slots=True)
+class UpdateJob(_ChangeJob):
+    """Change a job's schedule, rate limit (in MB/s, 0 for no limit) or comment. None leaves a setting unchanged."""
+
+    name: ClassVar[str] = "replication.update"
+
+    schedule: str | None = None
+    rate: float | None = None
+    comment: str | None = None
+
+    @property
+    def summary(self) -> str:
+        return f"update replication job {self.job}"
+
+    @property
+    def nothing_to_do_reason(self) -> str:
+        return f"replication job {self.job} already has these settings"
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Yield the next runs and the pitfalls of the new schedule."""
+        view = replication_jobs.quorate_view(facts)
+        if view is not None and self.schedule is not None:
+            guest = replication_jobs.require_job(view, self.job).guest
+            yield from schedule_findings(view, self.job, view.node_of(guest), self.schedule)
+
+    def lanes(self, premise: ChangeJobPremise) -> Iterator[Lane]:
+        """Yield the update step, unless the job already has these settings."""
+        before = premise.before
+        after = replace(
+            before,
+            schedule=before.schedule if self.schedule is None else self.schedule,
+            rate=before.rate if self.rate is None else self.rate or None,
+            comment=before.comment if self.comment is None else self.comment,
+        )
+        if after != before:
+            yield Lane((update_step(self.job, premise.target, before, after, through=premise.through),))
+
+
+@dataclass(frozen=True, slots=True)
+class DisableJob(_ChangeJob):
+    """Disable a job. Its replica is no longer updated."""
+
+    name: ClassVar[str] = "replication.disable"
+
+    @property
+    def summary(self) -> str:
+        return f"disable replication job {self.job}"
+
+    @property
+    def nothing_to_do_reason(self) -> str:
+        return f"replication job {self.job} is already disabled"
+
+    def follow_up_notes(self, premise: ChangeJobPremise) -> tuple[str, ...]:  # noqa: ARG002
+        """Return a reminder to enable the job again. A disabled job causes a warning until then."""
+        return (f"The replica is not updated until you enable the job again: {PROGRAM} replication.enable {self.job}",)
+
+    def lanes(self, premise: ChangeJobPremise) -> Iterator[Lane]:
+        """Yield the disable step, unless the job is already disabled."""
+        if not premise.before.disabled:
+            yield Lane((disable_step(self.job, through=premise.through),))
+
+
+@dataclass(frozen=True, slots=True)
+class EnableJob(_ChangeJob):
+    """Enable a job, unless it would overwrite data that exists only on its target and that loss is not *accepted*."""
+
+    name: ClassVar[str] = "replication.enable"
+    reads: ClassVar[frozenset[Section]] = REPLICA_READS
+
+    accepted: tuple[str, ...] = ()
+
+    @property
+    def summary(self) -> str:
+        return f"enable replication job {self.job}"
+
+    @property
+    def nothing_to_do_reason(self) -> str:
+        return f"replication job {self.job} is already enabled"
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Yield a finding if the next run would overwrite data on the target, or if that cannot be determined."""
+        view = replication_jobs.quorate_view(facts)
+        if view is not None:
+            job = replication_jobs.require_job(view, self.job)
+            if job.disabled and (source := view.node_of(job.guest)):
+                yield from overwrite_findings(
+                    facts, JobPlace(job.id, source, replication_jobs.effective_target(view, job))
+                )
+
+    def lanes(self, premise: ChangeJobPremise) -> Iterator[Lane]:
+        """Yield the enable step, unless the job is already enabled."""
+        if premise.before.disabled:
+            place = JobPlace(self.job, premise.source, premise.target)
+            gate = (partial(run_loses_no_data, copy=place, accepted=self.accepted),)
+            step = enable_step(self.job, through=premise.through, gate=gate, reads=REPLICA_READS)
+            yield Lane((replace(step, undo=disable_step(self.job, through=premise.through)),))

@@ -1,0 +1,113 @@
+"""Match runbooks to the current findings, and rank them for ``runbook.list``."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.findings.links import LINK_FLAPPED, RETRANSMITS
+from pvefleet.runbooks.filled import Setting
+from pvefleet.runbooks.filling import applies_to_cluster
+from pvefleet.runbooks.parameters import ResolvedParameters, resolve_parameters
+from pvefleet.runbooks.report import RunbookRow
+from pvefleet.runbooks.runbook import ParameterKind, Runbook
+from pvefleet.runbooks.templates import Templates
+
+HISTORICAL_CODES = (LINK_FLAPPED, RETRANSMITS)
+"""Codes of findings that describe the last hour rather than the current state."""
+
+
+class Rank(NamedTuple):
+    """The sort key of a runbook in the list.
+
+    Runbooks are ordered by the *first_position* finding that they fix or explain. For the same finding, the runbook for the
+    cause precedes the runbooks for its effects.
+    """
+
+    first_position: int
+    matches_first: bool
+    match_position: int
+
+
+def matching_findings(runbook: Runbook, templates: Templates, findings: Sequence[Finding]) -> tuple[Finding, ...]:
+    """Return the findings for which a runbook is offered."""
+    if not applies_to_cluster(runbook, templates) or any(
+        finding.code.startswith(runbook.unless) for finding in findings
+    ):
+        return ()
+    network_storage_codes = tuple(
+        code
+        for parameter in runbook.parameters
+        if parameter.kind is ParameterKind.NETWORK_STORAGE
+        for code in parameter.codes
+    )
+    return tuple(
+        finding
+        for finding in findings
+        if finding.code.startswith(runbook.fits)
+        and not (
+            finding.code.startswith(network_storage_codes) and finding.subject in templates.values["other_storages"]
+        )
+    )
+
+
+def ranked_row(
+    runbook: Runbook, templates: Templates, findings: Sequence[Finding], *, own: bool
+) -> tuple[Rank, RunbookRow]:
+    """Return a runbook's rank and its row. The most severe findings rank first, and findings about the past last."""
+    findings = sorted(findings, key=lambda finding: finding.code in HISTORICAL_CODES)
+    fits = matching_findings(runbook, templates, findings)
+    command = run_command_line(runbook, resolve_parameters(runbook, templates, {}, findings)) if fits else ""
+    messages = tuple(finding.message for finding in fits)
+    position = findings.index(fits[0]) if fits else len(findings)
+    effects = (findings.index(finding) for finding in _consequences(runbook, templates.values, fits, findings))
+    first = min((position, *effects))
+    rank = Rank(first, first == position, position)
+    return rank, RunbookRow(runbook.name, runbook.when, runbook.touches, runbook.takes, own, messages, command)
+
+
+def _consequences(
+    runbook: Runbook, values: Mapping[str, Any], fits: Sequence[Finding], findings: Sequence[Finding]
+) -> Iterator[Finding]:
+    """Yield the findings that may be consequences of the findings in *fits*."""
+    affected_nodes = {node for finding in fits for node in _affected_nodes(finding, values)}
+    return (
+        finding
+        for finding in findings
+        if finding.code.startswith(runbook.causes) and affected_nodes & _affected_nodes(finding, values)
+    )
+
+
+def _affected_nodes(finding: Finding, values: Mapping[str, Any]) -> set[str]:
+    """Return the nodes that a finding concerns: its subject, a guest's node, or a job's source and target."""
+    nodes_by_subject = {node.name: {node.name} for node in values["nodes"]}
+    nodes_by_subject |= {guest.id: {guest.node.name} for guest in values["guests"]}
+    nodes_by_subject |= {job.id: {job.guest.node.name, job.target.name} for job in values["jobs"]}
+    # The subject of a link is pve02/link1, and that of a snapshot is 100/NAME.
+    return nodes_by_subject.get(finding.subject.partition("/")[0], set())
+
+
+def run_command_line(
+    runbook: Runbook, resolved: ResolvedParameters, given: Iterable[str] = (), accept: Iterable[str] = ()
+) -> str:
+    """Return the command that runs the runbook.
+
+    The command sets the parameters that are *given*, that come from findings, or that have no value yet.
+    """
+    named = {*given, *(parameter.name for parameter in runbook.parameters if parameter.codes)}
+
+    def assignment(setting: Setting) -> str:
+        value = setting.value or next(iter(resolved.choices.get(setting.name, ())), setting.name.upper())
+        return f"{setting.name}={value}"
+
+    set_options = (
+        part
+        for setting in resolved.settings
+        if setting.name in named or not setting.value
+        for part in ("--set", assignment(setting))
+    )
+    accepts = (part for risk in accept for part in ("--accept", risk))
+    return f"{PROGRAM} runbook.run {shlex.join((runbook.name, *set_options, *accepts))}"

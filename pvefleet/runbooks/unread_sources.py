@@ -1,0 +1,209 @@
+"""Which sources a runbook's template values depend on, and which of those sources did not answer.
+
+A value whose source failed is empty or false, and a template would silently omit the steps that depend on it. A node
+that is offline is not such a failure: most runbooks are about one.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Iterable, Iterator
+from dataclasses import fields, is_dataclass
+from typing import Any
+
+from pvefleet.cluster.membership import membership, newest_corosync_conf
+from pvefleet.cluster.status_report import GuestState
+from pvefleet.core.finding import Finding
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.observation import NOT_KEPT, ProblemKind, Seen
+from pvefleet.findings.kind import Kind
+from pvefleet.findings.runbooks import RUNBOOK_SAFETY_SOURCE_UNREAD, RUNBOOK_SOURCE_UNREAD
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.runbooks.runbook import ParameterKind, Runbook
+
+_Failure = tuple[str, str]
+"""A node's name, and a message that says what could not be read on that node."""
+_Failures = Callable[[ClusterFacts], Iterable[_Failure]]
+
+_JINJA = re.compile(r"\{\{.*?\}\}|\{%.*?%\}", re.DOTALL)
+_NAME = re.compile(r"""(\bjob\.|[."'])?\b([a-z_]+)""")
+_NO_ANSWER = (ProblemKind.TIMED_OUT, ProblemKind.NOT_READ)
+
+
+def unread_findings(runbook: Runbook, given: Collection[str], facts: ClusterFacts) -> tuple[Finding, ...]:
+    """Return a finding for each failed source that the runbook depends on. *given* are the parameters that are set."""
+    used = _used_names(runbook, given)
+    findings: dict[_Failure, Finding] = {}
+    for kind, failures, names in _DEPENDENCIES:
+        if facts.responding_nodes and not used.isdisjoint(names.split()):
+            for node, text in failures(facts):
+                findings.setdefault((node, text), kind.finding(node, text))
+    return tuple(findings.values())
+
+
+def timeout_findings(facts: ClusterFacts) -> tuple[Finding, ...]:
+    """Return a finding for every source that timed out. Any of them may hide the finding that sets a parameter."""
+    failures = (
+        failure for node in facts.responding_nodes for failure in _failed(node, _observations(node), _NO_ANSWER[:1])
+    )
+    return tuple(RUNBOOK_SOURCE_UNREAD.finding(node, text) for node, text in dict.fromkeys(failures))
+
+
+def placement_failures(facts: ClusterFacts) -> Iterator[_Failure]:
+    """Yield the failed sources that decide whether a node can take a guest."""
+    members = membership(facts)
+    for node in facts.nodes:
+        if not node.responded:
+            if node.error and members.seen_by(node.name):
+                yield node.name, f"{node.name} is a cluster member but could not be read: {node.error.message}"
+            continue
+        yield from _failed(node, (node.quorum, node.pmxcfs, node.guests_owned, node.version), _NO_ANSWER)
+        if node.quorum.value and node.quorum.value.quorate:
+            pools = (node.zfs.datasets, node.zfs.snapshots) if node.zfs else ()
+            room = (node.room.machinery, node.room.storages, node.room.mappings) if node.room else ()
+            yield from _failed(node, (*pools, *room))
+            yield from _failed(node, _observations(node.zfs, node.room), _NO_ANSWER)
+
+
+def _used_names(runbook: Runbook, given: Collection[str]) -> set[str]:
+    """Return the names in the runbook's expressions. An attribute has a leading dot, also in ``selectattr("x")``."""
+    templates = [runbook.title, runbook.then, *runbook.intro]
+    templates += [parameter.default for parameter in runbook.parameters if parameter.name not in given]
+    expressions = [runbook.clusters.text]
+    for step in runbook.steps:
+        conditions = (*step.when, *step.before, *step.after)
+        templates += [step.title, step.ask, step.human, step.ours, step.native, *step.prose, *conditions]
+        expressions += [step.each.text, *(piece.text for piece in conditions if "`" not in piece.text)]
+    expressions += [code for piece in templates for code in _JINJA.findall(piece.text)]
+    # The target of a job comes from replication.cfg. Only the target of a guest depends on free capacity.
+    names = {
+        f".{name}" if prefix else name
+        for code in expressions
+        for prefix, name in _NAME.findall(code)
+        if prefix + name != "job.target"
+    }
+    lists = {ParameterKind.GUEST: "guests", ParameterKind.JOB: "jobs"}
+    return {"nodes", *names, *(lists[parameter.kind] for parameter in runbook.parameters if parameter.kind in lists)}
+
+
+def _observations(*records: Any) -> Iterator[Seen[Any]]:
+    for record in records:
+        if isinstance(record, Seen):
+            yield record
+        elif is_dataclass(record):
+            yield from _observations(*(getattr(record, field.name) for field in fields(record)))
+
+
+def _failed(
+    node: NodeFacts, observations: Iterable[Seen[Any] | None], kinds: Collection[ProblemKind] = ()
+) -> Iterator[_Failure]:
+    """Yield the failures among *observations*, or only those of *kinds*.
+
+    A source that does not exist on the node has answered. A black box never holds some sources; the page says so.
+    """
+    for seen in observations:
+        problem = seen.problem if seen else None
+        if seen is None or problem is None or problem.kind is ProblemKind.ABSENT or NOT_KEPT in problem.message:
+            continue
+        if not kinds or problem.kind in kinds:
+            source = "" if seen.source in problem.message else f"{seen.source}: "
+            yield node.name, f"{node.name}: {source}{problem.message}"
+
+
+def _on_every_node(source: Callable[[NodeFacts], Seen[Any] | None]) -> _Failures:
+    """Return the failures of a source that each node has to provide for itself."""
+    return lambda facts: (failure for node in facts.responding_nodes for failure in _failed(node, (source(node),)))
+
+
+def _on_any_node(source: Callable[[NodeFacts], Seen[Any] | None]) -> _Failures:
+    """Return the failures of a file in /etc/pve. One copy from the main partition is enough."""
+
+    def failures(facts: ClusterFacts) -> Iterable[_Failure]:
+        main = membership(facts).main
+        nodes = [node for node in facts.responding_nodes if main is None or node.name in main.viewers]
+        if any((seen := source(node)) and seen.problem is None for node in nodes):
+            return ()
+        return [failure for node in nodes for failure in _failed(node, (source(node),))][:1]
+
+    return failures
+
+
+def _ha_file(name: str) -> _Failures:
+    def source(node: NodeFacts) -> Seen[Any] | None:
+        files = node.ha.files if node.ha else None
+        return getattr(files.value, name) if files and files.value else files
+
+    return _on_any_node(source)
+
+
+def _membership(facts: ClusterFacts) -> Iterator[_Failure]:
+    if not membership(facts).partitions:
+        for node in facts.responding_nodes:
+            yield from _failed(node, (node.quorum,), _NO_ANSWER)
+
+
+def _corosync_conf(facts: ClusterFacts) -> Iterator[_Failure]:
+    if newest_corosync_conf(facts) is None:
+        for node in facts.responding_nodes:
+            yield from _failed(node, (node.conf_cluster_file, node.conf_running_file))
+
+
+def _single_configs(facts: ClusterFacts) -> Iterator[_Failure]:
+    for guest in guest_inventory(facts).guests:
+        if guest.conf is None and guest.problem:
+            yield guest.node, f"cannot read the configuration of guest {guest.vmid}: {guest.problem}"
+
+
+def _guest_states(facts: ClusterFacts) -> Iterator[_Failure]:
+    guests = guest_inventory(facts).guests
+    owners = {guest.node for guest in guests if guest.state is GuestState.UNKNOWN and not guest.owner_down}
+    for node in facts.nodes:
+        if node.name in owners:
+            yield from _failed(node, (node.guests_here, node.guest_processes))
+
+
+def _ceph_in_use(facts: ClusterFacts) -> Iterable[_Failure]:
+    daemons = (node.ceph.daemons.value for node in facts.responding_nodes if node.ceph)
+    return () if any(node_daemons and node_daemons.osds for node_daemons in daemons) else _ceph_daemons(facts)
+
+
+def _backups(facts: ClusterFacts) -> Iterator[_Failure]:
+    for node in facts.responding_nodes:
+        yield from _failed(node, (node.backups,))
+        for storage in node.backups.value.unread if node.backups and node.backups.value else ():
+            yield node.name, f"cannot list the backups on storage {storage} from {node.name}"
+
+
+def _job_states(facts: ClusterFacts) -> Iterator[_Failure]:
+    for node in facts.responding_nodes:
+        if node.replication:
+            yield from _failed(node, (node.replication.states, node.replication.held))
+
+
+_ceph_daemons = _on_every_node(lambda node: node.ceph.daemons if node.ceph else None)
+_PLACED = ".target .refuge .unreplicated"
+_CONFIGURED = f".onboot .datasets .storage .half_snapshots .lock .stopped {_PLACED}"
+_HA = f".ha .failback .ha_group {_PLACED}"
+_REPLICATED = f"jobs .jobs .displaced {_PLACED}"
+_REQUIRED, _OPTIONAL = RUNBOOK_SAFETY_SOURCE_UNREAD, RUNBOOK_SOURCE_UNREAD
+
+_DEPENDENCIES: tuple[tuple[Kind, _Failures, str], ...] = (
+    (_REQUIRED, _on_any_node(lambda node: node.guests_owned), f"guests .guests {_REPLICATED}"),
+    (_REQUIRED, _on_any_node(lambda node: node.guests.files if node.guests else None), _CONFIGURED),
+    (_REQUIRED, _on_any_node(lambda node: node.replication.storages if node.replication else None), _CONFIGURED),
+    (_REQUIRED, _on_any_node(lambda node: node.replication.jobs if node.replication else None), _REPLICATED),
+    (_REQUIRED, _ha_file("resources"), _HA),
+    (_REQUIRED, _ha_file("groups"), ".failback .ha_group"),
+    (_REQUIRED, _ceph_in_use, "ceph"),
+    (_OPTIONAL, _membership, "nodes"),
+    (_OPTIONAL, _corosync_conf, "links votes qdevice .links .votes .address .ssh .link_options"),
+    (_OPTIONAL, _single_configs, _CONFIGURED),
+    (_OPTIONAL, placement_failures, _PLACED),
+    (_OPTIONAL, _ha_file("rules"), ".refuge"),
+    (_OPTIONAL, _guest_states, ".running .stopped"),
+    (_OPTIONAL, _job_states, ".displaced .unreplicated"),
+    (_OPTIONAL, _ceph_daemons, ".osds"),
+    (_OPTIONAL, _backups, ".backup .backup_node"),
+    (_OPTIONAL, _on_every_node(lambda node: node.version), "release .failback"),
+)
+"""The finding, the function that lists failed sources, and the template values that depend on those sources."""

@@ -1,0 +1,133 @@
+"""``snapshot.apply``: take the next snapshot of a series in hosts.toml, then prune the series by its rules."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import ClassVar
+
+from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine.procedure import Lane
+from pvefleet.engine.recurring import RecurringProcedure
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import Section
+from pvefleet.findings.config import MEMBER_NOT_IN_INVENTORY
+from pvefleet.findings.snapshots import (
+    DISKS_LACK_SNAPSHOT,
+    FREE_SPACE_UNKNOWN,
+    SAVED_RAM_BREAKS_REPLICATION,
+    SNAPSHOTS_UNSUPPORTED,
+    STORAGE_NEARLY_FULL,
+)
+from pvefleet.guests.storages import guests_on_full_storage
+from pvefleet.snapshots import create, delete_and_prune
+from pvefleet.snapshots.create import CreateSnapshots
+from pvefleet.snapshots.delete_and_prune import PruneSnapshots
+from pvefleet.snapshots.naming import label_of
+from pvefleet.snapshots.saved_ram import ram_replication_blockers, saved_memory
+from pvefleet.snapshots.snapshot_guests import blocked_by_risk, why_snapshots_unknown
+
+
+@dataclass(frozen=True, slots=True)
+class Premise:
+    """The snapshots to take and to prune.
+
+    Attributes:
+        held: the VMID of each guest that gets no snapshot, with the reason. It is excluded from comparisons, because
+            storage usage changes between polls.
+    """
+
+    taken: create.Premise
+    pruned: delete_and_prune.Premise
+    held: tuple[tuple[int, str], ...] = field(default=(), compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class ApplySnapshots(RecurringProcedure[Premise]):
+    """Take the next snapshot of each guest, then prune its series. If the snapshot fails, the old ones are kept.
+
+    The command runs unattended, so nobody can accept a risk. A risk that concerns individual guests blocks and names
+    only those guests.
+    """
+
+    name: ClassVar[str] = "snapshot.apply"
+    reads: ClassVar[frozenset[Section]] = CreateSnapshots.reads | PruneSnapshots.reads
+    stops_all: ClassVar[bool] = False
+    premise_type: ClassVar[type[Premise]] = Premise
+    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
+    per_guest_codes: ClassVar[frozenset[str]] = frozenset(
+        {
+            STORAGE_NEARLY_FULL,
+            FREE_SPACE_UNKNOWN,
+            DISKS_LACK_SNAPSHOT,
+            SAVED_RAM_BREAKS_REPLICATION,
+            MEMBER_NOT_IN_INVENTORY,
+        }
+    )
+    """Findings that block individual guests, but never the other guests."""
+    report_once_codes: ClassVar[frozenset[str]] = frozenset({SNAPSHOTS_UNSUPPORTED})
+
+    create: CreateSnapshots
+    prune: PruneSnapshots
+    accepted: tuple[str, ...] = ()
+
+    @property
+    def summary(self) -> str:
+        return f"take the next {self.schedule_name} snapshots and prune the old ones"
+
+    @property
+    def next_command(self) -> str:
+        return f"{PROGRAM} snapshot.list"
+
+    @property
+    def schedule_name(self) -> str:
+        """The label of the series."""
+        return label_of(self.create.snapshot) or ""
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Yield the findings of both parts without duplicates."""
+        yield from dict.fromkeys((*self.create.findings(facts), *self.prune.findings(facts)))
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        """Return the snapshots to take and to delete. There are none if only running guests count and none runs."""
+        selection = self.create.select_guests(facts)
+        unsupported = self.create.unsupported_guests(facts, (*selection.guests, *selection.state_unknown))
+        memory = saved_memory(facts, selection.guests) if self.create.ram else {}
+        blocked = guests_on_full_storage(
+            facts, selection.guests, percent=self.create.full, accepted=self.accepted, memory=memory
+        )
+        blocked |= {
+            guest.vmid: f"old snapshots could not be pruned: {reason}"
+            for guest in selection.guests
+            if (reason := why_snapshots_unknown(guest))
+        }
+        blocked |= {
+            guest.vmid: f"it is unknown whether guest {guest.vmid} is running" for guest in selection.state_unknown
+        }
+        if self.create.ram:
+            blocked |= ram_replication_blockers(facts, selection.guests, accepted=self.accepted)
+        # Guests that do not support snapshots keep their old ones, and do not make every scheduled run fail.
+        taking = [guest for guest in (*selection.guests, *selection.state_unknown) if guest.vmid not in unsupported]
+        pruned = replace(self.prune, accepted=self.accepted).premise(facts)
+        return Premise(
+            self.create.premise_of(facts, taking),
+            replace(
+                pruned, going=tuple(deletion for deletion in pruned.going if deletion.place.vmid not in unsupported)
+            ),
+            tuple((vmid, reason) for vmid, reason in blocked.items() if vmid not in unsupported),
+        )
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        """Yield a lane for each guest: first the new snapshot, then the deletions."""
+        pruned_vmids = [deletion.place.vmid for deletion in premise.pruned.going]
+        pruning = dict(zip(pruned_vmids, self.prune.lanes(premise.pruned), strict=True))
+        blocked = dict(premise.held)
+        for place, lane in zip(premise.taken.guests, self.create.lanes(premise.taken), strict=True):
+            take, *others = lane.steps
+            if reason := blocked.get(place.vmid):
+                take = replace(take, gate=(partial(blocked_by_risk, why=reason),))
+            prune_lane = pruning.pop(place.vmid, None)
+            yield Lane((take, *others, *(prune_lane.steps if prune_lane else ())), lane.uses)
+        yield from pruning.values()

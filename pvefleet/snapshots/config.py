@@ -1,0 +1,49 @@
+"""``snapshot.config``: the guest configuration that a snapshot holds, and what a rollback would change."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+
+from parsers.guest_conf import Options
+from pvefleet.cluster.report_fields import cluster_name
+from pvefleet.cluster.unread_sources import require_read
+from pvefleet.core.errors import UsageError
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.guests.selection import select_single_guest
+from pvefleet.snapshots.report import SnapshotConfigReport
+
+_NOT_RESTORED = re.compile(
+    r"snaptime|parent|snapstate|vmstate|running(?:machine|cpu|-nets-host-mtu)|lock|digest|unused[0-9]+"
+)
+"""Options that belong only to a snapshot or only to the current state. A rollback does not restore them."""
+
+
+def snapshot_config(facts: ClusterFacts, selector: str, name: str, *, diff: bool) -> SnapshotConfigReport:
+    """Return the report of ``snapshot.config``. With *diff*, include what a rollback would change."""
+    require_read(facts, "guests_owned", "guests.files")
+    guest = select_single_guest(facts, selector)
+    snapshot = (
+        next((candidate for candidate in guest.conf.snapshots if candidate.name == name), None) if guest.conf else None
+    )
+    if guest.conf is None or snapshot is None:
+        reason = "the configuration could not be read" if guest.conf is None else f"there is no snapshot named {name}"
+        raise UsageError(f"guest {guest.vmid}: {reason}", hint=f"list the snapshots: {PROGRAM} snapshot.list")
+    saved_settings = restored_options(snapshot.options)
+    changes = tuple(diff_options(restored_options(guest.conf.options), saved_settings)) if diff else None
+    header = cluster_name(facts), guest.vmid, guest.node, name
+    return SnapshotConfigReport(*header, tuple(saved_settings), changes, facts.taken_at)
+
+
+def restored_options(options: Options) -> Sequence[tuple[str, str]]:
+    """Return the options that a rollback restores, sorted by key."""
+    return sorted(pair for pair in options if not _NOT_RESTORED.fullmatch(pair[0]))
+
+
+def diff_options(current: Sequence[tuple[str, str]], saved: Sequence[tuple[str, str]]) -> Iterator[str]:
+    """Yield the differences by key: ``-`` marks the current value, and ``+`` the snapshot's value."""
+    before, after = set(current), set(saved)
+    for key, value in sorted({*current, *saved}, key=lambda pair: (pair[0], pair in after)):
+        if ((key, value) in before) != ((key, value) in after):
+            yield f"{'+' if (key, value) in after else '-'}{key}: {value}"

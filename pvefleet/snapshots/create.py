@@ -1,0 +1,201 @@
+"""``snapshot.create``: take a snapshot of each selected guest, in parallel on the guests' nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import ClassVar
+
+from pvefleet.cluster import detached_tasks as detached
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import named
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine.detached import watch_queue
+from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.facts.base import QUORUM
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.replication import REPLICATION_CONFIG
+from pvefleet.facts.room import STORAGES
+from pvefleet.facts.section import Section
+from pvefleet.facts.zfs import ZFS
+from pvefleet.findings.snapshots import SNAPSHOT_NAME_TAKEN_ON_DISK, SNAPSHOTS_UNSUPPORTED
+from pvefleet.guests import guest_marks
+from pvefleet.guests.guest_lanes import READS, TASK_SECONDS, Limits, PlacedGuest, place_of
+from pvefleet.guests.inventory import Guest
+from pvefleet.guests.selection import SelectedGuests, select_guests
+from pvefleet.guests.storages import full_storage_findings
+from pvefleet.snapshots import snapshot_guests
+from pvefleet.snapshots.create_checks import name_conflicts_on_disk, snapshot_blockers
+from pvefleet.snapshots.naming import label_of, unique_name
+from pvefleet.snapshots.node_tasks import queue_snapshot
+from pvefleet.snapshots.saved_ram import can_save_ram, memory_findings, saved_memory
+from pvefleet.snapshots.snapshot_guests import finding_for_guests
+
+
+@dataclass(frozen=True, slots=True)
+class Premise:
+    """The snapshot's final name and the guests to snapshot.
+
+    Attributes:
+        with_ram: the VMIDs of the guests whose RAM is saved as well.
+        obstacles: the VMID of each guest that cannot be snapshotted, with the reason.
+    """
+
+    name: str
+    guests: tuple[PlacedGuest, ...]
+    with_ram: tuple[int, ...] = ()
+    obstacles: tuple[tuple[int, str], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class CreateSnapshots(Procedure[Premise]):
+    """Take a snapshot of each guest. A failure on one guest does not stop the others.
+
+    Attributes:
+        guests: the selector.
+        on: the nodes to which the selector is restricted; empty for the whole cluster.
+        ram: also save the RAM of running VMs.
+        only_running: skip guests that are not running.
+        wait: seconds to wait for a guest that is locked or being replicated.
+        full: the storage usage, in percent, above which a snapshot is a risk.
+        group: start all snapshots together once all the guests are free, ignoring the concurrency limits.
+    """
+
+    name: ClassVar[str] = "snapshot.create"
+    reads: ClassVar[frozenset[Section]] = frozenset(
+        {
+            *(QUORUM, GUEST_CONFIGS, GUESTS),
+            *(REPLICATION_CONFIG, STORAGES, ZFS),
+            *READS,
+        }
+    )
+    stops_all: ClassVar[bool] = False
+    premise_type: ClassVar[type[Premise]] = Premise
+    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
+
+    guests: str
+    snapshot: str
+    on: tuple[str, ...] = ()
+    description: str = ""
+    ram: bool = False
+    only_running: bool = False
+    wait: float = 600.0
+    limits: Limits = field(default_factory=Limits)
+    full: float = 85.0
+    group: bool = False
+
+    @property
+    def summary(self) -> str:
+        return f"take snapshot {self.snapshot}"
+
+    def detailed_summary(self, premise: Premise) -> str:
+        return f"take snapshot {premise.name} of {named([guest.label for guest in premise.guests], 'guest')}"
+
+    def select_guests(self, facts: ClusterFacts) -> SelectedGuests:
+        """Return the guests that the options select."""
+        return select_guests(facts, self.guests, self.on, only_running=self.only_running)
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Yield findings about the guests and the free space on their storages."""
+        selection, subject = self.select_guests(facts), facts.cluster or "cluster"
+        yield from snapshot_guests.selection_findings(facts, selection)
+        unsupported, name_in_use = (
+            self.unsupported_guests(facts, selection.guests),
+            self._name_conflicts(facts, selection.guests),
+        )
+        yield from finding_for_guests(
+            SNAPSHOTS_UNSUPPORTED, subject, "cannot take a snapshot of these guests:", unsupported
+        )
+        message = f"a snapshot named {self.snapshot} already exists on the disks of these guests:"
+        yield from finding_for_guests(SNAPSHOT_NAME_TAKEN_ON_DISK, subject, message, name_in_use)
+        memory = saved_memory(facts, selection.guests) if self.ram else {}
+        yield from full_storage_findings(facts, selection.guests, percent=self.full, memory=memory)
+        if label_of(self.snapshot) is None:
+            yield from snapshot_guests.name_conflict_findings(selection.guests, self.snapshot)
+        if self.ram:
+            yield from memory_findings(facts, selection.guests)
+
+    def unsupported_guests(self, facts: ClusterFacts, guests: Sequence[Guest]) -> Mapping[int, str]:
+        """Return the VMIDs of those *guests* that cannot be snapshotted, each with the reason."""
+        return snapshot_blockers(facts, guests, ram=self.ram)
+
+    def _name_conflicts(self, facts: ClusterFacts, guests: Sequence[Guest]) -> Mapping[int, str]:
+        """Return the guests whose disks already have a snapshot of this name. Generated names are not checked."""
+        return name_conflicts_on_disk(facts, guests, self.snapshot) if label_of(self.snapshot) is None else {}
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        """Return the premise for the selected guests. Raise Refused if there are none."""
+        guests = self.select_guests(facts).guests
+        if not guests:
+            hint = f"list the guests: {PROGRAM} guest.list"
+            raise Refused("cannot take a snapshot of any of the selected guests", hint=hint)
+        return self.premise_of(facts, guests)
+
+    def premise_of(self, facts: ClusterFacts, guests: Sequence[Guest]) -> Premise:
+        """Return the premise for *guests*, which may be empty. A generated name that is in use gets a suffix."""
+        used_names = {snapshot.name for guest in guests if guest.conf for snapshot in guest.conf.snapshots}
+        return Premise(
+            self.snapshot if label_of(self.snapshot) is None else unique_name(self.snapshot, used_names),
+            tuple(place_of(facts, guest) for guest in guests),
+            tuple(guest.vmid for guest in guests if self.ram and can_save_ram(guest)),
+            tuple({**self._name_conflicts(facts, guests), **self.unsupported_guests(facts, guests)}.items()),
+        )
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        """Yield a lane of one step for each guest."""
+        limits, obstacles = self._limits(premise), dict(premise.obstacles)
+        # A group is snapshotted completely or not at all.
+        group_blocker = next((f"{vmid}: {reason}" for vmid, reason in premise.obstacles), "") if self.group else ""
+        for place in premise.guests:
+            step = self._snapshot_step(place, premise)
+            if reason := obstacles.get(place.vmid, group_blocker):
+                step = replace(step, gate=(partial(snapshot_guests.blocked_by_risk, why=reason),))
+            yield place.lane((step,), limits)
+
+    def measure_result(
+        self, premise: Premise, observe: Callable[[frozenset[Section]], ClusterFacts]
+    ) -> tuple[str, ...]:
+        """Report how far apart in time the snapshots of a group were taken."""
+        if not self.group:
+            return ()
+        ram_sections = {ZFS, REPLICATION_CONFIG} if premise.with_ram else set[Section]()
+        facts = observe(frozenset({GUEST_CONFIGS, *ram_sections}))
+        vmids = [place.vmid for place in premise.guests]
+        return (snapshot_guests.time_spread_note(facts, vmids, name=premise.name, with_ram=premise.with_ram),)
+
+    def _limits(self, premise: Premise) -> Limits:
+        return Limits(len(premise.guests), len(premise.guests)) if self.group else self.limits
+
+    def _snapshot_step(self, place: PlacedGuest, premise: Premise) -> Step:
+        node, vmid, name = place.node, place.vmid, premise.name
+        together = premise.guests if self.group else (place,)
+        ram = vmid in premise.with_ram
+        options = [
+            *(("--description", self.description) if self.description else ()),
+            *(("--vmstate", "1") if ram else ()),
+        ]
+        return Step(
+            id=f"create/{vmid}",
+            title=f"take snapshot {name} of {place.label}{' with RAM' if ram else ''}",
+            reads=READS,
+            # The task checks the guest's lock again on the node, and starts only when its turn in the queue comes.
+            allow_cached_facts=True,
+            gate=(
+                *(partial(guest_marks.is_free_to_change, node=member.node, vmid=member.vmid) for member in together),
+                partial(detached.is_not_running, node=node, task=place.task),
+            ),
+            gate_timeout=self.wait,
+            act=(queue_snapshot(place, name, options, max_parallel=self._limits(premise).node),),
+            done=(partial(guest_marks.has_snapshot, node=node, vmid=vmid, name=name),),
+            settled=(
+                partial(
+                    guest_marks.snapshot_task_succeeded, node=node, vmid=vmid, task=place.task, name=name, creates=True
+                ),
+            ),
+            watch=(watch_queue(node),),
+            timeout=TASK_SECONDS,
+        )

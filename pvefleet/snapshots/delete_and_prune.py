@@ -1,0 +1,358 @@
+"""``snapshot.delete`` and ``snapshot.prune``: delete each guest's snapshots oldest first, with guests in parallel."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from functools import lru_cache, partial
+from typing import ClassVar
+
+from pvefleet.cluster import detached_tasks as detached
+from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.verdict import Check
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count, listed, named
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine.detached import watch_queue
+from pvefleet.engine.procedure import Command, Lane, Procedure, Step
+from pvefleet.facts.base import QUORUM
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.section import Section
+from pvefleet.facts.volumes import VOLUMES
+from pvefleet.facts.zfs import ZFS
+from pvefleet.findings.snapshots import GUESTS_WITHOUT_DISKS, SNAPSHOTS_UNKNOWN
+from pvefleet.guests import guest_marks, lost_disks, snapshot_disks
+from pvefleet.guests.guest_lanes import READS, TASK_SECONDS, Limits, PlacedGuest, place_of
+from pvefleet.guests.inventory import Guest
+from pvefleet.guests.locks import unlock_command
+from pvefleet.guests.lost_disks import WithoutDisks
+from pvefleet.guests.replication_view import JobPlace
+from pvefleet.guests.selection import SelectedGuests, select_guests
+from pvefleet.guests.snapshot_disks import jobs_of, jobs_to_run_first
+from pvefleet.replication import run_checks
+from pvefleet.replication.run import run_job_step
+from pvefleet.snapshots import delete_checks, snapshot_guests
+from pvefleet.snapshots.delete_checks import Series
+from pvefleet.snapshots.node_tasks import queue_deletion
+from pvefleet.snapshots.retention import Keep
+from pvefleet.snapshots.snapshot_guests import finding_for_guests
+
+_STALE_LOCK = "snapshot-delete"
+"""The lock that a killed deletion leaves behind."""
+
+
+@dataclass(frozen=True, slots=True)
+class JobToRun:
+    """A replication job that must run before the procedure continues.
+
+    Attributes:
+        since: the start time of the job's last run.
+        within: the timeout for the new run, in seconds.
+    """
+
+    place: JobPlace
+    since: int = field(compare=False)
+    within: float = field(compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class GuestDeletions:
+    """The snapshots to delete from one guest.
+
+    Attributes:
+        names: the snapshots, in the order in which they are deleted.
+        forced: those of *names* that need a forced deletion, which the operator has accepted.
+        held: snapshots that need a forced deletion that was not accepted, each with the reason. Their steps come last.
+        jobs: the replication jobs that must run first.
+        ready: the IDs of the guest's runnable replication jobs, in case Proxmox VE requires a run during a deletion.
+    """
+
+    place: PlacedGuest
+    names: tuple[str, ...]
+    forced: tuple[str, ...] = ()
+    held: tuple[tuple[str, str], ...] = ()
+    jobs: tuple[JobToRun, ...] = ()
+    ready: tuple[str, ...] = field(default=(), compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Premise:
+    """The snapshots to delete, by guest."""
+
+    going: tuple[GuestDeletions, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class _Selection:
+    """The guests and snapshots that a command line selects.
+
+    Attributes:
+        deletions: the guests that lose snapshots, ordered by VMID, each with the snapshot names in deletion order.
+        spared: the guests that keep their snapshots, because their data exists only on other nodes.
+    """
+
+    selection: SelectedGuests
+    deletions: tuple[tuple[Guest, tuple[str, ...]], ...]
+    spared: tuple[WithoutDisks, ...]
+
+
+@cached_per_facts
+def _selection_cache(_facts: ClusterFacts) -> dict[object, _Selection]:
+    """Return the cache of selections for these facts, keyed by procedure. It is initially empty."""
+    return {}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Deletion(Procedure[Premise]):
+    """The base of both commands, which differ only in the snapshots that they select.
+
+    Attributes:
+        guests: the selector.
+        on: the nodes to which the selector is restricted; empty for the whole cluster.
+        wait: seconds to wait for a guest that is locked or being replicated.
+        accepted: the accepted risks, as ``CODE:SUBJECT``.
+    """
+
+    reads: ClassVar[frozenset[Section]] = frozenset({QUORUM, GUEST_CONFIGS, GUESTS, REPLICATION, ZFS, *READS})
+    stops_all: ClassVar[bool] = False
+    premise_type: ClassVar[type[Premise]] = Premise
+    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
+
+    guests: str
+    on: tuple[str, ...] = ()
+    wait: float = 600.0
+    limits: Limits = field(default_factory=Limits)
+    accepted: tuple[str, ...] = ()
+
+    @property
+    def next_command(self) -> str:
+        return f"{PROGRAM} snapshot.list"
+
+    def names(self, facts: ClusterFacts, guest: Guest) -> Sequence[str]:
+        """Return the names of the snapshots to delete from *guest*, in deletion order."""
+        raise NotImplementedError
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+        """Return the guests that lose snapshots, and the VMs that may pause during the deletion."""
+        affected = [deletion for deletion in premise.going if deletion.names]
+        if not affected:
+            return ()
+        snapshots = count(sum(len(deletion.names) for deletion in affected), "snapshot")
+        vmids = {deletion.place.vmid for deletion in affected}
+        guests = (guest for guest, _ in self._selection(facts).deletions if guest.vmid in vmids)
+        pausing = [guest.vmid for guest in guests if delete_checks.may_pause(facts, guest)]
+        owners = f"{'guest' if len(vmids) == 1 else 'guests'} {listed(sorted(vmids))}"
+        return (
+            f"{snapshots} of {owners} will be deleted permanently",
+            f"VMs that may pause during the deletion: {listed(pausing)}" if pausing else "no guest is stopped",
+        )
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        chosen, subject = self._selection(facts), facts.cluster or "cluster"
+        unknown = {
+            guest.vmid: reason
+            for guest in chosen.selection.guests
+            if (reason := snapshot_guests.why_snapshots_unknown(guest))
+        }
+        yield from finding_for_guests(
+            SNAPSHOTS_UNKNOWN, subject, "the snapshots of these guests could not be read:", unknown
+        )
+        spared = {guest.vmid: f"missing on {guest.node}: {', '.join(guest.missing)}" for guest in chosen.spared}
+        message = "no snapshots are deleted from these guests, because their disks are missing:"
+        yield from finding_for_guests(GUESTS_WITHOUT_DISKS, subject, message, spared)
+        affected = tuple(guest for guest, _ in chosen.deletions)
+        yield from snapshot_guests.selection_findings(facts, replace(chosen.selection, guests=affected, templates=()))
+        yield from delete_checks.removal_findings(facts, chosen.deletions)
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        selected = self._selection(facts).deletions
+        return Premise(tuple(plan_deletions(facts, guest, names, self.accepted) for guest, names in selected))
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        """Yield a lane for each guest: the replication jobs that must run first, then one deletion after another."""
+        for deletion in premise.going:
+            steps = tuple(deletion_steps(deletion, wait=self.wait, max_parallel=self.limits.node))
+            yield deletion.place.lane(steps, self.limits)
+
+    def _selection(self, facts: ClusterFacts) -> _Selection:
+        """Return the selection. It is cached, because findings and premise both need it for up to 100,000 snapshots."""
+        cache, key = _selection_cache(facts), replace(self, accepted=())
+        if key not in cache:
+            cache[key] = self._select(facts)
+        return cache[key]
+
+    def _select(self, facts: ClusterFacts) -> _Selection:
+        selection = select_guests(facts, self.guests, self.on)
+        candidates = ((guest, tuple(self.names(facts, guest))) for guest in (*selection.guests, *selection.templates))
+        affected = sorted(((guest, names) for guest, names in candidates if names), key=lambda pair: pair[0].vmid)
+        lost = lost_disks.guests_without_disks(facts) if affected else {}
+        deletable = tuple((guest, names) for guest, names in affected if guest.vmid not in lost)
+        spared = tuple(lost[guest.vmid] for guest, _ in affected if guest.vmid in lost)
+        return _Selection(selection, deletable, spared)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DeleteSnapshots(_Deletion):
+    """Delete the named snapshot from each guest that has it."""
+
+    name: ClassVar[str] = "snapshot.delete"
+    reads: ClassVar[frozenset[Section]] = _Deletion.reads | {VOLUMES}
+
+    snapshot: str
+
+    def detailed_summary(self, premise: Premise) -> str:
+        return f"{self.summary} of {named([deletion.place.label for deletion in premise.going], 'guest')}"
+
+    @property
+    def summary(self) -> str:
+        return f"delete snapshot {self.snapshot}"
+
+    def names(self, facts: ClusterFacts, guest: Guest) -> Sequence[str]:  # noqa: ARG002 - the name alone decides
+        snapshots = guest.conf.snapshots if guest.conf else ()
+        return [snapshot.name for snapshot in snapshots if snapshot.name == self.snapshot]
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        """Return the guests that have the snapshot. Raise Refused if there are none."""
+        premise = _Deletion.premise(self, facts)
+        if not premise.going:
+            hint = f"list the snapshots: {PROGRAM} snapshot.list"
+            raise Refused(f"none of the selected guests has a snapshot named {self.snapshot}", hint=hint)
+        return premise
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PruneSnapshots(_Deletion):
+    """Delete the snapshots of a series that no rule keeps.
+
+    Attributes:
+        now: the time of the command in seconds since the epoch. It is fixed, so that the plan is the same at each poll.
+        coming: the name of a snapshot that is taken first and counts toward the rules, or empty.
+        only_running: whether that snapshot is taken only of running guests.
+    """
+
+    name: ClassVar[str] = "snapshot.prune"
+
+    series: Series
+    keep: Keep
+    now: int
+    coming: str = ""
+    only_running: bool = False
+
+    def detailed_summary(self, premise: Premise) -> str:
+        total = sum(len(deletion.names) for deletion in premise.going)
+        return f"delete {count(total, 'snapshot')} that no retention rule keeps"
+
+    @property
+    def summary(self) -> str:
+        return "delete the snapshots that no retention rule keeps"
+
+    @property
+    def nothing_to_do_reason(self) -> str:
+        return "the retention rules keep all snapshots"
+
+    def names(self, facts: ClusterFacts, guest: Guest) -> Sequence[str]:
+        takes = not self.only_running or guest.state is GuestState.RUNNING
+        coming = self.coming if takes else ""
+        return delete_checks.snapshots_to_prune(facts, guest, self.series, self.keep, now=self.now, coming=coming)
+
+
+def plan_deletions(
+    facts: ClusterFacts, guest: Guest, names: Sequence[str], accepted: Collection[str]
+) -> GuestDeletions:
+    """Plan the deletion of the snapshots *names* in that order. *accepted* holds ``CODE:SUBJECT`` entries."""
+    # Do not wait for a job that cannot run: the deletion then reports the problem immediately.
+    runnable_jobs = (
+        [job for job in jobs_of(facts, guest) if not delete_checks.why_job_cannot_run(facts, job)] if names else []
+    )
+    required_jobs = jobs_to_run_first(facts, guest) if runnable_jobs else ()
+    needs_force = delete_checks.snapshots_needing_force(facts, guest, names)
+    accept_keys = {name: f"{code}:{guest.vmid}/{name}" for name, (code, _) in needs_force.items()}
+    blocked = {name for name in needs_force if accept_keys[name] not in accepted}
+    return GuestDeletions(
+        place_of(facts, guest),
+        tuple(name for name in names if name not in blocked),
+        tuple(name for name in needs_force if name not in blocked),
+        tuple(
+            (name, f"{reason} ({accept_keys[name]})") for name, (_, reason) in needs_force.items() if name in blocked
+        ),
+        tuple(job_to_run(facts, job) for job in runnable_jobs if job in required_jobs),
+        tuple(job.job for job in runnable_jobs),
+    )
+
+
+def deletion_steps(planned: GuestDeletions, *, wait: float, max_parallel: int) -> Iterator[Step]:
+    """Yield the steps for one guest: the replication jobs that must run first, then one deletion after another.
+
+    *wait* is the time in seconds to wait for the guest. *max_parallel* limits the concurrent tasks on the guest's node.
+    """
+    yield from map(replication_step, planned.jobs)
+    for name in planned.names:
+        yield deletion_step(
+            planned.place, name, force=name in planned.forced, jobs=planned.ready, wait=wait, max_parallel=max_parallel
+        )
+    for name, reason in planned.held:
+        step = deletion_step(planned.place, name, wait=0.0, max_parallel=max_parallel)
+        yield replace(step, gate=(partial(snapshot_guests.blocked_by_risk, why=reason),))
+
+
+def job_to_run(facts: ClusterFacts, place: JobPlace) -> JobToRun:
+    """Return the job with the start time of its last run and the timeout for its next run."""
+    view = snapshot_disks.cached_replication_view(facts)
+    since, _ = run_checks.last_run_start(view, place)
+    return JobToRun(place, since, run_checks.run_timeout(view, place))
+
+
+def replication_step(job: JobToRun) -> Step:
+    """Return a step that runs the job, unless every disk has the snapshot of the job's last successful run."""
+    step = run_job_step(job.place, since=job.since, timeout=job.within)
+    return replace(
+        step,
+        reads=step.reads | {ZFS, GUEST_CONFIGS},
+        done=(partial(snapshot_disks.job_has_replicated, place=job.place),),
+        settled=step.done,
+    )
+
+
+def deletion_step(
+    place: PlacedGuest, name: str, *, force: bool = False, jobs: Sequence[str] = (), wait: float, max_parallel: int
+) -> Step:
+    """Return a step that deletes a snapshot. *force* bypasses Proxmox VE's checks.
+
+    *jobs* are the IDs of replication jobs to run if Proxmox VE requires that before the deletion.
+    """
+    node, vmid = place.node, place.vmid
+    gate, unlock_command = _gate_and_unlock(place, force=force)
+    return Step(
+        id=f"delete/{vmid}/{name}",
+        title=f"{'force-delete' if force else 'delete'} snapshot {name} of {place.label}",
+        reads=READS,
+        # Locks and tasks are checked again on the node, and the task starts only when its turn in the queue comes.
+        allow_cached_facts=True,
+        gate=gate,
+        gate_timeout=wait,
+        act=(unlock_command, queue_deletion(place, name, force=force, jobs=jobs, max_parallel=max_parallel)),
+        done=(partial(guest_marks.lacks_snapshot, node=node, vmid=vmid, name=name),),
+        settled=(
+            partial(
+                guest_marks.snapshot_task_succeeded, node=node, vmid=vmid, task=place.task, name=name, creates=False
+            ),
+        ),
+        watch=(watch_queue(node),),
+        timeout=TASK_SECONDS,
+    )
+
+
+@lru_cache(maxsize=64)
+def _gate_and_unlock(place: PlacedGuest, *, force: bool) -> tuple[tuple[Check, ...], Command]:
+    """Return the gate of a deletion and the command that removes a stale lock. All snapshots of a guest share them."""
+    locks = (_STALE_LOCK, "snapshot") if force else (_STALE_LOCK,)
+    gate = (
+        partial(guest_marks.is_free_to_change, node=place.node, vmid=place.vmid, removable_locks=locks),
+        partial(detached.is_not_running, node=place.node, task=place.task),
+    )
+    return gate, unlock_command(place, locks, only_if="only if an interrupted deletion left a stale lock")

@@ -1,0 +1,195 @@
+"""Select the snapshots to delete, and check them before the deletion."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import UTC, tzinfo
+from fnmatch import fnmatchcase
+
+from parsers.guest_conf import GuestSnapshot
+from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.core.finding import Finding
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.findings.kind import Kind
+from pvefleet.findings.snapshots import (
+    DISKS_LACK_SNAPSHOT,
+    GUEST_WITHOUT_DISKS,
+    REPLICATION_BLOCKS_DELETION,
+    REPLICATION_RUNS_FIRST,
+    SNAPSHOT_NEEDS_FORCE,
+    VMS_PAUSE_DURING_DELETION,
+)
+from pvefleet.guests.inventory import Guest
+from pvefleet.guests.lost_disks import guests_without_disks
+from pvefleet.guests.replication_view import JobPlace
+from pvefleet.guests.snapshot_disks import (
+    cached_replication_view,
+    datasets_without_snapshot,
+    jobs_to_run_first,
+    snapshots_on_all_disks,
+)
+from pvefleet.guests.storages import uses_volume_chain, volumes_of
+from pvefleet.replication.run_checks import run_blocker_findings
+from pvefleet.snapshots import volume_orphans
+from pvefleet.snapshots.listing import snapshot_origin, walk_snapshot_tree
+from pvefleet.snapshots.naming import label_of
+from pvefleet.snapshots.report import SnapshotOrigin
+from pvefleet.snapshots.retention import DatedSnapshot, Keep, expired_snapshots
+from pvefleet.snapshots.saved_ram import can_save_ram
+
+_PRUNABLE_ORIGINS = frozenset({SnapshotOrigin.MANUAL, SnapshotOrigin.AUTOMATIC})
+_HALF_DELETED = "delete"
+
+
+@dataclass(frozen=True, slots=True)
+class Series:
+    """Selects the snapshots to prune.
+
+    Attributes:
+        label: select generated names with this label. If empty, select generated names without a label.
+        match: select names that match this glob pattern instead, regardless of origin. If empty, *label* is used.
+    """
+
+    label: str = ""
+    match: str = ""
+
+    def has(self, snapshot: GuestSnapshot) -> bool:
+        """Check whether a non-internal snapshot is in the series.
+
+        A snapshot is never in the series if a line of its description starts with ``keep``.
+        """
+        matches = fnmatchcase(snapshot.name, self.match) if self.match else label_of(snapshot.name) == self.label
+        lines = snapshot.description.splitlines() if matches else ()
+        return matches and not any(line.strip().lower().startswith("keep") for line in lines)
+
+
+def snapshots_to_prune(
+    facts: ClusterFacts, guest: Guest, series: Series, keep: Keep, *, now: float, coming: str = ""
+) -> tuple[str, ...]:
+    """Return the names of the guest's snapshots to prune, oldest first.
+
+    An interrupted deletion is resumed. The newest snapshot that can be rolled back to is never pruned.
+
+    Args:
+        facts: need REPLICATION, for the cluster's time zone, and ZFS.
+        now: seconds since the epoch.
+        coming: the name of a snapshot of the series that is taken first and counts toward the rules, or empty.
+    """
+    snapshots = [snapshot for snapshot, _, _ in walk_snapshot_tree(guest.conf)] if guest.conf else []
+    complete: list[GuestSnapshot] = []
+    dated: list[DatedSnapshot] = []
+    half_deleted: list[str] = []
+    newest = 0
+    for snapshot in snapshots:
+        # An incomplete or partly deleted snapshot cannot be rolled back to, so it counts toward no rule.
+        if (
+            snapshot.snapstate not in (None, _HALF_DELETED)
+            or snapshot_origin(guest.type, snapshot.name) not in _PRUNABLE_ORIGINS
+        ):
+            continue
+        in_series = series.has(snapshot)
+        if snapshot.snapstate is None:
+            complete.append(snapshot)
+            # No rule applies to a snapshot without a time, because its age is unknown.
+            if in_series and snapshot.snaptime is not None:
+                dated.append(DatedSnapshot(snapshot.name, snapshot.snaptime))
+            else:
+                newest = max(newest, snapshot.snaptime or 0)
+        elif in_series and (keep.older_than is None or (snapshot.snaptime or 0) < now - keep.older_than):
+            half_deleted.append(snapshot.name)
+    is_next = bool(coming) and all(snapshot.name != coming for snapshot in snapshots)
+    if is_next:
+        dated.append(DatedSnapshot(coming, int(now)))
+    expired = expired_snapshots(dated, keep, now=now, zone=cluster_time_zone(facts), newest=newest)
+    spared = "" if is_next or not expired else _last_usable(facts, guest, complete)
+    return (*half_deleted, *(name for name in expired if name != spared))
+
+
+def _last_usable(facts: ClusterFacts, guest: Guest, complete: Sequence[GuestSnapshot]) -> str:
+    """Return the newest snapshot that all disks have. After a failover to an older replica, the latest are missing."""
+    newest_first = sorted(complete, key=lambda snapshot: snapshot.snaptime or 0, reverse=True)
+    return next(
+        (snapshot.name for snapshot in newest_first if not datasets_without_snapshot(facts, guest, snapshot)), ""
+    )
+
+
+def cluster_time_zone(facts: ClusterFacts) -> tzinfo:
+    """Return the cluster's time zone: that of the first node that reports one, or else UTC."""
+    settings = (node.replication.zone.value for node in facts.responding_nodes if node.replication)
+    return next((setting.zone for setting in settings if setting is not None), UTC)
+
+
+def snapshots_needing_force(facts: ClusterFacts, guest: Guest, names: Iterable[str]) -> Mapping[str, tuple[Kind, str]]:
+    """Return those of the snapshots *names* that need a forced deletion, each with the finding kind and the reason."""
+    # Cached, because both the findings and the premise need this.
+    cache, key = _force_cache(facts), (guest.vmid, tuple(names))
+    if key not in cache:
+        by_name = {snapshot.name: snapshot for snapshot in guest.conf.snapshots} if guest.conf else {}
+        selected = [by_name[name] for name in key[1] if name in by_name]
+        complete = snapshots_on_all_disks(facts, guest, selected)
+        found = ((snapshot.name, _force_reason(facts, guest, snapshot, complete)) for snapshot in selected)
+        cache[key] = {name: reason for name, reason in found if reason}
+    return cache[key]
+
+
+@cached_per_facts
+def _force_cache(_facts: ClusterFacts) -> dict[tuple[int, tuple[str, ...]], Mapping[str, tuple[Kind, str]]]:
+    """Return the cache of :func:`snapshots_needing_force` for these facts, keyed by VMID and names. It is initially empty."""
+    return {}
+
+
+def _force_reason(
+    facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot, complete: Collection[str]
+) -> tuple[Kind, str] | None:
+    name = snapshot.name
+    if snapshot.snapstate == "prepare":
+        return SNAPSHOT_NEEDS_FORCE, f"snapshot {name} of guest {guest.vmid} is incomplete"
+    on_zfs = () if name in complete else datasets_without_snapshot(facts, guest, snapshot)
+    missing_on = (*on_zfs, *volume_orphans.volumes_missing_snapshot(facts, guest, snapshot))
+    if not missing_on:
+        return None
+    return (
+        DISKS_LACK_SNAPSHOT,
+        f"snapshot {name} of guest {guest.vmid} is missing on {', '.join(missing_on)} ({guest.node})",
+    )
+
+
+def removal_findings(facts: ClusterFacts, deletions: Sequence[tuple[Guest, Sequence[str]]]) -> Iterator[Finding]:
+    """Yield findings for the risks and prerequisites of deleting these snapshots."""
+    pausing = [str(guest.vmid) for guest, names in deletions if names and may_pause(facts, guest)]
+    if pausing:
+        message = f"these VMs may pause while their qcow2 snapshots are deleted: {', '.join(pausing)}"
+        yield VMS_PAUSE_DURING_DELETION.finding(facts.cluster or "cluster", message, guests=",".join(pausing))
+    for guest, names in deletions:
+        if lost := guests_without_disks(facts).get(guest.vmid):
+            message = f"disks of guest {guest.vmid} are missing on {guest.node}: {', '.join(lost.missing)}"
+            yield GUEST_WITHOUT_DISKS.finding(str(guest.vmid), message)
+        for name, (kind, reason) in snapshots_needing_force(facts, guest, names).items():
+            yield kind.finding(f"{guest.vmid}/{name}", reason)
+        for place in jobs_to_run_first(facts, guest) if names else ():
+            stuck = why_job_cannot_run(facts, place)
+            if stuck:
+                message = f"snapshots of guest {guest.vmid} can be deleted only after replication, but {stuck.message}"
+                yield REPLICATION_BLOCKS_DELETION.finding(place.job, message)
+            else:
+                yield REPLICATION_RUNS_FIRST.finding(
+                    place.job, f"replication job {place.job} will be run before the snapshots are deleted"
+                )
+
+
+def why_job_cannot_run(facts: ClusterFacts, place: JobPlace) -> Finding | None:
+    """Return the finding that explains why a replication job cannot run, or None."""
+    job = next(job for job in cached_replication_view(facts).jobs if job.id == place.job)
+    return next(run_blocker_findings(cached_replication_view(facts), job, place.owner), None)
+
+
+def may_pause(facts: ClusterFacts, guest: Guest) -> bool:
+    """Check whether *guest* is a running VM with internal qcow2 snapshots. Such a VM pauses while one is deleted."""
+    storages = cached_replication_view(facts).storages or {}
+    if guest.conf is None or not can_save_ram(guest):
+        return False
+    return any(
+        name.endswith(".qcow2") and storage in storages and not uses_volume_chain(storages[storage])
+        for storage, name in volumes_of(guest.conf)
+    )

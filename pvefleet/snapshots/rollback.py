@@ -1,0 +1,376 @@
+"""``snapshot.rollback``: roll a guest back to a snapshot, in coordination with HA and replication.
+
+Proxmox VE stops the guest before it has verified that it can write the guest's configuration. The script that starts
+the rollback therefore first checks for quorum with a real write.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from functools import partial
+from math import inf
+from typing import ClassVar
+
+from parsers.guest_conf import GuestSnapshot
+from parsers.storage_cfg import Storage
+from pvefleet.cluster import cluster_health
+from pvefleet.cluster import detached_tasks as tasks
+from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
+from pvefleet.core.errors import UsageError
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine import detached
+from pvefleet.engine.procedure import REFUSED, Command, Lane, Procedure, Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.replication import REPLICATION as REPLICATION_SECTION
+from pvefleet.facts.section import Section
+from pvefleet.facts.volumes import VOLUMES
+from pvefleet.facts.zfs import ZFS
+from pvefleet.findings.snapshots import (
+    HA_RESOURCES_UNKNOWN,
+    REPLICA_NOT_ROLLED_BACK,
+    REPLICAS_ROLLED_BACK,
+    ROLLBACK_BLOCKERS_UNKNOWN,
+    ROLLBACK_DELETES_SNAPSHOTS,
+    ROLLBACK_IMPOSSIBLE,
+    ROLLBACK_STOPS_GUEST,
+    ROLLBACK_WOULD_STOP_AND_FAIL,
+    UNMANAGED_SNAPSHOTS_BLOCK,
+)
+from pvefleet.guests import guest_marks, guest_state
+from pvefleet.guests.guest_lanes import PROGRAMS, READS, TASK_SECONDS, PlacedGuest
+from pvefleet.guests.guest_marks import TYPE_LABELS
+from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.guests.inventory import Guest
+from pvefleet.guests.selection import select_single_guest
+from pvefleet.guests.snapshot_disks import (
+    REPLICATION_PREFIX,
+    cached_replication_view,
+    datasets_without_snapshot,
+    jobs_of,
+    pools_by_node,
+    zfs_datasets,
+)
+from pvefleet.guests.storages import uses_volume_chain, volumes_of
+from pvefleet.ha import crm_commands, release_guests
+from pvefleet.ha.release_guests import ResourceInError
+from pvefleet.snapshots import volume_orphans
+from pvefleet.snapshots.delete_and_prune import (
+    GuestDeletions,
+    JobToRun,
+    deletion_steps,
+    job_to_run,
+    plan_deletions,
+    replication_step,
+)
+from pvefleet.snapshots.delete_checks import removal_findings, why_job_cannot_run
+from pvefleet.snapshots.listing import taken_at
+
+_SIDS = {"qemu": "vm", "lxc": "ct"}
+_PROBE_SECONDS = 15.0
+
+# The probe is a separate process that survives if this script is killed, because nothing else would remove the file.
+_PROBE = f"""\
+timeout 10 sh -c 'touch "$1" && rm "$1"' probe "/etc/pve/local/pvefleet-$1" && exit 0
+echo "/etc/pve is not writable: the rollback would stop the guest and then fail"
+exit {REFUSED}
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Premise:
+    """The guest, and what must happen before and after its rollback.
+
+    Attributes:
+        newer: the newer snapshots that are deleted first, newest first, and what their deletion requires.
+        wanted: the requested HA state; empty if the guest is not an HA resource.
+        jobs: the replication jobs to run afterwards.
+        given_up: the guest's HA resource, if it is in the error state.
+        promises: the guest's state at the end; empty if it cannot be predicted, and in an older release's journal.
+    """
+
+    place: PlacedGuest
+    newer: GuestDeletions
+    wanted: str
+    jobs: tuple[JobToRun, ...]
+    given_up: tuple[ResourceInError, ...] = ()
+    promises: tuple[GuestPromise, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class RollbackGuest(Procedure[Premise]):
+    """Roll a guest back to a snapshot.
+
+    Attributes:
+        guest: a selector that matches exactly one guest.
+        now: the time of the command in seconds since the epoch, which distinguishes this rollback from others.
+        start: start the guest afterwards.
+        wait: seconds to wait for the guest if it is locked or being replicated.
+        accepted: the accepted risks, as ``CODE:SUBJECT``.
+    """
+
+    name: ClassVar[str] = "snapshot.rollback"
+    depends_on: ClassVar[tuple[str, ...]] = ("guest_processes",)
+    reads: ClassVar[frozenset[Section]] = frozenset(
+        {GUEST_CONFIGS, GUESTS, HA, REPLICATION_SECTION, ZFS, VOLUMES, *READS}
+    )
+    premise_type: ClassVar[type[Premise]] = Premise
+    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
+
+    guest: str
+    snapshot: str
+    now: int
+    start: bool = False
+    wait: float = 600.0
+    accepted: tuple[str, ...] = ()
+
+    @property
+    def summary(self) -> str:
+        return f"roll back guest {self.guest} to snapshot {self.snapshot}"
+
+    @property
+    def next_command(self) -> str:
+        return f"{PROGRAM} guest.list"
+
+    def confirmation_text(self, premise: Premise | None) -> str:  # noqa: ARG002
+        """Require the guest and the snapshot name, because all data written since the snapshot is lost."""
+        return f"{self.guest} {self.snapshot}"
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+        """Return the data that is lost and the guest's downtime."""
+        guest = select_single_guest(facts, self.guest)
+        snapshot, name = require_snapshot(guest, self.snapshot), premise.place.label
+        lines = [f"{name} loses all data written since {taken_at(snapshot) or f'snapshot {self.snapshot}'}"]
+        if guest.state is not GuestState.STOPPED:
+            stop = f"{name} is stopped hard" if guest.state is GuestState.RUNNING else f"if running, {name} is stopped"
+            if not premise.promises:
+                lines.append(f"{stop}; HA decides whether it is started again")
+            elif premise.promises[0].running:
+                lines.append(f"{stop} and is down until the rollback has finished")
+            else:
+                lines.append(f"{stop} and stays stopped after the rollback")
+        if premise.newer.names:
+            lines.append(f"newer snapshots are deleted: {listed(premise.newer.names)}")
+        return tuple(lines)
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        guest = select_single_guest(facts, self.guest)
+        snapshot = require_snapshot(guest, self.snapshot)
+        yield from rollback_findings(facts, guest, snapshot)
+        if _requested_ha_state(facts, guest) is None:
+            message = f"could not read whether guest {guest.vmid} is an HA resource"
+            yield HA_RESOURCES_UNKNOWN.finding(str(guest.vmid), message)
+        yield from removal_findings(facts, [(guest, blocking_snapshots(facts, guest, snapshot).configured)])
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        guest = select_single_guest(facts, self.guest)
+        snapshot = require_snapshot(guest, self.snapshot)
+        newer = blocking_snapshots(facts, guest, snapshot)
+        # If the HA state is unknown, a finding refuses the rollback.
+        wanted = _requested_ha_state(facts, guest) or ""
+        jobs = [job_to_run(facts, place) for place in jobs_of(facts, guest) if not why_job_cannot_run(facts, place)]
+        newer_deletions = plan_deletions(facts, guest, newer.configured, self.accepted)
+        given_up = release_guests.resources_in_error(facts, sids=(_sid(guest),))
+        place = PlacedGuest(guest.vmid, guest.type, guest.node)
+        promise = GuestPromise(guest.vmid, guest.type, self.start or snapshot.vmstate, guest.node)
+        return Premise(place, newer_deletions, wanted, tuple(jobs), given_up, _promises(facts, promise, wanted))
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        """Yield one lane: delete newer snapshots, roll back, then replicate. HA ignores the guest meanwhile."""
+        place = premise.place
+        steps = list(deletion_steps(premise.newer, wait=self.wait, max_parallel=1))
+        # The same job may run both before and after the rollback, and step IDs must be unique.
+        steps = [replace(step, id=f"before/{step.id}") if step.id.startswith("run/") else step for step in steps]
+        steps += [self._roll_back(place), *(replication_step(job) for job in premise.jobs)]
+        first, *others = release_guests.with_resource_ignored(
+            steps, sid=_sid(place), state=premise.wanted, through=place.node, errored_resources=premise.given_up
+        )
+        # Wait for the guest before HA starts to ignore it, not afterwards.
+        free = partial(guest_marks.is_free_to_change, node=place.node, vmid=place.vmid)
+        first = replace(first, gate=(*first.gate, free), gate_reads=first.gate_reads | READS, gate_timeout=self.wait)
+        yield Lane((first, *others, *guest_state.verification_step(premise.promises)))
+
+    def _roll_back(self, place: PlacedGuest) -> Step:
+        node, vmid = place.node, place.vmid
+        task = f"rollback-{vmid}-{self.now}"
+        argv = (PROGRAMS[place.type], "rollback", str(vmid), self.snapshot, *(("--start", "1") if self.start else ()))
+        probe_note = "test that /etc/pve is writable, and stop if it is not"
+        probe = ("/bin/sh", "-c", _PROBE, "pvefleet-probe", str(vmid))
+        return Step(
+            id=f"rollback/{vmid}",
+            title=f"roll back {place.label} to snapshot {self.snapshot}",
+            reads=READS,
+            gate=(
+                partial(guest_marks.is_free_to_change, node=node, vmid=vmid),
+                partial(guest_marks.has_snapshot, node=node, vmid=vmid, name=self.snapshot),
+                partial(tasks.is_not_running, node=node, task=place.task),
+            ),
+            gate_timeout=self.wait,
+            act=(
+                Command(node, probe, _PROBE_SECONDS, note=probe_note, may_refuse=True),
+                detached.start(node, task, argv, seconds=TASK_SECONDS),
+            ),
+            done=(partial(rollback_succeeded, node=node, vmid=vmid, task=task),),
+            settled=(
+                partial(guest_marks.is_unlocked, node=node, vmid=vmid),
+                partial(current_parent_is, node=node, vmid=vmid, name=self.snapshot),
+            ),
+            timeout=TASK_SECONDS,
+        )
+
+
+def _promises(facts: ClusterFacts, after_rollback: GuestPromise, requested_state: str) -> tuple[GuestPromise, ...]:
+    """Return the guest's final state. HA enforces its requested state, and may start the guest on another node."""
+    if requested_state in ("", release_guests.IGNORED):
+        return (after_rollback,)
+    by_ha = replace(after_rollback, running=requested_state not in ("stopped", release_guests.DISABLED), node="")
+    # An inactive HA may become active at any time, so only a state that it would not change can be promised.
+    return (by_ha,) if crm_commands.crm_accepts_commands(facts).met or by_ha.running == after_rollback.running else ()
+
+
+def _sid(guest: Guest | PlacedGuest) -> str:
+    """Return the guest's HA resource ID."""
+    return f"{_SIDS[guest.type]}:{guest.vmid}"
+
+
+def _requested_ha_state(facts: ClusterFacts, guest: Guest) -> str | None:
+    """Return the guest's requested HA state: empty if it is not an HA resource, and None if that is unknown."""
+    try:
+        return release_guests.requested_state(facts, sid=_sid(guest))
+    except ValueError:
+        return None
+
+
+@dataclass(frozen=True, slots=True)
+class BlockingSnapshots:
+    """The newer snapshots that block a rollback.
+
+    Newer snapshots block a rollback on ZFS, and on storages that keep snapshots as a volume chain.
+
+    Attributes:
+        configured: the snapshots that are in the guest's configuration, newest first.
+        foreign: the others, as ``DATASET@NAME``. Replication snapshots are excluded, because Proxmox VE removes them.
+    """
+
+    configured: tuple[str, ...]
+    foreign: tuple[str, ...]
+
+
+def require_snapshot(guest: Guest, name: str) -> GuestSnapshot:
+    """Return the guest's snapshot *name*, as typed by the operator. Raise UsageError if it is not found."""
+    found = next((snapshot for snapshot in guest.conf.snapshots if snapshot.name == name), None) if guest.conf else None
+    if found is None:
+        message = f"guest {guest.vmid} has no snapshot named {name}"
+        if guest.conf is None:
+            message = f"the configuration of guest {guest.vmid} could not be read"
+        raise UsageError(message, hint=f"list the snapshots: {PROGRAM} snapshot.list")
+    return found
+
+
+def blocking_snapshots(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> BlockingSnapshots:
+    """Return the newer snapshots that block a rollback to *snapshot*. *facts* need ZFS and REPLICATION."""
+    pool, storages = pools_by_node(facts).get(guest.node), cached_replication_view(facts).storages or {}
+    snaptimes = {configured.name: configured.snaptime or 0 for configured in guest.conf.snapshots} if guest.conf else {}
+    newer = dict.fromkeys(_newer_in_chain(guest, snapshot, storages), 0)
+    foreign = []
+    for dataset in zfs_datasets(snapshot, storages):
+        on_disk = pool.snapshots.get(dataset, ()) if pool else ()
+        # If the target snapshot is missing on this dataset, no snapshot counts as newer.
+        target_txg = next((disk_snapshot.txg for disk_snapshot in on_disk if disk_snapshot.name == snapshot.name), inf)
+        for disk_snapshot in on_disk:
+            if disk_snapshot.txg <= target_txg or disk_snapshot.name.startswith(REPLICATION_PREFIX):
+                continue
+            if disk_snapshot.name in snaptimes:
+                newer[disk_snapshot.name] = max(disk_snapshot.txg, newer.get(disk_snapshot.name, 0))
+            else:
+                foreign.append(f"{dataset}@{disk_snapshot.name}")
+    newest_first = sorted(newer, key=lambda name: (snaptimes[name], newer[name]), reverse=True)
+    return BlockingSnapshots(tuple(newest_first), tuple(foreign))
+
+
+def _disks_unread(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> bool:
+    """Check whether the ZFS disks to roll back were not read, in which case blocking snapshots would go unnoticed."""
+    storages = cached_replication_view(facts).storages
+    return storages is None or (guest.node not in pools_by_node(facts) and bool(zfs_datasets(snapshot, storages)))
+
+
+def _newer_in_chain(guest: Guest, snapshot: GuestSnapshot, storages: Mapping[str, Storage]) -> Iterator[str]:
+    """Yield the names of the newer snapshots that depend on *snapshot* in a volume chain."""
+    chains = {
+        (storage, name)
+        for storage, name in volumes_of(snapshot)
+        if name.endswith(".qcow2") and storage in storages and uses_volume_chain(storages[storage])
+    }
+    for other in guest.conf.snapshots if guest.conf and chains else ():
+        if (other.snaptime or 0) > (snapshot.snaptime or 0) and not chains.isdisjoint(volumes_of(other)):
+            yield other.name
+
+
+def rollback_findings(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> Iterator[Finding]:
+    """Yield findings for what blocks the rollback and for what it destroys."""
+    subject, name = str(guest.vmid), f"{TYPE_LABELS[guest.type]} {guest.vmid}"
+    writable = cluster_health.is_pmxcfs_writable(facts, node=guest.node)
+    if not writable.met:
+        message = f"the rollback would stop {name} and then fail: {writable.why}"
+        yield ROLLBACK_WOULD_STOP_AND_FAIL.finding(subject, message)
+    if snapshot.snapstate:
+        yield ROLLBACK_IMPOSSIBLE.finding(subject, f"cannot roll back {name}: snapshot {snapshot.name} is incomplete")
+        return
+    if _disks_unread(facts, guest, snapshot):
+        message = f"the snapshots on the disks of {name} could not be read on {guest.node}"
+        yield ROLLBACK_BLOCKERS_UNKNOWN.finding(subject, message, node=guest.node)
+        return
+    missing_on = (
+        *datasets_without_snapshot(facts, guest, snapshot),
+        *volume_orphans.volumes_missing_snapshot(facts, guest, snapshot),
+    )
+    if missing_on:
+        message = (
+            f"cannot roll back {name}: snapshot {snapshot.name} is missing on {', '.join(missing_on)} ({guest.node})"
+        )
+        yield ROLLBACK_IMPOSSIBLE.finding(subject, message)
+    if guest.state is GuestState.RUNNING:
+        message = f"{name} is running; the rollback stops it without a shutdown"
+        yield ROLLBACK_STOPS_GUEST.finding(subject, message, node=guest.node, program=PROGRAMS[guest.type])
+    newer = blocking_snapshots(facts, guest, snapshot)
+    if newer.configured:
+        message = f"rolling back to {snapshot.name} deletes the newer snapshots of {name}"
+        yield ROLLBACK_DELETES_SNAPSHOTS.finding(subject, message, newer.configured, snapshot=newer.configured[0])
+    if newer.foreign:
+        yield UNMANAGED_SNAPSHOTS_BLOCK.finding(
+            subject, f"cannot roll back {name}: its disks have newer snapshots unknown to Proxmox VE", newer.foreign
+        )
+    for place in jobs_of(facts, guest):
+        stuck = why_job_cannot_run(facts, place)
+        if stuck:
+            yield REPLICA_NOT_ROLLED_BACK.finding(place.job, stuck.message)
+        else:
+            yield REPLICAS_ROLLED_BACK.finding(place.job, f"the replica of {name} on {place.target} is rolled back too")
+
+
+def rollback_succeeded(facts: ClusterFacts, *, node: str, vmid: int, task: str) -> Verdict:
+    """Check that the rollback task succeeded. A failure due to a lock or to lost quorum may be retried."""
+    verdict = tasks.not_failed(facts, node=node, task=task)
+    if verdict.met or not verdict.final:
+        return verdict
+    return failed_permanently(
+        verdict.why,
+        transient=guest_marks.is_transient_failure(verdict.why)
+        and guest_marks.is_unlocked(facts, node=node, vmid=vmid).met,
+    )
+
+
+def current_parent_is(facts: ClusterFacts, *, node: str, vmid: int, name: str) -> Verdict:
+    """Check that the snapshot *name* is the parent of the guest's current state."""
+    guest = guest_marks.marked_guest(facts, node=node, vmid=vmid)
+    if guest is None or guest.conf is None:
+        return unmet(f"the configuration of guest {vmid} could not be read on {node}")
+    if guest.conf.get("parent") == name:
+        return MET
+    return unmet(f"{TYPE_LABELS[guest.type]} {vmid} has not been rolled back: its parent snapshot is not {name}")

@@ -1,0 +1,275 @@
+"""The reports of ``cluster.status``, ``cluster.nodes`` and ``cluster.links``, as pure functions of the facts."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+from pvefleet.cluster.black_box import agent_findings, last_seen_findings
+from pvefleet.cluster.cluster_findings import cluster_findings
+from pvefleet.cluster.config_consistency import agreed_config_version, running_config_version
+from pvefleet.cluster.links import link_rows
+from pvefleet.cluster.membership import Membership, Peer, in_no_cluster, membership
+from pvefleet.cluster.next_boot import kernel_findings
+from pvefleet.cluster.outside_hosts import hosts_outside_cluster
+from pvefleet.cluster.overload import is_unread_due_to_load
+from pvefleet.cluster.qdevice import qdevice_row
+from pvefleet.cluster.quorum import quorum_row
+from pvefleet.cluster.report_fields import common_fields
+from pvefleet.cluster.run_findings import run_findings
+from pvefleet.cluster.status_report import (
+    LinkAddress,
+    LinksReport,
+    NodeRow,
+    NodesReport,
+    NodeState,
+    Override,
+    OverrideKind,
+    StatusReport,
+)
+from pvefleet.core.finding import Finding
+from pvefleet.facts.black_box import BLACK_BOX
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.corosync import REACH
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.held_run import RUNS
+from pvefleet.facts.next_boot import NEXT_BOOT
+from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.findings.ha import HA_DISARMED, HA_FAILOVER_IN_PROGRESS, IN_MAINTENANCE, WATCHDOG_WITHOUT_QUORUM
+from pvefleet.findings.node import NODE_DOWN
+from pvefleet.findings.quorum import COROSYNC_NOT_RUNNING, COROSYNC_UNRESPONSIVE, EXPECTED_VOTES_SET_MANUALLY
+from pvefleet.findings.replication import JOB_DISABLED
+from pvefleet.guests.status_rows import guest_rows
+from pvefleet.ha.checks import ha_findings, ha_summary
+from pvefleet.replication.checks import replication_findings, replication_summary
+
+STATUS_SECTIONS = (REACH, RUNS, GUESTS, HA, REPLICATION, NEXT_BOOT, BLACK_BOX)
+"""The sections that ``cluster.status`` always reads."""
+
+_KINDS = {
+    EXPECTED_VOTES_SET_MANUALLY: OverrideKind.EXPECTED_VOTES,
+    HA_DISARMED: OverrideKind.HA_DISARMED,
+    IN_MAINTENANCE: OverrideKind.MAINTENANCE,
+    JOB_DISABLED: OverrideKind.REPLICATION_DISABLED,
+}
+
+
+def overrides(findings: Sequence[Finding]) -> tuple[Override, ...]:
+    """Return one override per kind and message. All disabled replication jobs share one override."""
+    found: list[Override] = []
+    for code, kind in _KINDS.items():
+        matching = [finding for finding in findings if finding.code == code]
+        if kind is OverrideKind.REPLICATION_DISABLED and len(matching) > 1:
+            jobs = tuple(finding.subject for finding in matching)
+            found.append(Override(kind, jobs, f"{len(jobs)} replication jobs are disabled: {', '.join(jobs)}"))
+        else:
+            found += [Override(kind, (finding.subject,), finding.message) for finding in matching]
+    return tuple(found)
+
+
+def status_findings(facts: ClusterFacts, members: Membership, *, rpo_seconds: float | None = None) -> list[Finding]:
+    """Return the cluster's current problems, causes first. HA and replication are included if they were read.
+
+    *rpo_seconds* is the maximum age of a replica; if it is None, the age is not checked.
+    """
+    found = [*cluster_findings(facts, members), *run_findings(facts)]
+    if any(node.ha for node in facts.responding_nodes):
+        found += ha_findings(facts, members)
+    if any(node.replication for node in facts.responding_nodes):
+        found += replication_findings(facts, members, rpo_seconds=rpo_seconds)
+    found += (*kernel_findings(facts), *agent_findings(facts), *last_seen_findings(facts))
+    return _merge_consequences(found)
+
+
+_CAUSES: Mapping[str, frozenset[str]] = {
+    HA_FAILOVER_IN_PROGRESS: frozenset({NODE_DOWN}),
+    WATCHDOG_WITHOUT_QUORUM: frozenset({COROSYNC_NOT_RUNNING, COROSYNC_UNRESPONSIVE}),
+}
+"""For each HA finding about a node, the faults of the same node that cause it."""
+
+
+def _merge_consequences(findings: Sequence[Finding]) -> list[Finding]:
+    """Return *findings* with each consequence merged into the evidence of its cause."""
+    parts: dict[Finding, list[str]] = {}
+    independent = []
+    for finding in findings:
+        causes = _CAUSES.get(finding.code, frozenset())
+        cause = next((other for other in findings if other.code in causes and other.subject == finding.subject), None)
+        if cause is None:
+            independent.append(finding)
+        else:
+            parts.setdefault(cause, []).append(finding.message)
+    return [
+        replace(finding, evidence=(*finding.evidence, *parts[finding])) if finding in parts else finding
+        for finding in independent
+    ]
+
+
+def status_report(facts: ClusterFacts, *, rpo_seconds: float | None = None) -> StatusReport:
+    """Return the report of ``cluster.status``. *rpo_seconds* is the maximum age of a replica."""
+    members = membership(facts)
+    findings = status_findings(facts, members, rpo_seconds=rpo_seconds)
+    return StatusReport(
+        **common_fields(facts, findings),
+        config_version=agreed_config_version(facts),
+        quorum=quorum_row(facts, members),
+        qdevice=qdevice_row(facts, members),
+        overrides=overrides(findings),
+        nodes=node_rows(facts, members),
+        links=link_rows(facts, members),
+        guests=guest_rows(facts),
+        ha=ha_summary(facts, members) if any(node.ha for node in facts.responding_nodes) else None,
+        replication=replication_summary(facts, members)
+        if any(node.replication for node in facts.responding_nodes)
+        else None,
+    )
+
+
+def nodes_report(facts: ClusterFacts) -> NodesReport:
+    """Return the report of ``cluster.nodes``: the nodes and what is wrong with them."""
+    report = status_report(facts)
+    findings = [finding for finding in report.findings if not finding.code.startswith("LNK")]
+    return NodesReport(**common_fields(facts, findings), nodes=report.nodes)
+
+
+def links_report(facts: ClusterFacts) -> LinksReport:
+    """Return the report of ``cluster.links``: the link matrix and what is wrong with links and membership."""
+    report = status_report(facts)
+    findings = [finding for finding in report.findings if finding.code[:3] in ("LNK", "NOD", "COR", "QUO", "OUT")]
+    names = tuple(node.name for node in report.nodes)
+    return LinksReport(**common_fields(facts, findings), node_names=names, links=report.links)
+
+
+def node_rows(facts: ClusterFacts, members: Membership) -> tuple[NodeRow, ...]:
+    """Return one row per node of hosts.toml, then one per member that hosts.toml does not list."""
+    rows = [_row(facts, node, members) for node in facts.nodes]
+    known = {node.name for node in facts.nodes}
+    rows += [_unlisted(facts, peer, members) for peer in members.peers if peer.name not in known]
+    return tuple(sorted(rows, key=lambda row: row.nodeid or 0)) if facts.here else tuple(rows)
+
+
+def _row(facts: ClusterFacts, node: NodeFacts, members: Membership) -> NodeRow:
+    peer = members.by_name(node.name)
+    quorum = node.quorum.value
+    machine = node.machine.value
+    vms, vms_running, containers, containers_running = _guest_counts(facts, node.pve_name, node)
+    return NodeRow(
+        name=node.name,
+        nodeid=peer.nodeid if peer else (quorum.nodeid if quorum else None),
+        state=_state(node, members),
+        votes=peer.votes if peer else None,
+        quorate=quorum.quorate if quorum else None,
+        member_of=tuple(members.name_of(member.nodeid) for member in quorum.members) if quorum else (),
+        addresses=_addresses(peer),
+        version=node.version.value.version if node.version.value else None,
+        uptime_seconds=machine.uptime if machine else None,
+        config_version=running_config_version(node),
+        clock_offset_seconds=round(machine.clock_offset, 3) if machine else None,
+        writable=node.pmxcfs.value.writable if node.pmxcfs.value else None,
+        via=node.via,
+        vms=vms,
+        vms_running=vms_running,
+        containers=containers,
+        containers_running=containers_running,
+        note=_note(node),
+    )
+
+
+def _unlisted(facts: ClusterFacts, peer: Peer, members: Membership) -> NodeRow:
+    vms, _, containers, _ = _guest_counts(facts, peer.name, None)
+    views = [viewer for part in members.partitions if peer.nodeid in part.members for viewer in part.viewers]
+    where = "not queried from this node" if facts.here else "not listed in hosts.toml"
+    if views:
+        where += f"; in the corosync membership of {', '.join(views)}"
+    elif members.partitions:
+        viewers = [viewer for part in members.partitions for viewer in part.viewers]
+        where += f"; not in the corosync membership of {', '.join(viewers)}"
+    return NodeRow(
+        name=peer.name,
+        nodeid=peer.nodeid,
+        state=NodeState.NOT_SEEN,
+        votes=peer.votes,
+        quorate=None,
+        member_of=(),
+        addresses=_addresses(peer),
+        version=None,
+        uptime_seconds=None,
+        config_version=None,
+        clock_offset_seconds=None,
+        writable=None,
+        via="",
+        vms=vms,
+        vms_running=None,
+        containers=containers,
+        containers_running=None,
+        note=where,
+    )
+
+
+def _addresses(peer: Peer | None) -> tuple[LinkAddress, ...]:
+    return tuple(LinkAddress(number, address) for number, address in peer.addresses) if peer else ()
+
+
+def _state(node: NodeFacts, members: Membership) -> NodeState:
+    if not node.responded:
+        if members.seen_by(node.name):
+            return NodeState.UNREACHED
+        return NodeState.OFFLINE if members.partitions else NodeState.NOT_SEEN
+    if node.quorum.kind is ProblemKind.NOT_READ or is_unread_due_to_load(node, node.quorum):
+        return NodeState.NOT_SEEN
+    if node.quorum.value is None:
+        return NodeState.NOT_CLUSTERED if in_no_cluster(node) else NodeState.NO_COROSYNC
+    main = members.main
+    return NodeState.ONLINE if main and node.name in main.viewers else NodeState.APART
+
+
+def _note(node: NodeFacts) -> str:
+    if node.error is not None:
+        return node.error.message
+    if is_unread_due_to_load(node, node.quorum) or is_unread_due_to_load(node, node.pmxcfs):
+        return "overloaded"
+    if node.quorum.problem is not None:
+        return "" if in_no_cluster(node) else node.quorum.problem.message
+    if node.pmxcfs.problem is not None:
+        return "/etc/pve could not be read"
+    if node.pmxcfs.value and not node.pmxcfs.value.mounted:
+        return "/etc/pve is not mounted"
+    return ""
+
+
+def _guest_counts(
+    facts: ClusterFacts, pve_name: str, node: NodeFacts | None
+) -> tuple[int | None, int | None, int | None, int | None]:
+    """Return the numbers of VMs, running VMs, containers and running containers on a node.
+
+    The node's own lists are used, or else any copy of the guest list. If the node's /etc/pve does not respond, its
+    processes still show which guests are running.
+    """
+    here = node.guests_here.value if node and node.guests_here else None
+    if here is not None:
+        running_vms = Counter(guest.status for guest in here.vms)["running"]
+        running_ct = Counter(guest.status for guest in here.containers)["running"]
+        return len(here.vms), running_vms, len(here.containers), running_ct
+    processes = node.guest_processes.value if node and node.guest_processes else None
+    for owned in _guest_lists(facts, node):
+        own_guests = [(vmid, kind) for vmid, owner, kind in owned if owner == pve_name]
+        kinds = Counter(kind for _, kind in own_guests)
+        running = Counter(kind for vmid, kind in own_guests if processes and vmid in processes.of_type(kind))
+        vms, containers = (None, None) if processes is None else (running["qemu"], running["lxc"])
+        return kinds["qemu"], vms, kinds["lxc"], containers
+    return None, None, None, None
+
+
+def _guest_lists(facts: ClusterFacts, first: NodeFacts | None) -> Iterator[list[tuple[int, str, str]]]:
+    """Yield the guest lists that were read: the node's own first, then a quorate node's, then the other members'."""
+    strangers = hosts_outside_cluster(facts)
+    ranked = sorted(
+        (other for other in facts.responding_nodes if other is first or other.name not in strangers),
+        key=lambda other: (other is not first, not (other.quorum.value and other.quorum.value.quorate)),
+    )
+    for other in ranked:
+        if other.guests_owned.value:
+            yield [(guest.vmid, guest.node, guest.type) for guest in other.guests_owned.value.guests]

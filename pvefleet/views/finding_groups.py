@@ -1,0 +1,159 @@
+"""Merge similar findings about several nodes, guests or jobs into one finding that names them all."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
+from functools import lru_cache
+
+from pvefleet.core.finding import Finding, Severity
+from pvefleet.findings.catalogue import kind_by_code
+
+MAX_EVIDENCE_LINES = 8
+"""The maximum number of evidence lines shown for a merged finding."""
+_MERGE_THRESHOLDS = {Severity.CRITICAL: 10, Severity.WARNING: 5, Severity.INFO: 5}
+"""From this number on, even dissimilar findings with the same code are merged. Critical findings are merged later."""
+_MAX_NAMES = 6
+"""The maximum number of names in a sentence."""
+_MAX_HOSTS = 32
+"""The maximum number of names in a command, which is the size of the largest cluster."""
+_NAME = "\0"
+"""The placeholder for a finding's subject in texts that are compared."""
+_NUMBER = re.compile(r"\d+(?:\.\d+)?")
+
+
+@dataclass(frozen=True, slots=True)
+class FindingGroup:
+    """A group of findings: the merged finding, the names of its subjects, and the number of findings in the group."""
+
+    finding: Finding
+    names: str
+    number: int
+
+
+def _(text: str) -> str:
+    """Mark a text for translation; it is looked up when it is printed."""
+    return text
+
+
+def group_findings(
+    findings: Sequence[Finding], translate: Callable[[str], str] = _, *, max_names: int = _MAX_NAMES
+) -> list[FindingGroup]:
+    """Return the findings in their order, with each group of similar findings merged at the place of its first.
+
+    Findings are similar if they have the same code, and their messages differ only in the subject and in numbers.
+    Messages are compared for equality, but never taken apart: a group is headed by its subjects and its kind's name.
+
+    Args:
+        translate: translates English text into the operator's language.
+        max_names: the maximum number of names in a sentence.
+    """
+    keys = [_key(finding) for finding in findings]
+    different = Counter(code for code, _ in set(keys))
+    groups: dict[object, list[Finding]] = {}
+    for finding, key in zip(findings, keys, strict=True):
+        many = different[finding.code] >= _MERGE_THRESHOLDS[finding.severity]
+        groups.setdefault(finding.code if many else key, []).append(finding)
+    return [_merged(group, translate, max_names) for group in groups.values()]
+
+
+def _key(finding: Finding) -> tuple[str, str]:
+    return finding.code, _NUMBER.sub("#", _masked(finding.message, finding))
+
+
+def _merged(group: Sequence[Finding], translate: Callable[[str], str], max_names: int) -> FindingGroup:
+    first = group[0]
+    if len(group) == 1:
+        return FindingGroup(first, _name(first), 1)
+    subjects = list(dict.fromkeys(finding.subject for finding in group))
+    names, title = _listed(subjects, max_names), translate(kind_by_code(first.code).name)
+    messages = {_masked(finding.message, finding) for finding in group}
+    evidence = _evidence(group, subjects)
+    message = f"{names}: {title}"
+    if len(messages) > 1:
+        if len(subjects) == 1:
+            message = translate(_("{title}: {number} times")).format(title=title, number=len(group))
+        fits = len(group) + len(evidence) <= MAX_EVIDENCE_LINES
+        evidence = [*(finding.message for finding in group), *(evidence if fits else ())]
+    elif len(subjects) == 1:
+        message = first.message
+    elif _NAME not in (masked := messages.pop()):
+        message = f"{names}: {first.message}"
+    elif labeled := _with_all_names(masked, names):
+        message = labeled
+    else:
+        same = translate(_("{message} (same for {names})")).format(message=first.message, names=_listed(subjects[1:]))
+        evidence = [same, *evidence]
+    finding = _with_common_fix(group, translate, alike=len(set(map(_key, group))) == 1)
+    return FindingGroup(replace(finding, message=message, evidence=tuple(evidence)), names, len(group))
+
+
+def _name(finding: Finding) -> str:
+    """Return the name that the message uses for its subject. For ``pve02/link1`` that may be just ``pve02``."""
+    names = (finding.subject, finding.subject.partition("/")[0])
+    return next((name for name in names if name and _token(name).search(finding.message)), finding.subject)
+
+
+@lru_cache(4096)
+def _token(name: str) -> re.Pattern[str]:
+    return re.compile(rf"(?<![\w.-]){re.escape(name)}(?![\w-]|\.\w)")
+
+
+def _masked(text: str, finding: Finding) -> str:
+    """Return *text* with a placeholder for the subject of *finding*, so that texts can be compared."""
+    name = _name(finding)
+    return _token(name).sub(_NAME, text) if name in text and name else text
+
+
+def _listed(names: Sequence[str], max_names: int = _MAX_NAMES) -> str:
+    if len(names) <= max_names + 1:
+        return ", ".join(names)
+    return f"{', '.join(names[:max_names])} and {len(names) - max_names} more"
+
+
+def _with_all_names(text: str, names: str) -> str | None:
+    """Return a masked *text* for all *names* if its name is only a label in front of it, else None.
+
+    A name inside a sentence is never replaced by a list, because the grammar would no longer fit.
+    """
+    labeled = text.startswith((f"{_NAME}:", f"{_NAME} :")) and text.count(_NAME) == 1
+    return text.replace(_NAME, names) if labeled else None
+
+
+def _evidence(group: Sequence[Finding], names: Sequence[str]) -> list[str]:
+    """Return the evidence of a group: common lines once, and other lines with the name that they belong to."""
+    occurrences = Counter(line for finding in group for line in {_masked(line, finding) for line in finding.evidence})
+    lines = []
+    for finding in group:
+        for line in finding.evidence:
+            masked = _masked(line, finding)
+            if occurrences[masked] == len(group):
+                lines.append(_with_all_names(masked, _listed(names)) or line)
+            else:
+                lines.append(line if masked != line or len(names) == 1 else f"{finding.subject}: {line}")
+    return list(dict.fromkeys(lines))
+
+
+def _with_common_fix(group: Sequence[Finding], translate: Callable[[str], str], *, alike: bool) -> Finding:
+    """Return the first finding of *group* with a fix that accounts for the others."""
+    first = group[0]
+    if all(finding.fix == first.fix for finding in group):
+        return first
+    hosts = list(dict.fromkeys(shlex.quote(_name(finding)) for finding in group))
+    all_hosts = f"-H {','.join(hosts[:_MAX_HOSTS])} "
+
+    def for_all_hosts(text: str, finding: Finding) -> str:
+        return text.replace(f"-H {shlex.quote(_name(finding))} ", all_hosts)
+
+    if len(fixes := {for_all_hosts(finding.fix, finding) for finding in group}) == 1:
+        commands = tuple(for_all_hosts(command, first) for command in first.commands)
+        return replace(first, fix=fixes.pop(), commands=commands)
+    others = list(dict.fromkeys(finding.subject for finding in group if finding.subject != first.subject))
+    if alike and others:
+        rest = translate(_("Do the same for {names}.")).format(names=_listed(others))
+    else:
+        rest = translate(_("This fix is for the first finding; --json shows the fix for each."))
+    return replace(first, fix=f"{first.fix.removesuffix('.')}. {rest}") if first.fix else first

@@ -1,0 +1,57 @@
+"""Simulate additional HA resources and rules in the facts, so that the usual checks can evaluate them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from parsers.ha_resources_cfg import HaResource
+from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.membership import membership
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.ha import HA
+from pvefleet.guests.inventory import Guest
+from pvefleet.ha.rule_request import sid_of
+from pvefleet.ha.rule_settings import RuleSettings, with_group, with_rules
+
+
+def view_of(facts: ClusterFacts) -> HaModel:
+    """Return the merged HA state of the cluster."""
+    return build_ha_model(facts, membership(facts))
+
+
+def with_guests(facts: ClusterFacts, guests: Iterable[tuple[Guest, str]]) -> ClusterFacts:
+    """Return the facts with *guests* added as HA resources, each with its requested state."""
+    view = view_of(facts)
+    new = {
+        sid_of(guest): HaResource(sid_of(guest), sid_of(guest)[:2], guest.vmid, state, None, None, None, None, "")
+        for guest, state in guests
+    }
+    return _with_ha_config(facts, replace(view, resources={**(view.resources or {}), **new}))
+
+
+def with_rule(facts: ClusterFacts, name: str, settings: RuleSettings) -> ClusterFacts:
+    """Return the facts with one more rule."""
+    return _with_ha_config(facts, with_rules(facts, view_of(facts), {name: settings}))
+
+
+def with_members(facts: ClusterFacts, name: str, settings: RuleSettings, sids: tuple[str, ...]) -> ClusterFacts:
+    """Return the facts with one more group, which contains the resources *sids*."""
+    return _with_ha_config(facts, with_group(facts, view_of(facts), name, settings, dict.fromkeys(sids, name)))
+
+
+def _with_ha_config(facts: ClusterFacts, view: HaModel) -> ClusterFacts:
+    """Return the facts with the HA configuration on every node replaced by that of *view*."""
+    nodes = []
+    for node in facts.nodes:
+        files = node.ha.files.value if node.ha else None
+        if node.ha and files:
+            files = replace(
+                files,
+                resources=replace(files.resources, value=tuple((view.resources or {}).values())),
+                rules=replace(files.rules, value=tuple(view.rules or ())),
+                groups=replace(files.groups, value=tuple((view.groups or {}).values())),
+            )
+            node = node.with_value(HA, replace(node.ha, files=replace(node.ha.files, value=files)))
+        nodes.append(node)
+    return replace(facts, nodes=tuple(nodes))
