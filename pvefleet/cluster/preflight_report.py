@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import StrEnum
 
-from pvefleet.cluster.node_standing import Standing
+from pvefleet.cluster.node_standing import Standing as Standing
 from pvefleet.cluster.report import ClusterReport
 from pvefleet.cluster.status_report import LinkAddress
 

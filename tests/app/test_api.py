@@ -38,7 +38,7 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> api.Cluster:
         return tuple(StageNode(process, entry.name) for entry in entries)
 
     monkeypatch.setattr("pvefleet.fleet.ssh.connect.ssh_nodes", staged_nodes)
-    monkeypatch.setattr(StageNode, "wake", lambda _node: None, raising=False)
+    monkeypatch.setattr(StageNode, "connect_in_background", lambda _node: None, raising=False)
     build = library.fleet_for_task
     monkeypatch.setattr(
         library, "fleet_for_task", lambda base, *rest: build(replace(base, environment=environment), *rest)

@@ -17,7 +17,7 @@ def put(line: str, hosts: str = "") -> str:
 
 
 @pytest.mark.parametrize(
-    ("typed", "no_longer_owns"),
+    ("typed", "taken"),
     [
         ("cluster.join pve04 pve05 --plan", "cluster.join --node pve04,pve05 --plan"),
         ("cluster.join --plan pve04,pve05 pve06", "cluster.join --node pve04,pve05,pve06 --plan"),
@@ -41,7 +41,7 @@ def test_words_stand_for_options(typed: str, taken: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("typed", "no_longer_owns"),
+    ("typed", "taken"),
     [
         ("status", "cluster.status"),
         ("--json status --wide", "cluster.status --json --wide"),

@@ -320,10 +320,10 @@ def test_a_change_that_nobody_attends_closes_a_run_that_has_left_nothing(
 def begun(folder: Path, *runs: str, over: str = "") -> None:
     """Somebody has begun these runs on this machine; *over* has ended."""
     ours = ClusterFingerprint(sha256(KEY).hexdigest())
-    for run in runs:
-        journal(folder / "state" / "runs", replace(HEADER, id=run, fingerprint=ours))
-        if run == over:
-            (folder / "state" / "runs" / run / "journal").write_text(f"{Entry(1, 1, '', '', RunState.DONE).line}\n")
+    for run_id in runs:
+        journal(folder / "state" / "runs", replace(HEADER, id=run_id, fingerprint=ours))
+        if run_id == over:
+            (folder / "state" / "runs" / run_id / "journal").write_text(f"{Entry(1, 1, '', '', RunState.DONE).line}\n")
 
 
 OLD, NEW = "20261120-000000-0001", "20261121-000000-0001"

@@ -93,7 +93,7 @@ def another_version(stage: ConfStage) -> None:
 
 
 def no_quorum(stage: ConfStage) -> None:
-    stage.world["pve02"].corosync = "are_ha_services_stopped"
+    stage.world["pve02"].corosync = "stopped"
     stage.mirror()
 
 

@@ -110,7 +110,7 @@ def test_killed_at_any_moment_and_undone_no_other_node_is_touched(tmp_path: Path
 
 def test_a_process_that_was_overtaken_can_do_nothing_any_more(tmp_path: Path) -> None:
     """At each of its moments the first process stands still, a second one finishes the run, the first one goes on."""
-    calm = Stage(tmp_path / "is_ha_idle", World(3), restarts)
+    calm = Stage(tmp_path / "calm", World(3), restarts)
     points = KillPoints(calm)
     start(points.process)
 
@@ -142,7 +142,7 @@ def test_a_second_operator_is_refused_and_told_who_holds_the_cluster(stage: Stag
 
 def test_a_node_that_does_not_come_back_stops_everything_and_needs_hands(stage: Stage) -> None:
     def effects(stage: Stage, name: str, argv: list[str]) -> None:
-        stage.world[name].corosync = "are_ha_services_stopped"
+        stage.world[name].corosync = "stopped"
 
     stage.effects = effects
     report = start(stage.process("one"))
@@ -155,7 +155,7 @@ def test_a_node_that_does_not_come_back_stops_everything_and_needs_hands(stage: 
 
 
 def test_a_stuck_step_is_over_once_the_node_is_back(stage: Stage) -> None:
-    stage.effects = lambda stage, name, argv: setattr(stage.world[name], "corosync", "are_ha_services_stopped")
+    stage.effects = lambda stage, name, argv: setattr(stage.world[name], "corosync", "stopped")
     start(stage.process("one"))
     stage.effects = restarts
     stage.world["pve01"].corosync = "running"
@@ -367,7 +367,7 @@ def test_a_qdevice_that_voted_has_to_vote_again_before_the_next_node(tmp_path: P
 
     def effects(stage: Stage, name: str, argv: list[str]) -> None:
         restarts(stage, name, argv)
-        device.states[name] = "are_ha_services_stopped"
+        device.states[name] = "stopped"
 
     report = start(Stage(tmp_path / "stage", world, effects).process("one"))
 

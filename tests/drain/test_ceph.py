@@ -259,7 +259,7 @@ def test_what_a_shutdown_has_left_is_taken_back_once_ceph_is_well(stage: DrainSt
     assert not first_unmet(step.gate, facts).met
 
     stage.boots_again("pve02")
-    assert first_unmet(step.gate, stage.process("has_rejoined").site().observe(ceph_steps.RECOVERY_READS)).met
+    assert first_unmet(step.gate, stage.process("back").site().observe(ceph_steps.RECOVERY_READS)).met
     for command in step.act:
         stage.run_script(command.node, ["/bin/sh", "-s"], f"PATH=/usr/local/sbin: {command.shown}")
 

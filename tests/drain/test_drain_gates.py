@@ -35,7 +35,7 @@ def read_only(stage: DrainStage) -> None:
 
 
 def disarmed(stage: DrainStage) -> None:
-    stage.manager["disarm"] = {"mode": "freeze", "state": "is_ha_disarmed"}
+    stage.manager["disarm"] = {"mode": "freeze", "state": "disarmed"}
 
 
 def runs_already(vmid: int) -> Callable[[DrainStage], object]:
@@ -64,15 +64,19 @@ def started_again(stage: DrainStage) -> None:
 
 
 BREAKS: dict[str, dict[str, Callable[[DrainStage], object]]] = {
-    "maintenance/pve02": {"takes_orders": disarmed, "is_pmxcfs_writable": read_only},
-    "ignore/106": {"takes_orders": disarmed, "is_pmxcfs_writable": read_only, "resource_accepts_commands": migrating},
-    "shutdown/106": {"idle": runs_already(106), "is_ignored_by_ha": managed_again},
-    "stop/106": {"takes_orders": disarmed, "is_pmxcfs_writable": read_only, "does_not_run": started_again},
-    "stop/105": {"idle": runs_already(105)},
+    "maintenance/pve02": {"crm_accepts_commands": disarmed, "is_pmxcfs_writable": read_only},
+    "ignore/106": {
+        "crm_accepts_commands": disarmed,
+        "is_pmxcfs_writable": read_only,
+        "resource_accepts_commands": migrating,
+    },
+    "shutdown/106": {"is_not_running": runs_already(106), "is_ignored_by_ha": managed_again},
+    "stop/106": {"crm_accepts_commands": disarmed, "is_pmxcfs_writable": read_only, "does_not_run": started_again},
+    "stop/105": {"is_not_running": runs_already(105)},
     "eject/107": {"is_pmxcfs_writable": read_only},
     "move/100": {
         "is_free_to_change": replicating,
-        "idle": runs_already(100),
+        "is_not_running": runs_already(100),
         "does_not_run": on("pve01", lambda node: node.ghosts.add(100)),
         "accepts_guests": lambda stage: stage.cluster.maintenance("pve01"),
         "still_fits": on("pve01", lambda node: setattr(node, "memory", 2**20)),
@@ -131,8 +135,8 @@ LAST: dict[str, Callable[[DrainStage], object]] = {
     "all_nodes_are_members": lambda stage: another_ring(stage.world),
     "all_links_connected": lambda stage: stage.world.cut.add(("pve03", 1)),
     "cluster_can_spare": lambda stage: setattr(stage.world, "expected", 5),
-    "left_by_ha": still_there,
-    "guests_as_promised": on("pve01", lambda node: node.vms.update({100: "are_ha_services_stopped"})),
+    "ha_guests_have_left": still_there,
+    "guests_as_promised": on("pve01", lambda node: node.vms.update({100: "stopped"})),
     "nothing_runs": on("pve02", lambda node: node.ghosts.add(199)),
     "ceph_can_spare": on("pve02", lambda node: node.overrides.update({"ceph-daemons": (124, "", "")})),
 }

@@ -68,7 +68,7 @@ def test_cluster_shutdown_succeeds_if_a_node_answers_again_while_it_powers_off(
         stage.world["pve03"].unreachable = None
         return stops
 
-    monkeypatch.setattr(Scheduler, "play", play_then_answer)
+    monkeypatch.setattr(Scheduler, "run_lanes", play_then_answer)
 
     report = run(stage, SHUTDOWN)
 

@@ -49,12 +49,12 @@ SITES: dict[str, tuple[Any, Callable[[Path], SiteStage]]] = {
     "up/without": (START, site_back),
 }
 BREAKS: dict[str, dict[str, Break]] = {
-    "down/2": {"is_ha_disarmed": armed_again, "idle": earlier_attempt},
+    "down/2": {"is_ha_disarmed": armed_again, "is_not_running": earlier_attempt},
     "off/1": {"all_nodes_respond": off_by_itself, "nothing_runs": at_work, "watchdogs_released": held},
     "off/2": {"nothing_runs": at_work, "watchdogs_released": lambda stage: stage.cluster.armed.add("pve03")},
     "up/without": {"all_nodes_respond": off_by_itself},
 }
-BEFORE = {"down/2": "down/without", "off/1": "idle", "off/2": "off/1", "up/without": "cluster_has_formed"}
+BEFORE = {"down/2": "down/without", "off/1": "idle", "off/2": "off/1", "up/without": "together"}
 
 
 @pytest.mark.parametrize("step", BREAKS)

@@ -196,11 +196,11 @@ def still_there(stage: UpdateStage) -> None:
 
 
 BREAKS: dict[str, dict[str, Callable[[UpdateStage], Any]]] = {
-    "lists/pve02": {"idle": runs_already("package-lists")},
+    "lists/pve02": {"is_not_running": runs_already("package-lists")},
     "upgrade/pve02": {
-        "idle": runs_already("upgrade"),
+        "is_not_running": runs_already("upgrade"),
         "upgrade_is_allowed": on_the_mirror(REMOVES),
-        "left_by_ha": still_there,
+        "ha_guests_have_left": still_there,
         "nothing_runs": lambda stage: stage.world["pve02"].ghosts.add(199),
     },
 }

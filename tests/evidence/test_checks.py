@@ -42,11 +42,11 @@ class TestRungs:
             (silent(WORKSTATION), Level.E0, []),
             (Evidence("pve02", (), ()), Level.E0, []),
             (silent(fencing=(ARMED,)), Level.E2, ["E1", "E2"]),
-            (silent(word=WORD), Level.E3, ["E1", "E3"]),
-            (silent(word=WORD, fencing=(ARMED,)), Level.E3, ["E1", "E2", "E3"]),
+            (silent(statement=WORD), Level.E3, ["E1", "E3"]),
+            (silent(statement=WORD, fencing=(ARMED,)), Level.E3, ["E1", "E2", "E3"]),
             (silent(power=OFF), Level.E4, ["E1", "E4"]),
-            (silent(power=OFF, word=WORD, fencing=(ARMED,)), Level.E4, ["E1", "E2", "E3", "E4"]),
-            (silent("pve01", power=OFF, word=WORD, fencing=(ARMED,)), Level.E0, []),
+            (silent(power=OFF, statement=WORD, fencing=(ARMED,)), Level.E4, ["E1", "E2", "E3", "E4"]),
+            (silent("pve01", power=OFF, statement=WORD, fencing=(ARMED,)), Level.E0, []),
         ],
     )
     def test_what_reaches_which_level(self, evidence: Evidence, level: Level, rungs: list[str]) -> None:
@@ -55,7 +55,7 @@ class TestRungs:
 
     @pytest.mark.parametrize("way", list(ProbeMethod))
     def test_one_sign_of_life_outweighs_everything(self, way: ProbeMethod) -> None:
-        best = silent(power=OFF, word=WORD, fencing=(ARMED,))
+        best = silent(power=OFF, statement=WORD, fencing=(ARMED,))
         proof = evaluate_evidence(
             replace(best, probes=(*best.probes, look("pve03", way, "x", ProbeSign.ALIVE))), Level.E2
         )
@@ -68,7 +68,9 @@ class TestRungs:
         assert proof.findings[0].evidence == (f"pve03: {name} x: answers",)
 
     def test_a_bmc_that_says_on_is_a_sign_of_life(self) -> None:
-        proof = evaluate_evidence(silent(word=WORD, power=(PowerReading(1.0, Power.ON, "PowerState On"),)), Level.E3)
+        proof = evaluate_evidence(
+            silent(statement=WORD, power=(PowerReading(1.0, Power.ON, "PowerState On"),)), Level.E3
+        )
         assert (proof.alive, proof.suffices) == (True, False)
 
     @pytest.mark.parametrize("name", [WORKSTATION, "pve01"])
@@ -106,11 +108,17 @@ class TestWatchdog:
             ({"mode": "shutdown"}, "its watchdog was not armed"),
             ({"disarmed": True}, "HA is disarmed"),
             ({"disarmed": None}, "unknown whether HA is armed"),
-            ({"powerless": 0.0}, "the node may still be quorate"),
-            ({"powerless": None}, "unknown how long the node has been without quorum"),
-            ({"powerless": 179.4}, "without quorum for 179 s; a watchdog reset is certain only after 180 s"),
-            ({"reported": 12.0}, "LRM updated its status 12 s ago; a watchdog reset is certain only after 180 s"),
-            ({"reported": None}, "last LRM status update is unknown"),
+            ({"seconds_without_quorum": 0.0}, "the node may still be quorate"),
+            ({"seconds_without_quorum": None}, "unknown how long the node has been without quorum"),
+            (
+                {"seconds_without_quorum": 179.4},
+                "without quorum for 179 s; a watchdog reset is certain only after 180 s",
+            ),
+            (
+                {"seconds_since_lrm_round": 12.0},
+                "LRM updated its status 12 s ago; a watchdog reset is certain only after 180 s",
+            ),
+            ({"seconds_since_lrm_round": None}, "last LRM status update is unknown"),
         ],
     )
     def test_every_doubt_counts(self, change: dict[str, object], doubt: str) -> None:
@@ -147,12 +155,12 @@ class TestWord:
         ],
     )
     def test_the_exact_text_and_a_reason(self, word: OperatorStatement | None, why: str) -> None:
-        proof = evaluate_evidence(silent(word=word), Level.E3)
+        proof = evaluate_evidence(silent(statement=word), Level.E3)
         assert (proof.level, proof.suffices) == (Level.E1, False)
         assert why in proof.rungs[2].why
 
     def test_the_reason_is_told(self) -> None:
-        assert "I pulled both plugs" in evaluate_evidence(silent(word=WORD), Level.E3).rungs[2].why
+        assert "I pulled both plugs" in evaluate_evidence(silent(statement=WORD), Level.E3).rungs[2].why
 
 
 class TestBmc:
@@ -245,7 +253,7 @@ def without_one(evidence: Evidence) -> list[Evidence]:
         items = getattr(evidence, name)
         fewer += [replace(evidence, **{name: (*items[:at], *items[at + 1 :])}) for at in range(len(items))]
     for at, one in enumerate(evidence.fencing):
-        for field in ("state", "mode", "disarmed", "powerless", "reported"):
+        for field in ("state", "mode", "disarmed", "seconds_without_quorum", "seconds_since_lrm_round"):
             blind = replace(one, **{field: None})
             fewer.append(replace(evidence, fencing=(*evidence.fencing[:at], blind, *evidence.fencing[at + 1 :])))
     return [*fewer, replace(evidence, statement=None)]

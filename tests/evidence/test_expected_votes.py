@@ -130,7 +130,7 @@ def kill_points(stage: Stage) -> KillPoints:
 
 @pytest.mark.sweep
 def test_killed_at_any_moment_and_resumed_it_ends_the_same(tmp_path: Path) -> None:
-    for moment in kill_points(fresh(tmp_path / "is_ha_idle")).each():
+    for moment in kill_points(fresh(tmp_path / "calm")).each():
         stage = fresh(tmp_path / f"killed-{moment}")
         process = stage.process("one", kill_at=moment)
         with pytest.raises(Killed):
@@ -145,7 +145,7 @@ def test_killed_at_any_moment_and_resumed_it_ends_the_same(tmp_path: Path) -> No
 def test_killed_at_any_moment_it_is_put_back_once_everybody_is_back_and_not_before(
     tmp_path: Path, how: Callable[..., RunReport], goal: RunState
 ) -> None:
-    for moment in kill_points(fresh(tmp_path / "is_ha_idle")).each():
+    for moment in kill_points(fresh(tmp_path / "calm")).each():
         stage = fresh(tmp_path / f"undone-{moment}")
         process = stage.process("one", kill_at=moment)
         with pytest.raises(Killed):
@@ -178,7 +178,7 @@ def test_the_putting_back_killed_at_any_moment_and_resumed_ends_the_same(tmp_pat
         plan = planning.plan(procedure, process.site().observe(procedure.reads), ())
         return runs.start(plan, process.site(), RUN)
 
-    points = KillPoints(well(tmp_path / "is_ha_idle"))
+    points = KillPoints(well(tmp_path / "calm"))
     put_back(points.process)
     for moment in points.each():
         stage = well(tmp_path / f"killed-{moment}")
@@ -190,7 +190,7 @@ def test_the_putting_back_killed_at_any_moment_and_resumed_ends_the_same(tmp_pat
 
 
 BREAKS: dict[str, Callable[[Stage], None]] = {
-    "has_exact_members": lambda stage: setattr(stage.world["pve01"], "corosync", "are_ha_services_stopped"),
+    "has_exact_members": lambda stage: setattr(stage.world["pve01"], "corosync", "stopped"),
     "are_confirmed_down": lambda stage: setattr(
         stage, "proofs", (proof("pve02"), proof("pve03", suffices=False, alive=True))
     ),

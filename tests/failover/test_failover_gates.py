@@ -69,13 +69,15 @@ BREAKS: dict[tuple[str, str], Callable[[FailoverStage], object]] = {
     ("start/1", "is_down_or_rejoined"): alive,
     ("start/1", "moved_or_failed"): apart,
     ("start/1", "runs_nowhere_else"): lambda stage: stage.world["pve01"].ghosts.add(101),
-    ("start/1", "idle"): lambda stage: stage.world["pve03"].overrides.update({"detached-tasks": (124, "", "")}),
+    ("start/1", "is_not_running"): lambda stage: stage.world["pve03"].overrides.update(
+        {"detached-tasks": (124, "", "")}
+    ),
 }
 
 
 BACK_BREAKS: dict[str, Callable[[FailoverStage], object]] = {
     "is_pmxcfs_writable": lambda stage: setattr(stage.world["pve01"], "pmxcfs", "read-only"),
-    "idle": starting,
+    "is_not_running": starting,
     "never_ran_on_target": lambda stage: stage.cluster.pools.volume("pve03", "vm-101-disk-0", written=4096),
 }
 """The same for giving back what was taken."""

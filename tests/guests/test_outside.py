@@ -47,7 +47,7 @@ def not_yet_joined(world: GuestWorld) -> str:
 
 def removed(world: GuestWorld) -> str:
     """It was taken out of the nodelist, and has booted again with what it had of the cluster."""
-    world.newcomer("pve04").corosync = "are_ha_services_stopped"
+    world.newcomer("pve04").corosync = "stopped"
     old = world._conf(2).replace("name: pve03", "name: pve04")
     for source in ("conf-local", "conf-cluster"):
         world["pve04"].overrides[source] = (0, old, "")
@@ -72,7 +72,7 @@ def of_another_cluster_of_that_name(world: GuestWorld) -> str:
 
 
 def set_up_anew(world: GuestWorld) -> str:
-    world["pve03"].corosync = "jobs_are_removed"
+    world["pve03"].corosync = "absent"
     return "pve03"
 
 
@@ -121,7 +121,7 @@ def test_a_member_that_is_cut_off_and_still_runs_its_guest_stays_critical() -> N
 @pytest.mark.parametrize("way", [removed, not_yet_joined], ids=["removed", "reset"])
 @pytest.mark.parametrize(
     ("here", "code"),
-    [("running", "GST-E-0002"), ("are_ha_services_stopped", "GST-E-0015")],
+    [("running", "GST-E-0002"), ("stopped", "GST-E-0015")],
     ids=["runs-twice", "could-be-started"],
 )
 def test_a_guest_of_the_cluster_left_running_on_a_machine_outside_is_critical_by_its_marks(

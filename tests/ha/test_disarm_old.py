@@ -151,7 +151,7 @@ def test_it_does_not_begin_where_a_node_could_be_fenced_for_it(tmp_path: Path, w
 
 def test_each_gate_is_the_only_one_that_notices(tmp_path: Path) -> None:
     """Without it the plan would be let through."""
-    noticed = {"all_nodes_are_members": "cut off", "may_stop": "order", "is_ha_idle": "maintenance"}
+    noticed = {"all_nodes_are_members": "cut off", "can_stop_ha_services": "order", "is_ha_idle": "maintenance"}
     for gate, what in noticed.items():
         stage = staged(tmp_path / gate)
         BROKEN[what][0](world(stage))
@@ -217,9 +217,7 @@ def wanted(stage: Stage) -> list[str]:
 def of_two(folder: Path) -> Stage:
     """vm:101 is under HA as well, and is to be off."""
     stage = staged(folder)
-    world(stage).add(
-        "vm:101", "pve03", state="are_ha_services_stopped", wanted="are_ha_services_stopped", running=False
-    )
+    world(stage).add("vm:101", "pve03", state="stopped", wanted="stopped", running=False)
     return stage
 
 
@@ -232,7 +230,7 @@ def test_guests_are_ignored_for_the_time_where_that_is_wanted(tmp_path: Path) ->
     # Somebody takes one out for good meanwhile.
     (stage.root / "ha" / "pvefleet-states").write_text("vm:100 started\nvm:101 stopped\nvm:102 started\n")
     assert run(stage, ArmHa(), number=2).state is RunState.DONE
-    assert (is_on(stage), wanted(stage), world(stage).keeps) == (True, ["started", "are_ha_services_stopped"], False)
+    assert (is_on(stage), wanted(stage), world(stage).keeps) == (True, ["started", "stopped"], False)
 
 
 @pytest.mark.sweep
@@ -244,7 +242,7 @@ def test_ignoring_killed_at_any_moment(tmp_path: Path, how: str) -> None:
         report = takeover.take_up(stage.process("two"), DisarmHa, take_up, sweep=f"ignoring before 9.2 {how}")
         assert report is None or str(report.state) == ("done" if how == "resumed" else how), (moment, report)
         if report is not None:
-            states = ["ignored", "ignored"] if how == "resumed" else ["started", "are_ha_services_stopped"]
+            states = ["ignored", "ignored"] if how == "resumed" else ["started", "stopped"]
             assert wanted(stage) == states, moment
             assert is_off(stage) if how == "resumed" else is_on(stage), moment
 
@@ -318,6 +316,6 @@ def test_what_was_not_seen_is_not_stopped() -> None:
 def test_both_ways_are_one_step_to_the_journal(tmp_path: Path) -> None:
     """A run that a former version began on a cluster that can be told goes on as it was."""
     plan = planned(staged(tmp_path / "stage").process("one"), DisarmHa())
-    (lane,) = DisarmHa().lanes(replace(plan.premise, services=()))
+    (lane,) = DisarmHa().lanes(replace(plan.premise, service_nodes=()))
     steps: list[Step] = [*lane.steps, *plan.lanes[0].steps]
     assert {(step.id, step.undo.id if step.undo else "") for step in steps} == {("ha/disarm", "ha/arm")}

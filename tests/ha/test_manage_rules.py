@@ -31,7 +31,7 @@ def rules(stage: Stage) -> str:
 
 
 @pytest.mark.parametrize(
-    ("words", "conf_is_written"),
+    ("words", "written"),
     [
         (
             {"prefer": "pve03,pve01"},
@@ -44,7 +44,7 @@ def rules(stage: Stage) -> str:
         ),
         ({"avoid": "pve02"}, "node-affinity: web\n\taffinity negative\n\tnodes pve02\n\tresources vm:100\n\n"),
         (
-            {"guests": "100,102", "is_safe_to_reset": True, "comment": "both", "off": True},
+            {"guests": "100,102", "apart": True, "comment": "both", "off": True},
             "resource-affinity: web\n\tcomment both\n\tdisable\n\taffinity negative\n\tresources vm:100,vm:102\n\n",
         ),
     ],
@@ -80,7 +80,7 @@ def test_the_guests_that_ha_moves_for_it_are_shown_before(tmp_path: Path) -> Non
 
 def test_an_order_of_nodes_is_given_up_where_a_rule_among_guests_forbids_it(tmp_path: Path) -> None:
     stage = cluster(tmp_path)
-    ha(stage).resource_affinity("is_safe_to_reset", "negative", "vm:100,vm:102")
+    ha(stage).resource_affinity("apart", "negative", "vm:100,vm:102")
 
     plan = planned(stage.process("one"), add("web", guests="100", prefer="pve03,pve01")).report
 
@@ -95,7 +95,7 @@ def test_what_proxmox_ve_would_store_and_ignore_is_refused(tmp_path: Path) -> No
     stage = cluster(tmp_path)
     ha(stage).node_affinity("pin", "vm:100", "pve01:2,pve02:1")
 
-    plan = planned(stage.process("one"), add("is_safe_to_reset", guests="100,102", apart=True)).report
+    plan = planned(stage.process("one"), add("apart", guests="100,102", apart=True)).report
 
     assert plan.refusals == ("HAV-E-0036:apart",)
     assert not plan.findings[0].acceptable
@@ -177,9 +177,9 @@ def test_what_cannot_be_meant_is_said(tmp_path: Path, procedure: Any, message: s
     ("words", "message"),
     [
         ({"guests": "100"}, "has no node affinity or resource affinity"),
-        ({"cluster_has_formed": True}, "the HA rule has no resources"),
+        ({"together": True}, "the HA rule has no resources"),
         (
-            {"guests": "100", "cluster_has_formed": True, "is_safe_to_reset": True},
+            {"guests": "100", "together": True, "apart": True},
             "--together and --apart cannot be combined",
         ),
         ({"guests": "100", "prefer": "pve01,"}, "contains an empty node name"),
@@ -232,7 +232,7 @@ def test_killed_at_any_moment_it_is_gone_on_with_and_taken_back(tmp_path: Path, 
         ha(stage).ha.rules = before
         return stage
 
-    calm = fresh(tmp_path / "is_ha_idle")
+    calm = fresh(tmp_path / "calm")
     run(calm, procedure)
     wanted = rules(calm)
     assert wanted != before
@@ -261,7 +261,7 @@ def read_only(stage: Stage) -> None:
 
 
 @pytest.mark.sweep
-@pytest.mark.parametrize(("gate", "how"), [("is_set", another), ("is_pmxcfs_writable", read_only)])
+@pytest.mark.parametrize(("gate", "how"), [("has_rule_settings", another), ("is_pmxcfs_writable", read_only)])
 def test_only_this_gate_keeps_the_rule_from_being_written(tmp_path: Path, gate: str, how: Any) -> None:
     place = Place(add("web", guests="100", prefer="pve03"), cluster, "", "rule/web")
 

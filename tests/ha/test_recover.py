@@ -43,7 +43,7 @@ def homeless(folder: Path, *, disk: str = "ceph:vm-100-disk-0", apart: bool = Fa
         for vmid, node in ((101, "pve01"), (102, "pve03")):
             world.vm(vmid, node, SHARED, status="running")
             world.add(f"vm:{vmid}", node)
-        world.resource_affinity("is_safe_to_reset", "negative", "vm:100,vm:101,vm:102")
+        world.resource_affinity("apart", "negative", "vm:100,vm:101,vm:102")
     else:
         world.node_affinity("license", "vm:100", "pve02", strict=True)
     world.die("pve02", seconds=400)
@@ -103,14 +103,14 @@ def test_stopped_it_stays_off_to_be_mended(tmp_path: Path) -> None:
 
     assert report.state is RunState.DONE, report.steps
     assert (service(stage)["state"], stage.world["pve02"].vms[100]) == (
-        "are_ha_services_stopped",
-        "are_ha_services_stopped",
+        "stopped",
+        "stopped",
     )
     assert report.next == ("When the cause is fixed, start the guest: fab ha.set 100 --state started",)
 
 
 def test_the_cause_is_told_and_keeps_it_from_being_started_in_vain(tmp_path: Path) -> None:
-    stage = given_up(tmp_path, status="are_ha_services_stopped", lock="backup")
+    stage = given_up(tmp_path, status="stopped", lock="backup")
 
     _, why = looked_at(stage)
 
@@ -122,7 +122,7 @@ def test_the_cause_is_told_and_keeps_it_from_being_started_in_vain(tmp_path: Pat
 
 
 def test_one_that_was_moved_by_hand_comes_back_where_it_is(tmp_path: Path) -> None:
-    stage = given_up(tmp_path, status="are_ha_services_stopped", on="pve03")
+    stage = given_up(tmp_path, status="stopped", on="pve03")
 
     known, why = looked_at(stage)
     assert why[0] == "the guest's configuration is on pve03, but the CRM expects the guest on pve02"
@@ -143,7 +143,7 @@ def test_a_guest_that_nobody_sees_is_not_started_by_ha_a_second_time(tmp_path: P
 
 
 @pytest.mark.parametrize(
-    ("is_safe_to_reset", "why", "order"),
+    ("apart", "why", "order"),
     [
         (
             False,
@@ -284,7 +284,7 @@ def test_each_gate_of_it_is_needed(tmp_path: Path) -> None:
     for at, (spoil, why) in enumerate(
         (
             (
-                lambda world: world.ha.manager.update(disarm={"mode": "freeze", "state": "is_ha_disarmed"}),
+                lambda world: world.ha.manager.update(disarm={"mode": "freeze", "state": "disarmed"}),
                 "HA is disarmed",
             ),
             (lambda world: setattr(world.ha, "manager_age", 90), "no CRM master is active"),

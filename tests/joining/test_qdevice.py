@@ -149,7 +149,7 @@ def test_the_service_stays_where_somebody_begins_to_use_it_meanwhile(tmp_path: P
 
 
 def loses_a_member(stage: QdeviceStage) -> None:
-    stage.world["pve02"].corosync = "are_ha_services_stopped"
+    stage.world["pve02"].corosync = "stopped"
 
 
 def has_another_conf(stage: QdeviceStage) -> None:
@@ -169,16 +169,16 @@ INSTALL, PURGE = replace(SET_UP, install=True), replace(REMOVE, purge_host=True)
 
 GATES: list[tuple[Any, str, str, Callable[[QdeviceStage], object]]] = [
     (INSTALL, "qdevice/clean", "is_whole_cluster_online", loses_a_member),
-    (INSTALL, "qdevice/clean", "idle", works_at("qdevice")),
-    (INSTALL, "qdevice/install", "idle", works_at("corosync-qdevice")),
+    (INSTALL, "qdevice/clean", "is_not_running", works_at("qdevice")),
+    (INSTALL, "qdevice/install", "is_not_running", works_at("corosync-qdevice")),
     (INSTALL, "qdevice/setup", "all_nodes_are_members", loses_a_member),
     (INSTALL, "qdevice/setup", "all_run_same_config", has_another_conf),
-    (INSTALL, "qdevice/setup", "idle", works_at("qdevice")),
+    (INSTALL, "qdevice/setup", "is_not_running", works_at("qdevice")),
     (PURGE, "qdevice/remove", "is_whole_cluster_online", loses_a_member),
     (PURGE, "qdevice/clean", "is_whole_cluster_online", loses_a_member),
-    (PURGE, "qdevice/clean", "idle", works_at("qdevice")),
+    (PURGE, "qdevice/clean", "is_not_running", works_at("qdevice")),
     (PURGE, "qdevice/purge", "qnetd_is_unused", serves_another),
-    (PURGE, "qdevice/purge", "idle", works_at("corosync-qnetd")),
+    (PURGE, "qdevice/purge", "is_not_running", works_at("corosync-qnetd")),
 ]
 
 
@@ -208,7 +208,7 @@ def test_each_gate_is_the_only_one_that_sees_what_it_is_for(tmp_path: Path) -> N
 
 def sweep(folder: Path, procedure: Any, ends: Callable[[QdeviceStage], bool], *, device: bool) -> None:
     """Kill it at moments, and have another machine take it up."""
-    points = KillPoints(staged(folder / "is_ha_idle", device=device))
+    points = KillPoints(staged(folder / "calm", device=device))
     start(points.process, procedure)
     for moment in points.each():
         stage = staged(folder / f"killed-{moment}", device=device)

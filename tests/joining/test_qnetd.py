@@ -76,10 +76,10 @@ CASES = [
     ("QNT-E-0002", "pve02", REMOVE, dies),
     ("QNT-E-0003", "lab", SET_UP, elsewhere),
     ("QNT-E-0004", "pve02", SET_UP, on_second(installed=False)),
-    ("QNT-E-0005", HOST, SET_UP, on_all(server=None, refused="Permission denied")),
-    ("QNT-E-0005", HOST, PURGE, on_all(server=None, refused="Permission denied")),
+    ("QNT-E-0005", HOST, SET_UP, on_all(server=None, login_error="Permission denied")),
+    ("QNT-E-0005", HOST, PURGE, on_all(server=None, login_error="Permission denied")),
     ("QNT-E-0006", HOST, SET_UP, on_all(server=replace(SERVER, runs=False))),
-    ("QNT-E-0007", "pve02", SET_UP, on_second(reaches=False)),
+    ("QNT-E-0007", "pve02", SET_UP, on_second(can_connect=False)),
     ("QNT-E-0008", HOST, SET_UP, on_second(is_server=True)),
     ("QNT-E-0008", HOST, SET_UP, on_second(guests=(104,))),
     ("QNT-W-0009", HOST, SET_UP, on_all(server=served(4))),
@@ -129,13 +129,13 @@ def test_a_certificate_for_our_name_is_not_told_of_where_it_is_seen_whose_it_is(
 
 
 def test_what_can_be_installed_is_no_hindrance() -> None:
-    spoil = on_all(installed=False, reaches=False, server=replace(SERVER, installed=False, runs=False))
+    spoil = on_all(installed=False, can_connect=False, server=replace(SERVER, installed=False, runs=False))
 
     assert codes(replace(SET_UP, install=True).findings(facts(spoil=spoil))) == []
 
 
 def test_a_qdevice_that_works_has_nothing_against_it_whatever_its_port_says() -> None:
-    assert codes(SET_UP.findings(facts(spoil=on_all(reaches=False), device=True))) == []
+    assert codes(SET_UP.findings(facts(spoil=on_all(can_connect=False), device=True))) == []
 
 
 def test_the_report_has_state_and_vote_of_every_node_and_whom_the_server_serves() -> None:

@@ -31,7 +31,7 @@ def gets_a_guest(stage: MemberStage) -> None:
 
 
 def loses_a_member(stage: MemberStage) -> None:
-    stage.world["pve02"].corosync = "are_ha_services_stopped"
+    stage.world["pve02"].corosync = "stopped"
 
 
 def is_listed_again(stage: MemberStage) -> None:
@@ -49,13 +49,13 @@ def has_the_last_data(stage: MemberStage) -> None:
 
 GATES: list[tuple[RemoveNode, str, str, Callable[[MemberStage], None]]] = [
     (ALIVE, "off/pve04", "has_no_guests", gets_a_guest),
-    (ALIVE, "off/pve04", "well", loses_a_member),
+    (ALIVE, "off/pve04", "are_remaining_nodes_healthy", loses_a_member),
     (ALIVE, "off/pve04", "data_survives_node_removal", has_the_last_data),
     (ALIVE, "delnode/pve04", "has_no_guests", gets_a_guest),
     (ALIVE, "delnode/pve04", "are_down_or_unconfigured", wakes_up),
     (ALIVE, "delnode/pve04", "are_nodes_quorate", loses_a_member),
-    (ALIVE, "is_node_cleaned_up", "is_removed_from_nodelist", is_listed_again),
-    (ALIVE, "is_node_cleaned_up", "well", loses_a_member),
+    (ALIVE, "tidy", "is_removed_from_nodelist", is_listed_again),
+    (ALIVE, "tidy", "are_remaining_nodes_healthy", loses_a_member),
     (RESCUE, "delnode/pve02", "are_down_or_unconfigured", wakes_up),
     (RESCUE, "delnode/pve02", "has_exact_members", comes_back),
 ]

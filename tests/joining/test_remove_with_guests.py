@@ -51,7 +51,7 @@ def test_all_guests_leave_even_those_that_are_off_and_the_node_is_removed(tmp_pa
     assert not stage.manager["node_request"], "HA does not wait for a node that is gone"
     assert jobs(stage) == {}, "nobody replicates to it"
     order = [one.id for one in report.steps]
-    assert order[-6:] == ["verify/pve02", "off/pve02", "service/pve02", "delnode/pve02", "is_node_cleaned_up", "verify"]
+    assert order[-6:] == ["verify/pve02", "off/pve02", "service/pve02", "delnode/pve02", "tidy", "verify"]
 
 
 def test_one_that_cannot_leave_keeps_the_node_and_everybody_there(tmp_path: Path) -> None:
@@ -64,7 +64,7 @@ def test_one_that_cannot_leave_keeps_the_node_and_everybody_there(tmp_path: Path
 
 
 def test_killed_and_resumed_nobody_is_lost(tmp_path: Path) -> None:
-    points = KillPoints(staged(tmp_path / "is_ha_idle"))
+    points = KillPoints(staged(tmp_path / "calm"))
     start(points.process)
 
     for moment in points.each(3):
@@ -99,7 +99,7 @@ def test_taken_back_before_the_node_is_off_everybody_is_home(tmp_path: Path) -> 
 
 
 def test_without_the_gate_it_would_go_down_while_ha_has_a_guest_there(tmp_path: Path) -> None:
-    for dropped in ("", "left_by_ha"):
+    for dropped in ("", "ha_guests_have_left"):
         stage = staged(tmp_path / f"without-{dropped or 'nothing'}")
         process = stage.process("one")
         plan = planned(process, without(EMPTY, "off/pve02", dropped))
@@ -122,7 +122,7 @@ def test_a_node_in_maintenance_leaves_no_order_behind(tmp_path: Path) -> None:
 
     (lane,) = planned(stage.process("one"), RemoveNode(("pve04",), provable=True)).lanes
 
-    assert [step.id for step in lane.steps] == ["off/pve04", "service/pve04", "delnode/pve04", "is_node_cleaned_up"]
+    assert [step.id for step in lane.steps] == ["off/pve04", "service/pve04", "delnode/pve04", "tidy"]
 
 
 def test_the_impact_groups_the_guests_by_downtime(tmp_path: Path) -> None:

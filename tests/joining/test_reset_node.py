@@ -77,7 +77,7 @@ def test_a_script_that_fails_is_quoted_at_once(tmp_path: Path) -> None:
 @pytest.mark.sweep
 @pytest.mark.parametrize("listed", [False, True], ids=["removed", "broken-join"])
 def test_killed_at_any_moment_and_resumed_it_ends_as_if_undisturbed(tmp_path: Path, listed: bool) -> None:
-    calm = staged(tmp_path / "is_ha_idle", listed=listed)
+    calm = staged(tmp_path / "calm", listed=listed)
     process = calm.process("one")
     start(process)
 
@@ -111,7 +111,7 @@ def is_at_it(stage: ResetStage) -> None:
 GATES: dict[str, Callable[[ResetStage], None]] = {
     "is_safe_to_reset": comes_back,
     "watchdog_released": is_armed,
-    "idle": is_at_it,
+    "is_not_running": is_at_it,
 }
 
 

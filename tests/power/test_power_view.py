@@ -83,7 +83,7 @@ def test_a_node_that_came_back_without_its_network_is_compared_first() -> None:
 def test_evidence_that_is_too_weak_says_how_it_gets_stronger(
     power: tuple[PowerReading, ...], minimum: Level, says: str
 ) -> None:
-    (found,) = evaluate_evidence(silent(power=power, word=WORD if minimum is Level.E4 else None), minimum).findings
+    (found,) = evaluate_evidence(silent(power=power, statement=WORD if minimum is Level.E4 else None), minimum).findings
     assert says in found.fix
 
 

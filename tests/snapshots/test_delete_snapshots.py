@@ -260,7 +260,7 @@ def test_where_the_disks_were_not_read_the_deletion_itself_has_a_job_run_that_wo
 
 def test_machines_that_wait_for_a_deletion_are_named(tmp_path: Path) -> None:
     made = SnapshotWorld()
-    for vmid, status in ((100, "running"), (101, "are_ha_services_stopped")):
+    for vmid, status in ((100, "running"), (101, "stopped")):
         made.vm(vmid, "pve01", f"scsi0: local:{vmid}/vm-{vmid}-disk-0.qcow2,size=4G\n", status=status)
     made.vm(102, "pve01", "scsi0: local-zfs:vm-102-disk-0\nide2: local:iso/x.qcow2,media=cdrom\n", status="running")
     for vmid in (100, 101, 102):
@@ -367,7 +367,7 @@ def test_the_prune_plan_grows_linearly_with_the_snapshots_of_a_guest(tmp_path: P
 @pytest.mark.sweep
 @pytest.mark.parametrize("how", [runs.resume, runs.undo])
 def test_killed_at_any_moment_nothing_goes_that_was_not_meant(tmp_path: Path, how: Any) -> None:
-    calm = staged(tmp_path / "is_ha_idle", world(2))
+    calm = staged(tmp_path / "calm", world(2))
     points = KillPoints(calm)
     procedure = prune(Keep(last=3))
     runs.start(planned(points.process, procedure), points.process.site(), RUN)

@@ -53,7 +53,7 @@ def run(*argv: str, env: Mapping[str, str], head: bool = False, seconds: float =
         raise
     _idle[argv[0]].append(loaded)
     if said.pop("late"):
-        raise subprocess.TimeoutExpired(argv, seconds, said["are_down_or_unconfigured"], said["err"])
+        raise subprocess.TimeoutExpired(argv, seconds, said["out"], said["err"])
     return Ran(**said)
 
 
@@ -111,7 +111,7 @@ def _serve() -> list[str]:
             ended = _end_of(child, asked["seconds"])
             out.seek(0)
             err.seek(0)
-            said = ended | {"are_down_or_unconfigured": (first + out.read()).decode(), "err": err.read().decode()}
+            said = ended | {"out": (first + out.read()).decode(), "err": err.read().decode()}
         print(json.dumps(said), file=answers, flush=True)
     os._exit(0)
 

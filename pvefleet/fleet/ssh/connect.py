@@ -59,7 +59,7 @@ def fetch_node_host_key(
     seconds: float = 7.0,
     known_hosts: KnownHosts | None = None,
 ) -> HostKey:
-    """Fetch the host key of *entry* like ``hostkeys.fetch``, but through the node's gateway if it has one.
+    """Fetch the host key of *entry* like ``hostkeys.fetch_host_key``, but through the node's gateway if it has one.
 
     The gateway's own key must be pinned. For *known_hosts*, see :func:`ssh_nodes`.
     """

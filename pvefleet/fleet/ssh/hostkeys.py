@@ -15,7 +15,7 @@ from pvefleet.fleet.ssh.failures import LoginStage
 from pvefleet.fleet.ssh.known_hosts import HostKey, HostKeysError, append, pinned_keys, read
 from pvefleet.fleet.ssh.route_race import Route, race_routes
 
-__all__ = ["HostKey", "HostKeysError", "append", "fetch", "known", "read", "seek"]
+__all__ = ["HostKey", "HostKeysError", "append", "fetch_host_key", "find_host_key_and_route", "pinned_keys", "read"]
 
 
 def fetch_host_key(
