@@ -118,7 +118,8 @@ set -eu
 umask 077
 {_ONLY_MEMBERS}\
 # Keep the newest key of each node. An offline node keeps its existing key.
-{{ printf '%s\\n' "$@"; cat {_KEYS}; }} | awk '$NF !~ /^{KEY_COMMENT_PREFIX}/ || !had[$NF]++' | only_members >{_KEYS}.new
+{{ printf '%s\\n' "$@"; cat {_KEYS}; }} | awk '$NF !~ /^{KEY_COMMENT_PREFIX}/ || !had[$NF]++' | \
+only_members >{_KEYS}.new
 sync {_KEYS}.new
 for file in {_KEYS} {_ALL}; do mv -T "$file.new" "$file"; done
 systemctl daemon-reload

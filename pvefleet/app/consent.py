@@ -77,7 +77,8 @@ def _parse_accept(value: str) -> Accept:
         raise UsageError(f"unknown finding code {code} in --accept", hint="--plan shows the codes that apply")
     if kind_by_code(code).per_subject and not subject.strip():
         raise UsageError(
-            f"--accept {code} requires a subject, because each case must be accepted separately: {kind_by_code(code).name}",
+            f"--accept {code} requires a subject, because each case must be accepted separately: "
+            f"{kind_by_code(code).name}",
             hint=f"use --accept {code}:SUBJECT='REASON' for each subject that --plan lists",
         )
     return Accept(code, subject.strip(), reason.strip())
@@ -115,7 +116,8 @@ def confirm_plan(
 def require_confirmation_text(
     expected_text: str, purpose: str, *, confirm: str, environment: Environment, alternatives: Sequence[str] = ()
 ) -> str:
-    """Return *expected_text* once the operator has typed it or one of *alternatives*, on the terminal or as ``--confirm``.
+    """Return *expected_text* once the operator has typed it or one of *alternatives*, on the terminal or as
+    ``--confirm``.
 
     Spacing and letter case are ignored. *purpose* completes "Confirmation is required to ...".
     """

@@ -105,7 +105,9 @@ def show_overview(program: Any, tasks: Collection) -> NoReturn:
 
 
 def hook_stock_program(module: str, tasks: Collection) -> None:
-    """Call :func:`install_parser_hooks` for stock Fabric or Invoke while it loads the tasks; *module* holds its program."""
+    """Call :func:`install_parser_hooks` for stock Fabric or Invoke while it loads the tasks; *module* holds its
+    program.
+    """
     program = running_program(module)
     if program is None:
         return

@@ -143,8 +143,8 @@ def run_and_print(
 ) -> IntEnum:
     """Run *body*, print its report and return the exit code. An expected error is printed instead of raised.
 
-    *watch_interval* is the interval of ``--watch``, or None. With *json_lines*, the report is the last of a series of JSON lines.
-    With *quiet*, the report is only printed if its exit code is not 0.
+    *watch_interval* is the interval of ``--watch``, or None. With *json_lines*, the report is the last of a series of
+    JSON lines. With *quiet*, the report is only printed if its exit code is not 0.
     """
     try:
         if watch_interval is not None and output is Output.HTML:

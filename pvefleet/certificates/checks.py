@@ -109,7 +109,10 @@ def _days_left(node: NodeFacts, ends: float) -> float:
 
 
 def _ca_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Report the expiry of the CA once for the cluster. Shortly before it, :func:`_expiry_findings` reports it per node too."""
+    """Report the expiry of the CA once for the cluster.
+
+    Shortly before it, :func:`_expiry_findings` reports it per node too.
+    """
     authorities = [
         (node, authority)
         for node, found in _nodes(facts)
@@ -131,8 +134,10 @@ def warning_days(path: str) -> int:
 
 _RENEWALS = {
     CA_CERTIFICATE: CA_EXPIRES_SOON.fix,
-    CUSTOM_CERTIFICATE: "Install a new custom certificate with cluster.cert-set. If the certificate came from ACME, order a new "
-    "one instead: `pvefleet -H {subject} cluster.acme-order`",
+    CUSTOM_CERTIFICATE: (
+        "Install a new custom certificate with cluster.cert-set. If the certificate came from ACME, "
+        "order a new one instead: `pvefleet -H {subject} cluster.acme-order`"
+    ),
 }
 """The fix for an expiring certificate, by path. The node certificate uses the default fix of its finding."""
 

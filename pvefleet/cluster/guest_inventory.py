@@ -56,8 +56,8 @@ class Dispute:
     """A guest about which the nodes disagree.
 
     Attributes:
-        across_partitions: whether the nodes that disagree are in different partitions. If not, the guest may simply have changed
-            during the poll.
+        across_partitions: whether the nodes that disagree are in different partitions. If not, the guest may simply
+            have changed during the poll.
         views: one line per node, with its name and what it reports.
     """
 
@@ -71,7 +71,8 @@ class OutsideHost:
     """A host outside the cluster, with its own guests.
 
     Attributes:
-        inventory: the host's full inventory. It includes guests of the cluster that were left behind when it was removed.
+        inventory: the host's full inventory. It includes guests of the cluster that were left behind when it was
+            removed.
         own_guests: the host's guests, without the cluster's guests that run there.
     """
 
@@ -91,8 +92,8 @@ class GuestInventory:
         owner_disputes: guests whose owner is disputed.
         config_disputes: guests whose configuration differs between nodes.
         running_twice: guests that run on several nodes, each with those nodes.
-        running_unowned: guests that run on a node that does not own their configuration or is outside the cluster, each with
-            that node.
+        running_unowned: guests that run on a node that does not own their configuration or is outside the cluster, each
+            with that node.
     """
 
     guests: tuple[Guest, ...]

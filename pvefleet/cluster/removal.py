@@ -73,7 +73,10 @@ def expected_votes_for_removal(facts: ClusterFacts, leaving: Sequence[str], *, w
 
 
 def votes_after_each_removal(facts: ClusterFacts, leaving: Sequence[str], *, with_qdevice: bool) -> tuple[int, ...]:
-    """Return the total votes now and after the removal of each node. They include the QDevice's if *with_qdevice* is set."""
+    """Return the total votes now and after the removal of each node.
+
+    They include the QDevice's if *with_qdevice* is set.
+    """
     record, members = newest_corosync_conf(facts), membership(facts)
     sums = [sum(peer.votes for peer in members.peers)]
     if with_qdevice and record is not None:
@@ -110,7 +113,10 @@ def is_down_or_removed(facts: ClusterFacts, *, node: str) -> Verdict:
 
 
 def is_removed_from_nodelist(facts: ClusterFacts, *, pve_name: str, staying: Collection[str]) -> Verdict:
-    """Check that no remaining node's corosync.conf lists the node. :func:`are_remaining_nodes_healthy` checks that the file is loaded."""
+    """Check that no remaining node's corosync.conf lists the node.
+
+    :func:`are_remaining_nodes_healthy` checks that the file is loaded.
+    """
     for node in restrict_to_nodes(facts, staying).nodes:
         file = node.conf_running_file.value
         if file is None:

@@ -42,7 +42,8 @@ def common_fields(
     Args:
         nodes_read: the number of nodes that delivered the report's data; by default, all responding nodes.
         unparsable: whether some output could not be parsed, although no finding reports that.
-        timeouts_reported: whether *findings* already cover the sources that timed out, as far as the operator requested them.
+        timeouts_reported: whether *findings* already cover the sources that timed out, as far as the operator requested
+            them.
     """
     findings = tuple(findings)
     findings += () if timeouts_reported else tuple(timeout_findings(facts, findings))

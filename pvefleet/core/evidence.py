@@ -101,10 +101,11 @@ class FencingState:
     Attributes:
         state, mode: the last values that the node's LRM wrote to ``lrm_status``.
         disarmed: whether HA is disarmed or being disarmed.
-        seconds_without_quorum: seconds for which the node cannot have had quorum, even together with all nodes that no peer can
-            account for; 0 if it may have quorum now. The value is computed from all peers, and is the same for each.
-        seconds_since_lrm_round: seconds since the LRM's last round, by the LRM's own clock. It can therefore only count as evidence
-            that the node is alive.
+        seconds_without_quorum: seconds for which the node cannot have had quorum, even together with all nodes that no
+            peer can account for; 0 if it may have quorum now. The value is computed from all peers, and is the same for
+            each.
+        seconds_since_lrm_round: seconds since the LRM's last round, by the LRM's own clock. It can therefore only count
+            as evidence that the node is alive.
     """
 
     peer: str

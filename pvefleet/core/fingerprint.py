@@ -86,8 +86,8 @@ def compare_with_cluster(
 ) -> ClusterComparison:
     """Decide whether a record with the fingerprint *recorded* belongs to the cluster that was just read.
 
-    *current_by_node* has the current fingerprint of each node. A node that is in no cluster counts only if it is in *concerned_nodes*, the
-    nodes that the record concerns. Other such nodes may be about to join, each with its own CA.
+    *current_by_node* has the current fingerprint of each node. A node that is in no cluster counts only if it is in
+    *concerned_nodes*, the nodes that the record concerns. Other such nodes may be about to join, each with its own CA.
     """
     if not recorded.known:
         return ClusterComparison(ClusterMatch.NOT_KNOWN, "it has no cluster fingerprint")

@@ -67,7 +67,8 @@ class Node(Protocol):
         Raises:
             Unreachable: nothing was run.
             TimedOut: the command was stopped.
-            OutcomeUnknown: the connection was lost while the command ran, or its output exceeded :data:`MAX_OUTPUT_BYTES`.
+            OutcomeUnknown: the connection was lost while the command ran, or its output exceeded
+                :data:`MAX_OUTPUT_BYTES`.
         """
 
     def close(self) -> None:

@@ -79,9 +79,9 @@ def change_link(
 ) -> tuple[ConfEdit, ...]:
     """Return the edits that change a link's addresses by removing it and adding it again with the same settings.
 
-    A node that is not in *addresses* keeps its address. *extra_link* gives the number and addresses of an additional link
-    that carries the traffic during the change. That link is added first and is kept: a cluster with a single link needs
-    it for the change, and benefits from the redundancy afterwards.
+    A node that is not in *addresses* keeps its address. *extra_link* gives the number and addresses of an additional
+    link that carries the traffic during the change. That link is added first and is kept: a cluster with a single link
+    needs it for the change, and benefits from the redundancy afterwards.
     """
     if number not in link_numbers(conf):
         raise ValueError(f"link {number} does not exist")

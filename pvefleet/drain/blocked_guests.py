@@ -6,7 +6,8 @@ from collections.abc import Sequence
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
-from pvefleet.drain.guest_verdicts import DrainOptions, GuestVerdicts
+from pvefleet.drain.guest_verdicts import GuestVerdicts
+from pvefleet.drain.options import DrainOptions
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.drain import GUESTS_CANNOT_MIGRATE
 from pvefleet.guests.gates import format_vmids

@@ -216,7 +216,10 @@ def ceph_has_recovered(facts: ClusterFacts, *, following: tuple[str, str] | None
 
 
 def _noout_set_if_needed(facts: ClusterFacts, *, node: str, accepted: frozenset[str]) -> Verdict:
-    """Check that ``noout`` is set if *node* is known to need it. :func:`node_stop_gates` decides whether it may go down."""
+    """Check that ``noout`` is set if *node* is known to need it.
+
+    :func:`node_stop_gates` decides whether it may go down.
+    """
     needed = ceph_health.runs_ceph_daemons(facts, node) and not _accepted(facts, node, accepted)
     return ceph_health.is_noout_set(facts) if needed else MET
 

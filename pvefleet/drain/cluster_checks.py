@@ -125,7 +125,9 @@ def guest_label(guest: ClusterGuest) -> str:
 
 
 def cluster_has_formed(facts: ClusterFacts, *, except_nodes: Collection[str] = ()) -> Verdict:
-    """Check that all nodes except *except_nodes* respond, form one quorate and connected membership, and can write /etc/pve."""
+    """Check that all nodes except *except_nodes* respond, form one quorate and connected membership, and can write
+    /etc/pve.
+    """
     members = membership(facts)
     everyone = {peer.nodeid for peer in members.peers if peer.name not in except_nodes}
     if not everyone:

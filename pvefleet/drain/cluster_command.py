@@ -126,7 +126,10 @@ def _wait(
         if environment.monotonic() >= end:
             raise Refused(
                 f"timed out waiting for {listed(unreachable)}; no changes were made",
-                hint=f"to continue without {unreachable[0]}, add --accept {SITE_NODE_UNREACHABLE}:{unreachable[0]}=REASON",
+                hint=(
+                    f"to continue without {unreachable[0]}, add --accept "
+                    f"{SITE_NODE_UNREACHABLE}:{unreachable[0]}=REASON"
+                ),
             )
         environment.pause(_PAUSE)
         responding = {node.name for node in fleet.facts().responding_nodes}

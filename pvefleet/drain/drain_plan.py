@@ -14,7 +14,8 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.drain.blocked_guests import blocked_guests_finding
-from pvefleet.drain.guest_verdicts import DrainOptions, GuestVerdicts, Medium, StoppedGuest, guest_verdicts
+from pvefleet.drain.guest_verdicts import GuestVerdicts, Medium, StoppedGuest, guest_verdicts
+from pvefleet.drain.options import DrainOptions
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.drain import HA_NOT_PROCESSING_COMMANDS
 from pvefleet.guests.downtime import impact_line, migration_impact

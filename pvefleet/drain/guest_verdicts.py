@@ -21,6 +21,7 @@ from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.drain.options import DrainOptions
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decide import cluster_storages, ha_sid
 from pvefleet.failover.decision import NotMoved
@@ -39,21 +40,6 @@ from pvefleet.migration.plan import largest_first, open_doubts, place_guest
 
 SHUT_DOWN, OFF = "shut down", "off, stays"
 _BY_LOAD = "HA may choose another node, depending on the current load"
-
-
-@dataclass(frozen=True, slots=True)
-class DrainOptions:
-    """The options of a drain.
-
-    Attributes:
-        stop_rest: shut down the guests that cannot leave.
-        eject: eject local ISO images.
-        include_stopped: also move stopped guests, so that no guest stays.
-    """
-
-    stop_rest: bool = False
-    eject: bool = False
-    include_stopped: bool = False
 
 
 @dataclass(frozen=True, slots=True)

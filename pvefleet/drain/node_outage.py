@@ -11,7 +11,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.corosync.restart_corosync import is_two_node_without_qdevice
 from pvefleet.drain import ceph_steps
 from pvefleet.drain.drain_plan import verdict_findings, verdicts_in_turn
-from pvefleet.drain.guest_verdicts import DrainOptions
+from pvefleet.drain.options import DrainOptions
 from pvefleet.engine.guard import BASE
 from pvefleet.engine.procedure import Command
 from pvefleet.facts.cluster_facts import ClusterFacts

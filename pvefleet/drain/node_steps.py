@@ -94,7 +94,8 @@ def migration_lane(migration: Migration, pve_names: Mapping[str, str]) -> Lane:
 def migrate_back_step(migration: Migration, pve_names: Mapping[str, str], *, allow_maintenance: bool = False) -> Step:
     """Return the step that migrates a guest back. A replication job to its new node has been reversed by then.
 
-    With *allow_maintenance*, the original node may still be in maintenance mode, because undoing a drain disables that last.
+    With *allow_maintenance*, the original node may still be in maintenance mode, because undoing a drain disables that
+    last.
     """
     home = replace(migration, source=migration.target, target=migration.source, in_the_way=(), tight="")
     return replace(_lane(home, pve_names, allow_maintenance=allow_maintenance).steps[-1], id=f"home/{migration.vmid}")

@@ -29,7 +29,8 @@ from pvefleet.drain.drain_plan import (
     plan_rows,
     verdicts_in_turn,
 )
-from pvefleet.drain.guest_verdicts import DrainOptions, GuestVerdicts
+from pvefleet.drain.guest_verdicts import GuestVerdicts
+from pvefleet.drain.options import DrainOptions
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_marks import GUEST_MARKS

@@ -14,7 +14,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.drain import ceph_steps, checks, node_outage, node_steps, stop_steps
 from pvefleet.drain.drain_plan import READS, DrainPlan, drain_impact, plan_drain, plan_rows
-from pvefleet.drain.guest_verdicts import DrainOptions, guest_verdicts
+from pvefleet.drain.guest_verdicts import guest_verdicts
+from pvefleet.drain.options import DrainOptions
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_marks import GUEST_MARKS

@@ -195,7 +195,10 @@ def apt_update_step(since: Mapping[str, int]) -> Step:
 
 
 def upgrade_steps(node: str, since: int, gate_timeout: float) -> Iterator[Step]:
-    """Yield the steps that upgrade a node's packages. They wait up to *gate_timeout* seconds for the node to be empty."""
+    """Yield the steps that upgrade a node's packages.
+
+    They wait up to *gate_timeout* seconds for the node to be empty.
+    """
     number = since + 2
     yield Step(
         id=f"lists/{node}",

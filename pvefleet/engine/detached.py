@@ -63,8 +63,8 @@ def start(
 ) -> Command:
     """Return the command that starts *argv* as a detached task. It refuses if an earlier attempt is still running.
 
-    *task* is the task's name on the node and consists of letters, digits and dashes. *stdin_prompt* names a secret that the
-    operator enters and that becomes the standard input.
+    *task* is the task's name on the node and consists of letters, digits and dashes. *stdin_prompt* names a secret that
+    the operator enters and that becomes the standard input.
     """
     if any(argument.startswith("$") or "${" in argument or "$$" in argument for argument in argv):
         raise ValueError(f"systemd would change a word of {argv[0]}: it begins with $, or has $$ or ${{")

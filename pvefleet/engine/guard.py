@@ -178,7 +178,8 @@ def _prune(closed: str) -> str:
     """Return shell code that deletes old closed runs. It starts only a few processes, even for thousands of runs."""
     return f"""\
 [ ! -d {BASE}/runs ] || (
-  cd {BASE}/runs && set -- * && [ $# -gt {MAX_KEPT_RUNS} ] && ls -r | tail -n +{MAX_KEPT_RUNS + 1} | sed 's|$|/journal|' |
+  cd {BASE}/runs && set -- * && [ $# -gt {MAX_KEPT_RUNS} ] && ls -r | tail -n +{MAX_KEPT_RUNS + 1} \
+| sed 's|$|/journal|' |
     xargs -r -d '\\n' grep -lsE {shlex.quote(closed)} -- | sed 's|/journal$||' | xargs -r -d '\\n' rm -rf --
 ) 2>/dev/null || true
 """
@@ -270,7 +271,9 @@ def _run(command: Command) -> str:
 
 
 def split_step_output(output: str, nonce: str) -> dict[int, tuple[str, bool]]:
-    """Split the output of :func:`commands_script`. Return, by step number, the step's output and whether a command refused.
+    """Split the output of :func:`commands_script`.
+
+    Return, by step number, the step's output and whether a command refused.
 
     Each command's exit status is on its own line. Steps that the script did not reach are missing.
     """

@@ -47,7 +47,8 @@ mkdir -p -m 700 "${{kept%/*}}" || exit {GuardStatus.DISK}
 lock={BASE}/lock
 (umask 077; : >>"$lock") 2>/dev/null || lock=${{kept%/*}}/lock
 exec 9>>"$lock"
-flock -w {LOCK_TIMEOUT} 9 || {{ echo "another pvefleet command is still running on this node"; exit {GuardStatus.BUSY}; }}
+flock -w {LOCK_TIMEOUT} 9 || \
+{{ echo "another pvefleet command is still running on this node"; exit {GuardStatus.BUSY}; }}
 if [ -s {BASE}/lease ]; then
   read -r run _ <{BASE}/lease
   echo "another change has locked the cluster: run $run"
@@ -99,7 +100,8 @@ class Logbook:
         except OSError as error:
             if not self._entry_counts:
                 raise Refused(
-                    f"cannot write the run journal on any node or to {self.context.runs_dir}: {error.strerror or error}",
+                    f"cannot write the run journal on any node or to {self.context.runs_dir}: "
+                    f"{error.strerror or error}",
                     hint="set PVEFLEET_STATE to a writable directory",
                 ) from error
         return entry

@@ -38,7 +38,8 @@ class Poller:
     def cached(self, reads: Reads, *, idle_seconds: float = inf) -> ClusterFacts | None:
         """Return the cached facts if they include *reads* and are still fresh, else None.
 
-        *idle_seconds* is the number of seconds in which no other run can have acted. The poll must have begun within them.
+        *idle_seconds* is the number of seconds in which no other run can have acted. The poll must have begun within
+        them.
         """
         now = self.context.time.monotonic()
         old = now - self._ended >= MAX_CACHE_AGE or now - self._began >= idle_seconds

@@ -36,8 +36,8 @@ class Settling:
         start: the monotonic time at which the wait began.
         timeout: the timeout in seconds.
         stable_for: seconds for which the checks must keep passing.
-        confirm_final: accept a final verdict only from two consecutive polls. A poll is not an atomic snapshot: it can show a
-            lock but miss the task that ended just before or started just after.
+        confirm_final: accept a final verdict only from two consecutive polls. A poll is not an atomic snapshot: it can
+            show a lock but miss the task that ended just before or started just after.
         why: the unmet condition at the last poll.
         passing_since: the start of the first poll since which the checks have passed, or None while they fail.
     """

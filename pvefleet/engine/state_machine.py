@@ -45,7 +45,10 @@ COMPLETED_PHASES = frozenset({Phase.DONE, Phase.ALREADY})
 
 @dataclass(frozen=True, slots=True)
 class Observe:
-    """Effect: poll the cluster and send back the facts. With *allow_cached*, a poll from a moment ago is good enough."""
+    """Effect: poll the cluster and send back the facts.
+
+    With *allow_cached*, a poll from a moment ago is good enough.
+    """
 
     step: Step
     reads: Reads
@@ -77,7 +80,9 @@ class Settle:
 
 @dataclass(frozen=True, slots=True)
 class AwaitGate:
-    """Effect: poll until the gate has passed for *stable_for* seconds or ``gate_timeout`` expires; send back the verdict."""
+    """Effect: poll until the gate has passed for *stable_for* seconds or ``gate_timeout`` expires; send back the
+    verdict.
+    """
 
     step: Step
     stable_for: float

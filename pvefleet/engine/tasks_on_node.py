@@ -202,7 +202,10 @@ def _run_queue(tasks: Sequence[Task], before: dict[str, str | None], may_act: Ca
 
 
 def _acquire_slot(max_parallel: int, first: int) -> int | None:
-    """Lock a free slot, trying *first* first, and return its descriptor. Return None if all *max_parallel* slots are taken."""
+    """Lock a free slot, trying *first* first, and return its descriptor.
+
+    Return None if all *max_parallel* slots are taken.
+    """
     for number in range(max_parallel):
         slot = os.open(f"{FOLDER}/.turn{(first + number) % max_parallel}", os.O_WRONLY | os.O_CREAT, 0o600)
         try:

@@ -143,7 +143,10 @@ def _watchdog(evidence: Evidence) -> LevelAssessment:
     verdicts = [(fencing, tuple(_watchdog_doubts(fencing))) for fencing in evidence.fencing]
     for fencing, doubts in verdicts:
         if not doubts:
-            why = f"{evidence.node} had an armed HA watchdog and has been without quorum for {fencing.seconds_without_quorum:.0f} s"
+            why = (
+                f"{evidence.node} had an armed HA watchdog and has been without quorum for "
+                f"{fencing.seconds_without_quorum:.0f} s"
+            )
             return LevelAssessment(Level.E2, True, why)
     lines = tuple(f"{fencing.peer}: {doubt}" for fencing, doubts in verdicts for doubt in doubts)
     why = f"a watchdog reset of {evidence.node} is not confirmed"

@@ -81,7 +81,7 @@ def probe_targets(entry: NodeEntry, facts: ClusterFacts | None = None) -> Suspec
 def build_evidence(
     entry: NodeEntry, facts: ClusterFacts, observations: Observations, statement: OperatorStatement | None = None
 ) -> Evidence:
-    """Return the evidence for one node, from *facts* with HA and EVIDENCE and from the probe results in *observations*."""
+    """Return the evidence for one node, from *facts* with HA and EVIDENCE and the probed *observations*."""
     members, probed = membership(facts), observations.probed
     target = probe_targets(entry, facts)
     peers = [node for node in facts.responding_nodes if node.name != entry.name]

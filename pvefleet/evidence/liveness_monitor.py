@@ -96,7 +96,10 @@ class LivenessMonitor:
         self._wake(entries)
 
     def seconds_until_ready(self, entries: Sequence[NodeEntry], facts: ClusterFacts) -> float:
-        """Return the seconds until every vantage point can have finished one round. Arguments as for :meth:`observations`."""
+        """Return the seconds until every vantage point can have finished one round.
+
+        Arguments as for :meth:`observations`.
+        """
         from pvefleet.evidence.probe import PROBE_TIMEOUT
 
         self._update_targets(entries, facts)

@@ -82,7 +82,8 @@ printf '%s\n' "$pem" | {_SHOW}
 """
 _VERIFY = f"""
 [ -e {CA_CERTIFICATE} ] && [ -e {NODE_CERTIFICATE} ] || {{ echo 'a certificate is missing' >&2; exit 3; }}
-if openssl verify -no_check_time -CAfile {CA_CERTIFICATE} {NODE_CERTIFICATE} >/dev/null 2>&1; then echo yes; else echo no; fi
+if openssl verify -no_check_time -CAfile {CA_CERTIFICATE} {NODE_CERTIFICATE} >/dev/null 2>&1; then \
+echo yes; else echo no; fi
 """
 SOURCES = (
     Source("certificates", _READ, 4, needs_pmxcfs=True),

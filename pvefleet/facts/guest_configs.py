@@ -6,8 +6,8 @@ three times in a cluster of any size, and tolerates the failure of one speaker. 
 members (it is standalone, or the format is unknown) reads everything. If files are still missing, because neither
 speaker was reached or a member list is stale, :mod:`pvefleet.facts.follow_up_poll` reads everything from one node.
 
-Callers that do not compare the nodes' copies use :data:`NO_DUPLICATES_SOURCE`, with which the speakers skip the files that other
-members read.
+Callers that do not compare the nodes' copies use :data:`NO_DUPLICATES_SOURCE`, with which the speakers skip the files
+that other members read.
 """
 
 from __future__ import annotations

@@ -75,7 +75,10 @@ def write_file(file: Path, data: bytes) -> None:
 
 
 def save(raw_facts: RawFacts, folder: Path, *, named: Sequence[str] = (), rpo_seconds: float | None = None) -> None:
-    """Write *raw_facts* to *folder*, which must be new or empty. See :class:`RecordedOptions` for the other arguments."""
+    """Write *raw_facts* to *folder*, which must be new or empty.
+
+    See :class:`RecordedOptions` for the other arguments.
+    """
     try:
         create_directory(folder)
         for name, data in _files(raw_facts, named, rpo_seconds).items():

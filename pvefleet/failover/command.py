@@ -23,7 +23,8 @@ def failover(
 ) -> Monitored:
     """Return the failover procedure. The check for signs of life takes longest, so it is started first.
 
-    *off* holds ``NODE=REASON`` statements for when no BMC can prove that the node is off. :func:`parse_failure_time` parses *died*.
+    *off* holds ``NODE=REASON`` statements for when no BMC can prove that the node is off. :func:`parse_failure_time`
+    parses *died*.
     """
     lost = listed_node(fleet, "lost", lost, "specify the node that is down")
     to = listed_node(fleet, "to", to) if to else ""
@@ -75,7 +76,10 @@ def salvage(fleet: Fleet, *, node: str, guests: str) -> Salvage:
 
 
 def listed_node(fleet: Fleet, option: str, name: str, missing_message: str = "") -> str:
-    """Return the hosts.toml name of the node passed as ``--option``. *missing_message* is the error text if it is missing."""
+    """Return the hosts.toml name of the node passed as ``--option``.
+
+    *missing_message* is the error text if it is missing.
+    """
     names, key = [entry.name for entry in fleet.entries], node_key(name, fleet.entries)
     if key not in names:
         what = f"node {name} is not listed for this cluster in hosts.toml" if name else missing_message

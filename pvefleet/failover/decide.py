@@ -69,8 +69,8 @@ def decide_failover(
 ) -> Decision:
     """Return where the failed node's guests go, and why others stay. *accepted* risks are ``CODE:SUBJECT``.
 
-    *facts* must hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS, ROOM and EVIDENCE. With *hypothetical*, the node is only
-    assumed to fail right now, and EVIDENCE is not needed.
+    *facts* must hold GUESTS, GUEST_CONFIGS, REPLICATION, HA, ZFS, ROOM and EVIDENCE. With *hypothetical*, the node is
+    only assumed to fail right now, and EVIDENCE is not needed.
     """
     inventory = guest_inventory(facts)
     chosen = (

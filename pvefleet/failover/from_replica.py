@@ -140,8 +140,8 @@ def replica_is_intact(facts: ClusterFacts, *, guest: Relocated) -> Verdict:
 def recovery_steps(recovery: ReplicaRecovery, names: tuple[str, str], *, max_parallel: int) -> Iterator[Step]:
     """Yield the steps: disable jobs, roll back disks, move the configuration, enable held jobs, start the guest.
 
-    *names* are the cluster's names of the source node and the target node. *max_parallel* is the number of tasks that may run
-    on a node at the same time.
+    *names* are the cluster's names of the source node and the target node. *max_parallel* is the number of tasks that
+    may run on a node at the same time.
     """
     guest, through = recovery.guest, recovery.guest.target
     if recovery.stopped:
@@ -207,7 +207,8 @@ def _move_config_step(recovery: ReplicaRecovery, names: tuple[str, str]) -> Step
     return Step(
         id=f"take/{guest.vmid}",
         title=(
-            f"move the configuration of guest {guest.vmid} from {recovery.source} to {guest.target}, which has its replica"
+            f"move the configuration of guest {guest.vmid} from {recovery.source} to "
+            f"{guest.target}, which has its replica"
         ),
         reads=frozenset({GUESTS}),
         gate_reads=_READS,

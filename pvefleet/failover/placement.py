@@ -226,7 +226,8 @@ def _risks(guest: Needs, best: _Offer, terms: PlacementTerms) -> Iterator[Risk]:
         lacks = f"the last {lost} s of writes" if lost else "the writes since the last replication"
         yield Risk(
             DISK_TIMES_DIFFER,
-            f"the replicated disks lack {lacks}, but the disks on shared storage ({_names(guest.shared_disks)}) are current",
+            f"the replicated disks lack {lacks}, but the disks on shared storage "
+            f"({_names(guest.shared_disks)}) are current",
         )
     if best.copy.modified_datasets:
         yield Risk(REPLICA_MODIFIED, f"the replica on {best.place.name} was modified after the last replication")
@@ -246,7 +247,8 @@ def _newer_replica_risks(best: _Offer, offers: Sequence[_Offer]) -> Iterator[Ris
     if older > _MAX_REPLICA_LAG:
         yield Risk(
             NO_CAPACITY_AT_NEWEST_REPLICA,
-            f"{newest.place.name} has a replica that is {older} s newer, but not enough capacity: {newest.capacity_problem}",
+            f"{newest.place.name} has a replica that is {older} s newer, but not enough capacity: "
+            f"{newest.capacity_problem}",
         )
 
 

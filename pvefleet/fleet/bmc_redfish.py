@@ -178,7 +178,8 @@ class RedfishBmc:
             except (OSError, http.client.HTTPException) as error:
                 if method != "GET":
                     message = (
-                        f"the BMC of {self.node} did not confirm the power command ({connection.describe_error(error)}); "
+                        f"the BMC of {self.node} did not confirm the power command "
+                        f"({connection.describe_error(error)}); "
                         "it may or may not have taken effect"
                     )
                     hint = f"check the power state: {PROGRAM} node.power {self.node} status"

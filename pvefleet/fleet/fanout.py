@@ -27,7 +27,8 @@ def fan_out(
     """Call *work* for every node, each in its own thread, with at most *limit* nodes at a time.
 
     A node that has not finished *seconds* after its own start is abandoned, and the next node starts. The abandoned
-    thread is a daemon, so it does not keep the process from exiting. *on_outcome* is called with each outcome as it arrives.
+    thread is a daemon, so it does not keep the process from exiting. *on_outcome* is called with each outcome as it
+    arrives.
 
     Returns:
         One outcome per node, in the order given. An exception from *work* becomes that node's error: a NodeError is

@@ -71,8 +71,8 @@ def select_nodes(inventory: Inventory, names: Sequence[str], *, guess: bool = Tr
     """Return the nodes that *names* refer to, in the order given and without duplicates.
 
     Args:
-        names: node names as accepted by :func:`~pvefleet.core.inventory.matching_nodes`, and ``@group``. Surrounding whitespace
-            and empty names are ignored.
+        names: node names as accepted by :func:`~pvefleet.core.inventory.matching_nodes`, and ``@group``. Surrounding
+            whitespace and empty names are ignored.
         guess: suggest a similar name for an unknown name. This must be False for a command that could take a node down.
 
     Raises:

@@ -114,7 +114,10 @@ def _stop_command(facts: ClusterFacts, vmid: int, name: str) -> tuple[str, ...]:
 
 
 def outside_guest_findings(outside: Sequence[Guest], *, for_listing: bool = False) -> Iterator[Finding]:
-    """Yield a finding for each node outside the cluster with matching guests. With *for_listing*, they are still shown."""
+    """Yield a finding for each node outside the cluster with matching guests.
+
+    With *for_listing*, they are still shown.
+    """
     for name, standing in dict.fromkeys((guest.node, guest.outside) for guest in outside):
         guests = [guest for guest in outside if guest.node == name]
         how = STANDING_DESCRIPTIONS[standing] if standing else ""

@@ -51,7 +51,10 @@ class PlacedGuest:
         return f"guest-{self.vmid}"
 
     def command(self, *arguments: str, max_parallel: int) -> Command:
-        """Return a ``qm`` or ``pct`` command as a background task. At most *max_parallel* tasks run on the node at once."""
+        """Return a ``qm`` or ``pct`` command as a background task.
+
+        At most *max_parallel* tasks run on the node at once.
+        """
         argv = (PROGRAMS[self.type], arguments[0], str(self.vmid), *arguments[1:])
         return Command(self.node, argv, BEGIN_SECONDS, queued=Queued(self.task, TASK_SECONDS, max_parallel))
 

@@ -53,8 +53,8 @@ def marked_guest(facts: ClusterFacts, *, node: str, vmid: int) -> MarkedGuest | 
 def is_free_to_change(facts: ClusterFacts, *, node: str, vmid: int, removable_locks: tuple[str, ...] = ()) -> Verdict:
     """Check that the guest is on *node*, unlocked and not being replicated, and that /etc/pve is writable.
 
-    A lock that a running task holds and a replication run can be waited for. The locks in *removable_locks* do not block if no task
-    is running, because the caller removes them. *facts* must hold GUEST_MARKS.
+    A lock that a running task holds and a replication run can be waited for. The locks in *removable_locks* do not
+    block if no task is running, because the caller removes them. *facts* must hold GUEST_MARKS.
     """
     writable = cluster_health.is_pmxcfs_writable(facts, node=node)
     if not writable.met:

@@ -57,8 +57,8 @@ def match_guests(
     Args:
         facts: must hold GUEST_CONFIGS, and also GUESTS if the selector or the report uses the run state.
         on: the nodes that the selection is limited to; empty for the whole cluster.
-        for_listing: the result is for a listing that also shows guests outside the cluster, so it is no error if only such
-            guests match.
+        for_listing: the result is for a listing that also shows guests outside the cluster, so it is no error if only
+            such guests match.
     """
     members = membership(facts)
     inventory = guest_inventory(facts)

@@ -152,6 +152,9 @@ def lost_disk_findings(
             evidence.append(failing[guest.vmid])
         left = f"only an incomplete replica remains on {best.node}"
         if age is not None:
-            left = f"the {'newest' if len(guest.replicas) > 1 else 'only'} replica is on {best.node} and is {span(age)} old"
+            left = (
+                f"the {'newest' if len(guest.replicas) > 1 else 'only'} replica is on {best.node} and "
+                f"is {span(age)} old"
+            )
         message = f"the disks of guest {guest.vmid} are missing on {guest.node}: {left}"
         yield ONLY_REPLICAS_REMAIN.finding(str(guest.vmid), message, evidence, node=best.node)

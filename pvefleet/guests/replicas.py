@@ -40,7 +40,8 @@ class Replica:
         synced_at: the Unix time at which the latest run that reached all disks began; None without local disks.
         taken_at: when the last snapshot of that run was actually taken, if that was later than *synced_at*.
         newer_datasets: the datasets with data newer than *synced_at*, which a rollback discards.
-        modified_datasets: the datasets that were modified since. Replication never does that, so the guest ran on this node.
+        modified_datasets: the datasets that were modified since. Replication never does that, so the guest ran on this
+            node.
     """
 
     problem: str = ""
@@ -57,8 +58,8 @@ NO_REPLICA = Replica("no replica of the guest's disks")
 def replica_of(disks: Sequence[LocalDisk], pool: Pool, *, replication_disabled: bool = False) -> Replica:
     """Return the replica of a guest's *disks* in a node's *pool*.
 
-    *replication_disabled* means that replication to the node is disabled, so the guest may have run there. Then every written byte
-    counts as a modification, and so does a newest snapshot that replication did not create.
+    *replication_disabled* means that replication to the node is disabled, so the guest may have run there. Then every
+    written byte counts as a modification, and so does a newest snapshot that replication did not create.
     """
     if not disks:
         return Replica()

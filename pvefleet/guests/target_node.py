@@ -32,7 +32,8 @@ class TargetNode:
         host_paths: for each source of a raw ``lxc.mount.entry`` in the cluster, whether it exists on the node.
         memory: the memory that remains for guests, in bytes.
         space: the space that remains in each pool, in bytes.
-        replication_disabled: the guests whose replication to the node is disabled. Its volumes of them may be newer than any replica.
+        replication_disabled: the guests whose replication to the node is disabled. Its volumes of them may be newer
+            than any replica.
         allowed: guests may be placed on the node. Otherwise only its replicas are reported.
         replicas: the guests that have a replication job to the node.
         fits: the answers that :func:`pvefleet.guests.node_fit.can_start` has given for the node.
@@ -78,7 +79,10 @@ class TargetNode:
         return ""
 
     def reserve(self, guest: Needs, *, start: bool, source: Pool | None = None) -> None:
-        """Subtract the guest's memory and space from the capacity. The arguments are as for :meth:`capacity_problem`."""
+        """Subtract the guest's memory and space from the capacity.
+
+        The arguments are as for :meth:`capacity_problem`.
+        """
         self.guests += 1
         if start:
             self.memory -= guest.memory

@@ -132,7 +132,8 @@ class ArmHa(_SwitchHa):
     """Arm HA again, once every node is online or confirmed down.
 
     Attributes:
-        stated_off: pairs of a node and the operator's statement of how it is known to be off, if no BMC can confirm that.
+        stated_off: pairs of a node and the operator's statement of how it is known to be off, if no BMC can confirm
+            that.
     """
 
     name: ClassVar[str] = "ha.arm"

@@ -69,7 +69,8 @@ def disarm_step(through: str, mode: str = "freeze", *, stop_services_on: Sequenc
     Args:
         through: the node on which ``ha-manager`` runs.
         mode: the resource mode, ``freeze`` or ``ignore``.
-        stop_services_on: if the CRM does not support ``disarm-ha``, the nodes whose HA services are stopped instead, in order.
+        stop_services_on: if the CRM does not support ``disarm-ha``, the nodes whose HA services are stopped instead, in
+            order.
     """
     step = Step(
         id="ha/disarm",

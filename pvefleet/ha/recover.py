@@ -78,7 +78,10 @@ class Premise:
 
 @dataclass(frozen=True, slots=True)
 class RecoverGuest(Procedure[Premise]):
-    """Recover an HA resource. *way* is the name of a method from :func:`pvefleet.ha.recover_methods.recovery_methods`."""
+    """Recover an HA resource.
+
+    *way* is the name of a method from :func:`pvefleet.ha.recover_methods.recovery_methods`.
+    """
 
     name: ClassVar[str] = "ha.recover"
     reads: ClassVar[frozenset[Section]] = READS

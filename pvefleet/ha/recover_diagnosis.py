@@ -201,7 +201,10 @@ def stuck_reasons(facts: ClusterFacts, resource: StuckResource) -> Iterator[str]
             yield f"{outcome.target} is eligible as recovery node; the CRM retries every 10 s"
         return
     if resource.is_misplaced:
-        yield f"the guest's configuration is on {resource.guest.node}, but the CRM expects the guest on {resource.crm_node}"
+        yield (
+            f"the guest's configuration is on {resource.guest.node}, but the CRM expects the guest on "
+            f"{resource.crm_node}"
+        )
     if resource.guest.lock:
         unlock = f"{PROGRAM} snapshot.unlock {resource.guest.vmid}"
         yield f"the guest is locked ({resource.guest.lock}) and cannot start; unlock it: {unlock}"

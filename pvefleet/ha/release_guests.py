@@ -165,8 +165,8 @@ def ignore_command(
 
     Args:
         through: the node on which ``ha-manager`` runs.
-        errored_resources: the resources that were in state ``error`` when the plan was made. No other resource is ever removed
-            from HA, because its settings would not be known for adding it again.
+        errored_resources: the resources that were in state ``error`` when the plan was made. No other resource is ever
+            removed from HA, because its settings would not be known for adding it again.
         key: the key of a failover, under which the script records each guest that HA does not release and that must
             therefore stay. If it is empty, nothing is recorded.
     """
@@ -194,7 +194,10 @@ def _command_note(sid: str, errored: ResourceInError | None) -> str:
 def restore_commands(
     through: str, states: Mapping[str, str], errored_resources: Sequence[ResourceInError] = ()
 ) -> tuple[Command, ...]:
-    """Return the commands that restore the requested *states*. Resources in *errored_resources* are added again if needed."""
+    """Return the commands that restore the requested *states*.
+
+    Resources in *errored_resources* are added again if needed.
+    """
     in_error = {resource.sid: resource for resource in errored_resources}
     commands = []
     for sid, state in states.items():

@@ -50,7 +50,10 @@ class Constraint:
         return self.kind, self.name
 
     def target_nodes(self, all_nodes: Collection[str]) -> frozenset[str]:
-        """Return the nodes on which the resources should run. For a negative rule, these are the rest of *all_nodes*."""
+        """Return the nodes on which the resources should run.
+
+        For a negative rule, these are the rest of *all_nodes*.
+        """
         named = frozenset(node.node for node in self.nodes)
         return frozenset(all_nodes) - named if self.positive is False else named
 

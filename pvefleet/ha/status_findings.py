@@ -180,7 +180,8 @@ def resource_findings(
             yield HA_GUEST_IN_ERROR.finding(row.sid, message, evidence, guest=row.vmid or row.sid)
         elif row.crm_state == "recovery":
             evidence = [
-                f"{placement.kind} {placement.name}: {', '.join(_describe_targets(view, rules[placement.kind, placement.name]))}"
+                f"{placement.kind} {placement.name}: "
+                f"{', '.join(_describe_targets(view, rules[placement.kind, placement.name]))}"
                 for placement in row.placements
             ]
             message = f"HA has found no recovery node for {row.sid} since {row.node} was fenced"
@@ -204,7 +205,10 @@ def resource_findings(
 
 
 def _error_evidence(view: HaModel, row: HaServiceRow, exit_codes: Mapping[str, int]) -> list[str]:
-    """Return the evidence for a resource in state ``error``. *exit_codes* maps the UID of a CRM request to its exit code."""
+    """Return the evidence for a resource in state ``error``.
+
+    *exit_codes* maps the UID of a CRM request to its exit code.
+    """
     service = view.services[row.sid]
     evidence = []
     # For a resource in error, the LRM does nothing and reports success, so exit code 0 explains nothing.

@@ -48,7 +48,10 @@ def _outcome_cell(guest: GuestForecast) -> Cell:
     if guest.fate is OutcomeKind.STUCK:
         return f"{'cannot move' if guest.runs else 'stays down'}: {guest.why}", "bad"
     if guest.fate is OutcomeKind.LEFT:
-        label = f"{'down' if guest.target is None else 'not moved'} ({'no HA action' if guest.under_ha else 'non-HA guest'})"
+        label = (
+            f"{'down' if guest.target is None else 'not moved'} "
+            f"({'no HA action' if guest.under_ha else 'non-HA guest'})"
+        )
         return f"{label}: {guest.why}" if guest.why else label, "warn" if guest.why else "unseen"
     if guest.fate is OutcomeKind.STAYS:
         return "not moved", "unseen"

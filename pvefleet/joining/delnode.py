@@ -143,6 +143,9 @@ def clear_stale_entry_step(leaving: LeavingNode, *, timeout: float) -> Step:
 
 
 def clear_for_qdevice_step(leaving: LeavingNode, *, timeout: float) -> Step:
-    """Return a :func:`clear_stale_entry_step` that unblocks removing a QDevice. Without a QDevice, the join clears the entry."""
+    """Return a :func:`clear_stale_entry_step` that unblocks removing a QDevice.
+
+    Without a QDevice, the join clears the entry.
+    """
     done = (partial(joining.allows_qdevice_removal, node=leaving.node, members=leaving.staying),)
     return replace(clear_stale_entry_step(leaving, timeout=timeout), id=f"unlist/{leaving.node}", done=done)

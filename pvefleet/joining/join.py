@@ -8,7 +8,7 @@ it never prompts. An interrupted join resumes from its current state.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
 from typing import ClassVar
@@ -20,12 +20,10 @@ from pvefleet.cluster.node_standing import cluster_conf, node_standing, restrict
 from pvefleet.cluster.preflight_report import Candidate, Pairs, Standing
 from pvefleet.cluster.qdevice import algorithm_suits_node_count
 from pvefleet.cluster.timers import cluster_timers, configured_timers, derive_timeouts, max_timers
-from pvefleet.cluster.totem import Timers
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.detached import watch_task
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -38,6 +36,7 @@ from pvefleet.joining import join_checks as joining
 from pvefleet.joining import join_scripts as commands
 from pvefleet.joining.delnode import LeavingNode, clear_for_qdevice_step, clear_stale_entry_step, delnode_step
 from pvefleet.joining.join_checks import JOIN_TASK
+from pvefleet.joining.join_premise import JoinPremise, Newcomer
 from pvefleet.joining.join_scripts import key_without_comment, member_options
 from pvefleet.joining.qdevice_steps import remove_qdevice_step, restore_qdevice_step, setup_precheck_commands
 
@@ -51,48 +50,6 @@ class Transport(StrEnum):
 
     SSH = "ssh"
     API = "api"
-
-
-@dataclass(frozen=True, slots=True)
-class Newcomer:
-    """A node that is not a working member yet.
-
-    Attributes:
-        key: root's public SSH key, as an authorized_keys line.
-        listed: whether the node is already in the nodelist.
-        has_cluster_conf: whether the node also has the cluster configuration, so that its join only needs to be completed.
-    """
-
-    candidate: Candidate
-    pve_name: str
-    key: str
-    listed: bool
-    has_cluster_conf: bool = field(metadata=stored_as("inside"))
-
-
-@dataclass(frozen=True, slots=True)
-class JoinPremise:
-    """The facts on which the plan of a join depends.
-
-    Attributes:
-        through: the member that the new nodes contact. The next three fields are its address, SSH host keys and
-            certificate fingerprint.
-        members: the cluster's nodes before the join.
-        votes: the total votes of those members.
-        newcomers: the nodes to join, in order. Nodes whose join only needs to be completed come first.
-        device: the QNetd server of the QDevice to remove for the join; empty if there is no QDevice, or if it is kept.
-        timers: the corosync timers once all nodes have joined.
-    """
-
-    through: str
-    address: str
-    host_keys: tuple[str, ...]
-    fingerprint: str
-    members: tuple[str, ...]
-    votes: int
-    newcomers: tuple[Newcomer, ...]
-    device: str
-    timers: Timers
 
 
 @dataclass(frozen=True, slots=True)

@@ -72,8 +72,8 @@ def join_findings(
 def sole_member_watchdog_findings(cluster_facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding if the only member would self-fence should the second node fail to come up.
 
-    *cluster_facts* holds the facts of the cluster's nodes only, with HA. If the cluster does not exist yet, it holds those of
-    the founding node.
+    *cluster_facts* holds the facts of the cluster's nodes only, with HA. If the cluster does not exist yet, it holds
+    those of the founding node.
     """
     if len(cluster_facts.nodes) == 1 and cluster_health.armed_nodes(cluster_facts):
         name = cluster_facts.nodes[0].name

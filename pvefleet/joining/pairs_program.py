@@ -143,8 +143,8 @@ def exchange_datagrams(
     """Repeatedly send a datagram to every peer on every link, and return the (peer, link) pairs that were received.
 
     Each datagram lists what its sender has received, so every node knows when its results are complete, which is
-    usually immediately. The node then calls *on_complete* and keeps sending briefly for its peers. If datagrams are missing,
-    it stops after *seconds*, or after half of that time without progress.
+    usually immediately. The node then calls *on_complete* and keeps sending briefly for its peers. If datagrams are
+    missing, it stops after *seconds*, or after half of that time without progress.
     """
     me, header = request["me"], MAGIC + bytes.fromhex(request["nonce"])
     links = {

@@ -96,7 +96,8 @@ def _cluster_findings(
 ) -> Iterator[Finding]:
     """Yield why the cluster cannot accept *joiners*: it is incomplete, would lose quorum, or is being changed.
 
-    *cluster_facts* holds the facts of the cluster's nodes only. The votes of the returning nodes in *returning* are counted.
+    *cluster_facts* holds the facts of the cluster's nodes only. The votes of the returning nodes in *returning* are
+    counted.
     """
     main = membership(cluster_facts).main
     if main is None or not main.quorate:

@@ -84,7 +84,7 @@ def candidate_findings(
 def compatibility_findings(
     facts: ClusterFacts, joiner: Candidate, members: Sequence[NodeFacts], links: Links
 ) -> Iterator[Finding]:
-    """Compare *joiner* with the members *members*: yield link problems, differences, and settings that it would lose."""
+    """Compare *joiner* with *members*: yield link problems, differences, and settings that it would lose."""
     node = next(other for other in facts.nodes if other.name == joiner.name)
     yield from _link_findings(node, joiner, links)
     yield from _former_guest_findings(node, members)

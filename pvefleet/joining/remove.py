@@ -25,9 +25,8 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import SINGLE_READ
-from pvefleet.core.stored_names import stored_as
 from pvefleet.drain.checks import ha_guests_have_left
-from pvefleet.drain.drain_plan import READS, DrainPlan, drain_findings, drain_impact, plan_drain
+from pvefleet.drain.drain_plan import READS, drain_findings, drain_impact, plan_drain
 from pvefleet.drain.guest_verdicts import guest_verdicts
 from pvefleet.drain.node_outage import power_off
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
@@ -46,11 +45,11 @@ from pvefleet.joining.delnode import LeavingNode, delnode_step
 from pvefleet.joining.qdevice_steps import remove_qdevice_step, restore_qdevice_step, setup_precheck_commands
 from pvefleet.joining.remove_drain import (
     ALL_GUESTS,
-    JobGroup,
     drain_for_removal_steps,
     end_maintenance_step,
     reversed_job_groups,
 )
+from pvefleet.joining.remove_premise import RemovePremise, deferred_qdevice_note
 from pvefleet.migration.migrate import migration_row
 from pvefleet.replication.steps import REPLICA_READS
 
@@ -100,45 +99,6 @@ without /etc/pve/priv/known_hosts '
     if (!left) print ""
   }}'
 """
-
-
-@dataclass(frozen=True, slots=True)
-class RemovePremise:
-    """The facts on which the plan of a removal depends.
-
-    Attributes:
-        leaving: the nodes to remove, in order.
-        addresses: the address of each of those nodes, by name.
-        away: the other nodes in the nodelist that are offline.
-        is_member: whether the node is a member and must therefore be shut down first.
-        device: the QNetd server of the QDevice to remove; empty if there is no QDevice, or if it is kept.
-        timeout: seconds to wait for quorum and a writable /etc/pve.
-        emptied: the plan for draining the node; None if no drain was requested.
-        jobs: the replication jobs of the drained guests, some of which will then target the node. Each group is deleted
-            in one step.
-        in_maintenance: whether the node is already in HA maintenance mode, which must be disabled while HA still knows the node.
-    """
-
-    leaving: tuple[LeavingNode, ...]
-    addresses: Mapping[str, str]
-    away: tuple[str, ...]
-    is_member: bool = field(metadata=stored_as("runs"))
-    device: str
-    timeout: float = field(metadata=stored_as("within"))
-    emptied: DrainPlan | None = None
-    jobs: tuple[JobGroup, ...] = field(default=(), compare=False)
-    in_maintenance: bool = field(default=False, metadata=stored_as("rests"))
-
-
-def deferred_qdevice_note(premise: RemovePremise) -> tuple[str, ...]:
-    """Return the follow-up note for a QDevice that must be removed, but cannot be while other nodes are offline."""
-    if premise.is_member or not premise.device or not premise.away:
-        return ()
-    offline = ", ".join(premise.away)
-    return (
-        "The QDevice is still set up for the previous number of nodes. "
-        f"Bring {offline} back online, then remove the QDevice: {PROGRAM} cluster.qdevice-remove",
-    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,10 +9,11 @@ from functools import partial
 from pvefleet.cluster import removal
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet
 from pvefleet.drain.drain_plan import DrainPlan
-from pvefleet.drain.guest_verdicts import DrainOptions, GuestVerdicts
+from pvefleet.drain.guest_verdicts import GuestVerdicts
 from pvefleet.drain.node_outage import is_offline
 from pvefleet.drain.node_steps import drain_steps, wait_for_ha_step
 from pvefleet.drain.node_steps import end_maintenance_step as service_step
+from pvefleet.drain.options import DrainOptions
 from pvefleet.engine.procedure import Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.replication_jobs import effective_target, quorate_view

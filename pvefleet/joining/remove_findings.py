@@ -148,7 +148,9 @@ def _migration_commands(facts: ClusterFacts, node: NodeFacts, staying: Sequence[
         else:
             others.setdefault((kind, running is not None and vmid in running.of_type(kind)), []).append(str(vmid))
     for kinds, numbers in others.items():
-        yield f"on {node.name}: for id in {' '.join(numbers)}; do {_MIGRATE_COMMANDS[kinds].format(target=target)}; done"
+        yield (
+            f"on {node.name}: for id in {' '.join(numbers)}; do {_MIGRATE_COMMANDS[kinds].format(target=target)}; done"
+        )
 
 
 def _ceph_findings(facts: ClusterFacts, node: NodeFacts, staying: Sequence[str]) -> Iterator[Finding]:

@@ -37,7 +37,8 @@ class ResetPremise:
     Attributes:
         storages: the node's storages that the cluster also uses.
         removal: the premise for removing the node from the nodelist; None if this run does not remove it.
-        deletable_guests: other nodes' guests whose configuration may be deleted from the node, because the cluster has it too.
+        deletable_guests: other nodes' guests whose configuration may be deleted from the node, because the cluster has
+            it too.
         isolated: true if the reset runs on the node's console and no other node can be notified.
     """
 

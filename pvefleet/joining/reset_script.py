@@ -78,7 +78,8 @@ drop_keys() {{
 found=$(unproven)
 [ -z "$found" ] || refuse "$found"
 systemctl stop {_GUARD_UNIT}.timer 2>/dev/null
-systemd-run --quiet --collect --unit={_GUARD_UNIT} --on-active={RESET_TIMEOUT + 20:.0f} systemctl start pve-cluster || exit 1
+systemd-run --quiet --collect --unit={_GUARD_UNIT} --on-active={RESET_TIMEOUT + 20:.0f} systemctl \
+start pve-cluster || exit 1
 trap back EXIT
 trap 'exit 1' HUP INT TERM
 # Stop a join that is still waiting for quorum: it would continue once this node is quorate on its own.
@@ -100,7 +101,8 @@ if [ -n "$found" ]; then
 fi
 # The keys go first: a second attempt could no longer tell who the members were.
 members=$({{ ls /etc/pve/nodes; sed -n 's/^[[:space:]]*name://p' /etc/corosync/corosync.conf; }} 2>/dev/null | xargs)
-drop_keys {KEYS_DIR}/authorized_keys.root {black_box.KEY_COMMENT_PREFIX} || fail "cannot remove the pvefleet agent's SSH keys"
+drop_keys {KEYS_DIR}/authorized_keys.root {black_box.KEY_COMMENT_PREFIX} || fail "cannot remove the \
+pvefleet agent's SSH keys"
 [ -z "$drop_root_keys" ] || drop_keys /etc/pve/priv/authorized_keys root@ || fail "cannot remove the members' root keys"
 rm -f /etc/pve/corosync.conf /etc/pve/ha/manager_status /etc/pve/ha/crm_commands || fail "/etc/pve is not writable"
 for file in {" ".join(DELETED_FILES)}; do rm -f "/etc/pve/$file"; done

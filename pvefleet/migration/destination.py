@@ -181,7 +181,10 @@ def destination(
     only_disabled_jobs: bool = False,
     accepted: Collection[str] = (),
 ) -> Destination:
-    """Return the node *to* as a migration target. With *only_disabled_jobs*, consider only the disabled jobs to that node."""
+    """Return the node *to* as a migration target.
+
+    With *only_disabled_jobs*, consider only the disabled jobs to that node.
+    """
     view = quorate_view(facts)
     jobs_by_target, replicated = _jobs(facts)
     jobs = jobs_by_target.get(to, {})

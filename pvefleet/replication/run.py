@@ -95,7 +95,8 @@ def _place(view: ReplicationView, job: ReplicationJob) -> JobPlace:
 def run_job_step(place: JobPlace, *, since: int, timeout: float) -> Step:
     """Return the step that triggers a job on its guest's node. On any other node, the command silently does nothing.
 
-    *since* is the start of the job's last run as a Unix timestamp. The new run must succeed *timeout* that many seconds.
+    *since* is the start of the job's last run as a Unix timestamp. The new run must succeed within *timeout*
+    seconds.
     """
     return Step(
         id=f"run/{place.job}",

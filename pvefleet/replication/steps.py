@@ -103,7 +103,10 @@ def _step(
 
 
 def disable_step(job: str, *, through: str, restored_by: str = "") -> Step:
-    """Return the step that disables a job. *restored_by* is the ID of the step that enables it again, if there is one."""
+    """Return the step that disables a job.
+
+    *restored_by* is the ID of the step that enables it again, if there is one.
+    """
     disabled = partial(replication_jobs.job_is_disabled, job=job)
     step = _step(f"disable/{job}", f"disable replication job {job}", ("disable", job), disabled, through=through)
     return replace(step, undo=None if restored_by else enable_step(job, through=through), restored_by=restored_by)

@@ -31,7 +31,10 @@ class StepOutcome:
 
 @dataclass(frozen=True, slots=True)
 class UnmetCondition:
-    """A condition, described by *description*, that is not met. If it could not be tested, *test_error* gives the reason."""
+    """A condition, described by *description*, that is not met.
+
+    If it could not be tested, *test_error* gives the reason.
+    """
 
     description: str
     test_error: str = ""

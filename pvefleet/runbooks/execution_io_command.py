@@ -67,7 +67,10 @@ def first_unmet_condition(
 
 @dataclass
 class ClusterIO:
-    """The real surroundings of one attempt at a run. *known_runs* are the runs that were known when the attempt began."""
+    """The real surroundings of one attempt at a run.
+
+    *known_runs* are the runs that were known when the attempt began.
+    """
 
     fleet: Fleet
     commands: ChildCommands

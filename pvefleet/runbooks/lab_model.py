@@ -42,7 +42,7 @@ _REPLICATE = "for try in $(seq 60); do pvesr run --id {job} && exit; sleep 1; do
 
 @dataclass(frozen=True, slots=True)
 class LabModel:
-    """A lab's start-up *spec*, the *requests* that then configure it, and its remaining differences from the cluster."""
+    """A lab's start-up *spec*, the *requests* that configure it, and its remaining differences from the cluster."""
 
     spec: Mapping[str, Any]
     requests: tuple[LabRequest, ...]

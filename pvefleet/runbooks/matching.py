@@ -23,8 +23,8 @@ HISTORICAL_CODES = (LINK_FLAPPED, RETRANSMITS)
 class Rank(NamedTuple):
     """The sort key of a runbook in the list.
 
-    Runbooks are ordered by the *first_position* finding that they fix or explain. For the same finding, the runbook for the
-    cause precedes the runbooks for its effects.
+    Runbooks are ordered by the *first_position* finding that they fix or explain. For the same finding, the runbook for
+    the cause precedes the runbooks for its effects.
     """
 
     first_position: int

@@ -119,7 +119,10 @@ def close(fleet: Fleet, known: KnownRuns, run: KnownRun, options: ChangeOptions)
 
 def _ask_consent(fleet: Fleet, run: KnownRun, verb: str, *, yes: bool) -> None:
     header = run.header
-    question = f"{verb} run {header.id}, started by {header.owner} ({header.cluster}): {run_summary(journaled_runbook(header))}?"
+    question = (
+        f"{verb} run {header.id}, started by {header.owner} ({header.cluster}): "
+        f"{run_summary(journaled_runbook(header))}?"
+    )
     require_consent(question, yes=yes, environment=fleet.environment)
 
 

@@ -34,7 +34,10 @@ def _console() -> Iterator[Console]:
 
 
 def print_progress(event: RunEvent, as_json: bool, *, introduced: bool = False) -> None:
-    """Print an event. If its step was *introduced* by :func:`print_current_step`, the result does not repeat the step's title."""
+    """Print an event.
+
+    If its step was *introduced* by :func:`print_current_step`, the result does not repeat the step's title.
+    """
     with _console() as console:
         if as_json:
             print_event(event)

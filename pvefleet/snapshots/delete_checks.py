@@ -135,7 +135,10 @@ def snapshots_needing_force(facts: ClusterFacts, guest: Guest, names: Iterable[s
 
 @cached_per_facts
 def _force_cache(_facts: ClusterFacts) -> dict[tuple[int, tuple[str, ...]], Mapping[str, tuple[Kind, str]]]:
-    """Return the cache of :func:`snapshots_needing_force` for these facts, keyed by VMID and names. It is initially empty."""
+    """Return the cache of :func:`snapshots_needing_force` for these facts, keyed by VMID and names.
+
+    It is initially empty.
+    """
     return {}
 
 

@@ -85,7 +85,8 @@ exit "$said"
 def queue_snapshot(place: PlacedGuest, name: str, options: Sequence[str], *, max_parallel: int) -> Command:
     """Return the command that queues the task which takes a snapshot.
 
-    *options* are passed to ``qm snapshot`` or ``pct snapshot``. *max_parallel* limits the concurrent tasks on the guest's node.
+    *options* are passed to ``qm snapshot`` or ``pct snapshot``. *max_parallel* limits the concurrent tasks on the
+    guest's node.
     """
     native = (PROGRAMS[place.type], "snapshot", str(place.vmid), name, *options)
     return _queue(

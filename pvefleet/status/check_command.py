@@ -32,7 +32,10 @@ def check(fleet: Fleet, *, only: str, waivers: str, nagios: bool) -> CheckReport
 def run_checks(
     fleet: Fleet, *extra_sections: Section, only: str = "", waivers: str = ""
 ) -> tuple[ClusterFacts, CheckReport]:
-    """Return the facts and the report. The facts include the sections in *extra_sections* as well as those of the checks."""
+    """Return the facts and the report.
+
+    The facts include the sections in *extra_sections* as well as those of the checks.
+    """
     path = expand_path(waivers) if waivers else _hosts_toml_directory(fleet) / "waivers.toml"
     known = load_waivers(path, required=bool(waivers))
     codes = [code.strip() for code in only.split(",")] if only else []

@@ -27,7 +27,8 @@ _exit_code: list[int] = []
 
 
 def end_without_cleanup() -> None:
-    """Exit immediately after the other atexit handlers have run, provided that :func:`set_exit_code` has set an exit code.
+    """Exit immediately after the other atexit handlers have run, provided that :func:`set_exit_code` has set an exit
+    code.
 
     Call this before anything else registers an atexit handler, because the first one registered runs last.
     """

@@ -54,7 +54,10 @@ def waiting_line(
 
 
 def _listed(names: Sequence[str], max_names: int) -> str:
-    """Return *max_names* names and the number of remaining names. A single remaining name is as short, so it is listed."""
+    """Return *max_names* names and the number of remaining names.
+
+    A single remaining name is as short, so it is listed.
+    """
     if len(names) <= max_names + 1:
         return ", ".join(names)
     return f"{', '.join(names[:max_names])} and {len(names) - max_names} more" if max_names else f"{len(names)} nodes"

@@ -30,7 +30,10 @@ class ClusterPrompter(Prompter):
         console(sys.stderr).print()
 
     def ask_nodes(self, candidates: Sequence[str], members: Sequence[str] = ()) -> tuple[str, ...]:
-        """Ask which nodes should join, by default all of *candidates*. Members (*members*) may be named and are ignored."""
+        """Ask which nodes should join, by default all of *candidates*.
+
+        Members (*members*) may be named and are ignored.
+        """
 
         def read(typed: str) -> tuple[str, ...]:
             named = dict.fromkeys(one_of(name, (*candidates, *members)) for name in _SEPARATORS.split(typed) if name)

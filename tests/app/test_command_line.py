@@ -153,9 +153,9 @@ def test_without_a_standard_input(hosts: Path) -> None:
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can be somebody else")
 def test_a_user_without_a_name() -> None:
     program = """
-from pvefleet.fleet.environment import current
+from pvefleet.fleet.environment import current_environment
 from pvefleet.fleet.local import LocalNode
-print(current().user(), LocalNode("pve01").run(("sh", "-c", "echo $HOME"), timeout=1800).text, end="")
+print(current_environment().user(), LocalNode("pve01").run(("sh", "-c", "echo $HOME"), timeout=1800).text, end="")
 """
     ran = subprocess.run(
         [sys.executable, "-c", program], cwd=ROOT, env={}, user=54321, capture_output=True, text=True, check=False

@@ -118,10 +118,10 @@ def test_it_ends_quietly_once_nobody_reads(tmp_path: Path, options: tuple[str, .
 
 _FOLLOWING = """
 import sys, time
-from pvefleet.app.on_node import without_nodes
-from pvefleet.app.repeat import stream
+from pvefleet.app.on_node import empty_fleet
+from pvefleet.app.watch_and_follow import stream_reports
 from pvefleet.cluster.run import RunNoteReport
-from pvefleet.fleet.environment import current
+from pvefleet.fleet.environment import current_environment
 from pvefleet.views.output import Output
 from pvefleet.views.pipes import quiet_on_a_closed_pipe
 
@@ -131,7 +131,7 @@ def notes():
         time.sleep(0.01)
 
 quiet_on_a_closed_pipe()
-sys.exit(int(stream(notes(), without_nodes(current()), output=Output.TABLES)) + 7)
+sys.exit(int(stream_reports(notes(), empty_fleet(current_environment()), output=Output.TABLES)) + 7)
 """
 
 

@@ -9,7 +9,8 @@ import pytest
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import Refused
 from pvefleet.drain.drain_node import Drain
-from pvefleet.drain.guest_verdicts import DrainOptions, guest_verdicts
+from pvefleet.drain.guest_verdicts import guest_verdicts
+from pvefleet.drain.options import DrainOptions
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.facts.cluster import script_for_sections

@@ -18,8 +18,8 @@ RUN = "20261121-032104-0001"
 WORKS = f"""\
 import sys
 from pathlib import Path
-from pvefleet.engine import copies
-with copies.at_work(Path(sys.argv[1]), "{RUN}"):
+from pvefleet.engine import journal_copies
+with journal_copies.mark_active(Path(sys.argv[1]), "{RUN}"):
     print("works", flush=True)
     sys.stdin.read()
 """

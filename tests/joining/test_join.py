@@ -11,7 +11,8 @@ import pytest
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.procedure import Lane, Step
-from pvefleet.joining.join import JoinCluster, JoinPremise, Transport
+from pvefleet.joining.join import JoinCluster, Transport
+from pvefleet.joining.join_premise import JoinPremise
 from tests.support import branches
 from tests.support.join_stage import JoinStage, staged
 from tests.support.joining import (

@@ -10,7 +10,8 @@ import pytest
 
 from pvefleet.engine import runs
 from pvefleet.engine.procedure import Lane
-from pvefleet.joining.remove import RemoveNode, RemovePremise
+from pvefleet.joining.remove import RemoveNode
+from pvefleet.joining.remove_premise import RemovePremise
 from tests.support.gates import name_of
 from tests.support.member_stage import MemberStage
 from tests.support.scenarios.joining_remove_node import ALIVE, RESCUE, RUN, planned, proof, staged

@@ -28,8 +28,8 @@ if begins:
     space = {{}}
     exec(program, space)
     os.fork = one_after_another
-    turn = space["_turn"]
-    space["_turn"] = lambda _most, _first: turn(1, 0)
+    turn = space["_acquire_slot"]
+    space["_acquire_slot"] = lambda _most, _first: turn(1, 0)
 {instead}
     exec("main(" + tasks, space)
 elif {full}:
@@ -41,10 +41,10 @@ _NOTE = """\
     def note(tasks, _before, _attempt):
         for task in tasks:
             with open(os.environ["STAGE_ASKED"], "a") as asked:
-                asked.write(f"task {task.name} {task.most} {shlex.join(task.argv)}\\n")
+                asked.write(f"task {task.name} {task.max_parallel} {shlex.join(task.argv)}\\n")
             space["_remove"](task.folder)
 
-    space["_see_to_their_end"] = note
+    space["_run_queue"] = note
 """
 
 

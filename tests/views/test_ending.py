@@ -15,7 +15,7 @@ ROOT = Path(__file__).resolve().parents[2]
 # Without `end_without_cleanup` four of five such processes crash in the C library's cleanup.
 BUSY = """\
 import atexit, ssl, sys, threading, time
-from pvefleet.views.ending import earn, end_without_cleanup
+from pvefleet.views.ending import set_exit_code, end_without_cleanup
 
 def connect():
     while True:
@@ -26,7 +26,7 @@ atexit.register(print, "last words")
 for _ in range(4):
     threading.Thread(target=connect, daemon=True).start()
 time.sleep(0.05)
-earn(int(sys.argv[1]))
+set_exit_code(int(sys.argv[1]))
 sys.exit(int(sys.argv[1]))
 """
 

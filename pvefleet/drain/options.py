@@ -1,0 +1,20 @@
+"""The options of a drain, which ``node.drain``, ``node.reboot``, ``node.shutdown`` and ``cluster.remove`` share."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class DrainOptions:
+    """The options of a drain.
+
+    Attributes:
+        stop_rest: shut down the guests that cannot leave.
+        eject: eject local ISO images.
+        include_stopped: also move stopped guests, so that no guest stays.
+    """
+
+    stop_rest: bool = False
+    eject: bool = False
+    include_stopped: bool = False

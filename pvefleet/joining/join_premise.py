@@ -1,0 +1,52 @@
+"""The facts on which the plan of ``cluster.join`` depends."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from pvefleet.cluster.preflight_report import Candidate
+from pvefleet.cluster.totem import Timers
+from pvefleet.core.stored_names import stored_as
+
+
+@dataclass(frozen=True, slots=True)
+class Newcomer:
+    """A node that is not a working member yet.
+
+    Attributes:
+        key: root's public SSH key, as an authorized_keys line.
+        listed: whether the node is already in the nodelist.
+        has_cluster_conf: whether the node also has the cluster configuration, so that its join only needs to be
+            completed.
+    """
+
+    candidate: Candidate
+    pve_name: str
+    key: str
+    listed: bool
+    has_cluster_conf: bool = field(metadata=stored_as("inside"))
+
+
+@dataclass(frozen=True, slots=True)
+class JoinPremise:
+    """The facts on which the plan of a join depends.
+
+    Attributes:
+        through: the member that the new nodes contact. The next three fields are its address, SSH host keys and
+            certificate fingerprint.
+        members: the cluster's nodes before the join.
+        votes: the total votes of those members.
+        newcomers: the nodes to join, in order. Nodes whose join only needs to be completed come first.
+        device: the QNetd server of the QDevice to remove for the join; empty if there is no QDevice, or if it is kept.
+        timers: the corosync timers once all nodes have joined.
+    """
+
+    through: str
+    address: str
+    host_keys: tuple[str, ...]
+    fingerprint: str
+    members: tuple[str, ...]
+    votes: int
+    newcomers: tuple[Newcomer, ...]
+    device: str
+    timers: Timers
