@@ -22,10 +22,11 @@ from lab.cli import ns as lab
 from pvefleet.app.program import NodeProgram
 from pvefleet.app.ssh_program import SshProgram
 from pvefleet.findings.catalogue import CATALOGUE
+from tests.support.guest_world import GuestWorld
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = sorted((ROOT / "docs").glob("*.md"))
-PAGES = [ROOT / "README.md", *DOCS]
+PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", ROOT / "SECURITY.md", *DOCS]
 DEVELOPER_PAGES = {"architecture.md", "design.md", "development.md", "lab.md", "procedures.md"}
 GENERATED_PAGES = {"commands.md", "findings.md"}
 MANUAL = [page for page in DOCS if page.name not in DEVELOPER_PAGES | GENERATED_PAGES]
@@ -170,9 +171,22 @@ def test_example_procedure_builds_its_steps() -> None:
         token.content for token in tokens((ROOT / "docs/procedures.md").read_text()) if token.info == "python"
     ]
     names: dict[str, Any] = {"__name__": __name__}
-    exec(example, names)
+    exec(compile(example, "example", "exec", dont_inherit=True), names)
 
     procedure = names["RestartCorosync"](nodes=("pve01",))
     (lane,) = procedure.lanes(names["Premise"](("pve01",), {"pve01": "boot"}))
 
     assert [step.id for step in lane.steps] == ["restart/pve01"]
+
+
+def test_procedure_in_the_contributing_guide_plans_a_start() -> None:
+    *_, example = [token.content for token in tokens((ROOT / "CONTRIBUTING.md").read_text()) if token.info == "python"]
+    names: dict[str, Any] = {"__name__": __name__}
+    exec(compile(example, "example", "exec", dont_inherit=True), names)
+    world = GuestWorld()
+    world.vm(130, "pve02", "memory: 128\n")
+
+    procedure = names["Boot"]("130")
+    (lane,) = procedure.lanes(procedure.premise(world.facts(*procedure.reads)))
+
+    assert [(command.node, command.shown) for step in lane.steps for command in step.act] == [("pve02", "qm start 130")]
