@@ -44,7 +44,7 @@ def first_unmet_condition(
         for condition in (condition for condition in conditions if condition.test.node == node.name):
             result = node.run(("/bin/sh", "-c", SET_ENVIRONMENT + condition.test.line), timeout=_TEST_SECONDS)
             if result.exit >= _TIMEOUT_STATUS:
-                reason = failure_reason.last_message(result.error_text.splitlines()) or f"exit {result.exit}"
+                reason = failure_reason.last_message(result.error_text.splitlines()) or f"exit status {result.exit}"
                 return UnmetCondition(strip_markup(condition.words), reason)
             if result.exit:
                 return UnmetCondition(strip_markup(condition.words))
@@ -157,7 +157,7 @@ class ClusterIO:
         run_view.print_output(output)
         if status:
             reason = "timed out" if status == _TIMEOUT_STATUS else failure_reason.failure_reason(output) or "failed"
-            return StepOutcome(Phase.STUCK, f"{command}: {reason} (exit {status})")
+            return StepOutcome(Phase.STUCK, f"{command}: {reason} (exit status {status})")
         return StepOutcome(Phase.DONE)
 
     def _run_pvefleet(self, step: FilledStep, number: int, confirm: str) -> StepOutcome:

@@ -59,7 +59,7 @@ def test_resume_without_an_id_does_not_repeat_a_closed_run(tmp_path: Path) -> No
 
 
 def test_repeated_change_asks_for_its_typed_confirmation_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(SetGuests, "confirmation", "vm:102")
+    monkeypatch.setattr(SetGuests, "confirmation_text", lambda _self, _premise: "vm:102")
     stage = staged(tmp_path)
     fleet, failed = fail(stage, SET_RESTARTS, ChangeOptions(confirm="vm:102"))
 

@@ -34,7 +34,7 @@ class Silence:
     now: float = 0.0
     reads: list[ClusterFacts] = field(default_factory=list)
 
-    def left(self, *_: Any) -> float:
+    def seconds_until_ready(self, *_: Any) -> float:
         """As the monitor says it."""
         return self.seconds
 

@@ -61,7 +61,7 @@ def _rehearsals(path: Path) -> Any:
 
 def state_in(directory: Path) -> Any:
     """Return an environment whose state directory is *directory*."""
-    return SimpleNamespace(state_folder=lambda: directory, timestamp=lambda: "2026-11-21T03:21:04Z")
+    return SimpleNamespace(state_directory=lambda: directory, timestamp=lambda: "2026-11-21T03:21:04Z")
 
 
 def _replayed(*task: str) -> Callable[[Path], Any]:
