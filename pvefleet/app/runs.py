@@ -237,7 +237,7 @@ def _continue_run(
             _confirm_run_is_ours(fleet, selected, options)
         optional_nodes = selected.header.nodes if ended else procedure.optional_for_undo
         if action is not runs.resume:
-            # Who did not answer, and is not needed, is not tried again at every look.
+            # Do not retry, on every poll, a node that did not respond and is not needed.
             skipped = {name: unresponsive_node(name, reason) for name, reason in known.unread if name in optional_nodes}
             fleet = replace(fleet, nodes=tuple(skipped.get(node.name, node) for node in fleet.nodes))
         context = run_context_for(fleet, on_event, procedure=procedure)

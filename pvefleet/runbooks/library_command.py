@@ -1,4 +1,4 @@
-"""Where runbooks are: those that are shipped, and the operator's own in runbooks/ beside hosts.toml."""
+"""Find the shipped runbooks, and the operator's runbooks in the directory runbooks/ next to hosts.toml."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ class RunbookFile:
     """True if the operator named this path on the command line."""
 
     def read(self) -> Runbook:
-        """Return what it says; raise UsageError where it cannot be read, or is no runbook."""
+        """Parse the file. Raise UsageError if it cannot be read or is not a valid runbook."""
         place = self.place
         if isinstance(place, Path):
             if self.own and not self.typed:
@@ -82,7 +82,7 @@ def _refuse_oversized(file: Path) -> None:
 
 
 def library(environment: Environment) -> dict[str, dict[str, RunbookFile]]:
-    """Return every file, by name and language. One's own takes the place of a shipped one, in all languages."""
+    """Return all runbook files by name and language. A custom runbook replaces a shipped one in all languages."""
     packed = files("pvefleet") / "_bundled" / "runbooks"
     shipped = packed if packed.is_dir() else project_root() / "runbooks"
     hosts = hosts_toml_in_use(environment)
@@ -93,42 +93,42 @@ def library(environment: Environment) -> dict[str, dict[str, RunbookFile]]:
 
 
 def named(environment: Environment, name: str) -> dict[str, RunbookFile]:
-    """Return the files of one runbook by their language: *name* is its name, or the path of one of them."""
+    """Return the files of one runbook by language. *name* is the runbook's name, or the path of one of its files."""
     if name.endswith(".md"):
         path = expand_path(name).absolute()
-        one = replace(_file(path, own=True), typed=True)
-        return _by_name(_files(path.parent, own=True)).get(one.name, {}) | {one.language: one}
-    every = library(environment)
-    if name not in every:
-        near = [one for one in every if name in one][:1] or get_close_matches(name, every, 1)
+        named_file = replace(_file(path, own=True), typed=True)
+        return _by_name(_files(path.parent, own=True)).get(named_file.name, {}) | {named_file.language: named_file}
+    runbooks = library(environment)
+    if name not in runbooks:
+        near = [candidate for candidate in runbooks if name in candidate][:1] or get_close_matches(name, runbooks, 1)
         hint = f"did you mean {near[0]}?" if near else f"list the runbooks: {PROGRAM} runbook.list"
         raise UsageError(f"unknown runbook {name}", hint=hint)
-    return every[name]
+    return runbooks[name]
 
 
 def in_language(versions: dict[str, RunbookFile], language: str) -> RunbookFile:
-    """Return the file in that language; where there is none, the one that there is."""
+    """Return the file in *language*, or the file in another language if there is no translation."""
     return versions.get(language) or next(iter(versions.values()))
 
 
 def _file(place: Traversable, *, own: bool) -> RunbookFile:
-    end = next((one for one in _TRANSLATED if place.name.endswith(one)), ".md")
-    name = place.name.removesuffix(end)
-    return RunbookFile(name, _TRANSLATED.get(end, ENGLISH), place, own or name not in SHIPPED)
+    language_suffix = next((suffix for suffix in _TRANSLATED if place.name.endswith(suffix)), ".md")
+    name = place.name.removesuffix(language_suffix)
+    return RunbookFile(name, _TRANSLATED.get(language_suffix, ENGLISH), place, own or name not in SHIPPED)
 
 
 def _files(folder: Traversable, *, own: bool) -> Iterator[RunbookFile]:
     try:
-        there = sorted(folder.iterdir(), key=lambda one: one.name) if folder.is_dir() else []
+        entries = sorted(folder.iterdir(), key=lambda entry: entry.name) if folder.is_dir() else []
     except OSError as error:
         raise UsageError(f"cannot read directory {folder}: {error.strerror}") from error
-    for place in there:
+    for place in entries:
         if place.name.endswith(".md") and not place.name.upper().startswith((".", "README")):
             yield _file(place, own=own)
 
 
-def _by_name(every: Iterator[RunbookFile]) -> dict[str, dict[str, RunbookFile]]:
+def _by_name(runbook_files: Iterator[RunbookFile]) -> dict[str, dict[str, RunbookFile]]:
     found: dict[str, dict[str, RunbookFile]] = {}
-    for one in every:
-        found.setdefault(one.name, {})[one.language] = one
+    for file in runbook_files:
+        found.setdefault(file.name, {})[file.language] = file
     return found
