@@ -32,7 +32,7 @@ _COPY_SECONDS = 300.0
 _PYTHON = (3, 11)
 
 InstallState = Mapping[str, str]
-"""The output of :data:`installation.LOOK` for one node, keyed by the first word of each line."""
+"""The output of :data:`installation.INSPECT` for one node, keyed by the first word of each line."""
 
 
 def install(fleet: Fleet, *, file: str, plan: bool, yes: bool) -> AgentReport:

@@ -52,9 +52,10 @@ def _hostname_and_clock_findings(facts: ClusterFacts, node: NodeFacts) -> Iterat
     if not facts.here and node_name(machine.hostname) != node.pve_name:
         yield _wrong_hostname_finding(node, machine.hostname)
     if abs(machine.clock_offset) - machine.clock_uncertainty > facts.clock_limit:
+        direction = "ahead of" if machine.clock_offset > 0 else "behind"
         yield CLOCK_OUT_OF_SYNC.finding(
             node.name,
-            f"the clock on {node.name} is off by {machine.clock_offset:+.1f} s",
+            f"the clock on {node.name} is {abs(machine.clock_offset):.1f} s {direction} this host's clock",
             [f"measured over one SSH round trip, accurate to within {machine.clock_uncertainty:.1f} s"],
         )
 

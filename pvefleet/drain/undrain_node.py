@@ -43,7 +43,7 @@ from pvefleet.migration.plan import MigrationPlan, migration_plan
 
 @dataclass(frozen=True, slots=True)
 class UndrainPlan:
-    """The guests that return to a node. For *migrations* and *going*, see :class:`Emptied`.
+    """The guests that return to a node. For *migrations* and *going*, see :class:`DrainPlan`.
 
     Attributes:
         rests: the node is in maintenance mode.

@@ -21,9 +21,9 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.preflight import PREFLIGHT
 from pvefleet.facts.section import Login, Section
-from pvefleet.joining import remove as remove_node
 from pvefleet.joining import reset_checks
 from pvefleet.joining.remove import RemoveNode
+from pvefleet.joining.remove_premise import RemovePremise, deferred_qdevice_note
 from pvefleet.joining.reset_script import RESET_TIMEOUT, start_reset
 
 _READS = frozenset({GUESTS, HA, PREFLIGHT, TASKS})
@@ -43,7 +43,7 @@ class ResetPremise:
     """
 
     storages: tuple[str, ...]
-    removal: remove_node.RemovePremise | None
+    removal: RemovePremise | None
     deletable_guests: tuple[int, ...] = field(default=(), metadata=stored_as("elsewhere"))
     isolated: bool = field(default=False, metadata=stored_as("untold"))
 
@@ -97,7 +97,7 @@ class ResetNode(Procedure[ResetPremise]):
                 *self.general_notes,
                 f"If {self.node} is still in the cluster's nodelist, run on a member: {remove}",
             )
-        return (*self.general_notes, *(remove_node.deferred_qdevice_note(premise.removal) if premise.removal else ()))
+        return (*self.general_notes, *(deferred_qdevice_note(premise.removal) if premise.removal else ()))
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the blockers of the reset, and the configuration that the node loses."""

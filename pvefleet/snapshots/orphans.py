@@ -38,7 +38,7 @@ Disks = Mapping[str, tuple[str, ...]]
 
 
 def find_orphans(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()) -> OrphansReport:
-    """Return the report of ``snapshot.orphans``. Arguments and errors are those of :func:`.guest_list.choose`."""
+    """Return the report of ``snapshot.orphans``. Arguments and errors are those of :func:`match_guests`."""
     chosen = match_guests(facts, selector, on)
     # Skip guests without disks: the snapshots in their configurations still exist on their remaining replicas.
     without_disks = guests_without_disks(facts)
