@@ -7,7 +7,7 @@ from pvefleet.core.node import CommandResult, Node
 from pvefleet.facts import recording
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.replication.checks import log_owner, replication_log
+from pvefleet.replication.status_and_list import log_owner, replication_log
 
 _LOG_DIR = "/var/log/pve/replicate"
 _MAX_BYTES = 4_000_000

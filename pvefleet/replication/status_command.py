@@ -10,7 +10,7 @@ from pvefleet.facts.replication import REPLICATION
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.list_command import read_for_selector
 from pvefleet.guests.selector import parse
-from pvefleet.replication.checks import replication_report
+from pvefleet.replication.status_and_list import replication_report
 
 
 def replication_status(fleet: Fleet, text: str, *, problems: bool) -> ReplicationReport:

@@ -44,7 +44,7 @@ from pvefleet.findings.quorum import COROSYNC_NOT_RUNNING, COROSYNC_UNRESPONSIVE
 from pvefleet.findings.replication import JOB_DISABLED
 from pvefleet.guests.status_rows import guest_rows
 from pvefleet.ha.checks import ha_findings, ha_summary
-from pvefleet.replication.checks import replication_findings, replication_summary
+from pvefleet.replication.status_and_list import replication_findings, replication_summary
 
 STATUS_SECTIONS = (REACH, RUNS, GUESTS, HA, REPLICATION, NEXT_BOOT, BLACK_BOX)
 """The sections that ``cluster.status`` always reads."""

@@ -40,7 +40,7 @@ from pvefleet.guests.selector import parse
 from pvefleet.ha.checks import ha_report
 from pvefleet.ha.what_if import Scenario, simulate_scenario
 from pvefleet.migration.ha_migrate import MigrateGuest
-from pvefleet.replication.checks import replication_report
+from pvefleet.replication.status_and_list import replication_report
 from pvefleet.snapshots.listing import snapshot_list
 from pvefleet.snapshots.orphans import find_orphans
 from pvefleet.status.check import check_report

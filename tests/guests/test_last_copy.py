@@ -11,7 +11,7 @@ from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.zfs import ZFS
 from pvefleet.guests import last_copy, lost_disks
 from pvefleet.guests.snapshot_disks import cached_replication_view
-from pvefleet.replication.checks import replication_report
+from pvefleet.replication.status_and_list import replication_report
 from pvefleet.status.reports import status_report
 from tests.support.pools import DATA
 from tests.support.replication_reading import codes, report_of

@@ -6,9 +6,7 @@ import pytest
 
 from pvefleet.cluster.replication_report import JobState, NextRun
 from pvefleet.core.errors import ExitCode
-from pvefleet.replication.checks import (
-    replication_report,
-)
+from pvefleet.replication.status_and_list import replication_report
 from tests.support.operations import count_operations
 from tests.support.replication_reading import codes, report_of, rows
 from tests.support.replication_world import DAY, HOUR, MINUTE, PREFIX, ReplicationWorld

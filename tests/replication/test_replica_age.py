@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pvefleet.cluster.replication_report import JobRow, JobState
-from pvefleet.replication.checks import replication_report
+from pvefleet.replication.status_and_list import replication_report
 from tests.support.replication_reading import codes, report_of
 from tests.support.replication_stage import copied
 from tests.support.replication_world import HOUR, MINUTE, ReplicationWorld

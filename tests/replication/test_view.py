@@ -17,14 +17,14 @@ import pytest
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.replication_report import ScheduleReport
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.replication.checks import (
+from pvefleet.replication.explain_schedule import schedule_report
+from pvefleet.replication.schedule_parser import parse
+from pvefleet.replication.status_and_list import (
     replication_list,
     replication_log,
     replication_report,
     replication_summary,
 )
-from pvefleet.replication.explain_schedule import schedule_report
-from pvefleet.replication.schedule_parser import parse
 from pvefleet.replication.view import summary_line
 from tests.support.operations import count_operations
 from tests.support.presented import fitting, present
