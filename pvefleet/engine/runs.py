@@ -1,4 +1,4 @@
-"""Start, resume, undo and abort runs. The order is always: poll, take the lease, poll again, journal, act."""
+"""Start, resume, undo and abort runs. A start polls, takes the lease, polls again if needed, journals and acts."""
 
 from __future__ import annotations
 

@@ -158,7 +158,7 @@ def _watchdog_doubts(fencing: FencingState) -> Iterator[str]:
     if fencing.state is None or fencing.mode is None:
         yield "the last LRM state of the node is unknown"
     elif fencing.state != "active" or fencing.mode != "active":
-        yield f"the node's LRM state was {fencing.state} (mode {fencing.mode}), so its watchdog was not armed"
+        yield f"the node's LRM state was {fencing.state} (mode {fencing.mode}), so its watchdog may not have been armed"
     if fencing.disarmed is not False:
         yield "HA is disarmed" if fencing.disarmed else "it is unknown whether HA is armed"
     needed = f"a watchdog reset is certain only after {WATCHDOG_SECONDS:.0f} s"

@@ -154,8 +154,8 @@ class SetExpectedVotes(Procedure[Premise]):
         return (
             "Expected votes are reset when corosync is reloaded or restarted, which any change to corosync.conf "
             "causes. Repeat this command afterwards, or use --hold to do so automatically.",
-            f"Keep {away} powered off or disconnected: when the nodes reconnect, the copy of /etc/pve with more "
-            f"changes overwrites the other. First check that nothing would be lost: {PROGRAM} cluster.compare",
+            f"When the nodes reconnect, the copy of /etc/pve with more changes overwrites the other. Keep {away} "
+            f"powered off or disconnected until this check shows that nothing would be lost: {PROGRAM} cluster.compare",
             f"If a node is permanently lost, remove it: {PROGRAM} cluster.remove NODE --dead",
             f"When all nodes are back online, restore expected votes: {PROGRAM} cluster.expected --restore",
         )

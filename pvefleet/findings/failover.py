@@ -119,7 +119,8 @@ REPLICA_DATED_AFTER_FAILURE = Kind(
     "a replica's timestamp is later than the node's failure",
     "The failed node's clock was ahead, and replication snapshots are named by that clock. The replicas are older "
     "than their timestamps suggest, by an unknown amount.",
-    "Each replication run logs in to the target node, so look up the time of the last login on the target: "
+    "Each replication run logs in to the target node. If the target's clock is correct, the replica is no newer than "
+    "the last login from {lost}, and may be older. Look up that login on the target: "
     "`journalctl -u ssh`. To accept the data loss: "
     "`pvefleet guest.failover {lost} --accept FOV-W-0021:{subject}='why'`",
     acceptable=True,

@@ -132,6 +132,6 @@ DEAD_NODE_HAS_LAST_DATA = Kind(
     "REM-W-0016",
     "dead node may hold the only data of other nodes' guests",
     "The dead node held replicas of these guests, and their disks were not found on any reachable node.",
-    "Keep the disks of {subject} until these guests are running again. Check their replicas: `pvefleet "
-    "replication.status`",
+    "Do not wipe or discard the disks of {subject} until these guests are running again, even if you reinstall or "
+    "retire the node. Check their replicas: `pvefleet replication.status`",
 )

@@ -217,8 +217,8 @@ VOLUME_NOT_REPLICABLE = Kind(
 REPLICA_OLDER_THAN_TWICE_RPO = Kind(
     "REP-E-0025",
     "replica is more than twice as old as the RPO",
-    "The job has missed more than one run. If the source node failed now, the data loss would be more than twice "
-    "rpo_seconds in hosts.toml.",
+    "Replication is failing, delayed or scheduled too rarely. If the source node failed now, the data loss would be "
+    "more than twice rpo_seconds in hosts.toml.",
     "Find the cause: `pvefleet replication.status`. When it is fixed, run the job: "
     "`pvefleet replication.run {subject}`",
 )
