@@ -72,7 +72,7 @@ RESET_DELETES_LAST_CONFIGS = Kind(
     "The reset deletes the directories of all other nodes from /etc/pve/nodes, and these guests were not found on any "
     "other node. Their nodes were removed, are unreachable, or have a different guest with the same VMID. The disks "
     "may still exist on shared storage, as replicas, or on powered-off nodes.",
-    "For guests whose disks {subject} cannot use, accept this finding: the run backs up the files on that node. To "
-    "keep any of the other guests, move its configuration on {subject}: `mv -n {file} {folder}`",
+    "For guests whose disks {subject} cannot use, accept this finding: the run backs up the files on that node. "
+    "Keep each of the other guests by moving its configuration on {subject}: `mv -n {file} {folder}`",
     acceptable=True,
 )

@@ -202,7 +202,7 @@ def _hostname_findings(facts: ClusterFacts, pairs: Pairs, joiners: Collection[st
         if concerned and pair.resolves is not None and valid and not valid & set(pair.resolves):
             wrong[pair.target].append(f"on {pair.source}: resolves to {', '.join(pair.resolves) or 'no address'}")
     for name, evidence in wrong.items():
-        message = f"hostname {nodes[name].pve_name} does not resolve to an address of {name} on all nodes"
+        message = f"hostname {nodes[name].pve_name} does not resolve to an address of {name} on some nodes"
         yield NAME_RESOLVES_WRONG_ON_PEER.finding(
             name, message, evidence, nodes=",".join(nodes), name=nodes[name].pve_name
         )

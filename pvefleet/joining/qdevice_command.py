@@ -23,7 +23,7 @@ def remove(fleet: Fleet, *, purge_host: bool) -> RemoveQdevice:
     if purge_host and not host:
         raise UsageError(
             f"cannot use --purge-host: cluster {fleet.cluster} has no QDevice, so its QNetd server is unknown",
-            hint="on the QNetd server, check for clients (corosync-qnetd-tool -l), then run: apt purge corosync-qnetd",
+            hint="if the QNetd server has no clients (corosync-qnetd-tool -l), run there: apt purge corosync-qnetd",
         )
     return RemoveQdevice(host, purge_host=purge_host)
 

@@ -75,7 +75,7 @@ def setup_findings(facts: ClusterFacts, *, install: bool) -> Iterator[Finding]:
     if current_host not in ("", qnetd_facts.address):
         yield OTHER_QDEVICE.finding(facts.cluster, f"cluster {facts.cluster} already has a QDevice on {current_host}")
     if len(nodes) % 2:
-        message = f"cluster {facts.cluster} has an odd number of nodes ({len(nodes)}), so a QDevice is not recommended"
+        message = f"cluster {facts.cluster} has an odd number of nodes ({len(nodes)}), so a QDevice is not supported"
         yield ODD_NUMBER_OF_NODES.finding(facts.cluster, message)
     yield from offline_node_findings(facts)
     yield from _link_0_findings(facts)

@@ -189,8 +189,9 @@ class RemoveNode(Procedure[RemovePremise]):
         """How to bring back a node that was shut down or removed from the nodelist."""
         names = ",".join(self.nodes)
         return (
-            f"Power on {names} again. A node that was already removed from the nodelist must be reset and joined "
-            f"again: {PROGRAM} -H {names} cluster.reset; {PROGRAM} -H {names} cluster.join",
+            f"If you want {names} back in the cluster, power it on. A node that was already removed from the nodelist "
+            f"must be reset and joined again: {PROGRAM} -H {names} cluster.reset; "
+            f"{PROGRAM} -H {names} cluster.join",
         )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
