@@ -205,7 +205,7 @@ def why_no_node_is_eligible(sid: str, constraints: PlacementConstraints, load: N
     """Return a clause that explains why no node is eligible for the resource."""
     _, preferred = _allowed_and_preferred(sid, constraints, load)
     if not load.online:
-        return "no node is online"
+        return "no node is available"
     if not preferred:
         return f"a strict HA rule or group allows only {', '.join(sorted(constraints.nodes[sid]))}"
     rivals = {node: other for other in sorted(constraints.apart_from.get(sid, ())) for node in load.nodes_of(other)}

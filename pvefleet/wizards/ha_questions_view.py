@@ -128,7 +128,7 @@ class HaPrompter(Prompter):
                 "migrate: guests are migrated away first and move back later.\nfailover: guests are stopped and "
                 "recovered on other nodes.\nfreeze: guests are stopped until their node is back.\nconditional: freeze "
                 "for a reboot, failover for a shutdown.\nDefault: {now}, the cluster's current policy. Type migrate to "
-                "avoid downtime.\nExample: migrate"
+                "avoid downtime for VMs; containers are restarted.\nExample: migrate"
             ),
             lambda typed: one_of(typed, known),
             proposal=now,

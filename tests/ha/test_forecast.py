@@ -112,7 +112,7 @@ APART = "resource-affinity: apart\n\taffinity negative\n\tresources vm:100,vm:10
             case({"vm:100": "n1", "vm:101": "n2"}, APART, lost="n1", nodes=2),
             "a resource affinity rule keeps vm:100 apart from vm:101 on n2",
         ),
-        (case({"vm:100": "n1"}, lost="n1", nodes=1), "no node is online"),
+        (case({"vm:100": "n1"}, lost="n1", nodes=1), "no node is available"),
     ],
 )
 def test_a_guest_that_no_node_may_take_says_why(made: Case, why: str) -> None:
