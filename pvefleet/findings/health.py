@@ -78,6 +78,6 @@ LOGINS_DEPEND_ON_PMXCFS = Kind(
     "PRE-I-0001",
     "SSH key login depends on pmxcfs",
     "sshd reads root's authorized keys only from /etc/pve. If pmxcfs stops or hangs, SSH key login to the node fails.",
-    "Store a copy of the authorized keys outside /etc/pve: `pvefleet -H {subject} node.prepare`",
+    "Install your SSH public key outside /etc/pve: `pvefleet -H {subject} node.prepare`",
     acceptable=True,
 )
