@@ -49,7 +49,7 @@ SNAPSHOT_NEEDS_FORCE = Kind(
 DISKS_LACK_SNAPSHOT = Kind(
     "SNT-W-0007",
     "snapshot is in the guest's configuration but missing on a disk",
-    "This happens after a failover to a replica that is older than the snapshot. A normal deletion fails on these "
+    "One cause is a failover to a replica that is older than the snapshot. A normal deletion fails on these "
     "disks and leaves the guest locked; a deletion with --force 1 succeeds.",
     "To force the deletion, add --accept SNT-W-0007:{subject}='why'. Compare the disks with the configuration: "
     "`pvefleet snapshot.orphans`",
@@ -262,7 +262,8 @@ SNAPSHOTS_UNSUPPORTED = Kind(
     "SNT-W-0032",
     "guests do not support snapshots",
     "Proxmox VE takes a snapshot only if all disks support it. These guests have a bind mount, a host device, a disk "
-    "on a storage without snapshot support, or a device that prevents saving RAM. Other guests are not affected.",
+    "on a storage without snapshot support, or a device that prevents saving RAM. The snapshot fails for these "
+    "guests. Other guests are not affected.",
     "Exclude the guests with -VMID in the selector, or move the listed disk to ZFS, LVM-thin, Ceph or a qcow2 file. "
     "If RAM cannot be saved, omit --ram. List the guests: `pvefleet guest.list --guests {guests}`",
 )

@@ -71,7 +71,8 @@ def apply(fleet: Fleet, file: str, *, prune: bool) -> ApplyJobs:
     tables = read_toml(Path(file))
     if not tables:
         # With --prune, an empty file would remove every job. That must be requested explicitly: copies = []
-        raise UsageError(f"{file} is empty", hint=f"{_EXAMPLE}; to declare no jobs at all, write copies = []")
+        no_jobs = "to declare no jobs at all, write copies = [] (--prune then deletes all jobs and their replicas)"
+        raise UsageError(f"{file} is empty", hint=f"{_EXAMPLE}; {no_jobs}")
     rows = tables.get("copies", [])
     if set(tables) - {"copies"} or not isinstance(rows, list) or not all(isinstance(row, dict) for row in rows):
         raise UsageError(f"{file} must contain only [[copies]] tables", hint=_EXAMPLE)

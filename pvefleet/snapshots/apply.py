@@ -99,7 +99,7 @@ class ApplySnapshots(RecurringProcedure[Premise]):
             facts, selection.guests, percent=self.create.full, accepted=self.accepted, memory=memory
         )
         blocked |= {
-            guest.vmid: f"old snapshots could not be pruned: {reason}"
+            guest.vmid: f"no snapshot is taken, because none could be pruned: {reason}"
             for guest in selection.guests
             if (reason := why_snapshots_unknown(guest))
         }

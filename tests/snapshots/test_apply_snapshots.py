@@ -97,7 +97,7 @@ def test_a_guest_whose_snapshots_are_not_known_takes_no_more_of_them(tmp_path: P
 
     assert report.exit_code is ExitCode.STOPPED_MIDWAY
     assert refused(report)["create/101"].startswith(
-        "old snapshots could not be pruned: the guest's configuration could not be parsed: "
+        "no snapshot is taken, because none could be pruned: the guest's configuration could not be parsed: "
     )
     assert not any(" 101 " in line for line in stage.run)
 
