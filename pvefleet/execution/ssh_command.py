@@ -33,8 +33,9 @@ def open_shell(fleet: Fleet, node: str) -> NoReturn:
     through = "".join(f" via {stop.name}" for stop in reversed(way[:-1]))
     present_note(f"connecting to {entry.name} at {way[-1].endpoint}{through}")
     release_terminal()
-    # Python ignores SIGPIPE, and ssh would inherit that setting.
-    signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+    # Python ignores SIGPIPE, and ssh would inherit that setting. A handler is reset by exec, and until then it keeps a
+    # thread that is still closing a connection from killing this process.
+    signal.signal(signal.SIGPIPE, lambda _signal, _frame: None)
     try:
         os.execvp("ssh", ssh_argv(way, inventory.known_hosts, fleet.remainder))
     except OSError as error:
