@@ -66,12 +66,12 @@ def started_again(stage: DrainStage) -> None:
 BREAKS: dict[str, dict[str, Callable[[DrainStage], object]]] = {
     "maintenance/pve02": {"crm_accepts_commands": disarmed, "is_pmxcfs_writable": read_only},
     "ignore/106": {
-        "crm_accepts_commands": disarmed,
+        "is_ha_not_disarmed": disarmed,
         "is_pmxcfs_writable": read_only,
         "resource_accepts_commands": migrating,
     },
     "shutdown/106": {"is_not_running": runs_already(106), "is_ignored_by_ha": managed_again},
-    "stop/106": {"crm_accepts_commands": disarmed, "is_pmxcfs_writable": read_only, "does_not_run": started_again},
+    "stop/106": {"is_ha_not_disarmed": disarmed, "is_pmxcfs_writable": read_only, "does_not_run": started_again},
     "stop/105": {"is_not_running": runs_already(105)},
     "eject/107": {"is_pmxcfs_writable": read_only},
     "move/100": {

@@ -65,7 +65,7 @@ def test_ways_that_are_not_taken(ask: Ask, settings: str, says: str) -> None:
 
 
 def test_a_gateway_that_is_named_makes_up_for_them(ask: Ask) -> None:
-    assert ask("Host box\nProxyCommand nc %h %p\n", past_jump=True).jump is None
+    assert ask("Host box\nProxyCommand nc %h %p\n", ignore_jump=True).jump is None
 
 
 def test_without_an_ssh_there_are_no_settings(tmp_path: Path) -> None:

@@ -49,15 +49,15 @@ class Timeouts:
     def install(self, monkeypatch: pytest.MonkeyPatch) -> Timeouts:
         read_node, readings = cluster.read_node, dict[tuple[str, str], NodeReading]()
 
-        def read(node: Node, asked: FactsScript, **options: Any) -> NodeReading:
-            key = (node.name, asked.script)
+        def read(node: Node, poll_script: FactsScript, **options: Any) -> NodeReading:
+            key = (node.name, poll_script.script)
             if key not in readings:
-                readings[key] = read_node(node, asked, **options)
+                readings[key] = read_node(node, poll_script, **options)
             if self.current is None:
-                for source in (asked.probe, *asked.sources):
+                for source in (poll_script.probe, *poll_script.sources):
                     self.sources.setdefault(source.name, {})[node.name] = None
             elif node.name in self.current.nodes:
-                return _timed_out(readings[key], asked, self.current.source)
+                return _timed_out(readings[key], poll_script, self.current.source)
             return readings[key]
 
         monkeypatch.setattr(cluster, "read_node", read)

@@ -393,8 +393,8 @@ class World(UsualAnswers):
 
 def _timeout_of(source: str, script: bytes) -> float:
     """Return the timeout that *script* gives a source that runs as a job of its own; 0 for any other source."""
-    found = re.search(rf"\bjob {source} ([\d.]+) ".encode(), script)
-    return float(found[1]) if found else 0.0
+    before, job, _ = script.partition(f'_jobs="$_jobs {source}:'.encode())
+    return float(re.findall(rb"timeout -s URG -k 1 ([\d.]+) ", before)[-1]) if job else 0.0
 
 
 @dataclass

@@ -112,7 +112,7 @@ def test_strict_rule_makes_ha_recover_the_guest_on_its_replica_node(tmp_path: Pa
     report = planned(cluster(), tmp_path, RESTRICT_101)
 
     assert commands(report)[1:] == ["fab ha.add-rule replicas-101 --guests 101 --prefer pve01/pve03 --strict"]
-    assert stage_procedure(report.stages[1].stage).wish.strict  # type: ignore[attr-defined]
+    assert stage_procedure(report.stages[1].stage).request.strict  # type: ignore[attr-defined]
     assert [guest for loss in report.losses for guest in loss.restarted] == ["vm:101 -> pve03"]
     assert (disks_check_passes(report), report.findings, report.moves) == (True, (), ())
 

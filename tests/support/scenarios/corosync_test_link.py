@@ -105,7 +105,7 @@ def start(process: Process) -> RunReport:
 BREAKS: dict[str, Callable[[LinkStage], object]] = {
     "all_nodes_are_members": lambda stage: stage.world["pve03"].overrides.update({"quorum": (124, "", "")}),
     "all_links_connected": lambda stage: stage.world.cut.add(("pve03", 0)),
-    "ha_settled": lambda stage: [
+    "is_ha_settled": lambda stage: [
         node.overrides.update({"ha-files": (3, "", "cannot be read")}) for node in stage.world.nodes.values()
     ],
     "watchdogs_allow_change": lambda stage: stage.world[NODE].overrides.update(
