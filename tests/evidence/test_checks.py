@@ -249,7 +249,7 @@ def evidences(draw: st.DrawFn) -> Evidence:
 def without_one(evidence: Evidence) -> list[Evidence]:
     """Every evidence that lacks one thing that this one has."""
     fewer: list[Evidence] = []
-    for name in ("vantages", "looks", "fencing", "power"):
+    for name in ("vantages", "probes", "fencing", "power"):
         items = getattr(evidence, name)
         fewer += [replace(evidence, **{name: (*items[:at], *items[at + 1 :])}) for at in range(len(items))]
     for at, one in enumerate(evidence.fencing):
