@@ -1,4 +1,4 @@
-"""Runbooks: find the one that fits, run it, print it, prove it."""
+"""Find, run, print and rehearse recovery runbooks."""
 
 from pvefleet.app.task import fleet
 

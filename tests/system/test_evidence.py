@@ -182,7 +182,7 @@ class TestPower:
         assert [one["power"] for one in ran.document["readings"][-2:]] == ["off", "off"]
         assert lab.status()["nodes"][1]["state"] == "off"
         _, journal, _ = lab.exec("pve01", ["journalctl", "-t", "pvefleet", "--no-pager", "-q"])
-        assert b"cutting the power of pve02: off" in journal
+        assert b"powering off pve02: off" in journal
         again = operator.fab("node.power", "pve02", "off", "--json")
         assert (again.exit, again.document["outcome"]) == (0, "already")
 
