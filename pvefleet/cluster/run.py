@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import ClassVar
 
+from pvefleet.cluster.package_report import NodePackages
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
 
@@ -100,6 +101,7 @@ class PlanReport:
         idle: why there is nothing to do; empty if there are steps or no specific reason is known.
         next_command: the suggested next command; empty if there is none, or if the prompt follows.
         impact: the affected guests and their downtime or worst-case data loss, in a few lines.
+        packages: the pending package changes on each node; empty if the plan upgrades no packages.
     """
 
     cluster: str
@@ -115,6 +117,7 @@ class PlanReport:
     idle: str = ""
     next_command: str = ""
     impact: tuple[str, ...] = ()
+    packages: tuple[NodePackages, ...] = ()
 
     @property
     def blocking_findings(self) -> tuple[Finding, ...]:
@@ -185,7 +188,7 @@ _EXITS = {
 
 
 SKIPPED = "skipped"
-"""The phase of a runbook's step that was not needed."""
+"""The phase of a step that was not needed."""
 PASSED = frozenset({"done", "already", SKIPPED})
 """The phases of a step that the run has moved past."""
 
@@ -239,6 +242,7 @@ class RunReport:
         summary: the change, as a clause that begins with a verb.
         next_command: the suggested next command; empty if there is none.
         seconds: the run's duration, excluding the time between attempts; None if unknown.
+        packages: the package changes on each node. They are not journaled, so they are missing if a run is shown.
     """
 
     id: str
@@ -257,6 +261,7 @@ class RunReport:
     summary: str = ""
     next_command: str = ""
     seconds: int | None = None
+    packages: tuple[NodePackages, ...] = ()
 
     @property
     def exit_code(self) -> ExitCode:

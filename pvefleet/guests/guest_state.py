@@ -41,12 +41,12 @@ def promise_unchanged(guests: Iterable[Guest], *, same_node: bool = False) -> tu
 
 
 def verification_step(
-    promises: Sequence[GuestPromise], *, id: str = "verify", timeout: float = TIMEOUT
+    promises: Sequence[GuestPromise], *, id: str = "verify", timeout: float = TIMEOUT, open_run: bool = False
 ) -> tuple[Step, ...]:
     """Return the step that verifies *promises*, or no step if there are none, as in the journal of an older release.
 
     The step changes nothing. A resumed run does not repeat it once it has passed, because later steps may move the
-    same guests again.
+    same guests again. *open_run* means that a failure leaves the run open, because it holds a temporary setting.
     """
     if not promises:
         return ()
@@ -57,7 +57,7 @@ def verification_step(
         gate=(partial(_no_guest_in_transition, promises=tuple(promises)),),
         gate_timeout=_TRANSITION_TIMEOUT,
         act=(),
-        done=(partial(_as_promised_or_in_transition, promises=tuple(promises)),),
+        done=(partial(_as_promised_or_in_transition, promises=tuple(promises), open_run=open_run),),
         timeout=timeout,
         trust_journal=True,
         atomic=True,
@@ -82,9 +82,9 @@ def with_ha_error_details(step: Step, promises: Sequence[GuestPromise]) -> Step:
     return replace(step, reads=step.reads | READS, settled=(check, *step.settled))
 
 
-def guests_as_promised(facts: ClusterFacts, *, promises: Sequence[GuestPromise]) -> Verdict:
+def guests_as_promised(facts: ClusterFacts, *, promises: Sequence[GuestPromise], open_run: bool = False) -> Verdict:
     """Check that every guest is in its promised state. The verdict is final if waiting cannot help a guest."""
-    return _verdict(deviations(facts, promises))
+    return _verdict(deviations(facts, promises, open_run=open_run))
 
 
 def as_promised_after_task(facts: ClusterFacts, *, task_ended: Check, promise: GuestPromise) -> Verdict:
@@ -98,9 +98,9 @@ def as_promised_after_task(facts: ClusterFacts, *, task_ended: Check, promise: G
     return task if verdict.met else replace(task, why=f"{task.why}; {verdict.why}")
 
 
-def _as_promised_or_in_transition(facts: ClusterFacts, *, promises: Sequence[GuestPromise]) -> Verdict:
+def _as_promised_or_in_transition(facts: ClusterFacts, *, promises: Sequence[GuestPromise], open_run: bool) -> Verdict:
     """Check the promises. If a transition outlasts the step's timeout, the engine returns to the gate and waits."""
-    found = deviations(facts, promises)
+    found = deviations(facts, promises, open_run=open_run)
     return replace(_verdict(found), transient=_in_transition(found))
 
 

@@ -90,16 +90,22 @@ class _FinishedTask:
     task: GuestTask
 
 
-def deviations(facts: ClusterFacts, promises: Iterable[GuestPromise]) -> tuple[Deviation, ...]:
-    """Return a deviation for each promise that does not hold or cannot be verified."""
-    observer = _Observer(facts)
+def deviations(
+    facts: ClusterFacts, promises: Iterable[GuestPromise], *, open_run: bool = False
+) -> tuple[Deviation, ...]:
+    """Return a deviation for each promise that does not hold or cannot be verified.
+
+    *open_run* means that a deviation leaves the run open, so that its lease blocks the commands that repair a guest.
+    """
+    observer = _Observer(facts, open_run=open_run)
     return tuple(deviation for promise in promises if (deviation := observer.deviation(promise)))
 
 
 class _Observer:
     """Indexes the facts once, so that the cost is linear in the number of guests."""
 
-    def __init__(self, facts: ClusterFacts) -> None:
+    def __init__(self, facts: ClusterFacts, *, open_run: bool) -> None:
+        self._open_run = open_run
         inventory = guest_inventory(facts)
         self._guest_list_read = inventory.known
         self._guests = {guest.vmid: guest for guest in inventory.guests}
@@ -147,7 +153,8 @@ class _Observer:
             details.append(f"the task logs of {owner} could not be read")
         reason = f"{observed} ({'; '.join(details)})" if details else observed
         if outlook is Outlook.HA_ERROR:
-            reason += f". To recover the HA resource: {PROGRAM} ha.recover {promise.vmid}"
+            abort = f", abort this run first: {PROGRAM} run.clean &&" if self._open_run else ":"
+            reason += f". To recover the HA resource{abort} {PROGRAM} ha.recover {promise.vmid}"
         return Deviation(promise, outlook, reason)
 
     def _failed_tasks(self, vmid: int) -> list[_FinishedTask]:
