@@ -1,15 +1,21 @@
-"""What runs for a running guest: a process with a guest's command line; for a VM with a QMP socket that can `quit`."""
+"""The process of a running guest. It has a guest's command line, and for a VM a QMP and a guest agent socket.
+
+Like QEMU's, each socket serves one client at a time. The QMP command `x-lab-set` changes the fields of
+:class:`Machine`, which injects faults. SIGSTOP wedges a VM.
+"""
 
 import ctypes
 import json
 import os
+import select
 import signal
 import socket
 import sys
 from pathlib import Path
+from typing import Any
 
 PR_SET_NAME = 15
-VERSION = {"QMP": {"version": {"qemu": {"micro": 13, "minor": 0, "major": 10}, "package": ""}, "capabilities": []}}
+VERSION = {"QMP": {"version": {"qemu": {"micro": 13, "minor": 0, "major": 10}, "package": ""}, "capabilities": ["oob"]}}
 
 
 def show(words: list[str]) -> None:
@@ -21,41 +27,103 @@ def show(words: list[str]) -> None:
     ctypes.CDLL(None).prctl(PR_SET_NAME, words[0].rpartition("/")[2].encode(), 0, 0, 0)
 
 
-def serve(path: Path) -> None:
-    """Answer QMP until `quit`; clients come one after the other."""
-    path.unlink(missing_ok=True)
-    listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-    listener.bind(str(path))
-    listener.listen(4)
-    while True:
-        connection, _ = listener.accept()
-        with connection, connection.makefile("rw") as stream:
-            try:
-                if _talk(stream):
-                    return
-            except (OSError, ValueError, AttributeError):
-                continue
+class Machine:
+    """The state of a VM.
 
+    Attributes:
+        status: QEMU's run state.
+        full_disk: the disk whose storage is full, such as `scsi0`. The VM pauses with `io-error` whenever it runs.
+        agent: `absent` (the guest has not opened its port), `thawed`, `frozen`, or `hung` (it does not reply).
+    """
 
-def _talk(stream: object) -> bool:
-    def send(answer: object) -> None:
-        stream.write(json.dumps(answer) + "\r\n")  # type: ignore[attr-defined]
-        stream.flush()  # type: ignore[attr-defined]
+    def __init__(self) -> None:
+        self.status, self.full_disk, self.agent = "running", "", "absent"
+        self.failed_disk = ""
+        self.ended = False
 
-    send(VERSION)
-    for line in stream:  # type: ignore[attr-defined]
-        if not line.strip():
-            continue
-        command = json.loads(line).get("execute")
+    def monitor(self, command: str, arguments: dict[str, Any]) -> object:
+        """Return the result of a QMP command; None if there is no such command."""
         if command == "query-status":
-            send({"return": {"status": "running", "running": True}})
-        elif command in ("qmp_capabilities", "quit", "system_powerdown"):
-            send({"return": {}})
-        else:
-            send({"error": {"class": "CommandNotFound", "desc": f"The command {command} has not been found"}})
-        if command in ("quit", "system_powerdown"):
-            return True
-    return False
+            return {"status": self.status, "running": self.status == "running"}
+        if command == "query-block":
+            disk, status = self.failed_disk or "scsi0", "nospace" if self.failed_disk else "ok"
+            qdev = f"/machine/peripheral/{disk}/virtio-backend" if disk.startswith("virtio") else disk
+            return [{"io-status": status, "device": "", "locked": False, "removable": False, "qdev": qdev}]
+        if command == "query-chardev":
+            return [{"frontend-open": self.agent != "absent", "filename": "disconnected:unix:", "label": "qga0"}]
+        if command == "x-lab-set":
+            vars(self).update(arguments)
+        elif command == "stop" and self.status == "running":
+            self.status = "paused"
+        elif command in ("cont", "system_wakeup"):
+            self.status, self.failed_disk = "running", ""
+        elif command not in ("qmp_capabilities", "stop", "quit", "system_powerdown"):
+            return None
+        if self.full_disk and self.status == "running":
+            self.status, self.failed_disk = "io-error", self.full_disk
+        self.ended = command == "quit" or (command == "system_powerdown" and self.status == "running")
+        return {}
+
+    def guest_agent(self, command: str, arguments: dict[str, Any]) -> object:
+        """Return the result of a guest agent command; None if there is no such command."""
+        if command in ("guest-fsfreeze-freeze", "guest-fsfreeze-thaw"):
+            self.agent = "frozen" if command.endswith("-freeze") else "thawed"
+            return 1
+        return {"guest-sync": arguments.get("id"), "guest-ping": {}, "guest-fsfreeze-status": self.agent}.get(command)
+
+
+class Server:
+    """A socket with at most one accepted client. Further clients wait in the kernel's queue."""
+
+    def __init__(self, path: Path, machine: Machine) -> None:
+        self.machine, self.is_monitor = machine, path.suffix == ".qmp"
+        path.unlink(missing_ok=True)
+        self.listener = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+        self.listener.bind(str(path))
+        self.listener.listen(1)
+        self.client: socket.socket | None = None
+        self.buffer = b""
+
+    def fileno(self) -> int:
+        """The descriptor to wait for."""
+        return (self.client or self.listener).fileno()
+
+    def step(self) -> None:
+        """Accept a client, or answer what the client has sent."""
+        try:
+            if self.client is None:
+                self.client, self.buffer = self.listener.accept()[0], b""
+                self.client.sendall(json.dumps(VERSION).encode() + b"\r\n" if self.is_monitor else b"")
+                return
+            if data := self.client.recv(65536):
+                *lines, self.buffer = (self.buffer + data).split(b"\n")
+                self.client.sendall(b"".join(self._reply(json.loads(line)) for line in lines if line.strip()))
+                return
+        except (OSError, ValueError, AttributeError):
+            pass
+        if self.client is not None:
+            self.client.close()
+        self.client = None
+
+    def _reply(self, request: dict[str, Any]) -> bytes:
+        if not self.is_monitor and (self.machine.agent in ("absent", "hung") or self.machine.status != "running"):
+            return b""
+        command = request.get("execute", "")
+        run = self.machine.monitor if self.is_monitor else self.machine.guest_agent
+        result = run(command, request.get("arguments", {}))
+        error = {"class": "CommandNotFound", "desc": f"The command {command} has not been found"}
+        reply = {"error": error} if result is None else {"return": result}
+        reply |= {"id": request["id"]} if "id" in request else {}
+        return json.dumps(reply).encode() + (b"\r\n" if self.is_monitor else b"\n")
+
+
+def serve(path: Path) -> None:
+    """Answer QMP at *path*, and the guest agent next to it, until the VM is shut down."""
+    machine = Machine()
+    servers = [Server(path.with_suffix(".qga"), machine), Server(path, machine)]
+    while not machine.ended:
+        for server in select.select(servers, [], [])[0]:
+            server.step()
 
 
 def main() -> None:

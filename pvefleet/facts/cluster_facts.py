@@ -186,7 +186,6 @@ class NodeFacts(Composite):
     volumes: ClassVar[_Shorthand[Seen[tuple[StorageVolumes, ...]]]] = _Shorthand("volumes")
     backups: ClassVar[_Shorthand[Seen[Backups]]] = _Shorthand("backups")
     room: ClassVar[_Shorthand[CapacityFacts]] = _Shorthand("room", "storages")
-    machine_states: ClassVar[_Shorthand[Seen[Mapping[int, str]]]] = _Shorthand("machine-states")
     formations: ClassVar[_Shorthand[Seen[tuple[Formation, ...]]]] = _Shorthand("evidence")
     snapshot_sizes: ClassVar[_Shorthand[Seen[Mapping[str, int]]]] = _Shorthand("snapshot-sizes")
     database: ClassVar[_Shorthand[Seen[Database]]] = _Shorthand("database")

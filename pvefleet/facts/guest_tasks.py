@@ -89,13 +89,15 @@ def _parse(text: str) -> tuple[GuestTask, ...]:
             type=task.upid.type,
             vmid=int(task.upid.id) if task.upid.id.isdecimal() else None,
             ended_at=task.endtime,
-            errors=() if task.status is None or task.succeeded else _errors(logs.get(task.upid.text, []), task.status),
+            errors=()
+            if task.status is None or task.succeeded
+            else error_lines(logs.get(task.upid.text, []), task.status),
         )
         for task in sorted(tasks.values(), key=lambda task: (task.upid.starttime, task.upid.pstart))
     )
 
 
-def _errors(log: list[str], status: str) -> tuple[str, ...]:
+def error_lines(log: list[str], status: str) -> tuple[str, ...]:
     """Return the lines that explain a failure. The status alone is often only "QEMU exited with code 1"."""
     summary = failure_reason.first_error(log) or status
     lines = [_TIMESTAMP.sub("", line, count=1).strip() for line in log]

@@ -7,9 +7,7 @@ lines, LXC's sockets, and the names in the configurations. Running guests are de
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 
-from parsers import qm_list
 from parsers.errors import ParseError
 from pvefleet.facts import guest_configs
 from pvefleet.facts.cluster_facts import GuestProcesses, LocalGuest, LocalGuests
@@ -53,12 +51,6 @@ SOURCES = (
     Source("guest-processes", _PROCESSES, 3),
     Source(NAMES, _READ_NAMES, 6, needs_pmxcfs=True),
 )
-STATE_SOURCES = (
-    # This starts Perl once and queries every QEMU process, which is too expensive for every poll.
-    Source(
-        "machine-states", "ls /run/qemu-server/*.pid >/dev/null 2>&1 || exit 0; qm list --full 1", 20, needs_pmxcfs=True
-    ),
-)
 
 _PID_FILE = re.compile(r"/run/qemu-server/([1-9][0-9]*)\.pid:([1-9][0-9]*)")
 _COMMAND_LINE = re.compile(r"/proc/([1-9][0-9]*)/cmdline[:-](.*)")
@@ -100,13 +92,6 @@ def _name(file: guest_configs.OwnFile) -> str:
     return next((line.partition(": ")[2].strip() for line in reversed(lines) if line.startswith(f"{key}: ")), "")
 
 
-def machine_states(answers: Answers) -> Seen[Mapping[int, str]]:
-    """Return QEMU's state of each of the node's VMs, by VMID; empty if no VM is running."""
-    return answers.read(
-        "machine-states", "qm list --full 1", lambda text: {vm.vmid: vm.status for vm in qm_list.read(text)}
-    )
-
-
 def _processes(text: str) -> GuestProcesses:
     """Parse the output of :data:`_PROCESSES`."""
     pids: dict[int, int] = {}
@@ -127,5 +112,3 @@ def _processes(text: str) -> GuestProcesses:
 
 GUESTS = ParsedSection("guests", SOURCES, lambda answers: (guests_here(answers), processes(answers)))
 """The guests that the node owns with their states, and all guest processes on the node."""
-MACHINE_STATES = ParsedSection("machine-states", STATE_SOURCES, machine_states)
-"""QEMU's state of each running VM by VMID. A VM that cannot write to its disk is paused, but its process lives."""

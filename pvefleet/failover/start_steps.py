@@ -9,7 +9,8 @@ from functools import partial
 from pvefleet.engine import detached
 from pvefleet.engine.procedure import Queued, Step
 from pvefleet.facts.detached import FOLDER, TASKS
-from pvefleet.facts.guests import GUESTS, MACHINE_STATES
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.machine_states import MACHINE_STATES
 from pvefleet.failover import takeover_checks
 from pvefleet.failover.decision import Relocated
 from pvefleet.failover.from_replica import promise_of

@@ -14,6 +14,7 @@ from pvefleet.cluster.verdict import failed_permanently as given_up
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import REFUSED
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.machine_states import RUNNING
 from pvefleet.failover.decision import Relocated
 from pvefleet.guests.gates import (
     OWNERS_DISAGREE,
@@ -24,6 +25,7 @@ from pvefleet.guests.gates import (
     is_unlocked_on_target,
     quorate_nodes,
 )
+from pvefleet.guests.real_state import machine_state
 from pvefleet.guests.replicas import was_modified
 from pvefleet.guests.unreplicated_data import Pool, pool_of
 
@@ -162,13 +164,12 @@ def all_failed_over(facts: ClusterFacts, *, guests: Sequence[Relocated], lost: s
 
 def vms_running_in_qemu(facts: ClusterFacts, *, guests: Sequence[TargetedGuest]) -> Verdict:
     """Check that QEMU reports these VMs as running. A VM with a failed disk is paused while its process lives on."""
-    seen = {node.name: node.machine_states.value for node in facts.responding_nodes if node.machine_states}
     for guest in guests:
-        states = seen.get(guest.target)
-        if states is None:
-            return unmet(f"the QEMU status of the VMs on {guest.target} could not be read")
-        if states.get(guest.vmid) != "running":
-            state = states.get(guest.vmid, "not found")
+        machine = machine_state(facts, guest.target, guest.vmid)
+        if machine is None:
+            return unmet(f"the QEMU status of VM {guest.vmid} on {guest.target} could not be read")
+        if machine.status != RUNNING:
+            state = machine.status
             command = f"qm status {guest.vmid} --verbose 1"
             return unmet(f"the QEMU status of VM {guest.vmid} is {state}; check it on {guest.target}: {command}")
     return MET

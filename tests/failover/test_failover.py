@@ -19,6 +19,7 @@ from pvefleet.findings.failover import HA_NOT_RECOVERING, REPLICA_DATED_AFTER_FA
 from tests.support import branches
 from tests.support.failover_stage import FailoverStage, does, proof
 from tests.support.failover_world import FailoverWorld
+from tests.support.machine_states import machine_states_answer
 from tests.support.scenarios.failover import (
     FAILOVER,
     HOME,
@@ -129,9 +130,7 @@ def test_one_guest_that_does_not_start_keeps_nobody_and_is_named(stage: Failover
 
 
 def test_a_machine_that_cannot_write_to_its_disk_does_not_count_as_running(stage: FailoverStage) -> None:
-    head = "VMID NAME STATUS MEM(MB) BOOTDISK(GB) PID\n"
-    states = head + "100 vm100 running 512 4.00 4100\n101 vm101 io-error 512 4.00 4101\n"
-    stage.world["pve03"].overrides["machine-states"] = (0, states, "")
+    stage.world["pve03"].overrides["machine-states"] = machine_states_answer({100: "running", 101: "io-error"})
 
     report = start(stage.process("one"))
 

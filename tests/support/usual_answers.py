@@ -7,6 +7,7 @@ from base64 import b64encode
 from typing import TYPE_CHECKING
 
 from tests.support import certificates
+from tests.support.machine_states import machine_states_answer
 
 if TYPE_CHECKING:
     from tests.support.world import WorldNode
@@ -139,9 +140,7 @@ class UsualAnswers:
         return 0, "dir: local\n\tpath /var/lib/vz\n\nzfspool: local-zfs\n\tpool rpool/data\n", ""
 
     def _machine_states(self, node: WorldNode) -> tuple[int, str, str]:
-        head = "      VMID NAME                 STATUS     MEM(MB)    BOOTDISK(GB) PID       \n"
-        rows = (f"{vmid:>10} vm{vmid} {status} 512 4.00 {4000 + vmid}\n" for vmid, status in node.vms.items())
-        return 0, (head if node.vms else "") + "".join(rows), ""
+        return machine_states_answer({vmid: status for vmid, status in node.vms.items() if status != "stopped"})
 
     def _room_machinery(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, f"memory {64 * 2**30}\navailable {node.memory}\ncpus 16\nflags aes\nbridge vmbr0\n", ""

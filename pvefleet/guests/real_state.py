@@ -1,0 +1,24 @@
+"""The real state of a guest: QEMU's own state for a VM, and the state of its process otherwise."""
+
+from __future__ import annotations
+
+from pvefleet.cluster.status_report import GuestState
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.machine_states import BUSY, MACHINE_STATES, RUNNING, MachineState
+
+
+def machine_state(facts: ClusterFacts, node: str, vmid: int) -> MachineState | None:
+    """Return QEMU's state of a VM on *node*; None if the VM has no process there or MACHINE_STATES was not read."""
+    seen = next((other.get(MACHINE_STATES) for other in facts.nodes if other.name == node), None)
+    return seen.value.vms.get(vmid) if seen and seen.value else None
+
+
+def displayed_state(facts: ClusterFacts, node: str, vmid: int, state: GuestState) -> tuple[GuestState, str]:
+    """Return the state and its detail for a report. *state* is the state of the guest's process.
+
+    Selectors and procedures keep using the state of the process: a paused VM still holds its memory and its disks.
+    """
+    machine = machine_state(facts, node, vmid) if state is GuestState.RUNNING else None
+    if machine is None or machine.status in (RUNNING, BUSY):
+        return state, "" if state is GuestState.UNKNOWN else state.value
+    return GuestState.OTHER, machine.status
