@@ -2,6 +2,9 @@
 
 from pvefleet.app.task import fleet
 
+_GUESTS = "Guests to select: 100,200-220,web*,@node-X,@tag-X,@pool-X,@running. A leading - excludes."
+_TIMEOUT = "Seconds that a guest without startup down= gets to shut down. Default: 180."
+
 
 @fleet(
     lists=True,
@@ -28,6 +31,98 @@ def list_(c, guests="@all"):
     from pvefleet.guests.list_command import list_guests
 
     return list_guests(c.fleet, guests)
+
+
+@fleet(positional=("guests",), changes=True, help={"guests": _GUESTS})
+def start(c, guests):
+    """Start VMs and containers.
+
+    Starts the guests in their startup order and waits for each up= delay. HA
+    guests are started through HA. Needs quorum, and refuses a guest that may be
+    running on another node. A failed start is reported with its task log, and
+    does not stop the other guests.
+    Exit codes: 0 done or already running, 3 refused (no changes made), 20 some
+    guests were blocked, 21 a guest failed to start.
+
+      pvefleet guest.start 100
+      pvefleet guest.start @tag-prod,@node-pve01 --plan
+    """
+    from pvefleet.guest_power.command import change_power
+    from pvefleet.guest_power.procedures import StartGuests
+
+    return change_power(c.fleet, StartGuests, guests)
+
+
+@fleet(positional=("guests",), changes=True, help={"guests": _GUESTS, "timeout": _TIMEOUT})
+def shutdown(c, guests, timeout=""):
+    """Shut down VMs and containers cleanly.
+
+    Shuts the guests down in reverse startup order. A guest that exceeds its
+    timeout keeps running, except that HA stops its VMs by force. Non-HA guests
+    need no quorum.
+    Exit codes: 0 done or already stopped, 3 refused (no changes made), 20 some
+    guests were blocked, 21 a guest did not shut down.
+
+      pvefleet guest.shutdown 100
+      pvefleet guest.shutdown @node-pve02 --timeout 600
+    """
+    from pvefleet.guest_power.command import change_power
+    from pvefleet.guest_power.procedures import ShutDownGuests
+
+    return change_power(c.fleet, ShutDownGuests, guests, timeout=timeout)
+
+
+@fleet(positional=("guests",), changes=True, help={"guests": _GUESTS})
+def stop(c, guests):
+    """Stop guests at once, like a power cut.
+
+    Unsaved data is lost, so the command needs a typed confirmation. It aborts a
+    hanging shutdown of a non-HA guest. Non-HA guests need no quorum.
+    Exit codes: 0 done or already stopped, 3 refused (no changes made), 20 some
+    guests were blocked, 21 a guest did not stop.
+
+      pvefleet guest.stop 100
+      pvefleet guest.stop 100 --confirm 'cut power to 100'
+    """
+    from pvefleet.guest_power.command import change_power
+    from pvefleet.guest_power.procedures import StopGuests
+
+    return change_power(c.fleet, StopGuests, guests)
+
+
+@fleet(positional=("guests",), changes=True, help={"guests": _GUESTS, "timeout": _TIMEOUT})
+def reboot(c, guests, timeout=""):
+    """Reboot running VMs and containers.
+
+    Reboots the guests in their startup order, which applies pending configuration
+    changes, and verifies that each runs in a new process. After the timeout, a VM
+    keeps running and a container is killed. Needs quorum.
+    Exit codes: 0 done, 3 refused (no changes made), 20 some guests were blocked,
+    21 a guest did not shut down or start.
+
+      pvefleet guest.reboot 100,101
+    """
+    from pvefleet.guest_power.command import change_power
+    from pvefleet.guest_power.procedures import RebootGuests
+
+    return change_power(c.fleet, RebootGuests, guests, timeout=timeout)
+
+
+@fleet(positional=("guests",), changes=True, help={"guests": _GUESTS})
+def resume(c, guests):
+    """Resume paused or hibernated VMs.
+
+    Also resumes a VM that QEMU has paused after an I/O error; fix the storage
+    first. Only a hibernated VM needs quorum.
+    Exit codes: 0 done or already running, 3 refused (no changes made), 20 some
+    VMs were blocked, 21 a VM did not resume.
+
+      pvefleet guest.resume 100
+    """
+    from pvefleet.guest_power.command import change_power
+    from pvefleet.guest_power.procedures import ResumeGuests
+
+    return change_power(c.fleet, ResumeGuests, guests)
 
 
 @fleet(
@@ -60,9 +155,6 @@ def failover(c, off, lost="", to="", guests="@all", start="onboot", died=""):
     from pvefleet.failover.command import failover as build_procedure
 
     return build_procedure(c.fleet, lost=lost, to=to, guests=guests, start=start, off=tuple(off), died=died)
-
-
-_GUESTS = "Guests to select: 100,200-220,web*,@node-X,@tag-X,@pool-X,@running. A leading - excludes."
 
 
 @fleet(

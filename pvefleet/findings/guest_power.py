@@ -1,0 +1,70 @@
+"""Findings that keep a guest from being started, shut down, stopped, rebooted or resumed."""
+
+from __future__ import annotations
+
+from pvefleet.findings.kind import Kind
+
+GUEST_STATE_UNKNOWN = Kind(
+    "GST-E-0040",
+    "a guest's state is unknown",
+    "The guest's node, its configuration or its HA settings could not be read. The guest may be running. The other "
+    "selected guests are not affected.",
+    "Check what is wrong with the node: `pvefleet cluster.status`",
+)
+
+GUEST_NEEDS_QUORUM = Kind(
+    "GST-E-0041",
+    "the change to a guest needs quorum",
+    "Proxmox VE starts no guest without quorum, and HA accepts no request. Only non-HA guests can be shut down or "
+    "stopped.",
+    "Bring the missing nodes back online. If that is not possible and every missing node is confirmed down, lower "
+    "expected votes: `pvefleet cluster.expected {votes}`",
+)
+
+GUEST_RUNS_ELSEWHERE = Kind(
+    "GST-E-0042",
+    "a guest is running on a node that does not own it",
+    "A second instance would write to the same disks and use the same network addresses. qm and pct cannot stop a "
+    "guest on a node that does not have its configuration.",
+    "Show the instances, and how to stop one: `pvefleet guest.list {guests}`",
+)
+
+GUEST_MAY_RUN_ELSEWHERE = Kind(
+    "GST-W-0043",
+    "a guest may be running on an unreachable node",
+    "The node's guests could not be read. Either the node is still a cluster member, or the black box last saw the "
+    "guest running there. If the guest's configuration was moved by hand, a start would run the guest twice.",
+    "Accept the risk only if the guest cannot be running on {subject}. Check whether the node is down: "
+    "`pvefleet node.evidence {subject}`",
+    acceptable=True,
+)
+
+GUEST_IS_LOCKED = Kind(
+    "GST-E-0044",
+    "a guest is locked",
+    "Proxmox VE does not start or stop a guest while a backup, migration, snapshot or other task has locked it.",
+    "No task is running for the guest. Remove the stale lock: `pvefleet guest.unlock {guest}`",
+)
+
+GUEST_IS_PAUSED = Kind(
+    "GST-E-0045",
+    "a VM is paused",
+    "The VM's process exists, but the guest operating system is not running. It cannot be started again, and does not "
+    "react to a shutdown request.",
+    "Resume the VM: `pvefleet guest.resume {guests}`",
+)
+
+HA_REJECTS_REQUEST = Kind(
+    "GST-E-0046",
+    "HA would not carry out a request for a guest",
+    "HA manages the guest, but does not act on a resource in error state, or while HA is disarmed with frozen "
+    "resources.",
+    "Show the cause of the error, and recover the HA resource: `pvefleet ha.recover {guest}`",
+)
+
+GUESTS_NOT_APPLICABLE = Kind(
+    "GST-I-0047",
+    "guests were skipped because the command does not apply to them",
+    "A template cannot run, and a stopped guest cannot be rebooted or resumed.",
+    "List the guests: `pvefleet guest.list {guests}`",
+)

@@ -1,0 +1,191 @@
+"""``guest.start``, ``guest.shutdown``, ``guest.stop``, ``guest.reboot`` and ``guest.resume``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from typing import ClassVar
+
+from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.membership import membership
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed, named
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine.procedure import Lane, NothingToDo, Procedure
+from pvefleet.facts.black_box import BLACK_BOX
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guest_instances import GUEST_INSTANCES
+from pvefleet.facts.ha import HA
+from pvefleet.facts.section import Reads
+from pvefleet.findings import guest_power
+from pvefleet.findings.catalogue import kinds_in
+from pvefleet.findings.guest_power import GUEST_MAY_RUN_ELSEWHERE, GUESTS_NOT_APPLICABLE
+from pvefleet.guest_power import checks, steps
+from pvefleet.guest_power.impact import impact_lines, labels
+from pvefleet.guest_power.obstacles import Assessment, assess, obstacle_findings
+from pvefleet.guest_power.premise import Action, BlockedGuest, PowerGuest, Premise
+from pvefleet.guests.findings import outside_guest_findings, outside_owner_findings
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.selection import SelectedGuests, select_guests
+from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
+from pvefleet.ha.resource_steps import ha_manager_node, pve_release
+
+_READS = steps.READS | {GUEST_CONFIGS, HA}
+_FIRST_RELEASE_WITH_OVERRULE = (8, 2)
+
+
+@dataclass(frozen=True, slots=True)
+class ChangePower(Procedure[Premise]):
+    """Change the power state of guests in their startup order. A guest that is blocked or fails stops no other guest.
+
+    Attributes:
+        guests: the selector.
+        on: the nodes to which the selector is restricted; empty for the whole cluster.
+        timeout: seconds that a guest without ``down=`` gets to shut down.
+        notes: how the guests were chosen. The plan shows these lines above the prompt.
+        accepted: the risks that the operator has accepted.
+    """
+
+    action: ClassVar[Action]
+    reads: ClassVar[Reads] = _READS | checks.QEMU_READS
+    premise_type: ClassVar[type[Premise]] = Premise
+    stops_all: ClassVar[bool] = False
+    per_guest_codes: ClassVar[frozenset[str]] = frozenset(kind.code for kind in kinds_in(guest_power))
+    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
+
+    guests: str
+    on: tuple[str, ...] = ()
+    timeout: int = DEFAULT_SHUTDOWN_TIMEOUT
+    notes: tuple[str, ...] = ()
+    accepted: tuple[str, ...] = ()
+
+    @property
+    def summary(self) -> str:
+        return f"{self.action.verb} {'guest' if self.guests.isdecimal() else 'the guests'} {self.guests}"
+
+    def detailed_summary(self, premise: Premise) -> str:
+        guests = (*premise.guests, *(blocked.guest for blocked in premise.blocked))
+        return f"{self.action.verb} {named([guest.label for guest in guests], 'guest')}"
+
+    def select(self, facts: ClusterFacts) -> SelectedGuests:
+        """Return the guests that the options select."""
+        return select_guests(facts, self.guests, self.on)
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        selection, cluster = self.select(facts), facts.cluster or "cluster"
+        assessment = assess(facts, selection.guests, self.action)
+        yield from outside_owner_findings(selection.on_outside_nodes)
+        yield from outside_guest_findings(selection.outside)
+        templates = [guest.vmid for guest in selection.templates if not self.action.powers_off]
+        for vmids, what in ((templates, "templates"), ([guest.vmid for guest in assessment.stopped], "stopped guests")):
+            if vmids:
+                message = f"skipping {what}: {listed(vmids)}"
+                yield GUESTS_NOT_APPLICABLE.finding(cluster, message, guests=",".join(map(str, vmids)))
+        yield from obstacle_findings(facts, assessment.blocked, self.action)
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        selection = self.select(facts)
+        assessment = assess(facts, selection.guests, self.action, self.accepted)
+        if not assessment.pending:
+            raise self._no_plan(facts, selection, assessment)
+        blocked = tuple(
+            BlockedGuest(guest, obstacle.kind.code, obstacle.reason)
+            for guest, (obstacle, *_) in assessment.blocked.items()
+        )
+        uses_ha = any(guest.ha_state for guest in assessment.pending)
+        return Premise(
+            tuple(assessment.pending),
+            blocked,
+            ha_manager_node(facts, build_ha_model(facts, membership(facts))) if uses_ha else "",
+            tuple(
+                node.name
+                for node in facts.responding_nodes
+                if self.action is Action.STOP and () < pve_release(node) < _FIRST_RELEASE_WITH_OVERRULE
+            ),
+        )
+
+    def _no_plan(self, facts: ClusterFacts, selection: SelectedGuests, assessment: Assessment) -> Refused:
+        """Return why no guest is changed: a refusal, or that the goal already holds."""
+        verb = self.action.verb
+        if finding := next(obstacle_findings(facts, assessment.blocked, self.action), None):
+            accept = f"; to accept the risk, add --accept {finding.code}=REASON"
+            return Refused(
+                f"blocked by {finding.code}{accept if finding.code == GUEST_MAY_RUN_ELSEWHERE else ''}",
+                hint=finding.commands[-1],
+            )
+        if not guest_inventory(facts).known:
+            return Refused("no node returned the guest list", hint=f"{PROGRAM} cluster.status")
+        if assessment.unchanged:
+            state = "stopped" if self.action.powers_off else "running"
+            return NothingToDo("; ".join((f"{_are(assessment.unchanged)} already {state}", *self.notes)))
+        if assessment.stopped:
+            vmids = ",".join(str(guest.vmid) for guest in assessment.stopped)
+            message = f"there is nothing to {verb}: {_are(assessment.stopped)} stopped"
+            return Refused(message, hint=f"{PROGRAM} guest.start {vmids}")
+        if selection.templates and self.action.powers_off:
+            return NothingToDo("templates never run")
+        return Refused(f"cannot {verb} any of the selected guests", hint=f"{PROGRAM} guest.list")
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        return steps.power_lanes(premise, self.action, self.timeout)
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+        return (*self.notes, *impact_lines(facts, premise, self.action))
+
+
+def _are(guests: Sequence[PowerGuest]) -> str:
+    return f"{labels(guests)} {'is' if len(guests) == 1 else 'are'}"
+
+
+@dataclass(frozen=True, slots=True)
+class StartGuests(ChangePower):
+    """Start guests. An undo shuts them down again."""
+
+    name: ClassVar[str] = "guest.start"
+    action: ClassVar[Action] = Action.START
+    reads: ClassVar[Reads] = ChangePower.reads | {BLACK_BOX}
+
+
+@dataclass(frozen=True, slots=True)
+class ShutDownGuests(ChangePower):
+    """Shut guests down cleanly. An undo starts them again."""
+
+    name: ClassVar[str] = "guest.shutdown"
+    action: ClassVar[Action] = Action.SHUTDOWN
+
+    def alternatives(self, step: str) -> tuple[str, ...]:
+        action, _, vmid = step.partition("/")
+        advice = f"To cut the power of a guest that does not shut down: {PROGRAM} guest.stop {vmid}"
+        return (advice,) if action == self.action else ()
+
+
+@dataclass(frozen=True, slots=True)
+class StopGuests(ChangePower):
+    """Stop guests at once, and abort their shutdown tasks. An undo starts them again."""
+
+    name: ClassVar[str] = "guest.stop"
+    action: ClassVar[Action] = Action.STOP
+    reads: ClassVar[Reads] = _READS
+
+    def confirmation_text(self, premise: Premise | None) -> str:
+        return f"cut power to {named([guest.vmid for guest in premise.guests], 'guest')}" if premise else ""
+
+
+@dataclass(frozen=True, slots=True)
+class RebootGuests(ChangePower):
+    """Reboot guests. The node starts each guest again even if the run is interrupted."""
+
+    name: ClassVar[str] = "guest.reboot"
+    action: ClassVar[Action] = Action.REBOOT
+    reads: ClassVar[Reads] = ChangePower.reads | {GUEST_INSTANCES}
+
+
+@dataclass(frozen=True, slots=True)
+class ResumeGuests(ChangePower):
+    """Resume paused and hibernated VMs."""
+
+    name: ClassVar[str] = "guest.resume"
+    action: ClassVar[Action] = Action.RESUME
+    reads: ClassVar[Reads] = StartGuests.reads
