@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable
+from collections.abc import Collection, Hashable, Iterable
 
 from pvefleet.cluster.ha_model import DRIFT_SECONDS, build_ha_model
 from pvefleet.cluster.links import link_rows
@@ -207,7 +207,7 @@ def is_pmxcfs_writable(facts: ClusterFacts, *, node: str) -> Verdict:
     return MET if state.writable else unmet(f"/etc/pve on {node} is read-only")
 
 
-def is_ha_settled(facts: ClusterFacts) -> Verdict:
+def is_ha_settled(facts: ClusterFacts, *, except_nodes: Collection[str] = ()) -> Verdict:
     """Check that the CRM sees every node as online and that every LRM status is recent. Passes if HA is not used.
 
     After a node returns, the CRM needs up to 9 s longer than the rest of the cluster to notice.
@@ -219,7 +219,7 @@ def is_ha_settled(facts: ClusterFacts) -> Verdict:
         return MET
     if view.has_resources and not view.has_active_master:
         return unmet("the HA manager (CRM) is not updating its status")
-    for lrm in view.lrms:
+    for lrm in (lrm for lrm in view.lrms if lrm.name not in except_nodes):
         state = view.node_states.get(lrm.name)
         if state is None and view.has_resources:
             return unmet(f"{lrm.name} is not listed in the HA manager status")
@@ -238,14 +238,24 @@ def is_ha_settled(facts: ClusterFacts) -> Verdict:
     return MET
 
 
-def is_ha_disarmed(facts: ClusterFacts) -> Verdict:
-    """Check that HA is disarmed according to both the manager status and the watchdog marker on every node."""
+def is_ha_disarmed(facts: ClusterFacts, *, offline: Collection[str] = ()) -> Verdict:
+    """Check that HA is disarmed according to both the manager status and the watchdog marker on every node.
+
+    The nodes in *offline* are skipped for as long as they are offline.
+    """
     view = build_ha_model(facts, membership(facts))
     disarm = view.manager.disarm if view.manager else None
     if disarm is None or disarm.state != "disarmed":
         return unmet(f"HA is {disarm.state}" if disarm else "HA is not disarmed")
-    armed = armed_nodes(facts)
+    skipped = set(offline).intersection(offline_and_unreachable(facts)) if offline else ()
+    armed = [name for name in armed_nodes(facts) if name not in skipped]
     return unmet(describe_watchdog(facts, armed[0])) if armed else MET
+
+
+def offline_and_unreachable(facts: ClusterFacts) -> tuple[str, ...]:
+    """Return the cluster nodes that do not respond and are in no node's membership. They may only be isolated."""
+    members, responding = membership(facts), {node.name for node in facts.responding_nodes}
+    return tuple(peer.name for peer in members.peers if peer.name not in responding and not members.seen_by(peer.name))
 
 
 def armed_nodes(facts: ClusterFacts) -> tuple[str, ...]:

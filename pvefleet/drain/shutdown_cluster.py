@@ -68,6 +68,7 @@ class Premise:
         ceph: Ceph's state before the shutdown; None without Ceph.
         services: the nodes whose HA services are stopped, in this order, if the CRM has no disarm command.
         kept_off: the stopped HA guests whose ``onboot`` option is cleared until ``cluster.start``.
+        offline: the nodes that were already offline.
     """
 
     cluster: str
@@ -79,6 +80,7 @@ class Premise:
     ceph: CephBefore | None = None
     services: tuple[str, ...] = ()
     kept_off: tuple[ClusterGuest, ...] = ()
+    offline: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,6 +197,7 @@ class ShutdownCluster(Procedure[Premise]):
             monitors=monitors,
             ceph=ceph_steps.state_before(facts, tuple(boots)),
             kept_off=autostart.guests_to_keep_off(facts),
+            offline=ha.offline,
         )
 
     def _local_node(self, facts: ClusterFacts) -> str:
@@ -248,7 +251,9 @@ class ShutdownCluster(Procedure[Premise]):
 
 
 def _disarm_step(premise: Premise) -> Step:
-    return disarm_steps.disarm_step(premise.through, "ignore", stop_services_on=premise.services)
+    return disarm_steps.disarm_step(
+        premise.through, "ignore", stop_services_on=premise.services, offline=premise.offline
+    )
 
 
 def _done_once_off(step: Step, premise: Premise) -> Step:

@@ -29,8 +29,8 @@ _Place = tuple[str, str]
 """A guest's owner, by its name in the cluster, and the guest's type."""
 
 _STATES = {"running": GuestState.RUNNING, "stopped": GuestState.STOPPED}
-CONSOLE_TASKS = frozenset({"vncproxy", "spiceproxy"})
-"""The task types of console sessions. They last as long as the console is open and change nothing."""
+CONSOLE_TASKS = frozenset({"vncproxy", "spiceproxy", "vncshell", "spiceshell"})
+"""The task types of guest consoles and node shells. They last as long as the window is open and block nothing."""
 CLONE_TASKS = frozenset({"qmclone", "vzclone"})
 CLONE_LOCKS = frozenset({"clone", "create"})
 """Locks that a clone task may hold. That task carries the VMID of the source guest."""

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
+from pvefleet.cluster.cluster_health import offline_and_unreachable
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.stopped_ha_services import is_natively_disarmed
@@ -42,6 +43,7 @@ class Premise:
         service_nodes: the nodes in the order in which their HA services are stopped, if HA is disarmed by that method.
         waiting: the queued commands that the CRM runs when it starts again.
         promises: the guests that HA starts or stops once it is armed.
+        offline: the offline nodes without which the CRM disarms HA.
     """
 
     through: str
@@ -51,6 +53,7 @@ class Premise:
     service_nodes: tuple[str, ...] = field(default=(), metadata=stored_as("services"))
     waiting: tuple[str, ...] = ()
     promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
+    offline: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,7 +97,8 @@ class DisarmHa(_SwitchHa):
         services = (
             () if disarmed or systemd_services.all_support_disarm(facts) else systemd_services.service_stop_order(facts)
         )
-        return Premise(ha_manager_node(facts, view), view.has_resources, disarmed, service_nodes=services)
+        through, offline = ha_manager_node(facts, view), offline_and_unreachable(facts)
+        return Premise(through, view.has_resources, disarmed, service_nodes=services, offline=offline)
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """State that the guests lose their HA protection."""
@@ -122,7 +126,9 @@ class DisarmHa(_SwitchHa):
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield the step that disarms HA; nothing if HA is already disarmed or has no resources."""
         if premise.used and not premise.disarmed:
-            step = disarm_steps.disarm_step(premise.through, self.mode, stop_services_on=premise.service_nodes)
+            step = disarm_steps.disarm_step(
+                premise.through, self.mode, stop_services_on=premise.service_nodes, offline=premise.offline
+            )
             rearm = disarm_steps.arm_step(premise.through, start_services_on=premise.service_nodes)
             yield Lane((replace(step, temporary=True, undo=rearm),))
 

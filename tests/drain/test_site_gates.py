@@ -42,6 +42,10 @@ def held(stage: SiteStage) -> None:
     stage.cluster.armed.add("pve02")
 
 
+def runs_elsewhere(stage: SiteStage) -> None:
+    stage.world["pve01"].vms[104] = "running"
+
+
 SITES: dict[str, tuple[Any, Callable[[Path], SiteStage]]] = {
     "down/2": (SHUTDOWN, site),
     "off/1": (SHUTDOWN, site),
@@ -52,7 +56,7 @@ BREAKS: dict[str, dict[str, Break]] = {
     "down/2": {"is_ha_disarmed": armed_again, "is_not_running": earlier_attempt},
     "off/1": {"all_nodes_respond": off_by_itself, "nothing_runs": at_work, "watchdogs_released": held},
     "off/2": {"nothing_runs": at_work, "watchdogs_released": lambda stage: stage.cluster.armed.add("pve03")},
-    "up/without": {"all_nodes_respond": off_by_itself},
+    "up/without": {"all_nodes_respond": off_by_itself, "runs_nowhere_else": runs_elsewhere},
 }
 BEFORE = {"down/2": "down/without", "off/1": "idle", "off/2": "off/1", "up/without": "together"}
 
