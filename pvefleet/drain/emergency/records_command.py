@@ -1,0 +1,43 @@
+"""Read the records of emergency shutdowns from the nodes, and clear what such a run has left in the way of a start."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pvefleet.core.errors import NotUnderstood
+from pvefleet.core.remote_files import run_script
+from pvefleet.drain.emergency.record import RECORDS, NewerFormat, NodeRecord, read_records
+from pvefleet.engine.guard import BASE, CLUSTER_LOCK, SET_ENVIRONMENT
+from pvefleet.fleet.fleet import Fleet
+
+_SECONDS = 15.0
+_READ = f'{SET_ENVIRONMENT}for run; do sed -s "" {BASE}/runs/"$run"/{RECORDS}/*.json; done 2>/dev/null\n'
+_UNLOCK = f"""\
+{SET_ENVIRONMENT}\
+owner=$(timeout 3 cat {CLUSTER_LOCK}/owner 2>/dev/null) && [ ! -s {BASE}/lease ] || exit 0
+for run; do
+  [ "$run" != "$owner" ] || {{ timeout 5 rm -f {CLUSTER_LOCK}/owner; timeout 5 rmdir {CLUSTER_LOCK}; }}
+done
+"""
+
+
+def fetch_records(fleet: Fleet, runs: Sequence[str]) -> tuple[NodeRecord, ...]:
+    """Return the records of these *runs* that the reachable nodes have, oldest run first."""
+    outcomes = fleet.fan_out(
+        lambda node: run_script(node, _READ, *runs, timeout=_SECONDS).text, nodes=fleet.nodes, seconds=_SECONDS
+    )
+    try:
+        return read_records(line for outcome in outcomes for line in (outcome.value or "").splitlines())
+    except NewerFormat as error:
+        raise NotUnderstood(
+            f"cannot read the record of run {error}: it was written by a newer version of pvefleet",
+            hint="use the version of pvefleet that started the run",
+        ) from error
+
+
+def release_overridden_lock(fleet: Fleet, records: Sequence[NodeRecord]) -> None:
+    """Remove the lock in /etc/pve of a run that was overridden. Without quorum, the shutdown could not remove it."""
+    if runs := sorted({record.overridden_run for record in records} - {""}):
+        fleet.fan_out(
+            lambda node: run_script(node, _UNLOCK, *runs, timeout=_SECONDS), nodes=fleet.nodes, seconds=_SECONDS
+        )
