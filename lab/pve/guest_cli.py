@@ -5,7 +5,10 @@ A lab runs hundreds of them: what only some need, HA and migration above all, is
 
 from __future__ import annotations
 
+import contextlib
+import os
 import re
+import signal
 import sys
 import time
 from collections.abc import Callable, Mapping
@@ -153,16 +156,66 @@ def start(kind: Kind) -> Command:
 
         def body(task: Task) -> None:
             config = load(kind, number, 255)
-            if "skiplock" not in options:
+            if config.get("template") == "1":
+                raise CommandError(f"you can't start a {'vm' if kind is QEMU else 'CT'} if it's a template")
+            if "skiplock" not in options and config.get("lock") != ("suspended" if kind is QEMU else "mounted"):
                 refuse_locked(kind, config)
-            if guests.pid(kind, number):
-                raise CommandError(f"{kind.word} {number} already running")
-            require_hookscript(config)
-            activate(kind, config)
-            task.work()
-            guests.start(kind, number, config)
+            boot(kind, number, config, task)
 
         return task(kind, "start", number, body)
+
+    return command
+
+
+def boot(kind: Kind, number: int, config: Options, task: Task) -> None:
+    """Start a guest as part of *task*. A hibernated VM loses its lock and its saved state."""
+    if guests.pid(kind, number):
+        raise CommandError(f"{kind.word} {number} already running")
+    require_hookscript(config)
+    activate(kind, config)
+    task.work()
+    guests.start(kind, number, config)
+    if config.get("lock") == "suspended":
+        whole = guest_config.load(kind, number)
+        for key in ("lock", "vmstate", "runningmachine", "runningcpu"):
+            whole.options.pop(key, None)
+        guest_config.save(kind, number, whole)
+
+
+def refuse_paused(kind: Kind, number: int) -> None:
+    """Refuse to shut down a paused VM.
+
+    Raises:
+        CommandError: the VM is paused.
+    """
+    if kind is QEMU and guests.pid(kind, number):
+        from . import qmp
+
+        if qmp.status(number) in ("paused", "prelaunch", "suspended"):
+            raise CommandError("VM is paused - cannot shutdown")
+
+
+def reboot(kind: Kind) -> Command:
+    """`reboot`. A VM is started by a task of its own, whose failure does not change the exit code."""
+
+    def command(words: list[str], options: Options) -> int:
+        number = vmid(words, f"{program(kind)} reboot <vmid> [OPTIONS]")
+        config = load(kind, number, 255)
+        refuse_paused(kind, number)
+        if not guests.pid(kind, number):
+            raise CommandError(f"VM {number} not running")
+
+        def body(task: Task) -> None:
+            if kind is QEMU:
+                refuse_locked(kind, config)
+            guests.shut_down(kind, number, _shutdown_timeout(kind, config, options), force=kind is not QEMU)
+            if kind is not QEMU:
+                boot(kind, number, config, task)
+
+        status = task(kind, "reboot", number, body)
+        if kind is QEMU and status == 0:
+            run(kind, {"start": start(kind)}, ["start", str(number)])
+        return status
 
     return command
 
@@ -178,7 +231,12 @@ def stop(kind: Kind, action: str) -> Command:
         if kind is not QEMU and not guests.pid(kind, number):
             raise CommandError(f"CT {number} not running")
 
+        if action == "shutdown" and options.get("forceStop") != "1":
+            refuse_paused(kind, number)
+
         def body(task: Task) -> None:
+            if options.get("overrule-shutdown") == "1":
+                _abort_shutdowns(kind, number)
             if action == "shutdown":
                 timeout = _shutdown_timeout(kind, load(kind, number), options)
                 guests.shut_down(kind, number, timeout, force=options.get("forceStop") == "1")
@@ -189,6 +247,17 @@ def stop(kind: Kind, action: str) -> Command:
         return task(kind, action, number, body)
 
     return command
+
+
+def _abort_shutdowns(kind: Kind, number: int) -> None:
+    """End the guest's running shutdown tasks."""
+    name = f"{_TASKS[kind.name]}shutdown"
+    for line in (tasks.DIRECTORY / "active").read_text().splitlines():
+        upid, _, state = line.partition(" ")
+        if state == "0" and f":{name}:{number}:" in upid:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(int(upid.split(":")[2], 16), signal.SIGKILL)
+            print(f"overruled {name} tasks: {upid}")
 
 
 def _shutdown_timeout(kind: Kind, config: Options, options: Options) -> int:
@@ -352,6 +421,7 @@ def common(kind: Kind) -> dict[str, Command]:
         "start": start(kind),
         "stop": stop(kind, "stop"),
         "shutdown": stop(kind, "shutdown"),
+        "reboot": reboot(kind),
         "unlock": unlock(kind),
         "destroy": destroy(kind),
         "snapshot": snapshot(kind),

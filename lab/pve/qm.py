@@ -1,4 +1,4 @@
-"""`qm`: list, status, create, showcmd, set, migrate, and what `pct` has too."""
+"""`qm`: list, status, create, showcmd, set, suspend, resume, and what `pct` has too."""
 
 from __future__ import annotations
 
@@ -9,12 +9,19 @@ from . import cfs, guest_cli, guest_config, guests
 from .cfs import CommandError
 from .guests import QEMU
 from .layout import ETC_PVE
+from .tasks import Task
 
 _DISK = re.compile(r"(?:ide|sata|scsi|virtio|efidisk|tpmstate)\d+")
 _NET = re.compile(r"net\d+")
 
 
-def _list(_words: list[str], _options: dict[str, str]) -> int:
+def _qmp_status(vmid: int) -> str:
+    from . import qmp
+
+    return qmp.status(vmid)
+
+
+def _list(_words: list[str], flags: dict[str, str]) -> int:
     vmids = guests.local(QEMU)
     if vmids:
         print(f"{'VMID':>10} {'NAME':<20} {'STATUS':<10} {'MEM(MB)':<10} {'BOOTDISK(GB)':>12} {'PID':<10}")
@@ -22,6 +29,8 @@ def _list(_words: list[str], _options: dict[str, str]) -> int:
         options = guest_cli.load(QEMU, vmid)
         pid = guests.pid(QEMU, vmid)
         name, status = options.get("name", f"VM {vmid}"), "running" if pid else "stopped"
+        if pid and "full" in flags:
+            status = _qmp_status(vmid)
         memory, disk = options.get("memory", "512"), guests.bootdisk_gib(options)
         print(f"{vmid:>10} {name:<20} {status:<10} {memory:<10} {disk:>12.2f} {pid:<10}")
     return 0
@@ -35,9 +44,42 @@ def _status(words: list[str], options: dict[str, str]) -> int:
     if "verbose" in options:
         print(f"name: {config.get('name', f'VM {vmid}')}")
         if pid:
-            print(f"pid: {pid}\nqmpstatus: running")
+            print(f"pid: {pid}\nqmpstatus: {_qmp_status(vmid)}")
+    elif pid:
+        status = _qmp_status(vmid)
     print(f"status: {status}")
     return 0
+
+
+def _suspend(words: list[str], _options: dict[str, str]) -> int:
+    """Pause a VM. `--todisk` is not emulated."""
+    from . import qmp
+
+    vmid = guest_cli.vmid(words, "qm suspend <vmid> [OPTIONS]")
+    guest_cli.load(QEMU, vmid, 255)
+    if not guests.pid(QEMU, vmid):
+        raise CommandError(f"VM {vmid} not running")
+    return guest_cli.task(QEMU, "pause", vmid, lambda _task: qmp.command(vmid, "stop"))
+
+
+def _resume(words: list[str], _options: dict[str, str]) -> int:
+    from . import qmp
+
+    vmid = guest_cli.vmid(words, "qm resume <vmid> [OPTIONS]")
+    config = guest_cli.load(QEMU, vmid, 255)
+    hibernated = config.get("lock") == "suspended"
+    if not hibernated and not guests.pid(QEMU, vmid):
+        raise CommandError(f"VM {vmid} not running")
+
+    def body(task: Task) -> None:
+        if hibernated:
+            guest_cli.boot(QEMU, vmid, config, task)
+        elif qmp.status(vmid) != "running":
+            if config.get("lock") != "backup":
+                guest_cli.refuse_locked(QEMU, config)
+            qmp.command(vmid, "cont")
+
+    return guest_cli.task(QEMU, "resume", vmid, body)
 
 
 def _create(words: list[str], options: dict[str, str]) -> int:
@@ -121,6 +163,8 @@ _COMMANDS = guest_cli.common(QEMU) | {
     "create": _create,
     "showcmd": _showcmd,
     "set": _set,
+    "suspend": _suspend,
+    "resume": _resume,
 }
 
 

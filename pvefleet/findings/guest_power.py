@@ -48,7 +48,7 @@ GUEST_IS_LOCKED = Kind(
 
 GUEST_IS_PAUSED = Kind(
     "GST-E-0045",
-    "a VM is paused",
+    "a VM is paused or hangs",
     "The VM's process exists, but the guest operating system is not running. It cannot be started again, and does not "
     "react to a shutdown request.",
     "Resume the VM: `pvefleet guest.resume {guests}`",

@@ -15,9 +15,10 @@ from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, un
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guest_instances import GUEST_INSTANCES
 from pvefleet.facts.guest_tasks import GUEST_TASKS, GuestTask
-from pvefleet.facts.guests import MACHINE_STATES
+from pvefleet.facts.machine_states import FROZEN, MACHINE_STATES, RUNNING
 from pvefleet.guest_power.premise import PowerGuest
 from pvefleet.guests import gates, guest_state
+from pvefleet.guests.real_state import machine_state
 from pvefleet.ha.resource_steps import IGNORED, STARTED, settings_of
 
 QEMU_READS = frozenset({MACHINE_STATES})
@@ -29,11 +30,16 @@ def responding_node(facts: ClusterFacts, name: str) -> NodeFacts | None:
     return next((node for node in facts.responding_nodes if node.name == name), None)
 
 
+def was_read(facts: ClusterFacts, name: str) -> bool:
+    """Return whether it is known which guests a node is running."""
+    node = responding_node(facts, name)
+    return bool(node and node.guest_processes and node.guest_processes.value)
+
+
 def qemu_state(facts: ClusterFacts, guest: PowerGuest) -> str:
     """Return QEMU's state of a running VM, such as ``running`` or ``paused``; empty if it is unknown."""
-    node = responding_node(facts, guest.node)
-    seen = node.get(MACHINE_STATES) if node else None
-    return (seen.value or {}).get(guest.vmid, "") if seen else ""
+    machine = machine_state(facts, guest.node, guest.vmid)
+    return machine.status if machine else ""
 
 
 def instance_of(facts: ClusterFacts, guest: PowerGuest) -> str | None:
@@ -134,12 +140,12 @@ def task_had_effect(facts: ClusterFacts, *, guest: PowerGuest, task: str, effect
     if not (ended.met or ended.final):
         return ended
     result, native = effect(facts), last_task(facts, guest)
-    if result.met or responding_node(facts, guest.node) is None:
+    if result.met or not was_read(facts, guest.node):
         return result
     if native and native.ended_at is None:
         return unmet(f"task {native.type} is running on {guest.node}")
     if ended.met:
-        why = f"no task is running on {guest.node}, and {result.why}"
+        why = f"the command has ended on {guest.node}, but {result.why}"
     elif native and native.errors and native.errors[-1] in ended.why:
         why = _quote(native)
     else:
@@ -154,7 +160,7 @@ def _quote(task: GuestTask) -> str:
 def is_running_in_qemu(facts: ClusterFacts, *, guest: PowerGuest) -> Verdict:
     """Check that QEMU executes the VM."""
     state = qemu_state(facts, guest)
-    return MET if state == "running" else unmet(f"QEMU's state of {guest.short_label} is {state or 'unknown'}")
+    return MET if state in (RUNNING, FROZEN) else unmet(f"QEMU's state of {guest.short_label} is {state or 'unknown'}")
 
 
 def old_process_has_ended(facts: ClusterFacts, *, guest: PowerGuest) -> Verdict:

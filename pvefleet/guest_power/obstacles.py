@@ -14,6 +14,7 @@ from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.machine_states import FROZEN, IO_ERROR, RUNNING, UNRESPONSIVE
 from pvefleet.findings.guest_power import (
     GUEST_IS_LOCKED,
     GUEST_IS_PAUSED,
@@ -38,7 +39,7 @@ _PERMITTED_LOCKS = {
     Action.RESUME: (_HIBERNATED, "backup"),
 }
 """The locks in spite of which Proxmox VE carries out an action."""
-_PAUSED_STATES = frozenset({"paused", "prelaunch", "suspended", "io-error"})
+_PAUSED_STATES = frozenset({"paused", "prelaunch", "suspended", IO_ERROR})
 _HALTED_STATES = frozenset({"internal-error", "guest-panicked"})
 """States of QEMU from which a VM cannot be resumed."""
 _MIGRATIONS = ("qmigrate", "vzmigrate")
@@ -124,12 +125,9 @@ def offline_nodes(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the configured nodes that are not members of the main partition and whose guests could not be read."""
     members = membership(facts)
     main = members.main.members if members.main else frozenset[int]()
-    return tuple(peer.name for peer in members.peers if peer.nodeid not in main and not _was_read(facts, peer.name))
-
-
-def _was_read(facts: ClusterFacts, name: str) -> bool:
-    node = checks.responding_node(facts, name)
-    return bool(node and node.guest_processes and node.guest_processes.value)
+    return tuple(
+        peer.name for peer in members.peers if peer.nodeid not in main and not checks.was_read(facts, peer.name)
+    )
 
 
 class _Judge:
@@ -143,7 +141,7 @@ class _Judge:
         self._ha = build_ha_model(facts, members)
         self._strays = dict(guest_inventory(facts).running_unowned)
         names = map(members.name_of, sorted(members.main.members)) if members.main else ()
-        self._unread_members = [name for name in names if not _was_read(facts, name)]
+        self._unread_members = [name for name in names if not checks.was_read(facts, name)]
         self._last_seen = {name: last_seen_guests(facts, name) for name in offline_nodes(facts)}
 
     def describe(self, guest: Guest) -> PowerGuest:
@@ -203,7 +201,7 @@ class _Judge:
         if self._action is Action.REBOOT or not running:
             return False
         if self._action is Action.RESUME:
-            return guest.type != "qemu" or checks.is_running_in_qemu(self._facts, guest=planned).met
+            return guest.type != "qemu" or checks.qemu_state(self._facts, planned) == RUNNING
         return planned.ha_state in ("", STARTED) and self._paused(guest, planned) is None
 
     def can_continue(self, guest: Guest, planned: PowerGuest) -> bool:
@@ -228,6 +226,9 @@ class _Judge:
 
     def _halted(self, planned: PowerGuest) -> Obstacle | None:
         state = checks.qemu_state(self._facts, planned)
+        if state in (FROZEN, UNRESPONSIVE):
+            fix = "Show the cause and its fix: `pvefleet guest.list {guests}`"
+            return Obstacle(GUEST_IS_PAUSED, str(planned.vmid), f"the VM is {state}", fix)
         if state not in _HALTED_STATES:
             return None
         fix = "The VM cannot continue. Stop it before you start it again: `pvefleet guest.stop {guests}`"
@@ -239,7 +240,7 @@ class _Judge:
         state = checks.qemu_state(self._facts, planned)
         if state not in _PAUSED_STATES:
             return self._halted(planned)
-        fix = "Fix the storage, then resume the VM: `pvefleet guest.resume {guests}`" if state == "io-error" else ""
+        fix = "Fix the storage, then resume the VM: `pvefleet guest.resume {guests}`" if state == IO_ERROR else ""
         return Obstacle(GUEST_IS_PAUSED, str(guest.vmid), f"QEMU's state is {state}", fix)
 
     def _quorum(self, planned: PowerGuest, action: Action) -> Obstacle | None:

@@ -1,0 +1,346 @@
+"""guest.start, shutdown, stop, reboot and resume: order, obstacles, failures, undo and resume."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.core.errors import ExitCode, UnreachableReason
+from pvefleet.engine import journal_copies, planning, runs
+from pvefleet.engine.acceptance import Accept
+from pvefleet.facts.black_box import BLACK_BOX, LastGuest, LastSeen
+from pvefleet.facts.observation import Seen
+from pvefleet.guest_power.order import start_waves, stop_waves
+from pvefleet.guest_power.premise import PowerGuest
+from pvefleet.guest_power.procedures import (
+    ChangePower,
+    RebootGuests,
+    ResumeGuests,
+    ShutDownGuests,
+    StartGuests,
+    StopGuests,
+)
+from pvefleet.guests.startup import Startup
+from tests.support import branches
+from tests.support.drain_stage import DrainStage
+from tests.support.fixes import objection
+from tests.support.power_stage import guests, paused_vm, stopped_guests
+from tests.support.stage import Process
+from tests.support.takeover import take_up
+from tests.support.task_logs import add_task
+from tests.support.world import NOW
+
+RUN = "20261121-032104-0001"
+
+
+def plan(stage: DrainStage, procedure: ChangePower, *accepts: Accept) -> PlanReport:
+    return planning.plan(procedure, stage.process("plan").site().observe(procedure.reads), accepts).report
+
+
+def run(process: Process, procedure: ChangePower) -> RunReport:
+    planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    assert planned.report.refusals == (), planned.report
+    return runs.start(planned, process.site(), RUN)
+
+
+def commands(stage: DrainStage) -> list[str]:
+    return [line for _, line in stage.asked]
+
+
+def running(stage: DrainStage) -> list[int]:
+    return [vmid for vmid in (100, 101, 102, 103) if stage.statuses(vmid)[vmid] == "running"]
+
+
+def failures(report: RunReport) -> dict[str, str]:
+    return {step.id: step.why for step in report.steps if step.phase in ("stuck", "refused")}
+
+
+def add_to_config(stage: DrainStage, text: str) -> None:
+    stage.cluster.shared.confs["pve01", "qemu", 100] += text
+
+
+def lose_quorum(stage: DrainStage, survivor: str = "pve01") -> None:
+    for name in stage.world.nodes.keys() - {survivor}:
+        stage.world.kill(name)
+    stage.world[survivor].pmxcfs = "read-only"
+
+
+def test_a_delay_holds_up_only_the_following_guests_of_its_node_within_one_order() -> None:
+    specs = ((100, "a", None, 0), (101, "a", 1, 9), (102, "a", 1, 0), (103, "b", 1, 0), (104, "b", 0, 0))
+    chosen = [PowerGuest(vmid, "qemu", node, startup=Startup(order, up)) for vmid, node, order, up in specs]
+
+    assert [[guest.vmid for guest in wave] for wave in start_waves(chosen)] == [[104], [101, 103], [102], [100]]
+    assert [[guest.vmid for guest in wave] for wave in stop_waves(chosen)] == [[100], [103, 102, 101], [104]]
+
+
+def test_start_follows_the_startup_order_and_waits_for_the_delay(tmp_path: Path) -> None:
+    stage = stopped_guests(tmp_path)
+    times, effects = list[float](), stage.effects
+
+    def timed(*arguments: Any) -> None:
+        times.append(stage.now)
+        effects(*arguments)
+
+    stage.effects = timed
+
+    assert run(stage.process("one"), StartGuests("@all")).state is RunState.DONE
+    assert commands(stage) == ["qm start 101", "pct start 102", "ha-manager set vm:103 --state started", "qm start 100"]
+    assert times[1] - times[0] >= 20
+
+
+def test_shutdown_reverses_the_order_and_its_undo_starts_the_guests_in_order(tmp_path: Path) -> None:
+    stage = guests(tmp_path)
+    procedure = ShutDownGuests("@all", timeout=90)
+
+    assert "HA stops VM 103 by force" in " ".join(plan(stage, procedure).impact)
+    assert run(stage.process("one"), procedure).state is RunState.DONE
+    assert commands(stage) == [
+        "ha-manager crm-command stop vm:103 90",
+        "qm shutdown 100 --timeout 90",
+        "pct shutdown 102 --timeout 90",
+        "qm shutdown 101 --timeout 300",
+    ]
+
+    site = stage.process("two").site()
+    (known,) = journal_copies.read_runs(site).runs
+    assert runs.undo(known, procedure, site, 2, list(site.nodes.values())).state is RunState.UNDONE
+    assert commands(stage)[4:6] == ["qm start 101", "pct start 102"]
+    assert running(stage) == [100, 101, 102, 103]
+
+
+def test_a_failed_start_quotes_the_task_log_and_later_guests_still_start(tmp_path: Path) -> None:
+    stage = stopped_guests(tmp_path)
+    stage.fails(101)
+    add_task(stage.world["pve01"], "qmstart", 101, "no such bridge", "bridge 'vmbr9' does not exist")
+
+    report = run(stage.process("one"), StartGuests("@all"))
+
+    assert failures(report) == {"start/101": "task qmstart failed: bridge 'vmbr9' does not exist; no such bridge"}
+    assert (report.exit_code, running(stage)) == (ExitCode.NEEDS_HANDS, [100, 102, 103])
+    assert not journal_copies.read_runs(stage.process("leases").site()).leases
+
+
+def test_a_failed_start_does_not_quote_an_older_failure(tmp_path: Path) -> None:
+    stage = stopped_guests(tmp_path)
+    stage.fails(100)
+    add_task(stage.world["pve01"], "qmstart", 100, "volume does not exist")
+
+    assert failures(run(stage.process("one"), StartGuests("100"))) == {"start/100": "no such bridge (exit status 255)"}
+
+
+def test_a_shutdown_that_times_out_is_not_forced_and_leads_to_stop(tmp_path: Path) -> None:
+    stage = guests(tmp_path)
+    stage.shuts_down_in(100, 9000)
+
+    report = run(stage.process("one"), ShutDownGuests("100,101"))
+
+    assert (list(failures(report)), running(stage)) == (["shutdown/100"], [100, 102, 103])
+    assert any(line.endswith("guest.stop 100") for line in report.next)
+
+
+def test_stop_is_confirmed_and_overrules_a_shutdown_where_the_release_can(tmp_path: Path) -> None:
+    stage = guests(tmp_path)
+    stage.world["pve01"].overrides["detached-tasks"] = (0, "task guest-100\nunit active\nsaid\n", "")
+    stage.world["pve02"].version = "8.1.4"
+
+    assert plan(stage, StopGuests("100")).confirmation == "cut power to 100"
+    assert run(stage.process("one"), StopGuests("100,102")).state is RunState.DONE
+    assert commands(stage) == ["qm stop 100 --overrule-shutdown 1", "pct stop 102"]
+
+
+@pytest.mark.parametrize("procedure", [RebootGuests("100"), ResumeGuests("101")], ids=lambda one: one.name)
+def test_a_command_that_exits_0_without_an_effect_fails(procedure: ChangePower, tmp_path: Path) -> None:
+    stage = guests(tmp_path)
+    stage.world.qemu_states[101] = "io-error"  # type: ignore[attr-defined]
+    stage.effects = lambda *_: None
+
+    assert run(stage.process("one"), procedure).exit_code is ExitCode.NEEDS_HANDS
+
+
+def test_a_stop_request_that_the_crm_drops_fails_without_a_long_wait(tmp_path: Path) -> None:
+    stage = guests(tmp_path)
+    stage.effects = lambda *_: None
+
+    assert "still started" in failures(run(stage.process("one"), StopGuests("103")))["stop/103"]
+    assert stage.now - NOW < 60
+
+
+@pytest.mark.parametrize(
+    ("build", "procedure"),
+    [(guests, StartGuests("@all")), (guests, ResumeGuests("@all")), (stopped_guests, StopGuests("@all"))],
+)
+def test_guests_in_the_wanted_state_need_nothing(build: Any, procedure: ChangePower, tmp_path: Path) -> None:
+    report = plan(build(tmp_path), procedure)
+
+    assert (report.steps, report.refusals, report.exit_code) == ((), (), ExitCode.OK)
+
+
+def test_a_crashed_ha_guest_is_still_stopped_because_ha_would_restart_it(tmp_path: Path) -> None:
+    stage = guests(tmp_path)
+    stage.statuses(103)[103] = "stopped"
+
+    assert [step.id for step in plan(stage, ShutDownGuests("103")).steps] == ["shutdown/103"]
+
+
+def ha_error(stage: DrainStage) -> None:
+    stage.manager["service_status"]["vm:103"]["state"] = "error"  # type: ignore[index]
+
+
+def disarm(mode: str) -> Callable[[DrainStage], None]:
+    return lambda stage: stage.manager.update(disarm={"mode": mode, "state": "disarmed"})
+
+
+def ssh_down(stage: DrainStage) -> None:
+    stage.world["pve03"].unreachable = UnreachableReason.TIMEOUT
+
+
+def backing_up(stage: DrainStage) -> None:
+    add_to_config(stage, "lock: backup\n")
+    stage.cluster.task("pve01", "vzdump", 100)
+
+
+OBSTACLES: list[tuple[Any, Callable[[DrainStage], object], ChangePower, str, str]] = [
+    (
+        stopped_guests,
+        lambda stage: stage.world.kill("pve01"),
+        StartGuests("100"),
+        "GST-E-0040",
+        "failover pve01 --plan",
+    ),
+    (stopped_guests, lose_quorum, StartGuests("100"), "GST-E-0041", "cluster.expected 1"),
+    (guests, lose_quorum, RebootGuests("100"), "GST-E-0041", "cluster.expected 1"),
+    (guests, lambda stage: lose_quorum(stage, "pve02"), StopGuests("103"), "GST-E-0041", "cluster.expected 1"),
+    (stopped_guests, lambda stage: stage.world["pve03"].ghosts.add(100), StartGuests("100"), "GST-E-0042", "list 100"),
+    (stopped_guests, lambda stage: stage.world["pve03"].ghosts.add(100), StopGuests("100"), "GST-E-0042", "list 100"),
+    (stopped_guests, ssh_down, StartGuests("100"), "GST-W-0043", "node.evidence pve03"),
+    (guests, lambda stage: add_to_config(stage, "lock: backup\n"), StopGuests("100"), "GST-E-0044", "unlock 100"),
+    (guests, backing_up, ShutDownGuests("100"), "GST-E-0044", "guest.list 100"),
+    (paused_vm, lambda _stage: None, StartGuests("100"), "GST-E-0045", "guest.resume 100"),
+    (paused_vm, lambda _stage: None, ShutDownGuests("100"), "GST-E-0045", "guest.resume 100"),
+    (stopped_guests, ha_error, StartGuests("103"), "GST-E-0046", "ha.recover 103"),
+    (guests, ha_error, ShutDownGuests("103"), "GST-E-0046", "--state disabled"),
+    (guests, disarm("freeze"), ShutDownGuests("103"), "GST-E-0046", "ha.arm"),
+    (stopped_guests, lambda _stage: None, RebootGuests("100"), "GST-I-0047", "guest.start 100"),
+    (stopped_guests, lambda stage: add_to_config(stage, "template: 1\n"), StartGuests("100"), "GST-I-0047", "list"),
+]
+
+
+@pytest.mark.parametrize(("build", "spoil", "procedure", "code", "next_command"), OBSTACLES)
+def test_an_obstacle_refuses_the_guest_and_leads_to_its_fix(
+    build: Any, spoil: Any, procedure: ChangePower, code: str, next_command: str, tmp_path: Path
+) -> None:
+    stage = build(tmp_path)
+    spoil(stage)
+
+    report = plan(stage, procedure)
+
+    (finding,) = (finding for finding in report.findings if finding.code.startswith("GST"))
+    assert (finding.code, report.exit_code) == (code, ExitCode.REFUSED)
+    assert report.next_command.endswith(next_command)
+    assert objection(finding) == ""
+
+
+def test_the_risk_of_an_unread_member_can_be_accepted(tmp_path: Path) -> None:
+    stage = stopped_guests(tmp_path)
+    ssh_down(stage)
+
+    report = plan(stage, StartGuests("100"), Accept("GST-W-0043", "", "only sshd is down"))
+
+    assert (report.refusals, report.steps[0].commands) == ((), ("pve01: qm start 100",))
+
+
+def test_guests_start_on_the_healthy_nodes_while_one_node_is_dead(tmp_path: Path) -> None:
+    stage = stopped_guests(tmp_path)
+    stage.world.kill("pve02")
+
+    report = run(stage.process("one"), StartGuests("@all"))
+
+    assert (report.exit_code, list(failures(report))) == (ExitCode.STOPPED_MIDWAY, ["start/102", "start/103"])
+    assert commands(stage) == ["qm start 101", "qm start 100"]
+
+
+@pytest.mark.parametrize("has_run_here", [False, True])
+def test_a_guest_last_seen_on_a_dead_node_is_a_risk_until_it_has_run_here(has_run_here: bool, tmp_path: Path) -> None:
+    stage = stopped_guests(tmp_path)
+    stage.world.kill("pve03")
+    if has_run_here:
+        add_task(stage.world["pve01"], "qmstop", 100, "OK")
+    facts = stage.process("plan").site().observe(StartGuests.reads)
+    record = LastSeen("pve03", NOW - 60, "", (LastGuest(100, "web", "running", ()),))
+    holder = facts.nodes[0].with_value(BLACK_BOX, Seen("black box", (record,)))
+
+    report = planning.plan(StartGuests("100"), replace(facts, nodes=(holder, *facts.nodes[1:])), ()).report
+
+    assert bool(report.refusals) is not has_run_here
+
+
+@pytest.mark.parametrize("procedure", [ShutDownGuests("100"), StopGuests("100")], ids=lambda one: one.name)
+def test_a_non_ha_guest_is_powered_off_without_quorum(procedure: ChangePower, tmp_path: Path) -> None:
+    stage = guests(tmp_path)
+    lose_quorum(stage)
+
+    assert run(stage.process("one"), procedure).state is RunState.DONE
+    assert 100 not in running(stage)
+
+
+def test_a_guest_that_disarmed_ha_ignores_is_shut_down_directly_with_a_warning(tmp_path: Path) -> None:
+    stage = guests(tmp_path)
+    disarm("ignore")(stage)
+
+    report = plan(stage, ShutDownGuests("103"))
+
+    assert report.steps[0].commands == ("pve02: qm shutdown 103 --timeout 180",)
+    assert "HA is disarmed, and will start VM 103 when it is armed again" in report.impact
+
+
+@pytest.mark.parametrize("procedure", [StartGuests("100"), ResumeGuests("100")], ids=lambda one: one.name)
+def test_a_hibernated_vm_is_started_in_spite_of_its_lock(procedure: ChangePower, tmp_path: Path) -> None:
+    stage = stopped_guests(tmp_path)
+    add_to_config(stage, "lock: suspended\n")
+
+    assert plan(stage, procedure).steps[0].commands == ("pve01: qm start 100",)
+
+
+def test_a_guest_that_appears_on_another_node_during_the_run_is_not_started(tmp_path: Path) -> None:
+    stage = stopped_guests(tmp_path)
+    stage.later(10.0, lambda: stage.world["pve03"].ghosts.add(100))
+
+    assert failures(run(stage.process("one"), StartGuests("100,101"))) == {"start/100": "VM 100 is running on pve03"}
+    assert commands(stage) == ["qm start 101"]
+
+
+def test_a_guest_that_joins_ha_during_the_run_is_not_shut_down(tmp_path: Path) -> None:
+    stage = guests(tmp_path)
+    stage.later(5.0, lambda: stage.cluster.add("vm:101", "pve01", exists=False))
+
+    report = run(stage.process("one"), ShutDownGuests("101,103"))
+
+    assert failures(report) == {"shutdown/101": "VM 101 is now managed by HA"}
+
+
+@pytest.mark.sweep
+@pytest.mark.parametrize(
+    ("build", "procedure", "expected"),
+    [
+        (stopped_guests, StartGuests("100,102,103"), [100, 102, 103]),
+        (guests, ShutDownGuests("102,103"), [100, 101]),
+        (guests, StopGuests("100,102"), [101, 103]),
+        (guests, RebootGuests("100,102"), [100, 101, 102, 103]),
+        (paused_vm, ResumeGuests("100"), [100, 101, 102, 103]),
+    ],
+    ids=["start", "shutdown", "stop", "reboot", "resume"],
+)
+def test_a_killed_run_is_resumed_and_repeats_no_command(
+    build: Any, procedure: ChangePower, expected: list[int], tmp_path: Path
+) -> None:
+    def check(stage: DrainStage, _moment: int) -> None:
+        if report := take_up(stage.process("two"), type(procedure)):
+            assert (report.state, running(stage)) == (RunState.DONE, expected), report.steps
+        assert len(commands(stage)) == len(set(commands(stage)))
+
+    branches.sweep(tmp_path, build, lambda process: run(process, procedure), check)
