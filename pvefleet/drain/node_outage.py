@@ -19,6 +19,8 @@ from pvefleet.findings.drain import REBOOT_LOSES_QUORUM, RUNNING_ON_TARGET_NODE
 
 _DELAY_SECONDS = 3
 """The delay in seconds before a node goes down, so that the SSH session that requested it can end first."""
+_DELAYED = ("systemd-run", "--quiet", f"--on-active={_DELAY_SECONDS}", "--timer-property=AccuracySec=100ms")
+"""By default, a systemd timer may elapse up to a minute late, long after the last gate."""
 _SECONDS = 15.0
 
 # An LRM that is asked to stop leaves its disarm mode and arms the watchdog again. With the shutdown policy freeze, it
@@ -99,12 +101,12 @@ def is_offline(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def reboot(node: str) -> Command:
     """Return the command that reboots a node after a short delay."""
-    argv = ("systemd-run", "--quiet", f"--on-active={_DELAY_SECONDS}", "systemctl", "reboot")
+    argv = (*_DELAYED, "systemctl", "reboot")
     return Command(node, argv, _SECONDS, note="systemctl reboot")
 
 
 def power_off(node: str) -> Command:
     """Return the command that powers a node off after a short delay, removing its lease, which would block runs."""
     script = f"{_KILL_DISARMED_LRM}; rm -f {BASE}/lease; sync; exec systemctl poweroff"
-    argv = ("systemd-run", "--quiet", f"--on-active={_DELAY_SECONDS}", "/bin/sh", "-c", script)
+    argv = (*_DELAYED, "/bin/sh", "-c", script)
     return Command(node, argv, _SECONDS, note="systemctl poweroff")

@@ -120,7 +120,7 @@ class Shutdown(Procedure[DrainPlan]):
                 cluster_health.all_links_connected,
                 partial(node_outage.cluster_can_spare, node=self.node, accepted=self.accepted),
                 partial(checks.ha_guests_have_left, node=self.node),
-                partial(guest_state.guests_as_promised, promises=premise.promises),
+                partial(guest_state.guests_as_promised, promises=premise.promises, open_run=True),
                 partial(checks.nothing_runs, node=self.node),
                 *ceph_steps.node_stop_gates(self.node, accepted=self.accepted),
             ),

@@ -8,7 +8,8 @@ from collections.abc import Callable, Hashable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, ClassVar, Generic, TypeVar
 
-from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.package_report import NodePackages
+from pvefleet.cluster.run import GuestMove, RunReport
 from pvefleet.cluster.verdict import Check
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
@@ -148,6 +149,9 @@ class Step:
         cfs_locks: locks in /etc/pve/priv/lock to wait for, besides those that the step's native commands take.
         remedy: tried once if the step has acted and its checks do not pass in time.
         expects: the findings that the step causes, for which the agent sends no alert until ``timeout`` expires.
+        skip_if: makes this a decision without commands. Once its gate passes, the step is *skipped* if this check is
+            met. The decision is journaled and not made again.
+        skipped_with: the id of an earlier decision in the lane. If that was skipped, this step is skipped too.
     """
 
     id: str
@@ -176,6 +180,8 @@ class Step:
     cfs_locks: tuple[str, ...] = ()
     remedy: Remedy | None = None
     expects: tuple[Expected, ...] = ()
+    skip_if: Check | None = None
+    skipped_with: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -309,6 +315,10 @@ class Procedure(ABC, Generic[P]):
         """Return the planned outcome for each guest, which the plan shows as a table."""
         return ()
 
+    def planned_packages(self, facts: ClusterFacts) -> tuple[NodePackages, ...]:  # noqa: ARG002
+        """Return the pending package changes on each node, which the plan shows as a table."""
+        return ()
+
     def moved(self, premise: P) -> tuple[GuestMove, ...]:  # noqa: ARG002
         """Return the location of each guest after a successful run."""
         return ()
@@ -320,6 +330,10 @@ class Procedure(ABC, Generic[P]):
     def measure_result(self, premise: P, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:  # noqa: ARG002
         """Poll once more with *observe* after a successful run, and return notes on the result."""
         return ()
+
+    def amend_report(self, report: RunReport, premise: P, observe: Callable[[Reads], ClusterFacts]) -> RunReport:  # noqa: ARG002
+        """Return *report* with results that only a poll can show. This is also called for a run that has stopped."""
+        return report
 
     @property
     def after_undo(self) -> tuple[str, ...]:

@@ -259,6 +259,8 @@ def _execute(
     # The report of an undo or abort lists the run's original steps.
     shown = lanes if goal is RunState.DONE else lanes_of(header, procedure)
     report = build_run_report(header, (*past, *scheduler.entries), shown, procedure, notes=tuple(all_notes))
+    if goal is RunState.DONE:
+        report = procedure.amend_report(report, premise_of(header, procedure), site.observe)
     site.on_event(RunEvent("ended", run, site.time.timestamp(), title=header.procedure, phase=current_state))
     return report
 
