@@ -88,7 +88,6 @@ def start_step(group: StartGroup, *, key: str, last: bool = False) -> Step:
         id=f"up/{group.name}",
         title=f"start {_shown(group)}",
         gate=(partial(cluster_checks.all_nodes_respond, nodes=sorted({guest.node for guest in guests})),),
-        check_other_nodes=False,
         check_earlier_tasks=False,
         done=(partial(cluster_checks.started_or_failed, guests=guests, key=key),),
     )

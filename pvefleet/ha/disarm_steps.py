@@ -64,7 +64,9 @@ def with_ha_disarmed(steps: Iterable[Step], *, through: str) -> tuple[Step, ...]
     return (replace(disarm_step(through), restored_by=arm.id), *steps, arm)
 
 
-def disarm_step(through: str, mode: str = "freeze", *, stop_services_on: Sequence[str] = ()) -> Step:
+def disarm_step(
+    through: str, mode: str = "freeze", *, stop_services_on: Sequence[str] = (), offline: Sequence[str] = ()
+) -> Step:
     """Return the step that disarms HA.
 
     Args:
@@ -72,14 +74,19 @@ def disarm_step(through: str, mode: str = "freeze", *, stop_services_on: Sequenc
         mode: the resource mode, ``freeze`` or ``ignore``.
         stop_services_on: if the CRM does not support ``disarm-ha``, the nodes whose HA services are stopped instead, in
             order.
+        offline: the nodes that may be offline. The CRM waits only for the LRMs of online nodes.
     """
     step = Step(
         id="ha/disarm",
         title="disarm HA: guests keep running, fencing and recovery are suspended",
         reads=_READS,
-        gate=(cluster_health.all_nodes_are_members, cluster_health.is_ha_settled, is_ha_idle),
+        gate=(
+            partial(are_other_nodes_members, offline=offline) if offline else cluster_health.all_nodes_are_members,
+            partial(cluster_health.is_ha_settled, except_nodes=offline),
+            partial(no_resource_must_move, offline=offline),
+        ),
         act=(Command(through, ("ha-manager", "crm-command", "disarm-ha", mode), _COMMAND_TIMEOUT),),
-        done=(cluster_health.is_ha_disarmed,),
+        done=(partial(cluster_health.is_ha_disarmed, offline=offline),),
         timeout=_STEP_TIMEOUT,
         expects=expected_findings.HA_DISARMED,
     )
@@ -164,8 +171,30 @@ def no_resource_in_transition(facts: ClusterFacts) -> Verdict:
     return unmet(f"HA resource {moving.sid} is still in state {moving.state}") if moving else MET
 
 
+def are_other_nodes_members(facts: ClusterFacts, *, offline: Sequence[str]) -> Verdict:
+    """Check that the nodes in *offline* are still offline, and that all others respond and form a quorate partition."""
+    still_offline = cluster_health.offline_and_unreachable(facts)
+    if returned := [name for name in offline if name not in still_offline]:
+        return unmet(f"{returned[0]} is no longer offline")
+    members = membership(facts)
+    quorate = members.main.viewers if members.main and members.main.quorate else ()
+    apart = next((peer.name for peer in members.peers if peer.name not in (*offline, *quorate)), "")
+    return unmet(f"{apart} is unreachable or not in the quorate partition") if apart else MET
+
+
+def no_resource_must_move(facts: ClusterFacts, *, offline: Sequence[str]) -> Verdict:
+    """Check that no HA resource is in transition, or still has to leave a node that is offline or in maintenance."""
+    view = build_ha_model(facts, membership(facts))
+    for service in view.services.values():
+        if service.state == "started" and service.node in offline:
+            return unmet(f"HA has not recovered {service.sid} from offline node {service.node} yet")
+        if service.state == "started" and view.node_states.get(service.node) == "maintenance":
+            return unmet(f"HA resource {service.sid} has not left {service.node}, which is in maintenance mode")
+    return no_resource_in_transition(facts)
+
+
 def is_ha_idle(facts: ClusterFacts) -> Verdict:
-    """Check that no HA resource is in transition and no node is in maintenance. The CRM would postpone disarming."""
+    """Check that no HA resource is in transition and no node is in maintenance, which a stopping LRM would leave."""
     verdict = no_resource_in_transition(facts)
     if not verdict.met:
         return verdict
