@@ -200,12 +200,15 @@ class Lane:
         uses: resources that the lane occupies while it runs. It starts when all of them have a free slot.
         queued: the lane's commands wait in queues on the nodes, so the engine can poll less often.
         final: start only after all other lanes have ended, and only if none of them has stopped.
+        wave: start only after all lanes with a lower number have ended, even if they have stopped. An undo runs the
+            waves in reverse.
     """
 
     steps: tuple[Step, ...]
     uses: tuple[Use, ...] = ()
     queued: bool = False
     final: bool = False
+    wave: int = 0
 
 
 class Procedure(ABC, Generic[P]):

@@ -330,7 +330,7 @@ def _undo_lane(lane: Lane, past: History) -> Lane:
                 steps.append(by_id[step.restored_by])
         elif step.undo is not None:
             steps.append(step.undo)
-    return Lane(tuple(dict.fromkeys(steps)), lane.uses)
+    return Lane(tuple(dict.fromkeys(steps)), lane.uses, wave=-lane.wave)
 
 
 def _irreversible_titles(lane: Lane, past: History) -> list[str]:

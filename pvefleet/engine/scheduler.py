@@ -139,18 +139,19 @@ class Scheduler:
             if any(player.effect is None for player in playing):
                 continue
             if playing:
-                self._round(playing, last=not waiting)
+                self._round(playing, last=all(lane.wave > playing[0].lane.wave for lane in waiting))
             elif final and not (waiting or stops):
                 waiting, final = final, []
             elif self._stopping or not waiting:
                 return tuple(stops)
 
     def _admit(self, waiting: Sequence[Lane], playing: list[_RunningLane], history: History) -> list[Lane]:
-        """Start the lanes whose resources have a free slot, and return the other lanes."""
+        """Start the current wave's lanes whose resources have a free slot, and return the other lanes."""
         used = Counter(use.name for player in playing for use in player.lane.uses)
+        wave = min((lane.wave for lane in (*waiting, *(player.lane for player in playing))), default=0)
         still_waiting = []
         for lane in waiting:
-            if all(used[use.name] < use.max_parallel for use in lane.uses):
+            if lane.wave == wave and all(used[use.name] < use.max_parallel for use in lane.uses):
                 used.update(use.name for use in lane.uses)
                 playing.append(_RunningLane(lane, drive_lane(lane, history)))
             else:
@@ -158,7 +159,7 @@ class Scheduler:
         return still_waiting
 
     def _round(self, playing: Sequence[_RunningLane], *, last: bool) -> None:
-        """Serve the lanes that need no poll, or else poll once for all. *last* means that no lane is queued."""
+        """Serve the lanes that need no poll, or else poll once for all. *last*: no lane of this wave is queued."""
         if self.announcer:
             self.announcer.update((player.effect for player in playing), self.holders)
         if records := _waiting_for(Record, playing):

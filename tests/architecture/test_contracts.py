@@ -32,7 +32,7 @@ ROOMS = (
     ),
     *("replication", "snapshots", "corosync", "failover", "drain", "certificates", "status", "joining"),
     *("agent", "wizards", "runbooks", "discovery", "backup", "execution", "help", "logs", "prepare", "trust"),
-    *("migration", "expected_votes", "power", "alerts"),
+    *("migration", "expected_votes", "power", "alerts", "guest_power"),
 )
 PACKAGES = ("fabfile", "lab", "parsers", "pvefleet", *(f"pvefleet.{room}" for room in ROOMS))
 

@@ -31,6 +31,7 @@ from pvefleet.facts.acme import STAGING
 from pvefleet.failover.decide import FailoverOptions
 from pvefleet.failover.procedure import Failover
 from pvefleet.failover.salvage import Salvage
+from pvefleet.guest_power.procedures import RebootGuests, ResumeGuests, ShutDownGuests, StartGuests, StopGuests
 from pvefleet.guests.replication_jobs import JobSettings
 from pvefleet.ha.disarm import ArmHa, DisarmHa
 from pvefleet.ha.manage_groups import AddGroup, RemoveGroup, SetGroup
@@ -59,6 +60,7 @@ from pvefleet.snapshots.retention import Keep
 from pvefleet.snapshots.rollback import RollbackGuest
 from pvefleet.snapshots.unlock import UnlockGuest
 from tests.released import clusters
+from tests.support import power_stage
 from tests.support.certificate_stage import fingerprint
 from tests.support.certificate_stage import staged as certified
 from tests.support.drain_stage import cluster as inhabited
@@ -144,6 +146,11 @@ _TABLE = (
     Change(Failback("pve02", "101"), returned, "move/"),
     Change(Migrate("pve01", "101"), returned, "move/"),
     Change(Switchover("pve02", "101"), returned, "move/"),
+    Change(StartGuests("100,102"), power_stage.stopped_guests, "start/"),
+    Change(ShutDownGuests("100,102"), power_stage.guests, "shutdown/"),
+    Change(StopGuests("100,102"), power_stage.guests, "stop/"),
+    Change(RebootGuests("100,102"), power_stage.guests, "reboot/"),
+    Change(ResumeGuests("100"), power_stage.paused_vm, "resume/"),
     Change(Salvage("pve02"), returned, "aside/"),
     Change(Drain("pve02"), inhabited, "move/"),
     Change(Undrain("pve02", ((110, "pve01"),)), inhabited, "move/"),
