@@ -182,7 +182,6 @@ def test_the_machine_it_runs_on_is_known(stage: SiteStage, tmp_path: Path) -> No
 
 
 def test_a_node_that_was_dead_before_is_left_out_and_not_waited_for(stage: SiteStage, tmp_path: Path) -> None:
-    """HA is not used: it cannot be disarmed while a node is away."""
     stage.cluster.ha = HaState(agents=stage.cluster.ha.agents)
     stage.cluster.armed.clear()
     stage.world.kill("pve03")

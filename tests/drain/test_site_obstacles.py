@@ -1,4 +1,4 @@
-"""States that must not block a shutdown: an open node shell, a dead node and a drained node."""
+"""States that must not block a shutdown or start: an open node shell, a dead or drained node, rebalancing on start."""
 
 from __future__ import annotations
 
@@ -7,13 +7,16 @@ from pathlib import Path
 import pytest
 
 from pvefleet.cluster.run import RunState
+from pvefleet.cluster.verdict import first_unmet
 from pvefleet.drain import checks
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.ha.disarm import DisarmHa
-from tests.support.scenarios.drain import plan, run
-from tests.support.scenarios.drain_shutdown_cluster import SHUTDOWN
+from tests.support import old_site
+from tests.support.scenarios.drain import plan, run, running
+from tests.support.scenarios.drain_shutdown_cluster import HOME, SHUTDOWN, back
 from tests.support.site_stage import SiteStage, site, site_back
+from tests.support.stage import Stage
 
 
 @pytest.fixture
@@ -67,3 +70,39 @@ def test_ha_is_not_disarmed_while_a_resource_has_not_left_a_node_in_maintenance(
 
     (refusal,) = plan(stage, DisarmHa()).refusals
     assert "vm:103 has not left pve02" in refusal
+
+
+def test_ha_is_not_disarmed_while_an_unreachable_node_is_still_a_member(stage: SiteStage) -> None:
+    stage.cluster.die("pve03")
+    stage.world["pve03"].corosync = "running"
+
+    (refusal,) = plan(stage, DisarmHa()).refusals
+    assert "pve03 could not be read" in refusal
+
+
+def test_disarming_stops_if_the_dead_node_returns_after_the_plan(stage: SiteStage) -> None:
+    stage.cluster.die("pve03")
+    observe = stage.process("one").site().observe
+    (step,) = planning.plan(DisarmHa(), observe(DisarmHa.reads), ()).lanes[0].steps
+
+    stage.switch_on("pve03")
+
+    assert first_unmet(step.gate, observe(DisarmHa.reads)).why == "pve03 is no longer offline"
+
+
+def test_start_accepts_an_ha_guest_that_is_rebalanced_to_another_node(tmp_path: Path) -> None:
+    """With ha-rebalance-on-start, the CRM chooses a new node for a resource that is no longer ignored."""
+    stage = old_site.old_site(tmp_path)
+    run(stage, SHUTDOWN)
+    stage.switch_on()
+    stage.pass_time(5)
+
+    def rebalance(_: Stage, node: str, argv: list[str]) -> None:
+        if argv == ["ha-manager", "set", "vm:103", "--state", "started"]:
+            stage.place(103, "pve02", "pve03")
+        old_site.does(stage, node, argv)
+
+    stage.effects = rebalance
+
+    assert run(stage, back(stage), 2).state is RunState.DONE
+    assert running(stage) == HOME | {103: "pve03"}

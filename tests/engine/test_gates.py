@@ -155,7 +155,7 @@ PLACES: dict[str, tuple[Place, dict[str, Break]]] = {
     ),
     "disarm": (
         Place(RestartCorosync(disarm_ha=True), disarmed, "", "ha/disarm"),
-        {"all_nodes_are_members": another_ring, "is_ha_settled": unread, "is_ha_idle": busy},
+        {"all_nodes_are_members": another_ring, "is_ha_settled": unread, "no_resource_must_move": busy},
     ),
     "arm again": (
         Place(RestartCorosync(disarm_ha=True), disarmed, "restart/pve01", "ha/arm"),
