@@ -1,6 +1,7 @@
 """Compare ``cluster.status`` of this checkout with that of a git revision, in turns on one lab.
 
-Usage: ``.venv/bin/python -m benchmarks.revision REVISION [--nodes N] [--rounds N]``. Counting processes needs strace.
+Usage: ``.venv/bin/python -m benchmarks.revision REVISION [--nodes N] [--rounds N] [--vms N]``.
+Counting processes needs strace.
 """
 
 from __future__ import annotations
@@ -27,6 +28,7 @@ _CHECKOUT = "this checkout"
 _REPORTED = frozenset({0, 4, 5})
 """Exit codes of a status that read the cluster, whatever its health."""
 _TIMEOUT = 120.0
+_FIRST_VMID = 1000
 _TRACES = "/run/poll-traces"
 _TOOLS = "/var/tmp/strace"
 _SSHD_CONFIG = "/etc/ssh/sshd_config.d/trace.conf"
@@ -47,11 +49,13 @@ def main() -> None:
     parser.add_argument("revision")
     parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--rounds", type=int, default=20)
+    parser.add_argument("--vms", type=int, default=0, help="start this many more VMs on the first node")
     options = parser.parse_args()
     # Stop the lab and remove its directory on SIGTERM too.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     plan = thorough(lambda line: print(line, flush=True))
     with running(options.nodes, plan) as (lab, directory):
+        _start_vms(lab, options.vms)
         trees = {options.revision: _export(options.revision, directory / "revision"), _CHECKOUT: ROOT}
         commands = {name: _status_command(lab, tree) for name, tree in trees.items()}
         samples = in_turns(commands, rounds=options.rounds, budget=math.inf)
@@ -69,6 +73,12 @@ def main() -> None:
         f"{new} / {old}: time {samples[new].median / samples[old].median:.2f}, "
         f"forks {counts[new].forks / counts[old].forks:.2f}, execs {counts[new].execs / counts[old].execs:.2f}"
     )
+
+
+def _start_vms(lab: Lab, number: int) -> None:
+    """Create and start *number* diskless VMs on the first node."""
+    for vmid in range(_FIRST_VMID, _FIRST_VMID + number):
+        _on_first_node(lab, f"qm create {vmid} --name bench{vmid} --memory 64 --start 1")
 
 
 def _export(revision: str, directory: Path) -> Path:
@@ -119,7 +129,7 @@ def _copy_strace(lab: Lab) -> None:
 def _on_first_node(lab: Lab, script: str, *, stdin: bytes = b"") -> str:
     status, stdout, stderr = lab.exec(lab.names[0], ["/bin/sh", "-c", script], stdin=stdin)
     if status:
-        raise BenchError(f"cannot trace processes on {lab.names[0]}: {stderr.decode(errors='replace').strip()}")
+        raise BenchError(f"a command failed on {lab.names[0]}: {stderr.decode(errors='replace').strip()}")
     return stdout.decode(errors="replace")
 
 

@@ -5,8 +5,15 @@ from pvefleet.app.scope import Targets
 from pvefleet.app.task import fleet
 
 
-@fleet(reads=True, local=True)
-def status(c):
+@fleet(
+    positional=("guests",),
+    reads=True,
+    local=True,
+    help={
+        "guests": "Select guests: 100,200-220,web*,@node-X,@tag-X,@pool-X,@running,@stopped; a leading - excludes.",
+    },
+)
+def status(c, guests="@all"):
     """Show the HA manager, resources and rules.
 
     Lists the CRM master, each HA resource with its state and node, and each
@@ -14,15 +21,16 @@ def status(c):
     computed from where the guests run; Proxmox VE does not report it. Needs
     neither the API nor quorum. Timestamps are compared with the clock of the node
     that wrote them. Run on a node, the command shows only that node's view.
-    Exit codes: 0 healthy, 4 warnings, 5 critical, 11 no node reachable, 13
-    unparsable output.
+    Exit codes: 0 healthy, 2 invalid selector or no match, 4 warnings, 5 critical,
+    11 no node reachable, 13 unparsable output.
 
       pvefleet ha.status
+      pvefleet ha.status 100,web*
       pvefleet -H @prod ha.status --json
     """
     from pvefleet.ha.status_command import ha_status
 
-    return ha_status(c.fleet)
+    return ha_status(c.fleet, guests)
 
 
 _GUESTS = "Guests to select: 100,200-220,web*,@node-X,@tag-X,@pool-X. A leading - excludes."

@@ -5,24 +5,28 @@ from __future__ import annotations
 import subprocess
 import time
 
-from . import cfs, guests
+from . import cfs, guests, tasks
 from .cfs import CommandError
 from .guest_cli import program
 from .guests import LXC, QEMU
 from .ha.files import Files
 from .ha.requests import is_managed
 
-_QUORUM_SECONDS = 300.0
 _ON = ("1", "on", "yes", "true")
 
 
 def main(_argv: list[str]) -> int:
+    """Run the `startall` task."""
+    return tasks.run("startall", "", _start_all, tag="pvesh")
+
+
+def _start_all(_task: tasks.Task) -> None:
     """Wait for quorum, then start the guests one after the other: those with an order first."""
-    end = time.monotonic() + _QUORUM_SECONDS
-    while not _is_quorate():
-        if time.monotonic() > end:
-            return 1
-        time.sleep(0.5)
+    if not _is_quorate():
+        print("waiting for quorum ...", flush=True)
+        while not _is_quorate():
+            time.sleep(0.5)
+        print("got quorum", flush=True)
     files = Files()
     found = []
     for kind in (QEMU, LXC):
@@ -33,8 +37,8 @@ def main(_argv: list[str]) -> int:
                 order = dict(part.partition("=")[::2] for part in options.get("startup", "").split(","))
                 found.append((int(order.get("order") or 1 << 30), vmid, program(kind)))
     for _, vmid, name in sorted(found):
+        print(f"Starting {'VM' if name == program(QEMU) else 'CT'} {vmid}", flush=True)
         subprocess.run([name, "start", str(vmid)], check=False)
-    return 0
 
 
 def _is_quorate() -> bool:

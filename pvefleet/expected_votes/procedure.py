@@ -21,8 +21,11 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.evidence.checks import off_statement
+from pvefleet.expected_votes.pending_starts import describe_pending_starts
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
+from pvefleet.facts.machine_states import MACHINE_STATES
 from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.facts.section import Section
 
@@ -65,7 +68,7 @@ class SetExpectedVotes(Procedure[Premise]):
     """Lower expected votes. *off* says how each node is known to be off, if no BMC can confirm it."""
 
     name: ClassVar[str] = "cluster.expected"
-    reads: ClassVar[frozenset[Section]] = frozenset({HA, EVIDENCE})
+    reads: ClassVar[frozenset[Section]] = frozenset({HA, EVIDENCE, GUESTS, MACHINE_STATES})
     premise_type: ClassVar[type[Premise]] = Premise
     members_only: ClassVar[bool] = True
 
@@ -93,14 +96,14 @@ class SetExpectedVotes(Procedure[Premise]):
         yield from expected.expected_votes_findings(facts, self.votes)
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
-        """Return the guests of the offline nodes, and what is at risk if one of those nodes is still running."""
+        """Return the guests that will start, and what is at risk if one of the offline nodes is still running."""
         if not premise.absent:
             return ()
         offline = listed(premise.absent)
         names = {node.pve_name for node in facts.nodes if node.name in premise.absent}
         owned = next((node.guests_owned.value for node in facts.responding_nodes if node.guests_owned.value), None)
         guests = [guest.vmid for guest in owned.guests if guest.node in names] if owned else []
-        lines = [f"with quorum, HA and start-at-boot can start guests on {listed(premise.present)}"]
+        lines = [] if premise.quorate else list(describe_pending_starts(facts, premise.present))
         if guests:
             lines.append(f"guests of {offline} that could run twice: {listed(guests)}")
         return (*lines, f"worst case: split brain and data loss if any of these nodes still runs: {offline}")
@@ -119,7 +122,7 @@ class SetExpectedVotes(Procedure[Premise]):
                 Step(
                     id=f"expect/{self.votes}",
                     title=f"{self.summary} (was {premise.before}) on {', '.join(premise.present)}",
-                    reads=self.reads,
+                    reads=frozenset({HA, EVIDENCE}),
                     gate=(
                         partial(expected.has_exact_members, names=premise.present),
                         partial(expected.are_confirmed_down, names=premise.absent),

@@ -40,6 +40,7 @@ if TYPE_CHECKING:
     from pvefleet.facts.held_run import HeldRun
     from pvefleet.facts.load import Load
     from pvefleet.facts.machine import Machine
+    from pvefleet.facts.machine_states import MachineStates
     from pvefleet.facts.memberships import Formation
     from pvefleet.facts.mentions import Mentions
     from pvefleet.facts.next_boot import NextBoot
@@ -186,6 +187,7 @@ class NodeFacts(Composite):
     volumes: ClassVar[_Shorthand[Seen[tuple[StorageVolumes, ...]]]] = _Shorthand("volumes")
     backups: ClassVar[_Shorthand[Seen[Backups]]] = _Shorthand("backups")
     room: ClassVar[_Shorthand[CapacityFacts]] = _Shorthand("room", "storages")
+    machine_states: ClassVar[_Shorthand[Seen[MachineStates]]] = _Shorthand("machine-states")
     formations: ClassVar[_Shorthand[Seen[tuple[Formation, ...]]]] = _Shorthand("evidence")
     snapshot_sizes: ClassVar[_Shorthand[Seen[Mapping[str, int]]]] = _Shorthand("snapshot-sizes")
     database: ClassVar[_Shorthand[Seen[Database]]] = _Shorthand("database")

@@ -84,12 +84,14 @@ class MachineStates:
     Attributes:
         startall_waiting: the node has yet to start its onboot guests; it waits for quorum or for its start delay.
         startall_running: the node is starting guests one after another.
+        waiting_guests: the onboot guests of a waiting startall, including HA resources; None if they are unknown.
     """
 
     vms: Mapping[int, MachineState] = field(default_factory=dict)
     failed_starts: tuple[FailedStart, ...] = ()
     startall_waiting: bool = False
     startall_running: bool = False
+    waiting_guests: tuple[int, ...] | None = ()
 
 
 def parse_machine_states(answers: Answers) -> Seen[MachineStates]:
@@ -107,6 +109,7 @@ def _parse(text: str) -> MachineStates:
             failed_starts=tuple(map(_failed_start, report["failed_starts"])),
             startall_waiting=report["startall"] == "waiting",
             startall_running=report["startall"] == "running",
+            waiting_guests=_onboot_guests(report["waiting"]),
         )
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
         raise ParseError(_NAME, "expected the states of the VMs as JSON", excerpt=text[:80]) from error
@@ -133,14 +136,23 @@ def _disk_key(device: str) -> str:
 
 
 def _failed_start(start: dict[str, Any]) -> FailedStart:
-    config = start["config"] or {}
     return FailedStart(
         vmid=int(start["vmid"]),
         type=str(start["type"]),
         upid=str(start["upid"]),
         errors=error_lines(list(map(str, start["log"])), str(start["status"])),
-        onboot=config.get("onboot", "").lower() in _TRUE and config.get("template", "").lower() not in _TRUE,
+        onboot=_is_onboot(start["config"] or {}),
     )
+
+
+def _is_onboot(config: Mapping[str, str]) -> bool:
+    return config.get("onboot", "").lower() in _TRUE and config.get("template", "").lower() not in _TRUE
+
+
+def _onboot_guests(configs: dict[str, Any] | None) -> tuple[int, ...] | None:
+    if configs is None:
+        return None
+    return tuple(sorted(int(vmid) for vmid, config in configs.items() if _is_onboot(config or {})))
 
 
 MACHINE_STATES = ParsedSection(_NAME, (Source(_NAME, _READ, 4),), parse_machine_states, notes_only=True)

@@ -139,7 +139,7 @@ class Probe:
         The kernel lists an accepted connection under the socket's path in state 03. A client holds a third reference.
         """
         if time.monotonic() > self.sockets_read_at + RETRY_SECONDS:
-            rows = [line.split() for line in self.read("/proc/net/unix").splitlines() if RUN in line]
+            rows = [line.split() for line in self.read("/proc/net/unix").splitlines() if self.root + RUN in line]
             self.sockets_in_use = {row[-1].rpartition("/")[2] for row in rows if row[5] == "03" and int(row[1], 16) > 2}
             self.sockets_read_at = time.monotonic()
         return name in self.sockets_in_use
@@ -292,11 +292,21 @@ class Probe:
     def startall_state(self, startall: Task | None) -> str:
         """Return ``waiting`` if the node has yet to start its onboot guests, ``running`` while it does, else empty."""
         if startall is None:
-            # The unit sleeps for startall-onboot-delay before it starts the task.
-            return "waiting" if self.read("/sys/fs/cgroup/system.slice/pve-guests.service/cgroup.procs") else ""
+            # The unit may first wait for pveproxy, and then sleeps for startall-onboot-delay.
+            units, unit = f"{self.root}/run/systemd/units", "pve-guests.service"
+            is_enabled = os.path.lexists(f"{self.root}/etc/systemd/system/multi-user.target.wants/{unit}")
+            is_queued = is_enabled and os.path.isdir(units) and not os.path.lexists(f"{units}/invocation:{unit}")
+            return "waiting" if is_queued or self.read(f"/sys/fs/cgroup/system.slice/{unit}/cgroup.procs") else ""
         if startall.status is not None:
             return ""
         return "waiting" if self.read(startall.log).strip() in ("", "waiting for quorum ...") else "running"
+
+    def local_configs(self) -> Json | None:
+        """Return the options of each of the node's guests by VMID; None if /etc/pve does not respond."""
+        if not self.has_pmxcfs():
+            return None
+        guests = [(kind, vmid) for kind, path in CONFIG_DIRECTORIES.items() for vmid in self.vmids_in(path, ".conf")]
+        return {vmid: self.config(kind, vmid) for kind, vmid in guests}
 
     def report(self) -> Json:
         """Return the state of every VM and the failed starts."""
@@ -306,10 +316,12 @@ class Probe:
             if vm.get("frozen") or vm.get("status") in ("io-error", "unresponsive"):
                 vm["config"] = self.config("qemu", vmid)
         startall = next((task for task in reversed(self.tasks) if task.type == "startall"), None)
+        state = self.startall_state(startall)
         return {
             "vms": {vmid: vm for vmid, vm in vms.items() if vm},
             "backup_running": any(task.type == "vzdump" for task in self.running_tasks),
-            "startall": self.startall_state(startall),
+            "startall": state,
+            "waiting": self.local_configs() if state == "waiting" else {},
             "failed_starts": list(self.failed_starts(startall)),
         }
 

@@ -140,6 +140,56 @@ GUEST_RUNS_OUTSIDE_CLUSTER = Kind(
     "{node}: `{stop}`",
 )
 
+VM_PAUSED_BY_IO_ERROR = Kind(
+    "GST-E-0020",
+    "a VM is paused by an I/O error",
+    "QEMU paused the VM because a disk could not be written or read. Usually the storage is full; a thin pool is also "
+    "full when its metadata is. The VM keeps its pending writes in memory, so stopping it loses them.",
+    "Check the storage on {node}; a thin pool is also full if Meta% is 100: `pvesm status; lvs`. Free space or repair "
+    "the storage. Do not stop the VM, but resume it: `pvefleet guest.resume {guests}`",
+)
+
+VM_LEFT_FROZEN = Kind(
+    "GST-E-0021",
+    "a VM's file systems were left frozen",
+    "The guest agent reports frozen file systems, and no backup, snapshot or replication job is working on the VM. "
+    "Every write in the guest blocks. This happens when such a job is killed between freeze and thaw.",
+    "Unless another tool is backing up the VM, thaw the file systems on {node}: `qm guest cmd {subject} fsfreeze-thaw`",
+)
+
+VM_CRASHED = Kind(
+    "GST-E-0022",
+    "a VM has crashed",
+    "QEMU halted the VM after an internal error, a guest panic or a watchdog timeout. The QEMU process is still there.",
+    "Look for the cause on {node} with `journalctl -b -t QEMU`. Then stop the VM, so that it can be started again: "
+    "`pvefleet guest.stop {subject}`",
+)
+
+QEMU_UNRESPONSIVE = Kind(
+    "GST-W-0023",
+    "QEMU does not respond",
+    "The VM's process exists, but does not answer on its QMP socket, and no other client is using that socket. Usually "
+    "QEMU is blocked by a storage that hangs. The guest may be hanging too.",
+    "Check the storage before you stop the VM, which would destroy the evidence. Show what QEMU is waiting for on "
+    "{node}: `ps -L -C kvm -o pid,stat,wchan:32,comm`",
+)
+
+QMP_SOCKET_IN_USE = Kind(
+    "GST-I-0024",
+    "a VM's QMP socket is in use",
+    "QEMU serves one client at a time, and another client is connected. This is not a fault, but only the VM's process "
+    "could be checked.",
+    "Check again later: `pvefleet guest.list {guests}`",
+)
+
+ONBOOT_START_FAILED = Kind(
+    "GST-W-0025",
+    "a guest that starts at boot failed to start",
+    "The guest has onboot set, and its last start since the node booted has failed. Proxmox VE does not retry. The "
+    "finding ends when the guest is started, or when onboot is unset.",
+    "Fix the cause, then start the guest: `pvefleet guest.start {subject}`",
+)
+
 SNAPSHOT_INCOMPLETE = Kind(
     "SNP-W-0001",
     "a snapshot is incomplete",

@@ -9,12 +9,15 @@ from dataclasses import dataclass, replace
 from parsers.guest_conf import GuestConf
 from pvefleet.cluster.black_box import last_seen_findings
 from pvefleet.cluster.membership import Membership, membership
+from pvefleet.cluster.node_health import unread_source_findings
 from pvefleet.cluster.outside_hosts import STANDING_DESCRIPTIONS
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.machine_states import MACHINE_STATES
+from pvefleet.facts.observation import observations_in
 from pvefleet.guests.findings import (
     guest_findings,
     has_unparsable_output,
@@ -23,6 +26,8 @@ from pvefleet.guests.findings import (
     uncertain_match_findings,
 )
 from pvefleet.guests.inventory import Guest, GuestInventory, guest_inventory
+from pvefleet.guests.real_state import displayed_state
+from pvefleet.guests.real_state_findings import real_state_findings
 from pvefleet.guests.report import GuestListReport, ListedGuest
 from pvefleet.guests.selector import ALL_GUESTS, Candidate, Selection, Selector, SelectorError, SelectorScope, select
 
@@ -127,12 +132,19 @@ def selector_scope(facts: ClusterFacts, inventory: GuestInventory) -> SelectorSc
 def guest_list(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()) -> GuestListReport:
     """Return the report of ``guest.list``. Arguments and errors are as for :func:`match_guests`."""
     chosen = match_guests(facts, selector, on, for_listing=True)
+    listed = {(guest.node, guest.vmid) for guest in (*chosen.guests, *chosen.outside)}
+    unread = (
+        finding
+        for node in facts.responding_nodes
+        for finding in unread_source_findings(node, observations_in(node.get(MACHINE_STATES)))
+    )
+    findings = (*chosen.findings, *real_state_findings(facts, only=listed), *unread, *last_seen_findings(facts))
     return GuestListReport(
-        **common_fields(facts, (*chosen.findings, *last_seen_findings(facts)), unparsable=chosen.unparsable),
+        **common_fields(facts, dict.fromkeys(findings), unparsable=chosen.unparsable),
         selector=selector.text,
         guests_total=len(chosen.inventory.guests),
-        guests=tuple(_row(guest) for guest in chosen.guests),
-        outside=tuple(_row(guest) for guest in chosen.outside),
+        guests=tuple(_row(facts, guest) for guest in chosen.guests),
+        outside=tuple(_row(facts, guest) for guest in chosen.outside),
     )
 
 
@@ -153,15 +165,16 @@ def _candidate(guest: Guest) -> Candidate:
     )
 
 
-def _row(guest: Guest) -> ListedGuest:
+def _row(facts: ClusterFacts, guest: Guest) -> ListedGuest:
     conf = guest.conf
+    state, detail = displayed_state(facts, guest.node, guest.vmid, guest.state)
     return ListedGuest(
         vmid=guest.vmid,
         type=guest.type,
         name=guest.name,
         node=guest.node,
-        state=guest.state,
-        detail=guest.detail,
+        state=state,
+        detail=detail,
         config_from=guest.config_from if conf else "",
         memory_mib=memory_mib(conf) if conf else None,
         cores=_cores(guest.type, conf) if conf else None,

@@ -8,6 +8,7 @@ from dataclasses import replace
 from pvefleet.cluster.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.status_report import GuestRow, GuestState
 from pvefleet.facts.cluster_facts import ClusterFacts, LocalGuests
+from pvefleet.guests.real_state import displayed_state
 
 _STATES = {"running": GuestState.RUNNING, "stopped": GuestState.STOPPED}
 
@@ -36,7 +37,10 @@ def guest_rows(facts: ClusterFacts) -> tuple[GuestRow, ...]:
             if owner not in strangers:
                 state, status = _state_from_processes(facts, owner, guest.vmid, guest.type)
             rows.setdefault((guest.vmid, owner), GuestRow(guest.vmid, guest.type, "", owner, state, status))
-    return tuple(replace(rows[key], outside=strangers.get(key[1])) for key in sorted(rows))
+    shown = ((rows[key], *displayed_state(facts, key[1], key[0], rows[key].state)) for key in sorted(rows))
+    return tuple(
+        replace(row, state=state, detail=detail, outside=strangers.get(row.node)) for row, state, detail in shown
+    )
 
 
 def _state_from_processes(facts: ClusterFacts, owner: str, vmid: int, kind: str) -> tuple[GuestState, str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 
 from rich.console import Console
@@ -57,8 +58,9 @@ def _print_guests(guests: Sequence[ListedGuest], console: Console) -> None:
 
 
 def _summary(report: GuestListReport) -> str:
-    states = [guest.state for guest in report.guests]
-    parts = [f"{states.count(state)} {state.value}" for state in GuestState if state in states]
+    ordered = sorted(report.guests, key=lambda guest: list(GuestState).index(guest.state))
+    states = Counter(guest.detail if guest.state is GuestState.OTHER else guest.state.value for guest in ordered)
+    parts = [f"{number} {state}" for state, number in states.items()]
     shown = f"{len(report.guests)} of {count(report.guests_total, 'guest')}"
     return f"{shown}{': ' + ', '.join(parts) if parts else ''}; {read_text(report)}"
 

@@ -16,18 +16,23 @@ from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.findings.replication import HA_NODE_WITHOUT_REPLICA
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.replication_coverage import coverage_findings
+from pvefleet.guests.selector import ALL_GUESTS, parse
 from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.ha.best_practices import best_practice_findings
 from pvefleet.ha.checks import ha_report
 from pvefleet.ha.rule_compliance import allowed_nodes_by_sid
+from pvefleet.ha.status_selection import limit_to_guests
 
 _GUEST_SECTIONS = (GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG)
 """Sections that only read files. The status of storages can take seconds to read and is left to ``cluster.check``."""
 
 
-def ha_status(fleet: Fleet) -> HaReport:
-    """Return the report of ``ha.status``."""
-    return ha_status_report(fleet.facts(HA, HA_HISTORY, *_GUEST_SECTIONS))
+def ha_status(fleet: Fleet, text: str = ALL_GUESTS) -> HaReport:
+    """Return the report of ``ha.status`` for the guests that the selector *text* selects."""
+    selector = parse(text)
+    facts = fleet.facts(HA, HA_HISTORY, *_GUEST_SECTIONS)
+    report = ha_status_report(facts)
+    return report if selector.text == ALL_GUESTS else limit_to_guests(report, facts, selector)
 
 
 def ha_status_report(facts: ClusterFacts) -> HaReport:

@@ -62,6 +62,9 @@ def print_ha(report: HaReport, console: Console) -> None:
     if report.services:
         console.print()
         print_services(report.services, console)
+    elif report.summary.services:
+        console.print()
+        console.print("None of the selected guests is an HA resource.")
     if report.rules:
         console.print()
         print_rules(report.rules, console)

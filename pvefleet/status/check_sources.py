@@ -29,7 +29,7 @@ AREAS: Mapping[str, tuple[str, ...]] = {
     "CLU": _CONFIG,
     "COR": ("quorum",),
     "CRT": ("certificates", "machine"),
-    "GST": _GUESTS,
+    "GST": (*_GUESTS, "machine_states"),
     "HAV": ("ha", "quorum", "room", *_GUESTS, *_REPLICATION_CONFIG),
     "LNK": (*_CONFIG, "quorum", "links", "reach", "health.knet", "health.trouble"),
     "NAM": ("health.names",),

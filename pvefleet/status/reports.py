@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from pvefleet.cluster.black_box import agent_findings, last_seen_findings
@@ -19,6 +19,7 @@ from pvefleet.cluster.quorum import quorum_row
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.cluster.run_findings import run_findings
 from pvefleet.cluster.status_report import (
+    GuestState,
     LinkAddress,
     LinksReport,
     NodeRow,
@@ -35,6 +36,7 @@ from pvefleet.facts.corosync import REACH
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.held_run import RUNS
+from pvefleet.facts.machine_states import MACHINE_STATES
 from pvefleet.facts.next_boot import NEXT_BOOT
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.replication import REPLICATION
@@ -42,11 +44,13 @@ from pvefleet.findings.ha import HA_DISARMED, HA_FAILOVER_IN_PROGRESS, IN_MAINTE
 from pvefleet.findings.node import NODE_DOWN
 from pvefleet.findings.quorum import COROSYNC_NOT_RUNNING, COROSYNC_UNRESPONSIVE, EXPECTED_VOTES_SET_MANUALLY
 from pvefleet.findings.replication import JOB_DISABLED
+from pvefleet.guests.real_state import displayed_state
+from pvefleet.guests.real_state_findings import real_state_findings
 from pvefleet.guests.status_rows import guest_rows
 from pvefleet.ha.checks import ha_findings, ha_summary
 from pvefleet.replication.status_and_list import replication_findings, replication_summary
 
-STATUS_SECTIONS = (REACH, RUNS, GUESTS, HA, REPLICATION, NEXT_BOOT, BLACK_BOX)
+STATUS_SECTIONS = (REACH, RUNS, GUESTS, MACHINE_STATES, HA, REPLICATION, NEXT_BOOT, BLACK_BOX)
 """The sections that ``cluster.status`` always reads."""
 
 _KINDS = {
@@ -80,6 +84,7 @@ def status_findings(facts: ClusterFacts, members: Membership, *, rpo_seconds: fl
         found += ha_findings(facts, members)
     if any(node.replication for node in facts.responding_nodes):
         found += replication_findings(facts, members, rpo_seconds=rpo_seconds)
+    found += real_state_findings(facts)
     found += (*kernel_findings(facts), *agent_findings(facts), *last_seen_findings(facts))
     return _merge_consequences(found)
 
@@ -249,16 +254,22 @@ def _guest_counts(
     processes still show which guests are running.
     """
     here = node.guests_here.value if node and node.guests_here else None
+
+    def count_running(vmids: Iterable[int]) -> int:
+        states = (displayed_state(facts, node.name if node else "", vmid, GuestState.RUNNING) for vmid in vmids)
+        return sum(state is GuestState.RUNNING for state, _ in states)
+
     if here is not None:
-        running_vms = Counter(guest.status for guest in here.vms)["running"]
+        running_vms = count_running(guest.vmid for guest in here.vms if guest.status == "running")
         running_ct = Counter(guest.status for guest in here.containers)["running"]
         return len(here.vms), running_vms, len(here.containers), running_ct
     processes = node.guest_processes.value if node and node.guest_processes else None
     for owned in _guest_lists(facts, node):
         own_guests = [(vmid, kind) for vmid, owner, kind in owned if owner == pve_name]
         kinds = Counter(kind for _, kind in own_guests)
-        running = Counter(kind for vmid, kind in own_guests if processes and vmid in processes.of_type(kind))
-        vms, containers = (None, None) if processes is None else (running["qemu"], running["lxc"])
+        running = [(vmid, kind) for vmid, kind in own_guests if processes and vmid in processes.of_type(kind)]
+        vms = count_running(vmid for vmid, kind in running if kind == "qemu") if processes else None
+        containers = sum(kind == "lxc" for _, kind in running) if processes else None
         return kinds["qemu"], vms, kinds["lxc"], containers
     return None, None, None, None
 

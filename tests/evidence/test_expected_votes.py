@@ -274,5 +274,5 @@ def test_the_lock_that_a_delnode_has_left_is_taken_away_and_no_other(stage: Stag
 def test_lowering_expected_votes_states_the_worst_case(stage: Stage) -> None:
     impact = planned(stage.process("one")).report.impact
 
-    assert impact[0] == "with quorum, HA and start-at-boot can start guests on pve01"
+    assert impact[0] == "no guest will start by itself when quorum is restored"
     assert impact[-1] == "worst case: split brain and data loss if any of these nodes still runs: pve02, pve03"

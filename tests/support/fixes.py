@@ -13,8 +13,8 @@ from tests.support.parsed import parse
 
 _PROGRAMS = frozenset(
     "apt cat ceph chmod chronyc corosync corosync-cfgtool corosync-qnetd-tool cp df dmidecode dpkg echo grep "  # noqa: SIM905 - a table
-    "ha-manager hostnamectl ifreload ip journalctl ls lxc-stop mkdir mv nano nc pct ping ps pvecm pvenode pvesm pvesr "
-    "pvesh qm rm scp sleep ssh ssh-copy-id ssh-keygen systemctl uptime vzdump zfs zpool".split()
+    "ha-manager hostnamectl ifreload ip journalctl ls lvs lxc-stop mkdir mv nano nc pct ping ps pvecm pvenode pvesm "
+    "pvesr pvesh qm rm scp sleep ssh ssh-copy-id ssh-keygen systemctl uptime vzdump zfs zpool".split()
 )
 _UNMARKED = re.compile(
     rf"`|\bfab (?=[-a-z])|\bpvefleet (?:-|[a-z]+\.[a-z])|\b[Oo]n [\w.-]+: (?:{'|'.join(_PROGRAMS)})\b"

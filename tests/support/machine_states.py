@@ -12,11 +12,12 @@ def machine_states_answer(
     failed_starts: Sequence[Mapping[str, object]] = (),
     startall: str = "",
     backup_running: bool = False,
+    waiting: Sequence[int] = (),
 ) -> tuple[int, str, str]:
     """Return a value for ``overrides["machine-states"]``. Each VM has its QEMU status, or its complete record."""
     records = {vmid: {"status": vm} if isinstance(vm, str) else vm for vmid, vm in vms.items()}
     report = {"vms": records, "failed_starts": failed_starts, "startall": startall, "backup_running": backup_running}
-    return 0, json.dumps(report), ""
+    return 0, json.dumps(report | {"waiting": {vmid: {"onboot": "1"} for vmid in waiting}}), ""
 
 
 def failed_start(vmid: int, status: str, *, kind: str = "qemu", onboot: str = "1") -> dict[str, object]:

@@ -1,0 +1,136 @@
+"""Findings about VMs whose process exists but that do not work, and about onboot guests that failed to start."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Mapping
+
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.machine_states import (
+    BUSY,
+    FROZEN,
+    IO_ERROR,
+    MACHINE_STATES,
+    UNRESPONSIVE,
+    FailedStart,
+    MachineState,
+    MachineStates,
+)
+from pvefleet.findings.guests import (
+    ONBOOT_START_FAILED,
+    QEMU_UNRESPONSIVE,
+    QMP_SOCKET_IN_USE,
+    VM_CRASHED,
+    VM_LEFT_FROZEN,
+    VM_PAUSED_BY_IO_ERROR,
+)
+
+_CRASHED = frozenset({"internal-error", "guest-panicked", "watchdog"})
+_CHANGING_TASKS = frozenset({"qmstart", "qmigrate", "qmsnapshot", "qmdelsnapshot", "qmrollback", "qmsuspend", "qmstop"})
+"""Tasks during which QEMU may not answer for a while."""
+_IO_STATUS = {"nospace": "no space left", "failed": "I/O failed"}
+_PROCESS_STATES = {"T": "is stopped by a signal", "t": "is stopped by a debugger", "D": "is blocked in I/O"}
+
+
+def real_state_findings(facts: ClusterFacts, only: Collection[tuple[str, int]] | None = None) -> Iterator[Finding]:
+    """Yield the findings about all guests, or *only* about these, each given as its node and its VMID."""
+    for node in facts.responding_nodes:
+        seen = node.get(MACHINE_STATES)
+        processes = node.guest_processes.value if node.guest_processes else None
+        if seen is None or seen.value is None:
+            continue
+        # The PID in a stale PID file may belong to another process by now.
+        vms = {
+            vmid: vm
+            for vmid, vm in sorted(seen.value.vms.items())
+            if (only is None or (node.name, vmid) in only)
+            and (vmid in processes.vms if processes else vm.status != UNRESPONSIVE)
+        }
+        yield from _io_error_findings(node.name, vms)
+        yield from _halted_findings(node.name, vms)
+        yield from _unanswered_findings(node.name, vms)
+        for start in _failed_onboot_starts(node, seen.value):
+            if only is None or (node.name, start.vmid) in only:
+                label = f"{'VM' if start.type == 'qemu' else 'CT'} {start.vmid}"
+                message = f"onboot {label} on {node.name} failed to start: {start.errors[0]}"
+                evidence = [*start.errors[1:], f"task {start.upid}"]
+                yield ONBOOT_START_FAILED.finding(str(start.vmid), message, evidence)
+
+
+def _io_error_findings(node: str, vms: Mapping[int, MachineState]) -> Iterator[Finding]:
+    """Yield one finding for all VMs that the same storages have paused."""
+    groups: dict[str, dict[int, MachineState]] = defaultdict(dict)
+    for vmid, vm in vms.items():
+        if vm.status == IO_ERROR:
+            groups[_storages(vm.volumes.get(disk, "") for disk in vm.failed_disks)][vmid] = vm
+    for storages, paused in groups.items():
+        message = f"{_vms_are(paused, node)} paused by an I/O error on {storages or 'an unknown storage'}"
+        evidence = [
+            f"VM {vmid}, {disk} ({vm.volumes.get(disk, 'volume unknown')}): {_IO_STATUS.get(status, status)}"
+            for vmid, vm in paused.items()
+            for disk, status in vm.failed_disks.items()
+        ]
+        guests = _selector(paused)
+        yield VM_PAUSED_BY_IO_ERROR.finding(guests, message, evidence, affected=paused, node=node, guests=guests)
+
+
+def _halted_findings(node: str, vms: Mapping[int, MachineState]) -> Iterator[Finding]:
+    for vmid, vm in vms.items():
+        if vm.status == FROZEN:
+            storages = _storages(vm.volumes.values())
+            where = f" (disks on {storages})" if storages else ""
+            message = f"the file systems of VM {vmid} on {node} were left frozen{where}"
+            evidence = ["no backup, snapshot or replication job is working on the VM"]
+            yield VM_LEFT_FROZEN.finding(str(vmid), message, evidence, node=node)
+        elif vm.status in _CRASHED:
+            yield VM_CRASHED.finding(str(vmid), f"VM {vmid} on {node} has crashed: {vm.status}", node=node)
+
+
+def _unanswered_findings(node: str, vms: Mapping[int, MachineState]) -> Iterator[Finding]:
+    wedged = {
+        vmid: vm for vmid, vm in vms.items() if vm.status == UNRESPONSIVE and _CHANGING_TASKS.isdisjoint(vm.tasks)
+    }
+    if wedged:
+        evidence = [
+            f"the QEMU process of VM {vmid} {_PROCESS_STATES[vm.process_state]}"
+            for vmid, vm in wedged.items()
+            if vm.process_state in _PROCESS_STATES
+        ]
+        if storages := _storages(volume for vm in wedged.values() for volume in vm.volumes.values()):
+            evidence.append(f"disks on {storages}")
+        message = f"{_vms_are(wedged, node)} unresponsive: QEMU did not answer on the QMP socket"
+        yield QEMU_UNRESPONSIVE.finding(node, message, evidence, affected=wedged, node=node)
+    if busy := [vmid for vmid, vm in vms.items() if vm.status == BUSY]:
+        message = f"{_vms_are(busy, node)} not checked: another client is using the QMP socket"
+        yield QMP_SOCKET_IN_USE.finding(node, message, affected=busy, guests=_selector(busy))
+
+
+def _failed_onboot_starts(node: NodeFacts, states: MachineStates) -> list[FailedStart]:
+    """Return the failed starts that nothing is going to retry: neither a waiting startall nor HA."""
+    processes = node.guest_processes.value if node.guest_processes else None
+    ha_files = node.ha.files.value if node.ha else None
+    resources = ha_files.resources.value if ha_files else node.guests.ha.value if node.guests else None
+    if processes is None or resources is None or states.startall_waiting:
+        return []
+    managed = {resource.vmid for resource in resources if resource.state != "ignored"}
+    return [
+        start
+        for start in states.failed_starts
+        if start.onboot and start.vmid not in managed and start.vmid not in processes.of_type(start.type)
+    ]
+
+
+def _storages(volumes: Iterable[str]) -> str:
+    """Return the storages of *volumes* as text. A disk that is given as a path has no storage, and is named itself."""
+    names = sorted({name if name.startswith("/") else f"storage {name.partition(':')[0]}" for name in volumes if name})
+    return " and ".join(names)
+
+
+def _vms_are(vmids: Collection[int], node: str) -> str:
+    return f"VM {listed(list(vmids))} on {node} is" if len(vmids) == 1 else f"VMs {listed(list(vmids))} on {node} are"
+
+
+def _selector(vmids: Iterable[int]) -> str:
+    return ",".join(map(str, vmids))

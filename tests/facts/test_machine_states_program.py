@@ -1,0 +1,194 @@
+"""The program that asks QEMU, run against the lab's VM processes in a temporary directory."""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from lab.pve import guest_process
+from pvefleet.facts import machine_states_program as program
+from pvefleet.facts.machine_states import MachineStates, parse_machine_states
+from pvefleet.facts.sources import Answer, Answers
+
+SERVE = "import runpy, sys, pathlib; runpy.run_path(sys.argv[1])['serve'](pathlib.Path(sys.argv[2]))"
+
+
+class Node:
+    def __init__(self, root: Path) -> None:
+        self.root, self.processes, self.tasks = root, dict[int, subprocess.Popen[bytes]](), 0
+        (root / "proc").symlink_to("/proc")
+        self.write("probe", "0\n")
+
+    def write(self, path: str, text: str) -> Path:
+        file = self.root / path
+        file.parent.mkdir(parents=True, exist_ok=True)
+        with file.open("a") as stream:
+            stream.write(text)
+        return file
+
+    def configure(self, vmid: int, text: str = "onboot: 1\n") -> None:
+        os.utime(self.write(f"etc/pve/local/qemu-server/{vmid}.conf", text), (0, 0))
+
+    def connect(self, vmid: int) -> socket.socket:
+        client = socket.socket(socket.AF_UNIX)
+        while client.connect_ex(f"{self.root}/run/qemu-server/{vmid}.qmp"):
+            assert self.processes[vmid].poll() is None
+            time.sleep(0.01)
+        client.recv(4096)
+        return client
+
+    def start(self, vmid: int, config: str = "", **state: str) -> None:
+        self.configure(vmid, f"virtio0: thin:vm-{vmid}-disk-0,size=4G\ncipassword: secret\n{config}")
+        path = self.write(f"run/qemu-server/{vmid}.pid", "").with_suffix(".qmp")
+        self.processes[vmid] = subprocess.Popen([sys.executable, "-IS", "-c", SERVE, guest_process.__file__, path])
+        self.write(f"run/qemu-server/{vmid}.pid", f"{self.processes[vmid].pid}\n")
+        with self.connect(vmid) as client:
+            client.sendall(json.dumps({"execute": "x-lab-set", "arguments": state}).encode() + b"\n")
+            client.recv(4096)
+
+    def task(self, kind: str, vmid: int | str, status: str | None, log: str = "", *, at: int = 0) -> None:
+        self.tasks += 1
+        ticks = int(Path("/proc/self/stat").read_text().rpartition(")")[2].split()[19])
+        started = f"{at or int(time.time()) + self.tasks:08X}"
+        upid = f"UPID:pve01:{os.getpid():08X}:{ticks:08X}:{started}:{kind}:{vmid}:root@pam:"
+        name, line = ("active", f"{upid} 0") if status is None else ("index", f"{upid} {started} {status}")
+        self.write(f"var/log/pve/tasks/{name}", f"{line}\n")
+        self.write(f"var/log/pve/tasks/{started[-1]}/{upid}", log)
+
+    def states(self, slowdown: float = 5) -> MachineStates:
+        text = json.dumps(program.Probe(slowdown, "/probe", str(self.root)).report())
+        assert "secret" not in text
+        seen = parse_machine_states(Answers({"machine-states": Answer(0, text.encode(), b"")}, 0, 0))
+        assert seen.value is not None
+        return seen.value
+
+    def statuses(self, slowdown: float = 5) -> dict[int, str]:
+        return {vmid: vm.status for vmid, vm in self.states(slowdown).vms.items()}
+
+
+@pytest.fixture
+def node() -> Iterator[Node]:
+    # The path of a socket is limited to 108 bytes.
+    with tempfile.TemporaryDirectory(dir="/tmp") as root:
+        node = Node(Path(root))
+        try:
+            yield node
+        finally:
+            for process in node.processes.values():
+                process.kill()
+                process.wait()
+
+
+def test_io_error_has_its_disk_and_needs_pmxcfs_only_for_the_volume(node: Node) -> None:
+    node.start(100, full_disk="virtio0")
+    node.write("run/qemu-server/101.pid", "4194305\n")
+
+    (vm,) = node.states().vms.values()
+    assert (vm.status, vm.failed_disks) == ("io-error", {"virtio0": "nospace"})
+    assert vm.volumes == {"virtio0": "thin:vm-100-disk-0"}
+
+    (node.root / "probe").write_text("124\n")
+    (vm,) = node.states().vms.values()
+    assert (vm.status, vm.volumes) == ("io-error", {})
+
+
+def test_a_freeze_is_a_fault_only_without_a_job_that_will_thaw(node: Node) -> None:
+    for vmid in (100, 101, 102):
+        node.start(vmid, agent="frozen")
+    node.start(103, "lock: backup\n", agent="frozen")
+    node.start(104, agent="thawed")
+    assert node.statuses() == {100: "frozen", 101: "frozen", 102: "frozen", 103: "frozen", 104: "running"}
+
+    node.task("vncproxy", 100, None)
+    node.task("qmsnapshot", 101, None)
+    node.task("vzdump", "", None)
+    with node.write("run/lock/pve-manager/pve-migrate-102", "").open() as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        assert node.statuses() == {100: "frozen", 101: "running", 102: "running", 103: "running", 104: "running"}
+
+
+@pytest.mark.clocked
+def test_a_socket_in_use_differs_from_a_wedged_one_and_all_vms_share_one_timeout(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node.start(100, agent="hung")
+    for vmid in (101, 102, 103):
+        node.start(vmid)
+    # VM 103 hangs with a connection whose client has left. Only that may show it, not the state of its process.
+    with node.connect(101), node.connect(103) as departed:
+        for vmid in (102, 103):
+            node.processes[vmid].send_signal(signal.SIGSTOP)
+            os.waitpid(node.processes[vmid].pid, os.WUNTRACED)
+        departed.close()
+        monkeypatch.setattr(program.Probe, "process", lambda _self, _pid: ("D", 0))
+
+        assert node.statuses(1) == {100: "running", 101: "busy", 102: "unresponsive", 103: "unresponsive"}
+
+
+def test_only_a_failed_start_that_is_the_last_change_of_this_boot_counts(node: Node) -> None:
+    for vmid in range(100, 106):
+        node.configure(vmid)
+    node.task("qmstart", 100, "start failed: QEMU exited with code 1", "bridge 'vmbr9' does not exist\n")
+    node.task("vzdump", 100, "OK")
+    for vmid, later in ((101, "qmstart"), (102, "qmstop"), (103, "qmigrate")):
+        node.task("qmstart", vmid, "no such volume")
+        node.task(later, vmid, "OK")
+    node.task("qmstart", 104, "VM 104 already running")
+    node.task("qmstart", 105, "no such volume", at=1)
+
+    (start,) = node.states().failed_starts
+
+    assert (start.vmid, start.onboot, start.errors[0]) == (100, True, "bridge 'vmbr9' does not exist")
+
+
+def test_an_aborted_startall_explains_the_guests_that_it_did_not_start(node: Node) -> None:
+    for vmid in (100, 101, 102):
+        node.configure(vmid)
+    node.task("startall", "", "no quorum", "Starting VM 100\nStarting VM 101\nVM is locked\nTASK ERROR: no quorum\n")
+    node.task("qmstart", 100, "OK")
+
+    errors = {start.vmid: start.errors for start in node.states().failed_starts}
+
+    assert errors == {101: ("VM is locked",), 102: ("no quorum",)}
+
+
+def test_a_startall_without_quorum_lists_its_onboot_guests(node: Node) -> None:
+    node.configure(100)
+    node.configure(101, "onboot: 1\ntemplate: 1\n")
+    node.configure(102, "memory: 64\n\n[old]\nonboot: 1\n")
+    node.task("startall", "", None, "waiting for quorum ...\n")
+
+    states = node.states()
+
+    assert (states.startall_waiting, states.waiting_guests, states.failed_starts) == (True, (100,), ())
+
+
+def test_startall_counts_as_waiting_until_systemd_has_started_its_unit(node: Node) -> None:
+    node.configure(100)
+    node.write("etc/systemd/system/multi-user.target.wants/pve-guests.service", "")
+    node.write("run/systemd/units/invocation:pveproxy.service", "")
+    assert node.states().waiting_guests == (100,)
+
+    node.write("run/systemd/units/invocation:pve-guests.service", "")
+    assert node.states().waiting_guests == ()
+
+
+def test_lab_vm_answers_as_real_qemu_does() -> None:
+    capture = Path(__file__).parents[1] / "fixtures/qemu-10.0/io-error.qmp"
+    _, _, status, disks = (json.loads(line).get("return") for line in capture.read_text().splitlines())
+    machine = guest_process.Machine()
+    machine.monitor("x-lab-set", {"full_disk": "virtio0"})
+
+    assert machine.monitor("query-status", {}) == status
+    assert machine.monitor("query-block", {})[0].items() <= disks[0].items()
