@@ -26,6 +26,7 @@ from pvefleet.guest_power import checks, steps
 from pvefleet.guest_power.impact import impact_lines, labels
 from pvefleet.guest_power.obstacles import Assessment, assess, obstacle_findings
 from pvefleet.guest_power.premise import Action, BlockedGuest, PowerGuest, Premise
+from pvefleet.guest_power.timeouts import timeout_findings
 from pvefleet.guests.findings import outside_guest_findings, outside_owner_findings
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.selection import SelectedGuests, select_guests
@@ -76,6 +77,7 @@ class ChangePower(Procedure[Premise]):
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         selection, cluster = self.select(facts), facts.cluster or "cluster"
         assessment = assess(facts, selection.guests, self.action)
+        yield from timeout_findings(facts, selection.guests, self.action)
         yield from outside_owner_findings(selection.on_outside_nodes)
         yield from outside_guest_findings(selection.outside)
         templates = [guest.vmid for guest in selection.templates if not self.action.powers_off]
