@@ -27,6 +27,7 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.health import HEALTH
 from pvefleet.facts.held_run import RUNS
+from pvefleet.facts.machine_states import MACHINE_STATES
 from pvefleet.facts.next_boot import NEXT_BOOT
 from pvefleet.facts.observation import NOT_KEPT
 from pvefleet.facts.preflight import PREFLIGHT
@@ -54,6 +55,7 @@ from tests.support.fixes import objection
 from tests.support.guest_world import Copy, GuestWorld
 from tests.support.ha_world import HaWorld
 from tests.support.interfaces import lay_links
+from tests.support.machine_states import failed_start, machine_states_answer
 from tests.support.replication_stage import copied
 from tests.support.replication_world import DAY, HOUR, MINUTE, ReplicationWorld
 from tests.support.scenarios.findings_every_finding import OF_CHANGES
@@ -168,6 +170,14 @@ def of_what_if(world: CoverWorld) -> Sequence[Finding]:
 def of_replication(world: ReplicationWorld) -> Sequence[Finding]:
     sections = (HA,) if isinstance(world, HaWorld) else ()
     return replication_report(world.replication(*sections), rpo_seconds=3 * DAY).findings
+
+
+def of_real_states(world: GuestWorld) -> Sequence[Finding]:
+    return status_report(world.facts(GUESTS, HA, MACHINE_STATES)).findings
+
+
+def qemu_reports(vms: Any, **more: Any) -> Spoil:
+    return lambda world: world["pve01"].overrides.update({"machine-states": machine_states_answer(vms, **more)})
 
 
 def of_guests(world: GuestWorld) -> Sequence[Finding]:
@@ -799,6 +809,12 @@ CASES = (
     Case("GST-W-0010", of_guests, guests, of_a_removed_node),
     Case("GST-I-0013", of_guests, guests, outside("name: mail01\n")),
     Case("GST-E-0015", of_guests, guests, outside("net0: virtio=BC:24:11:00:00:01,bridge=vmbr0\n")),
+    Case("GST-E-0020", of_real_states, guests, qemu_reports({100: "io-error"})),
+    Case("GST-E-0021", of_real_states, guests, qemu_reports({100: {"status": "running", "frozen": True}})),
+    Case("GST-E-0022", of_real_states, guests, qemu_reports({100: "internal-error"})),
+    Case("GST-W-0023", of_real_states, guests, qemu_reports({100: "unresponsive"})),
+    Case("GST-I-0024", of_real_states, guests, qemu_reports({100: "busy"})),
+    Case("GST-W-0025", of_real_states, guests, qemu_reports({}, failed_starts=[failed_start(102, "no such volume")])),
     Case("GST-I-0011", of_what_runs, guests, lambda world: world.kill("pve03")),
     Case("SNP-W-0001", of_snapshots, guests, guest(snapshot("s1", "snapstate: delete\n"))),
     Case("SNP-I-0002", of_snapshots, guests, guest(snapshot("s1", "snapstate: delete\n"), "pve02", unread=True)),
