@@ -33,8 +33,12 @@ def list_(c, guests="@all"):
     return list_guests(c.fleet, guests)
 
 
-@fleet(positional=("guests",), changes=True, help={"guests": _GUESTS})
-def start(c, guests):
+@fleet(
+    positional=("guests",),
+    changes=True,
+    help={"guests": _GUESTS, "was-running": "Start only the guests that ran before their node's last boot."},
+)
+def start(c, guests="", was_running=False):
     """Start VMs and containers.
 
     Starts the guests in their startup order and waits for each up= delay. HA
@@ -46,11 +50,11 @@ def start(c, guests):
 
       pvefleet guest.start 100
       pvefleet guest.start @tag-prod,@node-pve01 --plan
+      pvefleet guest.start --was-running
     """
-    from pvefleet.guest_power.command import change_power
-    from pvefleet.guest_power.procedures import StartGuests
+    from pvefleet.guest_power.command import start_guests
 
-    return change_power(c.fleet, StartGuests, guests)
+    return start_guests(c.fleet, guests, was_running=was_running)
 
 
 @fleet(positional=("guests",), changes=True, help={"guests": _GUESTS, "timeout": _TIMEOUT})
@@ -125,6 +129,37 @@ def resume(c, guests):
     return change_power(c.fleet, ResumeGuests, guests)
 
 
+@fleet(positional=("guest",), local=True, help={"guest": "The guest's VMID or name."})
+def console(c, guest):
+    """Open the text console of a guest.
+
+    Runs qm terminal or pct console on the guest's node. A VM needs a serial port.
+    To leave, press Ctrl+O for a VM, or Ctrl+A and then Q for a container.
+    Exit codes: the exit code of ssh, or 3 if the guest has no console.
+
+      pvefleet guest.console 100
+    """
+    from pvefleet.execution.console_command import open_console
+
+    return open_console(c.fleet, guest)
+
+
+@fleet(positional=("guest",), changes=True, help={"guest": "The guest's VMID or name."})
+def unlock(c, guest):
+    """Remove any stale lock from a guest.
+
+    Looks for the lock's task on every node, and refuses if a node cannot be read.
+    The plan says what the interrupted operation may have left behind. The lock of
+    a hibernated VM is never removed.
+    Exit codes: 0 done, 3 refused.
+
+      pvefleet guest.unlock 100
+    """
+    from pvefleet.snapshots.command import remove_lock
+
+    return remove_lock(c.fleet, guest)
+
+
 @fleet(
     positional=("lost",),
     changes=True,
@@ -133,7 +168,7 @@ def resume(c, guests):
         "lost": "The node that is down.",
         "to": "Target node for all guests. Default: the node with each guest's newest replica.",
         "guests": "Guests to fail over: 100,200-220,web*,@tag-X,@pool-X. A leading - excludes.",
-        "start": "Guests to start: onboot (those with onboot enabled), all or none.",
+        "start": "Guests to start: onboot (those with onboot enabled), was-running (by the black box), all or none.",
         "off": "NODE=HOW: state that NODE is powered off and how you know. Not needed if its BMC confirms it.",
         "died": "When the node was powered off, if known, such as 03:10. Data loss is calculated up to this time.",
     },

@@ -57,6 +57,18 @@ def node_summaries(facts: ClusterFacts) -> Iterator[LastSeen]:
         yield LastSeen(node.pve_name, machine.clock, node.fingerprint.text, tuple(guests))
 
 
+def boot_states(facts: ClusterFacts) -> dict[str, dict[str, object]]:
+    """Return each node's boot and running guests. They are known even while pmxcfs is down."""
+    states: dict[str, dict[str, object]] = {}
+    for node in facts.responding_nodes:
+        processes, machine = node.guest_processes.value if node.guest_processes else None, node.machine.value
+        if processes is not None and machine is not None:
+            vmids = sorted(processes.vms | processes.containers)
+            running = {"at": machine.clock, "fingerprint": node.fingerprint.text, "vmids": vmids}
+            states[node.pve_name] = {"boot_id": machine.boot_id, "uptime": machine.uptime, "running": running}
+    return states
+
+
 def _replicas(node: NodeFacts) -> dict[int, list[LastReplica]] | None:
     replication = node.replication
     if replication is None or replication.jobs.value is None or replication.states.kind is ProblemKind.TIMED_OUT:

@@ -113,6 +113,7 @@ PROCEDURES = {
     "guest.stop": "pvefleet.guest_power.procedures:StopGuests",
     "guest.salvage": "pvefleet.failover.salvage:Salvage",
     "guest.switchover": "pvefleet.migration.migrate:Switchover",
+    "guest.unlock": "pvefleet.guests.unlock:RemoveLock",
     "cluster.restart-corosync": "pvefleet.corosync.restart_corosync:RestartCorosync",
     "ha.add": "pvefleet.ha.manage_resources:AddGuests",
     "ha.add-group": "pvefleet.ha.manage_groups:AddGroup",

@@ -30,7 +30,7 @@ def blocked_guests_finding(
     locked = [vmid for vmid in remaining if vmid in locks]
     others = [vmid for vmid in remaining if vmid not in verdicts.stoppable and vmid not in locks]
     advice = (
-        (locked, "Wait for the task that has locked {} to finish, or remove a stale lock with snapshot.unlock."),
+        (locked, "Wait for the task that has locked {} to finish, or remove a stale lock with guest.unlock."),
         (others, "Resolve the blocker that the plan shows for {}."),
         (ejectable, "Add --eject to eject the local ISO images from {}."),
         (stoppable, "Resolve the blocker that the plan shows, or add --stop-rest to shut down {} instead."),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+from collections.abc import Sequence
 from contextlib import closing, suppress
 from typing import TYPE_CHECKING, NoReturn
 
@@ -28,19 +29,29 @@ def open_shell(fleet: Fleet, node: str) -> NoReturn:
     from pvefleet.fleet.ssh.openssh import ssh_argv
 
     (entry,) = fleet.targets
+    replace_process(ssh_argv(announce_route(fleet, inventory, entry), inventory.known_hosts, fleet.remainder))
+
+
+def announce_route(fleet: Fleet, inventory: Inventory, entry: NodeEntry) -> tuple[Hop, ...]:
+    """Find a working route to a node, print it, and return its hops."""
     with fleet.waits.waiting_for([entry.name]):
         way = _working_route(fleet, inventory, entry)
     through = "".join(f" via {stop.name}" for stop in reversed(way[:-1]))
     present_note(f"connecting to {entry.name} at {way[-1].endpoint}{through}")
+    return way
+
+
+def replace_process(argv: Sequence[str]) -> NoReturn:
+    """Hand this process and its terminal over to *argv*."""
     release_terminal()
     # Python ignores SIGPIPE, and ssh would inherit that setting. A handler is reset by exec, and until then it keeps a
     # thread that is still closing a connection from killing this process.
     signal.signal(signal.SIGPIPE, lambda _signal, _frame: None)
     try:
-        os.execvp("ssh", ssh_argv(way, inventory.known_hosts, fleet.remainder))
+        os.execvp(argv[0], list(argv))
     except OSError as error:
-        hint = "install the OpenSSH client: apt-get install openssh-client"
-        raise UsageError(f"cannot start ssh: {error.strerror}", hint=hint) from error
+        hint = "install the OpenSSH client: apt-get install openssh-client" if argv[0] == "ssh" else ""
+        raise UsageError(f"cannot start {argv[0]}: {error.strerror}", hint=hint) from error
 
 
 def _working_route(fleet: Fleet, inventory: Inventory, entry: NodeEntry) -> tuple[Hop, ...]:

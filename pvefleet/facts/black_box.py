@@ -98,10 +98,11 @@ def parse_last_seen(answers: Answers) -> Seen[tuple[LastSeen, ...]] | None:
     """Return the black box's records of other nodes, or None if they were not requested."""
     if "last-seen" not in answers.by_name:
         return None
-    return answers.read("last-seen", LAST_SEEN, lambda text: tuple(map(_summary, text.splitlines())))
+    return answers.read("last-seen", LAST_SEEN, lambda text: tuple(map(parse_summary, text.splitlines())))
 
 
-def _summary(line: str) -> LastSeen:
+def parse_summary(line: str) -> LastSeen:
+    """Parse the JSON line that :attr:`LastSeen.line` returns."""
     try:
         record = json.loads(line)
         if record["format"] != _FORMAT:

@@ -9,6 +9,7 @@ from enum import StrEnum
 from parsers.ha_resources_cfg import HaResource
 from parsers.manager_status import ServiceStatus
 from parsers.storage_cfg import Storage
+from pvefleet.cluster.black_box import last_seen_guests
 from pvefleet.cluster.departure import left_membership_at
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership, newest_corosync_conf
@@ -41,6 +42,8 @@ class StartPolicy(StrEnum):
 
     ONBOOT = "onboot"
     """The guests that would have started with their node."""
+    WAS_RUNNING = "was-running"
+    """The guests that the black box last saw running. ``onboot`` decides for a guest that it does not list."""
     ALL = "all"
     NONE = "none"
 
@@ -85,6 +88,7 @@ def decide_failover(
     staying: list[NotMoved] = []
     released: dict[int, str] = {}
     ha_memory = 0
+    last_seen = last_seen_guests(facts, options.lost) if options.start is StartPolicy.WAS_RUNNING else {}
     for guest in inventory.guests:
         if guest.node != options.lost or (chosen is not None and guest.vmid not in chosen):
             continue
@@ -93,6 +97,8 @@ def decide_failover(
             staying.append(NotMoved(guest.vmid, guest.type, guest.name or "", why))
             continue
         wanted = needs_from_config(guest.vmid, guest.type, guest.conf, storages)
+        if guest.vmid in last_seen:
+            wanted = replace(wanted, onboot=last_seen[guest.vmid].state == "running")
         why, risk = why_left_to_ha(guest, ha)
         if risk and f"{risk.code}:{guest.vmid}" in accepted:
             why, risk = "", None

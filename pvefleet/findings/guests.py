@@ -33,7 +33,7 @@ STALE_GUEST_LOCK = Kind(
     "a guest has a stale lock",
     "The task that locked the guest is no longer running: it was killed, it failed, or its node went down. The guest "
     "cannot be started, migrated or backed up until it is unlocked.",
-    "Remove the lock (the command first checks that no task is using the guest): `pvefleet snapshot.unlock {subject}`",
+    "Remove the lock (the command first checks that no task is using the guest): `pvefleet guest.unlock {subject}`",
     acceptable=True,
 )
 
@@ -43,7 +43,7 @@ LOCK_MAY_BE_IN_USE = Kind(
     "The node that owns the guest could not be read, so it is unknown whether the task that set the lock is still "
     "running.",
     "When {node} is reachable, remove the lock (the command first checks that no task is using the guest): "
-    "`pvefleet snapshot.unlock {subject}`",
+    "`pvefleet guest.unlock {subject}`",
     acceptable=True,
 )
 

@@ -24,7 +24,7 @@ SITE_GUEST_LOCKED = Kind(
     "SIT-E-0003",
     "a running guest has a stale lock",
     "An interrupted task left its lock on the guest. Proxmox VE does not shut down a locked guest.",
-    "Remove the lock: `pvefleet snapshot.unlock {subject}`",
+    "Remove the lock: `pvefleet guest.unlock {subject}`",
 )
 
 SITE_HA_RESOURCE_IN_ERROR = Kind(

@@ -25,7 +25,7 @@ GUESTS_HAVE_STALE_LOCK = Kind(
     "The task that locked these guests is no longer running. The operation fails for them until the lock is "
     "removed. Other guests are not affected.",
     "Resume a hibernated VM (lock: suspended) with qm start. Unlock each of the other guests: "
-    "`pvefleet snapshot.unlock {guest}`",
+    "`pvefleet guest.unlock {guest}`",
 )
 
 NODES_UNREAD_OR_READ_ONLY = Kind(

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from pvefleet.core.errors import UsageError
+from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.guest_power.procedures import ChangePower
-from pvefleet.guests.selector import parse
+from pvefleet.guest_power.procedures import ChangePower, StartGuests
+from pvefleet.guest_power.was_running import SECTIONS, choose_guests
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.selector import ALL_GUESTS, parse
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
 
 _MAX_TIMEOUT = 7200
@@ -18,3 +21,27 @@ def change_power(fleet: Fleet, kind: type[ChangePower], guests: str, *, timeout:
     if timeout and not (timeout.isdecimal() and 1 <= int(timeout) <= _MAX_TIMEOUT):
         raise UsageError(f"--timeout must be a number of seconds from 1 to {_MAX_TIMEOUT}, not {timeout!r}")
     return kind(guests, on=fleet.selected_node_names, timeout=int(timeout or DEFAULT_SHUTDOWN_TIMEOUT))
+
+
+def start_guests(fleet: Fleet, guests: str, *, was_running: bool) -> ChangePower:
+    """Return the procedure of ``guest.start``. With *was_running*, the nodes are read to narrow down the selector."""
+    if not was_running:
+        if not guests:
+            raise UsageError("specify the guests to start, or --was-running", hint=f"{PROGRAM} guest.start 100")
+        return change_power(fleet, StartGuests, guests)
+    selector, on = guests or ALL_GUESTS, fleet.selected_node_names
+    parse(selector)
+    facts = fleet.facts(*SECTIONS)
+    if not facts.responding_nodes and (error := facts.nodes[0].error):
+        raise error
+    if not guest_inventory(facts).known:
+        raise Refused("no node returned the guest list", hint=f"{PROGRAM} cluster.status")
+    choice = choose_guests(facts, selector, on)
+    vmids = ",".join(map(str, choice.vmids))
+    if choice.unknown:
+        reasons = "; ".join(f"on {node}: {reason}" for node, reason in choice.unknown.items())
+        hint = f"list the guests, and start them by VMID: {PROGRAM} guest.list"
+        if vmids:
+            hint = f"start the guests of the other nodes: {PROGRAM} guest.start {vmids}"
+        raise Refused(f"cannot tell which guests were running {reasons}", hint=hint)
+    return StartGuests(vmids, on=on, notes=tuple(choice.notes()))

@@ -64,6 +64,8 @@ class ChangePower(Procedure[Premise]):
 
     @property
     def summary(self) -> str:
+        if not self.guests:
+            return "start the guests that were running"
         return f"{self.action.verb} {'guest' if self.guests.isdecimal() else 'the guests'} {self.guests}"
 
     def detailed_summary(self, premise: Premise) -> str:
@@ -143,11 +145,19 @@ def _are(guests: Sequence[PowerGuest]) -> str:
 
 @dataclass(frozen=True, slots=True)
 class StartGuests(ChangePower):
-    """Start guests. An undo shuts them down again."""
+    """Start guests. An undo shuts them down again. The selector is empty if ``--was-running`` found no guest."""
 
     name: ClassVar[str] = "guest.start"
     action: ClassVar[Action] = Action.START
     reads: ClassVar[Reads] = ChangePower.reads | {BLACK_BOX}
+
+    def select(self, facts: ClusterFacts) -> SelectedGuests:
+        return ChangePower.select(self, facts) if self.guests else SelectedGuests((), (), ())
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        if not self.guests:
+            raise NothingToDo("; ".join(("no guest needs to be started again", *self.notes)))
+        return ChangePower.premise(self, facts)
 
 
 @dataclass(frozen=True, slots=True)

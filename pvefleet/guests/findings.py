@@ -185,9 +185,7 @@ def _lock_findings(guest: Guest) -> Iterator[Finding]:
         return
     why = f"{guest.node} is down" if guest.owner_down else f"no task is running for it on {guest.node}"
     message = f"guest {guest.vmid} is locked ({lock}), but {why}"
-    fix = (
-        "When {node} is back online, remove the lock: `pvefleet snapshot.unlock {subject}`" if guest.owner_down else ""
-    )
+    fix = "When {node} is back online, remove the lock: `pvefleet guest.unlock {subject}`" if guest.owner_down else ""
     yield STALE_GUEST_LOCK.finding(str(guest.vmid), message, fix=fix, node=guest.node)
 
 
@@ -210,7 +208,7 @@ def _incomplete_snapshot_findings(guest: Guest) -> Iterator[Finding]:
             advice = "Delete the snapshot (the command first checks that no task is using the guest)"
             if guest.owner_down:
                 advice = f"When {guest.node} is back online, delete the snapshot"
-            unlock = "pvefleet snapshot.unlock {guest} && " if guest.lock else ""
+            unlock = "pvefleet guest.unlock {guest} && " if guest.lock else ""
             fix = f"{advice}: `{unlock}pvefleet snapshot.delete {{guest}} {{snapshot}}`"
             yield SNAPSHOT_INCOMPLETE.finding(
                 subject, message, evidence, fix=fix, guest=guest.vmid, snapshot=snapshot.name

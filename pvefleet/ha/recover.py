@@ -291,5 +291,5 @@ def is_guest_unlocked(facts: ClusterFacts, *, vmid: int) -> Verdict:
     if guest is None or guest.lock is None:
         return unmet(f"the configuration of guest {vmid} could not be read")
     if guest.lock:
-        return unmet(f"guest {vmid} is locked ({guest.lock}); unlock it: {PROGRAM} snapshot.unlock {vmid}")
+        return unmet(f"guest {vmid} is locked ({guest.lock}); unlock it: {PROGRAM} guest.unlock {vmid}")
     return MET

@@ -206,7 +206,7 @@ def stuck_reasons(facts: ClusterFacts, resource: StuckResource) -> Iterator[str]
             f"{resource.crm_node}"
         )
     if resource.guest.lock:
-        unlock = f"{PROGRAM} snapshot.unlock {resource.guest.vmid}"
+        unlock = f"{PROGRAM} guest.unlock {resource.guest.vmid}"
         yield f"the guest is locked ({resource.guest.lock}) and cannot start; unlock it: {unlock}"
     if resource.failed_nodes:
         yield f"the guest failed to start on {', '.join(resource.failed_nodes)}"

@@ -30,7 +30,7 @@ _EMERGENCY_COMMANDS = tuple(
         ("node.evidence pve02", "check whether a node is confirmed down"),
         ("guest.failover pve02", "start a failed node's guests elsewhere"),
         ("cluster.expected 1", "lower expected votes to regain quorum"),
-        ("snapshot.unlock 100", "remove a stale lock from a guest"),
+        ("guest.unlock 100", "remove a stale lock from a guest"),
         ("cluster.restart-corosync", "restart corosync, one node at a time"),
         ("run.list", "list runs, including interrupted runs"),
         ("explain NOD-E-0001", "explain a finding code"),

@@ -101,6 +101,8 @@ class GuestValue:
     ha: bool = False
     stopped: bool = False
     """True if the guest's node or the black box shows that the guest was not running. False if that is unknown."""
+    was_running: bool = False
+    """True if the black box last saw the guest running on its unreachable node. Without a record, ``onboot``."""
     failback: bool = False
     ha_group: str = ""
     lock: str = ""
@@ -290,6 +292,7 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
             guest_needs = needs_from_config(guest.vmid, guest.type, conf, storages)
             value.onboot, value.datasets = guest_needs.onboot, tuple(disk.dataset for disk in guest_needs.disks)
             value.stopped |= guest_needs.template
+            value.was_running = last.state == "running" if last else value.onboot
             if not guest_needs.node_bound:
                 movable.add(guest.vmid)
             value.half_snapshots = tuple(snapshot.name for snapshot in conf.snapshots if snapshot.snapstate)

@@ -12,6 +12,7 @@ from pvefleet.core.errors import UsageError
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.guest_lanes import Limits
 from pvefleet.guests.selector import parse
+from pvefleet.guests.unlock import RemoveLock
 from pvefleet.snapshots.apply import ApplySnapshots
 from pvefleet.snapshots.create import CreateSnapshots
 from pvefleet.snapshots.delete_and_prune import DeleteSnapshots, PruneSnapshots
@@ -97,6 +98,12 @@ def unlock(fleet: Fleet, guest: str) -> UnlockGuest:
     """Return the procedure of ``snapshot.unlock``."""
     _require_one(fleet, guest)
     return UnlockGuest(guest)
+
+
+def remove_lock(fleet: Fleet, guest: str) -> RemoveLock:
+    """Return the procedure of ``guest.unlock``."""
+    _require_one(fleet, guest)
+    return RemoveLock(guest)
 
 
 def _require_one(fleet: Fleet, guest: str) -> None:

@@ -52,6 +52,7 @@ LEAVE_GUESTS_ALONE = {
     ),
     "replicas, snapshots and locks only": (
         "guest.salvage",
+        "guest.unlock",
         "replication.apply",
         "replication.create",
         "replication.delete",

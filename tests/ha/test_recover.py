@@ -115,7 +115,7 @@ def test_the_cause_is_told_and_keeps_it_from_being_started_in_vain(tmp_path: Pat
     _, why = looked_at(stage)
 
     assert why == [
-        "the guest is locked (backup) and cannot start; unlock it: fab snapshot.unlock 100",
+        "the guest is locked (backup) and cannot start; unlock it: fab guest.unlock 100",
         "the guest failed to start on pve02",
     ]
     assert "100 is locked (backup)" in plan(stage, "restart").refusals[0]

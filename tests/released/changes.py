@@ -33,6 +33,7 @@ from pvefleet.failover.procedure import Failover
 from pvefleet.failover.salvage import Salvage
 from pvefleet.guest_power.procedures import RebootGuests, ResumeGuests, ShutDownGuests, StartGuests, StopGuests
 from pvefleet.guests.replication_jobs import JobSettings
+from pvefleet.guests.unlock import RemoveLock
 from pvefleet.ha.disarm import ArmHa, DisarmHa
 from pvefleet.ha.manage_groups import AddGroup, RemoveGroup, SetGroup
 from pvefleet.ha.manage_resources import AddGuests, DisableGuests, EnableGuests, RemoveGuests, SetGuests
@@ -174,6 +175,7 @@ _TABLE = (
     Change(_APPLY, clusters.snapshots, "create/101"),
     Change(RollbackGuest("100", _OLDEST, int(NOW)), clusters.snapshots, "rollback/"),
     Change(UnlockGuest("100"), clusters.locked, "unlock/"),
+    Change(RemoveLock("100"), clusters.locked, "unlock/"),
     Change(DisarmHa(), with_ha, "ha/disarm"),
     Change(ArmHa(), disarmed, "ha/arm"),
     Change(AddGuests("102", "started", (("max_restart", "3"),)), clusters.under_ha, "ha.add"),

@@ -69,7 +69,7 @@ def test_killed_in_the_middle_everything_that_was_begun_is_whole(operator: Opera
     assert all(not row["lock"] for row in found.values())
 
 
-@pytest.mark.story("snapshot.unlock")
+@pytest.mark.story("snapshot.unlock", "guest.unlock")
 def test_what_a_killed_task_leaves_is_named_unlocked_and_deleted(operator: Operator, lab: Lab) -> None:
     lab.exec("pve01", ["sh", "-c", "echo '{\"qmsnapshot\": 60}' >/etc/pvelab/durations.json"])
     assert lab.exec("pve01", ["sh", "-c", f"qm snapshot 100 half >/dev/null 2>&1 &\n{KILL}"])[0] == 0
@@ -86,6 +86,10 @@ def test_what_a_killed_task_leaves_is_named_unlocked_and_deleted(operator: Opera
         operator.fab("snapshot.delete", "100", "half", "--yes", "--accept", "SNT-W-0006=its maker was killed").exit == 0
     )
     assert "half" not in names(operator, 100)
+
+    assert lab.exec("pve01", ["sed", "-i", "1i lock: migrate", "/etc/pve/local/qemu-server/100.conf"])[0] == 0
+    assert operator.fab("guest.unlock", "100", "--yes").exit == 0
+    assert b"lock:" not in lab.exec("pve01", ["qm", "config", "100"])[1]
     assert operator.fab("snapshot.orphans").exit == 0
 
 

@@ -101,10 +101,13 @@ def hops_to(name: str, inventory: Inventory, vias: Mapping[str, str]) -> tuple[H
     return (*hops_to(jump_host, inventory, vias), hop) if jump_host else (hop,)
 
 
-def ssh_argv(hops: Sequence[Hop], known_hosts: Path, command: str = "") -> tuple[str, ...]:
-    """Return the argv that opens a shell on the last hop of *hops*, or runs *command* in the login shell there."""
+def ssh_argv(hops: Sequence[Hop], known_hosts: Path, command: str = "", *, terminal: bool = False) -> tuple[str, ...]:
+    """Return the argv that opens a shell on the last hop of *hops*, or runs *command* in the login shell there.
+
+    With *terminal*, the command gets a pseudo-terminal.
+    """
     options = {"RemoteCommand": "none"} if command and hops[-1].config else {}
-    return (*_base_argv(hops, known_hosts, options), *([command] if command else []))
+    return (*_base_argv(hops, known_hosts, options, *(("-t",) if terminal else ())), *([command] if command else []))
 
 
 def master_argv(hops: Sequence[Hop], known_hosts: Path, socket: Path, through: Path | None = None) -> tuple[str, ...]:

@@ -1,0 +1,203 @@
+"""``guest.unlock``: remove a stale lock from a guest, after verifying that no running task holds it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import partial
+from typing import ClassVar
+
+from pvefleet.cluster import cluster_health
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.outside_hosts import hosts_outside_cluster
+from pvefleet.cluster.verdict import MET, Verdict, unmet
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.facts.base import QUORUM
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.section import Section
+from pvefleet.findings.snapshots import (
+    GUEST_INCOMPLETE,
+    GUEST_NOT_LOCKED,
+    LOCK_HELD_BY_TASK,
+    LOCK_IS_NOT_STALE,
+    LOCK_USE_UNKNOWN,
+    ROLLBACK_INTERRUPTED,
+)
+from pvefleet.guests import guest_marks
+from pvefleet.guests.guest_lanes import PROGRAMS, READS, PlacedGuest
+from pvefleet.guests.guest_marks import TYPE_LABELS
+from pvefleet.guests.locks import unlock_command
+from pvefleet.guests.selection import select_single_guest
+
+_UNFINISHED = {"create": "creation", "import": "import", "destroyed": "removal"}
+"""Locks of guests that are not yet or no longer complete, each with the name of the interrupted operation."""
+TASK_LOCKS = frozenset(
+    {
+        *("backup", "clone", "disk", "fstrim", "migrate", "mounted"),
+        *("rollback", "snapshot", "snapshot-delete", "suspending"),
+        *_UNFINISHED,
+    }
+)
+"""Locks that tasks hold while they run, and leave behind if they are killed."""
+_CROSS_NODE_LOCKS = frozenset({"clone", "migrate"})
+"""Locks whose task may run on a node other than the guest's."""
+_HIBERNATED = "suspended"
+_LEFT_BEHIND = {
+    "backup": "an incomplete archive, frozen file systems, a fleecing image or a snapshot named vzdump",
+    "clone": "an incomplete clone and its disks",
+    "create": "missing or partly written disks",
+    "destroyed": "a configuration whose disks are partly deleted",
+    "disk": "a partial copy of a volume on the target storage",
+    "import": "missing or partly written disks",
+    "migrate": "copies of the disks or a paused instance on the target node",
+    "rollback": "disks of which only some were rolled back",
+    "snapshot": "an incomplete snapshot or frozen file systems",
+    "snapshot-delete": "a partly deleted snapshot",
+    "suspending": "a paused VM and a volume with part of its RAM",
+}
+"""What the interrupted operation may have left behind, by its lock."""
+_TIMEOUT = 15.0
+
+
+@dataclass(frozen=True, slots=True)
+class Premise:
+    """The guest and its lock.
+
+    Attributes:
+        lock: the lock; empty if the guest is not locked.
+        half: the names of incomplete snapshots.
+    """
+
+    place: PlacedGuest
+    lock: str
+    half: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveLock(Procedure[Premise]):
+    """Remove the lock that a task left behind.
+
+    Attributes:
+        guest: a selector that matches exactly one guest.
+        accepted: the accepted risks, as ``CODE:SUBJECT``.
+    """
+
+    name: ClassVar[str] = "guest.unlock"
+    any_lock: ClassVar[bool] = True
+    """Also remove locks of an unknown kind, and require the task list of every node for all locks."""
+    reads: ClassVar[frozenset[Section]] = frozenset({QUORUM, GUEST_CONFIGS, *READS})
+    premise_type: ClassVar[type[Premise]] = Premise
+    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
+
+    guest: str
+    accepted: tuple[str, ...] = ()
+
+    @property
+    def summary(self) -> str:
+        return f"unlock guest {self.guest}"
+
+    @property
+    def nothing_to_do_reason(self) -> str:
+        return f"guest {self.guest} is not locked"
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        guest = select_single_guest(facts, self.guest)
+        yield from unlock_findings(facts, node=guest.node, vmid=guest.vmid, any_lock=self.any_lock)
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        guest = select_single_guest(facts, self.guest)
+        current = guest_marks.marked_guest(facts, node=guest.node, vmid=guest.vmid)
+        if current is None or current.conf is None:
+            raise Refused(f"the configuration of guest {guest.vmid} could not be read on {guest.node}")
+        incomplete = tuple(snapshot.name for snapshot in current.conf.snapshots if snapshot.snapstate)
+        return Premise(PlacedGuest(guest.vmid, guest.type, guest.node), current.conf.get("lock") or "", incomplete)
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        left = _LEFT_BEHIND.get(premise.lock)
+        return (f"the interrupted operation may have left {left}",) if left else ()
+
+    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
+        vmid = premise.place.vmid
+        return tuple(
+            f"Delete the incomplete snapshot: {PROGRAM} snapshot.delete {vmid} {name}" for name in premise.half
+        )
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        """Yield one lane with one step, or no lane if the guest is not locked."""
+        place = premise.place
+        if not premise.lock:
+            return
+        yield Lane(
+            (
+                Step(
+                    id=f"unlock/{place.vmid}",
+                    title=f"remove the {premise.lock} lock from {place.label}",
+                    reads=READS,
+                    gate=(
+                        partial(cluster_health.is_pmxcfs_writable, node=place.node),
+                        *((partial(are_all_tasks_known, owner=place.node),) if self.any_lock else ()),
+                        partial(
+                            guest_marks.is_free_to_change,
+                            node=place.node,
+                            vmid=place.vmid,
+                            removable_locks=(premise.lock,),
+                        ),
+                    ),
+                    act=(unlock_command(place, (premise.lock,)),),
+                    done=(partial(guest_marks.is_unlocked, node=place.node, vmid=place.vmid),),
+                    timeout=_TIMEOUT,
+                    atomic=True,
+                ),
+            )
+        )
+
+
+def _nodes_with_unknown_tasks(facts: ClusterFacts, owner: str) -> list[str]:
+    """Return the nodes of the owner's cluster whose task list was not read, including those missing in hosts.toml."""
+    outside = hosts_outside_cluster(facts)
+    names = [*(node.name for node in facts.nodes), *(peer.name for peer in membership(facts).peers)]
+    relevant = [owner] if owner in outside else [name for name in dict.fromkeys(names) if name not in outside]
+    read = {node.name for node in facts.nodes if node.marks and node.marks.tasks.value is not None}
+    return [name for name in relevant if name not in read]
+
+
+def are_all_tasks_known(facts: ClusterFacts, *, owner: str) -> Verdict:
+    """Check that the running tasks of every node in the cluster of *owner* were read."""
+    unread = _nodes_with_unknown_tasks(facts, owner)
+    return unmet(f"the task list of {', '.join(unread)} could not be read") if unread else MET
+
+
+def unlock_findings(facts: ClusterFacts, *, node: str, vmid: int, any_lock: bool) -> Iterator[Finding]:
+    """Yield findings for what blocks removing the guest's lock or makes it risky."""
+    guest = guest_marks.marked_guest(facts, node=node, vmid=vmid)
+    if guest is None or guest.conf is None:
+        message = f"the configuration of guest {vmid} could not be read on {node}"
+        yield LOCK_USE_UNKNOWN.finding(str(vmid), message, node=node)
+        return
+    name, lock = f"{TYPE_LABELS[guest.type]} {vmid}", guest.conf.get("lock")
+    if not lock:
+        yield GUEST_NOT_LOCKED.finding(str(vmid), f"{name} is not locked")
+        return
+    if lock == _HIBERNATED or not (any_lock or lock in TASK_LOCKS):
+        message = f"{name} is locked ({lock}), but this is not a lock that a task leaves behind"
+        yield LOCK_IS_NOT_STALE.finding(str(vmid), message, node=node)
+        return
+    unread = _nodes_with_unknown_tasks(facts, node)
+    is_held_locally = lock in TASK_LOCKS and lock not in _CROSS_NODE_LOCKS and node not in unread
+    if unread and (any_lock or not is_held_locally):
+        message = f"{name} is locked ({lock}), and the task list of {', '.join(unread)} could not be read"
+        fix = "This lock needs a check of only the guest's own node: `pvefleet snapshot.unlock {subject}`"
+        yield LOCK_USE_UNKNOWN.finding(str(vmid), message, fix=fix if is_held_locally else "", node=unread[0])
+    elif tasks := guest_marks.lock_holding_tasks(facts, guest):
+        names = [task.upid.text for task in tasks]
+        message = f"{name} is locked ({lock}) by a task that is still running"
+        yield LOCK_HELD_BY_TASK.finding(str(vmid), message, names, node=tasks[0].upid.node)
+    elif lock == "rollback":
+        yield ROLLBACK_INTERRUPTED.finding(str(vmid), f"a snapshot rollback of {name} was interrupted")
+    elif lock in _UNFINISHED:
+        message = f"the {_UNFINISHED[lock]} of {name} was interrupted, so the guest may be incomplete"
+        yield GUEST_INCOMPLETE.finding(str(vmid), message, node=node, program=PROGRAMS[guest.type])
