@@ -235,9 +235,9 @@ _EMPTYING = {
 @fleet(
     targets=Targets.NAMED,
     changes=True,
-    help={**_EMPTYING, "update": "Upgrade all packages on each node before its reboot."},
+    help={**_EMPTYING, "update": "Upgrade all packages on each node before its reboot.", "if-needed": "Skip nodes that have no pending kernel and, with --update, nothing to upgrade."},
 )
-def reboot(c, stop_rest=False, eject=False, update=False):
+def reboot(c, stop_rest=False, eject=False, update=False, if_needed=False):
     """Drain and reboot nodes, one at a time.
 
     Each node is drained as by node.drain, rebooted, and gets its guests back
@@ -249,11 +249,30 @@ def reboot(c, stop_rest=False, eject=False, update=False):
     intervention required.
 
       pvefleet node.reboot pve02 --plan
-      pvefleet node.reboot pve01 pve02 pve03 --update
+      pvefleet node.reboot pve01 pve02 pve03 --update --if-needed
     """
     from pvefleet.drain.command import reboot as build_procedure
 
-    return build_procedure(c.fleet, stop_rest=stop_rest, eject=eject, update=update)
+    return build_procedure(c.fleet, stop_rest=stop_rest, eject=eject, update=update, if_needed=if_needed)
+
+
+@fleet(targets=Targets.NAMED, changes=True)
+def update(c):
+    """Upgrade packages without a reboot.
+
+    Upgrades one node at a time, while its guests keep running on it. The next
+    node follows once quorum, HA and the node's services are healthy. Refused if
+    the upgrade would remove Proxmox VE or change its major release. --plan lists
+    the pending packages without running apt-get update. The report shows what
+    was upgraded or held back, and which nodes need a reboot.
+    Exit codes: 0 done, 3 refused, 20 stopped midway (see run.resume), 21 manual
+    intervention required.
+
+      pvefleet node.update pve01 pve02 pve03 --plan
+    """
+    from pvefleet.drain.update_nodes import Update
+
+    return Update(tuple(target.name for target in c.fleet.targets))
 
 
 @fleet(targets=Targets.ONE, changes=True, help=_EMPTYING)

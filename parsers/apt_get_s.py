@@ -4,7 +4,8 @@ Schema::
 
     {"upgraded": integer, "new": integer, "removed": integer, "kept_back": integer,
      "installs": [{"name": string, "old": string or null, "new": string}],
-     "removals": [{"name": string, "old": string or null, "new": null}]}
+     "removals": [{"name": string, "old": string or null, "new": null}],
+     "held_back": [string]}
 """
 
 from __future__ import annotations
@@ -22,6 +23,10 @@ info = Info("`apt-get -s dist-upgrade` command parser", magic_commands=("apt-get
 _COUNTS = re.compile(
     r"([0-9]+) upgraded, ([0-9]+) newly installed, (?:[0-9]+ reinstalled, )?(?:[0-9]+ downgraded, )?"
     r"([0-9]+) to remove and ([0-9]+) not upgraded\."
+)
+_HELD_BACK = (
+    "The following packages have been kept back:",
+    "The following upgrades have been deferred due to phasing:",
 )
 _PARTLY_INSTALLED = re.compile(r"[0-9]+ not fully installed or removed\.")
 _INSTALL = re.compile(r"Inst (\S+)(?: \[([^\]\s]+)\])? \(([^\s()]+)(?: [^()]*)?\)(?: \[[^\]]*\])*")
@@ -54,12 +59,13 @@ class Upgrade:
     kept_back: int
     installs: tuple[PackageChange, ...]
     removals: tuple[PackageChange, ...]
+    held_back: tuple[str, ...] = ()
 
 
 def read(text: str) -> Upgrade:
     """Read ``apt-get -s dist-upgrade``.
 
-    The text before apt's summary line repeats the same information, and is ignored.
+    Of the text before apt's summary line, only the names of the packages that are held back are used.
 
     Raises:
         ParseError: the summary line is missing, a later line is not understood, or too few packages are listed.
@@ -87,7 +93,15 @@ def read(text: str) -> Upgrade:
             raise source.error("unrecognized action in the apt-get output", number)
     if len(installs) < upgraded + new or len(removals) < removed:
         raise source.error("fewer packages are listed than apt's summary line reports", summary_index + 1)
-    return Upgrade(upgraded, new, removed, kept_back, tuple(installs.values()), tuple(removals.values()))
+    held_back: list[str] = []
+    heading = ""
+    for line in source.lines[:summary_index]:
+        if not line.startswith(" "):
+            heading = line
+        elif heading in _HELD_BACK:
+            held_back += line.split()
+    changes = tuple(installs.values()), tuple(removals.values())
+    return Upgrade(upgraded, new, removed, kept_back, *changes, tuple(held_back))
 
 
 def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]:  # noqa: ARG001

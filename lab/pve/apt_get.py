@@ -70,6 +70,18 @@ def _update(folder: Path) -> int:
     return 0
 
 
+def _set_version(dpkg: Path, name: str, version: str) -> None:
+    """Record a package's version in dpkg's database. An empty version removes the package."""
+    status = dpkg / "status"
+    entries = [entry for entry in status.read_text().strip().split("\n\n") if not entry.startswith(f"Package: {name}\n")]
+    if version:
+        entries.append(
+            f"Package: {name}\nStatus: install ok installed\nMaintainer: lab\nArchitecture: all\n"
+            f"Version: {version}\nDescription: a package of the lab"
+        )
+    status.write_text("".join(f"{entry}\n\n" for entry in entries))
+
+
 def _upgrade(folder: Path, dpkg: Path, seconds: float) -> int:
     if any(one.name.isdigit() for one in (dpkg / "updates").glob("*")):
         print(_INTERRUPTED, end="", file=sys.stderr)
@@ -85,6 +97,7 @@ def _upgrade(folder: Path, dpkg: Path, seconds: float) -> int:
         verb, name, *_ = line.split()
         print(f"{'Removing' if verb == 'Remv' else 'Setting up'} {name} ...", flush=True)
         time.sleep(seconds / len(found))
+        _set_version(dpkg, name, line.partition("(")[2].partition(" ")[0])
         if name.startswith("proxmox-kernel-") and name.endswith("-pve-signed"):
             kernel = name.removeprefix("proxmox-kernel-").removesuffix("-signed")
             Path("/boot").mkdir(exist_ok=True)

@@ -133,6 +133,7 @@ PROCEDURES = {
     "node.reboot": "pvefleet.drain.reboot_nodes:Reboot",
     "node.shutdown": "pvefleet.drain.shutdown_node:Shutdown",
     "node.undrain": "pvefleet.drain.undrain_node:Undrain",
+    "node.update": "pvefleet.drain.update_nodes:Update",
     "ha.set-group": "pvefleet.ha.manage_groups:SetGroup",
     "ha.set-rule": "pvefleet.ha.manage_rules:SetRule",
     "replication.apply": "pvefleet.replication.apply:ApplyJobs",

@@ -16,7 +16,7 @@ from pvefleet.drain.drain_node import Drain
 from pvefleet.drain.drain_plan import DrainPlan
 from pvefleet.drain.guest_verdicts import StoppedGuest
 from pvefleet.drain.reboot_nodes import Premise as RebootPremise
-from pvefleet.drain.reboot_nodes import Reboot, UpdateAndReboot
+from pvefleet.drain.reboot_nodes import Reboot
 from pvefleet.drain.shutdown_node import Shutdown
 from pvefleet.drain.undrain_node import Undrain, UndrainPlan
 from pvefleet.engine import journal_copies
@@ -31,11 +31,10 @@ _RETURNING = (Undrain.name, Reboot.name)
 """The procedures that return a node's guests to it when they complete."""
 
 
-def reboot(fleet: Fleet, *, stop_rest: bool, eject: bool, update: bool = False) -> Reboot:
+def reboot(fleet: Fleet, *, stop_rest: bool, eject: bool, update: bool = False, if_needed: bool = False) -> Reboot:
     """Return the procedure that reboots the selected nodes."""
     nodes = tuple(target.name for target in fleet.targets)
-    kind = UpdateAndReboot if update else Reboot
-    return kind(nodes, stop_rest=stop_rest, eject=eject, here=fleet.environment.hostname(), update=update)
+    return Reboot(nodes, stop_rest=stop_rest, eject=eject, here=fleet.environment.hostname(), update=update, if_needed=if_needed)
 
 
 def shutdown(fleet: Fleet, *, stop_rest: bool, eject: bool) -> Shutdown:

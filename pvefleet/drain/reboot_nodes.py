@@ -9,16 +9,17 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from pvefleet.cluster import cluster_health, next_boot, qdevice, votes
-from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.package_report import NodePackages
+from pvefleet.cluster.run import GuestMove, RunReport
 from pvefleet.cluster.timers import cluster_timers
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.drain import ceph_steps, checks, node_outage, node_steps, stop_steps, update_packages
+from pvefleet.drain import ceph_steps, checks, node_outage, node_steps, stop_steps, update_need, update_packages
 from pvefleet.drain.ceph_steps import CephBefore
 from pvefleet.drain.drain_plan import (
     READS,
@@ -32,14 +33,14 @@ from pvefleet.drain.drain_plan import (
 from pvefleet.drain.guest_verdicts import GuestVerdicts
 from pvefleet.drain.options import DrainOptions
 from pvefleet.engine import expected_findings
-from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_marks import GUEST_MARKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.next_boot import NEXT_BOOT
-from pvefleet.facts.packages import PACKAGES
 from pvefleet.facts.section import Reads, Section
+from pvefleet.findings.drain import GUESTS_CANNOT_MIGRATE
 from pvefleet.findings.reboots import RESUME_FROM_ANOTHER_HOST
 from pvefleet.guests import guest_state
 from pvefleet.guests.guest_state import GuestPromise
@@ -62,12 +63,14 @@ class Turn:
         boot: the node's boot ID before the reboot.
         rests: the node was already in maintenance mode, and stays in it.
         lists: how many times pvefleet had run ``apt-get update`` on the node before.
+        blocked: a guest cannot leave the node. The plan is allowed only because it expects to skip the node.
     """
 
     emptied: DrainPlan
     boot: str
     rests: bool
     lists: int = 0
+    blocked: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +90,7 @@ class Reboot(Procedure[Premise]):
     Attributes:
         here: the name of the host on which the run was started.
         update: upgrade each node's packages before its reboot. See :class:`UpdateAndReboot`.
+        if_needed: skip the nodes that have no pending kernel and, with *update*, nothing to upgrade.
     """
 
     name: ClassVar[str] = "node.reboot"
@@ -101,10 +105,15 @@ class Reboot(Procedure[Premise]):
     here: str = ""
     accepted: tuple[str, ...] = ()
     update: bool = False
+    if_needed: bool = False
+
+    def __new__(cls, *_arguments: Any, **options: Any) -> Reboot:  # noqa: PYI034
+        """Choose the class that reads the package facts, also for options that come from a journal."""
+        return object.__new__(UpdateAndReboot if cls is Reboot and options.get("update") else cls)
 
     @property
     def summary(self) -> str:
-        return f"{'update and ' if self.update else ''}reboot {', '.join(self.nodes)}"
+        return f"{'update and ' if self.update else ''}reboot {', '.join(self.nodes)}{' if needed' * self.if_needed}"
 
     @property
     def drain_options(self) -> DrainOptions:
@@ -118,9 +127,17 @@ class Reboot(Procedure[Premise]):
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the blockers for all nodes, before the first node goes down."""
-        command = (self.name, *self.nodes, *(("--update",) if self.update else ()))
-        yield from node_outage.findings(facts, self._order(facts), self.drain_options, here="", command=command)
-        for node in (name for name in self.nodes if self._runs_on(facts, name)):
+        command = (self.name, *self.nodes, *("--update",) * self.update, *("--if-needed",) * self.if_needed)
+        order = self._order(facts)
+        if not order:
+            return
+        if not self.if_needed:
+            yield from update_need.cheaper_remedies(facts, self.nodes, update=self.update)
+        idle = [node for node in order if self.if_needed and update_need.is_idle(facts, node, update=self.update)]
+        for finding in node_outage.findings(facts, order, self.drain_options, here="", command=command):
+            if not (finding.code == GUESTS_CANNOT_MIGRATE and finding.subject in idle):
+                yield finding
+        for node in (name for name in order if self._runs_on(facts, name)):
             yield RESUME_FROM_ANOTHER_HOST.finding(
                 node, f"{node} is rebooted last, after you resume the run from another host"
             )
@@ -130,7 +147,14 @@ class Reboot(Procedure[Premise]):
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         return plan_rows(facts, self._order(facts), self.drain_options)
 
+    def planned_packages(self, facts: ClusterFacts) -> tuple[NodePackages, ...]:
+        return tuple(update_need.pending_packages(facts, node) for node in self.nodes if self.update)
+
     def premise(self, facts: ClusterFacts) -> Premise:
+        if self.if_needed and (unread := [node for node in self.nodes if update_need.needs_reboot(facts, node) is None]):
+            raise Refused(f"it is unknown whether {listed(unread)} must be rebooted: the kernels could not be read")
+        if not self._order(facts):
+            raise NothingToDo(f"no kernel is pending on {listed(self.nodes)}")
         timers = cluster_timers(facts)
         if timers is None:
             raise Refused("the corosync timeouts could not be read on any node")
@@ -140,36 +164,52 @@ class Reboot(Procedure[Premise]):
         if self.update:
             turns = tuple(_with_lists(facts, turn) for turn in turns)
         hold = max(_MIN_STABLE_SECONDS, 2 * (timers.worst_case - timers.token))
-        return Premise(turns, qdevice.is_qdevice_voting(facts).met, hold, ceph_steps.state_before(facts, self.nodes))
+        return Premise(turns, qdevice.is_qdevice_voting(facts).met, hold, ceph_steps.state_before(facts, self._order(facts)))
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Return the downtime of the guests of all nodes."""
         node = self.nodes[0] if len(self.nodes) == 1 else "the guest's node"
         until = f"{node} has {'been updated and ' if self.update else ''}rebooted"
-        return drain_impact([turn.emptied for turn in premise.turns], until=until, and_back=True)
+        lines = drain_impact([turn.emptied for turn in premise.turns], until=until, and_back=True)
+        idle = [node for node in self.nodes if self.if_needed and update_need.is_idle(facts, node, update=self.update)]
+        unless = " unless apt-get update finds an upgrade" if self.update else ""
+        return (*lines, f"skipped{unless}, with no guest moved: {listed(idle)}") if idle else lines
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane, so that a node's turn begins only after the previous node has its guests back."""
-        steps = [step for turn in premise.turns for step in self._turn(turn, premise)]
-        if self.update:
-            steps.insert(0, update_packages.apt_update_step({turn.emptied.node: turn.lists for turn in premise.turns}))
-        yield Lane(ceph_steps.with_noout(steps, premise.ceph, by=f"{self.name} {','.join(self.nodes)}"))
+        first = [update_packages.apt_update_step(_update_counts(premise))] if self.update else []
+        steps: list[Step] = []
+        for turn in premise.turns:
+            node, turn_steps = turn.emptied.node, self._turn(turn, premise)
+            if self.update and self.if_needed:
+                first.append(update_need.decision_step(node, turn.lists, reboots=True, blocked=turn.blocked))
+                turn_steps = update_need.only_if_needed(turn_steps, node)
+            steps += turn_steps
+        yield Lane((*first, *ceph_steps.with_noout(steps, premise.ceph, by=f"{self.name} {','.join(self.nodes)}")))
 
     def _turn(self, turn: Turn, premise: Premise) -> Iterator[Step]:
         """Yield the steps for one node. The steps before the reboot are not repeated after it."""
         yield from self._drain_steps(turn)
         if self.update:
-            steps = update_packages.upgrade_steps(turn.emptied.node, turn.lists, turn.emptied.within)
+            node = turn.emptied.node
+            is_empty = (partial(checks.ha_guests_have_left, node=node), partial(checks.nothing_runs, node=node))
+            steps = update_packages.upgrade_steps(node, turn.lists, turn.emptied.within, gate=is_empty)
             yield from (_before_reboot(step, turn) for step in steps)
         yield self._reboot(turn, premise)
         yield from self._return_steps(turn)
         boots = {other.emptied.node: other.boot for other in premise.turns}
-        yield from ceph_steps.recovery_steps(premise.ceph, turn.emptied.node, boots)
-        yield from guest_state.verification_step(_promises_after(turn, premise), id=f"verify/{turn.emptied.node}")
+        # The next node may be skipped, so its boot ID cannot show that Ceph had recovered.
+        recovery = ceph_steps.recovery_steps(premise.ceph, turn.emptied.node, boots)
+        yield from (replace(step, trust_journal=self.if_needed) for step in recovery)
+        holds_noout = premise.ceph is not None and not premise.ceph.noout
+        promises = _promises_after(turn, premise)
+        yield from guest_state.verification_step(promises, id=f"verify/{turn.emptied.node}", open_run=holds_noout)
 
     def _order(self, facts: ClusterFacts) -> tuple[str, ...]:
         """Return the nodes in the order of their turns: the CRM master late, and the local node last."""
         order = votes.corosync_restart_order(facts, self.nodes)
+        if self.if_needed and not self.update:
+            order = tuple(node for node in order if not update_need.is_idle(facts, node, update=False))
         return tuple(sorted(order, key=lambda node: self._runs_on(facts, node)))
 
     def _runs_on(self, facts: ClusterFacts, node: str) -> bool:
@@ -207,7 +247,7 @@ class Reboot(Procedure[Premise]):
                 stable_for=_HA_ROUND,
             )
         yield from (stop_steps.start_step(guest, drain.node, drain.through) for guest in drain.stops)
-        yield from (node_steps.migrate_back_step(migration, drain.pve_names) for migration in drain.migrations)
+        yield from (node_steps.migrate_back_step(migration, drain.pve_names, allow_maintenance=turn.rests) for migration in drain.migrations)
 
     def _reboot(self, turn: Turn, premise: Premise) -> Step:
         node = turn.emptied.node
@@ -222,7 +262,7 @@ class Reboot(Procedure[Premise]):
                 cluster_health.all_links_connected,
                 partial(node_outage.cluster_can_spare, node=node, accepted=self.accepted),
                 partial(checks.ha_guests_have_left, node=node),
-                partial(guest_state.guests_as_promised, promises=turn.emptied.promises),
+                partial(guest_state.guests_as_promised, promises=turn.emptied.promises, open_run=True),
                 partial(checks.nothing_runs, node=node),
                 *ceph_steps.node_stop_gates(node, accepted=self.accepted),
             ),
@@ -243,11 +283,8 @@ class Reboot(Procedure[Premise]):
             stable_for=premise.hold,
         )
 
-    def measure_result(self, premise: Premise, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:  # noqa: ARG002
-        """Return the modified configuration files that the upgrades have kept."""
-        if not self.update:
-            return ()
-        return tuple(update_packages.kept_files(observe(frozenset({PACKAGES})), self.nodes))
+    def amend_report(self, report: RunReport, premise: Premise, observe: Callable[[Reads], ClusterFacts]) -> RunReport:
+        return update_need.with_package_results(report, _update_counts(premise), observe) if self.update else report
 
     def recovery(self, premise: Premise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
         """Name the guests that the run has stopped, and the nodes that it has not rebooted."""
@@ -255,6 +292,7 @@ class Reboot(Procedure[Premise]):
         remaining = [turn.emptied.node for turn in premise.turns if f"reboot/{turn.emptied.node}" not in acted]
         if 0 < len(remaining) < len(premise.turns):
             options = {"--stop-rest": self.stop_rest, "--eject": self.eject, "--update": self.update}
+            options["--if-needed"] = self.if_needed
             arguments = " ".join((*remaining, *(option for option, given in options.items() if given)))
             notes += (
                 f"some nodes were not rebooted. If you abort the run, continue with: {PROGRAM} node.reboot {arguments}",
@@ -277,7 +315,11 @@ class UpdateAndReboot(Reboot):
     """A reboot with ``--update``. Its plan also simulates the upgrade, which takes about a second on each node."""
 
     __slots__ = ()
-    reads: ClassVar[frozenset[Section]] = Reboot.reads | update_packages.READS
+    reads: ClassVar[frozenset[Section]] = Reboot.reads | update_need.READS
+
+
+def _update_counts(premise: Premise) -> dict[str, int]:
+    return {turn.emptied.node: turn.lists for turn in premise.turns}
 
 
 def _end_maintenance_step(turn: Turn) -> Step:
@@ -318,4 +360,4 @@ def turn_of(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Turn:
     machine = next((member.machine.value for member in facts.responding_nodes if member.name == node), None)
     if machine is None:
         raise Refused(f"the boot ID of {node} could not be read")
-    return Turn(found, machine.boot_id, checks.in_maintenance(facts, node=node).met)
+    return Turn(found, machine.boot_id, checks.in_maintenance(facts, node=node).met, blocked=bool(verdicts.blocked))

@@ -1,4 +1,4 @@
-"""Upgrade a node's packages between its drain and its reboot: the checks on what apt would do, and the steps.
+"""Upgrade a node's packages, with or without a reboot: the checks on what apt would do, and the steps.
 
 ``apt-get update`` runs twice: on all nodes before the first drain, which decides whether any node may be upgraded, and
 again on each node immediately before its own upgrade.
@@ -16,7 +16,6 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.versions import version_numbers
-from pvefleet.drain import checks
 from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -24,7 +23,7 @@ from pvefleet.facts.detached import FOLDER, TASKS
 from pvefleet.facts.guest_marks import GUEST_MARKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
-from pvefleet.facts.packages import LISTS_READ, PACKAGES, UPGRADED, PackageState
+from pvefleet.facts.packages import BEFORE_UPGRADE, LIST_VERSIONS, LISTS_READ, PACKAGES, UPGRADED, PackageState
 from pvefleet.facts.packages import UPGRADE as UPGRADE_SECTION
 from pvefleet.findings.reboots import (
     PACKAGES_PARTLY_INSTALLED,
@@ -63,7 +62,9 @@ lists() {{ apt-get -q -o DPkg::Lock::Timeout=300 update --error-on=any; }}
 lists || {{ sleep 15; echo "once more"; lists; }} || failed
 over
 """
-_UPGRADE = f"""{_COMMON}\
+# A second attempt keeps the versions that the first one has recorded, so that the report covers both.
+_UPGRADE = f"""{_COMMON}{LIST_VERSIONS}\
+[ "$(head -n 1 "$4" 2>/dev/null)" = "$number" ] || {{ {{ echo "$number" && versions; }} >"$4.new" && mv -T "$4.new" "$4"; }}
 apt-get -q -y -o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=600 \\
   -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold dist-upgrade || failed
 apt-get -s dist-upgrade | grep -q '^0 upgraded, 0 newly installed, 0 to remove ' || {{
@@ -194,12 +195,17 @@ def apt_update_step(since: Mapping[str, int]) -> Step:
     )
 
 
-def upgrade_steps(node: str, since: int, gate_timeout: float) -> Iterator[Step]:
+def upgrade_number(since: int) -> int:
+    """Return the value of the ``apt-get update`` counter at the upgrade, if it was *since* before the run."""
+    return since + 2
+
+
+def upgrade_steps(node: str, since: int, gate_timeout: float, *, gate: tuple[Check, ...]) -> Iterator[Step]:
     """Yield the steps that upgrade a node's packages.
 
-    They wait up to *gate_timeout* seconds for the node to be empty.
+    They wait up to *gate_timeout* seconds for *gate*, the checks that the node is ready.
     """
-    number = since + 2
+    number = upgrade_number(since)
     yield Step(
         id=f"lists/{node}",
         title=f"run apt-get update on {node}",
@@ -219,15 +225,14 @@ def upgrade_steps(node: str, since: int, gate_timeout: float) -> Iterator[Step]:
         gate=(
             partial(detached_tasks.is_not_running, node=node, task=UPGRADE),
             partial(upgrade_is_allowed, node=node),
-            partial(checks.ha_guests_have_left, node=node),
-            partial(checks.nothing_runs, node=node),
+            *gate,
         ),
         gate_timeout=gate_timeout,
         act=(
             detached.start(
                 node,
                 UPGRADE,
-                ("/bin/sh", "-c", _UPGRADE, "pvefleet-upgrade", _log(UPGRADE), str(number), UPGRADED),
+                ("/bin/sh", "-c", _UPGRADE, "pvefleet-upgrade", _log(UPGRADE), str(number), UPGRADED, BEFORE_UPGRADE),
                 seconds=_UPGRADE_SECONDS,
                 note="apt-get dist-upgrade (non-interactive; keeps modified configuration files)",
             ),

@@ -167,6 +167,7 @@ def step_history(entries: Iterable[Entry]) -> History:
     """
     intents: dict[str, set[int]] = {}
     ended: set[str] = set()
+    skipped: set[str] = set()
     for entry in (entry for entry in entries if entry.step):
         if entry.phase in (Phase.INTENT, Phase.DONE, Phase.STUCK):
             intents.setdefault(entry.step, set()).add(entry.epoch)
@@ -175,8 +176,10 @@ def step_history(entries: Iterable[Entry]) -> History:
             intents.get(entry.step, set()).discard(entry.epoch)
         if entry.phase in COMPLETED_PHASES:
             ended.add(entry.step)
+        if entry.phase == Phase.SKIPPED:
+            skipped.add(entry.step)
     acted = frozenset(step for step, epochs in intents.items() if epochs)
-    return History(acted - ended, acted, frozenset(ended))
+    return History(acted - ended, acted, frozenset(ended), frozenset(skipped))
 
 
 def run_state(entries: Iterable[Entry]) -> RunState:

@@ -134,6 +134,7 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
         idle="" if steps or refusals else idle_reason,
         next_command=(suggestion or procedure.status_command) if refusals else "" if steps else procedure.next_command,
         impact=procedure.impact(premise, facts) if steps and not refusals else (),
+        packages=procedure.planned_packages(facts),
     )
     return Planned(procedure, facts, premise, lanes, report, transient)
 

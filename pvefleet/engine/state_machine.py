@@ -31,6 +31,8 @@ class Phase(StrEnum):
     """The step has acted, and its checks pass."""
     ALREADY = "already"
     """The step was skipped, because its effect already existed."""
+    SKIPPED = "skipped"
+    """The step was not needed, according to a decision that a resumed run keeps."""
     REFUSED = "refused"
     """The gate failed, and the step has not acted."""
     STUCK = "stuck"
@@ -39,7 +41,7 @@ class Phase(StrEnum):
     """A pause was requested before the step acted."""
 
 
-COMPLETED_PHASES = frozenset({Phase.DONE, Phase.ALREADY})
+COMPLETED_PHASES = frozenset({Phase.DONE, Phase.ALREADY, Phase.SKIPPED})
 """The phases in which a step is complete."""
 
 
@@ -108,11 +110,13 @@ class History:
         begun: steps whose commands may still be running.
         acted: steps that have acted, or may have.
         ended: steps that are complete.
+        skipped: the steps of *ended* that were not needed.
     """
 
     begun: frozenset[str] = frozenset()
     acted: frozenset[str] = frozenset()
     ended: frozenset[str] = frozenset()
+    skipped: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,10 +158,19 @@ def drive_lane(lane: Lane, history: History) -> Generator[Effect, Any, Stopped |
     started = history.acted | history.ended
     steps = [step for step in lane.steps if not (step.restored_by and step.restored_by in started)]
     steps = [step for step in steps if not (step.trust_journal and step.id in history.ended)]
+    steps = [step for step in steps if step.id not in history.skipped]
+    skipped = set(history.skipped)
     # Completed steps are checked again. Nothing acts between them, so one poll serves them all.
     reads = Reads().union(*(step.reads for step in steps if step.id in history.ended))
     facts: ClusterFacts | None = None
     for index, step in enumerate(steps):
+        if step.skipped_with in skipped:
+            yield Record(step, Phase.SKIPPED)
+            continue
+        if step.skip_if is not None:
+            if undecided := (yield from _decide(step, step.skip_if, skipped)):
+                return undecided
+            continue
         if step.id in history.ended:
             if facts is None:
                 facts = yield Observe(step, reads)
@@ -169,6 +182,23 @@ def drive_lane(lane: Lane, history: History) -> Generator[Effect, Any, Stopped |
         if stopped is not None:
             return stopped
         facts = None
+    return None
+
+
+def _decide(step: Step, skip_if: Check, skipped: set[str]) -> Generator[Effect, Any, Stopped | None]:
+    """Make a step's decision on a poll that passes its gate, and add the step to *skipped* if *skip_if* is met."""
+    observe = Observe(step, step.reads | step.gate_reads)
+    facts = yield observe
+    gate = first_unmet(step.gate, facts)
+    if not gate.met and (gate := (yield AwaitGate(step, 0.0))).met:
+        facts = yield observe
+        gate = first_unmet(step.gate, facts)
+    if not gate.met:
+        return (yield from _stop(step, Phase.REFUSED, gate.why))
+    verdict = skip_if(facts)
+    if verdict.met:
+        skipped.add(step.id)
+    yield Record(step, Phase.SKIPPED if verdict.met else Phase.ALREADY, verdict.why)
     return None
 
 

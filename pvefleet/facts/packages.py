@@ -3,19 +3,31 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import TYPE_CHECKING, TypeVar
 
 from parsers import apt_get_s
-from parsers.apt_get_s import Upgrade
+from parsers.apt_get_s import PackageChange, Upgrade
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
+
+if TYPE_CHECKING:
+    from pvefleet.facts.cluster_facts import ClusterFacts
+
+T = TypeVar("T")
 
 STATE_DIRECTORY = "/var/lib/pvefleet"
 LISTS_READ = f"{STATE_DIRECTORY}/package-lists"
 """Counts pvefleet's runs of ``apt-get update``. It is written right after each of them."""
 UPGRADED = f"{STATE_DIRECTORY}/packages-upgraded"
 """Holds the value of that counter at the last upgrade that left no package to upgrade."""
+BEFORE_UPGRADE = f"{STATE_DIRECTORY}/packages-before"
+"""Holds the value of that counter when the last upgrade began, and then the output of :data:`LIST_VERSIONS`."""
+LIST_VERSIONS = """\
+versions() { all=$(dpkg-query -l) && echo "$all" | awk '$1 ~ /^[uihrp][iUFHWt]R?$/ {print $2, $3}'; }
+"""
+"""Defines ``versions``, which prints the name and version of each installed package."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,6 +48,14 @@ class PackageState:
     kept: tuple[str, ...] = ()
 
 
+@dataclass(frozen=True, slots=True)
+class UpgradeRecord:
+    """The package changes since the upgrade with this *number* began. The number is 0 if none was recorded."""
+
+    number: int = 0
+    changes: tuple[PackageChange, ...] = ()
+
+
 # apt considers dpkg interrupted as long as its updates directory has a file with a numeric name.
 _STATE = f"""\
 for what in "lists {LISTS_READ}" "upgraded {UPGRADED}"; do
@@ -53,6 +73,25 @@ _SECONDS = 30
 
 SOURCES = (Source("packages", _STATE, 10, needs_pmxcfs=True),)
 UPGRADE_SOURCES = (Source("upgrade", "apt-get -s dist-upgrade", _SECONDS),)
+
+_CHANGES = f"{LIST_VERSIONS}[ ! -e {BEFORE_UPGRADE} ] || {{ cat {BEFORE_UPGRADE} && echo now && versions; }}"
+CHANGES_SOURCE = Source("package-changes", _CHANGES, 10)
+# A list's mtime is the server's, and the mtime of lists/partial also changes when an update fails. The ctime of an
+# InRelease file changes whenever apt verifies it, even if it is unchanged. Other Release files give an upper bound.
+_AGE = """\
+set -- /var/lib/apt/lists/*_InRelease
+[ -e "$1" ] || set -- /var/lib/apt/lists/*_Release
+[ ! -e "$1" ] || { date +%s && stat -c %Z "$@"; }
+"""
+AGE_SOURCE = Source("package-lists-age", _AGE, 5)
+_UNITS = ("pvedaemon", "pveproxy", "pvestatd", "pvescheduler", "pve-ha-crm", "pve-ha-lrm", "watchdog-mux")
+_SERVICES_SOURCE = Source("upgraded-services", f"systemctl is-active {' '.join(_UNITS)}; true", 5)
+
+
+def node_value(facts: ClusterFacts, node: str, section: ParsedSection[Seen[T]]) -> T | None:
+    """Return the value of *section* on *node*, or None if it was not read."""
+    seen = next((member.get(section) for member in facts.responding_nodes if member.name == node), None)
+    return seen.value if seen else None
 
 
 def parse_packages(answers: Answers) -> Seen[PackageState]:
@@ -79,7 +118,51 @@ def _parse(text: str) -> PackageState:
     return PackageState(numbers[0], numbers[1], tuple(by_label["half"]), tuple(sorted(by_label["kept"])))
 
 
+def _parse_changes(answers: Answers) -> Seen[UpgradeRecord]:
+    return answers.read("package-changes", "dpkg-query -l", _upgrade_record)
+
+
+def _upgrade_record(text: str) -> UpgradeRecord:
+    if not text:
+        return UpgradeRecord()
+    number, *lines = text.splitlines()
+    if not number.isdecimal() or "now" not in lines:
+        raise ParseError("package-changes", "expected a number and two lists of packages", excerpt=text[:80])
+    split = lines.index("now")
+    old, new = (dict(line.partition(" ")[::2] for line in part) for part in (lines[:split], lines[split + 1 :]))
+    names = sorted(name for name in old.keys() | new.keys() if old.get(name) != new.get(name))
+    return UpgradeRecord(int(number), tuple(PackageChange(name, old.get(name), new.get(name)) for name in names))
+
+
+def _parse_age(answers: Answers) -> Seen[int | None]:
+    return answers.read("package-lists-age", "/var/lib/apt/lists", _oldest_age)
+
+
+def _oldest_age(text: str) -> int | None:
+    times = text.split()
+    if len(times) == 1 or not all(time.isdecimal() for time in times):
+        raise ParseError("package-lists-age", "expected the current time and the times of files", excerpt=text[:80])
+    return max(0, int(times[0]) - min(map(int, times[1:]))) if times else None
+
+
+def _parse_services(answers: Answers) -> Seen[tuple[str, ...]]:
+    return answers.read("upgraded-services", "systemctl is-active", _active_units)
+
+
+def _active_units(text: str) -> tuple[str, ...]:
+    states = text.split()
+    if len(states) != len(_UNITS):
+        raise ParseError("systemctl is-active", f"expected {len(_UNITS)} states", excerpt=text[:80])
+    return tuple(unit for unit, state in zip(_UNITS, states, strict=True) if state == "active")
+
+
 PACKAGES = ParsedSection("packages", SOURCES, parse_packages)
 """The state of the node's packages: upgrades by pvefleet, half-installed packages and kept configuration files."""
 UPGRADE = ParsedSection("upgrade", UPGRADE_SOURCES, parse_upgrade)
 """What an upgrade of all packages would do. It costs a second of CPU time."""
+PACKAGE_CHANGES = ParsedSection("package-changes", (CHANGES_SOURCE,), _parse_changes)
+"""How the installed packages differ from those before pvefleet's last upgrade."""
+LISTS_AGE = ParsedSection("package-lists-age", (AGE_SOURCE,), _parse_age)
+"""Seconds since apt last verified its oldest package list; None if there are no lists."""
+SERVICES = ParsedSection("upgraded-services", (_SERVICES_SOURCE,), _parse_services)
+"""The active services among those that an upgrade restarts."""

@@ -56,3 +56,11 @@ UPGRADE_REMOVES_PACKAGES = Kind(
     "Other packages replace these packages or conflict with them. Proxmox VE itself stays installed.",
     "If you need any of these packages, check on {subject} why apt removes it: `apt -s full-upgrade`",
 )
+
+REBOOT_NOT_NEEDED = Kind(
+    "RBT-I-0008",
+    "a reboot would not change the node's kernel",
+    "The node already runs the kernel that it would boot. Unless you reboot it for another reason, its guests would "
+    "be moved or shut down needlessly.",
+    "To skip the nodes that have nothing to do: `pvefleet node.reboot {arguments} --if-needed`",
+)

@@ -30,6 +30,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.findings.catalogue import requires_subject_to_accept
 from pvefleet.views.console import print_advice, print_command, print_labeled
 from pvefleet.views.findings import print_findings
+from pvefleet.views.packages import print_packages
 from pvefleet.views.rows import Cell, Column, print_rows
 
 _PHASES = {
@@ -53,9 +54,9 @@ _METHODS = {
     "may start": "may start at boot",
 }
 """Labels for the values of ``GuestMove.how``, which are fixed in JSON."""
-SUCCEEDED = frozenset({"done", "already"})
+SUCCEEDED = frozenset({"done", "already", "skipped"})
 FAILED = frozenset({"paused", "refused", "stuck"})
-_RANKS = {phase: rank for rank, phase in enumerate(("already", "done", "waiting", "paused", "refused", "stuck"))}
+_RANKS = {phase: rank for rank, phase in enumerate(("skipped", "already", "done", "waiting", "paused", "refused", "stuck"))}
 """The order of the results of independent steps. Failures come last, next to the shell prompt."""
 MANY_STEPS = 20
 """Above this number of steps, successful steps are counted instead of listed."""
@@ -87,6 +88,7 @@ def print_plan(report: PlanReport, console: Console) -> None:
             print_labeled("      ", "", Text(f"{', '.join(nodes)}: {command}", "unseen"), console)
     for line in report.diff:
         console.print(Text(f"      {line}", {"+": "good", "-": "bad"}.get(line[:1], "unseen")))
+    print_packages(report.packages, console, pending=True)
     _print_risks(report.accepted, console)
     _print_findings(report, console)
     if report.refusals:
@@ -257,6 +259,7 @@ def print_run(report: RunReport, console: Console) -> None:
         _print_steps(report.steps, console)
     if report.guests:
         print_moves(report.guests, console)
+    print_packages(report.packages, console, pending=False)
     if in_full:
         _print_risks(report.accepted, console)
     for line in report.notes:

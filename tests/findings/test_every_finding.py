@@ -131,6 +131,11 @@ def noout_left(world: DrainWorld) -> None:
     world.asks_ceph("pve01", ["config-key", "set", "pvefleet/noout", "node.shutdown pve03"])
 
 
+def _with_pending_kernel(world: DrainWorld) -> DrainWorld:
+    says("next-boot", "running 6.8.12-9-pve\ninstalled 6.14.8-2-pve\n")(world)
+    return world
+
+
 def of_reboot(world: DrainWorld) -> Sequence[Finding]:
     """Of a reboot from a machine that is called office."""
     reboot = Reboot(("pve02",), here="office")
@@ -790,6 +795,7 @@ CASES = (
     Case("RBT-E-0005", of_update, inhabited, says("packages", "half dpkg\n")),
     Case("RBT-E-0006", of_update, inhabited, says("upgrade", "E: Unmet dependencies.\n")),
     Case("RBT-I-0007", of_update, inhabited, upgrade("Remv libfoo1 [1.0]", removed=1)),
+    Case("RBT-I-0008", of_reboot, lambda: _with_pending_kernel(inhabited()), says("next-boot", "running 6.14.8-2-pve\n")),
     Case("SIT-W-0001", of_site, inhabited, lambda world: world.kill("pve03")),
     Case("SIT-E-0002", of_site, inhabited, lambda world: world.task("pve02", "vzdump", 101)),
     Case("SIT-E-0003", of_site, inhabited, lambda world: world.vm(105, "pve02", "lock: backup\n", status="running")),

@@ -26,6 +26,7 @@ from pvefleet.drain.shutdown_cluster import ShutdownCluster
 from pvefleet.drain.shutdown_node import Shutdown
 from pvefleet.drain.start_cluster import StartCluster
 from pvefleet.drain.undrain_node import Undrain
+from pvefleet.drain.update_nodes import Update
 from pvefleet.expected_votes.procedure import RestoreExpectedVotes, SetExpectedVotes
 from pvefleet.facts.acme import STAGING
 from pvefleet.failover.decide import FailoverOptions
@@ -78,6 +79,7 @@ from tests.support.scenarios.joining_create import staged as apart
 from tests.support.scenarios.joining_reset_node import staged as removed
 from tests.support.site_stage import site, site_back
 from tests.support.stage import Stage
+from tests.support.update_stage import cluster as with_upgrades
 from tests.support.world import NOW
 
 
@@ -156,6 +158,7 @@ _TABLE = (
     Change(Drain("pve02"), inhabited, "move/"),
     Change(Undrain("pve02", ((110, "pve01"),)), inhabited, "move/"),
     Change(Reboot(("pve02",)), inhabited, "reboot/"),
+    Change(Update(("pve02",)), with_upgrades, "upgrade/"),
     Change(Shutdown("pve02"), inhabited, "off/"),
     Change(ShutdownCluster(nodes=("pve01", "pve02", "pve03")), site, "down/2"),
     Change(StartCluster(), site_back, "up/"),

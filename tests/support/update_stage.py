@@ -46,7 +46,8 @@ case $* in
   echo "Hit:1 http://deb.debian.org/debian trixie InRelease"
   [ ! -e apt/refused ] || { echo "E: Failed to fetch https://enterprise.proxmox.com  401  Unauthorized"; exit 100; }
   cp apt/mirror apt/lists ;;
-*-s*) echo "$(changes) upgraded, 0 newly installed, $(grep -c '^Remv' apt/lists) to remove and 0 not upgraded."
+*-s*) [ ! -e apt/held ] || printf 'The following packages have been kept back:\\n  %s\\n' "$(cat apt/held)"
+  echo "$(changes) upgraded, 0 newly installed, $(grep -c '^Remv' apt/lists) to remove and 0 not upgraded."
   cat apt/lists ;;
 *)
   case $* in *-y*force-confdef*force-confold*) ;; *) exit 100 ;; esac
@@ -59,10 +60,16 @@ case $* in
     echo "E: Sub-process /usr/bin/dpkg returned an error code (1)"
     exit 100
   }
+  ! grep -q '^Inst pve-manager' apt/lists || echo 9.2.12 >apt/version
   : >apt/lists
   : >etc/vzdump.conf.dpkg-dist
   echo upgraded >>apt/done ;;
 esac
+"""
+_DPKG_QUERY = """\
+#!/bin/sh
+[ "$1" = -l ] || { echo installed pve-manager; exit; }
+echo "ii  pve-manager $(cat "${STAGE_ASKED%/asked}/apt/version" 2>/dev/null || echo 9.2.11) all tools"
 """
 _SECONDS = 20.0
 """So long a task takes."""
@@ -90,7 +97,7 @@ class UpdateStage(DrainStage):
             "apt-get": _APT_GET,
             "journalctl": "#!/bin/sh\n",
             "sleep": "#!/bin/sh\n",
-            "dpkg-query": "#!/bin/sh\necho installed pve-manager\n",
+            "dpkg-query": _DPKG_QUERY,
         }
         for name, text in shims.items():
             (self.root / "shims" / name).write_text(text)
@@ -123,7 +130,7 @@ class UpdateStage(DrainStage):
 
     def mirror(self, node: str) -> None:
         """Let the world say what the facts' own shell finds on a node."""
-        for source in (*packages.SOURCES, *packages.UPGRADE_SOURCES):
+        for source in (*packages.SOURCES, *packages.UPGRADE_SOURCES, packages.CHANGES_SOURCE):
             shell = source.shell.replace("/var/lib/pvefleet", f"{self.own(node)}/pvefleet")
             shell = shell.replace("/var/lib/dpkg", f"{self.own(node)}/dpkg").replace("find /etc", "find etc")
             done = self.execute(node, ["/bin/sh", "-c", shell])

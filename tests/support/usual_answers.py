@@ -76,6 +76,15 @@ class UsualAnswers:
     def _upgrade(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "0 upgraded, 0 newly installed, 0 to remove and 0 not upgraded.\n", ""
 
+    def _package_changes(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, "", ""
+
+    def _package_lists_age(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, "1800007200\n1800003600\n1800000000\n", ""
+
+    def _upgraded_services(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, "active\n" * 7, ""
+
     def _ceph_services(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "", ""
 

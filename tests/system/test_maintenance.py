@@ -43,6 +43,19 @@ def test_everybody_leaves_as_foretold_and_comes_back(operator: Operator, lab: La
     assert wait_until(lambda: running(lab) == before, SETTLES), (running(lab), before)
 
 
+@pytest.mark.story("node.update")
+def test_a_node_is_upgraded_with_its_guests(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
+    before, boots = running(lab), ha.boots()
+    offer = 'mkdir -p /var/lib/pvelab/apt && echo "Inst demo (1.0 Debian:13/stable [all])" >/var/lib/pvelab/apt/mirror'
+    assert lab.exec(NODE, ["sh", "-c", offer])[0] == 0
+
+    code, lines, err = Changing(operator.hosts, tmp_path, "node.update", NODE, "--yes").end()
+
+    assert code == 0, (lines[-1:], err)
+    assert lines[-1]["packages"][0]["changes"] == [{"name": "demo", "old": None, "new": "1.0"}]
+    assert (running(lab), ha.boots()) == (before, boots)
+
+
 @pytest.mark.story("node.reboot")
 def test_a_node_reboots_without_its_guests(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
     before, boots = running(lab), ha.boots()
