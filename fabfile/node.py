@@ -188,9 +188,10 @@ def ssh(c, node):
     help={
         "stop-rest": "Shut down guests that cannot be migrated. node.undrain starts them again.",
         "eject": "Eject ISO images on local storage, which block migration.",
+        "suspend-rules": "Suspend the HA rules that block the drain. node.undrain restores them.",
     },
 )
-def drain(c, stop_rest=False, eject=False):
+def drain(c, stop_rest=False, eject=False, suspend_rules=False):
     """Migrate all running guests off a node.
 
     VMs are live-migrated and containers are restarted on their target. The node
@@ -207,7 +208,7 @@ def drain(c, stop_rest=False, eject=False):
     from pvefleet.drain.drain_node import Drain
 
     (target,) = c.fleet.targets
-    return Drain(target.name, stop_rest=stop_rest, eject=eject)
+    return Drain(target.name, stop_rest=stop_rest, eject=eject, suspend_rules=suspend_rules)
 
 
 @fleet(targets=Targets.ONE, changes=True)
@@ -216,7 +217,7 @@ def undrain(c):
 
     Disables maintenance mode, so that HA migrates its guests back. Guests that
     node.drain migrated or shut down are migrated back or started, unless they
-    were moved again after the drain.
+    were moved again after the drain. Suspended HA rules are restored.
     Exit codes: 0 done, 3 refused, 20 some guests have not returned.
 
       pvefleet node.undrain pve02
@@ -235,9 +236,14 @@ _EMPTYING = {
 @fleet(
     targets=Targets.NAMED,
     changes=True,
-    help={**_EMPTYING, "update": "Upgrade all packages on each node before its reboot.", "if-needed": "Skip nodes that have no pending kernel and, with --update, nothing to upgrade."},
+    help={
+        **_EMPTYING,
+        "update": "Upgrade all packages on each node before its reboot.",
+        "if-needed": "Skip nodes that have no pending kernel and, with --update, nothing to upgrade.",
+        "suspend-rules": "Suspend the HA rules that block a drain, until the node is back.",
+    },
 )
-def reboot(c, stop_rest=False, eject=False, update=False, if_needed=False):
+def reboot(c, stop_rest=False, eject=False, update=False, if_needed=False, suspend_rules=False):
     """Drain and reboot nodes, one at a time.
 
     Each node is drained as by node.drain, rebooted, and gets its guests back
@@ -253,7 +259,7 @@ def reboot(c, stop_rest=False, eject=False, update=False, if_needed=False):
     """
     from pvefleet.drain.command import reboot as build_procedure
 
-    return build_procedure(c.fleet, stop_rest=stop_rest, eject=eject, update=update, if_needed=if_needed)
+    return build_procedure(c.fleet, stop_rest=stop_rest, eject=eject, update=update, if_needed=if_needed, suspend_rules=suspend_rules)
 
 
 @fleet(targets=Targets.NAMED, changes=True)

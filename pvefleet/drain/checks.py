@@ -7,13 +7,33 @@ from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.ha_report import Maintenance
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_tasks import GUEST_TASKS, GuestTask
 from pvefleet.guests import gates
 from pvefleet.guests.inventory import CONSOLE_TASKS, guest_inventory
 from pvefleet.ha.report_rows import active_resources_on, node_rows
+from pvefleet.ha.resource_steps import pve_release
 from pvefleet.migration.destination import MigrationMode, destination
 
 _MAX_NAMED = 5
+_COMMANDS_WAKE_CRM_SINCE = (8, 3)
+"""The first minor release with pve-ha-manager 4.0.6, in which a queued command activates an idle CRM."""
+_MIGRATION_TASKS = ("qmigrate", "vzmigrate")
+_RETRY_SECONDS = 60
+"""HA repeats a failed migration within a few rounds, so an older failure is not from its present attempts."""
+
+
+def crm_cannot_wake(facts: ClusterFacts) -> bool:
+    """Return whether a maintenance request would stay queued: HA is not in use, and every CRM is too old to wake."""
+    releases = [pve_release(node) for node in facts.responding_nodes]
+    all_old = bool(releases) and all(release and release < _COMMANDS_WAKE_CRM_SINCE for release in releases)
+    return all_old and _is_ha_unused(build_ha_model(facts, membership(facts)))
+
+
+def _is_ha_unused(view: HaModel) -> bool:
+    known = view.resources is not None and view.manager is not None
+    return known and not (view.has_resources or view.has_active_master)
 
 
 def crm_node_state(view: HaModel, node: str) -> str:
@@ -42,12 +62,22 @@ def ha_guests_have_left(facts: ClusterFacts, *, node: str) -> Verdict:
     The watchdog state in ``ha-manager status`` is only inferred, so the node's own state is used.
     """
     view = build_ha_model(facts, membership(facts))
+    released = any(lrm.name == node and lrm.watchdog is not None and not lrm.watchdog.armed for lrm in view.lrms)
+    if released and _is_ha_unused(view):
+        return MET
     if view.manager is not None and node not in view.manager.maintenance_requested:
         return failed_permanently(f"maintenance mode on {node} was disabled outside this run")
     active = active_resources_on(view, node)
+    for service in active:
+        if errors := _repeated_failure(facts, service):
+            return failed_permanently(
+                f"HA has failed twice to migrate {service.sid} off {node}: {', '.join(errors)}. HA keeps retrying; "
+                f"fix the cause and resume the run, or end the maintenance: {PROGRAM} run.clean",
+                undone=True,
+            )
     if active:
         more = f" and {len(active) - _MAX_NAMED} more" if len(active) > _MAX_NAMED else ""
-        remaining = ", ".join(_progress(view, service) for service in active[:_MAX_NAMED])
+        remaining = ", ".join(_progress(facts, view, service) for service in active[:_MAX_NAMED])
         return unmet(f"HA resources still on {node}: {remaining}{more}")
     row = next((candidate for candidate in node_rows(view) if candidate.name == node), None)
     if row is None or row.maintenance is not Maintenance.DRAINED:
@@ -57,8 +87,31 @@ def ha_guests_have_left(facts: ClusterFacts, *, node: str) -> Verdict:
     return unmet(f"{starting.sid} is being started on {starting.node}") if starting else MET
 
 
-def _progress(view: HaModel, service: ServiceStatus) -> str:
+def _migration_tasks(facts: ClusterFacts, service: ServiceStatus) -> tuple[list[GuestTask], float]:
+    """Return the resource's migration tasks on its node, oldest first, and that node's clock. Empty if not read."""
+    seen = next((node.get(GUEST_TASKS) for node in facts.responding_nodes if node.name == service.node), None)
+    if seen is None or seen.value is None:
+        return [], 0.0
+    vmid = int(service.sid.partition(":")[2])
+    return [task for task in seen.value.tasks if task.vmid == vmid and task.type in _MIGRATION_TASKS], seen.value.clock
+
+
+def _repeated_failure(facts: ClusterFacts, service: ServiceStatus) -> tuple[str, ...]:
+    """Return the errors of a migration that has just failed for the second time in a row. HA retries without a limit.
+
+    An attempt that is running may succeed, for example after the operator has fixed the cause, so it is waited for.
+    """
+    tasks, clock = _migration_tasks(facts, service)
+    if len(tasks) < 2 or not tasks[-2].errors or clock - (tasks[-1].ended_at or 0) > _RETRY_SECONDS:
+        return ()
+    return tasks[-1].errors
+
+
+def _progress(facts: ClusterFacts, view: HaModel, service: ServiceStatus) -> str:
     """Describe an HA resource that has not left the node yet, with its progress."""
+    finished = [task for task in _migration_tasks(facts, service)[0] if task.ended_at is not None]
+    if finished and finished[-1].errors:
+        return f"{service.sid} (its last migration failed: {', '.join(finished[-1].errors)})"
     lrm = next((candidate for candidate in view.lrms if candidate.name == service.node), None)
     results = lrm.status.results if lrm and lrm.status else ()
     if any(

@@ -37,6 +37,7 @@ class Drain(Procedure[DrainPlan]):
     node: str
     stop_rest: bool = False
     eject: bool = False
+    suspend_rules: bool = False
 
     @property
     def summary(self) -> str:
@@ -45,7 +46,7 @@ class Drain(Procedure[DrainPlan]):
     @property
     def drain_options(self) -> DrainOptions:
         """The operator's drain options."""
-        return DrainOptions(self.stop_rest, self.eject)
+        return DrainOptions(self.stop_rest, self.eject, suspend_rules=self.suspend_rules)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         yield from drain_findings(facts, self.node, self.drain_options)
@@ -68,13 +69,10 @@ class Drain(Procedure[DrainPlan]):
             node_steps.eject_step(guest_media, node) for vmid, guest_media in media.items() if vmid not in premise.going
         ]
         first += [step for guest in premise.stops if guest.ha for step in stop_steps.stop_steps(guest, premise)]
-        yield Lane(
-            (
-                *first,
-                node_steps.maintenance_step(node, premise.pve_names[node], through),
-                node_steps.wait_for_ha_step(premise),
-            )
-        )
+        first += node_steps.suspend_steps(premise)
+        if not premise.without_maintenance:
+            first.append(node_steps.maintenance_step(node, premise.pve_names[node], through))
+        yield Lane((*first, node_steps.wait_for_ha_step(premise)))
         for stopped in premise.stops:
             if stopped.ha is None:
                 yield Lane(stop_steps.stop_steps(stopped, premise))
@@ -93,9 +91,12 @@ class Drain(Procedure[DrainPlan]):
     def follow_up_notes(self, premise: DrainPlan) -> tuple[str, ...]:
         """Return how to end the maintenance, and how to reinsert ejected ISO images."""
         media = (f"qm set {medium.vmid} --{medium.drive} {medium.name},media=cdrom" for medium in premise.media)
+        state = f"{self.node} stays in maintenance mode and receives no guests until you run"
+        if premise.without_maintenance:
+            state = f"HA is not in use, so {self.node} is not in maintenance mode. To bring its guests back, run"
         return (
-            f"{self.node} stays in maintenance mode and receives no guests until you run: {PROGRAM} node.undrain "
-            f"{self.node}",
+            f"{state}: {PROGRAM} node.undrain {self.node}",
+            *(f"{rule.label} stays suspended until then" for rule in premise.suspended),
             *(f"an ISO image was ejected; to insert it again, run on {self.node}: {command}" for command in media),
         )
 

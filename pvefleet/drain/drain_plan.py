@@ -12,8 +12,10 @@ from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.drain.blocked_guests import blocked_guests_finding
+from pvefleet.drain.checks import crm_cannot_wake
 from pvefleet.drain.guest_verdicts import GuestVerdicts, Medium, StoppedGuest, guest_verdicts
 from pvefleet.drain.options import DrainOptions
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -26,6 +28,7 @@ from pvefleet.guests.startup import shutdown_timeout
 from pvefleet.ha import resource_steps
 from pvefleet.ha.crm_commands import crm_accepts_commands
 from pvefleet.ha.node_selection import placement_constraints
+from pvefleet.ha.suspended_rules import SuspendedRule
 from pvefleet.migration import destination
 from pvefleet.migration.destination import Migration
 
@@ -50,6 +53,8 @@ class DrainPlan:
         shutdown_timeouts: the seconds that each guest of *stops* gets, by guest ID.
         promises: the state of the guests once the node is empty. The stop steps verify the HA guests of *stops*,
             because HA may move those away first.
+        suspended: the HA rules that are suspended while the node is drained.
+        without_maintenance: the cluster has no CRM that could put the node into maintenance mode.
     """
 
     node: str
@@ -64,6 +69,8 @@ class DrainPlan:
     without_failback: tuple[int, ...] = field(default=(), compare=False)
     shutdown_timeouts: Mapping[str, int] = field(default_factory=dict)
     promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
+    suspended: tuple[SuspendedRule, ...] = ()
+    without_maintenance: bool = False
 
 
 def plan_drain(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> DrainPlan:
@@ -94,6 +101,8 @@ def plan_drain(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> Drain
             *(GuestPromise(move.vmid, move.type, move.running) for move in (*verdicts.migrations, *verdicts.by_ha)),
             *(GuestPromise(guest.vmid, guest.type, False) for guest, _ in verdicts.stops if guest.ha is None),
         ),
+        suspended=verdicts.suspended,
+        without_maintenance=crm_cannot_wake(facts),
     )
 
 
@@ -139,6 +148,8 @@ def drain_impact(drains: Sequence[DrainPlan], *, until: str, and_back: bool = Fa
     promises = (promise for drain in drains for promise in drain.promises)
     stops = (guest for drain in drains for guest in drain.stops)
     lines = (*migration_impact(promises, and_back=and_back), *impact_line(f"shut down until {until}", stops))
+    if rules := list(dict.fromkeys(rule.label for drain in drains for rule in drain.suspended)):
+        lines += (f"suspended until {until}: {listed(rules)}",)
     return lines or ("no running guest is affected",)
 
 
@@ -156,6 +167,8 @@ def can_be_drained(
     blocked += [(guest.vmid, why) for guest, why in verdicts.stops if guest.vmid not in allowed]
     if blocked:
         return unmet("; ".join(f"cannot migrate guest {vmid} off {node}: {why}" for vmid, why in blocked[:_MAX_NAMED]))
+    if unplanned := [rule.label for rule in verdicts.suspended if rule not in planned.suspended]:
+        return unmet(f"{listed(unplanned)} now keeps guests from leaving {node}, but the plan does not suspend it")
     for finding in verdicts.unknown_findings(node):
         if f"{finding.code}:{finding.subject}" not in accepted:
             return unmet(finding.message)

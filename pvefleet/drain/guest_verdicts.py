@@ -6,8 +6,7 @@ reserved first. The other guests then go to the nodes with the most remaining ca
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
@@ -21,7 +20,9 @@ from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
+from pvefleet.drain.ha_forecast import forecast_drain, with_static_scheduler
 from pvefleet.drain.options import DrainOptions
+from pvefleet.drain.rule_choice import choose_rules
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decide import cluster_storages, ha_sid
 from pvefleet.failover.decision import NotMoved
@@ -31,15 +32,15 @@ from pvefleet.guests.gates import eligible_target_nodes, quorate_nodes
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.replication_coverage import first_volume, is_shared, split_properties
-from pvefleet.ha.estimate import BASIC, STATIC, estimate_placement, guest_size
+from pvefleet.ha.estimate import BASIC, guest_size
 from pvefleet.ha.forecast import OutcomeKind, PredictedOutcome
-from pvefleet.ha.resource_steps import STARTED, STOPPED, HaSettings, settings_of
+from pvefleet.ha.resource_steps import STARTED, HaSettings, settings_of
+from pvefleet.ha.suspended_rules import SuspendedRule, with_suspended
 from pvefleet.migration.destination import Destination, Migration, MigrationMode, destination
 from pvefleet.migration.migrate import migration_row
 from pvefleet.migration.plan import largest_first, open_doubts, place_guest
 
 SHUT_DOWN, OFF = "shut down", "off, stays"
-_BY_LOAD = "HA may choose another node, depending on the current load"
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,6 +79,8 @@ class GuestVerdicts:
         doubts: the unread sources on which the migration of a guest depends, by guest ID.
         by_ejecting: the guests of *blocked* that could leave with ``--eject``.
         stoppable: the guests of *blocked* that ``--stop-rest`` would shut down.
+        suspended: the HA rules that are suspended first.
+        by_suspending: the guests that can leave only if rules are suspended. *suspendable* holds those rules.
     """
 
     migrations: tuple[Migration, ...]
@@ -92,6 +95,14 @@ class GuestVerdicts:
     doubts: Mapping[int, tuple[Doubt, ...]] = field(default_factory=dict)
     by_ejecting: frozenset[int] = frozenset()
     stoppable: frozenset[int] = frozenset()
+    suspended: tuple[SuspendedRule, ...] = ()
+    by_suspending: frozenset[int] = frozenset()
+    suspendable: tuple[SuspendedRule, ...] = ()
+
+    @property
+    def stuck(self) -> frozenset[int]:
+        """The guests that are known to be unable to leave, whether they are shut down or not."""
+        return frozenset(guest.vmid for guest in self.blocked) | {guest.vmid for guest, _ in self.stops}
 
     def unknown_findings(self, node: str) -> Iterator[Finding]:
         """Yield the unread sources that block the drain of *node*, with or without an accept."""
@@ -132,16 +143,20 @@ def guest_verdicts(
     known, key = _known(facts), (node, options, frozenset(relocated.items()))
     if key not in known:
         ha = build_ha_model(facts, membership(facts))
-        found = _judge(facts, node, options, ha, relocated)
+        found = _judge_with_rules(facts, node, options, ha, relocated)
         if found.blocked and ha.files and ha.files.options.scheduling == BASIC:
-            by_memory = _judge(facts, node, options, _with_static_scheduler(ha), relocated)
+            static = with_static_scheduler(with_suspended(ha, found.suspended))
+            by_memory = _judge(facts, node, options, static, relocated)
             left = {guest.vmid for guest in (*by_memory.blocked, *by_memory.undecided)}
             found = replace(found, by_memory=tuple(guest.vmid for guest in found.blocked if guest.vmid not in left))
-        if found.blocked and not options.eject:
-            ejected = _judge(facts, node, replace(options, eject=True), ha, relocated)
-            movable = {medium.vmid for medium in ejected.media}
+        if found.blocked and not (options.eject and options.suspend_rules):
+            best = _judge_with_rules(facts, node, replace(options, eject=True, suspend_rules=True), ha, relocated)
+            blocked = frozenset(guest.vmid for guest in found.blocked)
             found = replace(
-                found, by_ejecting=frozenset(guest.vmid for guest in found.blocked if guest.vmid in movable)
+                found,
+                by_ejecting=frozenset() if options.eject else blocked & {medium.vmid for medium in best.media},
+                by_suspending=frozenset() if options.suspend_rules else blocked & best.by_suspending,
+                suspendable=best.suspended,
             )
         known[key] = found
     return known[key]
@@ -153,10 +168,19 @@ def _known(_facts: ClusterFacts) -> dict[object, GuestVerdicts]:
     return {}
 
 
-def _with_static_scheduler(ha: HaModel) -> HaModel:
-    """Return the HA view with ``crs: ha=static``, which is also the best approximation of load-based scheduling."""
-    assert ha.files is not None
-    return replace(ha, files=replace(ha.files, options=replace(ha.files.options, scheduling=STATIC)))
+def _judge_with_rules(
+    facts: ClusterFacts, node: str, options: DrainOptions, ha: HaModel, relocated: Mapping[int, str]
+) -> GuestVerdicts:
+    """Return the verdicts, with the rules suspended that keep guests from leaving, if *options* allow that."""
+    found = _judge(facts, node, options, ha, relocated)
+    if not (options.suspend_rules and found.stuck):
+        return found
+    rules = choose_rules(facts, ha, found.stuck, lambda view: _judge(facts, node, options, view, relocated).stuck)
+    if not rules:
+        return found
+    relaxed = _judge(facts, node, options, with_suspended(ha, rules), relocated)
+    freed = found.stuck - relaxed.stuck - {guest.vmid for guest in relaxed.undecided}
+    return replace(relaxed, suspended=rules, by_suspending=freed)
 
 
 def _judge(
@@ -190,7 +214,7 @@ def _judge(
     managed = {vmid: resource for vmid, resource in managed.items() if resource.state != "ignored"}
     running = [guest for guest in own if guest.state is not GuestState.STOPPED]
     projected = replace(ha, services={**ha.services, **services})
-    outcomes = _forecast(facts, node, projected, {ha_sid(guest) for guest in own if guest.vmid in sorter.stopped})
+    outcomes = forecast_drain(facts, node, projected, {ha_sid(guest) for guest in own if guest.vmid in sorter.stopped})
     # HA does not consider this plan, so reserve its capacity before placing the other guests.
     for guest in running:
         if guest.vmid in managed:
@@ -251,27 +275,6 @@ class _UnreadChoices:
 
     members: tuple[Doubt, ...]
     scheduling: tuple[Doubt, ...]
-
-
-def _forecast(facts: ClusterFacts, node: str, ha: HaModel, stopped: Collection[str]) -> Mapping[str, PredictedOutcome]:
-    """Predict what HA does with its guests once *node* is in maintenance and the guests in *stopped* are off."""
-    resources = {
-        name: replace(resource, state=STOPPED) if name in stopped else resource
-        for name, resource in (ha.resources or {}).items()
-    }
-    by_load = ha.files is not None and ha.files.options.scheduling not in (BASIC, STATIC)
-    view = replace(_with_static_scheduler(ha) if by_load else ha, resources=resources)
-    found = dict(estimate_placement(facts, view, drained=frozenset({node})).outcomes)
-    rules_of: dict[str, list[str]] = defaultdict(list)
-    for rule in ha.rules or ():
-        for name in () if rule.disabled else rule.resources:
-            rules_of[name].append(rule.id)
-    for name, outcome in found.items():
-        if outcome.kind is OutcomeKind.STUCK and (rules := ", ".join(rules_of[name])):
-            found[name] = replace(outcome, reason=f"{outcome.reason} (rule {rules})")
-        elif outcome.kind is OutcomeKind.MOVES and by_load:
-            found[name] = replace(outcome, reason=_BY_LOAD)
-    return found
 
 
 @dataclass

@@ -8,7 +8,7 @@ from functools import partial
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
-from pvefleet.drain import checks
+from pvefleet.drain import checks, rule_steps
 from pvefleet.drain.drain_plan import DrainPlan
 from pvefleet.drain.guest_verdicts import Medium
 from pvefleet.drain.stop_steps import stop_steps
@@ -16,6 +16,7 @@ from pvefleet.engine import expected_findings
 from pvefleet.engine.procedure import Command, Lane, Step, Use
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guest_tasks import GUEST_TASKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.room import ROOM
@@ -72,12 +73,25 @@ def wait_for_ha_step(premise: DrainPlan) -> Step:
     return Step(
         id=f"left/{premise.node}",
         title=f"wait until the HA guests have left {premise.node} and its watchdog is released",
-        reads=HA_READS,
+        reads=HA_READS | {GUEST_TASKS},
         gate=(),
         act=(),
         done=(partial(checks.ha_guests_have_left, node=premise.node),),
         timeout=premise.within,
     )
+
+
+def suspend_steps(premise: DrainPlan) -> tuple[Step, ...]:
+    """Return the steps that suspend the HA rules that block the drain."""
+    node, pve_name = premise.node, premise.pve_names[premise.node]
+    return tuple(
+        rule_steps.suspend_step(rule, node, pve_name, premise.through, premise.within) for rule in premise.suspended
+    )
+
+
+def restore_steps(premise: DrainPlan) -> tuple[Step, ...]:
+    """Return the steps that revert :func:`suspend_steps`."""
+    return tuple(step.undo for step in suspend_steps(premise) if step.undo)
 
 
 def _order(through: str, verb: str, pve_name: str) -> Command:
@@ -137,7 +151,8 @@ def drain_steps(premise: DrainPlan, *, in_maintenance: bool) -> Iterator[Step]:
     node, through = premise.node, premise.through
     yield from (eject_step(media, node) for media in media_by_guest(premise.media).values())
     yield from (step for guest in premise.stops for step in stop_steps(guest, premise))
-    if not in_maintenance:
+    yield from suspend_steps(premise)
+    if not (in_maintenance or premise.without_maintenance):
         yield maintenance_step(node, premise.pve_names[node], through)
     for migration in premise.migrations:
         yield from migration_lane(migration, premise.pve_names).steps
@@ -181,15 +196,27 @@ def _ejected(facts: ClusterFacts, *, media: Sequence[Medium]) -> Verdict:
     return MET
 
 
-def then_verify(lanes: Iterable[Lane], promises: Sequence[GuestPromise], node: str) -> Iterator[Lane]:
+def then_verify(
+    lanes: Iterable[Lane],
+    promises: Sequence[GuestPromise],
+    node: str,
+    *,
+    before: Sequence[Step] = (),
+    give_up: Sequence[Check] = (),
+) -> Iterator[Lane]:
     """Yield *lanes*, and a last lane that verifies *promises* after all of them have ended.
 
     Unlike a ``final`` lane it also runs after a failure: a failed migration must not hide an HA guest that is down.
+
+    Args:
+        before: steps that the last lane runs first.
+        give_up: checks that fail permanently if waiting for *promises* cannot help.
     """
     uses = []
     for number, lane in enumerate(lanes):
         # Each lane holds a use of its own. The last lane needs them all, so it cannot begin earlier.
         uses.append(Use(f"lane:{number}"))
         yield replace(lane, uses=(*lane.uses, uses[-1]))
-    if steps := guest_state.verification_step(promises, id=f"verify/{node}"):
+    verify = guest_state.verification_step(promises, id=f"verify/{node}")
+    if steps := (*before, *(replace(step, done=(*give_up, *step.done)) for step in verify)):
         yield Lane(steps, tuple(uses))

@@ -13,8 +13,10 @@ class DrainOptions:
         stop_rest: shut down the guests that cannot leave.
         eject: eject local ISO images.
         include_stopped: also move stopped guests, so that no guest stays.
+        suspend_rules: suspend the HA rules that keep guests from leaving.
     """
 
     stop_rest: bool = False
     eject: bool = False
     include_stopped: bool = False
+    suspend_rules: bool = False

@@ -106,6 +106,7 @@ class Reboot(Procedure[Premise]):
     accepted: tuple[str, ...] = ()
     update: bool = False
     if_needed: bool = False
+    suspend_rules: bool = False
 
     def __new__(cls, *_arguments: Any, **options: Any) -> Reboot:  # noqa: PYI034
         """Choose the class that reads the package facts, also for options that come from a journal."""
@@ -118,7 +119,7 @@ class Reboot(Procedure[Premise]):
     @property
     def drain_options(self) -> DrainOptions:
         """The operator's drain options."""
-        return DrainOptions(self.stop_rest, self.eject)
+        return DrainOptions(self.stop_rest, self.eject, suspend_rules=self.suspend_rules)
 
     @property
     def optional_for_undo(self) -> tuple[str, ...]:
@@ -224,6 +225,8 @@ class Reboot(Procedure[Premise]):
             maintenance = step.id == f"maintenance/{planned.node}"
             if maintenance:
                 adapted = replace(step, restored_by=_end_maintenance_step(turn).id, undo=None, temporary=False)
+            elif step.id.startswith("suspend/") and step.undo:
+                adapted = replace(step, restored_by=step.undo.id, undo=None, temporary=False)
             else:
                 # run.clean leaves guests where they are, but never leaves an HA resource ignored.
                 adapted = replace(_before_reboot(step, turn), temporary=step.id.startswith("ignore/"))
@@ -238,7 +241,7 @@ class Reboot(Procedure[Premise]):
 
     def _return_steps(self, turn: Turn) -> Iterator[Step]:
         drain = turn.emptied
-        if not turn.rests:
+        if not (turn.rests or drain.without_maintenance):
             # HA brings its guests back by itself, and the next node must wait for that.
             yield replace(
                 _end_maintenance_step(turn),
@@ -248,6 +251,7 @@ class Reboot(Procedure[Premise]):
             )
         yield from (stop_steps.start_step(guest, drain.node, drain.through) for guest in drain.stops)
         yield from (node_steps.migrate_back_step(migration, drain.pve_names, allow_maintenance=turn.rests) for migration in drain.migrations)
+        yield from node_steps.restore_steps(drain)
 
     def _reboot(self, turn: Turn, premise: Premise) -> Step:
         node = turn.emptied.node
@@ -293,6 +297,7 @@ class Reboot(Procedure[Premise]):
         if 0 < len(remaining) < len(premise.turns):
             options = {"--stop-rest": self.stop_rest, "--eject": self.eject, "--update": self.update}
             options["--if-needed"] = self.if_needed
+            options["--suspend-rules"] = self.suspend_rules
             arguments = " ".join((*remaining, *(option for option, given in options.items() if given)))
             notes += (
                 f"some nodes were not rebooted. If you abort the run, continue with: {PROGRAM} node.reboot {arguments}",

@@ -102,7 +102,9 @@ def start_step(guest: StoppedGuest, node: str, through: str) -> Step:
     """Return the step that starts a guest again after a drain has shut it down."""
     if guest.ha is not None:
         title = f"start {_sid(guest)} {guest.name}".rstrip() + " again"
-        return _set_state(guest, STARTED, through, f"start/{guest.vmid}", title)
+        step = _set_state(guest, STARTED, through, f"start/{guest.vmid}", title)
+        gate = (*step.gate, partial(_runs_only_on_its_owner, guest=guest))
+        return replace(step, gate=gate, gate_reads=step.gate_reads | {GUESTS})
     place = PlacedGuest(guest.vmid, guest.type, node)
     return start_stop.start_step(
         (start_stop.plain_start(place),),
@@ -110,8 +112,18 @@ def start_step(guest: StoppedGuest, node: str, through: str) -> Step:
         title=f"start {place.label} again",
         reads=guest_lanes.READS,
         gate=(partial(gates.still_owns, node=node, vmids=(guest.vmid,)),),
-        check_other_nodes=False,
     )
+
+
+def _runs_only_on_its_owner(facts: ClusterFacts, *, guest: StoppedGuest) -> Verdict:
+    """Check that no other node runs an HA guest. HA starts it on its owner, which may have changed since the drain."""
+    owners = gates.guest_owners(facts)
+    if owners is None:
+        return gates.OWNERS_DISAGREE
+    if guest.vmid not in owners:
+        return unmet(f"guest {guest.vmid} was not found in the guest list")
+    start = start_stop.plain_start(PlacedGuest(guest.vmid, guest.type, owners[guest.vmid]))
+    return gates.runs_nowhere_else(facts, guests=(start,))
 
 
 def recovery(drains: Iterable[DrainPlan], acted: Collection[str]) -> tuple[tuple[str, ...], str]:

@@ -14,11 +14,11 @@ from pvefleet.cluster import ssh_trust
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.run import GuestMove
-from pvefleet.cluster.verdict import Verdict, failed_permanently
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
-from pvefleet.drain import ceph_steps, checks, node_steps, stop_steps
+from pvefleet.drain import ceph_steps, checks, node_steps, rule_steps, stop_steps
 from pvefleet.drain.drain_plan import READS, fails_back
 from pvefleet.drain.guest_verdicts import StoppedGuest
 from pvefleet.engine.procedure import Lane, Procedure, Step
@@ -26,7 +26,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.failover.decide import ha_sid
 from pvefleet.findings.drain import HA_NOT_PROCESSING_COMMANDS
-from pvefleet.guests import gates
+from pvefleet.guests import gates, guest_state
 from pvefleet.guests.downtime import impact_line, migration_impact
 from pvefleet.guests.fit import doubt_findings
 from pvefleet.guests.guest_state import GuestPromise
@@ -35,6 +35,7 @@ from pvefleet.ha import resource_steps
 from pvefleet.ha.crm_commands import crm_accepts_commands
 from pvefleet.ha.estimate import estimate_placement
 from pvefleet.ha.move_request import MIGRATE, MoveRequest
+from pvefleet.ha.suspended_rules import SuspendedRule, marked_rules
 from pvefleet.migration import migrate
 from pvefleet.migration.destination import Migration, MigrationMode
 from pvefleet.migration.migrate import Migrate, migration_row
@@ -52,6 +53,7 @@ class UndrainPlan:
         ordered: the migrations of HA guests that HA does not bring back by itself.
         blocked: the guests that should return but cannot, each with the reason.
         promises: the state of each guest at the end.
+        suspended: the HA rules that a drain of the node has suspended.
     """
 
     node: str
@@ -66,6 +68,7 @@ class UndrainPlan:
     ordered: migrate.Premise | None = field(default=None, compare=False)
     blocked: tuple[tuple[int, str], ...] = field(default=(), compare=False)
     promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
+    suspended: tuple[SuspendedRule, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,6 +149,7 @@ class Undrain(Procedure[UndrainPlan]):
         owned = {guest.vmid for guest in inventory.guests if guest.node == self.node}
         starts = tuple(guest for guest in self.stopped if guest.vmid in owned or (guest.ha and guest.vmid in ignored))
         ordered = ",".join(str(migration.vmid) for migration in going if migration.ha)
+        pve_names = {node.name: node.pve_name for node in facts.nodes}
         return UndrainPlan(
             node=self.node,
             through=resource_steps.ha_manager_node(facts, view),
@@ -153,7 +157,7 @@ class Undrain(Procedure[UndrainPlan]):
             going=tuple(migration.vmid for migration in going),
             starts=starts,
             migrations=tuple(migration for migration in going if not migration.ha),
-            pve_names={node.name: node.pve_name for node in facts.nodes},
+            pve_names=pve_names,
             noout=ceph_steps.leftover_noout_nodes(facts),
             by_ha=tuple((guest.vmid, guest.node) for guest in outlook.by_ha),
             ordered=Migrate(self.node, ordered).premise(facts) if ordered else None,
@@ -163,11 +167,20 @@ class Undrain(Procedure[UndrainPlan]):
                 *(GuestPromise(guest.vmid, guest.type, True) for guest in starts),
                 *(GuestPromise(migration.vmid, migration.type, migration.running) for migration in going),
             ),
+            suspended=tuple(rule for rule, drained in marked_rules(view) if drained == pve_names[self.node]),
         )
 
     def lanes(self, premise: UndrainPlan) -> Iterator[Lane]:
-        """Yield the lanes that bring the guests back, and then verify them."""
-        yield from node_steps.then_verify(self._lanes(premise), premise.promises, self.node)
+        """Yield the lanes that bring the guests back, and then restore the suspended rules and verify the guests."""
+        serves = partial(_has_left_maintenance, node=self.node)
+        restores = (rule_steps.restore_step(rule, self.node, premise.through) for rule in premise.suspended)
+        yield from node_steps.then_verify(
+            self._lanes(premise),
+            premise.promises,
+            self.node,
+            before=[replace(step, gate=(serves, *step.gate), atomic=True) for step in restores],
+            give_up=(partial(_can_still_return, node=self.node, promises=premise.promises),),
+        )
 
     def impact(self, premise: UndrainPlan, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Return the downtime of the guests that migrate back, and the guests that are started."""
@@ -253,6 +266,26 @@ class Undrain(Procedure[UndrainPlan]):
                 cause = "its HA rules prefer that node" if ha_sid(guest) in failback else "failback is disabled"
                 staying[guest.vmid] = f"HA keeps the guest on {outcome.target or guest.node} because {cause}"
         return tuple(returning), staying
+
+
+def _has_left_maintenance(facts: ClusterFacts, *, node: str) -> Verdict:
+    """Check that maintenance mode is no longer requested. It fails permanently, because no later step disables it."""
+    manager = build_ha_model(facts, membership(facts)).manager
+    requested = manager is not None and node in manager.maintenance_requested
+    return failed_permanently(f"{node} is still in maintenance mode") if requested else MET
+
+
+def _can_still_return(facts: ClusterFacts, *, node: str, promises: tuple[GuestPromise, ...]) -> Verdict:
+    """Check that HA has been asked for what *promises* need. After a refused step it has not, and waiting is futile."""
+    resources = build_ha_model(facts, membership(facts)).resources or {}
+    not_requested = any(
+        promise.running and promise.sid in resources and resources[promise.sid].state in ("stopped", "disabled")
+        for promise in promises
+    )
+    if _has_left_maintenance(facts, node=node).met and not not_requested:
+        return MET
+    verdict = guest_state.guests_as_promised(facts, promises=promises)
+    return verdict if verdict.met else failed_permanently(verdict.why)
 
 
 def _blocked_step(vmid: int, node: str, why: str) -> Step:

@@ -21,6 +21,7 @@ from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.detached import FOLDER, TASKS
 from pvefleet.facts.guest_marks import GUEST_MARKS
+from pvefleet.facts.guest_tasks import GUEST_TASKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.packages import BEFORE_UPGRADE, LIST_VERSIONS, LISTS_READ, PACKAGES, UPGRADED, PackageState
@@ -221,7 +222,7 @@ def upgrade_steps(node: str, since: int, gate_timeout: float, *, gate: tuple[Che
         id=f"upgrade/{node}",
         title=f"upgrade the packages on {node}",
         reads=frozenset({PACKAGES, TASKS}),
-        gate_reads=frozenset({UPGRADE_SECTION, HA, GUESTS, GUEST_MARKS}),
+        gate_reads=frozenset({UPGRADE_SECTION, HA, GUESTS, GUEST_MARKS, GUEST_TASKS}),
         gate=(
             partial(detached_tasks.is_not_running, node=node, task=UPGRADE),
             partial(upgrade_is_allowed, node=node),

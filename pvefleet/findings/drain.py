@@ -79,3 +79,13 @@ MIGRATION_WOULD_FAIL = Kind(
     "Resolve the blocker, or check whether another node can take the guest: `pvefleet node.drain {node} --plan`",
     acceptable=True,
 )
+
+RULE_SUSPENDED = Kind(
+    "DRN-W-0010",
+    "an HA rule is suspended for a drain",
+    "A drain with --suspend-rules has disabled the rule, or lifted the restriction of the group. Until it is restored, "
+    "HA does not apply it: guests that it keeps apart may share a node.",
+    "If a run is still open, finish or abort it first. When the maintenance is over, restore the rule: "
+    "`pvefleet node.undrain {node}`",
+    acceptable=True,
+)

@@ -26,6 +26,7 @@ from pvefleet.ha.report_rows import group_rows, manager_row, node_rows, rule_row
 from pvefleet.ha.rule_compliance import RuleEvaluation, evaluate_rules
 from pvefleet.ha.rule_findings import group_findings, ha_file_findings, ha_source_findings, rule_findings
 from pvefleet.ha.status_findings import lrm_findings, manager_findings, resource_findings
+from pvefleet.ha.suspended_rules import suspended_rule_findings
 
 
 def ha_report(facts: ClusterFacts) -> HaReport:
@@ -118,6 +119,7 @@ def _rule_and_file_findings(
 ) -> list[Finding]:
     return [
         *rule_findings(view, evaluations, members),
+        *suspended_rule_findings(facts, view),
         *group_findings(view, facts.cluster or facts.here or "cluster"),
         *ha_file_findings(facts, view),
         *ha_source_findings(facts, view),

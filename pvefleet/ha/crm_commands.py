@@ -18,6 +18,7 @@ _ATTEMPTS, _ACCEPT_SECONDS = 4, 25
 # The script reads the journal of the master. The CRM writes its new state to disk a moment after logging it.
 _MOVE = f"""\
 verb=$1 sid=$2 node=$3
+rejected="command '$verb $sid $node' error"
 for attempt in $(seq {_ATTEMPTS}); do
   since=$(date +%s) tries={_ACCEPT_SECONDS}
   ha-manager crm-command "$verb" "$sid" "$node"
@@ -25,8 +26,8 @@ for attempt in $(seq {_ATTEMPTS}); do
     told=$(journalctl -q --no-pager -o cat -u pve-ha-crm --since "@$since" | grep -e "$sid[' ]")
     case $told in
     *" to 'migrate'"* | *" to 'relocate'"*) sleep 2; exit 0 ;;
-    *"command error"* | *ignor*)
-      printf '%s\\n' "$told" | grep -e "command error" -e ignor | tail -n 1
+    *"command error"* | *"$rejected"* | *ignor*)
+      printf '%s\\n' "$told" | grep -F -e "command error" -e "$rejected" -e ignor | tail -n 1
       exit {REFUSED}
       ;;
     esac

@@ -106,9 +106,10 @@ class MoveRequest:
     def _rule_findings(self, facts: ClusterFacts, planned_moves: Mapping[str, str]) -> Iterator[Finding]:
         view = build_ha_model(facts, membership(facts))
         sid, *along = self.moving_sids(facts)
-        for rule in _active_rules(view):
+        rules = _active_rules(view)
+        for rule in rules:
             if rule.kind is RuleKind.RESOURCE_AFFINITY:
-                for mover, other in _separated_pairs(rule, (sid, *along)):
+                for mover, other in _separated_pairs(rules, rule, (sid, *along)):
                     service = view.services.get(other)
                     is_on_target = service is not None and self.node in (service.node, service.target)
                     if is_on_target or planned_moves.get(other) == self.node:
@@ -217,11 +218,14 @@ def _kept_together_with(rules: tuple[Constraint, ...], sid: str) -> tuple[str, .
     return tuple(sorted({other for guests in together for other in guests} - {sid}))
 
 
-def _separated_pairs(rule: Constraint, movers: tuple[str, ...]) -> Iterator[tuple[str, str]]:
-    """Yield pairs of one of the *movers* and a resource from which *rule* keeps it apart."""
+def _separated_pairs(
+    rules: tuple[Constraint, ...], rule: Constraint, movers: tuple[str, ...]
+) -> Iterator[tuple[str, str]]:
+    """Yield pairs of one of the *movers* and a resource from which *rule* keeps it apart, or a companion of one."""
     mover = next((sid for sid in movers if sid in rule.resources), None)
     if rule.positive is False and mover is not None:
-        yield from ((mover, other) for other in rule.resources if other not in movers)
+        rivals = (other for listed in rule.resources for other in (listed, *_kept_together_with(rules, listed)))
+        yield from ((mover, other) for other in dict.fromkeys(rivals) if other not in movers)
 
 
 def _why_ha_moves_it_back(view: HaModel, rule: Constraint, sid: str, node: str) -> str:

@@ -73,12 +73,14 @@ def test_an_undrain_names_the_guests_that_migrate_back_or_start(stage: DrainStag
 @pytest.mark.parametrize(
     ("lines", "advice", "options"),
     [
-        (SNAPSHOT, "Resolve the blocker that the plan shows, or add --stop-rest", " --stop-rest"),
+        (SNAPSHOT, "Delete the snapshots of VM 105", " --stop-rest"),
         (ISO, "Add --eject", " --eject"),
-        (ISO + DEVICE, "Resolve the blocker that the plan shows, or add --stop-rest", " --stop-rest"),
+        (DEVICE, "Detach the host device", " --stop-rest"),
+        (ISO + DEVICE, "Resolve the blocker that the plan shows", " --stop-rest"),
+        ("lock: snapshot\n", "Remove the stale lock of VM 105", ""),
         ("lock: backup\n", "Wait for the task that has locked guest 105", ""),
     ],
-    ids=["snapshot", "ISO image", "ISO image and device", "backup"],
+    ids=["snapshot", "ISO image", "device", "ISO image and device", "stale lock", "backup"],
 )
 def test_a_refused_reboot_suggests_only_the_option_that_helps(
     stage: DrainStage, lines: str, advice: str, options: str
@@ -89,8 +91,9 @@ def test_a_refused_reboot_suggests_only_the_option_that_helps(
 
     assert finding.code == "DRN-E-0001"
     assert finding.fix.startswith(advice)
-    assert finding.fix.count(". ") == 1, "one sentence of advice precedes the command"
-    assert finding.commands == (f"fab node.reboot pve02{options} --plan",)
+    for option in ("--stop-rest", "--eject", "--suspend-rules"):
+        assert (option in finding.fix) is (option in options)
+    assert finding.commands[-1] == f"fab node.reboot pve02{options} --plan"
     assert objection(finding) == ""
 
 

@@ -12,6 +12,7 @@ from pvefleet.drain.command import undrain_from_journals
 from pvefleet.drain.drain_node import Drain
 from pvefleet.drain.undrain_node import Undrain
 from pvefleet.engine import journal_copies
+from pvefleet.guests import guest_state
 from tests.support.drain_stage import DrainStage, cluster
 from tests.support.scenarios.drain import plan, run, running
 from tests.support.scenarios.drain_guests_verified import failures
@@ -86,3 +87,16 @@ def test_the_next_undrain_orders_ha_to_repeat_a_failed_migration(stage: DrainSta
     assert "VM 103" in failures(report)
     commands = [command for step in plan(stage, undrain(stage)).steps for command in step.commands]
     assert commands == ["pve01: ha-manager crm-command migrate vm:103 pve02"]
+
+
+def test_the_verification_does_not_wait_for_a_node_that_is_still_in_maintenance(stage: DrainStage) -> None:
+    run(stage, Drain("pve02"))
+    procedure = undrain(stage)
+    facts = stage.process("plan").site().observe(procedure.reads | guest_state.READS)
+    *_, last = procedure.lanes(procedure.premise(facts))
+    (verify,) = last.steps
+
+    verdict = verify.done[0](facts)
+
+    assert verdict.final
+    assert "VM 103" in verdict.why

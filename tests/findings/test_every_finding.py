@@ -598,6 +598,11 @@ def with_a_device_of_its_node(world: DrainWorld) -> None:
     world.vm(105, "pve02", "hostpci0: 0000:01:00.0\n", status="running")
 
 
+def with_a_suspended_rule(world: HaWorld) -> None:
+    world.ha.rules = "node-affinity: pin\n\tnodes pve02\n\tresources vm:100\n\tdisable 1\n"
+    world.ha.rules += "\tcomment [suspended by pvefleet for pve02]\n"
+
+
 def among_guests(affinity: str) -> Spoil:
     return lambda world: world.resource_affinity("two", affinity, "vm:103,vm:110")
 
@@ -772,6 +777,7 @@ CASES = (
     Case("REP-E-0025", of_replication, replicated, job("101-0", "pve02", schedule="sat 22:00", synced=7 * DAY)),
     Case("REP-E-0026", of_replication, replicated, its_node_was_installed_anew),
     Case("DRN-E-0001", of_reboot, inhabited, with_a_device_of_its_node),
+    Case("DRN-W-0010", of_ha, under_ha, with_a_suspended_rule),
     Case("DRN-E-0002", of_reboot, inhabited, disarmed),
     Case("DRN-W-0003", of_reboot, two_with_guests, lambda world: world.device.states.update(pve01="stopped")),
     Case("DRN-W-0004", of_reboot, with_ceph, lambda w: w["pve02"].overrides.update({"ceph-stop-osds": (124, "", "")})),

@@ -320,6 +320,10 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
     assert isinstance(stage, DrainStage)
     if argv[:3] == ["ha-manager", "crm-command", "node-maintenance"]:
         stage.later(ROUND, partial(stage.maintain, argv[4], begins=argv[3] == "enable"))
+    elif argv[:3] == ["ha-manager", "rules", "set"]:
+        stage.cluster.ha.rules = _with_options(stage.cluster.ha.rules or "", argv[4], argv[5:])
+    elif argv[:2] == ["ha-manager", "groupset"]:
+        stage.cluster.ha.groups = _with_options(stage.cluster.ha.groups or "", argv[2], argv[3:])
     elif argv[0] == "ha-manager":
         stage.cluster.obey(argv)
         stage.later(ROUND, partial(stage.apply_ha_state, argv[2]))
@@ -340,6 +344,23 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
         path.write_text(re.sub(rf"^{key}: .*$", f"{key}: {argv[4]}", path.read_text(), flags=re.MULTILINE))
     else:
         failover_stage.does(stage, name, argv)
+
+
+def _with_options(text: str, name: str, arguments: list[str]) -> str:
+    """Return rules.cfg or groups.cfg after ``ha-manager`` has changed one section."""
+    sections = section.parse(text)
+    options = sections[name].options
+    for argument in arguments:
+        if argument.startswith("--") and "=" in argument:
+            key, _, value = argument[2:].partition("=")
+            options[key] = value
+        elif argument != "--delete":
+            for key in argument.split(","):
+                options.pop(key, None)
+    return "".join(
+        f"{entry.type}: {entry.id}\n" + "".join(f"\t{key} {value}\n" for key, value in entry.options.items()) + "\n"
+        for entry in sections.values()
+    )
 
 
 def _shutdown(stage: DrainStage, argv: list[str]) -> None:

@@ -43,7 +43,8 @@ def _move(manager: Manager, line: str, verb: str, sid: str, node: str) -> None:
     elif service["node"] == node:
         manager.log(f"ignore crm command - service already on target node: {line}")
     elif rivals := manager.rivals_on(sid, node):
-        manager.warn(f"crm command error - service '{rivals[0]}' on node '{node}' in negative affinity: {line}")
+        conflict = f"service '{rivals[0]}' on node '{node}' in negative affinity with service '{sid}'"
+        manager.warn(f"crm command '{line}' error - {conflict}")
     else:
         manager.log(f"got crm command: {line}")
         manager.order(sid, [verb, node])

@@ -1,0 +1,97 @@
+"""HA rules that a drain has suspended.
+
+The command that suspends a rule also writes a marker into its comment. The record is therefore never out of step with
+the rule, every workstation can read it, and the web interface shows it. Proxmox VE 8 cannot disable a group, so a
+group is suspended by clearing ``restricted``.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, replace
+
+from pvefleet.cluster.ha_model import HaModel
+from pvefleet.cluster.ha_report import RuleKind
+from pvefleet.core.finding import Finding
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.findings.drain import RULE_SUSPENDED
+from pvefleet.ha.rule_compliance import all_constraints
+
+_MARKER = re.compile(r"\[suspended by pvefleet for ([^\s\]]+)\] ?(.*)", re.DOTALL)
+"""A stored format: the drained node's name in the cluster, followed by the operator's comment."""
+
+
+@dataclass(frozen=True, slots=True)
+class SuspendedRule:
+    """A rule or group that is suspended for a drain. Journals store these fields.
+
+    Attributes:
+        type: the type as written in the file; ``group`` for a group.
+        comment: the operator's comment, without the marker.
+    """
+
+    name: str
+    type: str
+    comment: str = ""
+
+    @property
+    def is_group(self) -> bool:
+        """Whether this is an HA group of Proxmox VE 8."""
+        return self.type == RuleKind.GROUP
+
+    @property
+    def label(self) -> str:
+        """The name in messages: ``HA rule spread``."""
+        return f"HA {'group' if self.is_group else 'rule'} {self.name}"
+
+    def marked_comment(self, pve_name: str) -> str:
+        """Return the comment that the rule has while it is suspended for the node *pve_name*."""
+        return f"[suspended by pvefleet for {pve_name}] {self.comment}".rstrip()
+
+
+def split_comment(comment: str) -> tuple[str, str]:
+    """Return the node that a comment's marker names, which is empty without a marker, and the operator's comment."""
+    marker = _MARKER.fullmatch(comment)
+    return (marker[1], marker[2]) if marker else ("", comment)
+
+
+def marked_rules(view: HaModel) -> Iterator[tuple[SuspendedRule, str]]:
+    """Yield each rule or group that has a marker, with the drained node's name in the cluster."""
+    for rule in all_constraints(view):
+        pve_name, comment = split_comment(rule.comment)
+        if pve_name:
+            yield SuspendedRule(rule.name, rule.type, comment), pve_name
+
+
+def is_suspended(view: HaModel, rule: SuspendedRule) -> bool:
+    """Return whether the rule is disabled, or the group is unrestricted."""
+    if rule.is_group:
+        group = (view.groups or {}).get(rule.name)
+        return group is not None and not group.restricted
+    return any(entry.id == rule.name and entry.disabled for entry in view.rules or ())
+
+
+def with_suspended(view: HaModel, rules: Collection[SuspendedRule], *, suspended: bool = True) -> HaModel:
+    """Return the HA model with *rules* suspended, or restored."""
+    rule_names = {rule.name for rule in rules if not rule.is_group}
+    group_names = {rule.name for rule in rules if rule.is_group}
+    if rule_names and view.rules:
+        entries = (replace(entry, disabled=suspended) if entry.id in rule_names else entry for entry in view.rules)
+        view = replace(view, rules=tuple(entries))
+    if group_names and view.groups:
+        groups = {
+            name: replace(group, restricted=not suspended) if name in group_names else group
+            for name, group in view.groups.items()
+        }
+        view = replace(view, groups=groups)
+    return view
+
+
+def suspended_rule_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Finding]:
+    """Yield a finding for each rule or group that a drain has suspended and that has not been restored."""
+    aliases = {node.pve_name: node.name for node in facts.nodes}
+    for rule, pve_name in marked_rules(view):
+        if is_suspended(view, rule):
+            node = aliases.get(pve_name, pve_name)
+            yield RULE_SUSPENDED.finding(rule.name, f"{rule.label} is suspended for the drain of {node}", node=node)
