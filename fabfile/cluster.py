@@ -319,8 +319,8 @@ def backup(c, to="", with_secrets=False):
     return back_up(c.fleet, to=to, with_secrets=with_secrets)
 
 
-@fleet(changes=True, help={"stop-rest": "Hard-stop guests that do not shut down within their timeout."})
-def shutdown(c, stop_rest=False):
+@fleet(changes=True, help={"stop-rest": "Hard-stop guests that do not shut down within their timeout.", "auto-start": "Have the agent run cluster.start when power returns."})
+def shutdown(c, stop_rest=False, auto_start=False):
     """Shut down all guests, then all nodes.
 
     Disarms HA first. Guests shut down in reverse startup order. Nodes with Ceph
@@ -332,7 +332,7 @@ def shutdown(c, stop_rest=False):
     """
     from pvefleet.drain.cluster_command import shutdown as build_procedure
 
-    return build_procedure(c.fleet, stop_rest=stop_rest)
+    return build_procedure(c.fleet, stop_rest=stop_rest, auto_start=auto_start)
 
 
 @fleet(
@@ -340,12 +340,14 @@ def shutdown(c, stop_rest=False):
     iterable=("accept",),
     help={
         "wait": "Minutes to wait for unreachable nodes.",
+        "discard": "Start nothing; forget the shutdown and cancel its automatic start.",
+        "auto": "For the agent: start only if that is requested and the cluster is ready.",
         "plan": "Show the plan and exit.",
         "yes": "Run without asking for confirmation.",
         "accept": ACCEPT_HELP,
     },
 )
-def start(c, accept, wait="30", plan=False, yes=False):
+def start(c, accept, wait="30", plan=False, yes=False, discard=False, auto=False):
     """Start the cluster after cluster.shutdown.
 
     Powers on the nodes that have a BMC in hosts.toml and lists the others for you
@@ -358,4 +360,9 @@ def start(c, accept, wait="30", plan=False, yes=False):
     from pvefleet.app.change import ChangeOptions
     from pvefleet.drain.cluster_command import start as start_cluster
 
-    return start_cluster(c.fleet, wait, ChangeOptions(plan=plan, yes=yes, accept=tuple(accept), as_json=c.as_json))
+    options = ChangeOptions(plan=plan, yes=yes, accept=tuple(accept), as_json=c.as_json)
+    if auto and not (plan or discard):
+        from pvefleet.drain.auto_start_command import start_if_requested
+
+        return start_if_requested(c.fleet)
+    return start_cluster(c.fleet, wait, options, discard=discard)

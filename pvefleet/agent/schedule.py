@@ -10,6 +10,7 @@ from pvefleet.alerts.outbox import RETRY_IS_DUE
 from pvefleet.alerts.shared_state import RUNTIME_DIRECTORY
 from pvefleet.facts.alerts import SETTINGS_FILE
 from pvefleet.facts.black_box import FOLDER, KEY_COMMENT_PREFIX
+from pvefleet.facts.last_shutdown import MARKER_FILE, StartState
 
 _CONF = "/etc/corosync/corosync.conf"
 
@@ -51,6 +52,17 @@ alert_if_due() {{
 }}
 """
 
+_START_IF_REQUESTED = f"""\
+if [ -s {MARKER_FILE} ] && read -r _ state boot _ <{MARKER_FILE} && read -r this_boot </proc/sys/kernel/random/boot_id
+then
+  # The start has its own unit, because it outlasts this service. The unit's name prevents a second process.
+  case $state in {StartState.REQUESTED} | {StartState.BEGUN})
+    [ "$boot" = "$this_boot" ] ||
+      systemd-run --quiet --collect --unit pvefleet-auto-start "$program" cluster.start --auto 2>/dev/null
+  esac
+fi
+"""
+
 
 def if_due_script(program: str, keys: str) -> str:
     """Return the script. *program* is the path of pvefleet, and *keys* that of the members' authorized keys."""
@@ -61,6 +73,7 @@ program={program}
 cd {FOLDER} || exit
 {ONLY_MEMBERS}\
 {_ALERT_IF_DUE}\
+{_START_IF_REQUESTED}\
 now=$(date +%s)
 if [ -e {SETTINGS_FILE} ]; then
   alert_if_due &

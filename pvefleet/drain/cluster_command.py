@@ -3,23 +3,29 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
+from functools import partial
 
 from pvefleet.app.change import ChangeOptions, run_change, run_context_for
 from pvefleet.app.consent import parse_accepts, require_consent
 from pvefleet.app.runs import resume_run
+from pvefleet.cluster.last_shutdown import marked_shutdown
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.core.errors import PvefleetError, Refused, UsageError
 from pvefleet.core.formatting import duration, listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.drain import cluster_checks
+from pvefleet.drain.emergency import record, restore
+from pvefleet.drain.emergency.records_command import fetch_records, release_overridden_lock
 from pvefleet.drain.shutdown_cluster import Premise, ShutdownCluster
 from pvefleet.drain.start_cluster import StartCluster
 from pvefleet.engine import journal_copies
 from pvefleet.engine.codec import decode
 from pvefleet.engine.journal import run_state as state
 from pvefleet.engine.journal_copies import KnownRun
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.last_shutdown import LAST_SHUTDOWN, StartState
 from pvefleet.findings.quorum import EXPECTED_VOTES_SET_MANUALLY
 from pvefleet.findings.site import SITE_NODE_UNREACHABLE
 from pvefleet.fleet.fleet import Fleet
@@ -33,27 +39,46 @@ _REVERTED = frozenset({RunState.UNDONE, RunState.CLEANED, RunState.REFUSED})
 _PAUSE = 10.0
 
 
-def shutdown(fleet: Fleet, *, stop_rest: bool) -> ShutdownCluster:
+def shutdown(fleet: Fleet, *, stop_rest: bool, auto_start: bool = False) -> ShutdownCluster:
     """Return the procedure that powers off the whole cluster."""
     _require_whole_cluster(fleet, "cluster.shutdown", "node.shutdown")
     nodes = tuple(entry.name for entry in fleet.entries)
-    return ShutdownCluster(nodes, stop_rest=stop_rest, here=fleet.environment.hostname(), key=_key(fleet))
+    here = fleet.environment.hostname()
+    return ShutdownCluster(nodes, stop_rest=stop_rest, here=here, key=_key(fleet), auto_start=auto_start)
 
 
-def start(fleet: Fleet, minutes: str, options: ChangeOptions) -> PlanReport | RunReport:
+def start(fleet: Fleet, minutes: str, options: ChangeOptions, *, discard: bool = False) -> PlanReport | RunReport:
     """Wait up to *minutes* for the nodes, then start the guests that were running before the last shutdown."""
     _require_whole_cluster(fleet, "cluster.start", "node.undrain")
     if not minutes.isdecimal():
         raise UsageError(f"--wait requires a whole number of minutes, not {minutes!r}")
     known = journal_copies.read_runs(run_context_for(fleet))
     recorded = last_shutdown(known.runs)
-    if missing := _nodes_to_wait_for([name for name, _ in known.unread], recorded, options):
+    if not discard and (missing := _nodes_to_wait_for([name for name, _ in known.unread], recorded, options)):
         _wait(fleet, missing, recorded, 60.0 * int(minutes), options)
         # The nodes that have now responded may have a journal that records the end of the shutdown.
-        recorded = last_shutdown(journal_copies.read_runs(run_context_for(fleet)).runs)
+        known = journal_copies.read_runs(run_context_for(fleet))
+    recorded = last_shutdown(known.runs, partial(fetch_records, fleet))
     if recorded and not options.plan:
-        _close(fleet, *recorded, options)
-    return run_change(fleet, start_from_shutdown(recorded, _key(fleet)), options)
+        close_shutdown(fleet, *recorded, options)
+    return run_change(fleet, pending_start(fleet, known.runs, fleet.facts(LAST_SHUTDOWN), discard=discard), options)
+
+
+def pending_start(fleet: Fleet, known: Sequence[KnownRun], facts: ClusterFacts, *, discard: bool = False) -> StartCluster:
+    """Return the procedure that reverses the last shutdown, and any earlier one whose start it has interrupted."""
+    find = partial(last_shutdown, records_of=partial(fetch_records, fleet))
+    last, marked = find(known), marked_shutdown(facts)
+    if last and not last[1].boots and not discard:
+        raise Refused(
+            f"no node has a readable record of emergency shutdown {last[0].header.id}",
+            hint=f"to start the guests by hand instead: {PROGRAM} cluster.start --discard",
+        )
+    start = replace(start_from_shutdown(last, _key(fleet)), discard=discard)
+    if marked is None or marked.state is StartState.DONE:
+        return start
+    while last and (last := find(known[known.index(last[0]) + 1 :])) and last[0].header.id in marked.earlier:
+        start = start.including(start_from_shutdown(last, start.key))
+    return replace(start, shutdown=marked.run)
 
 
 def _require_whole_cluster(fleet: Fleet, task: str, single: str) -> None:
@@ -62,14 +87,21 @@ def _require_whole_cluster(fleet: Fleet, task: str, single: str) -> None:
         raise UsageError(f"{task} applies to the whole cluster", hint=f"for a single node: {PROGRAM} {single} {node}")
 
 
-def last_shutdown(known: Iterable[KnownRun]) -> RecordedShutdown | None:
-    """Return the last cluster shutdown, unless it was reverted or a ``cluster.start`` has completed since."""
+def last_shutdown(
+    known: Iterable[KnownRun], records_of: Callable[[Sequence[str]], Sequence[record.NodeRecord]] = lambda _runs: ()
+) -> RecordedShutdown | None:
+    """Return the last cluster shutdown, unless it was reverted or a ``cluster.start`` has completed since.
+
+    The premise of an emergency shutdown is built from the nodes' records, which *records_of* returns by run ID.
+    """
     for run in known:
         run_state = state(run.entries)
         if run.header.procedure == StartCluster.name and run_state is RunState.DONE:
             return None
         if run.header.procedure == ShutdownCluster.name and run_state not in _REVERTED:
             return run, decode(Premise, json.loads(run.header.premise))
+        if run.header.procedure == record.PROCEDURE and run_state not in _REVERTED:
+            return run, restore.as_shutdown_premise(run.header.cluster, records_of([run.header.id]))
     return None
 
 
@@ -98,7 +130,7 @@ def _nodes_to_wait_for(unreachable: Sequence[str], last: RecordedShutdown | None
     """Return the nodes to wait for, without those that were offline before the shutdown or were accepted as absent."""
     accepts = [accept for accept in parse_accepts(options.accept) if accept.code == SITE_NODE_UNREACHABLE.code]
     left_out = {name for name in unreachable for accept in accepts if accept.subject in ("", name)}
-    return [name for name in unreachable if name not in left_out and (last is None or name in last[1].boots)]
+    return [name for name in unreachable if name not in left_out and (last is None or name in last[0].header.nodes)]
 
 
 def _wait(
@@ -168,12 +200,17 @@ def _power_on(
     return left
 
 
-def _close(fleet: Fleet, run: KnownRun, before: Premise, options: ChangeOptions) -> None:
+def close_shutdown(fleet: Fleet, run: KnownRun, before: Premise, options: ChangeOptions) -> None:
     """Close the shutdown's run if all nodes have been off. Its process could not record the end on any node.
 
     This changes nothing in the cluster. A shutdown that stopped midway stays open and blocks ``cluster.start``.
     """
-    if run.closed:
+    if run.header.procedure == record.PROCEDURE:
+        records = fetch_records(fleet, [run.header.id])
+        release_overridden_lock(fleet, records)
+        for note in dict.fromkeys(note for node_record in records for note in node_record.notes):
+            present_note(f"emergency shutdown: {note}")
+    if run.closed or not before.boots:
         return
     facts = fleet.facts()
     if (

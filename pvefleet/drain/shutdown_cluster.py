@@ -21,17 +21,19 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.drain import autostart, ceph_steps, cluster_checks, cluster_steps
+from pvefleet.drain import autostart, ceph_steps, cluster_checks, cluster_steps, shutdown_marker
 from pvefleet.drain.ceph_steps import CephBefore
 from pvefleet.drain.guest_verdicts import SHUT_DOWN
 from pvefleet.drain.startup_order import ClusterGuest, start_groups
 from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.facts.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guest_marks import GUEST_MARKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
+from pvefleet.facts.last_shutdown import LAST_SHUTDOWN
 from pvefleet.facts.section import Section
 from pvefleet.failover.decide import ha_sid
 from pvefleet.findings.site import (
@@ -51,7 +53,7 @@ from pvefleet.ha import disarm_steps
 from pvefleet.ha.disarm import DisarmHa
 from pvefleet.ha.resource_steps import IGNORED, STARTED, settings_of
 
-READS = frozenset({GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, TASKS, *ceph_steps.RECOVERY_READS})
+READS = frozenset({GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, TASKS, BLACK_BOX, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS})
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,6 +71,7 @@ class Premise:
         services: the nodes whose HA services are stopped, in this order, if the CRM has no disarm command.
         kept_off: the stopped HA guests whose ``onboot`` option is cleared until ``cluster.start``.
         offline: the nodes that were already offline.
+        marks_nodes: whether the run leaves a marker on the nodes. Runs of older releases did not.
     """
 
     cluster: str
@@ -81,6 +84,7 @@ class Premise:
     services: tuple[str, ...] = ()
     kept_off: tuple[ClusterGuest, ...] = ()
     offline: tuple[str, ...] = ()
+    marks_nodes: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +96,7 @@ class ShutdownCluster(Procedure[Premise]):
         stop_rest: force-stop the guests that do not shut down within their timeout.
         here: the name of the host that pvefleet runs on.
         key: distinguishes this run's tasks from those of other runs.
+        auto_start: ask the agent to run ``cluster.start`` once the cluster is back.
     """
 
     name: ClassVar[str] = "cluster.shutdown"
@@ -105,6 +110,7 @@ class ShutdownCluster(Procedure[Premise]):
     here: str = ""
     key: str = ""
     accepted: tuple[str, ...] = ()
+    auto_start: bool = False
 
     @property
     def summary(self) -> str:
@@ -130,6 +136,8 @@ class ShutdownCluster(Procedure[Premise]):
 
     def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
         first = f" (first the Ceph monitor nodes: {listed(premise.monitors)})" if premise.monitors else ""
+        if self.auto_start:
+            return (f"power on all nodes{first}; the agent then starts the cluster",)
         return (f"to start the cluster again, power on the nodes{first} and run: {self.next_command}",)
 
     @property
@@ -146,6 +154,8 @@ class ShutdownCluster(Procedure[Premise]):
                 yield SITE_TASKS_RUNNING.finding(
                     node.name, f"tasks are still running on {node.name}: {', '.join(busy)}"
                 )
+        if self.auto_start:
+            yield from shutdown_marker.auto_start_findings(facts)
         if view.manager and view.manager.disarm and view.manager.disarm.mode != "ignore":
             message = "HA is disarmed in freeze mode, so the HA guests cannot be shut down"
             yield SITE_HA_FROZEN.finding(facts.cluster or "cluster", message)
@@ -198,6 +208,7 @@ class ShutdownCluster(Procedure[Premise]):
             ceph=ceph_steps.state_before(facts, tuple(boots)),
             kept_off=autostart.guests_to_keep_off(facts),
             offline=ha.offline,
+            marks_nodes=True,
         )
 
     def _local_node(self, facts: ClusterFacts) -> str:
@@ -218,7 +229,9 @@ class ShutdownCluster(Procedure[Premise]):
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane: HA, the guests in the reverse of their startup order, the nodes."""
         onboot = [_done_once_off(autostart.clear_step(premise.kept_off), premise)] if premise.kept_off else []
-        first, *rest = (*self._ha(premise), *self._guests(premise), *onboot, *self._ceph(premise), *self._off(premise))
+        mark = shutdown_marker.mark_step(tuple(premise.boots), auto_start=self.auto_start)
+        prepare = (*self._ha(premise), *([_done_once_off(mark, premise)] if premise.marks_nodes else []))
+        first, *rest = (*prepare, *self._guests(premise), *onboot, *self._ceph(premise), *self._off(premise))
         if first.undo is not None:
             # An undo ends with the first step, so that one verifies that all guests run again.
             started = (guest for guest in premise.guests if guest.ha is None or guest.ha.state == STARTED)

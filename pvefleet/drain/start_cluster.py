@@ -12,6 +12,7 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.last_shutdown import marked_shutdown
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.status_report import GuestState
@@ -19,7 +20,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
-from pvefleet.drain import autostart, ceph_steps, cluster_checks, cluster_steps
+from pvefleet.drain import autostart, ceph_steps, cluster_checks, cluster_steps, shutdown_marker
 from pvefleet.drain.ceph_steps import CephBefore
 from pvefleet.drain.startup_order import ClusterGuest, start_groups
 from pvefleet.engine.procedure import Lane, Procedure, Step
@@ -28,6 +29,7 @@ from pvefleet.facts.detached import TASKS
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
+from pvefleet.facts.last_shutdown import LAST_SHUTDOWN, StartState
 from pvefleet.facts.section import Section
 from pvefleet.failover.decide import ha_sid
 from pvefleet.findings.site import SITE_NODE_UNREACHABLE, SITE_SHUTDOWN_NOT_RECORDED
@@ -39,7 +41,7 @@ from pvefleet.ha import disarm_steps
 from pvefleet.ha.disarm import ArmHa
 from pvefleet.ha.resource_steps import IGNORED, STARTED, settings_of
 
-READS = frozenset({GUESTS, GUEST_CONFIGS, HA, TASKS, *ceph_steps.RECOVERY_READS})
+READS = frozenset({GUESTS, GUEST_CONFIGS, HA, TASKS, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS})
 _HA_START_TIMEOUT = 600.0
 _CEPH_TIMEOUT = 900.0
 
@@ -55,6 +57,7 @@ class Premise:
         ceph: Ceph's state before the shutdown; None without Ceph.
         services: the nodes whose stopped HA services are started to arm HA.
         kept_off: the guests whose ``onboot`` option is restored.
+        nodes: the nodes whose shutdown marker is updated.
     """
 
     through: str
@@ -63,6 +66,7 @@ class Premise:
     ceph: CephBefore | None = None
     services: tuple[str, ...] = ()
     kept_off: tuple[ClusterGuest, ...] = ()
+    nodes: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +83,9 @@ class StartCluster(Procedure[Premise]):
         ceph: Ceph's state before the shutdown; None without Ceph.
         key: distinguishes this run's tasks from those of other runs.
         kept_off: the guests whose ``onboot`` option the shutdown has cleared.
+        shutdown: the shutdown's run, if the nodes have its marker.
+        automatic: the agent runs this start, so the shutdown's request must still be open.
+        discard: start nothing, and only mark the shutdown as dealt with.
     """
 
     name: ClassVar[str] = "cluster.start"
@@ -95,21 +102,43 @@ class StartCluster(Procedure[Premise]):
     key: str = ""
     accepted: tuple[str, ...] = ()
     kept_off: tuple[int, ...] = ()
+    shutdown: str = ""
+    automatic: bool = False
+    discard: bool = False
 
     @property
     def summary(self) -> str:
+        if self.discard:
+            return "discard the record of the cluster shutdown; start no guest, and leave HA as it is"
         if self.ran is None:
             return "start the guests that have onboot enabled"
         return f"start the guests that were running before the cluster shutdown{self.since and f' at {self.since}'}"
 
     @property
     def nothing_to_do_reason(self) -> str:
+        if self.discard:
+            return "no cluster shutdown is waiting for a start"
         return (
             "the cluster is quorate, all guests that were running before are running, and HA is in its previous state"
         )
 
+    def including(self, earlier: StartCluster) -> StartCluster:
+        """Return a start that also reverses an *earlier* shutdown, after which the cluster was never fully started."""
+        guests = {guest.vmid: guest for guest in (*(self.ran or ()), *(earlier.ran or ()))}
+        return replace(
+            self,
+            ran=tuple(guests.values()),
+            arms=self.arms or earlier.arms,
+            through=self.through or earlier.through,
+            services=self.services or earlier.services,
+            ceph=earlier.ceph or self.ceph,
+            kept_off=tuple(dict.fromkeys((*self.kept_off, *earlier.kept_off))),
+        )
+
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the unreachable nodes, and a finding if no shutdown is recorded."""
+        if self.discard:
+            return
         for node in facts.nodes:
             if not node.responded:
                 yield SITE_NODE_UNREACHABLE.finding(node.name, f"{node.name} is unreachable")
@@ -143,6 +172,13 @@ class StartCluster(Procedure[Premise]):
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Return which guests this run and HA start. Run states are left out, because they change while nodes boot."""
+        nodes = tuple(node.name for node in facts.responding_nodes) if self.shutdown else ()
+        if self.discard:
+            return Premise("", (), (), nodes=nodes)
+        marked = marked_shutdown(facts)
+        # This is checked again under the lease, so only one of several agents gets past it.
+        if self.automatic and not (marked and (marked.run, marked.state) == (self.shutdown, StartState.REQUESTED)):
+            raise Refused("the automatic start is no longer requested")
         inventory = guest_inventory(facts)
         if not inventory.known:
             raise Refused("the guest list could not be read", hint=f"{PROGRAM} cluster.status")
@@ -161,6 +197,7 @@ class StartCluster(Procedure[Premise]):
             guests=tuple(guest for guest in present if guest.vmid not in managed and places[guest.vmid] == guest.node),
             by_ha=tuple(guest for guest in present if managed.get(guest.vmid) == STARTED),
             ceph=self.ceph,
+            nodes=nodes,
             kept_off=tuple(
                 ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "")
                 for guest in inventory.guests
@@ -170,6 +207,8 @@ class StartCluster(Procedure[Premise]):
 
     def _wanted(self, facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
         """Return the guests that were running before or, if that is unknown, the guests with ``onboot: 1``."""
+        if self.discard:
+            return ()
         if self.ran is not None:
             return self.ran
         return tuple(
@@ -194,7 +233,13 @@ class StartCluster(Procedure[Premise]):
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane: wait for the cluster to form, start the guests in startup order, and arm HA."""
-        yield Lane(tuple(self._steps(premise)))
+        steps = () if self.discard else tuple(self._steps(premise))
+        if premise.nodes:
+            advance = partial(shutdown_marker.advance_step, self.shutdown, nodes=premise.nodes)
+            begin = (advance(StartState.BEGUN, title="record on the nodes that the start has begun"),) if steps else ()
+            steps = (*begin, *steps, advance(StartState.DONE, title="close the record of the shutdown"))
+        if steps:
+            yield Lane(steps)
 
     def _ceph(self, premise: Premise) -> Iterator[Step]:
         """Yield the steps that make Ceph usable: wait for its OSDs, and unset ``noout`` if the shutdown has set it."""

@@ -16,15 +16,16 @@ SITE_TASKS_RUNNING = Kind(
     "tasks are still running",
     "The shutdown would interrupt a backup, a migration or another task. A guest that such a task has locked cannot "
     "be shut down.",
-    "Wait for the tasks to finish, or stop them. List the active tasks on {subject}: "
-    "`pvenode task list --source active`",
+    "Wait for the tasks to finish, or stop them. In a power failure, add --emergency, which aborts them. List the "
+    "active tasks on {subject}: `pvenode task list --source active`",
 )
 
 SITE_GUEST_LOCKED = Kind(
     "SIT-E-0003",
     "a running guest has a stale lock",
     "An interrupted task left its lock on the guest. Proxmox VE does not shut down a locked guest.",
-    "Remove the lock: `pvefleet guest.unlock {subject}`",
+    "In a power failure, add --emergency, which ignores locks. Otherwise remove the lock: "
+    "`pvefleet guest.unlock {subject}`",
 )
 
 SITE_HA_RESOURCE_IN_ERROR = Kind(
@@ -57,5 +58,21 @@ SITE_CEPH_UNHEALTHY = Kind(
     "Ceph does not respond, or some of its data is degraded. Any failure during the shutdown or the next start would "
     "reduce the redundancy further.",
     "Wait until Ceph is healthy. Show the details on {subject}: `ceph health detail`",
+    acceptable=True,
+)
+
+SITE_NOT_STARTED = Kind(
+    "SIT-E-0020",
+    "the cluster has not been started after a shutdown",
+    "Guests that were running before the shutdown may still be off, and HA may be disarmed. Arming HA alone does not "
+    "start the other guests. If you have restored the cluster by hand, cluster.start --discard clears this finding.",
+    "Start the guests and arm HA: `pvefleet cluster.start`",
+)
+
+SITE_AUTO_START_WITHOUT_AGENT = Kind(
+    "SIT-W-0021",
+    "an automatic start needs the agent",
+    "The agent starts the cluster after power returns. Without the agent, you must run cluster.start yourself.",
+    "Install or update the agent: `pvefleet node.install`",
     acceptable=True,
 )

@@ -9,6 +9,7 @@ from dataclasses import replace
 from pvefleet.cluster.black_box import agent_findings, last_seen_findings
 from pvefleet.cluster.cluster_findings import cluster_findings
 from pvefleet.cluster.config_consistency import agreed_config_version, running_config_version
+from pvefleet.cluster.last_shutdown import pending_start_findings
 from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import Membership, Peer, in_no_cluster, membership
 from pvefleet.cluster.next_boot import kernel_findings
@@ -36,6 +37,7 @@ from pvefleet.facts.corosync import REACH
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.held_run import RUNS
+from pvefleet.facts.last_shutdown import LAST_SHUTDOWN
 from pvefleet.facts.machine_states import MACHINE_STATES
 from pvefleet.facts.next_boot import NEXT_BOOT
 from pvefleet.facts.observation import ProblemKind
@@ -50,7 +52,7 @@ from pvefleet.guests.status_rows import guest_rows
 from pvefleet.ha.checks import ha_findings, ha_summary
 from pvefleet.replication.status_and_list import replication_findings, replication_summary
 
-STATUS_SECTIONS = (REACH, RUNS, GUESTS, MACHINE_STATES, HA, REPLICATION, NEXT_BOOT, BLACK_BOX)
+STATUS_SECTIONS = (REACH, RUNS, GUESTS, MACHINE_STATES, HA, REPLICATION, NEXT_BOOT, BLACK_BOX, LAST_SHUTDOWN)
 """The sections that ``cluster.status`` always reads."""
 
 _KINDS = {
@@ -79,7 +81,7 @@ def status_findings(facts: ClusterFacts, members: Membership, *, rpo_seconds: fl
 
     *rpo_seconds* is the maximum age of a replica; if it is None, the age is not checked.
     """
-    found = [*cluster_findings(facts, members), *run_findings(facts)]
+    found = [*cluster_findings(facts, members), *pending_start_findings(facts), *run_findings(facts)]
     if any(node.ha for node in facts.responding_nodes):
         found += ha_findings(facts, members)
     if any(node.replication for node in facts.responding_nodes):

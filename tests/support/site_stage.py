@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
+from pvefleet.core.node import CommandResult
 from tests.support import drain_stage
 from tests.support.drain_stage import CONF, DrainStage, DrainWorld, inhabited
 from tests.support.stage import Stage
@@ -18,6 +20,20 @@ class SiteStage(DrainStage):
 
     The order in which guests were shut down and started, and nodes went off, is what was :attr:`asked`.
     """
+
+    def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
+        """Run a script with the node's own boot ID and uptime, and show its shutdown marker to later polls."""
+        home = self.root / "nodes" / name
+        home.mkdir(parents=True, exist_ok=True)
+        _, boot_id, uptime = str(self.world.answer(name, "machine")[1]).splitlines()
+        for path, content in (("/proc/sys/kernel/random/boot_id", boot_id), ("/proc/uptime", uptime)):
+            file = home / Path(path).name
+            file.write_text(f"{content}\n")
+            text = text.replace(f"<{path}", f"<{file}")
+        result = DrainStage.run_script(self, name, argv, text)
+        if (marker := home / "pvefleet" / "last-shutdown").exists():
+            self.world[name].overrides["last-shutdown"] = (0, marker.read_text(), "")
+        return result
 
     def disarm(self, mode: str) -> None:
         """HA is disarmed."""

@@ -64,6 +64,9 @@ class UsualAnswers:
     def _alert_status(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "", ""
 
+    def _last_shutdown(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, "", ""
+
     def _agent(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "", ""
 

@@ -1,0 +1,123 @@
+"""Write the marker of a cluster shutdown on the nodes, and advance its state. The agent and the status read it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+
+from pvefleet.cluster.last_shutdown import marked_shutdown, marker_of
+from pvefleet.cluster.verdict import MET, Verdict, unmet
+from pvefleet.core.finding import Finding
+from pvefleet.core.release import VERSION
+from pvefleet.engine.guard import BASE
+from pvefleet.engine.procedure import Command, Step
+from pvefleet.facts import black_box
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.last_shutdown import LAST_SHUTDOWN, MARKER_FILE, MAX_WAIT_HOURS, StartState
+from pvefleet.findings.site import SITE_AUTO_START_WITHOUT_AGENT
+
+_SECONDS = 15.0
+_READS = frozenset({LAST_SHUTDOWN})
+
+_HEAD = f"""\
+umask 077
+file={MARKER_FILE} now=$(date +%s) marked= state= boot= written=0 earlier=
+read -r this_boot </proc/sys/kernel/random/boot_id
+[ ! -s "$file" ] || read -r marked state boot written earlier <"$file"
+store() {{ echo "$@" >"$file.$$" && sync "$file.$$" && mv -T "$file.$$" "$file" && sync "${{file%/*}}"; }}
+"""
+
+_MARK = f"""\
+{_HEAD}\
+run=$1
+[ -n "$run" ] || read -r run _ <{BASE}/lease || exit
+IFS=. read -r waited _ </proc/uptime
+[ "$boot" != "$this_boot" ] || waited=$((now - written))
+# If power fails again before the cluster has been started, the next start must also reverse the earlier shutdown.
+case $state in {StartState.DONE} | {StartState.EXPIRED}) marked= earlier= ;; esac
+[ "$waited" -le {MAX_WAIT_HOURS * 3600} ] || marked= earlier=
+[ "$marked" != "$run" ] || marked=
+# Without a capable agent, a request could take effect much later, when one is installed.
+state=$2
+grep -qsF "$file" {black_box.FOLDER}/if-due || state={StartState.MANUAL}
+store "$run" "$state" "$this_boot" "$now" $marked $earlier
+"""
+
+_ADVANCE = f"""\
+{_HEAD}\
+run=$1
+[ -n "$run" ] || read -r run _ <{BASE}/lease || exit
+[ "$marked" = "$run" ] || boot=$this_boot written=$now earlier=
+[ "$2" != {StartState.BEGUN} ] || boot=$this_boot written=$now
+store "$run" "$2" "$boot" "$written" $earlier
+"""
+
+
+def mark_argv(run: str, *, auto_start: bool) -> tuple[str, ...]:
+    """Return the command that marks a node as shut down by *run*; if that is empty, by the run that holds the lease."""
+    return ("/bin/sh", "-c", _MARK, "pvefleet-mark", run, StartState.REQUESTED if auto_start else StartState.MANUAL)
+
+
+def advance_argv(run: str, state: StartState) -> tuple[str, ...]:
+    """Return the command that sets a node's marker to *state*. *run* is as for :func:`mark_argv`."""
+    return ("/bin/sh", "-c", _ADVANCE, "pvefleet-mark", run, state)
+
+
+def mark_step(nodes: Sequence[str], *, auto_start: bool) -> Step:
+    """Return the step of a shutdown that writes the markers. Its undo withdraws them."""
+    title = "record the shutdown on the nodes" + (" and request an automatic start" if auto_start else "")
+    argv = mark_argv("", auto_start=auto_start)
+    return Step(
+        id="record",
+        title=title,
+        reads=_READS,
+        gate=(),
+        parallel=True,
+        act=tuple(Command(node, argv, _SECONDS, note=f"write {MARKER_FILE}") for node in nodes),
+        done=(partial(_are_marked_in_this_boot, nodes=tuple(nodes)),),
+        timeout=_SECONDS,
+        undo=advance_step("", StartState.DONE, nodes, title="withdraw the record of the shutdown"),
+        temporary=True,
+    )
+
+
+def advance_step(run: str, state: StartState, nodes: Sequence[str], *, title: str) -> Step:
+    """Return the step that sets the markers of the shutdown *run* to *state*."""
+    argv = advance_argv(run, state)
+    return Step(
+        id=f"record/{state}",
+        title=title,
+        reads=_READS,
+        gate=(),
+        parallel=True,
+        act=tuple(Command(node, argv, _SECONDS, note=f"update {MARKER_FILE}") for node in nodes),
+        done=(partial(_have_state, nodes=tuple(nodes), states=(state, StartState.DONE), run=run),),
+        timeout=_SECONDS,
+        atomic=True,
+    )
+
+
+def _are_marked_in_this_boot(facts: ClusterFacts, *, nodes: Sequence[str]) -> Verdict:
+    shutdown = marked_shutdown(facts)
+    if shutdown is not None and shutdown.rebooted.intersection(nodes):
+        return unmet("the nodes still have the record of an earlier shutdown")
+    return _have_state(facts, nodes=nodes, states=(StartState.MANUAL, StartState.REQUESTED))
+
+
+def _have_state(facts: ClusterFacts, *, nodes: Sequence[str], states: Sequence[StartState], run: str = "") -> Verdict:
+    """Check the markers of those *nodes* that respond. The others learn the state from them later."""
+    responding = [node for node in facts.responding_nodes if node.name in nodes]
+    for node in responding:
+        marker = marker_of(node)
+        if marker is None or marker.state not in states or run not in ("", marker.run):
+            return unmet(f"{MARKER_FILE} on {node.name} has not been written")
+    return MET if responding else unmet("no node is reachable")
+
+
+def auto_start_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield a finding if no node could carry out an automatic start. *facts* need the BLACK_BOX section."""
+    versions = {node.agent.version for node in facts.responding_nodes if node.agent}
+    if VERSION not in versions:
+        problem = f"no node has version {VERSION} of the agent" if versions else "the agent was not found on any node"
+        message = f"the cluster may not start automatically: {problem}"
+        yield SITE_AUTO_START_WITHOUT_AGENT.finding(facts.cluster or "cluster", message)

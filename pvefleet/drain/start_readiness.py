@@ -1,0 +1,66 @@
+"""Decide whether the agent may start the cluster now, must wait, or must leave the start to the operator."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from functools import partial
+
+from pvefleet.cluster.verdict import MET, Verdict, first_unmet, unmet
+from pvefleet.drain import ceph_steps, cluster_checks
+from pvefleet.drain.start_cluster import StartCluster
+from pvefleet.drain.startup_order import ClusterGuest
+from pvefleet.engine.journal import step_history
+from pvefleet.engine.journal_copies import KnownRun
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_tasks import GUEST_TASKS
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.room import STORAGES
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.node_fit import Doubt, needs_of
+
+READS = StartCluster.reads | {STORAGES, REPLICATION, GUEST_TASKS}
+_SCHEDULED = ("snapshot.create", "snapshot.prune", "cluster.backup")
+"""Procedures that timers run. They do not show that an operator is present."""
+_STOP_TASKS = ("qmstop", "qmshutdown", "vzstop", "vzshutdown")
+
+
+def is_ready(facts: ClusterFacts, start: StartCluster) -> Verdict:
+    """Check that all nodes, quorum, Ceph and the storages of the guests are back."""
+    storages = partial(_are_storages_active, vmids={guest.vmid for guest in start.ran or ()})
+    return first_unmet((cluster_checks.cluster_has_formed, *ceph_steps.node_return_checks(start.ceph), storages), facts)
+
+
+def _are_storages_active(facts: ClusterFacts, *, vmids: set[int]) -> Verdict:
+    inventory = guest_inventory(facts)
+    if not inventory.known:
+        return unmet("the guest list could not be read")
+    storages = {node.name: node[STORAGES].storages.value for node in facts.responding_nodes}
+    for guest in (guest for guest in inventory.guests if guest.vmid in vmids):
+        needs, found = needs_of(facts, guest), storages.get(guest.node)
+        if isinstance(needs, Doubt) or found is None:
+            return unmet(f"the storages of guest {guest.vmid} on {guest.node} could not be read")
+        if missing := needs.storages - {storage.name for storage in found if storage.status == "active"}:
+            return unmet(f"storage {min(missing)} is not active on {guest.node}")
+    return MET
+
+
+def has_operator_acted(known: Iterable[KnownRun], shutdown: str) -> bool:
+    """Return whether an operator has made a change with pvefleet since the run *shutdown*."""
+    return any(
+        run.header.id > shutdown
+        and run.header.procedure not in (*_SCHEDULED, StartCluster.name)
+        and step_history(run.entries).acted
+        for run in known
+    )
+
+
+def without_stopped_guests(facts: ClusterFacts, guests: Sequence[ClusterGuest]) -> tuple[ClusterGuest, ...]:
+    """Return *guests* without those that were shut down or stopped since their node booted."""
+    stopped: set[int | None] = set()
+    for node in facts.responding_nodes:
+        machine, history = node.machine.value, node[GUEST_TASKS].value
+        if machine and history:
+            booted = machine.clock - machine.uptime
+            last = {task.vmid: task.type for task in history.tasks if (task.ended_at or machine.clock) > booted}
+            stopped |= {vmid for vmid, task_type in last.items() if task_type in _STOP_TASKS}
+    return tuple(guest for guest in guests if guest.vmid not in stopped)
