@@ -319,17 +319,33 @@ def backup(c, to="", with_secrets=False):
     return back_up(c.fleet, to=to, with_secrets=with_secrets)
 
 
-@fleet(changes=True, help={"stop-rest": "Hard-stop guests that do not shut down within their timeout.", "auto-start": "Have the agent run cluster.start when power returns."})
-def shutdown(c, stop_rest=False, auto_start=False):
+@fleet(
+    changes=True,
+    help={
+        "stop-rest": "Hard-stop guests that do not shut down within their timeout.",
+        "emergency": "Shut down in any cluster state, for a UPS. Requires --deadline; implies --stop-rest.",
+        "deadline": "Seconds from the start of this command until all nodes must be powered off.",
+        "auto-start": "Let the agent run cluster.start once all nodes, quorum and storage are back.",
+    },
+)
+def shutdown(c, stop_rest=False, emergency=False, deadline="", auto_start=False):
     """Shut down all guests, then all nodes.
 
     Disarms HA first. Guests shut down in reverse startup order. Nodes with Ceph
     monitors follow the other nodes, and the node that runs this command is last.
     Records the running guests for cluster.start.
+    With --emergency, the nodes finish the shutdown even if this command is killed.
+    They override other runs, abort backups, ignore locks and unreachable nodes,
+    and force off the guests that are still running shortly before the deadline.
     Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
 
       pvefleet cluster.shutdown --plan
+      pvefleet cluster.shutdown --emergency --deadline 300 --confirm prod
     """
+    if emergency or deadline:
+        from pvefleet.drain.emergency.command import emergency_request
+
+        return emergency_request(c.fleet, emergency=emergency, deadline=deadline, auto_start=auto_start)
     from pvefleet.drain.cluster_command import shutdown as build_procedure
 
     return build_procedure(c.fleet, stop_rest=stop_rest, auto_start=auto_start)

@@ -97,7 +97,7 @@ def install(root: Path, *, node: dict[str, Any], root_password: str) -> None:
     real = root / f"{APT_GET}.real"
     if (root / APT_GET).exists() and not real.exists():
         real.hardlink_to(root / APT_GET)
-    _install_system(root, node, ("apt-get", *COMMANDS, *STORAGE_COMMANDS, *HA_COMMANDS), root_password)
+    _install_system(root, node, ("apt-get", "lxc-stop", *COMMANDS, *STORAGE_COMMANDS, *HA_COMMANDS), root_password)
     for name, text in UNITS.items():
         _write(root / "usr/lib/systemd/system" / name, text)
     _enable(root, ENABLED)

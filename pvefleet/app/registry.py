@@ -98,6 +98,7 @@ PROCEDURES = {
     "cluster.test-link": "pvefleet.corosync.test_link:TestLink",
     "cluster.renew-certs": "pvefleet.certificates.renew_certificates:RenewCertificates",
     "cluster.shutdown": "pvefleet.drain.shutdown_cluster:ShutdownCluster",
+    "cluster.shutdown --emergency": "pvefleet.drain.emergency.procedure:EmergencyShutdown",
     "cluster.start": "pvefleet.drain.start_cluster:StartCluster",
     "cluster.set-totem": "pvefleet.corosync.set_totem:SetTotem",
     "cluster.expected": "pvefleet.expected_votes.procedure:SetExpectedVotes",

@@ -1,0 +1,142 @@
+"""The job that an emergency shutdown runs on each node."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from math import inf
+from pathlib import Path
+
+import pytest
+
+from pvefleet.drain.emergency import guest_stopper, job, job_state
+from pvefleet.drain.emergency.bundle import module_sources
+from pvefleet.drain.emergency.order import BOOTSTRAP, WATCHDOG_SECONDS
+from pvefleet.drain.emergency.record import FORMAT, GuestOutcome, NewerFormat, NodeRecord, read_records
+from pvefleet.drain.emergency.restore import as_shutdown_premise
+from pvefleet.engine import guard
+from pvefleet.engine.journal import read_entries, run_state
+from pvefleet.facts.ceph import NOOUT_KEY
+from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
+from tests.support.emergency_nodes import FakeGuest, Site
+from tests.support.waiting import HANGS
+
+
+@pytest.fixture
+def site(tmp_path: Path) -> Site:
+    return Site(tmp_path)
+
+
+def test_guests_shut_down_in_reverse_startup_order_across_nodes(site: Site) -> None:
+    database, web = FakeGuest(config={"startup": "order=1"}), FakeGuest(20, config={"startup": "order=2"})
+    site.add("pve01", {100: database})
+    site.add("pve02", {101: web})
+    site.shut_down(300)
+
+    assert web.stops_at <= database.asked_at < web.stops_at + 5
+    assert [guest.vmid for guest in as_shutdown_premise("lab", [*site.records().values()]).guests] == [100, 101]
+    assert run_state(read_entries("\n".join(site.records()["pve01"].entries))) == "done"
+
+
+def test_a_guest_that_ignores_the_request_is_forced_and_leaves_time_for_the_next(site: Site) -> None:
+    node = site.add("pve01", {100: FakeGuest(config={"startup": "order=1"}), 101: FakeGuest(inf)})
+    site.shut_down(60)
+
+    record = site.records()["pve01"]
+    assert [guest.outcome for guest in record.guests] == [GuestOutcome.SHUT_DOWN, GuestOutcome.FORCED]
+    assert "forced off: VM 101" in record.notes
+    assert node.off_at <= 60
+
+
+def test_a_backup_is_aborted_and_its_vm_is_not_recorded_as_running(site: Site) -> None:
+    node = site.add("pve01", {100: FakeGuest(state="prelaunch")})
+    node.tasks = [("vzdump", 4000), ("vncproxy", 4001)]
+    site.shut_down(60)
+
+    assert [pid for pid, _ in node.signals if pid < 0] == [-4000]
+    assert as_shutdown_premise("lab", [*site.records().values()]).guests == ()
+
+
+def test_locked_and_paused_guests_shut_down_cleanly(site: Site) -> None:
+    locked = FakeGuest(type="lxc", config={"lock": "backup"})
+    site.add("pve01", {100: FakeGuest(state="paused"), 200: locked})
+    site.shut_down(60)
+
+    assert {guest.outcome for guest in site.records()["pve01"].guests} == {GuestOutcome.SHUT_DOWN}
+    assert "lock" not in locked.config
+
+
+def test_guests_wait_until_ha_is_disarmed(site: Site) -> None:
+    guest, site.resources = FakeGuest(), {100: "started"}
+    site.add("pve01", {100: guest}).is_armed = True
+    site.shut_down(300)
+
+    assert site.disarmed_at <= guest.asked_at
+    assert as_shutdown_premise("lab", [*site.records().values()]).through == "pve01"
+
+
+def test_the_lrm_is_stopped_if_disarming_does_not_finish(site: Site) -> None:
+    site.resources, site.disarm_seconds = {100: "started"}, inf
+    node = site.add("pve01", {100: FakeGuest()})
+    node.is_armed = True
+    site.shut_down(60)
+
+    assert "systemctl stop pve-ha-lrm" in node.commands
+    # qm would pass the request to HA, which would store it as the resource's state.
+    assert not any(command.startswith("qm shutdown") for command in node.commands)
+    assert site.records()["pve01"].guests[0].outcome == GuestOutcome.SHUT_DOWN
+
+
+@pytest.mark.parametrize("fault", ["no quorum", "hung pmxcfs"])
+def test_a_node_powers_off_before_its_watchdog_and_leaves_ha_alone(site: Site, fault: str) -> None:
+    site.resources, site.quorate = {100: "started"}, fault != "no quorum"
+    node = site.add("pve01", {100: FakeGuest(inf)})
+    node.is_armed, node.is_hung = True, fault == "hung pmxcfs"
+    site.shut_down(600)
+
+    assert node.off_at < WATCHDOG_SECONDS
+    assert [command for command in node.commands if command.startswith(("systemctl", "ha-manager", "pvecm"))] == [
+        "systemctl poweroff --force"
+    ]
+
+
+@pytest.mark.parametrize(("reaches_peers", "earliest", "latest"), [(True, 40, 60), (False, 290, 300)])
+def test_a_ceph_node_waits_for_all_guests_or_the_deadline(
+    site: Site, reaches_peers: bool, earliest: float, latest: float
+) -> None:
+    storage, compute = site.add("pve01"), site.add("pve02", {100: FakeGuest(40)})
+    storage.write("/var/lib/ceph/osd/ceph-0/whoami", "0")
+    storage.reaches_peers = compute.reaches_peers = reaches_peers
+    site.shut_down(300)
+
+    assert earliest <= storage.off_at <= latest
+    assert site.records()["pve01"].set_noout
+
+
+def test_a_peer_stores_the_record_of_a_node_with_a_read_only_disk(site: Site) -> None:
+    site.add("pve01", {100: FakeGuest()}).is_read_only = True
+    site.add("pve02")
+    site.shut_down(60)
+
+    assert [guest.vmid for guest in site.records()["pve01"].guests] == [100]
+
+
+def test_the_reader_skips_damaged_records_and_refuses_a_newer_format() -> None:
+    old, new = NodeRecord("run", "pve01", "boot", 1), NodeRecord("run", "pve01", "boot", 2)
+    assert read_records([new.line, old.line, new.line[:20], ""]) == (new,)
+    with pytest.raises(NewerFormat):
+        read_records([json.dumps({"format": FORMAT + 1})])
+
+
+def test_the_modules_load_on_a_bare_python() -> None:
+    """The last module replaces the entry point, so nothing is received or run."""
+    bundle = {"modules": [*module_sources(), ("probe", "def main(action, bundle): print(action)")]}
+    argv = (sys.executable, "-ISBc", BOOTSTRAP, "loaded")
+    result = subprocess.run(argv, input=json.dumps(bundle), capture_output=True, text=True, timeout=HANGS, check=False)
+    assert (result.stdout, result.stderr) == ("loaded\n", "")
+
+
+def test_the_job_uses_the_same_constants_as_the_engine() -> None:
+    assert (job_state.BASE, job.CLUSTER_LOCK, job.NOOUT_KEY) == (guard.BASE, guard.CLUSTER_LOCK, NOOUT_KEY)
+    assert guest_stopper.DEFAULT_SHUTDOWN_TIMEOUT == DEFAULT_SHUTDOWN_TIMEOUT
