@@ -259,7 +259,9 @@ def reboot(c, stop_rest=False, eject=False, update=False, if_needed=False, suspe
     """
     from pvefleet.drain.command import reboot as build_procedure
 
-    return build_procedure(c.fleet, stop_rest=stop_rest, eject=eject, update=update, if_needed=if_needed, suspend_rules=suspend_rules)
+    return build_procedure(
+        c.fleet, stop_rest=stop_rest, eject=eject, update=update, if_needed=if_needed, suspend_rules=suspend_rules
+    )
 
 
 @fleet(targets=Targets.NAMED, changes=True)

@@ -73,7 +73,9 @@ def _update(folder: Path) -> int:
 def _set_version(dpkg: Path, name: str, version: str) -> None:
     """Record a package's version in dpkg's database. An empty version removes the package."""
     status = dpkg / "status"
-    entries = [entry for entry in status.read_text().strip().split("\n\n") if not entry.startswith(f"Package: {name}\n")]
+    entries = [
+        entry for entry in status.read_text().strip().split("\n\n") if not entry.startswith(f"Package: {name}\n")
+    ]
     if version:
         entries.append(
             f"Package: {name}\nStatus: install ok installed\nMaintainer: lab\nArchitecture: all\n"

@@ -64,7 +64,9 @@ def start(fleet: Fleet, minutes: str, options: ChangeOptions, *, discard: bool =
     return run_change(fleet, pending_start(fleet, known.runs, fleet.facts(LAST_SHUTDOWN), discard=discard), options)
 
 
-def pending_start(fleet: Fleet, known: Sequence[KnownRun], facts: ClusterFacts, *, discard: bool = False) -> StartCluster:
+def pending_start(
+    fleet: Fleet, known: Sequence[KnownRun], facts: ClusterFacts, *, discard: bool = False
+) -> StartCluster:
     """Return the procedure that reverses the last shutdown, and any earlier one whose start it has interrupted."""
     find = partial(last_shutdown, records_of=partial(fetch_records, fleet))
     last, marked = find(known), marked_shutdown(facts)

@@ -31,10 +31,26 @@ _RETURNING = (Undrain.name, Reboot.name)
 """The procedures that return a node's guests to it when they complete."""
 
 
-def reboot(fleet: Fleet, *, stop_rest: bool, eject: bool, update: bool = False, if_needed: bool = False, suspend_rules: bool = False) -> Reboot:
+def reboot(
+    fleet: Fleet,
+    *,
+    stop_rest: bool,
+    eject: bool,
+    update: bool = False,
+    if_needed: bool = False,
+    suspend_rules: bool = False,
+) -> Reboot:
     """Return the procedure that reboots the selected nodes."""
     nodes = tuple(target.name for target in fleet.targets)
-    return Reboot(nodes, stop_rest=stop_rest, eject=eject, here=fleet.environment.hostname(), update=update, if_needed=if_needed, suspend_rules=suspend_rules)
+    return Reboot(
+        nodes,
+        stop_rest=stop_rest,
+        eject=eject,
+        here=fleet.environment.hostname(),
+        update=update,
+        if_needed=if_needed,
+        suspend_rules=suspend_rules,
+    )
 
 
 def shutdown(fleet: Fleet, *, stop_rest: bool, eject: bool) -> Shutdown:

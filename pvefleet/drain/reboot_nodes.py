@@ -152,7 +152,9 @@ class Reboot(Procedure[Premise]):
         return tuple(update_need.pending_packages(facts, node) for node in self.nodes if self.update)
 
     def premise(self, facts: ClusterFacts) -> Premise:
-        if self.if_needed and (unread := [node for node in self.nodes if update_need.needs_reboot(facts, node) is None]):
+        if self.if_needed and (
+            unread := [node for node in self.nodes if update_need.needs_reboot(facts, node) is None]
+        ):
             raise Refused(f"it is unknown whether {listed(unread)} must be rebooted: the kernels could not be read")
         if not self._order(facts):
             raise NothingToDo(f"no kernel is pending on {listed(self.nodes)}")
@@ -165,7 +167,9 @@ class Reboot(Procedure[Premise]):
         if self.update:
             turns = tuple(_with_lists(facts, turn) for turn in turns)
         hold = max(_MIN_STABLE_SECONDS, 2 * (timers.worst_case - timers.token))
-        return Premise(turns, qdevice.is_qdevice_voting(facts).met, hold, ceph_steps.state_before(facts, self._order(facts)))
+        return Premise(
+            turns, qdevice.is_qdevice_voting(facts).met, hold, ceph_steps.state_before(facts, self._order(facts))
+        )
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Return the downtime of the guests of all nodes."""
@@ -250,7 +254,10 @@ class Reboot(Procedure[Premise]):
                 stable_for=_HA_ROUND,
             )
         yield from (stop_steps.start_step(guest, drain.node, drain.through) for guest in drain.stops)
-        yield from (node_steps.migrate_back_step(migration, drain.pve_names, allow_maintenance=turn.rests) for migration in drain.migrations)
+        yield from (
+            node_steps.migrate_back_step(migration, drain.pve_names, allow_maintenance=turn.rests)
+            for migration in drain.migrations
+        )
         yield from node_steps.restore_steps(drain)
 
     def _reboot(self, turn: Turn, premise: Premise) -> Step:

@@ -139,7 +139,9 @@ class Update(Procedure[UpdatePremise]):
             # The new lists may bring a corosync upgrade. Stop for that before the first node is upgraded.
             decision = update_need.decision_step(turn.node, turn.lists, reboots=False)
             steps.append(
-                replace(decision, gate=(*decision.gate, self._corosync_gate(turn)), gate_reads=frozenset({HA, COROSYNC}))
+                replace(
+                    decision, gate=(*decision.gate, self._corosync_gate(turn)), gate_reads=frozenset({HA, COROSYNC})
+                )
             )
         for turn in premise.turns:
             steps += update_need.only_if_needed(self._turn(turn, premise), turn.node)

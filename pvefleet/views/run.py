@@ -56,7 +56,9 @@ _METHODS = {
 """Labels for the values of ``GuestMove.how``, which are fixed in JSON."""
 SUCCEEDED = frozenset({"done", "already", "skipped"})
 FAILED = frozenset({"paused", "refused", "stuck"})
-_RANKS = {phase: rank for rank, phase in enumerate(("skipped", "already", "done", "waiting", "paused", "refused", "stuck"))}
+_RANKS = {
+    phase: rank for rank, phase in enumerate(("skipped", "already", "done", "waiting", "paused", "refused", "stuck"))
+}
 """The order of the results of independent steps. Failures come last, next to the shell prompt."""
 MANY_STEPS = 20
 """Above this number of steps, successful steps are counted instead of listed."""

@@ -801,7 +801,9 @@ CASES = (
     Case("RBT-E-0005", of_update, inhabited, says("packages", "half dpkg\n")),
     Case("RBT-E-0006", of_update, inhabited, says("upgrade", "E: Unmet dependencies.\n")),
     Case("RBT-I-0007", of_update, inhabited, upgrade("Remv libfoo1 [1.0]", removed=1)),
-    Case("RBT-I-0008", of_reboot, lambda: _with_pending_kernel(inhabited()), says("next-boot", "running 6.14.8-2-pve\n")),
+    Case(
+        "RBT-I-0008", of_reboot, lambda: _with_pending_kernel(inhabited()), says("next-boot", "running 6.14.8-2-pve\n")
+    ),
     Case("SIT-W-0001", of_site, inhabited, lambda world: world.kill("pve03")),
     Case("SIT-E-0002", of_site, inhabited, lambda world: world.task("pve02", "vzdump", 101)),
     Case("SIT-E-0003", of_site, inhabited, lambda world: world.vm(105, "pve02", "lock: backup\n", status="running")),
