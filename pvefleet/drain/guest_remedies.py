@@ -14,10 +14,10 @@ from pvefleet.guests.gates import eligible_target_nodes
 from pvefleet.guests.guest_marks import TYPE_LABELS
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.node_fit import can_migrate, can_recover
+from pvefleet.guests.unlock import TASK_LOCKS
 from pvefleet.ha.crm_commands import resource_accepts_commands
 from pvefleet.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.migration.destination import MigrationMode, destination
-from pvefleet.snapshots.unlock import TASK_LOCKS
 
 
 def remedy_for(facts: ClusterFacts, guest: Guest) -> str:
