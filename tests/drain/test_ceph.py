@@ -185,7 +185,7 @@ def test_what_ceph_says_against_it_nobody_can_accept(stage: DrainStage) -> None:
 
     assert plan(stage, Reboot(("pve02",))).refusals == ("CEP-E-0001:pve02",)
     with pytest.raises(UsageError, match="cannot be overridden with --accept"):
-        planning.plan(Reboot(("pve02",)), stage.process("one").site().observe(Reboot.reads), [NO])
+        plan(stage, Reboot(("pve02",)), NO)
 
 
 NO = Accept("CEP-E-0001", "pve02", "never mind")

@@ -110,7 +110,8 @@ def test_one_of_two_nodes_goes_down_only_if_that_is_accepted(tmp_path: Path) -> 
     assert plan(stage, Reboot(("pve02",))).refusals == ("DRN-W-0003:lab",)
 
     process = stage.process("one")
-    planned = planning.plan(Reboot(("pve02",)), process.site().observe(Reboot.reads), [accept])
+    reboot = Reboot(("pve02",))
+    planned = planning.plan(reboot, process.site().observe(reboot.reads), [accept])
     assert runs.start(planned, process.site(), "20261121-032104-0001").state is RunState.DONE
     assert running(stage) == HOME
 

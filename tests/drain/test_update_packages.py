@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from pvefleet.cluster.run import RunReport, RunState
-from pvefleet.drain.reboot_nodes import Reboot, UpdateAndReboot
+from pvefleet.drain.reboot_nodes import Reboot
 from pvefleet.engine import planning, runs
 from tests.support import branches
 from tests.support.gates import name_of
@@ -21,7 +21,7 @@ from tests.support.takeover import take_up
 from tests.support.update_stage import MINOR, UpdateStage, cluster
 
 RUN = "20261121-032104-0001"
-ONE = UpdateAndReboot(("pve02",), update=True)
+ONE = Reboot(("pve02",), update=True)
 REMOVES = f"Remv proxmox-ve [9.1.0]\n{MINOR}"
 MAJOR = "Inst pve-manager [8.4.14] (9.0.10 Proxmox Debian Repository:stable [all])\n"
 CEPH = "Inst ceph-mon [1:19.2.3-pve1] (1:20.2.1-pve1 Proxmox Ceph:stable [amd64])\n"
@@ -43,7 +43,7 @@ def resumed(stage: UpdateStage, name: str = "two") -> RunReport:
 
 
 def test_each_node_is_upgraded_when_it_is_empty_and_then_rebooted(stage: UpdateStage) -> None:
-    report = run(stage, UpdateAndReboot(("pve02", "pve03"), update=True))
+    report = run(stage, Reboot(("pve02", "pve03"), update=True))
 
     assert report.state is RunState.DONE, report.steps
     assert [stage.upgrades(node) for node in stage.world.nodes] == [0, 1, 1]
@@ -72,7 +72,7 @@ def test_what_would_cost_proxmox_or_change_its_release_is_refused_for_all(
     (stage.own("pve03") / "apt/lists").write_text(lists)
     stage.mirror("pve03")
 
-    assert plan(stage, UpdateAndReboot(("pve02", "pve03"), update=True)).refusals == (f"{code}:pve03",)
+    assert plan(stage, Reboot(("pve02", "pve03"), update=True)).refusals == (f"{code}:pve03",)
     assert plan(stage, Reboot(("pve02", "pve03"))).refusals == ()
 
 
@@ -80,7 +80,7 @@ def test_what_would_cost_proxmox_or_change_its_release_is_refused_for_all(
 def test_what_only_the_new_lists_show_is_found_before_anybody_moves(stage: UpdateStage, lists: str) -> None:
     (stage.own("pve03") / "apt/mirror").write_text(lists)
 
-    report = run(stage, UpdateAndReboot(("pve02", "pve03"), update=True))
+    report = run(stage, Reboot(("pve02", "pve03"), update=True))
 
     assert steps_of(report, "stuck") == ["lists"]
     assert "an upgrade of pve03 would" in report.steps[0].why
@@ -92,7 +92,7 @@ def test_what_only_the_new_lists_show_is_found_before_anybody_moves(stage: Updat
 def test_one_source_that_fails_stops_it_before_anybody_moves(stage: UpdateStage) -> None:
     (stage.own("pve03") / "apt/refused").touch()
 
-    report = run(stage, UpdateAndReboot(("pve02", "pve03"), update=True))
+    report = run(stage, Reboot(("pve02", "pve03"), update=True))
 
     assert steps_of(report, "stuck") == ["lists"]
     assert "pve03: E: Failed to fetch https://enterprise.proxmox.com  401  Unauthorized" in report.steps[0].why
@@ -102,7 +102,7 @@ def test_one_source_that_fails_stops_it_before_anybody_moves(stage: UpdateStage)
 def test_it_stops_at_the_first_node_that_fails_and_goes_on_once_that_is_mended(stage: UpdateStage) -> None:
     (stage.own("pve02") / "apt/broken").touch()
 
-    report = run(stage, UpdateAndReboot(("pve02", "pve03"), update=True))
+    report = run(stage, Reboot(("pve02", "pve03"), update=True))
 
     (step,) = [one for one in report.steps if one.phase == "stuck"]
     assert (step.id, boots(stage)["pve02"]) == ("upgrade/pve02", 1)
