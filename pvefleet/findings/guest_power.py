@@ -43,7 +43,7 @@ GUEST_IS_LOCKED = Kind(
     "GST-E-0044",
     "a guest is locked",
     "Proxmox VE does not start or stop a guest while a backup, migration, snapshot or other task has locked it.",
-    "No task is running for the guest. Remove the stale lock: `pvefleet snapshot.unlock {guest}`",
+    "No task is running for the guest. Remove the stale lock: `pvefleet guest.unlock {guest}`",
 )
 
 GUEST_IS_PAUSED = Kind(

@@ -190,6 +190,15 @@ ONBOOT_START_FAILED = Kind(
     "Fix the cause, then start the guest: `pvefleet guest.start {subject}`",
 )
 
+HA_GUEST_NOT_RUNNING = Kind(
+    "GST-W-0026",
+    "an HA guest is not running",
+    "HA reports the resource as started, but the guest has crashed, was powered off from inside, or is rebooting. HA "
+    "keeps reporting it as started until an attempt to start it again has ended.",
+    "HA normally starts the guest again within 20 s. If the guest stays stopped, read the log of the LRM on {node}: "
+    "`journalctl -u pve-ha-lrm -n 50`",
+)
+
 SNAPSHOT_INCOMPLETE = Kind(
     "SNP-W-0001",
     "a snapshot is incomplete",

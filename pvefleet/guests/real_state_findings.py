@@ -1,10 +1,12 @@
-"""Findings about VMs whose process exists but that do not work, and about onboot guests that failed to start."""
+"""Findings about VMs whose process exists but that do not work, and about guests that should be running."""
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 
+from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.membership import membership
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -19,6 +21,7 @@ from pvefleet.facts.machine_states import (
     MachineStates,
 )
 from pvefleet.findings.guests import (
+    HA_GUEST_NOT_RUNNING,
     ONBOOT_START_FAILED,
     QEMU_UNRESPONSIVE,
     QMP_SOCKET_IN_USE,
@@ -30,6 +33,7 @@ from pvefleet.findings.guests import (
 _CRASHED = frozenset({"internal-error", "guest-panicked", "watchdog"})
 _CHANGING_TASKS = frozenset({"qmstart", "qmigrate", "qmsnapshot", "qmdelsnapshot", "qmrollback", "qmsuspend", "qmstop"})
 """Tasks during which QEMU may not answer for a while."""
+_HA_STARTED = (None, "started", "enabled")
 _IO_STATUS = {"nospace": "no space left", "failed": "I/O failed"}
 _PROCESS_STATES = {"T": "is stopped by a signal", "t": "is stopped by a debugger", "D": "is blocked in I/O"}
 
@@ -57,6 +61,31 @@ def real_state_findings(facts: ClusterFacts, only: Collection[tuple[str, int]] |
                 message = f"onboot {label} on {node.name} failed to start: {start.errors[0]}"
                 evidence = [*start.errors[1:], f"task {start.upid}"]
                 yield ONBOOT_START_FAILED.finding(str(start.vmid), message, evidence)
+
+
+def stopped_ha_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield a finding for each guest that HA reports as started, although no node is running it.
+
+    Lost quorum, a missing CRM master, an unresponsive LRM and disarmed HA have findings of their own.
+    """
+    ha = build_ha_model(facts, membership(facts))
+    if not (ha.quorate and ha.has_active_master and ha.manager) or ha.manager.disarm:
+        return
+    processes = {
+        node.name: node.guest_processes.value
+        for node in facts.responding_nodes
+        if node.guest_processes and node.guest_processes.value
+    }
+    running = {vmid for found in processes.values() for vmid in found.vms | found.containers}
+    working = {lrm.name for lrm in ha.lrms if lrm.quorate and lrm.is_fresh and lrm.name in processes}
+    for sid, resource in (ha.resources or {}).items():
+        service, owner = ha.services.get(sid), ha.owner(resource.vmid)
+        if not (service and owner) or owner[0] != service.node or service.node not in working:
+            continue
+        is_started = resource.state in _HA_STARTED and service.state == "started" and service.running
+        if is_started and resource.vmid not in running:
+            message = f"HA reports {sid} as started, but the guest is not running on {service.node}"
+            yield HA_GUEST_NOT_RUNNING.finding(sid, message, node=service.node)
 
 
 def _io_error_findings(node: str, vms: Mapping[int, MachineState]) -> Iterator[Finding]:

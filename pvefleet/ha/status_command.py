@@ -15,6 +15,7 @@ from pvefleet.facts.ha import HA, HA_HISTORY
 from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.findings.replication import HA_NODE_WITHOUT_REPLICA
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.guests.real_state_findings import stopped_ha_guest_findings
 from pvefleet.guests.replication_coverage import coverage_findings
 from pvefleet.guests.selector import ALL_GUESTS, parse
 from pvefleet.guests.snapshot_disks import cached_replication_view
@@ -43,6 +44,5 @@ def ha_status_report(facts: ClusterFacts) -> HaReport:
         cached_replication_view(facts), ha, allowed_nodes_by_sid(ha), facts.cluster or facts.here or "cluster"
     )
     missing_replicas = [finding for finding in cover if finding.code == HA_NODE_WITHOUT_REPLICA]
-    return replace(
-        report, **common_fields(facts, [*report.findings, *best_practice_findings(facts, members), *missing_replicas])
-    )
+    findings = [*report.findings, *stopped_ha_guest_findings(facts), *best_practice_findings(facts, members)]
+    return replace(report, **common_fields(facts, [*findings, *missing_replicas]))

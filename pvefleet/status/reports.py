@@ -47,7 +47,7 @@ from pvefleet.findings.node import NODE_DOWN
 from pvefleet.findings.quorum import COROSYNC_NOT_RUNNING, COROSYNC_UNRESPONSIVE, EXPECTED_VOTES_SET_MANUALLY
 from pvefleet.findings.replication import JOB_DISABLED
 from pvefleet.guests.real_state import displayed_state
-from pvefleet.guests.real_state_findings import real_state_findings
+from pvefleet.guests.real_state_findings import real_state_findings, stopped_ha_guest_findings
 from pvefleet.guests.status_rows import guest_rows
 from pvefleet.ha.checks import ha_findings, ha_summary
 from pvefleet.replication.status_and_list import replication_findings, replication_summary
@@ -83,7 +83,7 @@ def status_findings(facts: ClusterFacts, members: Membership, *, rpo_seconds: fl
     """
     found = [*cluster_findings(facts, members), *pending_start_findings(facts), *run_findings(facts)]
     if any(node.ha for node in facts.responding_nodes):
-        found += ha_findings(facts, members)
+        found += (*ha_findings(facts, members), *stopped_ha_guest_findings(facts))
     if any(node.replication for node in facts.responding_nodes):
         found += replication_findings(facts, members, rpo_seconds=rpo_seconds)
     found += real_state_findings(facts)

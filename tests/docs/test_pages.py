@@ -111,7 +111,8 @@ def test_parser_accepts_every_command_on_page(page: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "line", ["cluster.statsu", "cluster.status --jsno", "snapshot.create 100", "ha.status extra", "--hots pve01 status"]
+    "line",
+    ["cluster.statsu", "cluster.status --jsno", "snapshot.create 100", "ha.status 100 extra", "--hots pve01 status"],
 )
 def test_parser_rejects_a_wrong_command(line: str) -> None:
     assert not parses(line.split())

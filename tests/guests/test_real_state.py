@@ -75,3 +75,18 @@ def test_a_failed_start_is_reported_only_if_nothing_will_start_the_onboot_guest(
     codes = [finding.code for finding in status_report(world.facts(*STATUS_SECTIONS)).findings]
 
     assert ("GST-W-0025" in codes) is (case in ("failed", "ignored by HA"))
+
+
+@pytest.mark.parametrize("case", ["crashed", "running", "starting", "stopping", "disarmed", "node dead"])
+def test_a_guest_that_ha_reports_as_started_must_be_running(case: str) -> None:
+    world = HaWorld(3)
+    world.add("vm:100", "pve02", wanted="stopped" if case == "stopping" else "started", running=case != "starting")
+    world["pve02"].vms[100] = "running" if case == "running" else "stopped"
+    if case == "disarmed":
+        world.ha.manager["disarm"] = {"mode": "ignore", "state": "disarmed"}
+    if case == "node dead":
+        world.kill("pve02")
+
+    report = status_report(world.facts(*STATUS_SECTIONS))
+
+    assert ("GST-W-0026" in [finding.code for finding in report.findings]) is (case == "crashed")
