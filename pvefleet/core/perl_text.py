@@ -6,6 +6,16 @@ as UTF-8, and encodes the bytes of all earlier values once more. One file can th
 
 from __future__ import annotations
 
+import string
+from urllib.parse import quote
+
+_UNESCAPED = " " + string.punctuation.replace("%", "")
+
+
+def escape_rule_comment(comment: str) -> str:
+    """Return a comment as ``ha-manager rules`` needs it: it decodes ``%XX``, and damages or rejects non-ASCII text."""
+    return quote(comment, safe=_UNESCAPED)
+
 
 def decode_file(content: bytes) -> str:
     """Decode such a file, each line separately."""

@@ -1,74 +1,84 @@
-"""The finding for guests that cannot leave a node, with advice that fits their blockers."""
+"""The findings for guests that cannot leave their nodes, with advice that fits their obstacles."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import replace
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
-from pvefleet.drain.guest_remedies import remedy_for
+from pvefleet.drain.guest_remedies import remedies
 from pvefleet.drain.guest_verdicts import GuestVerdicts
 from pvefleet.drain.options import DrainOptions
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.drain import GUESTS_CANNOT_MIGRATE
 from pvefleet.guests.gates import format_vmids
-from pvefleet.guests.inventory import guest_inventory
+
+Judge = Callable[[DrainOptions], Mapping[str, GuestVerdicts]]
+"""Returns the verdicts for each node of a run, as they would be with the given options."""
 
 _SUSPENDING_TASKS = ("node.drain", "node.reboot")
-_MAX_REMEDIES = 5
 
 
-def blocked_guests_finding(
-    facts: ClusterFacts, node: str, verdicts: GuestVerdicts, drain_options: DrainOptions, command: Sequence[str]
-) -> Finding:
-    """Return the finding for ``verdicts.blocked``. The fix suggests an option only if that option unblocks a guest.
-
-    Remedies without downtime come first, and ``--stop-rest`` comes last.
+def blocked_guests_findings(
+    facts: ClusterFacts, judge: Judge, options: DrainOptions, command: Sequence[str]
+) -> Iterator[Finding]:
+    """Yield a finding for each node whose guests cannot all leave. One fix covers all nodes, as one command does.
 
     Args:
-        command: the refused task and its arguments, without the options of *drain_options*.
+        command: the refused task and its arguments, without the options of *options*.
     """
-    blocked = [guest.vmid for guest in verdicts.blocked]
-    by_rules = [vmid for vmid in blocked if vmid in verdicts.by_suspending]
-    ejectable = [vmid for vmid in blocked if vmid in verdicts.by_ejecting]
-    remaining = [vmid for vmid in blocked if vmid not in (*by_rules, *ejectable)]
-    stoppable = [vmid for vmid in remaining if vmid in verdicts.stoppable]
-    if by_rules and command[0] not in _SUSPENDING_TASKS:
-        command, first = ("node.drain", node), "Drain the node first, with"
-    else:
-        first = "Add"
+    refused = {node: verdicts for node, verdicts in judge(options).items() if verdicts.blocked}
+    if not refused:
+        return
+    advice, retry = _advice(facts, judge, options, command)
+    fix = f"{advice} Then check the plan again: `pvefleet {{retry}}`"
+    for node, verdicts in refused.items():
+        blocked = [guest.vmid for guest in verdicts.blocked]
+        message = f"{count(len(blocked), 'guest')} cannot be migrated off {node}: {', '.join(map(str, blocked))}"
+        placeable = ", ".join(map(str, verdicts.by_memory))
+        scheduler = f"the basic HA scheduler only counts guests; with crs: ha=static, HA could place {placeable}"
+        evidence = [scheduler] if placeable else []
+        if len(refused) > 1:
+            # Findings with the same message are printed as one, so the fix appears once.
+            message, evidence = f"{node}: {GUESTS_CANNOT_MIGRATE.name}", [message, *evidence]
+        yield GUESTS_CANNOT_MIGRATE.finding(node, message, evidence, fix=fix, retry=retry)
+
+
+def _advice(
+    facts: ClusterFacts, judge: Judge, options: DrainOptions, command: Sequence[str]
+) -> tuple[str, tuple[str, ...]]:
+    """Return the advice and the next command. An option is offered only if it helps, and ``--stop-rest`` is last."""
+    given = judge(options).values()
+    blocked = {guest.vmid for verdicts in given for guest in verdicts.blocked}
+    # A node that is emptied permanently never returns, so a suspended rule would never be restored.
+    best = judge(replace(options, eject=True, suspend_rules=not options.include_stopped)).values()
+    by_rules = [] if options.suspend_rules else sorted(blocked & {vmid for turn in best for vmid in turn.by_suspending})
+    ejectable = [] if options.eject else sorted(blocked & {medium.vmid for turn in best for medium in turn.media})
+    advised = replace(
+        options, eject=options.eject or bool(ejectable), suspend_rules=options.suspend_rules or bool(by_rules)
+    )
+    remaining = judge(advised).values()
+    stoppable = sorted({vmid for verdicts in remaining for vmid in verdicts.stoppable})
+
     sentences = []
     if by_rules:
-        rules = listed([rule.label for rule in verdicts.suspendable])
-        sentences.append(
-            f"{first} --suspend-rules to migrate {format_vmids(by_rules)} by suspending {rules} until {node} is back."
-        )
+        rules = listed(list(dict.fromkeys(rule.label for verdicts in remaining for rule in verdicts.suspended)))
+        lead = "Add" if command[0] in _SUSPENDING_TASKS else "Drain the node first, with"
+        command = command if command[0] in _SUSPENDING_TASKS else ("node.drain", *command[1:])
+        sentences.append(f"{lead} --suspend-rules to suspend {rules} temporarily and migrate {format_vmids(by_rules)}.")
     if ejectable:
         sentences.append(f"Add --eject to eject the local ISO images from {format_vmids(ejectable)}.")
-    sentences += _remedies(facts, remaining)
+    sentences += remedies(
+        facts, {guest.vmid: turn.fits.get(guest.vmid, {}) for turn in remaining for guest in turn.blocked}
+    )
     if stoppable:
         sentences.append(f"Otherwise, add --stop-rest to shut down {format_vmids(stoppable)}.")
-    options = {
-        "--suspend-rules": drain_options.suspend_rules or by_rules,
-        "--eject": drain_options.eject or ejectable,
-        "--stop-rest": drain_options.stop_rest or stoppable,
+    elif by_rules and all(any(vmid in verdicts.stoppable for verdicts in given) for vmid in by_rules):
+        sentences.append(f"If no rule may be suspended, add --stop-rest instead to shut down {format_vmids(by_rules)}.")
+    flags = {
+        "--suspend-rules": advised.suspend_rules,
+        "--eject": advised.eject,
+        "--stop-rest": advised.stop_rest or bool(stoppable),
     }
-    retry = (*command, *(option for option, needed in options.items() if needed), "--plan")
-    placeable = ", ".join(map(str, verdicts.by_memory))
-    scheduler = f"the basic HA scheduler only counts guests; with crs: ha=static, HA could place {placeable}"
-    return GUESTS_CANNOT_MIGRATE.finding(
-        node,
-        f"{count(len(blocked), 'guest')} cannot be migrated off {node}: {', '.join(map(str, blocked))}",
-        (scheduler,) if placeable else (),
-        fix=f"{' '.join(sentences)} Check the new plan: `pvefleet {{retry}}`",
-        retry=retry,
-    )
-
-
-def _remedies(facts: ClusterFacts, vmids: Sequence[int]) -> Iterator[str]:
-    """Yield the remedy for each of the first guests, and one sentence for all other guests."""
-    guests = {guest.vmid: guest for guest in guest_inventory(facts).guests}
-    remedies = {vmid: remedy_for(facts, guests[vmid]) for vmid in vmids[:_MAX_REMEDIES] if vmid in guests}
-    yield from filter(None, remedies.values())
-    if others := [vmid for vmid in vmids if not remedies.get(vmid)]:
-        yield f"Resolve the blocker that the plan shows for {format_vmids(others)}."
+    return " ".join(sentences), (*command, *(flag for flag, needed in flags.items() if needed), "--plan")

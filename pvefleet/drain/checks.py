@@ -69,7 +69,7 @@ def ha_guests_have_left(facts: ClusterFacts, *, node: str) -> Verdict:
         return failed_permanently(f"maintenance mode on {node} was disabled outside this run")
     active = active_resources_on(view, node)
     for service in active:
-        if errors := _repeated_failure(facts, service):
+        if errors := repeated_migration_failure(facts, service):
             return failed_permanently(
                 f"HA has failed twice to migrate {service.sid} off {node}: {', '.join(errors)}. HA keeps retrying; "
                 f"fix the cause and resume the run, or end the maintenance: {PROGRAM} run.clean",
@@ -96,7 +96,7 @@ def _migration_tasks(facts: ClusterFacts, service: ServiceStatus) -> tuple[list[
     return [task for task in seen.value.tasks if task.vmid == vmid and task.type in _MIGRATION_TASKS], seen.value.clock
 
 
-def _repeated_failure(facts: ClusterFacts, service: ServiceStatus) -> tuple[str, ...]:
+def repeated_migration_failure(facts: ClusterFacts, service: ServiceStatus) -> tuple[str, ...]:
     """Return the errors of a migration that has just failed for the second time in a row. HA retries without a limit.
 
     An attempt that is running may succeed, for example after the operator has fixed the cause, so it is waited for.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from pvefleet.cluster import ssh_trust
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
@@ -14,7 +15,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.drain.blocked_guests import blocked_guests_finding
+from pvefleet.drain.blocked_guests import blocked_guests_findings
 from pvefleet.drain.checks import crm_cannot_wake
 from pvefleet.drain.guest_verdicts import GuestVerdicts, Medium, StoppedGuest, guest_verdicts
 from pvefleet.drain.options import DrainOptions
@@ -114,8 +115,9 @@ def fails_back(view: HaModel) -> frozenset[str]:
 
 
 def _without_failback(facts: ClusterFacts, verdicts: GuestVerdicts) -> dict[int, str]:
-    """Return the guests that stay where HA moves them, each with that node."""
+    """Return the guests that stay where HA moves them, each with that node. A restored rule overrides failback."""
     returning = {sid.partition(":")[2] for sid in fails_back(build_ha_model(facts, membership(facts)))}
+    returning |= set(map(str, verdicts.by_suspending))
     return {move.vmid: move.target for move in verdicts.by_ha if str(move.vmid) not in returning}
 
 
@@ -177,17 +179,28 @@ def can_be_drained(
 
 def drain_findings(facts: ClusterFacts, node: str, options: DrainOptions) -> Iterator[Finding]:
     """Yield the findings that block the drain of *node*."""
-    return verdict_findings(facts, node, guest_verdicts(facts, node, options), options, ("node.drain", node))
+    return findings_in_turn(facts, (node,), options, ("node.drain", node))
 
 
-def verdict_findings(
-    facts: ClusterFacts, node: str, verdicts: GuestVerdicts, options: DrainOptions, command: Sequence[str]
+def findings_in_turn(
+    facts: ClusterFacts, nodes: Sequence[str], options: DrainOptions, command: Sequence[str], idle: Collection[str] = ()
 ) -> Iterator[Finding]:
-    """Yield the findings that follow from the verdicts on the guests of *node*. Fixes repeat *command*."""
+    """Yield the findings that block emptying *nodes* one after another.
+
+    Args:
+        command: the task and its arguments, without the options of *options*, for fixes that repeat it.
+        idle: nodes that are expected to be skipped, so that their guests may be unable to leave.
+    """
     orders = crm_accepts_commands(facts)
     if not orders.met:
         yield HA_NOT_PROCESSING_COMMANDS.finding(facts.cluster or "cluster", orders.why)
-    yield from verdicts.unknown_findings(node)
-    if verdicts.blocked:
-        yield blocked_guests_finding(facts, node, verdicts, options, command)
-    yield from ssh_trust.target_host_key_findings(facts, {migration.target for migration in verdicts.migrations})
+    for node, verdicts in verdicts_in_turn(facts, nodes, options):
+        yield from verdicts.unknown_findings(node)
+        yield from ssh_trust.target_host_key_findings(facts, {migration.target for migration in verdicts.migrations})
+    yield from blocked_guests_findings(facts, partial(_verdicts_by_node, facts, nodes, idle), options, command)
+
+
+def _verdicts_by_node(
+    facts: ClusterFacts, nodes: Sequence[str], idle: Collection[str], options: DrainOptions
+) -> dict[str, GuestVerdicts]:
+    return {node: verdicts for node, verdicts in verdicts_in_turn(facts, nodes, options) if node not in idle}

@@ -1,74 +1,162 @@
-"""What the operator can do about one guest that cannot leave its node, apart from the options of the drain."""
+"""What the operator can do about each guest that cannot leave its node, apart from the options of the drain.
+
+A remedy is a sentence for a finding's fix, with its command in backticks. ``{guests}`` stands for the guests that it
+applies to, so that one remedy for many guests is printed once.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import replace
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from shlex import quote
 
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
+from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.decide import ha_sid
-from pvefleet.guests.fit import Fit, Need
-from pvefleet.guests.gates import eligible_target_nodes
+from pvefleet.guests.cpu_models import required_cpu_flags
+from pvefleet.guests.fit import Fit, Need, Obstacle
+from pvefleet.guests.gates import format_vmids
+from pvefleet.guests.guest_lanes import PROGRAMS
 from pvefleet.guests.guest_marks import TYPE_LABELS
-from pvefleet.guests.inventory import Guest
-from pvefleet.guests.node_fit import can_migrate, can_recover
-from pvefleet.guests.unlock import TASK_LOCKS
+from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.needs import passthrough_devices
+from pvefleet.guests.node_fit import can_recover
+from pvefleet.guests.target_node import target_node
 from pvefleet.ha.crm_commands import resource_accepts_commands
 from pvefleet.ha.move_request import MIGRATE, MoveRequest
-from pvefleet.migration.destination import MigrationMode, destination
+
+_MAX_SENTENCES = 12
+_MAX_GUESTS = 100
+_PORTABLE_CPU_TYPES = ("x86-64-v3", "x86-64-v2-AES", "x86-64-v2", "kvm64")
+_MAPPING_PATHS = {"directory": "dir"}
+_UNSPECIFIC = "Resolve the blocker that the plan shows for {guests}."
+
+_BY_NEED = {
+    Need.MEMORY: "Free memory on {target} for {guests}, by shutting down guests that you can spare. List them: "
+    "`pvefleet guest.list @node-{target}`.",
+    Need.POOL_SPACE: "Free space in the ZFS pool of {target} for {guests}. On {target}: `zfs list -o space`.",
+    Need.BRIDGE: "Create bridge {name} on {target} for {guests}. Add it to /etc/network/interfaces, and apply that on "
+    "{target}: `ifreload -a`.",
+    Need.STORAGE: "Make storage {name} available on {target} for {guests}. Check it on {target}: "
+    "`pvesm status --storage {name}`.",
+    Need.CPU_COUNT: "Reduce the vCPUs of {guests} to fit {target}, and reboot the VM. On {node}: "
+    "`qm set {vmid} --sockets 1 --cores {cpus}`.",
+    Need.CPU_TYPE: "Give {guests} a CPU type that {node} and {target} both support, and reboot the VM. On {node}: "
+    "`qm set {vmid} --cpu {cpu_type}`.",
+    Need.QEMU_VERSION: "Upgrade QEMU on {target} for {guests}: `pvefleet node.update {target} --plan`.",
+    Need.MEDIUM: "Eject the disc in drive {name} of {guests}. On {node}: `qm set {vmid} --{name} none,media=cdrom`.",
+    Need.FILE: "Copy {name} from {node} to {target} for {guests}, with its permissions. Show its path on {node}: "
+    "`pvesm path {name}`.",
+    Need.SNAPSHOT: "Delete the snapshots of {guests}, which block its migration. List them: "
+    "`pvefleet snapshot.list {vmid}`.",
+    Need.LOCAL_DISK: "Move disk {name} of {guests} to shared storage. List the storages on {node}: `pvesm status`.",
+    Need.HOST_PATH: "Remove {name} from {guests}, or mark it with shared=1 if every node has the same data at that "
+    "path. Show it on {node}: `{program} config {vmid}`.",
+    Need.DEVICE: "Detach the host device {name} from {guests}, and reboot the guest. On {node}: "
+    "`{program} set {vmid} --delete {name}`.",
+}
+_HOST_FILE = "Provide {name} on {target} for {guests}. Show it on {node}: `ls -ld {name}`."
 
 
-def remedy_for(facts: ClusterFacts, guest: Guest) -> str:
-    """Return a sentence for a finding's fix, with any command in backticks; empty if no specific remedy is known."""
-    label = f"{TYPE_LABELS[guest.type]} {guest.vmid}"
+def remedies(facts: ClusterFacts, blocked: Mapping[int, Mapping[str, Fit]]) -> Iterator[str]:
+    """Yield the remedies for the guests of *blocked*, which holds whether each guest fits each other node."""
+    guests = {guest.vmid: guest for guest in guest_inventory(facts).guests}
+    labels: dict[str, list[str]] = defaultdict(list)
+    omitted = []
+    for number, (vmid, fits) in enumerate(sorted(blocked.items())):
+        guest = guests.get(vmid)
+        if number >= _MAX_GUESTS or len(labels) >= _MAX_SENTENCES:
+            omitted.append(vmid)
+        elif guest is None:
+            sentence = "Restore the configuration file of {guests}, or stop its process: `pvefleet cluster.status`."
+            labels[sentence].append(f"guest {vmid}")
+        else:
+            for sentence in dict.fromkeys(_guest_remedies(facts, guest, fits)):
+                labels[sentence].append(f"{TYPE_LABELS[guest.type]} {vmid}")
+    yield from (sentence.replace("{guests}", listed(names)) for sentence, names in labels.items())
+    if omitted:
+        yield f"The plan shows the blockers of {format_vmids(omitted)}."
+
+
+def _guest_remedies(facts: ClusterFacts, guest: Guest, fits: Mapping[str, Fit]) -> Iterator[str]:
+    """Yield a remedy for each obstacle on the node that has the fewest."""
     service = build_ha_model(facts, membership(facts)).services.get(ha_sid(guest))
     if service is not None and service.state == "error":
-        return f"Recover {label} from the HA error state: `pvefleet ha.recover {guest.vmid}`"
-    if guest.lock in TASK_LOCKS and guest.has_running_task is False and guest.lock != "backup":
-        return f"Remove the stale lock of {label}: `pvefleet snapshot.unlock {guest.vmid}`"
-    if guest.lock in TASK_LOCKS:
-        # One backup task covers many guests, so it is not listed under this guest's ID.
-        wait = f"Wait for the task that has locked guest {guest.vmid} to finish"
-        unlock = f", or remove the lock if no task is running: `pvefleet snapshot.unlock {guest.vmid}`"
-        return f"{wait}." if guest.has_running_task else wait + unlock
-    targets = [node for node in eligible_target_nodes(facts) if node != guest.node]
-    if guest.lock or guest.conf is None or not targets:
-        return ""
-    by_ha = service is not None
-    fits = {node: can_migrate(facts, guest, node, by_ha=by_ha) for node in targets}
-    if all(fit.obstacles for fit in fits.values()):
-        return _configuration_remedy(facts, guest, label, fits, by_ha=by_ha)
-    return _ha_remedy(facts, guest, label, targets) if by_ha else ""
+        yield f"Recover {{guests}} from the HA error state: `pvefleet ha.recover {guest.vmid}`."
+    elif fits and all(fit.obstacles for fit in fits.values()):
+        target = min(fits, key=lambda node: len(fits[node].obstacles))
+        for obstacle in fits[target].obstacles:
+            yield from _obstacle_remedies(facts, guest, target, obstacle)
+    elif service is not None and not resource_accepts_commands(facts, sid=ha_sid(guest)).met:
+        yield "Wait until HA has finished starting, stopping or moving {guests}: `pvefleet ha.status`."
+    elif service is not None and fits:
+        yield _placement_remedy(facts, guest, fits)
+    elif fits or service is not None:
+        yield _UNSPECIFIC
+    else:
+        yield "Bring another node into service to receive {guests}: `pvefleet cluster.status`."
 
 
-def _configuration_remedy(
-    facts: ClusterFacts, guest: Guest, label: str, fits: Mapping[str, Fit], *, by_ha: bool
-) -> str:
-    """Return the remedy for a guest that no node can take. A remedy is named only if it clears all obstacles."""
-    assert guest.conf is not None
-    without_snapshots = replace(guest, conf=replace(guest.conf, snapshots=()))
-    for node, fit in sorted(fits.items()):
-        needs = {obstacle.need for obstacle in fit.obstacles}
-        if guest.conf.snapshots and can_migrate(facts, without_snapshots, node, by_ha=by_ha).may_try:
-            return f"Delete the snapshots of {label}, which block its migration: `pvefleet snapshot.list {guest.vmid}`"
-        if needs == {Need.FILE}:
-            return f"Provide the file that {label} needs on {node}, as the plan shows."
-        if needs == {Need.DEVICE}:
-            return f"Detach the host device that the plan shows from {label}."
-    return ""
+def _obstacle_remedies(facts: ClusterFacts, guest: Guest, target: str, obstacle: Obstacle) -> Iterator[str]:
+    if obstacle.need is Need.LOCK:
+        yield _lock_remedy(guest)
+        return
+    template = _BY_NEED.get(obstacle.need, _UNSPECIFIC)
+    options = guest.conf.options if guest.conf else ()
+    names = obstacle.names
+    if obstacle.need is Need.DEVICE and not names:
+        names = tuple(key for key, value in options if passthrough_devices(((key, value),))[0])
+    place = target_node(facts, target)
+    unmapped = {
+        device.key: device
+        for device in passthrough_devices(options)[1]
+        if (device.kind, device.name) not in (place.mapped or {})
+    }
+    for name in names or ("",):
+        if obstacle.need is Need.DEVICE and (device := unmapped.get(name)):
+            path = quote(f"/cluster/mapping/{_MAPPING_PATHS.get(device.kind, device.kind)}/{device.name}")
+            yield (
+                f"Add a device of {target} to the resource mapping {device.name} for {{guests}}. Show the mapping on "
+                f"{guest.node}: `pvesh get {path}`."
+            )
+            continue
+        yield (_HOST_FILE if obstacle.need is Need.FILE and name.startswith("/") else template).format(
+            guests="{guests}",
+            name=quote(name),
+            vmid=guest.vmid,
+            node=guest.node,
+            target=target,
+            program=PROGRAMS[guest.type],
+            cpus=place.machinery.cpus if place.machinery else 1,
+            cpu_type=_common_cpu_type(facts, guest.node, target),
+        )
 
 
-def _ha_remedy(facts: ClusterFacts, guest: Guest, label: str, targets: list[str]) -> str:
-    """Return the remedy for an HA guest that could migrate, although HA would not move it to a suitable node."""
-    sid = ha_sid(guest)
-    if not resource_accepts_commands(facts, sid=sid).met:
-        return f"Wait until HA has finished starting, stopping or moving {label}."
-    roomy = [node for node in targets if destination(facts, node, MigrationMode.MIGRATE).fit(guest, by_ha=True).may_try]
-    for node in roomy:
-        if not MoveRequest(MIGRATE, sid, node).rejection_reason(facts, {}):
-            return f"Move {label} to a node that can take it: `pvefleet ha.migrate {guest.vmid} {node}`"
-    if roomy and not all(can_recover(facts, guest, node).may_try for node in targets):
-        return f"The HA rule or group that holds {label} is not suspended, because {label} cannot start on every node."
-    return ""
+def _common_cpu_type(facts: ClusterFacts, *nodes: str) -> str:
+    """Return the best generic CPU type that all *nodes* are known to support."""
+    hardware = [target_node(facts, node).machinery for node in nodes]
+    flags = [machinery.flags if machinery else frozenset() for machinery in hardware]
+    return next(name for name in _PORTABLE_CPU_TYPES if all(required_cpu_flags(name) <= found for found in flags))
+
+
+def _lock_remedy(guest: Guest) -> str:
+    unlock = f"`pvefleet guest.unlock {guest.vmid}`."
+    if guest.lock == "suspended":
+        return f"Resume {{guests}}, which is hibernated: `pvefleet guest.resume {guest.vmid}`."
+    if guest.has_running_task:
+        return f"Wait for the task that has locked {{guests}}. On {guest.node}: `pvenode task list --source active`."
+    if guest.has_running_task is None:
+        return f"Remove the lock of {{guests}} if its task has ended: {unlock}"
+    return f"Remove the stale lock of {{guests}}: {unlock}"
+
+
+def _placement_remedy(facts: ClusterFacts, guest: Guest, fits: Mapping[str, Fit]) -> str:
+    """Return the remedy for an HA guest that fits another node, although HA would not move it there."""
+    for node, fit in fits.items():
+        if fit.may_try and not MoveRequest(MIGRATE, ha_sid(guest), node).rejection_reason(facts, {}):
+            return f"Move {{guests}} to a node that can take it: `pvefleet ha.migrate {guest.vmid} {node}`."
+    unfit = [node for node in fits if not can_recover(facts, guest, node).may_try]
+    risk = f", although HA could not recover the guest on {listed(unfit)}" if unfit else ""
+    return f"Allow another node in the HA rule or group that holds {{guests}}{risk}: `pvefleet ha.status`."

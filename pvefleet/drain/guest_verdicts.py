@@ -77,10 +77,10 @@ class GuestVerdicts:
         memory: the bytes of memory that HA migrates.
         undecided: the guests for which it is unknown whether they can leave. They are never shut down.
         doubts: the unread sources on which the migration of a guest depends, by guest ID.
-        by_ejecting: the guests of *blocked* that could leave with ``--eject``.
+        fits: whether a guest fits each other node, with the capacity that the plan leaves. By guest ID and node.
         stoppable: the guests of *blocked* that ``--stop-rest`` would shut down.
         suspended: the HA rules that are suspended first.
-        by_suspending: the guests that can leave only if rules are suspended. *suspendable* holds those rules.
+        by_suspending: the guests that can leave only because those rules are suspended.
     """
 
     migrations: tuple[Migration, ...]
@@ -93,11 +93,10 @@ class GuestVerdicts:
     memory: int = 0
     undecided: tuple[NotMoved, ...] = ()
     doubts: Mapping[int, tuple[Doubt, ...]] = field(default_factory=dict)
-    by_ejecting: frozenset[int] = frozenset()
+    fits: Mapping[int, Mapping[str, Fit]] = field(default_factory=dict)
     stoppable: frozenset[int] = frozenset()
     suspended: tuple[SuspendedRule, ...] = ()
     by_suspending: frozenset[int] = frozenset()
-    suspendable: tuple[SuspendedRule, ...] = ()
 
     @property
     def stuck(self) -> frozenset[int]:
@@ -149,15 +148,6 @@ def guest_verdicts(
             by_memory = _judge(facts, node, options, static, relocated)
             left = {guest.vmid for guest in (*by_memory.blocked, *by_memory.undecided)}
             found = replace(found, by_memory=tuple(guest.vmid for guest in found.blocked if guest.vmid not in left))
-        if found.blocked and not (options.eject and options.suspend_rules):
-            best = _judge_with_rules(facts, node, replace(options, eject=True, suspend_rules=True), ha, relocated)
-            blocked = frozenset(guest.vmid for guest in found.blocked)
-            found = replace(
-                found,
-                by_ejecting=frozenset() if options.eject else blocked & {medium.vmid for medium in best.media},
-                by_suspending=frozenset() if options.suspend_rules else blocked & best.by_suspending,
-                suspendable=best.suspended,
-            )
         known[key] = found
     return known[key]
 
@@ -248,6 +238,7 @@ def _judge(
         memory=sorter.memory,
         undecided=tuple(sorter.undecided),
         doubts=sorter.doubts,
+        fits=sorter.fits,
         stoppable=frozenset(sorter.stoppable),
     )
 
@@ -296,6 +287,7 @@ class _GuestPlanner:
     undecided: list[NotMoved] = field(default_factory=list)
     doubts: dict[int, tuple[Doubt, ...]] = field(default_factory=dict)
     stoppable: set[int] = field(default_factory=set)
+    fits: dict[int, Mapping[str, Fit]] = field(default_factory=dict)
 
     def shift_memory(self, guest: Guest, node: str) -> None:
         """Count the memory of a running guest against *node* instead of the node that it is on now."""
@@ -319,9 +311,10 @@ class _GuestPlanner:
         # A guest that is already on its way holds the lock of that migration.
         on_its_way = outcome.source != self.node and outcome.target in self.targets
         if not on_its_way and outcome.kind is not OutcomeKind.MOVES:
+            self.fits[guest.vmid] = self._fits(ejected)
             self._stay(guest, outcome.reason or "HA would not migrate the guest", (), settings)
             return
-        fits = {outcome.target: Fit()} if on_its_way else self._fits(ejected)
+        fits = self.fits[guest.vmid] = {outcome.target: Fit()} if on_its_way else self._fits(ejected)
         fit = fits.get(outcome.target, Fit(doubts=(Doubt(outcome.target, "the cluster membership", essential=True),)))
         if fit.may_try:
             self._send_by_ha(ejected, outcome, fits)
@@ -355,6 +348,7 @@ class _GuestPlanner:
         ejected, media = self._without_media(guest)
         settled = place_guest(ejected, self.targets.values())
         if not isinstance(settled.result, Migration):
+            self.fits[guest.vmid] = {name: target.fit(ejected) for name, target in sorted(self.targets.items())}
             self._stay(guest, str(settled.result), settled.doubts or self.unread.members)
             return
         self.migrations.append(settled.result)

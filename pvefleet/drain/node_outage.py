@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from pvefleet.cluster import cluster_health, votes
 from pvefleet.cluster.membership import membership
@@ -10,7 +10,7 @@ from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.corosync.restart_corosync import is_two_node_without_qdevice
 from pvefleet.drain import ceph_steps
-from pvefleet.drain.drain_plan import verdict_findings, verdicts_in_turn
+from pvefleet.drain.drain_plan import findings_in_turn
 from pvefleet.drain.options import DrainOptions
 from pvefleet.engine.guard import BASE
 from pvefleet.engine.procedure import Command
@@ -32,18 +32,22 @@ _KILL_DISARMED_LRM = (
 
 
 def findings(
-    facts: ClusterFacts, nodes: Sequence[str], options: DrainOptions, *, here: str, command: Sequence[str]
+    facts: ClusterFacts,
+    nodes: Sequence[str],
+    options: DrainOptions,
+    *,
+    here: str,
+    command: Sequence[str],
+    idle: Collection[str] = (),
 ) -> Iterator[Finding]:
     """Yield the findings that block taking *nodes* down one at a time.
 
     Args:
         here: the name of the host that pvefleet runs on.
         command: the task and its arguments, without the options of *options*, for fixes that repeat it.
+        idle: nodes that are expected to be skipped, so that their guests may be unable to leave.
     """
-    turns = verdicts_in_turn(facts, nodes, options)
-    yield from dict.fromkeys(
-        finding for node, verdicts in turns for finding in verdict_findings(facts, node, verdicts, options, command)
-    )
+    yield from dict.fromkeys(findings_in_turn(facts, nodes, options, command, idle))
     if is_two_node_without_qdevice(facts):
         subject = facts.cluster or "cluster"
         yield REBOOT_LOSES_QUORUM.finding(subject, "while one of the two nodes is down, the other node is not quorate")

@@ -91,7 +91,12 @@ def suspend_steps(premise: DrainPlan) -> tuple[Step, ...]:
 
 def restore_steps(premise: DrainPlan) -> tuple[Step, ...]:
     """Return the steps that revert :func:`suspend_steps`."""
-    return tuple(step.undo for step in suspend_steps(premise) if step.undo)
+    node, pve_name = premise.node, premise.pve_names[premise.node]
+    return tuple(
+        step
+        for rule in premise.suspended
+        for step in rule_steps.restore_steps(rule, node, pve_name, premise.through, premise.within)
+    )
 
 
 def _order(through: str, verb: str, pve_name: str) -> Command:

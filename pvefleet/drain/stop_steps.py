@@ -103,7 +103,7 @@ def start_step(guest: StoppedGuest, node: str, through: str) -> Step:
     if guest.ha is not None:
         title = f"start {_sid(guest)} {guest.name}".rstrip() + " again"
         step = _set_state(guest, STARTED, through, f"start/{guest.vmid}", title)
-        gate = (*step.gate, partial(_runs_only_on_its_owner, guest=guest))
+        gate: tuple[Check, ...] = (*step.gate, partial(_runs_only_on_its_owner, guest=guest))
         return replace(step, gate=gate, gate_reads=step.gate_reads | {GUESTS})
     place = PlacedGuest(guest.vmid, guest.type, node)
     return start_stop.start_step(

@@ -35,6 +35,7 @@ from pvefleet.ha import resource_steps
 from pvefleet.ha.crm_commands import crm_accepts_commands
 from pvefleet.ha.estimate import estimate_placement
 from pvefleet.ha.move_request import MIGRATE, MoveRequest
+from pvefleet.ha.rule_compliance import all_constraints
 from pvefleet.ha.suspended_rules import SuspendedRule, marked_rules
 from pvefleet.migration import migrate
 from pvefleet.migration.destination import Migration, MigrationMode
@@ -173,12 +174,15 @@ class Undrain(Procedure[UndrainPlan]):
     def lanes(self, premise: UndrainPlan) -> Iterator[Lane]:
         """Yield the lanes that bring the guests back, and then restore the suspended rules and verify the guests."""
         serves = partial(_has_left_maintenance, node=self.node)
-        restores = (rule_steps.restore_step(rule, self.node, premise.through) for rule in premise.suspended)
+        restores: list[Step] = []
+        for rule in premise.suspended:
+            restore, wait = rule_steps.restore_steps(rule, self.node, premise.pve_names[self.node], premise.through)
+            restores += [replace(restore, gate=(serves, *restore.gate), atomic=True), wait]
         yield from node_steps.then_verify(
             self._lanes(premise),
             premise.promises,
             self.node,
-            before=[replace(step, gate=(serves, *step.gate), atomic=True) for step in restores],
+            before=restores,
             give_up=(partial(_can_still_return, node=self.node, promises=premise.promises),),
         )
 
@@ -256,6 +260,8 @@ class Undrain(Procedure[UndrainPlan]):
         ).outcomes
         returning, staying = [], {}
         failback = fails_back(view)
+        suspended = {rule.name for rule, _ in marked_rules(view)}
+        unruled = {sid for rule in all_constraints(view) if rule.name in suspended for sid in rule.resources}
         for guest in elsewhere.values():
             service, outcome = view.services.get(ha_sid(guest)), outcomes.get(ha_sid(guest))
             if service is None or outcome is None or self.node not in (service.maintenance_node, service.target):
@@ -265,6 +271,8 @@ class Undrain(Procedure[UndrainPlan]):
             elif outcome.runs:
                 cause = "its HA rules prefer that node" if ha_sid(guest) in failback else "failback is disabled"
                 staying[guest.vmid] = f"HA keeps the guest on {outcome.target or guest.node} because {cause}"
+                if ha_sid(guest) in unruled:
+                    staying[guest.vmid] += "; the restored HA rule may still move it or another guest"
         return tuple(returning), staying
 
 

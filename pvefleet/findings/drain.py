@@ -7,7 +7,7 @@ GUESTS_CANNOT_MIGRATE = Kind(
     "running guests cannot be migrated off the node",
     "The plan shows the blocker for each guest, such as a local device or ISO image, snapshots on a local disk, a "
     "strict HA rule, a different CPU, too little capacity or a running backup. These guests would go down with the "
-    "node, so no guest is migrated.",
+    "node, so no guest is migrated. If an HA rule is the blocker, --suspend-rules avoids the downtime of --stop-rest.",
     "Resolve the blocker that the plan shows for each guest. Then check again: `pvefleet node.drain {subject} --plan`",
 )
 

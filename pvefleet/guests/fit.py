@@ -22,14 +22,33 @@ class Need(Enum):
     """A hookscript, a cloud-init snippet or the source of a raw mount entry."""
     MEDIUM = auto()
     """An ISO image in a drive."""
+    MEMORY = auto()
+    POOL_SPACE = auto()
+    BRIDGE = auto()
+    STORAGE = auto()
+    CPU_COUNT = auto()
+    CPU_TYPE = auto()
+    QEMU_VERSION = auto()
+    LOCK = auto()
+    SNAPSHOT = auto()
+    """A snapshot that cannot be migrated."""
+    LOCAL_DISK = auto()
+    """A disk that cannot be migrated from its local storage."""
+    HOST_PATH = auto()
+    """A disk or mount point that is a path on the host."""
 
 
 @dataclass(frozen=True, slots=True)
 class Obstacle:
-    """A requirement that is known to be unmet."""
+    """A requirement that is known to be unmet.
+
+    Attributes:
+        names: the missing bridges, storages or files; or else the options of the guest that cause the obstacle.
+    """
 
     why: str
     need: Need = Need.OTHER
+    names: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

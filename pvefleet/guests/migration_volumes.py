@@ -15,7 +15,7 @@ from functools import lru_cache
 from parsers.guest_conf import GuestConf, Options
 from parsers.storage_cfg import Storage
 from pvefleet.core.program import PROGRAM
-from pvefleet.guests.fit import Doubt, Obstacle
+from pvefleet.guests.fit import Doubt, Need, Obstacle
 from pvefleet.guests.replicas import bytes_of
 from pvefleet.guests.replication_coverage import REPLICABLE, dataset_of, is_shared, split_properties
 from pvefleet.guests.target_node import TargetNode
@@ -64,14 +64,20 @@ class _Volume:
     is_ram_state: bool = False
     snapshots: list[str] = field(default_factory=list)
 
+    def obstacle(self, why: str, need: Need) -> Obstacle | None:
+        """Return the obstacle, or None if *why* is empty. If only snapshots refer to the volume, they are the cause."""
+        if not why:
+            return None
+        return Obstacle(why, Need.SNAPSHOT if self.snapshots and not self.attached else need, (self.key,))
+
 
 def volume_reasons(
     guest: MigratingGuest, storages: Mapping[str, Storage], target: TargetNode
 ) -> Iterator[Obstacle | Doubt]:
     """Yield the volumes for which ``qm migrate`` or ``pct migrate`` would refuse the guest."""
     for volume in _volumes(guest.conf):
-        if why := _obstacle(guest, volume, storages, target):
-            yield Obstacle(why)
+        if obstacle := _obstacle(guest, volume, storages, target):
+            yield obstacle
         elif target.storages is None and volume.name.partition(":")[0] in storages:
             yield Doubt(target.name, "pvesm status")
 
@@ -136,29 +142,39 @@ def _is_drive(key: str) -> bool:
     return _DRIVE.fullmatch(key) is not None
 
 
-def _obstacle(guest: MigratingGuest, volume: _Volume, storages: Mapping[str, Storage], target: TargetNode) -> str:
-    """Return why a volume blocks the migration, or an empty string if it does not."""
+def _obstacle(
+    guest: MigratingGuest, volume: _Volume, storages: Mapping[str, Storage], target: TargetNode
+) -> Obstacle | None:
+    """Return why a volume blocks the migration, or None if it does not."""
     key, name = volume.key, volume.name
     eject = f"; eject it: qm set {guest.vmid} --{key} none,media=cdrom" if volume.attached else ""
     if name.startswith("/"):
         bound = not volume.shared and (guest.type == "qemu" or volume.attached)
-        return f"{key} uses the host path {name}" if bound else _replication_obstacle(guest, volume, name)
+        if bound:
+            return volume.obstacle(f"{key} uses the host path {name}", Need.HOST_PATH)
+        return volume.obstacle(_replication_obstacle(guest, volume, name), Need.OTHER)
     if name == "cdrom":
-        return f"{key} uses the disc in the host's CD/DVD drive{eject}"
+        return volume.obstacle(f"{key} uses the disc in the host's CD/DVD drive{eject}", Need.MEDIUM)
     storage = storages.get(name.partition(":")[0])
     if storage is None:
-        return ""
+        return None
     if target.storages is not None and storage.id not in target.storages:
-        return f"{key} is on storage {storage.id}, which is not active on {target.name}"
+        why = f"{key} is on storage {storage.id}, which is not active on {target.name}"
+        return Obstacle(why, Need.STORAGE, (storage.id,))
     if is_shared(storage):
-        return ""
+        return None
     if volume.is_cdrom and not _CLOUD_INIT.search(name):
-        return f"{key} holds an ISO image on local storage, which blocks migration{eject}"
-    return _local_obstacle(guest, volume, storage, target.name)
+        return volume.obstacle(f"{key} holds an ISO image on local storage, which blocks migration{eject}", Need.MEDIUM)
+    if why := _local_obstacle(guest, volume, storage):
+        return volume.obstacle(why, Need.LOCAL_DISK)
+    if volume.is_cdrom or volume.is_ram_state:
+        return None
+    need = Need.SNAPSHOT if volume.snapshots else Need.LOCAL_DISK
+    return volume.obstacle(_snapshot_obstacle(guest, volume, storage, target.name), need)
 
 
-def _local_obstacle(guest: MigratingGuest, volume: _Volume, storage: Storage, target: str) -> str:
-    """Return why a volume on local storage cannot be migrated, or an empty string."""
+def _local_obstacle(guest: MigratingGuest, volume: _Volume, storage: Storage) -> str:
+    """Return why a volume on local storage cannot be migrated, apart from its snapshots, or an empty string."""
     key, name, kind = volume.key, volume.name, storage.type
     if kind not in _MIGRATABLE_TYPES:
         return f"disk {key} is on storage {storage.id}, whose type {kind} does not support migration"
@@ -171,9 +187,7 @@ def _local_obstacle(guest: MigratingGuest, volume: _Volume, storage: Storage, ta
         return f"disk {key} belongs to guest {owner[1]}"
     if guest.clones:
         return f"the template has linked clones on local storage: {', '.join(map(str, guest.clones))}"
-    if kind != REPLICABLE and (why := _replication_obstacle(guest, volume, storage.id)):
-        return why
-    return _snapshot_obstacle(guest, volume, storage, target)
+    return _replication_obstacle(guest, volume, storage.id) if kind != REPLICABLE else ""
 
 
 def _snapshot_obstacle(guest: MigratingGuest, volume: _Volume, storage: Storage, target: str) -> str:

@@ -164,7 +164,7 @@ def _start_reasons(guest: Needs, node: TargetNode) -> _Reasons:
         if exists is None:
             yield Doubt(node.name, "the sources of lxc.mount.entry", Need.FILE)
         elif not exists:
-            yield Obstacle(f"lxc.mount.entry needs {path}, which does not exist on {node.name}", Need.FILE)
+            yield Obstacle(f"lxc.mount.entry needs {path}, which does not exist on {node.name}", Need.FILE, (path,))
 
 
 def _node_reasons(guest: Needs, node: TargetNode) -> _Reasons:
@@ -172,16 +172,18 @@ def _node_reasons(guest: Needs, node: TargetNode) -> _Reasons:
     if node.storages is None and guest.storages:
         yield Doubt(node.name, "pvesm status")
     elif node.storages is not None and (inactive := guest.storages - node.storages):
-        yield Obstacle(f"storage {_names(inactive)} is not active on {node.name}")
+        yield Obstacle(f"storage {_names(inactive)} is not active on {node.name}", Need.STORAGE, (*sorted(inactive),))
     if node.machinery is None:
         yield Doubt(node.name, _HARDWARE)
         return
     if missing := guest.bridges - node.machinery.bridges:
-        yield Obstacle(f"{node.name} has no bridge {_names(missing)}")
+        yield Obstacle(f"{node.name} has no bridge {_names(missing)}", Need.BRIDGE, (*sorted(missing),))
     if guest.cpus > node.machinery.cpus:
-        yield Obstacle(f"the VM has {guest.cpus} vCPUs, but {node.name} has only {node.machinery.cpus} CPUs")
+        why = f"the VM has {guest.cpus} vCPUs, but {node.name} has only {node.machinery.cpus} CPUs"
+        yield Obstacle(why, Need.CPU_COUNT)
     if lacking := guest.cpu_flags - node.machinery.flags:
-        yield Obstacle(f"the CPU of {node.name} lacks flags that the VM's CPU type requires: {_names(lacking)}")
+        why = f"the CPU of {node.name} lacks flags that the VM's CPU type requires: {_names(lacking)}"
+        yield Obstacle(why, Need.CPU_TYPE)
 
 
 def _mapping_reasons(mapped: Iterable[MappedDevice], node: TargetNode) -> _Reasons:
@@ -190,25 +192,25 @@ def _mapping_reasons(mapped: Iterable[MappedDevice], node: TargetNode) -> _Reaso
             yield Doubt(node.name, "/etc/pve/mapping", Need.DEVICE)
         elif (device.kind, device.name) not in node.mapped:
             why = f"{device.key} uses the resource mapping {device.name}, which has no device on {node.name}"
-            yield Obstacle(why, Need.DEVICE)
+            yield Obstacle(why, Need.DEVICE, (device.key,))
 
 
 def _file_reasons(files: Iterable[NeededFile], node: TargetNode) -> _Reasons:
     """Check ISO images and snippets. A file on shared storage is on every node where that storage is active."""
     for file in files:
         need = Need.MEDIUM if file.is_medium else Need.FILE
-        needed = f"{file.key} needs {file.volume}"
+        needed, names = f"{file.key} needs {file.volume}", (file.key if file.is_medium else file.volume,)
         if node.storages is not None and file.storage not in node.storages:
-            yield Obstacle(f"{needed}, but storage {file.storage} is not active on {node.name}", need)
+            yield Obstacle(f"{needed}, but storage {file.storage} is not active on {node.name}", need, names)
         elif file.shared:
             if node.storages is None:
                 yield Doubt(node.name, "pvesm status", need)
         elif node.files is None or file.storage not in node.files.storages:
             yield Doubt(node.name, f"the files of storage {file.storage}", need)
         elif file.volume not in node.files.executable:
-            yield Obstacle(f"{needed}, which does not exist on {node.name}", need)
+            yield Obstacle(f"{needed}, which does not exist on {node.name}", need, names)
         elif file.key == "hookscript" and not node.files.executable[file.volume]:
-            yield Obstacle(f"{needed}, which is not executable on {node.name}", need)
+            yield Obstacle(f"{needed}, which is not executable on {node.name}", need, names)
 
 
 def _machine_reasons(machine: Version, node: TargetNode) -> _Reasons:
@@ -216,7 +218,8 @@ def _machine_reasons(machine: Version, node: TargetNode) -> _Reasons:
         yield Doubt(node.name, _QEMU_VERSION)
     elif node.qemu.installed < machine:
         installed = _dotted(node.qemu.installed)
-        yield Obstacle(f"QEMU {installed} on {node.name} is too old for machine version {_dotted(machine)}")
+        why = f"QEMU {installed} on {node.name} is too old for machine version {_dotted(machine)}"
+        yield Obstacle(why, Need.QEMU_VERSION)
 
 
 def _device_reasons(vm: MigratingGuest, target: TargetNode, *, by_ha: bool) -> _Reasons:
@@ -225,7 +228,9 @@ def _device_reasons(vm: MigratingGuest, target: TargetNode, *, by_ha: bool) -> _
     yield from (Obstacle(why, Need.DEVICE) for why in own)
     yield from _mapping_reasons(mapped, target)
     if vm.conf.get("ivshmem") and (vm.running or not by_ha):
-        yield Obstacle("the VM uses inter-VM shared memory (ivshmem), which blocks migration", Need.DEVICE)
+        yield Obstacle(
+            "the VM uses inter-VM shared memory (ivshmem), which blocks migration", Need.DEVICE, ("ivshmem",)
+        )
     if not vm.running:
         return
     for key, _ in vm.conf.options:
@@ -234,7 +239,7 @@ def _device_reasons(vm: MigratingGuest, target: TargetNode, *, by_ha: bool) -> _
     for device in mapped:
         if target.mapped is not None and target.mapped.get((device.kind, device.name)) is False:
             why = f"mapped device {device.key} does not support live migration; shut down the VM first"
-            yield Obstacle(why, Need.DEVICE)
+            yield Obstacle(why, Need.DEVICE, (device.key,))
 
 
 def _live_reasons(vm: MigratingGuest, source: TargetNode, target: TargetNode) -> _Reasons:
@@ -247,7 +252,8 @@ def _live_reasons(vm: MigratingGuest, source: TargetNode, target: TargetNode) ->
         if source_cpu and target_cpu and source_cpu != target_cpu:
             yield Obstacle(
                 f"the VM has CPU type {cpu}, and {target.name} has a different CPU: "
-                f"{target_cpu} instead of {source_cpu}"
+                f"{target_cpu} instead of {source_cpu}",
+                Need.CPU_TYPE,
             )
     machine = (source.qemu.running.get(vm.vmid) if source.qemu else None) or pinned_version(
         vm.conf.get("machine") or ""

@@ -12,6 +12,7 @@ from pvefleet.cluster.ha_report import RuleKind
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused
+from pvefleet.core.perl_text import escape_rule_comment
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -132,7 +133,10 @@ def _argv(name: str, before: RuleSettings | None, after: RuleSettings | None, *,
     wanted = _ha_manager_options(after)
     if "affinity" in current and "affinity" not in wanted:
         wanted["affinity"] = POSITIVE
-    changed = tuple(f"--{option}={value}" for option, value in wanted.items() if current.get(option) != value)
+    values = {option: value for option, value in wanted.items() if current.get(option) != value}
+    if "comment" in values and not group:
+        values["comment"] = escape_rule_comment(values["comment"])
+    changed = tuple(f"--{option}={value}" for option, value in values.items())
     deleted = [option for option in current if option not in wanted]
     verb = "set" if before else "add"
     head = ("ha-manager", f"group{verb}", name) if group else ("ha-manager", "rules", verb, after.type, name)

@@ -2,7 +2,8 @@
 
 The command that suspends a rule also writes a marker into its comment. The record is therefore never out of step with
 the rule, every workstation can read it, and the web interface shows it. Proxmox VE 8 cannot disable a group, so a
-group is suspended by clearing ``restricted``.
+group is suspended by clearing ``restricted``. Its marker differs, because an upgrade to Proxmox VE 9 turns the group
+into a rule with the same comment, and that rule is restored by making it strict.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.drain import RULE_SUSPENDED
 from pvefleet.ha.rule_compliance import all_constraints
 
-_MARKER = re.compile(r"\[suspended by pvefleet for ([^\s\]]+)\] ?(.*)", re.DOTALL)
+_MARKER = re.compile(r"\[(suspended|unrestricted) by pvefleet for ([^\s\]]+)\] ?(.*)", re.DOTALL)
 """A stored format: the drained node's name in the cluster, followed by the operator's comment."""
 
 
@@ -29,11 +30,13 @@ class SuspendedRule:
     Attributes:
         type: the type as written in the file; ``group`` for a group.
         comment: the operator's comment, without the marker.
+        was_group: the rule was a suspended group before the upgrade to Proxmox VE 9.
     """
 
     name: str
     type: str
     comment: str = ""
+    was_group: bool = False
 
     @property
     def is_group(self) -> bool:
@@ -47,21 +50,23 @@ class SuspendedRule:
 
     def marked_comment(self, pve_name: str) -> str:
         """Return the comment that the rule has while it is suspended for the node *pve_name*."""
-        return f"[suspended by pvefleet for {pve_name}] {self.comment}".rstrip()
+        return (
+            f"[{'unrestricted' if self.is_group else 'suspended'} by pvefleet for {pve_name}] {self.comment}".rstrip()
+        )
 
 
 def split_comment(comment: str) -> tuple[str, str]:
     """Return the node that a comment's marker names, which is empty without a marker, and the operator's comment."""
     marker = _MARKER.fullmatch(comment)
-    return (marker[1], marker[2]) if marker else ("", comment)
+    return (marker[2], marker[3]) if marker else ("", comment)
 
 
 def marked_rules(view: HaModel) -> Iterator[tuple[SuspendedRule, str]]:
     """Yield each rule or group that has a marker, with the drained node's name in the cluster."""
     for rule in all_constraints(view):
-        pve_name, comment = split_comment(rule.comment)
-        if pve_name:
-            yield SuspendedRule(rule.name, rule.type, comment), pve_name
+        if marker := _MARKER.fullmatch(rule.comment):
+            was_group = marker[1] == "unrestricted" and rule.kind is not RuleKind.GROUP
+            yield SuspendedRule(rule.name, rule.type, marker[3], was_group), marker[2]
 
 
 def is_suspended(view: HaModel, rule: SuspendedRule) -> bool:
@@ -69,15 +74,20 @@ def is_suspended(view: HaModel, rule: SuspendedRule) -> bool:
     if rule.is_group:
         group = (view.groups or {}).get(rule.name)
         return group is not None and not group.restricted
-    return any(entry.id == rule.name and entry.disabled for entry in view.rules or ())
+    entries = (entry for entry in view.rules or () if entry.id == rule.name)
+    return any(not entry.strict if rule.was_group else entry.disabled for entry in entries)
 
 
 def with_suspended(view: HaModel, rules: Collection[SuspendedRule], *, suspended: bool = True) -> HaModel:
     """Return the HA model with *rules* suspended, or restored."""
-    rule_names = {rule.name for rule in rules if not rule.is_group}
+    rule_names = {rule.name for rule in rules if not (rule.is_group or rule.was_group)}
+    former_groups = {rule.name for rule in rules if rule.was_group}
     group_names = {rule.name for rule in rules if rule.is_group}
     if rule_names and view.rules:
         entries = (replace(entry, disabled=suspended) if entry.id in rule_names else entry for entry in view.rules)
+        view = replace(view, rules=tuple(entries))
+    if former_groups and view.rules:
+        entries = (replace(entry, strict=not suspended) if entry.id in former_groups else entry for entry in view.rules)
         view = replace(view, rules=tuple(entries))
     if group_names and view.groups:
         groups = {
@@ -94,4 +104,9 @@ def suspended_rule_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Find
     for rule, pve_name in marked_rules(view):
         if is_suspended(view, rule):
             node = aliases.get(pve_name, pve_name)
-            yield RULE_SUSPENDED.finding(rule.name, f"{rule.label} is suspended for the drain of {node}", node=node)
+            task = "ha.set-group" if rule.is_group else "ha.set-rule"
+            option = "--strict" if rule.is_group or rule.was_group else "--on"
+            by_hand = f"{node} has left the cluster. Restore the rule: `pvefleet {task} {{subject}} {option}`"
+            fix = by_hand if view.nodes and node not in view.nodes else ""
+            message = f"{rule.label} is suspended for the drain of {node}"
+            yield RULE_SUSPENDED.finding(rule.name, message, fix=fix, node=node)

@@ -25,7 +25,7 @@ from pvefleet.failover.from_replica import ReplicaRecovery, plan_replica_recover
 from pvefleet.findings.failover import UNREPLICATED_DATA
 from pvefleet.findings.jobs import LAST_COPY_WOULD_BE_DELETED
 from pvefleet.guests import guest_lanes, startup
-from pvefleet.guests.fit import Doubt, Fit, Obstacle
+from pvefleet.guests.fit import Doubt, Fit, Need, Obstacle
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.migration_volumes import sent_by_zfs
 from pvefleet.guests.needs import Needs
@@ -240,7 +240,7 @@ def _reasons(
             command = f"{PROGRAM} ha.migrate {guest.vmid} {target.name}"
             yield Obstacle(f"the guest is an HA resource and must be migrated by HA: {command}")
         if wanted.lock:
-            yield Obstacle(f"the guest is locked ({wanted.lock})")
+            yield Obstacle(f"the guest is locked ({wanted.lock})", Need.LOCK)
         yield from can_migrate(node.facts, guest, target.name, live=live, by_ha=by_ha).reasons
         source = node.pools.get(guest.node)
         if target.pool is not None and source is not None:
@@ -253,7 +253,8 @@ def _reasons(
                 target.name if target.pool is None else guest.node, "the ZFS volumes", essential=job is not None
             )
         if crowded := target.capacity_problem(wanted, start=running, source=source):
-            yield Obstacle(f"not enough capacity on {target.name}: {crowded}")
+            need = Need.MEMORY if running and target.machinery and wanted.memory > target.memory else Need.POOL_SPACE
+            yield Obstacle(f"not enough capacity on {target.name}: {crowded}", need)
         if node.mode is not MigrationMode.MIGRATE and (wanted.disks or wanted.node_bound) and job is None:
             yield Obstacle(f"the guest has no replication job to {target.name}")
         if job and job.remove_job:

@@ -17,6 +17,7 @@ from pvefleet.engine.procedure import REFUSED
 from pvefleet.facts.guest_tasks import GUEST_TASKS
 from pvefleet.facts.ha import HA
 from pvefleet.ha.crm_commands import crm_move_command
+from pvefleet.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.ha.resource_steps import settings_of
 from tests.support.drain_stage import CONF, DrainStage, DrainWorld, does, inhabited, with_storages
 from tests.support.scenarios.drain import run, running
@@ -85,6 +86,21 @@ def test_the_crm_is_quoted_when_it_rejects_a_move_for_negative_affinity(tmp_path
     )
 
     assert (result.returncode, result.stdout.strip()) == (REFUSED, line)
+
+
+def test_a_guest_is_kept_apart_from_the_companion_of_its_rival() -> None:
+    world = inhabited()
+    world.vm(120, "pve03", CONF.format(120), status="running")
+    world.add("vm:110", "pve01")
+    world.add("vm:120", "pve03")
+    world.ha.rules = (
+        "resource-affinity: apart\n\taffinity negative\n\tresources vm:103,vm:110\n\n"
+        "resource-affinity: pair\n\taffinity positive\n\tresources vm:110,vm:120\n\n"
+    )
+
+    reason = MoveRequest(MIGRATE, "vm:103", "pve03").rejection_reason(world.facts(*READS), {})
+
+    assert reason == "HA rule apart keeps vm:103 apart from vm:120, which is on pve03"
 
 
 @pytest.mark.parametrize("vmid", [100, 103], ids=["non-HA guest", "HA guest"])

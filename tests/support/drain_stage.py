@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from lab.pve.ceph import Ceph
-from lab.pve.ha import section
+from lab.pve.ha import placement, section
 from pvefleet.core.errors import UnreachableReason
 from tests.support import failover_stage
 from tests.support.failover_stage import FailoverStage
@@ -263,6 +263,16 @@ class DrainStage(FailoverStage):
             if one.get("maintenance_node") == node and one["state"] == "started" and self._fails_back(sid):
                 self._go(sid, one, node)
 
+    def separate(self) -> None:
+        """HA moves the first of two guests that an enabled rule keeps apart, if a node is free."""
+        rivals = placement.from_rules(section.parse(self.cluster.ha.rules or "")).rivals
+        services = dict(self._services())
+        online = {name for name, state in self.manager["node_status"].items() if state == "online"}
+        for sid, service in services.items():
+            taken = {services[rival]["node"] for rival in rivals(sid) if rival in services}
+            if service["node"] in taken and (free := sorted(online - taken)):
+                self._go(sid, service, free[0])
+
     def _services(self) -> list[tuple[str, dict[str, object]]]:
         return sorted(self.manager["service_status"].items())  # type: ignore[arg-type]
 
@@ -322,6 +332,7 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
         stage.later(ROUND, partial(stage.maintain, argv[4], begins=argv[3] == "enable"))
     elif argv[:3] == ["ha-manager", "rules", "set"]:
         stage.cluster.ha.rules = _with_options(stage.cluster.ha.rules or "", argv[4], argv[5:])
+        stage.later(ROUND, stage.separate)
     elif argv[:2] == ["ha-manager", "groupset"]:
         stage.cluster.ha.groups = _with_options(stage.cluster.ha.groups or "", argv[2], argv[3:])
     elif argv[0] == "ha-manager":

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from urllib.parse import unquote_to_bytes
 
 from lab.pve import arguments
 from lab.pve.cfs import CommandError
@@ -89,8 +90,18 @@ def _checked(context: Context, words: list[str], options: Options, usage: str) -
     if any(":" not in sid for sid in sids):
         raise schema.invalid("resources", "value does not look like a valid ha resource id", usage)
     if "comment" in options:
-        options["comment"] = encoded(options["comment"])
+        options["comment"] = encoded(
+            _comment(options["comment"], "update HA rules" if usage == SET else "create ha rule")
+        )
     return kind, name
+
+
+def _comment(argument: str, action: str) -> str:
+    """Decode the argument as if it came from rules.cfg, as the genuine program does: only escapes carry non-ASCII."""
+    try:
+        return unquote_to_bytes(argument.encode("latin-1")).decode("utf-8", "replace")
+    except UnicodeEncodeError:
+        raise CommandError(f"{action} failed: Wide character at /usr/share/perl5/PVE/ParseUtils.pm line 67.") from None
 
 
 def _refuse_strangers(context: Context, options: Options, what: str) -> None:

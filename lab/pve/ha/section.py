@@ -49,7 +49,7 @@ def _section(section: Section, flags: tuple[str, ...]) -> str:
 
 def encoded(comment: str) -> str:
     """A comment as the rules file holds it: on one line."""
-    return quote(comment, safe=" !\"#$&'()*+,-./:;<=>?@[\\]^_`{|}~")
+    return quote(comment, safe=" !\"#$&'()*+,-./;<=>?@[\\]^_`{|}~")
 
 
 def decoded(comment: str) -> str:

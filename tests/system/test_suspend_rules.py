@@ -1,0 +1,49 @@
+"""Drains on the lab with three HA guests that a rule keeps apart on three nodes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from lab.client import Lab
+from tests.support.corosync_lab import sh
+from tests.support.labs import replace_later
+from tests.support.scenarios.lab_ha import RULES, Ha, ha, is_well, lab_cluster, read
+from tests.support.scenarios.lab_maintenance import SETTLES, running
+from tests.support.waiting import wait_until
+from tests.system.conftest import Operator
+
+__all__ = ["ha", "lab_cluster"]
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(500)]
+
+HOME = {131: "pve01", 132: "pve02", 133: "pve03"}
+NODE = "pve03"
+
+
+def places(lab: Lab) -> dict[int, str]:
+    return {vmid: node for vmid, node in running(lab).items() if vmid in HOME}
+
+
+def test_a_drain_suspends_the_rule_until_the_undrain(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
+    replace_later()
+    for vmid, node in HOME.items():
+        code, output = sh(lab, node, f"qm create {vmid} --memory 64 && ha-manager add vm:{vmid} --state started")
+        assert code == 0, output
+    assert wait_until(lambda: places(lab) == HOME, SETTLES)
+    ha.until(is_well)
+    operator.change(tmp_path / "rule", "ha.add-rule", "spread", "--guests=131-133", "--apart", "--comment=Łódź: 100%41")
+    rules = read(lab, RULES)
+    assert "\tcomment %C5%81%C3%B3d%C5%BA%3A 100%2541\n" in rules
+
+    refused = operator.fab("node.drain", NODE, "--plan")
+    assert refused.exit == 3, refused.out
+    assert f"fab node.drain {NODE} --suspend-rules --plan" in refused.out
+
+    operator.change(tmp_path / "drain", "node.drain", NODE, "--suspend-rules")
+    assert places(lab)[133] != NODE
+    assert "DRN-W-0010" in operator.fab("ha.status").out
+
+    operator.change(tmp_path / "undrain", "node.undrain", NODE)
+    assert (places(lab), read(lab, RULES)) == (HOME, rules)
