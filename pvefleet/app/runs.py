@@ -84,6 +84,7 @@ def run_details(context: RunContext, known_run: KnownRun) -> ShownRun:
         report = run_report.build_run_report(
             known_run.header, known_run.entries, runs.lanes_of(known_run.header, procedure), procedure
         )
+        notes += report.notes
     if report.state is RunState.RUNNING:
         report, notes = _annotate_unfinished(
             report, journal_copies.is_active_locally(context.runs_dir, known_run.header.id), notes

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Hashable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, ClassVar, Generic, TypeVar
 
@@ -328,6 +328,10 @@ class Procedure(ABC, Generic[P]):
 
     def follow_up_notes(self, premise: P) -> tuple[str, ...]:  # noqa: ARG002
         """Return what the operator needs to know or do after the change has been made."""
+        return ()
+
+    def notes_from_journal(self, premise: P, results: Mapping[str, Sequence[str]]) -> tuple[str, ...]:  # noqa: ARG002
+        """Return notes for every report of the run. *results* has the journaled output of each step that has begun."""
         return ()
 
     def measure_result(self, premise: P, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:  # noqa: ARG002

@@ -121,12 +121,20 @@ def build_run_report(
         accepted=header.accepted,
         left=left,
         next=advice,
-        notes=notes,
+        notes=(*notes, *procedure.notes_from_journal(premise, _results(entries))),
         guests=guests,
         summary=procedure.detailed_summary(premise),
         next_command=next_command,
         seconds=_run_duration(entries),
     )
+
+
+def _results(entries: Sequence[Entry]) -> dict[str, list[str]]:
+    results: dict[str, list[str]] = {entry.step: [] for entry in entries}
+    for entry in entries:
+        if entry.phase == Phase.RESULT:
+            results[entry.step].append(entry.why)
+    return results
 
 
 def _run_duration(entries: Sequence[Entry]) -> int | None:

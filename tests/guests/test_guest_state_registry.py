@@ -67,6 +67,7 @@ LEAVE_GUESTS_ALONE = {
         "snapshot.unlock",
     ),
     "HA stops acting on guests, which stay as they are": ("ha.disable", "ha.disarm", "ha.remove"),
+    "each node's job verifies its own guests, without the engine": ("cluster.shutdown --emergency",),
     "HA keeps a guest where it is when a constraint is removed": ("ha.remove-group", "ha.remove-rule"),
 }
 

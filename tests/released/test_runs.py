@@ -36,7 +36,8 @@ def as_left(folder: Path, left: Left) -> Stage:
 
 
 def test_every_procedure_is_in_the_table() -> None:
-    assert set(CHANGES) == set(PROCEDURES)
+    # The nodes carry out an emergency shutdown, so there is no process of the engine to kill.
+    assert {*CHANGES, "cluster.shutdown --emergency"} == set(PROCEDURES)
 
 
 @pytest.mark.parametrize("path", LEFT, ids=lambda path: f"{path.parent.parent.name} {path.stem}")

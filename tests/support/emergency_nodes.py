@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import shlex
 from collections.abc import Callable, Sequence
@@ -14,12 +15,15 @@ from typing import Any
 from pvefleet.drain.emergency.cluster_files import READ_CLUSTER_FILES
 from pvefleet.drain.emergency.host_program import FAILED, Host
 from pvefleet.drain.emergency.job import Job
-from pvefleet.drain.emergency.job_state import BASE, JobState
-from pvefleet.drain.emergency.order import STATE_DIRECTORY, Order
+from pvefleet.drain.emergency.job_state import BASE, JobState, Waiting
+from pvefleet.drain.emergency.order import NO_JOB, RECEIVE, STATE_DIRECTORY, Order
+from pvefleet.drain.emergency.receive_program import first_record, receive
 from pvefleet.drain.emergency.record import RECORDS, NodeRecord, read_records
 
 RUN = "20260101-000000-0000"
+AUTHKEY_DIGEST = hashlib.sha256(b"key").hexdigest()
 _TICK = 0.5
+_MAX_SECONDS = 700
 
 
 @dataclass
@@ -50,23 +54,36 @@ class Site:
         self.nodes[name] = FakeHost(self, name, guests or {})
         return self.nodes[name]
 
-    def shut_down(self, deadline: float, *, supports_disarm: bool = True) -> None:
-        """Run the jobs of all nodes until they are off."""
+    def hand_over(
+        self, deadline: float, *, to: Sequence[str] = (), run: str = RUN, supports_disarm: bool = True
+    ) -> dict[str, dict[str, str]]:
+        """Hand the job to the nodes that have responded to a caller, by default all. Return their replies."""
         names = {name: name for name in self.nodes}
-        order = Order(RUN, names, dict.fromkeys(names, "boot"), "", supports_disarm, ("mark",))
-        jobs = {}
-        for name, host in self.nodes.items():
-            host.write(f"{STATE_DIRECTORY}/deadline", str(deadline))
-            jobs[name] = Job(JobState(host, {"order": asdict(order)}, NodeRecord(RUN, name, "boot"))).run()
-        while running := [name for name, host in self.nodes.items() if host.off_at > self.now]:
-            assert self.now < deadline + 60, f"{running} did not power off"
-            for name in running:
-                next(jobs[name], None)
+        boots = dict.fromkeys(to or names, "boot")
+        order = Order(run, names, boots, AUTHKEY_DIGEST, supports_disarm, ("mark",))
+        return {
+            name: receive(self.nodes[name], {"order": asdict(order), "node": name, "seconds": deadline})
+            for name in boots
+        }
+
+    def run_jobs(self, until: float = inf) -> None:
+        """Run the jobs until their nodes are off, or until the given time."""
+        while self.now < until and (running := [host for host in self.nodes.values() if host.job and host.is_on]):
+            assert self.now < _MAX_SECONDS, f"{[host.name for host in running]} did not power off"
+            for host in running:
+                next(host.job or iter(()), None)
             self.now += _TICK
 
-    def records(self) -> dict[str, NodeRecord]:
-        files = self.root.glob(f"*{BASE}/runs/{RUN}/{RECORDS}/*.json")
-        return {record.node: record for record in read_records(file.read_text() for file in files)}
+    def shut_down(self, deadline: float, *, supports_disarm: bool = True) -> None:
+        self.hand_over(deadline, supports_disarm=supports_disarm)
+        self.run_jobs()
+
+    def records(self, run: str = RUN) -> dict[str, NodeRecord]:
+        """Return the records that the nodes have stored for *run*. None of them may report a bug."""
+        files = self.root.glob(f"*{BASE}/runs/{run}/{RECORDS}/*.json")
+        records = {record.node: record for record in read_records(file.read_text() for file in files)}
+        assert not [note for record in records.values() for note in record.notes if "internal error" in note]
+        return records
 
 
 class FakeHost(Host):
@@ -78,7 +95,24 @@ class FakeHost(Host):
         self.signals: list[tuple[int, int]] = []
         self.is_hung = self.is_read_only = self.is_armed = False
         self.reaches_peers = True
-        self.off_at = inf
+        self.failing: tuple[str, ...] = ()
+        self.lrm_enabled = "enabled"
+        self.off_at = self.lrm_stopped_at = inf
+        self.job: Waiting | None = None
+        self.write("/proc/sys/kernel/hostname", name)
+        self.write("/proc/sys/kernel/random/boot_id", "boot")
+        self.write("/etc/corosync/authkey", "key")
+        self.path("/run").mkdir()
+
+    @property
+    def is_on(self) -> bool:
+        return self.now() < self.off_at
+
+    def detach(self, argv: Sequence[str]) -> None:
+        bundle = json.loads(self.read(argv[-1]))
+        self.job = Job(JobState(self, bundle, first_record(self, bundle))).run()
+        self.write(f"{STATE_DIRECTORY}/alive", "7")
+        self.write("/proc/7/cmdline", "\0".join(argv))
 
     def now(self) -> float:
         return self.site.now
@@ -103,7 +137,7 @@ class FakeHost(Host):
 
     def glob(self, pattern: str) -> list[str]:
         if pattern == "/run/watchdog-mux.active":
-            return [pattern] if self.is_armed and self.now() < self.site.disarmed_at else []
+            return [pattern] if self.is_armed and self.now() < min(self.site.disarmed_at, self.lrm_stopped_at) else []
         return super().glob(pattern)
 
     def running_guests(self) -> dict[int, tuple[str, int]]:
@@ -137,12 +171,24 @@ class FakeHost(Host):
             return (FAILED, "") if self.is_hung else (0, self._cluster_files())
         if argv[0] == "ssh":
             peer = self.site.nodes[argv[-2].removeprefix("root@")]
-            if not self.reaches_peers or peer.off_at <= self.now():
+            if not (self.reaches_peers and peer.is_on):
                 return 255, ""
+            if argv[-1] == shlex.join(RECEIVE):
+                return 0, json.dumps(receive(peer, json.loads(stdin)))
+            if peer.job is None:
+                return NO_JOB, ""
             peer.write(f"{STATE_DIRECTORY}/inbox/{self.name}", stdin)
             return 0, peer.read(f"{STATE_DIRECTORY}/records")
         self.commands.append(shlex.join(argv))
+        if any(text in self.commands[-1] for text in self.failing):
+            return FAILED, ""
         match argv:
+            case ["systemd-run", *_]:
+                self.detach(argv)
+            case ["systemctl", "is-enabled", _]:
+                return 0, self.lrm_enabled
+            case ["systemctl", "stop", "pve-ha-lrm"]:
+                self.lrm_stopped_at = self.now()
             case ["systemctl", "poweroff", *_]:
                 self.off_at = self.now()
             case ["ha-manager", "crm-command", "disarm-ha", _]:
@@ -151,6 +197,8 @@ class FakeHost(Host):
                 self._ask(int(vmid))
             case ["lxc-stop", "-n", vmid, "--kill"]:
                 self.guests[int(vmid)].stops_at = self.now()
+            case ["qm" | "pct", "set", vmid, "--onboot", value]:
+                self.guests[int(vmid)].config["onboot"] = value
             case ["qm" | "pct", "unlock", vmid]:
                 del self.guests[int(vmid)].config["lock"]
             case ["ceph", "osd", "dump", *_]:
@@ -171,7 +219,9 @@ class FakeHost(Host):
             for line in ("", *(f"{key}: {value}" for key, value in guest.config.items()))
         )
         files = {
-            ".members": json.dumps({"nodelist": {name: {"online": 1} for name in site.nodes}}),
+            ".members": json.dumps(
+                {"nodelist": {name: {"online": int(host.is_on)} for name, host in site.nodes.items()}}
+            ),
             "ha/manager_status": json.dumps({"disarm": {"mode": "ignore"}} if is_disarmed else {}),
             "local/lrm_status": json.dumps(lrm),
             "ha/resources.cfg": "".join(f"vm: {vmid}\n\tstate {state}\n\n" for vmid, state in site.resources.items()),

@@ -41,6 +41,28 @@ def test_a_site_goes_off_and_comes_back(operator: Operator, lab: Lab, ha: Ha, tm
     assert wait_until(lambda: running(lab) == before, SETTLES), (running(lab), before)
 
 
+@pytest.mark.story
+def test_the_nodes_finish_an_emergency_shutdown_without_the_caller(
+    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+) -> None:
+    before, boots = running(lab), ha.boots()
+
+    options = ("--emergency", "--deadline", "120", "--confirm", "lab")
+    caller = Changing(operator.hosts, tmp_path / "one", "cluster.shutdown", *options)
+    assert next(caller.events())["event"] == "begun"
+    caller.kill()
+
+    assert wait_until(lambda: is_dark(lab), 120)
+    assert ha.boots() == boots, "no watchdog has reset a node on the way"
+    for name in lab.names:
+        lab.start(name)
+    lab.settle()
+    operator.change(tmp_path / "two", "cluster.start")
+
+    ha.until(is_well)
+    assert wait_until(lambda: running(lab) == before, SETTLES), (running(lab), before)
+
+
 def test_a_start_waits_for_the_nodes(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
     """Begun while all is dark, killed as soon as guests are started, and gone on with by another machine."""
     before = running(lab)

@@ -19,15 +19,14 @@ from pathlib import Path
 from pvefleet.app.change import ChangeOptions, RepeatedChange, new_run_id
 from pvefleet.app.consent import confirm_plan
 from pvefleet.app.registry import view_of
-from pvefleet.cluster.node_standing import without_unjoined_nodes
 from pvefleet.cluster.run import PlanReport, RunEvent, RunReport, RunState
 from pvefleet.core.errors import ExitCode, Interrupted, PvefleetError, Refused, UsageError
 from pvefleet.core.program import PROGRAM
 from pvefleet.drain.emergency.hand_over_command import Contact, Contacts
 from pvefleet.drain.emergency.order import END_NUMBER, off_step
-from pvefleet.drain.emergency.procedure import HAND_OVER_TIMEOUT, EmergencyShutdown
+from pvefleet.drain.emergency.procedure import HAND_OVER_TIMEOUT, EmergencyShutdown, plan_emergency
 from pvefleet.drain.emergency.record import NodeRecord, Stage
-from pvefleet.engine import journal_copies, planning
+from pvefleet.engine import journal_copies
 from pvefleet.engine.codec import encode
 from pvefleet.engine.journal import FORMAT, TAKEN, Entry, Header, merge, read_entries, read_header, taken_by
 from pvefleet.engine.planning import Planned
@@ -38,10 +37,7 @@ from pvefleet.views.present import present_plan
 from pvefleet.views.progress import progress
 
 MIN_DEADLINE = 10
-_MAX_WAIT_SECONDS = 3.0
-_GRACE_SECONDS = 0.5
-"""How long a confirmed shutdown waits for the remaining nodes, once half of the nodes have responded."""
-_MAX_STARTUP_SECONDS = 10.0
+_MAX_STARTUP_SECONDS = 30.0
 _OVERTIME_SECONDS = 15.0
 """Seconds after the deadline until a node that still responds is reported as failed."""
 _TICK_SECONDS = 0.1
@@ -82,12 +78,11 @@ class EmergencyRequest(RepeatedChange):
 
     def run(self, fleet: Fleet, options: ChangeOptions) -> PlanReport | RunReport:
         contacts = Contacts(fleet, self.procedure.reads)
-        grace = _GRACE_SECONDS if options.confirm and not options.plan else _MAX_WAIT_SECONDS
-        facts = contacts.facts(max_wait=_MAX_WAIT_SECONDS, grace=grace)
+        facts = contacts.facts(is_urgent=bool(options.confirm) and not options.plan)
         if not facts.responding_nodes:
             raise next(node.error for node in facts.nodes if node.error)
         # No finding needs to be accepted, so an --accept from a script for the regular shutdown is ignored.
-        planned = planning.plan(self.procedure, without_unjoined_nodes(facts), ())
+        planned = plan_emergency(self.procedure, facts)
         report = planned.report
         if options.plan:
             arguments = shlex.join(token for token in sys.argv[1:] if token not in ("--plan", "--dry-run"))
@@ -102,13 +97,13 @@ class EmergencyRequest(RepeatedChange):
         confirmed = confirm_plan(report, yes=options.yes, confirm=options.confirm, environment=fleet.environment)
         run = _Run(fleet, planned, contacts, self.end)
         try:
-            run.hand_over(confirmed)
+            header = run.hand_over(confirmed)
             if shows_plan and options.confirm:
                 # Only now, because output can block or fail.
                 with suppress(PvefleetError, OSError):
                     present_plan(report, view_of)
             with progress(as_json=options.as_json, quiet=options.quiet) as on_event:
-                return run.follow(on_event)
+                return run.follow(header, on_event)
         except KeyboardInterrupt as error:
             raise Interrupted(
                 "interrupted; the nodes that have received the shutdown continue with it",
@@ -129,10 +124,10 @@ class _Run:
         self._first = Entry(1, 1, self._environment.timestamp(), "", TAKEN, taken_by(RunState.DONE, self._owner))
         hostname = self._environment.hostname().partition(".")[0]
         self._is_on_node = hostname in planned.premise.hostnames.values()
-        self._members = [contacts.by_name[name] for name in planned.premise.hostnames]
+        self._members = [contacts.by_name[name] for name in planned.premise.hostnames if name in contacts.by_name]
 
-    def hand_over(self, confirmed: str) -> None:
-        """Send the job to all nodes."""
+    def hand_over(self, confirmed: str) -> Header:
+        """Send the job to all nodes. Once one has confirmed it, return the header of that node's run."""
         planned = self._planned
         header = Header(
             format=FORMAT,
@@ -155,23 +150,25 @@ class _Run:
             first_entry=self._first.line,
         )
         self._contacts.hand_over(order, lambda: self._end - self._environment.monotonic())
+        return self._accepted_header()
 
-    def follow(self, on_event: Callable[[RunEvent], None]) -> RunReport:
+    def follow(self, header: Header, on_event: Callable[[RunEvent], None]) -> RunReport:
         """Report the nodes' progress until they are off, and return the report."""
-        header, now = self._accepted_header(), self._environment.timestamp
+        now = self._environment.timestamp
         steps = {step.id: step.title for step in self._planned.report.steps}
         summary = self._procedure.summary
         on_event(RunEvent("begun", header.id, now(), title=header.procedure, count=len(steps), summary=summary))
         self._keep_locally(header, [self._first] if header.id == self._procedure.run else [], is_first=True)
         known: set[Entry] = set()
-        shown: set[tuple[str, str, str]] = set()
+        shown: set[tuple[str, str]] = set()
         while True:
             records = self._contacts.records()
             new = [entry for entry in merge(map(_entries, records)) if entry not in known]
             known.update(new)
             self._keep_locally(header, new)
             for entry in new:
-                if entry.step in steps and (key := (entry.step, entry.phase, entry.why)) not in shown:
+                key = (entry.step, entry.phase)
+                if entry.step in steps and entry.phase != Phase.RESULT and key not in shown:
                     shown.add(key)
                     event = RunEvent("step", header.id, entry.at, entry.step, steps[entry.step], entry.phase, entry.why)
                     on_event(replace(event, number=list(steps).index(entry.step) + 1, count=len(steps)))
@@ -180,19 +177,17 @@ class _Run:
             self._environment.pause(_TICK_SECONDS)
         failures = self._failures(records)
         self._keep_locally(header, failures)
-        notes = [f"{record.node}: {note}" for record in records for note in record.notes]
-        if header.id != self._procedure.run:
-            notes.insert(0, "this shutdown was already in progress; the earlier of the two deadlines applied")
+        joined = "this shutdown was already in progress; it kept its options and used the earlier of the two deadlines"
+        notes = () if header.id == self._procedure.run else (joined,)
         entries = merge([(self._first, *known, *failures)])
-        report = build_run_report(header, entries, self._planned.lanes, self._procedure, notes=tuple(notes))
+        report = build_run_report(header, entries, self._planned.lanes, self._procedure, notes=notes)
         on_event(RunEvent("ended", header.id, now(), title=header.procedure, phase=report.state))
         return replace(report, findings=self._planned.report.findings)
 
     def _accepted_header(self) -> Header:
-        """Wait for the first node to confirm the job, and return its run's header. That may be an earlier run."""
-        end = self._environment.monotonic() + HAND_OVER_TIMEOUT
+        end = max(self._end, self._environment.monotonic() + HAND_OVER_TIMEOUT)
         while not any(contact.run for contact in self._members):
-            if self._environment.monotonic() >= end:
+            if self._environment.monotonic() >= end or all(contact.is_wrong_host for contact in self._members):
                 reasons = "; ".join(f"{one.node.name}: {one.error or 'no response'}" for one in self._members)
                 raise NoNodeConfirmed(f"no node has confirmed the shutdown: {reasons}", hint="run the command again")
             self._environment.pause(_TICK_SECONDS)
@@ -210,7 +205,7 @@ class _Run:
         """Check that no node responds any more. A caller on a node must print its report before that."""
         going = {record.node for record in records if record.stage >= Stage.POWERING_OFF}
         return all(
-            contact.is_unresponsive or (self._is_on_node and contact.node.name in going)
+            contact.is_unresponsive or contact.is_wrong_host or (self._is_on_node and contact.node.name in going)
             for contact in self._participants(records)
         )
 

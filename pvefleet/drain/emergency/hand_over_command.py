@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
+from pvefleet.cluster.membership import membership
 from pvefleet.core.errors import NodeError, PvefleetError, TimedOut
 from pvefleet.core.node import Node, Outcome
 from pvefleet.drain.emergency.bundle import bundle_for
@@ -22,10 +23,17 @@ from pvefleet.facts.sources import compose_script, script_seconds
 from pvefleet.fleet.fanout import start_in_background
 from pvefleet.fleet.fleet import Fleet
 
+MAX_WAIT_SECONDS = 3.0
+"""How long the plan waits for the other nodes, once the first has responded."""
+GRACE_SECONDS = 0.5
+"""How long a confirmed shutdown waits for the other members, once half of the nodes have responded."""
 _SOURCE_SECONDS = 2.0
+_IDENTITY_SECONDS = 20.0
+_IDENTITY_SOURCES = frozenset({"uid", "machine", "pveversion", "authkey", "conf-local"})
+"""The hand-over depends on these. They read local files, so they are slow only on an overloaded node."""
 _SLOW_SOURCES = frozenset({"ceph-status", "ceph-osds", "ceph-noout"})
 _EXCHANGE_SECONDS = 5.0
-_EXCHANGE_INTERVAL = 0.7
+EXCHANGE_INTERVAL = 0.7
 _TICK_SECONDS = 0.02
 _FAILURES_UNTIL_OFF = 2
 
@@ -38,6 +46,7 @@ class Contact:
         reading: the outcome of the poll; None while it is pending.
         run, header: the run whose job the node is carrying out; empty until the node has confirmed one.
         error: why the node has not confirmed the job.
+        is_wrong_host: the node has failed its own identity check.
         failures: the number of consecutive exchanges in which the node did not respond.
     """
 
@@ -46,6 +55,7 @@ class Contact:
     run: str = ""
     header: str = ""
     error: str = ""
+    is_wrong_host: bool = False
     failures: int = 0
 
     @property
@@ -70,17 +80,27 @@ class Contacts:
         self.by_name = {node.name: Contact(node) for node in fleet.nodes}
         self._polls = {name: start_in_background(partial(self._poll, one)) for name, one in self.by_name.items()}
 
-    def facts(self, *, max_wait: float, grace: float) -> ClusterFacts:
-        """Return the facts of the nodes that respond in time.
+    def facts(self, *, is_urgent: bool) -> ClusterFacts:
+        """Return the facts of the nodes that respond soon after the first.
 
-        The wait ends *grace* seconds after half of the nodes have responded, or *max_wait* seconds after the first has.
+        If *is_urgent*, the wait gets shorter once half of the nodes have responded, and ends if corosync has lost the
+        others.
         """
-        contacts, began, end = self.by_name.values(), self._clock(), float("inf")
-        while self._clock() < end and any(contact.reading is None for contact in contacts):
-            if responded := sum(contact.has_responded for contact in contacts):
-                end = min(end, self._clock() + (grace if 2 * responded >= len(contacts) else max_wait))
+        contacts, began, end, checked = self.by_name.values(), self._clock(), float("inf"), 0
+        while self._clock() < end and (pending := [one.node.name for one in contacts if one.reading is None]):
+            if (responded := sum(contact.has_responded for contact in contacts)) > checked:
+                checked, end = responded, min(end, self._clock() + MAX_WAIT_SECONDS)
+                if is_urgent and 2 * responded >= len(contacts):
+                    end = min(end, self._clock() + GRACE_SECONDS)
+                    facts = self._assemble(self._clock() - began)
+                    members = membership(facts)
+                    if members.main and not any(map(members.seen_by, pending)):
+                        return facts
             self._fleet.environment.pause(_TICK_SECONDS)
-        fleet, seconds = self._fleet, self._clock() - began
+        return self._assemble(self._clock() - began)
+
+    def _assemble(self, seconds: float) -> ClusterFacts:
+        fleet = self._fleet
         outcomes = tuple(contact.reading or _pending(name, seconds) for name, contact in self.by_name.items())
         names = tuple((entry.name, entry.pve_name) for entry in fleet.entries)
         taken_at, skew = fleet.environment.timestamp(), fleet.policy.clock_skew_seconds
@@ -90,7 +110,7 @@ class Contacts:
 
     def hand_over(self, order: Order, seconds_left: Callable[[], float]) -> None:
         """Start handing the job to all nodes of *order*. A node whose poll is still pending gets it afterwards."""
-        for name in order.hostnames:
+        for name in order.hostnames.keys() & self.by_name.keys():
             start_in_background(partial(self._follow, self.by_name[name], order, seconds_left))
 
     def records(self) -> Sequence[NodeRecord]:
@@ -119,7 +139,7 @@ class Contacts:
 
     def _follow(self, contact: Contact, order: Order, seconds_left: Callable[[], float]) -> None:
         self._polls[contact.node.name]()
-        while not self._stopped.is_set():
+        while not (self._stopped.is_set() or contact.is_wrong_host):
             try:
                 if not contact.run:
                     self._hand_over(contact, order, seconds_left)
@@ -129,7 +149,7 @@ class Contacts:
             except NodeError as error:
                 contact.failures += 1
                 contact.error = "" if contact.run else error.message
-            self._stopped.wait(_EXCHANGE_INTERVAL)
+            self._stopped.wait(EXCHANGE_INTERVAL)
 
     def _hand_over(self, contact: Contact, order: Order, seconds_left: Callable[[], float]) -> None:
         node = contact.node
@@ -141,8 +161,8 @@ class Contacts:
             reply = json.loads(result.text)
         except ValueError:
             reply = {"error": result.error_text.strip().rpartition("\n")[2] or f"exit status {result.exit}"}
-        contact.header, contact.error = reply.get("header", ""), reply.get("error", "")
-        contact.run = reply.get("run", "")
+        contact.header, contact.error = reply.get("header", ""), reply.get("mismatch") or reply.get("error", "")
+        contact.run, contact.is_wrong_host = reply.get("run", ""), "mismatch" in reply
 
     def _exchange(self, node: Node) -> None:
         known = "".join(f"{record.line}\n" for record in self.records())
@@ -160,10 +180,13 @@ class Contacts:
 
 
 def _quick_script(sections: frozenset[Section]) -> cluster.FactsScript:
-    """Return the poll's script with short timeouts. Only the plan needs these facts: each job reads its own."""
+    """Return the poll's script with short timeouts for the facts that only the plan needs. Each job reads its own."""
     regular = cluster.script_for_sections(*sections)
     sources = tuple(
-        replace(source, seconds=min(source.seconds, _SOURCE_SECONDS))
+        replace(
+            source,
+            seconds=_IDENTITY_SECONDS if source.name in _IDENTITY_SOURCES else min(source.seconds, _SOURCE_SECONDS),
+        )
         for source in regular.sources
         if source.name not in _SLOW_SOURCES
     )

@@ -81,6 +81,12 @@ class Host:
             return FAILED, ""
         return process.returncode, output.decode(errors="replace")
 
+    def detach(self, argv: Sequence[str]) -> None:
+        """Start a program that outlives this process."""
+        null = subprocess.DEVNULL
+        with suppress(OSError):
+            subprocess.Popen(argv, stdin=null, stdout=null, stderr=null, start_new_session=True)
+
     def kill(self, pid: int, number: int) -> bool:
         """Send a signal to a process or, if *pid* is negative, to a process group. Return whether that exists."""
         try:

@@ -3,13 +3,22 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable
+from collections import Counter
+from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any
 
 from pvefleet.drain.emergency.guest_stopper import PROGRAMS, orders_due
 from pvefleet.drain.emergency.job_state import BASE, JobState, Waiting
-from pvefleet.drain.emergency.order import END_NUMBER, HA_STEP, HAND_OVER_SECONDS, HAND_OVER_STEP, guests_step, off_step
+from pvefleet.drain.emergency.order import (
+    END_NUMBER,
+    HA_STEP,
+    HAND_OVER_SECONDS,
+    HAND_OVER_STEP,
+    WATCHDOG_SECONDS,
+    guests_step,
+    off_step,
+)
 from pvefleet.drain.emergency.record import DisarmMethod, GuestOutcome, GuestRecord, Stage
 
 CLUSTER_LOCK = "/etc/pve/priv/lock/pvefleet"
@@ -26,9 +35,13 @@ _SIGTERM = 15
 _SECONDS = 20.0
 _DISARM_STAGGER = 3.0
 """Seconds that each node gives the nodes before it to request the disarm."""
-_ENTRIES_PER_NODE = 10
 _REMOVE_LOCK = f"rm -f {CLUSTER_LOCK}/owner; rmdir {CLUSTER_LOCK} 2>/dev/null"
-_OUTCOME_NOTES = {GuestOutcome.FORCED: "forced off", GuestOutcome.SURVIVED: "could not be stopped before the power-off"}
+_OUTCOMES: dict[str, str] = {
+    GuestOutcome.SHUT_DOWN: "shut down cleanly",
+    GuestOutcome.FORCED: "forced off",
+    GuestOutcome.SURVIVED: "still running at the power-off",
+}
+_HA_ENTRY, _GUESTS_ENTRY, _OFF_ENTRY = range(3)
 
 
 class Job:
@@ -36,15 +49,14 @@ class Job:
 
     def __init__(self, state: JobState) -> None:
         self._state, self._host = state, state.host
-        self._rank = sorted(state.order.hostnames).index(state.record.node)
-        self._number = _ENTRIES_PER_NODE * (self._rank + 1)
-        self._pending: list[Future[Any]] = []
+        self._number = state.first_number
+        self._pending: dict[Future[tuple[int, str]], str] = {}
+        self._aborted: set[int] = set()
         self._noout: Future[tuple[int, str]] | None = None
         self._lrm_stop: Future[tuple[int, str]] | None = None
         self._unlocks: dict[int, tuple[str, Future[tuple[int, str]]]] = {}
         self._has_requested_disarm = False
         self._guests_began: float | None = None
-        self._reported_notes = 0
 
     def run(self) -> Waiting:
         """Shut the node down."""
@@ -56,9 +68,10 @@ class Job:
                 self._state.note(f"internal error: {error!r}")
         yield from self._power_off()
 
-    def _start(self, *argv: str) -> Future[tuple[int, str]]:
+    def _start(self, *argv: str, on_failure: str = "") -> Future[tuple[int, str]]:
+        """Start a command that should finish before the power-off. If it fails, *on_failure* is added to the report."""
         future = self._host.start(*argv, seconds=_SECONDS)
-        self._pending.append(future)
+        self._pending[future] = on_failure
         return future
 
     def _begin(self) -> Waiting:
@@ -72,7 +85,7 @@ class Job:
             state.note(f"overrode the lease of run {overridden}, which stays open")
             # This keeps the run's queued commands from starting.
             host.background(lambda: host.write(f"{BASE}/runs/{overridden}/pause", ""))
-        self._start(*state.order.mark)
+        self._start(*state.order.mark, on_failure="could not record the shutdown on disk")
 
         def is_handed_over() -> bool:
             inspected = state.has_read_files and state.stopper.all_inspected
@@ -81,16 +94,21 @@ class Job:
         yield from state.wait(is_handed_over, lambda: min(began + HAND_OVER_SECONDS, state.timetable.force_guests))
         state.update(stage=Stage.STOPPING)
         state.journal(2, HAND_OVER_STEP, "done")
-        for kind, pid in host.running_tasks():
-            if kind in _ABORTED_TASKS:
-                # Proxmox VE stops a task in the same way. The worker then cleans up and removes its lock.
-                if not host.kill(-pid, _SIGTERM):
-                    host.kill(pid, _SIGTERM)
-                state.note(f"aborted {_ABORTED_TASKS[kind]}")
+        self._abort_tasks()
         if state.is_writable:
             self._start("/bin/sh", "-c", _REMOVE_LOCK)
         if state.record.ceph:
             self._noout = self._start("ceph", "osd", "dump", "--format", "json")
+
+    def _abort_tasks(self) -> None:
+        """Abort backups and migrations, including those that a schedule starts during the shutdown."""
+        for kind, pid in self._host.running_tasks():
+            if kind in _ABORTED_TASKS and pid not in self._aborted:
+                self._aborted.add(pid)
+                # Proxmox VE stops a task in the same way. The worker then cleans up and removes its lock.
+                if not self._host.kill(-pid, _SIGTERM):
+                    self._host.kill(pid, _SIGTERM)
+                self._state.note(f"aborted {_ABORTED_TASKS[kind]}")
 
     def _expected_nodes(self, *, members: bool) -> set[str]:
         """Return the other nodes that take part. With *members*, these include all nodes in the corosync membership."""
@@ -103,7 +121,7 @@ class Job:
         """Wait as :meth:`JobState.wait` does, and meanwhile follow up on the commands in the background."""
 
         def check() -> object:
-            for follow_up in (self._stop_due_guests, self._follow_up):
+            for follow_up in (self._abort_tasks, self._stop_due_guests, self._follow_up):
                 try:
                     follow_up()
                 except Exception as error:
@@ -114,14 +132,17 @@ class Job:
 
     def _follow_up(self) -> None:
         state = self._state
+        for command, on_failure in self._pending.items():
+            if on_failure and command.done() and command.result()[0] != 0:
+                state.note(on_failure)
         if self._lrm_stop is not None and self._lrm_stop.done():
             state.is_lrm_stopped = self._lrm_stop.result()[0] == 0
         if self._noout is not None and self._noout.done():
             (status, output), self._noout = self._noout.result(), None
             self._set_noout(json.loads(output) if status == 0 else None)
         if state.reset_at < state.timetable.end + 1:
-            reason = "/etc/pve does not respond" if state.files is None else "the node has no quorum"
-            state.note(f"the watchdog is armed and {reason}: only the time until its reset was used")
+            reason = "the node's /etc/pve does not respond" if state.files is None else "the node has no quorum"
+            state.note(f"deadline shortened: {reason}, so its armed watchdog resets it within {WATCHDOG_SECONDS} s")
 
     def _set_noout(self, dump: dict[str, Any] | None) -> None:
         state = self._state
@@ -132,7 +153,7 @@ class Job:
         if "noout" not in dump["flags"].split(","):
             state.update(set_noout=True)
             script = f"ceph config-key set {NOOUT_KEY} cluster.shutdown && ceph osd set noout"
-            self._start("/bin/sh", "-c", script)
+            self._start("/bin/sh", "-c", script, on_failure="could not set noout")
 
     def _disarm_ha(self) -> Waiting:
         """Keep HA from restarting or recovering guests, and let the LRM release its watchdog."""
@@ -157,7 +178,7 @@ class Job:
             self._stop_lrm()
             why = f"not finished in time, so the LRM on {state.record.node} was stopped"
             state.note("HA was not disarmed in time, so the LRM was stopped")
-        state.journal(self._number + (END_NUMBER // 4 if why else 1), HA_STEP, "done", why)
+        state.journal(self._number + (END_NUMBER // 4 if why else _HA_ENTRY), HA_STEP, "done", why)
 
     def _is_disarmed(self) -> bool:
         files = self._state.last_files
@@ -187,11 +208,15 @@ class Job:
 
     def _stop_ha_services(self) -> Waiting:
         state = self._state
-        state.update(disarmed_by=DisarmMethod.SERVICES)
+        enabled = self._start("systemctl", "is-enabled", _LRM)
+        yield from state.wait_briefly(enabled.done, 2.0)
+        # If HA was already disarmed in this way, cluster.start must not arm it.
+        if not (enabled.done() and enabled.result()[1].strip() in ("disabled", "masked")):
+            state.update(disarmed_by=DisarmMethod.SERVICES)
         yield from state.wait_briefly(lambda: state.is_saved, 1.0)
         self._stop_lrm()
         # The CRM keeps running until the power-off, because the LRMs need it to freeze their resources.
-        self._start("systemctl", "disable", _LRM, _CRM)
+        self._start("systemctl", "disable", _LRM, _CRM, on_failure="could not disable the HA services")
         yield from self._wait(
             lambda: state.last_files.lrm.get("mode") == "restart" or not state.is_watchdog_armed,
             lambda: state.timetable.ha_until,
@@ -213,7 +238,14 @@ class Job:
         )
         state.update(kept_off=guests)
         for guest in guests:
-            self._start(PROGRAMS[guest.type], "set", str(guest.vmid), "--onboot", "0")
+            self._start(
+                PROGRAMS[guest.type],
+                "set",
+                str(guest.vmid),
+                "--onboot",
+                "0",
+                on_failure=f"could not clear onboot, so {guest.label} may start at boot",
+            )
 
     def _stop_due_guests(self) -> None:
         state = self._state
@@ -264,20 +296,22 @@ class Job:
         state = self._state
         state.stopper.give_up()
         guests = [guest for _, guest in sorted(state.stopper.guests.items())]
-        for outcome, text in _OUTCOME_NOTES.items():
-            if labels := _labels(guest for guest in guests if guest.outcome == outcome):
-                state.note(f"{text}: {labels}")
+        for outcome in (GuestOutcome.FORCED, GuestOutcome.SURVIVED):
+            if labels := ", ".join(guest.label for guest in guests if guest.outcome == outcome):
+                state.note(f"{_OUTCOMES[outcome]}: {labels}")
+        locks: dict[str, list[str]] = {}
         for guest in guests:
             lock, unlock = self._unlocks.get(guest.vmid, (guest.lock, None))
             if unlock is not None and unlock.done() and unlock.result()[0] == 0:
-                state.note(f"removed the lock ({lock}) of {guest.label}")
+                locks.setdefault("unlocked", []).append(f"{guest.label} ({lock})")
             elif guest.lock:
-                state.note(f"{guest.label} is still locked ({guest.lock})")
-        clean = sum(guest.outcome == GuestOutcome.SHUT_DOWN and guest.was_running for guest in guests)
+                locks.setdefault("still locked", []).append(f"{guest.label} ({guest.lock})")
+        for text, locked in locks.items():
+            state.note(f"{text}: {', '.join(locked)}")
+        outcomes = Counter(guest.outcome for guest in guests if guest.was_running or _is_running(guest))
+        why = ", ".join(f"{outcomes[outcome]} {text}" for outcome, text in _OUTCOMES.items() if outcomes[outcome])
         phase = "done" if state.stopper.all_stopped else "stuck"
-        why = "; ".join((f"{clean} shut down cleanly", *state.record.notes))
-        state.journal(self._number + 2, guests_step(state.record.node), phase, why)
-        self._reported_notes = len(state.record.notes)
+        state.journal(self._number + _GUESTS_ENTRY, guests_step(state.record.node), phase, why or "none were running")
 
     def _await_peers(self) -> Waiting:
         """Stay on while other nodes need quorum for their watchdogs, or this node's Ceph services for their guests."""
@@ -304,8 +338,7 @@ class Job:
         state = self._state
         if state.is_watchdog_armed:
             state.note("powered off without stopping its services, because the watchdog was still armed")
-        why = "; ".join(state.record.notes[self._reported_notes :])
-        state.journal(self._number + 3, off_step(state.record.node), "done", why)
+        state.journal(self._number + _OFF_ENTRY, off_step(state.record.node), "done")
         state.journal(END_NUMBER, "", "done", "the nodes are powering off")
         state.update(stage=Stage.POWERING_OFF)
         finished = self._host.now()
@@ -339,7 +372,3 @@ class Job:
 
 def _is_running(guest: GuestRecord) -> bool:
     return guest.outcome in (GuestOutcome.RUNNING, GuestOutcome.SURVIVED)
-
-
-def _labels(guests: Iterable[GuestRecord]) -> str:
-    return ", ".join(guest.label for guest in guests)

@@ -24,6 +24,7 @@ from pvefleet.drain.emergency.guest_stopper import GuestStopper
 from pvefleet.drain.emergency.host_program import Host
 from pvefleet.drain.emergency.order import (
     CALLER,
+    ENTRIES_PER_NODE,
     EXCHANGE,
     NO_JOB,
     RECEIVE,
@@ -31,6 +32,7 @@ from pvefleet.drain.emergency.order import (
     WATCHDOG_SECONDS,
     Order,
     Timetable,
+    guests_step,
     journal_line,
 )
 from pvefleet.drain.emergency.record import RECORDS, NewerFormat, NodeRecord, Stage, read_records
@@ -42,6 +44,8 @@ _READ_SECONDS = 4.0
 _READ_INTERVAL = 1.0
 _SSH_SECONDS = 6.0
 _RETRY_SECONDS = 2.0
+_DEADLINE_TOLERANCE = 5.0
+"""Deadlines that differ by less than this are the same one, received over different routes."""
 _MIN_RESET_SECONDS = 12.0
 """The time that is assumed to be left if the watchdog should have expired already."""
 
@@ -55,6 +59,7 @@ class _Peer:
     sending: int = -1
     next_at: float = 0.0
     failures: int = 0
+    has_old_deadline: bool = False
 
 
 class JobState:
@@ -64,11 +69,13 @@ class JobState:
         files: /etc/pve as last read; None while it does not respond.
         last_files: the last successful reading of /etc/pve.
         others: the newest record of each other node. It may be of another run, if two were started at the same time.
+        first_number: the number of this node's first journal entry.
         reset_at: when the watchdog is expected to reset the node.
     """
 
     def __init__(self, host: Host, bundle: Mapping[str, Any], record: NodeRecord) -> None:
         self.host, self.order, self.record = host, Order(**bundle["order"]), record
+        self.first_number = ENTRIES_PER_NODE * (sorted(self.order.hostnames).index(record.node) + 1)
         self.stopper = GuestStopper(host)
         self.files: ClusterFiles | None = None
         self.last_files = ClusterFiles()
@@ -77,7 +84,7 @@ class JobState:
         self.reset_at = inf
         self.caller_seen_at = -inf
         self.is_lrm_stopped = False
-        self._bundle, self._start, self._deadline = bundle, host.now(), host.now()
+        self._bundle, self._start, self._deadline = bundle, host.now(), inf
         self._published: NodeRecord | None = None
         self._reading: Future[tuple[int, str]] | None = None
         self._read_at = -inf
@@ -123,6 +130,7 @@ class JobState:
         if text not in self.record.notes:
             self.host.log(text)
             self.update(notes=(*self.record.notes, text))
+            self.journal(self.first_number + len(self.record.notes), guests_step(self.record.node), "result", text)
 
     def journal(self, number: int, step: str, phase: str, why: str = "") -> None:
         """Add an entry to the run journal."""
@@ -142,15 +150,23 @@ class JobState:
 
     def refresh(self) -> None:
         """Observe the node, and exchange and store the records. An error in one part does not affect the others."""
-        for part in (self._read_files, self._observe, self._read_inbox, self._publish, self._exchange, self._store):
+        reads = (self._read_deadline, self._read_files, self._observe, self._read_inbox)
+        for part in (*reads, self._publish, self._exchange, self._store):
             try:
                 part()
             except Exception as error:
                 self.note(f"internal error: {error!r}")
 
+    def _read_deadline(self) -> None:
+        """Read the deadline, which another emergency shutdown may bring forward."""
+        before = self._deadline
+        self._deadline = float(self.host.read(f"{STATE_DIRECTORY}/deadline") or self._start)
+        if self._deadline + _DEADLINE_TOLERANCE < before < inf:
+            self.note("another command brought the deadline forward")
+            for peer in self._peers.values():
+                peer.has_old_deadline = True
+
     def _read_files(self) -> None:
-        # Another emergency shutdown may bring the deadline forward.
-        self._deadline = float(self.host.read(f"{STATE_DIRECTORY}/deadline") or self._deadline)
         now = self.host.now()
         if self._reading is None and now >= self._read_at:
             self._reading = self.host.start("/bin/sh", "-c", READ_CLUSTER_FILES, seconds=_READ_SECONDS)
@@ -221,21 +237,23 @@ class JobState:
                 else:
                     peer.failures, peer.next_at = peer.failures + 1, now + _RETRY_SECONDS
             if peer.attempt is None and peer.delivered < self.record.sequence and now >= peer.next_at:
-                peer.sending, peer.attempt = self.record.sequence, self._send(name, peer.failures)
+                peer.sending, peer.attempt = self.record.sequence, self._send(name, peer)
+                peer.has_old_deadline = False
 
-    def _send(self, name: str, failures: int) -> Future[tuple[int, str]]:
-        """Exchange records with a peer. If the caller has not reached that peer, hand the job over first."""
+    def _send(self, name: str, peer: _Peer) -> Future[tuple[int, str]]:
+        """Exchange records with a peer. If it lacks the job or the current deadline, hand the job over first."""
         hostname, lines = self.order.hostnames[name], self._lines()
         member = self.last_files.members.get(hostname, {})
         links = corosync_addresses(self.host.read("/etc/corosync/corosync.conf")).get(hostname, [])
         addresses = list(dict.fromkeys(filter(None, (member.get("ip"), *links)))) or [hostname]
         known_hosts = f"UserKnownHostsFile=/etc/pve/nodes/{hostname}/ssh_known_hosts /etc/ssh/ssh_known_hosts"
         options = ("BatchMode=yes", "ConnectTimeout=3", "LogLevel=QUIET", f"HostKeyAlias={hostname}", known_hosts)
-        ssh = ("ssh", *(f"-o{option}" for option in options), f"root@{addresses[failures % len(addresses)]}")
+        ssh = ("ssh", *(f"-o{option}" for option in options), f"root@{addresses[peer.failures % len(addresses)]}")
         exchange = (*ssh, shlex.join(("/bin/sh", "-c", EXCHANGE, "pvefleet-emergency", self.record.node)))
+        must_hand_over = peer.has_old_deadline
 
         def send() -> tuple[int, str]:
-            result = self.host.run(exchange, _SSH_SECONDS, lines)
+            result = (NO_JOB, "") if must_hand_over else self.host.run(exchange, _SSH_SECONDS, lines)
             if result[0] != NO_JOB:
                 return result
             bundle = {**self._bundle, "node": name, "seconds": self._deadline - self.host.now() - 1}

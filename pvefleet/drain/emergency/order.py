@@ -9,6 +9,8 @@ from dataclasses import dataclass
 HAND_OVER_STEP, HA_STEP = "hand-over", "ha/disarm"
 END_NUMBER = 10**6
 """The number of the journal entry that closes the run. It sorts after the entries of all nodes."""
+ENTRIES_PER_NODE = 1000
+"""Each node numbers its journal entries within its own range."""
 HAND_OVER_SECONDS = 5.0
 """How long a node waits for the other nodes to receive the job, before it stops anything."""
 WATCHDOG_SECONDS = 60

@@ -5,14 +5,15 @@ Only the first step has commands. The jobs carry out the other steps and write t
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster import ceph_health, cluster_health
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.node_standing import without_unjoined_nodes
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -31,6 +32,7 @@ from pvefleet.drain.emergency.order import (
     off_step,
 )
 from pvefleet.drain.emergency.record import PROCEDURE
+from pvefleet.engine import planning
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.black_box import BLACK_BOX
 from pvefleet.facts.ceph import CEPH
@@ -40,12 +42,14 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.held_run import RUNS
 from pvefleet.facts.section import Section
+from pvefleet.findings.config import NODE_OF_ANOTHER_CLUSTER
 from pvefleet.findings.emergency import (
     EMERGENCY_INTERRUPTS_TASKS,
     EMERGENCY_NODE_LEFT_OUT,
     EMERGENCY_OVERRIDES_RUN,
     EMERGENCY_WATCHDOG_RESET,
 )
+from pvefleet.findings.node import HOSTNAME_MISMATCH
 from pvefleet.guests.inventory import CONSOLE_TASKS
 from pvefleet.ha import systemd_services
 
@@ -57,7 +61,8 @@ class Premise:
     """The nodes that take part. Each node records its own guests, because they may change until the last moment.
 
     Attributes:
-        hostnames: the host name of every cluster node, including unreachable ones, by its name in hosts.toml.
+        hostnames: the host name of every cluster node, including unreachable ones, by its name in hosts.toml. A
+            member that hosts.toml does not list has its host name as the key, and gets the job from the other nodes.
         boots: the boot ID of each node that has responded.
         authkey: the digest of the cluster's authkey.
         supports_disarm: no node is known to lack the ``disarm-ha`` command.
@@ -127,7 +132,10 @@ class EmergencyShutdown(Procedure[Premise]):
         versions = [node.version.value.version for node in facts.responding_nodes if node.version.value]
         return Premise(
             cluster=facts.cluster,
-            hostnames={node.name: node.pve_name for node in facts.nodes},
+            hostnames={
+                **{peer.name: peer.name for peer in membership(facts).peers if not peer.listed},
+                **{node.name: node.pve_name for node in facts.nodes},
+            },
             boots=boots,
             authkey=facts.fingerprint.authkey,
             supports_disarm=not any(map(systemd_services.lacks_disarm_command, versions)),
@@ -137,11 +145,13 @@ class EmergencyShutdown(Procedure[Premise]):
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         processes = [node.guest_processes.value for node in facts.responding_nodes if node.guest_processes]
         vmids = sorted(vmid for found in processes if found for vmid in (*found.vms, *found.containers))
+        others = [name for name in premise.hostnames if name not in premise.boots]
+        also = f"; also {listed(others)}, if another node can connect" if others else ""
         force_at = Timetable(0, self.deadline).force_guests
         return (
             *((f"shut down until cluster.start: {count(len(vmids), 'guest')} ({listed(vmids)})",) if vmids else ()),
             f"guests that are still running after about {force_at:.0f} s are forced off and may lose data",
-            f"powered off: {listed(tuple(premise.boots))}",
+            f"powered off: {listed(tuple(premise.boots))}{also}",
             "this cannot be canceled: the nodes continue without this command",
         )
 
@@ -149,6 +159,14 @@ class EmergencyShutdown(Procedure[Premise]):
         if self.auto_start:
             return (f"after power-on, the agent starts the cluster; to start it yourself, run: {self.next_command}",)
         return (f"to start the cluster again, power on the nodes and run: {self.next_command}",)
+
+    def notes_from_journal(self, premise: Premise, results: Mapping[str, Sequence[str]]) -> tuple[str, ...]:
+        notes = []
+        for node in sorted(premise.hostnames):
+            notes += [f"{node}: {text}" for text in results.get(guests_step(node), ())]
+            if node not in premise.boots and guests_step(node) not in results:
+                notes.append(f"{node}: left out, because it did not respond or failed the identity check")
+        return tuple(notes)
 
     @property
     def next_command(self) -> str:
@@ -210,6 +228,19 @@ class EmergencyShutdown(Procedure[Premise]):
         return Step(
             id=id, title=title, gate=(), act=(), done=done, timeout=float(self.deadline), is_cleanup=not is_listed
         )
+
+
+def plan_emergency(procedure: EmergencyShutdown, facts: ClusterFacts) -> planning.Planned:
+    """Return the plan, which only a wrong identity refuses. A member that hosts.toml does not list is not one."""
+    planned = planning.plan(procedure, without_unjoined_nodes(facts), ())
+    report = planned.report
+    wrong = [finding for finding in report.findings if finding.code in (HOSTNAME_MISMATCH, NODE_OF_ANOTHER_CLUSTER)]
+    if wrong:
+        refusals = tuple(f"{finding.code}:{finding.subject}" for finding in wrong)
+        report = replace(report, refusals=refusals, next_command=f"{PROGRAM} explain {wrong[0].code}")
+    else:
+        report = replace(report, refusals=(), next_command="", impact=procedure.impact(planned.premise, planned.facts))
+    return replace(planned, report=report)
 
 
 def _off_title(node: str, premise: Premise) -> str:

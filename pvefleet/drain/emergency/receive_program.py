@@ -7,7 +7,6 @@ import hashlib
 import json
 import os
 import shutil
-import subprocess
 import time
 from collections.abc import Mapping
 from contextlib import suppress
@@ -34,7 +33,8 @@ def main(action: str, bundle: Mapping[str, Any]) -> None:
     if action == "receive":
         os.write(1, json.dumps(receive(host, bundle)).encode())
         return
-    with host.path(f"{STATE_DIRECTORY}/alive").open("w") as alive:
+    # Not truncated: if systemd was slow, the job has been started twice, and the other process may own the file.
+    with host.path(f"{STATE_DIRECTORY}/alive").open("a") as alive:
         try:
             fcntl.flock(alive, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -48,17 +48,19 @@ def main(action: str, bundle: Mapping[str, Any]) -> None:
 def first_record(host: Host, bundle: Mapping[str, Any]) -> NodeRecord:
     """Return the record with which the job begins."""
     boot_id = host.read(_BOOT_ID).strip()
-    return NodeRecord(bundle["order"]["run"], bundle["node"], boot_id, overridden_run=bundle.get("overridden", ""))
+    run, epoch = bundle["overridden"]
+    return NodeRecord(bundle["order"]["run"], bundle["node"], boot_id, overridden_run=run, overridden_epoch=epoch)
 
 
 def receive(host: Host, bundle: Mapping[str, Any]) -> dict[str, str]:
-    """Take the lease and start the job. Return ``run`` and ``header`` of the job that is now running, or ``error``.
+    """Take the lease and start the job. Return ``run`` and ``header`` of the job that is now running.
 
-    If a job is already running, it continues with the earlier of the two deadlines.
+    Otherwise, return ``mismatch`` for a wrong identity, or ``error``. A job that is already running continues with
+    the earlier of the two deadlines.
     """
     deadline, order = host.now() + bundle["seconds"], Order(**bundle["order"])
     if mismatch := identity_mismatch(host, order, bundle["node"]):
-        return {"error": mismatch}
+        return {"mismatch": mismatch}
     host.path(STATE_DIRECTORY).mkdir(exist_ok=True)
     with host.path(f"{STATE_DIRECTORY}/receiving").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -96,17 +98,17 @@ def identity_mismatch(host: Host, order: Order, node: str) -> str:
     return ""
 
 
-def _take_lease(host: Host, order: Order) -> str:
-    """Take the node's lease without waiting for any lock, and return the run that held it.
+def _take_lease(host: Host, order: Order) -> tuple[str, str]:
+    """Take the node's lease without waiting for any lock, and return the run and epoch that held it.
 
     The lease is a link into /run. It therefore ends with this boot, however the node goes down.
     """
     held = host.read(f"{BASE}/lease")
-    holder = held.partition("\t")[0].strip()
+    holder, epoch, *_ = (*held.strip().split("\t"), "")
     lease = held if holder == order.run else f"{order.run}\t1\t{order.owner}\t{order.fingerprint}\n"
     host.write(f"{STATE_DIRECTORY}/lease", lease)
     host.link(f"{BASE}/lease", f"{STATE_DIRECTORY}/lease")
-    return "" if holder == order.run else holder
+    return ("", "") if holder == order.run else (holder, epoch)
 
 
 def _is_job_alive(host: Host) -> bool:
@@ -122,8 +124,7 @@ def _start_job(host: Host) -> bool:
     unit = ("systemd-run", "--quiet", "--collect", f"--unit={UNIT}", *(f"--property={text}" for text in properties))
     if host.run((*unit, *argv), 3.0)[0] != 0:
         # systemd does not respond, or still has a unit of this name.
-        null = subprocess.DEVNULL
-        subprocess.Popen(argv, stdin=null, stdout=null, stderr=null, start_new_session=True)
+        host.detach(argv)
     end = host.now() + _START_SECONDS
     while not _is_job_alive(host) and host.now() < end:
         time.sleep(0.02)

@@ -88,7 +88,7 @@ class NodeRecord:
         kept_off: the stopped HA guests whose ``onboot`` option was cleared.
         ceph: the node runs a Ceph service.
         osds: the OSDs that were up and in; empty if Ceph did not respond.
-        overridden_run: the run whose lease was overridden.
+        overridden_run, overridden_epoch: the lease that was overridden.
         notes: sentences for the report.
         entries: the node's lines for the run journal.
     """
@@ -106,6 +106,7 @@ class NodeRecord:
     osds: tuple[int, ...] = ()
     set_noout: bool = False
     overridden_run: str = ""
+    overridden_epoch: str = ""
     notes: tuple[str, ...] = ()
     entries: tuple[str, ...] = ()
 

@@ -14,9 +14,15 @@ _SECONDS = 15.0
 _READ = f'{SET_ENVIRONMENT}for run; do sed -s "" {BASE}/runs/"$run"/{RECORDS}/*.json; done 2>/dev/null\n'
 _UNLOCK = f"""\
 {SET_ENVIRONMENT}\
+exec 9>>{BASE}/lock && flock -w 5 9 || exit
+run= epoch=
+[ ! -s {BASE}/lease ] || read -r run epoch _ <{BASE}/lease
+for lease; do
+  [ "$lease" != "$run/$epoch" ] || rm -f {BASE}/lease
+done
 owner=$(timeout 3 cat {CLUSTER_LOCK}/owner 2>/dev/null) && [ ! -s {BASE}/lease ] || exit 0
-for run; do
-  [ "$run" != "$owner" ] || {{ timeout 5 rm -f {CLUSTER_LOCK}/owner; timeout 5 rmdir {CLUSTER_LOCK}; }}
+for lease; do
+  [ "${{lease%/*}}" != "$owner" ] || {{ timeout 5 rm -f {CLUSTER_LOCK}/owner; timeout 5 rmdir {CLUSTER_LOCK}; }}
 done
 """
 
@@ -36,8 +42,13 @@ def fetch_records(fleet: Fleet, runs: Sequence[str]) -> tuple[NodeRecord, ...]:
 
 
 def release_overridden_lock(fleet: Fleet, records: Sequence[NodeRecord]) -> None:
-    """Remove the lock in /etc/pve of a run that was overridden. Without quorum, the shutdown could not remove it."""
-    if runs := sorted({record.overridden_run for record in records} - {""}):
+    """Remove what is left of an overridden lease: on nodes that were down, and in /etc/pve if there was no quorum.
+
+    A run that has been resumed since has a higher epoch, and keeps its lease.
+    """
+    if leases := {f"{record.overridden_run}/{record.overridden_epoch}" for record in records if record.overridden_run}:
         fleet.fan_out(
-            lambda node: run_script(node, _UNLOCK, *runs, timeout=_SECONDS), nodes=fleet.nodes, seconds=_SECONDS
+            lambda node: run_script(node, _UNLOCK, *sorted(leases), timeout=_SECONDS),
+            nodes=fleet.nodes,
+            seconds=_SECONDS,
         )

@@ -34,12 +34,6 @@ def as_shutdown_premise(cluster: str, records: Sequence[NodeRecord]) -> Premise:
     )
 
 
-def remaining_locks(records: Sequence[NodeRecord]) -> dict[int, str]:
-    """Return the locks, by VMID, that a node could not remove from its running guests, usually for lack of quorum."""
-    guests = {guest.vmid: guest for record in records for guest in record.guests if guest.was_running}
-    return {vmid: guest.lock for vmid, guest in guests.items() if guest.lock}
-
-
 def _guest(guest: GuestRecord, record: NodeRecord) -> ClusterGuest:
     ha = None if guest.ha_state in ("", IGNORED) else HaSettings(guest.ha_state)
     return ClusterGuest(guest.vmid, guest.type, record.node, guest.name, Startup(guest.order, guest.up, guest.down), ha)
