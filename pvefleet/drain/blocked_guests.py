@@ -7,12 +7,12 @@ from dataclasses import replace
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
-from pvefleet.drain.guest_remedies import remedies
 from pvefleet.drain.guest_verdicts import GuestVerdicts
 from pvefleet.drain.options import DrainOptions
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.drain import GUESTS_CANNOT_MIGRATE
 from pvefleet.guests.gates import format_vmids
+from pvefleet.migration.guest_remedies import remedies
 
 Judge = Callable[[DrainOptions], Mapping[str, GuestVerdicts]]
 """Returns the verdicts for each node of a run, as they would be with the given options."""

@@ -18,6 +18,7 @@ from pvefleet.guests.inventory import guest_inventory
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.move_request import MIGRATE, RELOCATE, MoveRequest, Premise
 from pvefleet.migration.destination import READS, MigrationMode, destination
+from pvefleet.migration.guest_remedies import obstacle_fix
 
 _RELOCATE_FIX = (
     "Relocate the guest instead, which stops it and starts it on the target: `pvefleet ha.relocate {guest} {to} --plan`"
@@ -58,6 +59,7 @@ class _MoveGuest(Procedure[Premise]):
             if not fit.why:
                 continue
             fix = _RELOCATE_FIX if fit.obstacles and not target.fit(guest, by_ha=True, live=False).why else ""
+            fix = fix or obstacle_fix(facts, guest, self.node, fit)
             verdict = "cannot be moved" if fit.obstacles else "may fail to move"
             message, names = (
                 f"{ha_sid(guest)} {verdict} to {self.node}: {fit.why}",

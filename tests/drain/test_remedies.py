@@ -7,6 +7,7 @@ import pytest
 from pvefleet.core.finding import Finding
 from pvefleet.drain.drain_plan import READS, drain_findings
 from pvefleet.drain.options import DrainOptions
+from pvefleet.migration.ha_migrate import MigrateGuest
 from tests.support.drain_stage import CONF, DrainWorld, inhabited
 from tests.support.fixes import objection
 
@@ -73,3 +74,12 @@ def test_an_ha_guest_that_ha_would_send_to_an_unfit_node_leads_to_ha_migrate() -
     world.vm(103, "pve02", CONF.format(103) + "cpu: host\n", status="running")
 
     assert refusal(world).commands[0] == "fab ha.migrate 103 pve01"
+
+
+def test_ha_migrate_names_the_same_remedy() -> None:
+    world = inhabited()
+    world.vm(103, "pve02", CONF.format(103) + DEVICE, status="running")
+
+    (finding,) = MigrateGuest("103", "pve03").findings(world.facts(*MigrateGuest.reads))
+
+    assert (finding.commands, objection(finding)) == (("qm set 103 --delete hostpci0",), "")

@@ -1,4 +1,4 @@
-"""What the operator can do about each guest that cannot leave its node, apart from the options of the drain.
+"""What the operator can do about each guest that cannot migrate.
 
 A remedy is a sentence for a finding's fix, with its command in backticks. ``{guests}`` stands for the guests that it
 applies to, so that one remedy for many guests is printed once.
@@ -78,6 +78,13 @@ def remedies(facts: ClusterFacts, blocked: Mapping[int, Mapping[str, Fit]]) -> I
     yield from (sentence.replace("{guests}", listed(names)) for sentence, names in labels.items())
     if omitted:
         yield f"The plan shows the blockers of {format_vmids(omitted)}."
+
+
+def obstacle_fix(facts: ClusterFacts, guest: Guest, target: str, fit: Fit) -> str:
+    """Return a finding's fix for the obstacles of a migration to *target*; empty unless each has a known remedy."""
+    found = [text for obstacle in fit.obstacles for text in _obstacle_remedies(facts, guest, target, obstacle)]
+    fix = "" if _UNSPECIFIC in found else " ".join(dict.fromkeys(found)).removesuffix(".")
+    return fix.replace("{guests}", f"{TYPE_LABELS[guest.type]} {guest.vmid}")
 
 
 def _guest_remedies(facts: ClusterFacts, guest: Guest, fits: Mapping[str, Fit]) -> Iterator[str]:
