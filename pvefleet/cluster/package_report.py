@@ -14,6 +14,7 @@ class NodePackages:
     Attributes:
         node: the node's name.
         changes: the packages that are upgraded, installed or removed; None if unknown.
+        pending: the number of package changes that have not been made yet; None if unknown.
         held_back: the packages that apt does not upgrade although a newer version is available; None if unknown.
         needs_reboot: whether a reboot would change the kernel, after these changes; None if unknown.
         kernel: the kernel that the node would boot; empty if unknown.
@@ -22,6 +23,7 @@ class NodePackages:
 
     node: str
     changes: tuple[PackageChange, ...] | None
+    pending: int | None
     held_back: tuple[str, ...] | None
     needs_reboot: bool | None
     kernel: str

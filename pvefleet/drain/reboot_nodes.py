@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import Any, ClassVar
+from typing import ClassVar
 
 from pvefleet.cluster import cluster_health, next_boot, qdevice, votes
 from pvefleet.cluster.package_report import NodePackages
-from pvefleet.cluster.run import GuestMove, RunReport
+from pvefleet.cluster.run import GuestMove, RunReport, RunState
 from pvefleet.cluster.timers import cluster_timers
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -39,8 +39,7 @@ from pvefleet.facts.guest_marks import GUEST_MARKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.next_boot import NEXT_BOOT
-from pvefleet.facts.section import Reads, Section
-from pvefleet.findings.drain import GUESTS_CANNOT_MIGRATE
+from pvefleet.facts.section import Reads
 from pvefleet.findings.reboots import RESUME_FROM_ANOTHER_HOST
 from pvefleet.guests import guest_state
 from pvefleet.guests.guest_state import GuestPromise
@@ -89,13 +88,12 @@ class Reboot(Procedure[Premise]):
 
     Attributes:
         here: the name of the host on which the run was started.
-        update: upgrade each node's packages before its reboot. See :class:`UpdateAndReboot`.
+        update: upgrade each node's packages before its reboot.
         if_needed: skip the nodes that have no pending kernel and, with *update*, nothing to upgrade.
     """
 
     name: ClassVar[str] = "node.reboot"
     depends_on: ClassVar[tuple[str, ...]] = ("quorum", "version", "guest_processes")
-    reads: ClassVar[frozenset[Section]] = READS | ceph_steps.READS | {NEXT_BOOT}
     premise_type: ClassVar[type[Premise]] = Premise
     members_only: ClassVar[bool] = True
 
@@ -108,9 +106,10 @@ class Reboot(Procedure[Premise]):
     if_needed: bool = False
     suspend_rules: bool = False
 
-    def __new__(cls, *_arguments: Any, **options: Any) -> Reboot:  # noqa: PYI034
-        """Choose the class that reads the package facts, also for options that come from a journal."""
-        return object.__new__(UpdateAndReboot if cls is Reboot and options.get("update") else cls)
+    @property
+    def reads(self) -> Reads:  # type: ignore[override]
+        """The package facts are read only with ``--update``: simulating an upgrade takes a second on each node."""
+        return READS | ceph_steps.READS | (update_need.READS if self.update else {NEXT_BOOT})
 
     @property
     def summary(self) -> str:
@@ -134,10 +133,8 @@ class Reboot(Procedure[Premise]):
             return
         if not self.if_needed:
             yield from update_need.cheaper_remedies(facts, self.nodes, update=self.update)
-        idle = [node for node in order if self.if_needed and update_need.is_idle(facts, node, update=self.update)]
-        for finding in node_outage.findings(facts, order, self.drain_options, here="", command=command):
-            if not (finding.code == GUESTS_CANNOT_MIGRATE and finding.subject in idle):
-                yield finding
+        idle = self._idle_nodes(facts)
+        yield from node_outage.findings(facts, order, self.drain_options, here="", command=command, idle=idle)
         for node in (name for name in order if self._runs_on(facts, name)):
             yield RESUME_FROM_ANOTHER_HOST.finding(
                 node, f"{node} is rebooted last, after you resume the run from another host"
@@ -171,14 +168,18 @@ class Reboot(Procedure[Premise]):
             turns, qdevice.is_qdevice_voting(facts).met, hold, ceph_steps.state_before(facts, self._order(facts))
         )
 
-    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
-        """Return the downtime of the guests of all nodes."""
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+        """Return the downtime of the guests of all nodes that are not expected to be skipped."""
         node = self.nodes[0] if len(self.nodes) == 1 else "the guest's node"
         until = f"{node} has {'been updated and ' if self.update else ''}rebooted"
-        lines = drain_impact([turn.emptied for turn in premise.turns], until=until, and_back=True)
-        idle = [node for node in self.nodes if self.if_needed and update_need.is_idle(facts, node, update=self.update)]
-        unless = " unless apt-get update finds an upgrade" if self.update else ""
-        return (*lines, f"skipped{unless}, with no guest moved: {listed(idle)}") if idle else lines
+        idle = self._idle_nodes(facts)
+        drains = [turn.emptied for turn in premise.turns if turn.emptied.node not in idle]
+        lines = drain_impact(drains, until=until, and_back=True) if drains else ()
+        if not idle:
+            return lines
+        if not self.update:
+            return (*lines, f"skipped, because no kernel is pending: {listed(idle)}")
+        return (*lines, f"skipped, or drained as shown above if apt-get update finds an upgrade: {listed(idle)}")
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane, so that a node's turn begins only after the previous node has its guests back."""
@@ -216,6 +217,10 @@ class Reboot(Procedure[Premise]):
         if self.if_needed and not self.update:
             order = tuple(node for node in order if not update_need.is_idle(facts, node, update=False))
         return tuple(sorted(order, key=lambda node: self._runs_on(facts, node)))
+
+    def _idle_nodes(self, facts: ClusterFacts) -> list[str]:
+        """Return the nodes that ``--if-needed`` skips according to their current package lists."""
+        return [node for node in self.nodes if self.if_needed and update_need.is_idle(facts, node, update=self.update)]
 
     def _runs_on(self, facts: ClusterFacts, node: str) -> bool:
         machine = next((member.machine.value for member in facts.responding_nodes if member.name == node), None)
@@ -295,16 +300,28 @@ class Reboot(Procedure[Premise]):
         )
 
     def amend_report(self, report: RunReport, premise: Premise, observe: Callable[[Reads], ClusterFacts]) -> RunReport:
-        return update_need.with_package_results(report, _update_counts(premise), observe) if self.update else report
+        if not self.update:
+            return report
+        report = update_need.with_package_results(report, _update_counts(premise), observe)
+        notes = (
+            f"{row.node} did not boot kernel {row.kernel}; check its boot loader: proxmox-boot-tool kernel list"
+            for row in report.packages
+            if row.needs_reboot and report.state is RunState.DONE
+        )
+        return replace(report, notes=(*report.notes, *notes))
 
     def recovery(self, premise: Premise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
         """Name the guests that the run has stopped, and the nodes that it has not rebooted."""
         notes, command = stop_steps.recovery((turn.emptied for turn in premise.turns), acted)
         remaining = [turn.emptied.node for turn in premise.turns if f"reboot/{turn.emptied.node}" not in acted]
         if 0 < len(remaining) < len(premise.turns):
-            options = {"--stop-rest": self.stop_rest, "--eject": self.eject, "--update": self.update}
-            options["--if-needed"] = self.if_needed
-            options["--suspend-rules"] = self.suspend_rules
+            options = {
+                "--stop-rest": self.stop_rest,
+                "--eject": self.eject,
+                "--suspend-rules": self.suspend_rules,
+                "--update": self.update,
+                "--if-needed": self.if_needed,
+            }
             arguments = " ".join((*remaining, *(option for option, given in options.items() if given)))
             notes += (
                 f"some nodes were not rebooted. If you abort the run, continue with: {PROGRAM} node.reboot {arguments}",
@@ -323,11 +340,7 @@ class Reboot(Procedure[Premise]):
         )
 
 
-class UpdateAndReboot(Reboot):
-    """A reboot with ``--update``. Its plan also simulates the upgrade, which takes about a second on each node."""
-
-    __slots__ = ()
-    reads: ClassVar[frozenset[Section]] = Reboot.reads | update_need.READS
+UpdateAndReboot = Reboot
 
 
 def _update_counts(premise: Premise) -> dict[str, int]:

@@ -9,9 +9,10 @@ from functools import partial
 
 from parsers.apt_get_s import PackageChange, Upgrade
 from pvefleet.cluster.package_report import NodePackages
-from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.run import SKIPPED, RunReport, RunState
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.drain import update_packages
 from pvefleet.engine.procedure import Step
@@ -52,12 +53,27 @@ def cheaper_remedies(facts: ClusterFacts, nodes: Sequence[str], *, update: bool)
             packages = ", and nothing to upgrade according to its current package lists" if update else ""
             arguments = (*nodes, *(("--update",) if update else ()))
             yield REBOOT_NOT_NEEDED.finding(node, f"{node} has no pending kernel{packages}", arguments=arguments)
-        elif update and pending_packages(facts, node).needs_reboot is False:
+        elif update and _can_upgrade_in_place(facts, node):
             yield REBOOT_NOT_NEEDED.finding(
                 node,
                 f"the pending upgrade of {node} does not change its kernel",
                 fix="To upgrade without moving guests or rebooting: `pvefleet node.update {subject}`",
             )
+
+
+def restarts_corosync(facts: ClusterFacts, node: str) -> bool:
+    """Return whether the pending upgrade of *node* includes corosync, whose package restarts it."""
+    upgrade = node_value(facts, node, UPGRADE)
+    return upgrade is not None and any(package.name == "corosync" for package in upgrade.installs)
+
+
+def _can_upgrade_in_place(facts: ClusterFacts, node: str) -> bool:
+    """Return whether ``node.update`` would accept the pending upgrade of *node*, and leave no kernel pending."""
+    return (
+        update_packages.upgrade_is_allowed(facts, node=node).met
+        and not restarts_corosync(facts, node)
+        and pending_packages(facts, node).needs_reboot is False
+    )
 
 
 def decision_step(node: str, since: int, *, reboots: bool, blocked: bool = False) -> Step:
@@ -72,7 +88,7 @@ def decision_step(node: str, since: int, *, reboots: bool, blocked: bool = False
     skip = partial(_has_nothing_to_do, node=node, reboots=reboots)
     return Step(
         id=f"needed/{node}",
-        title=f"check whether {node} needs an upgrade{' or a reboot' if reboots else ''}",
+        title=f"include {node} only if it needs an upgrade{' or a reboot' if reboots else ''}",
         reads=frozenset({PACKAGES, UPGRADE, NEXT_BOOT}),
         gate=(known, *((partial(_needs_no_drain, node=node),) if blocked else ())),
         gate_timeout=_DECISION_TIMEOUT,
@@ -129,26 +145,22 @@ def pending_packages(facts: ClusterFacts, node: str) -> NodePackages:
 def with_package_results(
     report: RunReport, since: Mapping[str, int], observe: Callable[[Reads], ClusterFacts]
 ) -> RunReport:
-    """Return *report* with each node's package changes, its kept configuration files, and the reboots that remain."""
+    """Return *report* with each node's package changes, pending kernel and kept configuration files."""
     facts = observe(frozenset({PACKAGES, PACKAGE_CHANGES, UPGRADE, NEXT_BOOT, LISTS_AGE}))
-    packages = tuple(
-        _node_packages(
-            facts,
-            node,
-            _changes_made(facts, node, update_packages.upgrade_number(count)),
-            node_value(facts, node, UPGRADE),
-            node_value(facts, node, NEXT_BOOT),
-        )
-        for node, count in since.items()
-    )
+    packages = tuple(_upgrade_result(facts, node, since[node]) for node in sorted(since))
     report = replace(report, packages=packages)
     if report.state is not RunState.DONE:
         return report
-    report = replace(report, notes=(*report.notes, *update_packages.kept_files(facts, tuple(since))))
-    if pending := [row.node for row in packages if row.needs_reboot]:
-        command = f"{PROGRAM} node.reboot {' '.join(pending)}"
-        return replace(report, next=(*report.next, command), next_command=command)
-    return report
+    phases = {step.id: step.phase for step in report.steps}
+    skipped = [node for node in sorted(since) if phases.get(f"needed/{node}") == SKIPPED]
+    notes = [f"skipped, because there was nothing to do: {listed(skipped)}"] if skipped else []
+    notes += update_packages.kept_files(facts, tuple(since))
+    return replace(report, notes=(*report.notes, *notes))
+
+
+def _upgrade_result(facts: ClusterFacts, node: str, since: int) -> NodePackages:
+    changes = _changes_made(facts, node, update_packages.upgrade_number(since))
+    return _node_packages(facts, node, changes, node_value(facts, node, UPGRADE), node_value(facts, node, NEXT_BOOT))
 
 
 def _changes_made(facts: ClusterFacts, node: str, number: int) -> tuple[PackageChange, ...] | None:
@@ -171,6 +183,7 @@ def _node_packages(
     return NodePackages(
         node=node,
         changes=None if changes is None else tuple(sorted(changes, key=lambda change: change.name)),
+        pending=None if upgrade is None else len(upgrade.installs) + len(upgrade.removals),
         held_back=None if upgrade is None else upgrade.held_back,
         needs_reboot=None if boot is None else boot.kernel != boot.running,
         kernel=boot.kernel if boot else "",

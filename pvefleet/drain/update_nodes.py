@@ -15,7 +15,7 @@ from pvefleet.cluster import cluster_health, qdevice, votes
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.package_report import NodePackages
-from pvefleet.cluster.run import RunReport
+from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.cluster.timers import cluster_timers
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.core.errors import Refused
@@ -30,7 +30,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.corosync import COROSYNC, COROSYNC_START
 from pvefleet.facts.guest_marks import GUEST_MARKS
 from pvefleet.facts.ha import HA
-from pvefleet.facts.packages import SERVICES, UPGRADE, node_value
+from pvefleet.facts.packages import SERVICES, node_value
 from pvefleet.facts.section import Reads
 from pvefleet.findings.drain import HA_NOT_PROCESSING_COMMANDS
 from pvefleet.findings.ha import NO_CRM_MASTER
@@ -48,10 +48,9 @@ _GATE_TIMEOUT = 900.0
 _SERVICES_TIMEOUT = 180.0
 _MIN_STABLE_SECONDS = 3.0
 _HEALTHY = (cluster_health.all_nodes_are_members, cluster_health.all_links_connected, cluster_health.is_ha_settled)
-_ARMED_FIX = (
-    "With two connected corosync links, you can accept this finding. Otherwise, upgrade the node without its guests: "
-    "`pvefleet node.reboot {subject} --update`"
-)
+_SAFE_LINKS = 2
+"""With fewer corosync links, a restart under an armed watchdog is refused even if the risk is accepted."""
+_DRAIN_FIX = "Upgrade the node without its guests: `pvefleet node.reboot {subject} --update`"
 
 
 @dataclass(frozen=True, slots=True)
@@ -105,17 +104,22 @@ class Update(Procedure[UpdatePremise]):
         yield from update_packages.findings(facts, self.nodes)
         if not (crm := crm_accepts_commands(facts)).met:
             yield HA_NOT_PROCESSING_COMMANDS.finding(facts.cluster or "cluster", crm.why)
-        restarting = [node for node in self.nodes if _restarts_corosync(facts, node)]
-        for node in (name for name in restarting if name in cluster_health.armed_nodes(facts)):
+        for node in self._armed_restarts(facts):
             message = f"the upgrade restarts corosync, and {cluster_health.describe_watchdog(facts, node)}"
-            yield RESTART_WATCHDOG_ARMED.finding(node, message, fix=_ARMED_FIX)
-        if restarting and restart_corosync.is_two_node_without_qdevice(facts):
+            yield RESTART_WATCHDOG_ARMED.finding(node, message, fix=_DRAIN_FIX)
+        restarts = any(update_need.restarts_corosync(facts, node) for node in self.nodes)
+        if restarts and restart_corosync.is_two_node_without_qdevice(facts):
             message = "the upgrade restarts corosync, so the two-node cluster briefly loses quorum"
             yield RESTART_LOSES_QUORUM.finding(facts.cluster or "cluster", message)
 
     def premise(self, facts: ClusterFacts) -> UpdatePremise:
         if not (healthy := first_unmet(_HEALTHY, facts)).met:
             raise Refused(healthy.why, hint=self.status_command)
+        if (armed := self._armed_restarts(facts)) and cluster_health.link_count(facts) < _SAFE_LINKS:
+            raise Refused(
+                "with only one corosync link, the risk of an armed watchdog cannot be accepted",
+                hint=f"{PROGRAM} node.reboot {' '.join(armed)} --update",
+            )
         timers = cluster_timers(facts)
         if timers is None:
             raise Refused("the corosync timeouts could not be read on any node")
@@ -133,8 +137,7 @@ class Update(Procedure[UpdatePremise]):
         return tuple(lines)
 
     def lanes(self, premise: UpdatePremise) -> Iterator[Lane]:
-        lists = update_packages.apt_update_step({turn.node: turn.lists for turn in premise.turns})
-        steps = [lists]
+        steps = [update_packages.apt_update_step({turn.node: turn.lists for turn in premise.turns})]
         for turn in premise.turns:
             # The new lists may bring a corosync upgrade. Stop for that before the first node is upgraded.
             decision = update_need.decision_step(turn.node, turn.lists, reboots=False)
@@ -146,6 +149,11 @@ class Update(Procedure[UpdatePremise]):
         for turn in premise.turns:
             steps += update_need.only_if_needed(self._turn(turn, premise), turn.node)
         yield Lane(tuple(steps))
+
+    def _armed_restarts(self, facts: ClusterFacts) -> list[str]:
+        """Return the nodes on which the upgrade would restart corosync while the HA watchdog is armed."""
+        armed = cluster_health.armed_nodes(facts)
+        return [node for node in self.nodes if node in armed and update_need.restarts_corosync(facts, node)]
 
     def _corosync_gate(self, turn: UpdateTurn) -> Check:
         return partial(_corosync_risk_is_accepted, node=turn.node, accepted=self.accepted)
@@ -199,7 +207,12 @@ class Update(Procedure[UpdatePremise]):
     def amend_report(
         self, report: RunReport, premise: UpdatePremise, observe: Callable[[Reads], ClusterFacts]
     ) -> RunReport:
-        return update_need.with_package_results(report, {turn.node: turn.lists for turn in premise.turns}, observe)
+        report = update_need.with_package_results(report, {turn.node: turn.lists for turn in premise.turns}, observe)
+        pending = sorted(row.node for row in report.packages if row.needs_reboot)
+        if not pending or report.state is not RunState.DONE:
+            return report
+        command = f"{PROGRAM} node.reboot {' '.join(pending)}"
+        return replace(report, next=(*report.next, command), next_command=command)
 
     def alternatives(self, step: str) -> tuple[str, ...]:
         verb, _, node = step.partition("/")
@@ -214,14 +227,9 @@ def _turn_of(facts: ClusterFacts, node: str) -> UpdateTurn:
     return UpdateTurn(node, lists, services, tuple(promise for promise in promises if promise.running))
 
 
-def _restarts_corosync(facts: ClusterFacts, node: str) -> bool:
-    upgrade = node_value(facts, node, UPGRADE)
-    return upgrade is not None and any(package.name == "corosync" for package in upgrade.installs)
-
-
 def _corosync_risk_is_accepted(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) -> Verdict:
     """Check the rules of ``cluster.restart-corosync`` for the watchdog and quorum, if corosync is upgraded."""
-    if not _restarts_corosync(facts, node):
+    if not update_need.restarts_corosync(facts, node):
         return MET
     if not (healthy := first_unmet(_HEALTHY, facts)).met:
         return healthy
@@ -238,7 +246,7 @@ def _corosync_risk_is_accepted(facts: ClusterFacts, *, node: str, accepted: Sequ
 def _corosync_would_restart(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that corosync would start and rejoin the cluster, if it is upgraded."""
     checks = (cluster_health.is_config_valid, cluster_health.has_cluster_authkey, cluster_health.has_space_for_corosync)
-    if not _restarts_corosync(facts, node):
+    if not update_need.restarts_corosync(facts, node):
         return MET
     return first_unmet((cluster_health.all_run_same_config, *(partial(check, node=node) for check in checks)), facts)
 

@@ -50,22 +50,34 @@ export LC_ALL=C.UTF-8 DEBIAN_FRONTEND=noninteractive APT_LISTCHANGES_FRONTEND=no
 export UCF_FORCE_CONFFOLD=1
 failed() {
   # The operator sees the last line, so print the first error of the last attempt, not a follow-up error.
-  awk '/^once more/ {said = ""}
-    said == "" && /^dpkg: error processing|^E: |^W: Failed to fetch/ {said = $0}
-    END {print said}' "$log"
+  awk '/^retrying/ {error = ""}
+    error == "" && /^dpkg: error processing|^E: |^W: Failed to fetch/ {error = $0}
+    END {print error}' "$log"
   exit 1
 }
 over() { echo "$number" >"$file.new" && sync "$file.new" && mv -T "$file.new" "$file" && sync "$file"; }
 """
-# Retry once: another apt process may briefly hold the lock, or a mirror may be briefly unavailable.
+# DPkg::Lock::Timeout does not cover the lock of the package lists, which the daily update holds while it downloads.
+# Wait up to five minutes for that lock. Retry any other failure once, because a mirror may be briefly unavailable.
 _READ_LISTS = f"""{_COMMON}\
-lists() {{ apt-get -q -o DPkg::Lock::Timeout=300 update --error-on=any; }}
-lists || {{ sleep 15; echo "once more"; lists; }} || failed
+waits=20 retries=1
+until apt-get -q update --error-on=any; do
+  if tail -n 1 "$log" | grep -q '^E: Unable to lock directory'; then
+    [ $((waits -= 1)) -ge 0 ] || failed
+    echo "waiting for another apt process to release the package lists"
+  else
+    [ $((retries -= 1)) -ge 0 ] || failed
+  fi
+  sleep 15
+  echo "retrying"
+done
 over
 """
 # A second attempt keeps the versions that the first one has recorded, so that the report covers both.
 _UPGRADE = f"""{_COMMON}{LIST_VERSIONS}\
-[ "$(head -n 1 "$4" 2>/dev/null)" = "$number" ] || {{ {{ echo "$number" && versions; }} >"$4.new" && mv -T "$4.new" "$4"; }}
+if [ "$(head -n 1 "$4" 2>/dev/null)" != "$number" ]; then
+  {{ echo "$number" && versions; }} >"$4.new" && mv -T "$4.new" "$4"
+fi
 apt-get -q -y -o Dpkg::Use-Pty=0 -o DPkg::Lock::Timeout=600 \\
   -o Dpkg::Options::=--force-confdef -o Dpkg::Options::=--force-confold dist-upgrade || failed
 apt-get -s dist-upgrade | grep -q '^0 upgraded, 0 newly installed, 0 to remove ' || {{
@@ -117,8 +129,8 @@ def upgrade_is_allowed(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def _allowed_by_new_lists(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that the new package lists allow an upgrade. The simulation is unreliable while they are downloading."""
-    task = detached_tasks.task_on(facts, node=node, task=LISTS)
-    return unmet(f"{node}: {task.last_line}") if task and task.running else upgrade_is_allowed(facts, node=node)
+    progress = _progress(facts, node, LISTS)
+    return unmet(progress) if progress else upgrade_is_allowed(facts, node=node)
 
 
 def _lists_are_new(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
@@ -126,7 +138,9 @@ def _lists_are_new(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
     if not any(member.name == node for member in facts.responding_nodes):
         return MET
     found = apt_update_count(facts, node)
-    return MET if found is not None and found >= number else unmet(f"apt-get update has not finished on {node}")
+    if found is not None and found >= number:
+        return MET
+    return unmet(_progress(facts, node, LISTS) or f"apt-get update has not finished on {node}")
 
 
 def is_upgraded(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
@@ -134,9 +148,17 @@ def is_upgraded(facts: ClusterFacts, *, node: str, number: int) -> Verdict:
     state = _state(facts, node)
     if state is None:
         return unmet(f"the package status of {node} could not be read")
-    if state.half_done:
-        return unmet(_partial_install_message(node, state))
-    return MET if state.upgraded >= number else unmet(f"the package upgrade has not finished on {node}")
+    if state.upgraded >= number and not state.half_done:
+        return MET
+    # Partially installed packages are normal while apt is running.
+    problem = _partial_install_message(node, state) if state.half_done else ""
+    return unmet(_progress(facts, node, UPGRADE) or problem or f"the package upgrade has not finished on {node}")
+
+
+def _progress(facts: ClusterFacts, node: str, name: str) -> str:
+    """Return the last line that the task *name* has printed, or an empty string if the task is not running."""
+    task = detached_tasks.task_on(facts, node=node, task=name)
+    return f"{node}: {task.last_line or 'apt is running'}" if task and task.running else ""
 
 
 def _apt_succeeded(facts: ClusterFacts, *, node: str, task: str, done: Check) -> Verdict:

@@ -38,6 +38,8 @@ def _summary(node: NodePackages, *, pending: bool) -> list[str]:
     if pending:
         age = node.lists_age
         parts.append("age of the package lists unknown" if age is None else f"package lists are {span(age)} old")
+    elif node.pending:
+        parts.append(f"{node.pending} still pending")
     if node.held_back != ():
         parts.append(f"held back: {', '.join(node.held_back or ('unknown',))}")
     if node.needs_reboot:

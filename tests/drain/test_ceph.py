@@ -226,7 +226,7 @@ def test_after_a_shutdown_noout_is_told_until_it_is_taken_back(stage: DrainStage
 
     stage.boots_again("pve02")
     told = [one.code for one in plan(stage, Reboot(("pve03",))).findings]
-    assert told == ["CEP-W-0002"]
+    assert told == ["RBT-I-0008", "CEP-W-0002"]
 
 
 @pytest.mark.parametrize("step", ["ceph/noout", "ceph/noout-off"])

@@ -8,20 +8,25 @@ import pytest
 
 from parsers.apt_get_s import PackageChange
 from pvefleet.cluster.run import RunState
-from pvefleet.drain import node_outage
+from pvefleet.drain import node_outage, update_packages
 from pvefleet.drain.reboot_nodes import Reboot
 from pvefleet.drain.update_nodes import Update
 from pvefleet.engine import runs
 from pvefleet.ha.recover import RecoverGuest
+from tests.support import branches
 from tests.support.scenarios.drain import plan, run, running
 from tests.support.scenarios.drain_guests_verified import failures
 from tests.support.scenarios.drain_reboot import HOME, boots
+from tests.support.scenarios.engine_gates import RUN, planned
+from tests.support.stage import Process
 from tests.support.takeover import take_up
 from tests.support.update_stage import MINOR, UpdateStage, cluster
 
 NODES = ("pve02", "pve03")
 MANAGER = (PackageChange("pve-manager", "9.2.11", "9.2.12"),)
 PENDING_KERNEL = (0, "running 6.8.12-9-pve\ninstalled 6.14.8-2-pve\n", "")
+COROSYNC = "Inst corosync [3.1.9-pve1] (3.1.9-pve2 Proxmox:stable [amd64])\n"
+KERNEL = "Inst proxmox-kernel-99.0.1-1-pve-signed (99.0.1-1 Proxmox:stable [amd64])\n"
 IF_NEEDED = Reboot(NODES, update=True, if_needed=True)
 
 
@@ -50,6 +55,26 @@ def test_update_leaves_guests_in_place_and_reports_packages_and_reboots(stage: U
     }
     assert (stage.running, boots(stage)["pve02"]) == ({"pve02": [100, 103]}, 1)
     assert report.next_command == "fab node.reboot pve02"
+    assert "skipped, because there was nothing to do: pve03" in report.notes
+
+
+def test_a_running_upgrade_shows_its_progress_instead_of_partially_installed_packages(stage: UpdateStage) -> None:
+    overrides = stage.world["pve02"].overrides
+    overrides["packages"] = (0, "half pve-manager\n", "")
+    overrides["detached-tasks"] = (0, "task upgrade\nunit active\nsaid Unpacking pve-manager\n", "")
+    facts = stage.process("one").site().observe(update_packages.READS)
+
+    assert update_packages.is_upgraded(facts, node="pve02", number=2).why == "pve02: Unpacking pve-manager"
+
+
+def test_a_reboot_into_the_old_kernel_is_reported_instead_of_advising_another_reboot(stage: UpdateStage) -> None:
+    stage.world["pve02"].overrides["next-boot"] = PENDING_KERNEL
+    set_apt(stage, "pve02", mirror="")
+
+    report = run(stage, Reboot(("pve02",), update=True, if_needed=True))
+
+    assert (report.state, report.next_command, boots(stage)["pve02"]) == (RunState.DONE, "", 2)
+    assert report.notes[-1].startswith("pve02 did not boot kernel 6.14.8-2-pve")
 
 
 def test_update_stops_at_a_service_that_does_not_return(stage: UpdateStage) -> None:
@@ -59,15 +84,66 @@ def test_update_stops_at_a_service_that_does_not_return(stage: UpdateStage) -> N
 
     assert "services are not running on pve03" in failures(report)
     assert (stage.upgrades("pve03"), stage.upgrades("pve01")) == (1, 0)
+    assert [(row.node, row.pending) for row in report.packages] == [("pve01", 1), ("pve03", 0)]
+
+
+@pytest.mark.parametrize(("attempts", "state"), [(20, RunState.DONE), (21, RunState.PARTLY)])
+def test_apt_update_waits_five_minutes_for_the_lock_of_the_lists(
+    stage: UpdateStage, attempts: int, state: RunState
+) -> None:
+    set_apt(stage, "pve02", mirror="", locked="\n" * attempts)
+
+    report = run(stage, Update(("pve02",)))
+
+    assert report.state is state
+    assert ("It is held by process 694" in failures(report)) is (state is RunState.PARTLY)
+
+
+def test_the_next_node_is_not_upgraded_while_a_member_is_missing(stage: UpdateStage) -> None:
+    process = stage.process("one")
+
+    def stop_corosync(_moment: int) -> None:
+        if any(event.step == "lists/pve02" for event in process.events):
+            stage.world["pve01"].corosync = "stopped"
+
+    process.at_moment = stop_corosync
+    report = runs.start(planned(process, Update(NODES)), process.site(), RUN)
+
+    assert [step.id for step in report.steps if step.phase == "refused"] == ["upgrade/pve02"]
+    assert (stage.upgrades("pve03"), stage.upgrades("pve02")) == (1, 0)
+
+
+@pytest.mark.sweep
+@pytest.mark.parametrize(("procedure", "boot"), [(Update(NODES), 1), (IF_NEEDED, 2)], ids=["update", "if-needed"])
+def test_a_killed_run_resumes_upgrades_once_and_leaves_the_idle_node_alone(
+    tmp_path: Path, procedure: Update | Reboot, boot: int
+) -> None:
+    def fresh(folder: Path) -> UpdateStage:
+        stage = cluster(folder)
+        set_apt(stage, "pve02", mirror="")
+        return stage
+
+    def begin(process: Process) -> None:
+        runs.start(planned(process, procedure), process.site(), RUN)
+
+    def check(stage: UpdateStage, moment: int) -> None:
+        report = take_up(stage.process("two"), type(procedure))
+        if report is not None:
+            assert report.state is RunState.DONE, (moment, report.steps)
+            assert [row.changes for row in report.packages] == [(), MANAGER], moment
+            assert [stage.upgrades(node) for node in NODES] == [0, 1], moment
+            assert (boots(stage), running(stage)) == ({"pve01": 1, "pve02": 1, "pve03": boot}, HOME), moment
+
+    branches.sweep(tmp_path, fresh, begin, check)
 
 
 def test_a_corosync_upgrade_under_an_armed_watchdog_stops_before_the_first_node(stage: UpdateStage) -> None:
     stage.cluster.armed.add("pve02")
-    set_apt(stage, "pve02", mirror="Inst corosync [3.1.9-pve1] (3.1.9-pve2 Proxmox:stable [amd64])\n")
+    set_apt(stage, "pve02", mirror=COROSYNC)
 
     assert run(stage, Update(NODES)).state is RunState.PARTLY
     assert stage.running == {}
-    assert plan(stage, Update(NODES)).refusals == ("RST-W-0001:pve02",)
+    assert plan(stage, Update(NODES)).refusals[0] == "RST-W-0001:pve02"
 
 
 def test_if_needed_decides_from_the_new_lists_and_keeps_the_decision_on_resume(stage: UpdateStage) -> None:
@@ -94,8 +170,22 @@ def test_a_guest_that_cannot_leave_blocks_only_a_node_that_is_not_skipped(
     advice = plan(stage, Reboot(("pve02",), update=True)).findings[0]
     assert advice.fix.endswith("fab node.reboot pve02 --update --if-needed")
 
-    assert run(stage, Reboot(("pve02",), update=True, if_needed=True)).state is state
+    reboot = Reboot(("pve02",), update=True, if_needed=True)
+    assert [line.partition(",")[0] for line in plan(stage, reboot).impact] == ["skipped"]
+    assert run(stage, reboot).state is state
     assert (running(stage), boots(stage)["pve02"]) == (HOME | {104: "pve02"}, 1)
+
+
+@pytest.mark.parametrize(
+    ("lists", "advised"),
+    [(MINOR, True), (f"Remv proxmox-ve [9.1.0]\n{MINOR}", False), (COROSYNC, False), (KERNEL, False)],
+)
+def test_reboot_advises_node_update_only_if_that_suffices(stage: UpdateStage, lists: str, advised: bool) -> None:
+    set_apt(stage, "pve02", lists=lists)
+
+    findings = plan(stage, Reboot(("pve02",), update=True)).findings
+
+    assert any(finding.fix.endswith("fab node.update pve02") for finding in findings) is advised
 
 
 def test_if_needed_without_update_goes_by_the_kernel_and_refuses_an_unknown_one(stage: UpdateStage) -> None:

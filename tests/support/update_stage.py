@@ -43,6 +43,12 @@ cd "${STAGE_ASKED%/asked}"
 changes() { grep -c '^Inst' apt/lists; }
 case $* in
 *update*)
+  [ ! -s apt/locked ] || {
+    sed -i 1d apt/locked
+    echo "E: Could not get lock /var/lib/apt/lists/lock. It is held by process 694 (python3)"
+    echo "E: Unable to lock directory /var/lib/apt/lists/"
+    exit 100
+  }
   echo "Hit:1 http://deb.debian.org/debian trixie InRelease"
   [ ! -e apt/refused ] || { echo "E: Failed to fetch https://enterprise.proxmox.com  401  Unauthorized"; exit 100; }
   cp apt/mirror apt/lists ;;
