@@ -20,7 +20,7 @@ from pvefleet.facts.alerts import Channel
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.hosts_schema import suggest_similar
 from pvefleet.fleet.paths import expand_path
-from pvefleet.fleet.toml_file import read_toml
+from pvefleet.fleet.toml_file import read_toml, unquote_number
 
 FILE_NAME = "alerts.toml"
 _MAX_TIMEOUT = 30
@@ -151,9 +151,9 @@ class _Table:
         return fetch_secret(f"{self.prefix}{key} for {FILE_NAME}", source, self.environment).strip()
 
     def timeout(self) -> float:
-        seconds = self.values.get("timeout_seconds", DEFAULT_TIMEOUT)
+        seconds = unquote_number(self.values.get("timeout_seconds", DEFAULT_TIMEOUT))
         if type(seconds) not in (int, float) or not 0 < seconds <= _MAX_TIMEOUT:
-            raise self.error("timeout_seconds", f"must be a number without quotes, above 0 and at most {_MAX_TIMEOUT}")
+            raise self.error("timeout_seconds", f"must be a number above 0 and at most {_MAX_TIMEOUT}")
         return float(seconds)
 
 

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from math import floor
 
+from pvefleet.certificates.key_checks import RESTORE_CA, describe_key_fault, key_findings, key_fix
 from pvefleet.certificates.report import ApiRow, CertificateRow, CertificatesReport
 from pvefleet.cluster import node_health
 from pvefleet.cluster.cluster_findings import cluster_findings
@@ -27,6 +28,7 @@ from pvefleet.facts.certificates import (
     CertificateFacts,
 )
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.key_pairs import CA_KEY, KeyRole
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.findings.certificates import (
     CA_EXPIRES_SOON,
@@ -68,18 +70,29 @@ def certificates_report(facts: ClusterFacts) -> CertificatesReport:
 def certificate_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield the problems with the certificates in *facts*."""
     yield from _ca_findings(facts)
+    yield from key_findings(facts)
     for node, certificates in _nodes(facts):
+        # The usual fixes would be refused, or would silently replace an incomplete CA.
+        ca_fix = RESTORE_CA if _ca_fault(certificates) else ""
         for certificate in certificates.files.value or ():
-            yield from _expiry_findings(node, certificate)
-        yield from _proxy_findings(node, certificates)
+            yield from _expiry_findings(node, certificate, "" if certificate.path == CUSTOM_CERTIFICATE else ca_fix)
+        yield from _proxy_findings(node, certificates, ca_fix)
         if certificates.signed.value is False:
             message = f"{NODE_CERTIFICATE} on {node.name} is not signed by the cluster CA"
-            yield CERTIFICATE_NOT_SIGNED_BY_CA.finding(node.name, message)
+            yield CERTIFICATE_NOT_SIGNED_BY_CA.finding(node.name, message, fix=ca_fix)
         yield from node_health.unread_source_findings(node, (certificates.files,))
 
 
 def _nodes(facts: ClusterFacts) -> Iterator[tuple[NodeFacts, CertificateFacts]]:
     return ((node, node.certificates) for node in facts.responding_nodes if node.certificates)
+
+
+def _ca_fault(certificates: CertificateFacts) -> str:
+    """Return what is wrong with either half of the CA, or an empty string if no fault is known."""
+    if Certificate(CA_CERTIFICATE) in (certificates.files.value or ()):
+        return f"{CA_CERTIFICATE} is missing"
+    pair = certificates.broken_keys.get(KeyRole.CA)
+    return describe_key_fault(pair) if pair else ""
 
 
 def _fingerprint(node: NodeFacts) -> str:
@@ -142,30 +155,34 @@ _RENEWALS = {
 """The fix for an expiring certificate, by path. The node certificate uses the default fix of its finding."""
 
 
-def _expiry_findings(node: NodeFacts, certificate: Certificate) -> Iterator[Finding]:
+def _expiry_findings(node: NodeFacts, certificate: Certificate, ca_fix: str) -> Iterator[Finding]:
     if certificate.expires_at is None:
-        yield CERTIFICATE_MISSING.finding(node.name, f"certificate {certificate.path} is missing on {node.name}")
+        message = f"certificate {certificate.path} is missing on {node.name}"
+        yield CERTIFICATE_MISSING.finding(node.name, message, fix=ca_fix)
     elif node.machine.value:
         days = _days_left(node, certificate.expires_at)
         if days <= CRITICAL_DAYS or (days <= warning_days(certificate.path) and certificate.path != CA_CERTIFICATE):
             code = CERTIFICATE_EXPIRED if days <= CRITICAL_DAYS else CERTIFICATE_EXPIRES_SOON
             message = f"certificate {certificate.path} on {node.name} {_expiry_text(days)}"
-            yield code.finding(node.name, message, [certificate.subject], fix=_RENEWALS.get(certificate.path, ""))
+            fix = ca_fix or _RENEWALS.get(certificate.path, "")
+            yield code.finding(node.name, message, [certificate.subject], fix=fix)
 
 
-def _proxy_findings(node: NodeFacts, certificates: CertificateFacts) -> Iterator[Finding]:
+def _proxy_findings(node: NodeFacts, certificates: CertificateFacts, ca_fix: str) -> Iterator[Finding]:
     expected, served = certificates.expected, certificates.served.value
     if is_unread_due_to_load(node, certificates.served) or certificates.served.kind is ProblemKind.NOT_READ:
         yield from node_health.unread_source_findings(node, (certificates.served,))
         return
     if expected is None:
         return
+    broken_key = certificates.broken_keys.get(KeyRole.CUSTOM if expected.path == CUSTOM_CERTIFICATE else KeyRole.NODE)
     if served is None:
         reason = certificates.served.problem.message if certificates.served.problem else ""
         timed_out = certificates.served.kind is ProblemKind.TIMED_OUT
         fault = "timed out when asked for its certificate" if timed_out else "does not serve a certificate"
-        yield NO_CERTIFICATE_SERVED.finding(node.name, f"pveproxy on {node.name} {fault}", [reason])
-    elif served.fingerprint != expected.fingerprint:
+        fix = ca_fix or (key_fix(broken_key) if broken_key else "")
+        yield NO_CERTIFICATE_SERVED.finding(node.name, f"pveproxy on {node.name} {fault}", [reason], fix=fix)
+    elif served.fingerprint != expected.fingerprint and not broken_key:
         both = {"served": served, "file": expected}
         message = f"pveproxy on {node.name} serves a different certificate than {expected.path}"
         evidence = [
@@ -188,8 +205,15 @@ def certificate_fingerprint(facts: ClusterFacts, node: str, path: str) -> str | 
 
 
 def ca_can_sign(facts: ClusterFacts, *, node: str) -> Verdict:
-    """Check that the cluster CA is valid for long enough to sign certificates."""
+    """Check that the cluster CA has its key and is valid for long enough to sign certificates."""
     certificates = _certificates_of(facts, node)
+    if certificates and (fault := _ca_fault(certificates)):
+        return unmet(
+            f"the cluster CA cannot sign certificates: {fault}; "
+            f"restore the file from a backup, or create a new CA: {PROGRAM} cluster.renew-certs --authority"
+        )
+    if certificates and certificates.keys and certificates.keys.problem:
+        return unmet(f"{CA_KEY} could not be read on {node}")
     authority = certificates.file(CA_CERTIFICATE) if certificates else None
     machine = next((node_facts.machine.value for node_facts in facts.nodes if node_facts.name == node), None)
     if authority is None or authority.expires_at is None or machine is None:

@@ -21,13 +21,13 @@ from pvefleet.engine import expected_findings
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.certificates import CA_CERTIFICATE, CERTIFICATES, NODE_CERTIFICATE
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.key_pairs import CA_KEY
 from pvefleet.facts.section import Section
 
 _ISSUE_SECONDS = 90.0
 """``pvecm updatecerts`` waits up to 80 s for /etc/pve to become quorate."""
 _RELOAD_SECONDS = 60.0
 _STEP_TIMEOUT = 20.0
-_KEY = "/etc/pve/priv/pve-root-ca.key"
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,7 +108,7 @@ class RenewCertificates(Procedure[RenewalPremise]):
                 cluster_health.all_nodes_responded,
                 *(partial(cluster_health.is_pmxcfs_writable, node=name) for name in premise.before),
             ),
-            act=(Command(first, ("rm", "-f", CA_CERTIFICATE, _KEY), 10.0), *_issue_commands(first)),
+            act=(Command(first, ("rm", "-f", CA_CERTIFICATE, CA_KEY), 10.0), *_issue_commands(first)),
             done=(partial(checks.certificate_was_replaced, node=first, path=CA_CERTIFICATE, since=premise.authority),),
             timeout=_STEP_TIMEOUT,
             expects=expected_findings.NEW_CA,

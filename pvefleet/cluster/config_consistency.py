@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 from pvefleet.cluster.membership import Membership, in_no_cluster, newest_corosync_conf, own_conf, was_removed
 from pvefleet.core.finding import Finding
 from pvefleet.core.fingerprint import is_in_another_cluster
-from pvefleet.core.node_name import node_name
+from pvefleet.core.node_name import node_name, same_host
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.findings.config import (
     CONF_COPIES_DIFFER,
@@ -116,11 +116,34 @@ def _inventory_findings(facts: ClusterFacts, membership: Membership, removed: Co
             yield NODE_OF_ANOTHER_CLUSTER.finding(node.name, message, evidence)
     if not membership.peers:
         return
+    surplus = {
+        node.name: node
+        for node in facts.nodes
+        if membership.by_name(node.name) is None
+        and node.name not in removed
+        and not (node.responded and in_no_cluster(node))
+    }
     for peer in membership.peers:
-        if not peer.listed:
-            message = f"cluster member {peer.name} is not listed in hosts.toml"
-            yield MEMBER_NOT_IN_INVENTORY.finding(peer.name, message)
-    for node in facts.nodes:
-        known = membership.by_name(node.name) is not None or node.name in removed
-        if not known and not (node.responded and in_no_cluster(node)):
-            yield NOT_IN_NODELIST.finding(node.name, f"{node.name} is in hosts.toml but not in the corosync nodelist")
+        if peer.listed:
+            continue
+        if entry := next((name for name, node in surplus.items() if same_host(node.pve_name, peer.name)), ""):
+            message = f"cluster member {peer.name} is spelled {surplus.pop(entry).pve_name} in hosts.toml"
+            fix = 'Set pve_name = "{subject}" for {node} in hosts.toml. Then check again: `pvefleet cluster.nodes`'
+            yield MEMBER_NOT_IN_INVENTORY.finding(peer.name, message, fix=fix, node=entry)
+        else:
+            yield MEMBER_NOT_IN_INVENTORY.finding(peer.name, f"cluster member {peer.name} is not listed in hosts.toml")
+    for name, node in surplus.items():
+        message = f"{name} is in hosts.toml but not in the corosync nodelist"
+        yield NOT_IN_NODELIST.finding(name, message, fix=_surplus_node_fix(node))
+
+
+def _surplus_node_fix(node: NodeFacts) -> str:
+    """Return the fix for a node outside the nodelist, if a join would be refused in the node's state."""
+    if not node.responded:
+        return "Remove {subject} from hosts.toml, or make it reachable. Then check again: `pvefleet cluster.nodes`"
+    if own_conf(node):
+        return (
+            "Remove {subject} from hosts.toml. To join it instead, first remove its own cluster configuration: "
+            "`pvefleet -H {subject} cluster.reset --plan`"
+        )
+    return ""

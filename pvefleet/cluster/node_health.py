@@ -5,14 +5,15 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 from typing import Any
 
+from pvefleet.cluster.clocks import clock_findings
 from pvefleet.cluster.membership import in_no_cluster
-from pvefleet.cluster.overload import is_unread_due_to_load, overload_findings
+from pvefleet.cluster.overload import describe_stall, is_unread_due_to_load, overload_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.node_name import node_name
 from pvefleet.core.versions import node_with_oldest_version
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import NOT_KEPT, Problem, ProblemKind, Seen
-from pvefleet.findings.health import CLOCK_OUT_OF_SYNC, PVE_VERSIONS_DIFFER
+from pvefleet.findings.health import PVE_VERSIONS_DIFFER
 from pvefleet.findings.node import HOSTNAME_MISMATCH
 from pvefleet.findings.output import OUTPUT_UNPARSABLE, SOURCE_NOT_RECORDED, SOURCE_UNREAD
 from pvefleet.findings.pmxcfs import PMXCFS_DISCONNECTED, PMXCFS_HANGS, PMXCFS_NOT_RUNNING, PMXCFS_READ_ONLY
@@ -23,8 +24,9 @@ def node_findings(facts: ClusterFacts) -> Iterator[Finding]:
     for node in facts.responding_nodes:
         yield from overload_findings(node)
         yield from _pmxcfs_findings(node)
-        yield from _hostname_and_clock_findings(facts, node)
+        yield from _hostname_findings(facts, node)
         yield from _source_findings(node)
+    yield from clock_findings(facts)
     versions = {node.name: node.version.value.version for node in facts.responding_nodes if node.version.value}
     if len(set(versions.values())) > 1:
         evidence = [f"{name} {version}" for name, version in versions.items()]
@@ -37,7 +39,9 @@ def node_findings(facts: ClusterFacts) -> Iterator[Finding]:
 def _pmxcfs_findings(node: NodeFacts) -> Iterator[Finding]:
     state = node.pmxcfs
     if state.kind is ProblemKind.TIMED_OUT and not is_unread_due_to_load(node, state):
-        yield PMXCFS_HANGS.finding(node.name, f"pmxcfs on {node.name} is unresponsive", ["reading /etc/pve timed out"])
+        evidence, fix = describe_stall(node, "pmxcfs")
+        message = f"pmxcfs on {node.name} is unresponsive"
+        yield PMXCFS_HANGS.finding(node.name, message, ["reading /etc/pve timed out", *evidence], fix=fix)
     elif state.value and not state.value.mounted:
         message = f"pmxcfs is not running on {node.name}"
         yield PMXCFS_NOT_RUNNING.finding(node.name, message, ["/etc/pve is not mounted"])
@@ -45,19 +49,10 @@ def _pmxcfs_findings(node: NodeFacts) -> Iterator[Finding]:
         yield PMXCFS_READ_ONLY.finding(node.name, f"/etc/pve on {node.name} is read-only although the node is quorate")
 
 
-def _hostname_and_clock_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
+def _hostname_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
     machine = node.machine.value
-    if machine is None:
-        return
-    if not facts.here and node_name(machine.hostname) != node.pve_name:
+    if machine and not facts.here and node_name(machine.hostname) != node.expected_name:
         yield _wrong_hostname_finding(node, machine.hostname)
-    if abs(machine.clock_offset) - machine.clock_uncertainty > facts.clock_limit:
-        direction = "ahead of" if machine.clock_offset > 0 else "behind"
-        yield CLOCK_OUT_OF_SYNC.finding(
-            node.name,
-            f"the clock on {node.name} is {abs(machine.clock_offset):.1f} s {direction} this host's clock",
-            [f"measured over one SSH round trip, accurate to within {machine.clock_uncertainty:.1f} s"],
-        )
 
 
 _CHECK_AGAIN = "Then check again: `pvefleet -H {subject} cluster.nodes`"
@@ -67,7 +62,7 @@ def _wrong_hostname_finding(node: NodeFacts, host_name: str) -> Finding:
     """Return the finding that the hostname differs from hosts.toml. The node's nodelist shows which one is wrong."""
     file, actual_name = node.conf_running_file.value or node.conf_cluster_file.value, node_name(host_name)
     members = {entry.name for entry in file.conf.nodes} if file else set()
-    match (actual_name in members, node.pve_name in members):
+    match (actual_name in members, node.expected_name in members):
         case (True, True):
             fix = "Correct the address of {subject} in hosts.toml, which is the address of {own}. " + _CHECK_AGAIN
         case (True, False):
@@ -80,7 +75,7 @@ def _wrong_hostname_finding(node: NodeFacts, host_name: str) -> Finding:
         case _:
             fix = ""
     message = f"the host at the address of {node.name} reports the hostname {host_name}"
-    return HOSTNAME_MISMATCH.finding(node.name, message, fix=fix, own=actual_name, name=node.pve_name)
+    return HOSTNAME_MISMATCH.finding(node.name, message, fix=fix, own=actual_name, name=node.expected_name)
 
 
 def _source_findings(node: NodeFacts) -> Iterator[Finding]:

@@ -9,13 +9,21 @@ from typing import Any
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.load import Load
-from pvefleet.facts.observation import ProblemKind, Seen, observations_in
+from pvefleet.facts.observation import ProblemKind, Seen, observations_at, observations_in
 from pvefleet.findings.certificates import NO_CERTIFICATE_SERVED, SERVED_CERTIFICATE_DIFFERS
 from pvefleet.findings.ha import LRM_LOST_LOCK
 from pvefleet.findings.node import NODE_OVERLOADED
 from pvefleet.findings.pmxcfs import PMXCFS_DISCONNECTED, PMXCFS_READ_ONLY
 from pvefleet.findings.quorum import QDEVICE_NOT_CONNECTED
 from pvefleet.findings.replication import JOBS_DIFFER
+
+FROM_COROSYNC = ("quorum", "links", "reach", "cmap", "qdevice", "health.knet")
+"""The attributes of :class:`NodeFacts` that cannot be read while corosync does not answer."""
+_FROM_DAEMON = {"pmxcfs": ("pmxcfs",), "corosync": FROM_COROSYNC}
+_BLOCKED_FIX = (
+    "A restart cannot end a process that is blocked in the kernel. Look for disk errors and hung tasks on {subject}: "
+    "`dmesg | tail -n 50`"
+)
 
 _FIXED_BY_RESTART = frozenset(
     {
@@ -32,9 +40,24 @@ _FIXED_BY_RESTART = frozenset(
 
 
 def is_unread_due_to_load(node: NodeFacts, seen: Seen[Any]) -> bool:
-    """Check that *seen* is unknown because *node* is overloaded: it timed out, or the probe of /etc/pve did."""
-    kind = node.pmxcfs.kind if seen.kind is ProblemKind.SKIPPED else seen.kind
-    return kind is ProblemKind.TIMED_OUT and node.load is not None and node.load.is_overloaded
+    """Check that *seen* is unknown because *node* is overloaded: it timed out, or the probe of /etc/pve did.
+
+    The load does not explain the timeout of a daemon that is known to be stopped or blocked.
+    """
+    cause = node.pmxcfs if seen.kind is ProblemKind.SKIPPED else seen
+    if cause.kind is not ProblemKind.TIMED_OUT or node.load is None or not node.load.is_overloaded:
+        return False
+    return not any(cause in observations_at(node, _FROM_DAEMON.get(stall.daemon, ())) for stall in node.stalls)
+
+
+def describe_stall(node: NodeFacts, daemon: str) -> tuple[list[str], str]:
+    """Return the evidence that *daemon* is stopped or blocked, if any, and a fix if a restart cannot help."""
+    stall = next((stall for stall in node.stalls if stall.daemon == daemon), None)
+    if stall is None:
+        return [], ""
+    state = "is stopped (state T)" if stall.stopped else "is blocked in the kernel (state D)"
+    evidence = f"{daemon} thread {stall.thread_id} {state} and has not run for at least {stall.seconds:.0f} s"
+    return [evidence], "" if stall.stopped else _BLOCKED_FIX
 
 
 def overload_findings(node: NodeFacts) -> Iterator[Finding]:
@@ -44,11 +67,12 @@ def overload_findings(node: NodeFacts) -> Iterator[Finding]:
     """
     if node.load is None or not node.load.is_overloaded:
         return
-    unread = dict.fromkeys(seen.source for seen in observations_in(node) if seen.kind is ProblemKind.TIMED_OUT)
+    timed_out = (seen for seen in observations_in(node) if seen.kind is ProblemKind.TIMED_OUT)
+    unread = dict.fromkeys(seen.source for seen in timed_out if is_unread_due_to_load(node, seen))
     if not unread:
         return
     evidence = [_describe_load(node.load), *(f"timed out: {source}" for source in unread)]
-    if node.pmxcfs.kind is ProblemKind.TIMED_OUT:
+    if is_unread_due_to_load(node, node.pmxcfs):
         evidence.insert(1, "skipped: all commands and files that need /etc/pve")
     yield NODE_OVERLOADED.finding(node.name, f"{node.name} is overloaded and could not be read completely", evidence)
 

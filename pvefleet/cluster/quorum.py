@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from parsers.corosync_quorumtool import QuorumStatus
 from pvefleet.cluster.config_consistency import running_config_version
 from pvefleet.cluster.membership import Membership, Partition, in_no_cluster, newest_corosync_conf
-from pvefleet.cluster.overload import is_unread_due_to_load, overload_findings
+from pvefleet.cluster.overload import describe_stall, is_unread_due_to_load, overload_findings
 from pvefleet.cluster.qdevice import configured_qdevice_votes
 from pvefleet.cluster.report import QuorumRow
 from pvefleet.core.finding import Finding
@@ -32,7 +32,7 @@ def quorum_row(facts: ClusterFacts, membership: Membership) -> QuorumRow:
     """Return the quorum state of the main partition. All values are None or empty if no node reported it."""
     status = _quorum_status(facts, membership.main)
     if membership.main is None or status is None:
-        return QuorumRow(None, None, None, None, None, (), None, ())
+        return QuorumRow(None, None, None, None, None, (), None, (), standalone=all(map(in_no_cluster, facts.nodes)))
     return QuorumRow(
         quorate=status.quorate,
         total=status.total_votes,
@@ -60,9 +60,9 @@ def corosync_findings(facts: ClusterFacts) -> Iterator[Finding]:
         elif is_unread_due_to_load(node, node.quorum):
             yield from overload_findings(node)
         elif problem.kind is ProblemKind.TIMED_OUT:
-            yield COROSYNC_UNRESPONSIVE.finding(
-                node.name, f"corosync on {node.name} is unresponsive", [problem.message]
-            )
+            evidence, fix = describe_stall(node, "corosync")
+            message = f"corosync on {node.name} is unresponsive"
+            yield COROSYNC_UNRESPONSIVE.finding(node.name, message, [problem.message, *evidence], fix=fix)
         elif problem.kind in (ProblemKind.FAILED, ProblemKind.ABSENT):
             yield COROSYNC_NOT_RUNNING.finding(node.name, f"corosync is not running on {node.name}", [problem.message])
 

@@ -47,6 +47,7 @@ class QuorumRow:
         flags: the votequorum flags.
         qdevice_votes: the votes that the QDevice casts now; None if there is no QDevice.
         seen_by: the nodes that report this state.
+        standalone: whether no node is in a cluster, so that quorum does not apply.
     """
 
     quorate: bool | None
@@ -57,6 +58,7 @@ class QuorumRow:
     flags: tuple[str, ...]
     qdevice_votes: int | None
     seen_by: tuple[str, ...]
+    standalone: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any
 
 from pvefleet.cluster.node_health import unread_source_findings
+from pvefleet.cluster.overload import FROM_COROSYNC
 from pvefleet.core.errors import SourceUnread
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
@@ -15,9 +16,6 @@ from pvefleet.facts.observation import ProblemKind, Seen, observations_at, obser
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD
 from pvefleet.findings.pmxcfs import PMXCFS_HANGS
 from pvefleet.findings.quorum import COROSYNC_UNRESPONSIVE
-
-FROM_COROSYNC = ("quorum", "links", "reach", "cmap", "qdevice", "health.knet")
-"""The attributes of :class:`NodeFacts` that cannot be read while corosync does not answer."""
 
 _SHARED = ("guests.files", "ha.files", "replication.jobs", "replication.storages")
 """Files in /etc/pve, for which one node's copy is enough. Every procedure that reads them depends on them."""

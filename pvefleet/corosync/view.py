@@ -54,7 +54,7 @@ def _print_head(report: CorosyncReport, console: Console) -> None:
         version.append(" on all responding nodes", "unseen")
     elif running:
         version.append(f", running: {', '.join(map(str, sorted(running)))}", "warn")
-    print_heading(report, [("Config version", version)], console)
+    print_heading(report, [("Config version", version)] if report.config_version or running else [], console)
 
 
 def _settings(report: CorosyncReport) -> _Table:

@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from time import strptime
 
 from parsers.errors import ParseError
+from pvefleet.facts import key_pairs
+from pvefleet.facts.key_pairs import KeyPair, KeyRole, KeyState
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
@@ -43,6 +45,13 @@ class CertificateFacts:
     files: Seen[tuple[Certificate, ...]]
     served: Seen[Certificate]
     signed: Seen[bool]
+    keys: Seen[tuple[KeyPair, ...]] | None = None
+
+    @property
+    def broken_keys(self) -> dict[KeyRole, KeyPair]:
+        """The key pairs whose private key is known to be unusable."""
+        pairs = (self.keys.value or ()) if self.keys else ()
+        return {pair.role: pair for pair in pairs if pair.state is not KeyState.MATCHES}
 
     def file(self, path: str) -> Certificate | None:
         """Return the certificate at *path*, or None if it is missing or was not read."""
@@ -89,6 +98,7 @@ SOURCES = (
     Source("certificates", _READ, 4, needs_pmxcfs=True),
     Source("certificate-served", _ASK_PVEPROXY, 5),
     Source("certificate-signed", _VERIFY, 4, needs_pmxcfs=True),
+    key_pairs.SOURCE,
 )
 
 
@@ -98,6 +108,7 @@ def parse_certificates(answers: Answers) -> CertificateFacts:
         files=answers.read("certificates", "openssl x509", _files),
         served=answers.read("certificate-served", "openssl s_client", lambda text: _certificate("", text.splitlines())),
         signed=answers.read("certificate-signed", "openssl verify", _signed, absent=("is missing",)),
+        keys=key_pairs.parse_key_pairs(answers),
     )
 
 

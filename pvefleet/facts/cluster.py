@@ -10,6 +10,7 @@ from math import ceil
 from pvefleet.core.errors import OutcomeUnknown, TimedOut
 from pvefleet.core.inventory import SLOW_NODE_SECONDS, NodeEntry
 from pvefleet.core.node import Node, Outcome
+from pvefleet.core.node_name import node_name
 from pvefleet.core.remote_files import run_script
 from pvefleet.facts import (
     black_box,
@@ -22,6 +23,7 @@ from pvefleet.facts import (
     load,
     machine,
     pmxcfs,
+    stalls,
 )
 from pvefleet.facts.backups import BACKUP_LIST, CACHED_BACKUP_LIST
 from pvefleet.facts.base import BASE, QUORUM
@@ -223,11 +225,26 @@ def assemble(raw_facts: RawFacts) -> ClusterFacts:
     return ClusterFacts(
         raw_facts.cluster,
         raw_facts.taken_at,
-        nodes,
+        tuple(_with_actual_name(node, nodes) for node in nodes),
         raw_facts.clock_limit,
         raw_facts.here,
         not_recorded=raw_facts.not_recorded,
     )
+
+
+def _with_actual_name(node: NodeFacts, nodes: Sequence[NodeFacts]) -> NodeFacts:
+    """Return *node* under its name in the nodelist, if hosts.toml gives it a name that no nodelist has.
+
+    The wrong name is then one finding, which blocks every change, instead of a missing and a surplus node.
+    """
+    actual = node_name(node.machine.value.hostname) if node.machine.value else node.pve_name
+    if any(other.pve_name == actual for other in nodes):
+        return node
+    files = (seen.value for other in nodes for seen in (other.conf_cluster_file, other.conf_running_file))
+    members = {entry.name for file in files if file for entry in file.conf.nodes}
+    if actual not in members or node.pve_name in members:
+        return node
+    return replace(node, pve_name=actual, misnamed_as=node.pve_name)
 
 
 def _node_facts(
@@ -267,6 +284,7 @@ def _node_facts(
         agent_lookup=answers.read("agent", black_box.FOLDER, str) if "agent" in answers.by_name else None,
         host_key_known=health.host_key_known(answers),
         load=load.highest(answers.load_samples),
+        stalls=stalls.parse_stalls(answers.load_samples),
         sections=sections,
         values={section.name: section.parse(answers) for section in parsed},
     )

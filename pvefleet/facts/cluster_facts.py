@@ -51,6 +51,7 @@ if TYPE_CHECKING:
     from pvefleet.facts.qnetd import QnetdFacts
     from pvefleet.facts.replication import ReplicationFacts
     from pvefleet.facts.room import CapacityFacts
+    from pvefleet.facts.stalls import Stall
     from pvefleet.facts.volumes import StorageVolumes
     from pvefleet.facts.zfs import ZfsFacts
 
@@ -157,6 +158,10 @@ class NodeFacts(Composite):
     """Identifies the cluster that the node is in."""
     load: Load | None = None
     """The highest load that was sampled during the poll; None if it is unknown, as in an older recording."""
+    stalls: tuple[Stall, ...] = ()
+    """The threads of pmxcfs and corosync that did not run during the poll. Only busy nodes are sampled."""
+    misnamed_as: str = ""
+    """The wrong name that hosts.toml gives this cluster member. *pve_name* is then the member's actual name."""
     sections: frozenset[Section] = frozenset()
     """The sections that the poll requested."""
     values: Mapping[str, Any] = field(default_factory=dict, hash=False)
@@ -201,6 +206,11 @@ class NodeFacts(Composite):
     def responded(self) -> bool:
         """Whether the node responded to the poll."""
         return self.error is None
+
+    @property
+    def expected_name(self) -> str:
+        """The hostname that hosts.toml expects, without a domain."""
+        return self.misnamed_as or self.pve_name
 
     def __getitem__(self, section: ParsedSection[T]) -> T:
         """Return the value of *section*. If the node did not respond, its observations carry the node's error.

@@ -19,7 +19,7 @@ from typing import TypeVar
 
 from parsers.errors import ParseError
 from pvefleet.core.remote_files import SINGLE_READ
-from pvefleet.facts import load
+from pvefleet.facts import load, stalls
 from pvefleet.facts.observation import Problem, ProblemKind, Seen
 
 T = TypeVar("T")
@@ -176,6 +176,7 @@ _QUICK_JOB = "_quick"
 _TAIL = f"""\
 wait
 }} >/dev/null 2>&1 </dev/null
+{stalls.SAMPLE_AGAIN}\
 sample_load
 printf '\\n@%s stderr\\n' "$nonce" >"${{d}}stderr"
 set --
@@ -220,6 +221,7 @@ def compose_script(sources: Sequence[Source], probe: Source, *, defer_if_busy: b
     lines = [
         _HEAD,
         _DEFER if defer_if_busy else "",
+        stalls.SAMPLE if slowdown > 1 else "",
         _RUNNER,
         f"export slowdown={slowdown}\n",
         f"names='{' '.join(names)}'\n{{\n",

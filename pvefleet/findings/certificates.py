@@ -67,3 +67,14 @@ NO_CERTIFICATE_SERVED = Kind(
     "Restart pveproxy and check its log on {subject}: `systemctl restart pveproxy; journalctl -u pveproxy -n 50`",
     acceptable=True,
 )
+
+PRIVATE_KEY_UNUSABLE = Kind(
+    "CRT-W-0008",
+    "private key is missing or does not match",
+    "A private key is missing, unreadable, or does not belong to its certificate or public key. Without the CA's key, "
+    "Proxmox VE silently creates a new CA when pveproxy starts or a certificate is renewed. Without the other keys, "
+    "the web interface, its logins, or SSH between the nodes fail.",
+    "Restore the key from a backup, or create a new pair. For a node certificate: `pvefleet -H {subject} "
+    "cluster.renew-certs`",
+    acceptable=True,
+)

@@ -6,9 +6,10 @@ from pvefleet.findings.kind import Kind
 
 CLOCK_OUT_OF_SYNC = Kind(
     "CLK-W-0001",
-    "node clock is out of sync",
-    "The node's clock differs from the clock of the host running pvefleet by more than the policy allows. Log "
-    "timestamps, replica ages and certificate validity checks are unreliable.",
+    "clock is out of sync",
+    "The clock of a node, or of the workstation, differs from most nodes' clocks by more than the policy allows. If no "
+    "two nodes agree, the workstation is the reference. Log timestamps, replica ages and certificate validity checks "
+    "are unreliable.",
     "Check the time synchronization on {subject}: `chronyc tracking`",
     acceptable=True,
 )
@@ -50,8 +51,8 @@ HOSTNAME_RESOLVES_WRONG = Kind(
 NAME_RESOLVES_DIFFERENTLY = Kind(
     "NAM-W-0002",
     "hostname resolves differently on different nodes",
-    "Migration, consoles and SSH between nodes use hostnames, so each name must resolve to the same address on every "
-    "node.",
+    "The name resolves to different addresses, so connections by name can reach the wrong host. Another node's name "
+    "need not resolve at all, unless corosync.conf uses it as a link address.",
     "Make /etc/hosts or DNS consistent on all nodes. Compare the results: `pvefleet -H {nodes} cluster.exec -- getent "
     "hosts {subject}`",
     acceptable=True,

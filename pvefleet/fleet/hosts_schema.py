@@ -1,4 +1,4 @@
-"""The schema of hosts.toml and its strict decoding: unknown keys are rejected, and types are not converted.
+"""The schema of hosts.toml and its strict decoding: unknown keys are rejected, and only quoted numbers are converted.
 
 :mod:`pvefleet.fleet.inventory` checks the relations between values, such as duplicate names and unknown group members.
 """
@@ -15,6 +15,7 @@ from typing import Any, Literal, TypeVar
 from pvefleet.core.evidence import Level
 from pvefleet.core.inventory import MAX_TIMEOUT_SECONDS, PasswordSource, Policy, SnapshotPolicy
 from pvefleet.fleet.addresses import check_host, parse_endpoint
+from pvefleet.fleet.toml_file import unquote_number
 
 T = TypeVar("T")
 Keys = tuple[str, ...]
@@ -181,6 +182,8 @@ def _tables(read: Callable[[Any, Keys], T], value: object, keys: Keys) -> dict[s
 
 
 def _scalar(kind: type, wanted: str, value: object, keys: Keys) -> object:
+    if kind in (int, float):
+        value = unquote_number(value)
     if kind is float and type(value) is int:
         return float(value)
     if type(value) is not kind:

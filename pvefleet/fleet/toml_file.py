@@ -45,6 +45,14 @@ def read_toml(path: Path, *, secret: bool = False) -> dict[str, Any]:
     return tables
 
 
+def unquote_number(value: Any) -> Any:
+    """Return the number in a string such as ``"50"`` or ``"1.5"``, and any other *value* unchanged."""
+    match = re.fullmatch(r"[+-]?[0-9]{1,18}(\.[0-9]{1,18})?", value.strip()) if isinstance(value, str) else None
+    if match is None:
+        return value
+    return float(match[0]) if match[1] else int(match[0])
+
+
 def _syntax_error(path: Path, text: str, error: str, *, secret: bool) -> UsageError:
     """Return the error for invalid TOML, with the line number (found here or taken from *error*) and a correction."""
     from pvefleet.fleet import toml_lines

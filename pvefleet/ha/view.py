@@ -33,7 +33,7 @@ from pvefleet.ha.tables_view import (
     print_services,
     state_label,
 )
-from pvefleet.views.heading import print_heading, print_report_findings, quorum_text
+from pvefleet.views.heading import print_heading, print_report_findings, quorum_lines
 
 _HA_STYLE = {
     HaState.ARMED: "good",
@@ -131,7 +131,7 @@ def _print_reasons(rows: Sequence[HaGroupRow | HaRuleRow], console: Console) -> 
 def _print_head(report: HaReport, console: Console) -> None:
     summary, manager = report.summary, report.manager
     lines = [
-        ("Quorum", quorum_text(report.quorum)),
+        *quorum_lines(report.quorum),
         ("HA", _state(summary)),
         ("CRM master", _manager(manager.node, manager.state, manager.age_seconds)),
         ("Resources", _counts(summary, str(summary.services))),

@@ -199,8 +199,8 @@ def _hostname_findings(facts: ClusterFacts, pairs: Pairs, joiners: Collection[st
     for pair in pairs.all:
         valid = node_addresses.get(pair.target, set()) - node_addresses.get(pair.source, set())
         concerned = pair.source in joiners or pair.target in joiners
-        if concerned and pair.resolves is not None and valid and not valid & set(pair.resolves):
-            wrong[pair.target].append(f"on {pair.source}: resolves to {', '.join(pair.resolves) or 'no address'}")
+        if concerned and pair.resolves and valid and not valid & set(pair.resolves):
+            wrong[pair.target].append(f"on {pair.source}: resolves to {', '.join(pair.resolves)}")
     for name, evidence in wrong.items():
         message = f"hostname {nodes[name].pve_name} does not resolve to an address of {name} on some nodes"
         yield NAME_RESOLVES_WRONG_ON_PEER.finding(

@@ -29,7 +29,7 @@ _ENTRY_KEYS: dict[str, tuple[tuple[type, ...], str]] = {
     "guests": ((str, int), "a string or a single VMID"),
     "nodes": ((list,), "a list of node names"),
     "schedule": ((str,), "a string"),
-    "rate": ((int, float), "a number"),
+    "rate": ((int, float, str), "a number"),
     "comment": ((str,), "a string"),
     "disabled": ((bool,), "true or false"),
 }
@@ -92,12 +92,12 @@ def _parse_entry(fleet: Fleet, location: str, row: dict[str, Any]) -> Declaratio
             raise UsageError(f"{location}: {key} must be {wanted}", hint=_EXAMPLE)
     if missing := [key for key in ("guests", "nodes") if not row.get(key)]:
         raise UsageError(f"{location}: {missing[0]} is missing", hint=_EXAMPLE)
-    guests, rate = str(row["guests"]), row.get("rate")
+    guests = str(row["guests"])
     try:
         parse(guests)
         settings = JobSettings(
             _parse_schedule(fleet, row.get("schedule", DEFAULT_SCHEDULE)),
-            _parse_rate(NO_RATE if rate is None else f"{rate:g}"),
+            _parse_rate(str(row.get("rate", NO_RATE))),
             _parse_comment(row.get("comment", "")),
             row.get("disabled", False),
         )

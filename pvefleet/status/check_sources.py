@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from pvefleet.cluster.membership import in_no_cluster, membership
 from pvefleet.cluster.node_health import unread_source_findings
+from pvefleet.cluster.overload import FROM_COROSYNC
 from pvefleet.cluster.quorum import corosync_findings
 from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
-from pvefleet.cluster.unread_sources import FROM_COROSYNC
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind, observations_at, observations_in

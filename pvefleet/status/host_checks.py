@@ -39,7 +39,7 @@ _HA = frozenset({"pve-ha-crm", "pve-ha-lrm"})
 
 def health_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
     """Yield the health problems of each node, and the differences between the nodes."""
-    yield from _differences(facts)
+    yield from _differences(facts, membership)
     off = _stopped_ha_units(facts, membership)
     if off:
         subject = facts.cluster or facts.here or "cluster"
@@ -60,7 +60,7 @@ def health_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
             yield NTP_NOT_SYNCHRONIZED.finding(node.name, f"the clock on {node.name} is not synchronized by NTP")
 
 
-def _differences(facts: ClusterFacts) -> Iterator[Finding]:
+def _differences(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
     subject = facts.cluster or facts.here or "cluster"
     by_node = corosync_versions(facts)
     if len(set(by_node.values())) > 1:
@@ -69,13 +69,21 @@ def _differences(facts: ClusterFacts) -> Iterator[Finding]:
         yield COROSYNC_VERSIONS_DIFFER.finding(subject, message, evidence, node=node_with_oldest_version(by_node))
     keys = {n.name: n.health.authkey.value for n in facts.responding_nodes if n.health and n.health.authkey.value}
     yield from authkey_findings(subject, keys)
-    yield from _name_resolution_findings(facts)
+    yield from _name_resolution_findings(facts, membership)
 
 
-def _name_resolution_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def _name_resolution_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
+    """Yield a finding for each node name that resolves to different addresses.
+
+    The installer puts only the node's own name into /etc/hosts, and nodes connect to each other by address. Another
+    node's name therefore has to resolve only if corosync.conf uses it as a link address.
+    """
+    link_addresses = {address for peer in membership.peers for _, address in peer.addresses}
     seen: dict[str, dict[frozenset[str], list[str]]] = {}
     for node in facts.responding_nodes:
         for resolved in (node.health.names.value or ()) if node.health else ():
+            if not resolved.addresses and resolved.name not in link_addresses:
+                continue
             answers = frozenset(address for address in resolved.addresses if not _loopback(address))
             if not answers and resolved.name == node.pve_name:
                 continue  # _own_name reports that a node cannot resolve itself.

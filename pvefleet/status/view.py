@@ -16,7 +16,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.ha.view import ha_summary_text
 from pvefleet.replication.view import summary_line
 from pvefleet.views.console import print_advice, shows_all_columns
-from pvefleet.views.heading import Line, print_heading, print_report_findings, qdevice_state, qdevice_text, quorum_text
+from pvefleet.views.heading import Line, print_heading, print_report_findings, qdevice_state, qdevice_text, quorum_lines
 from pvefleet.views.links import print_link_list, print_link_matrix
 from pvefleet.views.rows import Cell, Column, print_rows
 
@@ -38,6 +38,7 @@ _STATE_LABEL = {
 }
 _UNKNOWN: Cell = ("?", "unseen")
 _NOTHING: Cell = ("-", "unseen")
+_MEMBER_COLUMNS = frozenset({"QUORUM", "ADDRESSES", "VOTES", "ID", "CONFIG"})
 
 
 def print_status(report: StatusReport, console: Console) -> None:
@@ -76,13 +77,12 @@ def print_links(report: LinksReport, console: Console) -> None:
 def status_lines(report: StatusReport) -> list[Line]:
     """Return the summary lines above the node table: quorum, QDevice, links, HA, replication and overrides."""
     quorum = report.quorum
-    on_its_own = [row.state for row in report.nodes] == [NodeState.NOT_CLUSTERED]
-    lines = [("Quorum", Text("not applicable (standalone node)") if on_its_own else quorum_text(quorum))]
+    lines = quorum_lines(quorum)
     if quorum.expected != quorum.highest_expected:
         lines.append(("Expected votes", Text(f"{quorum.expected}, highest expected {quorum.highest_expected}")))
     if report.qdevice is not None:
         lines.append(("QDevice", qdevice_text(report.qdevice)))
-    if report.config_version is None and not on_its_own:
+    if report.config_version is None and not quorum.standalone:
         lines.append(("Config version", Text("differs between nodes, or unknown", "warn")))
     if report.links and _links_are_healthy(report):
         numbers = ", ".join(str(number) for number in sorted({row.link for row in report.links}))
@@ -128,7 +128,7 @@ def node_table(
         columns.append(_VOTES)
     if detailed:
         columns += _DETAILS
-    rows = [[cell(node) for _, cell in columns] for node in nodes]
+    rows = [[cell(node) if _applies_to(node, column) else _NOTHING for column, cell in columns] for node in nodes]
     if qdevice is not None:
         state = qdevice_state(qdevice)
         cells: dict[str, Cell] = {
@@ -139,6 +139,11 @@ def node_table(
         }
         rows.append([cells.get(column.name, _NOTHING) for column, _ in columns])
     return [column for column, _ in columns], rows
+
+
+def _applies_to(node: NodeRow, column: Column) -> bool:
+    """Check that the column has a meaning for the node. A reinstalled node is standalone but still has a node ID."""
+    return node.state is not NodeState.NOT_CLUSTERED or node.nodeid is not None or column.name not in _MEMBER_COLUMNS
 
 
 def _links_are_healthy(report: StatusReport) -> bool:

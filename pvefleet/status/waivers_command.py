@@ -47,6 +47,8 @@ def _waiver(path: Path, number: int, row: Any) -> Waiver:
             expires = None
     if type(expires) is not date:
         raise UsageError(f"{where}: expires must be a date, such as 2027-06-30")
+    if type(row.get("subject")) is int:
+        row = {**row, "subject": str(row["subject"])}  # A VMID.
     for key in ("code", "subject", "owner", "reason"):
         if not isinstance(row.get(key, ""), str):
             raise UsageError(f"{where}: {key} must be a string")

@@ -30,6 +30,11 @@ def print_next(head: Headline, console: Console) -> None:
     print_advice("next: ", head.next, console)
 
 
+def quorum_lines(quorum: QuorumRow) -> list[Line]:
+    """Return the summary line about quorum, or no line if the nodes are not in a cluster."""
+    return [] if quorum.standalone else [("Quorum", quorum_text(quorum))]
+
+
 def quorum_text(quorum: QuorumRow) -> Text:
     """Return a short description of the quorum state and the votes."""
     if quorum.quorate is None:

@@ -30,7 +30,9 @@ def test_host_name_resolves_to_a_local_address(host: Host) -> None:
 
 def test_other_node_names_resolve_correctly(host: Host, others: dict[str, str]) -> None:
     for name, address in others.items():
-        assert address in host.run("getent ahosts %s", name).stdout.split(), name
+        resolved = host.run("getent ahosts %s", name).stdout.split()
+        # Nodes connect to each other by address, so another node's name need not resolve.
+        assert not resolved or address in resolved, name
 
 
 def test_pmxcfs_is_mounted_and_writable(host: Host) -> None:

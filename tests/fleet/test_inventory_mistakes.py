@@ -26,7 +26,7 @@ MISTAKES = {
         "clusters.c.nodes.n.address: must be a quoted string, not an integer",
         "",
     ),
-    "text for a number": (NODE + 'port = "22"', "pve01.port: must be an integer, not a string", ""),
+    "text for a number": (NODE + 'port = "ssh"', "pve01.port: must be an integer, not a string", ""),
     "true for a number": (NODE + "port = true", "pve01.port: must be an integer, not a boolean", ""),
     "fraction for a port": (NODE + "port = 22.5", "pve01.port: must be an integer", ""),
     "a date": (
@@ -221,7 +221,7 @@ SHOWN = {
         "[clusters.c]\nnodes = ['a', 'b']",
         'change line 2 to: nodes = { a = { address = "a" }, b = { address = "b" } }',
     ),
-    "text for a number": (NODE + 'port = "22"', "change line 3 to: port = 22"),
+    "a fraction for a port": (NODE + "port = 22.0", "change line 3 to: port = 22"),
     "text for a list": (NODE + "links = 'a, b'", 'change line 3 to: links = ["a", "b"]'),
     "text for yes": (NODE + "[clusters.prod]\ndefault = 'yes'", "change line 4 to: default = true"),
     "copied from ip addr": (

@@ -79,7 +79,9 @@ def test_where_all_gets_through_nothing_is_found() -> None:
         ),
         (lambda net: net.lossy.update(into(NEW, 1)), [("PFL-W-0041", f"{NEW}/link1")]),
         (lambda net: net.mute.update(into(NEW, 0)), [("PFL-W-0030", f"{NEW}/link0")]),
-        (lambda net: net.names.update({("pve01", NEW): []}), [("PFL-W-0031", NEW)]),
+        (lambda net: net.names.update({("pve01", NEW): ["192.0.2.77"]}), [("PFL-W-0031", NEW)]),
+        # The installer's /etc/hosts has only the node's own name.
+        (lambda net: net.names.update({("pve01", NEW): [], (NEW, "pve01"): []}), []),
         (lambda net: net.names.update({(NEW, "pve02"): ["127.0.1.1"]}), [("PFL-W-0031", "pve02")]),
         (lambda net: net.broken.update({NEW: CommandResult(127, b"", b"python3: not found")}), [("PFL-W-0033", NEW)]),
         (lambda net: net.gone.add("pve02"), [("PFL-W-0033", "pve02")]),

@@ -101,15 +101,28 @@ def test_one_nodes_view_never_says_that_the_cluster_is_well(monkeypatch: pytest.
     assert printed.count("online") == 1
 
 
-def test_a_host_on_its_own_needs_no_quorum() -> None:
-    world = World(1)
-    world["pve01"].corosync = "absent"
+@pytest.mark.parametrize("count", [1, 3])
+def test_nodes_without_a_cluster_have_no_quorum_or_config_version(count: int) -> None:
+    world = World(0)
+    for number in range(1, count + 1):
+        world.newcomer(f"pve0{number}")
     out = io.StringIO()
 
     present(status_report(world.facts()), as_json=False, out=out)
 
-    assert "Quorum  not applicable (standalone node)" in out.getvalue()
-    assert "Config version" not in out.getvalue()
+    assert "standalone" in out.getvalue()
+    assert [text for text in ("Quorum", "Config version", "?") if text in out.getvalue()] == []
+
+
+def test_quorum_is_unknown_while_an_unreachable_node_may_be_in_a_cluster() -> None:
+    world = World(1)
+    world.kill("pve01")
+    world.newcomer("pve02")
+    out = io.StringIO()
+
+    present(status_report(world.facts()), as_json=False, out=out)
+
+    assert "unknown: no node reported its quorum state" in out.getvalue()
 
 
 def test_json_is_one_document_with_every_key_and_null_for_the_unknown() -> None:

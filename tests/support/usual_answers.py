@@ -113,6 +113,9 @@ class UsualAnswers:
     def _certificate_signed(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "yes\n", ""
 
+    def _key_pairs(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, f"ca matches {certificates.AUTHORITY} /etc/pve/priv/pve-root-ca.key\n", ""
+
     def _acme(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "", ""
 

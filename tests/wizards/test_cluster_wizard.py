@@ -210,7 +210,7 @@ def test_only_a_yes_is_consent_and_what_is_neither_is_asked_again(
         ('node = ["a"]', 'change line 2 to: nodes = ["a"]'),
         ('nodes = "pve01, pve02"', 'change line 2 to: nodes = ["pve01", "pve02"]'),
         ("qdevice = 192.0.2.9", 'change line 2 to: qdevice = "192.0.2.9"'),
-        ('links = "2"', "change line 2 to: links = 2"),
+        ("links = 2.0", "change line 2 to: links = 2"),
     ],
 )
 def test_a_mistake_in_a_file_of_answers_is_shown_with_the_right_line(tmp_path: Path, line: str, says: str) -> None:

@@ -1,0 +1,106 @@
+"""Both halves of each key pair are checked, and a renewal never replaces the CA unasked."""
+
+from __future__ import annotations
+
+import subprocess
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from pvefleet.certificates.renew_certificates import RenewCertificates
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine import planning, runs
+from pvefleet.facts import key_pairs
+from pvefleet.facts.certificates import CERTIFICATES
+from pvefleet.status.check import check_report
+from tests.support.certificate_stage import staged
+from tests.support.certificates import AUTHORITY, CUSTOM, NODE, shown
+from tests.support.sources import run
+from tests.support.waiting import HANGS
+from tests.support.world import World
+
+CA_KEY_MISSING = (0, f"ca missing {AUTHORITY} {key_pairs.CA_KEY}\n", "")
+FILES = """
+mkdir -p etc/pve/priv etc/pve/local etc/default etc/ssh root/.ssh
+pair() { openssl req -x509 -newkey ed25519 -nodes -subj /CN=test -out "$1" -keyout "$2"; }
+pair etc/pve/pve-root-ca.pem etc/pve/priv/pve-root-ca.key
+pair etc/pve/local/pve-ssl.pem etc/pve/local/pve-ssl.key
+pair etc/pve/local/pveproxy-ssl.pem custom.key
+echo "TLS_KEY_FILE=\\"$PWD/custom.key\\" # outside /etc/pve" >etc/default/pveproxy
+openssl genpkey -algorithm ed25519 | tee etc/pve/priv/authkey.key | openssl pkey -pubout >etc/pve/authkey.pub
+ssh-keygen -t ed25519 -N '' -C 'root at pve01' -f root/.ssh/id_rsa
+ssh-keygen -t ed25519 -N '' -f etc/ssh/ssh_host_rsa_key
+"""
+DAMAGE = """
+rm etc/pve/priv/pve-root-ca.key
+mv custom.key etc/pve/local/pve-ssl.key
+echo junk >etc/pve/priv/authkey.key
+cp root/.ssh/id_rsa etc/ssh/ssh_host_rsa_key
+ssh-keygen -p -P '' -N passphrase -a 1 -f root/.ssh/id_rsa
+"""
+
+
+def states_after(script: str, root: Path) -> list[str]:
+    subprocess.run(["/bin/sh", "-ec", script], cwd=root, check=True, capture_output=True, timeout=HANGS)
+    shell = key_pairs.SOURCE.shell.replace("/root/", "/ROOT/").replace("/etc/", f"{root}/etc/")
+    source = replace(key_pairs.SOURCE, shell=shell.replace("/ROOT/", f"{root}/root/"), seconds=HANGS)
+    seen = key_pairs.parse_key_pairs(run(source))
+    assert seen is not None
+    return [pair.state for pair in seen.value or ()]
+
+
+def test_real_keys_are_compared_with_their_public_halves(tmp_path: Path) -> None:
+    assert states_after(FILES, tmp_path) == ["matches"] * 6
+    assert states_after(DAMAGE, tmp_path) == ["missing", "differs", "missing", "unreadable", "unreadable", "differs"]
+
+
+def findings_of(world: World) -> tuple[Finding, ...]:
+    return check_report(world.facts(CERTIFICATES)).findings
+
+
+def test_a_missing_ca_key_is_one_finding_for_the_cluster() -> None:
+    world = World(3)
+    for node in world.nodes.values():
+        node.overrides["key-pairs"] = CA_KEY_MISSING
+
+    (finding,) = findings_of(world)
+
+    assert (finding.code, finding.subject) == ("CRT-W-0008", "lab")
+    assert finding.message == "private key /etc/pve/priv/pve-root-ca.key is missing"
+
+
+@pytest.mark.parametrize("missing", [NODE, AUTHORITY])
+def test_no_fix_runs_updatecerts_while_the_ca_is_incomplete(missing: str) -> None:
+    world = World(1)
+    files = "".join(f"missing={path}\n" if path == missing else shown(path) for path in (NODE, AUTHORITY))
+    world["pve01"].overrides["certificates"] = (0, files, "")
+    if missing == NODE:
+        world["pve01"].overrides["key-pairs"] = CA_KEY_MISSING
+
+    commands = {finding.commands for finding in findings_of(world) if finding.code.startswith("CRT")}
+
+    assert commands == {(f"{PROGRAM} cluster.renew-certs --authority",)}
+
+
+def test_a_custom_certificate_without_its_key_is_not_fixed_by_a_reload() -> None:
+    world = World(3)
+    files = shown(CUSTOM, mark="CC") + shown(NODE) + shown(AUTHORITY, mark="CA")
+    world["pve02"].overrides |= {"certificates": (0, files, ""), "key-pairs": (0, f"custom missing {CUSTOM} key\n", "")}
+
+    assert [(finding.code, finding.subject) for finding in findings_of(world)] == [("CRT-W-0008", "pve02")]
+
+
+def test_a_renewal_without_the_ca_key_is_refused(tmp_path: Path) -> None:
+    stage = staged(tmp_path / "stage")
+    for node in stage.world.nodes.values():
+        node.overrides["key-pairs"] = CA_KEY_MISSING
+    site, before = stage.process("one").site(), stage.mark("pve01", NODE)
+    procedure = RenewCertificates()
+
+    with pytest.raises(Refused, match=r"pve-root-ca\.key is missing.*--authority"):
+        runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
+
+    assert stage.mark("pve01", NODE) == before

@@ -1,0 +1,126 @@
+"""A wrong name or clock is one finding about the host that is wrong, and a stock /etc/hosts is no finding."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from pvefleet.cluster.identity import identity_findings
+from pvefleet.cluster.report import ClusterReport
+from pvefleet.facts.cluster import assemble
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.health import HEALTH
+from pvefleet.facts.room import ROOM
+from pvefleet.status.check import check_report
+from pvefleet.status.reports import STATUS_SECTIONS, status_report
+from tests.support.scenarios.findings_one_cause import cluster as cluster_with_guests
+from tests.support.world import World
+
+
+def codes(report: ClusterReport) -> list[tuple[str, str]]:
+    return [(finding.code, finding.subject) for finding in report.findings]
+
+
+def stock_cluster() -> World:
+    """Return a cluster in which each node resolves only its own name."""
+    world = World(3)
+    for node in world.nodes.values():
+        others = "".join(f"{name}\n" for name in world.nodes if name != node.name)
+        node.overrides["names"] = (0, f"{node.name} 10.77.0.{node.nodeid}\n{others}", "")
+    return world
+
+
+def test_the_installers_hosts_file_gives_no_finding() -> None:
+    assert codes(check_report(stock_cluster().facts(HEALTH))) == []
+
+
+@pytest.mark.parametrize("address", ["192.0.2.9", "127.0.1.1"])
+def test_a_wrong_address_for_another_node_is_still_reported(address: str) -> None:
+    world = stock_cluster()
+    world["pve02"].overrides["names"] = (0, f"pve02 10.77.0.2\npve01 {address}\npve03\n", "")
+
+    assert codes(check_report(world.facts(HEALTH))) == [("NAM-W-0002", "pve01")]
+
+
+def test_a_name_that_is_a_link_address_must_resolve() -> None:
+    world = stock_cluster()
+    conf = world.answer("pve01", "conf-local")[1]
+    assert isinstance(conf, str)
+    for node in world.nodes.values():
+        node.overrides |= dict.fromkeys(("conf-local", "conf-cluster"), (0, conf.replace("10.77.0.1", "pve01"), ""))
+
+    assert ("NAM-W-0002", "pve01") in codes(check_report(world.facts(HEALTH)))
+
+
+def facts_with_first_node_listed_as(world: World, name: str) -> ClusterFacts:
+    poll = world.look(*STATUS_SECTIONS, HEALTH, GUEST_CONFIGS, ROOM)
+    return assemble(replace(poll, nodes=((name, name), *poll.nodes[1:])))
+
+
+@pytest.mark.parametrize("name", ["PVE01", "first"])
+def test_a_wrong_name_in_the_inventory_is_one_finding(name: str) -> None:
+    world = cluster_with_guests()
+    before = [code for code, _ in codes(check_report(facts_with_first_node_listed_as(world, "pve01")))]
+    facts = facts_with_first_node_listed_as(world, name)
+
+    cause, *others = check_report(facts).findings
+
+    assert (cause.code, [finding.code for finding in others]) == ("NOD-E-0011", before)
+    assert f'Set pve_name = "pve01" for {name}' in cause.fix
+    assert [row.name for row in status_report(facts).nodes] == [name, "pve02", "pve03"]
+    assert list(identity_findings(facts)) == [cause], "changes are still refused"
+
+
+def test_a_misspelled_node_that_is_unreachable_is_neither_to_be_added_nor_joined() -> None:
+    world = World(3)
+    world.kill("pve01")
+
+    findings = status_report(facts_with_first_node_listed_as(world, "PVE01")).findings
+
+    (finding,) = (finding for finding in findings if finding.code.startswith("CFG"))
+    assert finding.fix.startswith('Set pve_name = "pve01" for PVE01')
+
+
+def test_an_unreachable_node_outside_the_nodelist_is_not_to_be_joined() -> None:
+    world = World(3)
+    world.newcomer("pve04")
+    world.kill("pve04")
+
+    (finding,) = (finding for finding in status_report(world.facts()).findings if finding.code == "CFG-W-0006")
+
+    assert "cluster.join" not in finding.fix
+
+
+@pytest.mark.parametrize(
+    ("offsets", "wrong"),
+    [
+        ((95, 95, 95), ["workstation"]),
+        ((-95, -95.4), ["workstation"]),
+        ((95, 95, 200), ["pve03", "workstation"]),
+        ((0, 95, 95), ["pve01"]),
+        ((0, 0, 95), ["pve03"]),
+        ((0, 95), ["pve02"]),
+        ((95,), ["pve01"]),
+        ((10, 20, 30), ["pve01", "pve02", "pve03"]),
+        ((-0.9, 0, 0.9), []),
+    ],
+)
+def test_the_clock_that_differs_from_most_nodes_is_reported(offsets: tuple[float, ...], wrong: list[str]) -> None:
+    world = World(len(offsets))
+    for node, offset in zip(world.nodes.values(), offsets, strict=True):
+        node.clock = offset
+
+    assert codes(status_report(world.facts())) == [("CLK-W-0001", subject) for subject in wrong]
+
+
+def test_a_wrong_workstation_clock_is_fixed_on_the_workstation() -> None:
+    world = World(3)
+    for node in world.nodes.values():
+        node.clock = 95
+
+    (finding,) = status_report(world.facts()).findings
+
+    assert finding.message == "the clock on this workstation is 95.0 s behind the clocks of pve01, pve02, pve03"
+    assert "on this workstation" in finding.fix
