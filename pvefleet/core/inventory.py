@@ -50,13 +50,25 @@ class Endpoint:
             return False
 
 
+INTERACTIVE_TRANSPORT = "openssh-interactive"
+
+
 @dataclass(frozen=True, slots=True)
 class SshDestination:
-    """``[USER@]HOST[:PORT]``, as it is typed after ``ssh``. An omitted user is empty, and an omitted port is 0."""
+    """``[USER@]HOST[:PORT]``, as it is typed after ``ssh``. An omitted user is empty, and an omitted port is 0.
+
+    With *prompts*, the login may ask the operator for a password or a one-time code.
+    """
 
     host: str
     port: int = 0
     user: str = ""
+    prompts: bool = False
+
+    @property
+    def transport(self) -> str:
+        """The value of ``transport`` in hosts.toml."""
+        return INTERACTIVE_TRANSPORT if self.prompts else "openssh"
 
 
 @dataclass(frozen=True, slots=True)

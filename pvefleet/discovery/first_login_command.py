@@ -111,7 +111,7 @@ class FirstLogin:
         """Yield the ways to log in, in order. A node in hosts.toml is first tried with the settings there."""
         from pvefleet.fleet.ssh.user_config import resolve_entry, ssh_settings
 
-        typed, wanted = self.typed, self.options
+        typed, wanted, can_prompt = self.typed, self.options, self.fleet.environment.interactive
         listed = matching_nodes(typed.host, self.inventory.nodes) or rules.nodes_at_address(
             self.inventory, typed.host, typed.port
         )
@@ -122,9 +122,13 @@ class FirstLogin:
             if entry.openssh:
                 destination = replace(entry.openssh, user=wanted.user or entry.openssh.user)
                 yield lambda: resolve_entry(choice.with_openssh(entry, destination))
+                if can_prompt and not destination.prompts:
+                    yield lambda: choice.with_prompts(resolve_entry(choice.with_openssh(entry, destination)))
                 return
             yield lambda: entry
             yield lambda: self.listed_with_openssh(entry)
+            if can_prompt:
+                yield lambda: choice.with_prompts(self.listed_with_openssh(entry))
             return
         settings = ssh_settings(typed)
         jump = None if wanted.gateway else settings.jump
@@ -138,6 +142,8 @@ class FirstLogin:
         if not settings.has_explicit_user and settings.user != "root":
             # Without a configured user, pvefleet logs in as root, but ssh as the local user.
             yield partial(self._openssh_entry, replace(typed, user=settings.user))
+        if can_prompt:
+            yield partial(self._openssh_entry, replace(typed, prompts=True))
 
     def _fabric_entry(self, settings: SshSettings, gateway: str | SshDestination | None) -> NodeEntry:
         return NodeEntry(

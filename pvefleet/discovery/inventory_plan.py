@@ -173,10 +173,10 @@ def hosts_changes(inventory: Inventory, cluster: str, members: Sequence[Member],
         if member.node.links and member.listed.links != member.node.links:
             yield HostsChange((*keys, "links"), _links(member.node.links))
         if (destination := member.entry.openssh) is not None:
-            if member.listed.openssh is None:
-                yield HostsChange((*keys, "transport"), "openssh")
-                if destination.host != member.listed.endpoint.host:
-                    yield HostsChange((*keys, "address"), _destination_text(destination))
+            if member.listed.openssh is None or destination.prompts > member.listed.openssh.prompts:
+                yield HostsChange((*keys, "transport"), destination.transport)
+            if member.listed.openssh is None and destination.host != member.listed.endpoint.host:
+                yield HostsChange((*keys, "address"), _destination_text(destination))
         elif (found := member.found_at) and found not in _known_endpoints(member):
             yield HostsChange((*keys, "address"), _address_text(found))
 
@@ -286,7 +286,7 @@ def _login_overrides(entry: NodeEntry, defaults: NodeEntry, home: str) -> dict[s
 def _login_settings(entry: NodeEntry) -> dict[str, str]:
     """Return the login settings that hosts.toml has to state. With ssh, its own configuration provides the rest."""
     settings = {
-        "transport": "openssh" if entry.openssh else "fabric",
+        "transport": entry.openssh.transport if entry.openssh else "fabric",
         "user": entry.openssh.user if entry.openssh else entry.user,
         "identity": str(entry.identity or ""),
         "gateway": entry.gateway,

@@ -159,6 +159,8 @@ class Logins(FirstLogin):
         else:
             configured = ssh_settings(SshDestination(node.name)).endpoint
             entry = rules.entry_for(node, first, view.cluster, configured if configured.host != node.name else None)
+        if first.openssh and first.openssh.prompts:
+            entry = choice.with_prompts(entry if entry.openssh else self.listed_with_openssh(entry))
         if is_first:
             self._rename_keys(first_keys, entry.name)
         return Member(node, entry, listed)

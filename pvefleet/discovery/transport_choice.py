@@ -26,6 +26,12 @@ def name_like(typed_host: str, first_name: str, name: str) -> str:
     return typed_host.replace(first_name, name, 1) if first_name in typed_host else ""
 
 
+def with_prompts(entry: NodeEntry) -> NodeEntry:
+    """Return *entry*, which uses ``ssh``, for a login that may ask for a password or a one-time code."""
+    assert entry.openssh is not None
+    return replace(entry, openssh=replace(entry.openssh, prompts=True))
+
+
 def with_openssh(entry: NodeEntry, destination: SshDestination) -> NodeEntry:
     """Return *entry* for a login with ``ssh`` to *destination*."""
     return replace(entry, openssh=destination, proxy=None, user=destination.user or "root")

@@ -11,6 +11,7 @@ from typing import Any, Literal
 
 from pvefleet.core.errors import InventoryError, UsageError
 from pvefleet.core.inventory import (
+    INTERACTIVE_TRANSPORT,
     BmcEntry,
     ClusterEntry,
     Endpoint,
@@ -215,10 +216,11 @@ class _Builder:
         pve_name = alias if table.pve_name is None else table.pve_name
         _check_name((*keys, "pve_name"), pve_name, "node")
         openssh = None
-        if _uses_openssh(keys, shared.transport if table.transport is None else table.transport):
+        transport = shared.transport if table.transport is None else table.transport
+        if _uses_openssh(keys, transport):
             # ssh takes whatever hosts.toml does not state from its own configuration.
             stated = parse_endpoint(table.address, stated_port or 0)
-            openssh = SshDestination(stated.host, stated.port, stated_user or "")
+            openssh = SshDestination(stated.host, stated.port, stated_user or "", transport == INTERACTIVE_TRANSPORT)
         return NodeEntry(
             name=alias,
             pve_name=pve_name,
@@ -297,9 +299,10 @@ def _check_name(keys: Keys, name: str, kind: str) -> None:
 
 
 def _uses_openssh(keys: Keys, transport: str) -> bool:
-    if transport not in ("fabric", "openssh"):
-        raise SchemaError((*keys, "transport"), f"unknown transport {transport!r}", 'use "fabric" or "openssh"')
-    return transport == "openssh"
+    if transport not in ("fabric", "openssh", INTERACTIVE_TRANSPORT):
+        hint = f'use "fabric", "openssh" or "{INTERACTIVE_TRANSPORT}"'
+        raise SchemaError((*keys, "transport"), f"unknown transport {transport!r}", hint)
+    return transport != "fabric"
 
 
 def _user(keys: Keys, user: str) -> str:

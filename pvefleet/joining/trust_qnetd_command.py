@@ -129,7 +129,7 @@ def _authorize_on_server(fleet: Fleet, address: str, keys: Sequence[str]) -> str
         endpoint=Endpoint(address, _SSH_PORT),
         identity=template.identity,
         gateway=template.gateway,
-        openssh=SshDestination(address) if template.openssh else None,
+        openssh=SshDestination(address, prompts=template.openssh.prompts) if template.openssh else None,
     )
     server = fleet.connect_again(entry)
     try:

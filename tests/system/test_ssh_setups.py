@@ -11,6 +11,7 @@ import tomllib
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
+from itertools import chain, repeat
 from pathlib import Path
 
 import pytest
@@ -284,6 +285,46 @@ def test_one_passphrase_prompt_serves_all_nodes(workstation: Workstation) -> Non
             process.kill()
             terminal.close()
     assert terminal.written.count("Enter passphrase") == 1
+
+
+def on_terminal(workstation: Workstation, argv: tuple[str, ...], answers: Iterator[str]) -> tuple[int, str]:
+    """Run pvefleet, and answer each password prompt. Return the exit code and the screen."""
+    terminal, answered = Terminal(), 0
+    environment = workstation.variables | {"PVEFLEET_HOSTS": str(workstation.hosts)}
+    command = (sys.executable, "-m", "pvefleet", *argv)
+    with subprocess.Popen(command, env=environment, preexec_fn=lambda: os.login_tty(terminal.its)) as process:
+
+        def answer_prompt() -> bool:
+            nonlocal answered
+            if terminal.written.count("'s password: ") > answered:
+                answered += 1
+                terminal.type(f"{next(answers)}\n")
+            return process.poll() is not None
+
+        try:
+            assert wait_until(answer_prompt, 120), terminal.written
+        finally:
+            process.kill()
+            terminal.close()
+    return process.returncode, terminal.written
+
+
+@pytest.mark.parametrize("route", ["", inside("ProxyJump bastion", 2, 3)], ids=["direct", "jump host"])
+def test_a_password_login_works_without_any_key(workstation: Workstation, route: str) -> None:
+    workstation.configure_sshd("PermitRootLogin yes\nPasswordAuthentication yes")
+    workstation.configure(route)
+    password, prompts = workstation.lab.state.root_password.read_text().strip(), 2 if route else 1
+
+    code, screen = on_terminal(workstation, ("cluster.discover", "pve02", "--yes", "-d"), repeat(password))
+    assert (code, password in screen) == (0, False), screen
+    assert 'transport = "openssh-interactive"' in workstation.hosts.read_text()
+
+    code, screen = on_terminal(workstation, ("cluster.status",), chain(["mistyped"], repeat(password)))
+    assert (code, screen.count("'s password: ")) == (0, prompts + 1), screen
+
+    unattended = workstation.fab("cluster.status")
+    assert unattended.exit == 11
+    assert "requires a password or one-time code" in " ".join((unattended.out + unattended.err).split())
 
 
 def test_a_change_runs_and_a_dead_node_is_confirmed_behind_a_jump_host(workstation: Workstation, lab: Lab) -> None:

@@ -9,6 +9,7 @@ from pvefleet.core.inventory import Inventory, NodeEntry, Policy
 from pvefleet.fleet.ssh.hostkeys import fetch_host_key
 from pvefleet.fleet.ssh.identity import Keyring
 from pvefleet.fleet.ssh.known_hosts import HostKey, KnownHosts, read
+from pvefleet.fleet.ssh.login_prompts import with_prompts
 from pvefleet.fleet.ssh.node import SshNode
 from pvefleet.fleet.ssh.routes import Gateway, RouteFinder
 from pvefleet.fleet.ssh.system_login import fetch_key_with_ssh
@@ -27,6 +28,7 @@ def ssh_nodes(
 ) -> tuple[SshNode | SystemSshNode, ...]:
     """Return a node for each entry, with its transport. Nodes connect at their first command; keys are loaded now.
 
+    Nodes whose login may ask for a password connect now, while the operator can be prompted.
     Closing all the nodes also closes the gateways and jump nodes that they used.
 
     Args:
@@ -46,6 +48,7 @@ def ssh_nodes(
         unlock_key_if_needed(by_openssh[0], inventory, known_hosts, seconds)
         opened = system_nodes(by_openssh, inventory, seconds, peers=peers, sudo=sudo, known=known_hosts)
         nodes |= {node.name: node for node in opened}
+        with_prompts([node.connect_now for node in opened if node.entry.openssh and node.entry.openssh.prompts])
     by_fabric = [entry for entry in entries if not entry.openssh]
     fabric_peers = [entry for entry in peers if by_fabric and not entry.openssh]
     keyring = Keyring(passphrase)

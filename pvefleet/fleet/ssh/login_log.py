@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import re
 from collections import deque
+from dataclasses import replace
 
 from pvefleet.core.errors import UnreachableReason as Reason
-from pvefleet.core.inventory import Endpoint
+from pvefleet.core.inventory import INTERACTIVE_TRANSPORT, Endpoint
 from pvefleet.core.program import PROGRAM
 from pvefleet.fleet.ssh.failures import (
     CONNECTION_REFUSED,
@@ -49,6 +50,11 @@ _NO_KEY = LoginFailure(
     Reason.KEY_FILE,
     "ssh on this workstation has no key to offer",
     f"start or unlock the SSH agent, or load a key with ssh-add. Then {_TEST_HINT}",
+)
+_PROMPTING = re.compile(r"Permission denied \([\w,-]*(password|keyboard-interactive)")
+_ACCEPTS_PASSWORD = f'; to enter a password or code, set transport = "{INTERACTIVE_TRANSPORT}" in hosts.toml'
+_WRONG_PASSWORD = LoginFailure(
+    Reason.AUTH_REJECTED, "password or one-time code rejected (permission denied)", "test the login: ssh {node}"
 )
 _TOO_MANY_KEYS = LoginFailure(
     Reason.AUTH_REJECTED,
@@ -129,8 +135,17 @@ class LoginLog:
             return LoginFailure(Reason.GATEWAY, f"no response through the jump host or proxy{detail}", _TEST_HINT)
         return TIMEOUT_FAILURES[self.stage]
 
-    def exit_failure(self) -> LoginFailure:
-        """Return the failure of a login whose ``ssh`` has exited."""
+    def unanswered_prompt_failure(self) -> LoginFailure:
+        """Return the failure of a login that was ended because the operator could not be asked."""
+        by_node = self.stage is LoginStage.LOGIN
+        return LoginFailure(
+            Reason.AUTH_REJECTED if by_node else Reason.GATEWAY,
+            f"the {'login' if by_node else 'jump host'} requires a password or one-time code, and none was entered",
+            "run the command again on a terminal; pvefleet prompts only when a command starts",
+        )
+
+    def exit_failure(self, *, answered: bool = False) -> LoginFailure:
+        """Return the failure of a login whose ``ssh`` has exited, after a prompt was *answered* or without one."""
         errors = "\n".join(self._errors)
         last = (*self._proxy_errors, *self._errors, "")[-2:][0] or "ssh exited without a message"
         if self._proxied and self.stage <= LoginStage.CONNECTING:
@@ -143,11 +158,14 @@ class LoginLog:
             return _connect_failure(last, LoginFailure(Reason.NO_ROUTE, f"cannot connect: {last.rpartition(': ')[2]}"))
         if self.stage is LoginStage.GREETING:
             return self._handshake_failure(errors)
+        if answered and ("Permission denied" in errors or "Too many authentication failures" in errors):
+            return _WRONG_PASSWORD
         if "Too many authentication failures" in errors:
             return _TOO_MANY_KEYS
         if "Permission denied (" in errors:
             # The server's first rejection answers the method "none".
-            return _CANNOT_SIGN if self._signing else _NO_KEY if self._rejections <= 1 else KEY_REJECTED
+            failure = _CANNOT_SIGN if self._signing else _NO_KEY if self._rejections <= 1 else KEY_REJECTED
+            return replace(failure, text=failure.text + _ACCEPTS_PASSWORD) if _PROMPTING.search(errors) else failure
         if "unix_listener" in errors or "ControlSocket" in errors or "muxserver_listen" in errors:
             return LoginFailure(Reason.NOT_TRIED, f"ssh could not create its control socket on this host: {last}")
         return LoginFailure(Reason.CLOSED, "SSH connection closed during authentication")

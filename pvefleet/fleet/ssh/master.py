@@ -12,9 +12,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+from pvefleet.fleet.environment import current_environment
 from pvefleet.fleet.ssh.failures import LoginFailure, LoginStage
 from pvefleet.fleet.ssh.known_hosts import HostKey, KnownHosts, read
 from pvefleet.fleet.ssh.login_log import LoginLog
+from pvefleet.fleet.ssh.login_prompts import LoginDialog
 from pvefleet.fleet.ssh.openssh import Hop, host_key_argv, master_argv
 from pvefleet.fleet.ssh.temporary_agent import agent_environment
 from pvefleet.fleet.ssh.tied_process import EXITED, make_socket_directory, start_tied
@@ -43,13 +45,20 @@ class SshMaster:
     Args:
         on_result: called when the login has succeeded or failed.
         key_only: only fetch the host key, and do not log in.
+        prompts_for: the node's cluster, if the login may ask for a password or a one-time code.
 
     Raises:
         OSError: the process or its directory cannot be created.
     """
 
     def __init__(
-        self, route: SshRoute, known: KnownHosts, on_result: Callable[[SshMaster], None], *, key_only: bool = False
+        self,
+        route: SshRoute,
+        known: KnownHosts,
+        on_result: Callable[[SshMaster], None],
+        *,
+        key_only: bool = False,
+        prompts_for: str | None = None,
     ) -> None:
         target = route.hops[-1]
         pins = _pins(target, known)
@@ -66,17 +75,23 @@ class SshMaster:
         directory = make_socket_directory()
         self.socket = directory / "master"
         self._known_hosts = directory / "known_hosts" if target.config else known.path
+        self._dialog: LoginDialog | None = None
         try:
+            environment = agent_environment()
+            if prompts_for is not None:
+                self._dialog = LoginDialog(prompts_for, target.name, directory, self.close)
+                environment = self._dialog.environment(environment or current_environment().variables)
             if target.config:
                 # ssh trusts exactly the keys that Fabric would, including keys that are not in the file yet.
                 self._known_hosts.write_text(_known_hosts_text(route.hops[: -1 if key_only else None], known))
             argv = (
                 host_key_argv(route.hops, self._known_hosts, known.key_types(target.name))
                 if key_only
-                else master_argv(route.hops, self._known_hosts, self.socket, route.through)
+                else master_argv(route.hops, self._known_hosts, self.socket, route.through, prompts=bool(self._dialog))
             )
-            self._process = start_tied(argv, directory, agent_environment())
+            self._process = start_tied(argv, directory, environment)
         except OSError:
+            self._end_dialog()
             shutil.rmtree(directory, ignore_errors=True)
             raise
         threading.Thread(target=self._listen, name=f"ssh-{target.name}", daemon=True).start()
@@ -91,7 +106,13 @@ class SshMaster:
         """The reason why the login has not succeeded."""
         if self._untrusted:
             return self.log.untrusted_key_failure()
-        return self.log.exit_failure() if self.ended.is_set() else self.log.timeout_failure()
+        if self._dialog and self._dialog.is_unanswered:
+            return self.log.unanswered_prompt_failure()
+        return (
+            self.log.exit_failure(answered=bool(self._dialog and self._dialog.has_answered))
+            if self.ended.is_set()
+            else self.log.timeout_failure()
+        )
 
     def presented_keys(self) -> tuple[HostKey, ...]:
         """Return the host key that a *key_only* process has received. Call this before :meth:`close`."""
@@ -110,6 +131,7 @@ class SshMaster:
         try:
             self._read_until_exit(process.stdout.fileno(), process.stderr.fileno())
         finally:
+            self._end_dialog()
             self.ended.set()
             if not self.ready:
                 self._on_result(self)
@@ -127,6 +149,7 @@ class SshMaster:
             for pipe in unfinished:
                 selector.register(pipe, selectors.EVENT_READ)
             while not exited:
+                prompts = []
                 # Standard error first: a proxy's last message is written before ssh exits.
                 for pipe in sorted((key.fd for key, _ in selector.select()), key=lambda pipe: pipe == log):
                     data = os.read(pipe, 1 << 16)
@@ -135,12 +158,34 @@ class SshMaster:
                         exited |= pipe == log
                     *lines, unfinished[pipe] = (unfinished[pipe] + (data or b"\n")).split(b"\n")
                     for line in (raw_line.decode(errors="replace").strip() for raw_line in lines):
-                        if pipe == errors:
+                        if pipe == errors and self._dialog and line.startswith(self._dialog.mark):
+                            prompts.append("".join(filter(str.isprintable, line.removeprefix(self._dialog.mark))))
+                        elif pipe == errors:
                             self.log.add_proxy_line("".join(filter(str.isprintable, line)))
                         elif line == EXITED:
                             exited = True
                         else:
                             self._process_line(line)
+                # The log has been read up to here, so it shows who is asking.
+                for prompt in prompts:
+                    self._answer(prompt)
+
+    def _answer(self, prompt: str) -> None:
+        assert self._dialog is not None
+        by_node = self.log.stage is LoginStage.LOGIN
+        if by_node and not self._is_key_pinned():
+            self._untrusted = True
+            self.close()
+        else:
+            self._dialog.submit(prompt, by_node=by_node)
+
+    def _end_dialog(self) -> None:
+        if self._dialog:
+            self._dialog.end(logged_in=self.ready)
+
+    def _is_key_pinned(self) -> bool:
+        """Check the host key again, in case a setting that is unknown today has made ssh accept another key."""
+        return self._fingerprints is None or self.log.fingerprint in self._fingerprints
 
     def _process_line(self, line: str) -> None:
         if self.ready:
@@ -150,12 +195,12 @@ class SshMaster:
         self.log.add_line(line)
         if self._untrusted or not (self.log.stage is LoginStage.LOGIN if self._key_only else self.log.logged_in):
             return
-        # A second check, in case a setting that is unknown today has made ssh accept another key.
-        if not self._key_only and self._fingerprints is not None and self.log.fingerprint not in self._fingerprints:
+        if not (self._key_only or self._is_key_pinned()):
             self._untrusted = True
             self.close()
             return
         self.ready = True
+        self._end_dialog()
         self._on_result(self)
 
 

@@ -110,13 +110,15 @@ def ssh_argv(hops: Sequence[Hop], known_hosts: Path, command: str = "", *, termi
     return (*_base_argv(hops, known_hosts, options, *(("-t",) if terminal else ())), *([command] if command else []))
 
 
-def master_argv(hops: Sequence[Hop], known_hosts: Path, socket: Path, through: Path | None = None) -> tuple[str, ...]:
+def master_argv(
+    hops: Sequence[Hop], known_hosts: Path, socket: Path, through: Path | None = None, *, prompts: bool = False
+) -> tuple[str, ...]:
     """Return the argv of a master process that logs in and accepts commands on *socket*.
 
     It logs its progress to standard output, apart from the messages of its proxy on standard error. *through* is the
-    socket of a master that is already logged in to the previous hop.
+    socket of a master that is already logged in to the previous hop. With *prompts*, it may ask for a password.
     """
-    options = _MASTER | (_NO_SIDE_EFFECTS if hops[-1].config else {})
+    options = _MASTER | (_NO_SIDE_EFFECTS if hops[-1].config else {}) | ({"BatchMode": "no"} if prompts else {})
     if through:
         forward = (*_master_client(through), "-v", "-W", str(hops[-1].endpoint), "--", "master")
         options |= _proxy_options(forward)

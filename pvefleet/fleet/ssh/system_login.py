@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from dataclasses import replace
+from functools import partial
 from math import ceil
 
 from pvefleet.core.errors import LocalFailure
@@ -26,6 +27,7 @@ from pvefleet.fleet.ssh.failures import (
     unreachable,
 )
 from pvefleet.fleet.ssh.known_hosts import HostKey, KnownHosts
+from pvefleet.fleet.ssh.login_prompts import last_prompt_activity, with_prompts
 from pvefleet.fleet.ssh.master import SshMaster, SshRoute
 from pvefleet.fleet.ssh.openssh import Hop, UserConfig, hops_to
 from pvefleet.fleet.ssh.user_config import PROXY_COMMAND, resolve_entry, ssh_keywords
@@ -76,7 +78,12 @@ def log_in(
     """
     if entry.openssh and not (key_only or entry.host_keys or known.keys(entry.name)):
         raise unreachable(entry.name, [("", key_unknown(known))])
-    waiting, deadline = deque(direct_routes(entry, inventory)), time.monotonic() + seconds
+    waiting, started = deque(direct_routes(entry, inventory)), time.monotonic()
+    prompts_for = entry.cluster if entry.openssh and entry.openssh.prompts else None
+
+    def deadline() -> float:
+        return max(started, last_prompt_activity()) + seconds
+
     # Another node may still be reachable when this node's proxy has failed.
     final_reasons = FINAL_REASONS - {Reason.GATEWAY} if entry.proxy else FINAL_REASONS
     finished: queue.SimpleQueue[SshMaster] = queue.SimpleQueue()
@@ -85,7 +92,7 @@ def log_in(
     retried: list[SshRoute] = []
     may_have_detours = True
     try:
-        while (waiting or running or may_have_detours) and (remaining := deadline - time.monotonic()) > 0:
+        while (waiting or running or may_have_detours) and (remaining := deadline() - time.monotonic()) > 0:
             if not any(_delays_others(master, seconds) for master in running):
                 # A peer's silence must not be taken for that of a gateway that has not been logged in to.
                 at_gateway = entry.gateway and any(master.log.stage <= LoginStage.GATEWAY for master in running)
@@ -94,7 +101,8 @@ def log_in(
                     waiting.extend(routes or ())
                     may_have_detours = routes is not None and not routes
                 if waiting:
-                    running.append(SshMaster(waiting.popleft(), known, finished.put, key_only=key_only))
+                    route = waiting.popleft()
+                    running.append(SshMaster(route, known, finished.put, key_only=key_only, prompts_for=prompts_for))
                     failures.setdefault(running[-1].via, running[-1].failure)
                 elif not (running or may_have_detours):
                     break
@@ -122,7 +130,7 @@ def log_in(
         raise cannot_start("ssh", error) from error
     finally:
         for unfinished in running:
-            result = "abandoned" if time.monotonic() < deadline else f"error: {unfinished.failure.text}"
+            result = "abandoned" if time.monotonic() < deadline() else f"error: {unfinished.failure.text}"
             log_action(entry.name, f"connect {unfinished.via}", result, unfinished.started)
             unfinished.close()
 
@@ -136,7 +144,8 @@ def _delays_others(master: SshMaster, seconds: float) -> bool:
 
 def fetch_key_with_ssh(entry: NodeEntry, inventory: Inventory, known: KnownHosts, seconds: float) -> HostKey:
     """Return the host key that the node presents over the route in the user's ssh configuration. It is not verified."""
-    with closing(log_in(resolve_entry(entry), inventory, known, seconds, key_only=True)) as master:
+    (master,) = with_prompts([partial(log_in, resolve_entry(entry), inventory, known, seconds, key_only=True)])
+    with closing(master):
         keys = master.presented_keys()
     if not keys:
         raise unreachable(entry.name, [(master.via, LoginFailure(Reason.NOT_TRIED, "ssh did not store the host key"))])

@@ -75,6 +75,7 @@ class SystemSshNode:
         self._running: list[object] = []
         self._master: SshMaster | None = None
         self._failure: NodeError | None = None
+        self._unreported: NodeError | None = None
         self._closed = False
         self._sudo = sudo
         self._by_sudo = False
@@ -85,8 +86,17 @@ class SystemSshNode:
         master = self._master
         return master if master and not master.ended.is_set() else None
 
+    def connect_now(self) -> None:
+        """Connect before the first command. That command reports a failure, instead of trying again."""
+        try:
+            self._connected(CommandErrors(self.name, "ssh", self._seconds))
+        except NodeError as error:
+            self._unreported = error
+
     def connect_in_background(self) -> None:
         """Start connecting in a background thread."""
+        if self._unreported:
+            return
 
         def connect() -> None:
             # The next command reports the error.
@@ -142,6 +152,9 @@ class SystemSshNode:
             try:
                 if master := self.open_connection:
                     return master
+                if unreported := self._unreported:
+                    self._unreported = None
+                    raise unreported
                 if self._master:
                     self._drop(self._master)
                     log_action(self.name, f"reuse route {self.via}", "error: the connection was lost", time.monotonic())
@@ -325,7 +338,8 @@ def find_working_hops(
         master = node.open_connection
     except Unreachable as error:
         # An interactive ssh can still prompt for a passphrase or password.
-        if error.reason not in (UnreachableReason.KEY_FILE, UnreachableReason.AUTH_REJECTED):
+        proxy_may_prompt = error.reason is UnreachableReason.GATEWAY and entry.openssh and entry.openssh.prompts
+        if error.reason not in (UnreachableReason.KEY_FILE, UnreachableReason.AUTH_REJECTED) and not proxy_may_prompt:
             raise
         master = None
     finally:

@@ -19,7 +19,9 @@ _AGENT_SECONDS = 5.0
 
 def unlock_key_if_needed(entry: NodeEntry, inventory: Inventory, known: KnownHosts, seconds: float) -> None:
     """Prompt for a passphrase now if ``ssh`` would prompt for one. The masters run in the background and cannot."""
-    if entry.openssh is None or temporary_agent.is_started() or not current_environment().interactive or agent_keys():
+    if entry.openssh is None or entry.openssh.prompts:
+        return
+    if temporary_agent.is_started() or not current_environment().interactive or agent_keys():
         return
     settings = ssh_settings(entry.openssh)
     key_file = next(filter(is_encrypted, _key_files(entry, settings)), None)

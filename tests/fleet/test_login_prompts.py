@@ -1,0 +1,86 @@
+"""Which prompts of ssh reach the operator. A shell stands in for ssh, and runs the real askpass program."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from tempfile import mkdtemp
+
+import pytest
+
+from pvefleet.fleet.environment import Environment
+from pvefleet.fleet.ssh import login_prompts
+from pvefleet.fleet.ssh.login_prompts import LoginDialog, with_prompts
+
+PASSWORD, CODE = "root@{node}'s password:", "Verification code:"
+
+
+@pytest.fixture
+def asked(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The prompts that the operator has seen. The answer to each is its number."""
+    prompts: list[str] = []
+
+    def ask(prompt: str, stream: object) -> str:
+        prompts.append(prompt.strip())
+        return f"$ecret \\{len(prompts)}"
+
+    monkeypatch.setattr(login_prompts, "_operator", login_prompts._Operator())
+    monkeypatch.setattr(login_prompts, "current_environment", lambda: Environment({}, interactive=True))
+    monkeypatch.setattr(login_prompts.getpass, "getpass", ask)
+    return prompts
+
+
+@pytest.fixture
+def login(tmp_path: Path) -> Callable[..., list[str]]:
+    def run(node: str, *prompts: str, cluster: str = "lab", by_node: bool = True, accepted: bool = True) -> list[str]:
+        """Ask each prompt, and return the answers."""
+        answers: list[str] = []
+        dialog = LoginDialog(cluster, node, Path(mkdtemp(dir=tmp_path)), lambda: askpass.kill())
+        environment = dialog.environment({"PATH": os.environ["PATH"]})
+        for prompt in prompts:
+            argv = (environment["SSH_ASKPASS"], prompt.format(node=node))
+            with subprocess.Popen(argv, env=environment, stdout=-1, stderr=-1, text=True) as askpass:
+                line = next(line for line in askpass.stderr if line.startswith(dialog.mark))
+                dialog.submit(line.removeprefix(dialog.mark).strip(), by_node=by_node)
+                answers += askpass.stdout.read().splitlines()
+        dialog.end(logged_in=accepted)
+        return answers
+
+    return run
+
+
+def test_a_password_is_asked_once_and_a_code_for_each_node(asked, login) -> None:
+    results = with_prompts([partial(login, node, PASSWORD, CODE) for node in ("pve01", "pve02", "pve03")])
+
+    assert {password for password, _ in results} == {"$ecret \\1"}
+    assert len({code for _, code in results}) == 3
+    assert sorted(asked[1:]) == [f"(pve0{number}) {CODE}" for number in (1, 2, 3)]
+
+
+def test_a_reconnection_reuses_the_password_but_never_prompts(asked, login) -> None:
+    with_prompts([partial(login, "pve01", PASSWORD, CODE)])
+
+    assert login("pve01", PASSWORD, CODE) == ["$ecret \\1"]
+    assert len(asked) == 2
+
+
+def test_a_password_is_not_sent_to_another_cluster_or_to_a_jump_host(asked, login) -> None:
+    with_prompts([partial(login, "pve01", PASSWORD)])
+
+    assert login("other01", PASSWORD, cluster="other") == []
+    assert login("pve01", PASSWORD, by_node=False) == []
+
+
+def test_a_rejected_password_is_not_tried_on_other_nodes(asked, login) -> None:
+    with_prompts([partial(login, "pve01", PASSWORD, accepted=False)])
+
+    assert login("pve02", PASSWORD) == []
+
+
+def test_the_operator_is_asked_if_a_node_has_another_password(asked, login) -> None:
+    with_prompts([partial(login, "pve01", PASSWORD)])
+
+    assert with_prompts([partial(login, "pve02", PASSWORD, PASSWORD)]) == [["$ecret \\1", "$ecret \\2"]]
