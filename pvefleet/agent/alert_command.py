@@ -115,6 +115,7 @@ def _decide_and_share(check: _Check, raised: Sequence[Finding]) -> Decision | No
             observer=fleet.origin_node,
             at=fleet.environment.clock(),
             announcements=shared.announcements,
+            runbooks=shared.runbooks,
             raised=raised,
         )
         decision = decide(shared.state, snapshot, shared.outboxes)

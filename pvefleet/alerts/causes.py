@@ -13,6 +13,7 @@ from pvefleet.findings.storage import STORAGE_NOT_ONLINE
 NO_LOGIN = (
     *(node.UNREACHABLE_BUT_MEMBER, node.HOST_KEY_CHANGED, node.HOST_KEY_UNTRUSTED, node.LOGIN_REFUSED),
     *(node.LOGIN_HANGS, node.KEY_FILE_UNUSABLE, node.GATEWAY_FAILED, node.LOGIN_NOT_ROOT, node.RESPONSE_INCOMPLETE),
+    node.PROCESSING_FAILED,
 )
 """A node cannot observe these findings about itself."""
 _OUTAGES = (

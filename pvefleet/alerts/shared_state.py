@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from inspect import getsource
 from typing import Any
@@ -11,8 +12,10 @@ from typing import Any
 from pvefleet.alerts import state_on_node
 from pvefleet.alerts.run_silence import AnnouncementCopy
 from pvefleet.alerts.state import AlertState, merge_states, parse_state, serialize_state
+from pvefleet.alerts.stopped_runbooks import RunbookCopy
 from pvefleet.core.node import Node
 from pvefleet.engine.announcement import read_announcement
+from pvefleet.engine.codec import decode
 from pvefleet.facts.alerts import ALERTS_DIRECTORY
 from pvefleet.fleet.fleet import Fleet
 
@@ -39,6 +42,7 @@ class SharedState:
     stored: Mapping[str, Sequence[str]]
     outboxes: Mapping[str, bool]
     announcements: tuple[AnnouncementCopy, ...]
+    runbooks: tuple[RunbookCopy, ...] = ()
 
 
 def read_shared_state(fleet: Fleet, names: Sequence[str], side: Sequence[str]) -> SharedState:
@@ -53,7 +57,11 @@ def read_shared_state(fleet: Fleet, names: Sequence[str], side: Sequence[str]) -
         if (announcement := read_announcement(text))
     )
     outboxes = {name: response["has_pending"] for name, response in responses.items()}
-    return SharedState(merge_states(copy for copy in copies if copy), stored, outboxes, announcements)
+    runbooks = []
+    for data in (data for response in responses.values() for data in response["runbooks"]):
+        with suppress(ValueError):
+            runbooks.append(decode(RunbookCopy, data))
+    return SharedState(merge_states(copy for copy in copies if copy), stored, outboxes, announcements, tuple(runbooks))
 
 
 def write_shared_state(

@@ -8,6 +8,7 @@ from itertools import permutations
 
 from pvefleet.alerts.causes import Located
 from pvefleet.alerts.run_silence import AnnouncementCopy, expected_now, is_expected, with_run_liveness
+from pvefleet.alerts.stopped_runbooks import RunbookCopy, stopped_runbook_findings
 from pvefleet.cluster.ceph_health import ceph_daemons_of
 from pvefleet.cluster.membership import in_no_cluster, membership
 from pvefleet.core.finding import Finding, Severity
@@ -75,13 +76,15 @@ def take_snapshot(
     observer: str,
     at: float,
     announcements: Sequence[AnnouncementCopy] = (),
+    runbooks: Sequence[RunbookCopy] = (),
     raised: Sequence[Finding] = (),
 ) -> Snapshot:
     """Return the snapshot of a check. *raised* are further findings that become alerts whatever their severity."""
     locate = _Locator(facts)
     checked = with_run_liveness(facts, report.findings, announcements)
     open_ = [locate(finding) for finding in checked if finding.severity is not Severity.INFO]
-    open_ += map(locate, raised)
+    has_open_run = any(node.held_run and node.held_run.value for node in facts.responding_nodes)
+    open_ += map(locate, (*raised, *stopped_runbook_findings(runbooks, has_open_run=has_open_run)))
     waived = [locate(waived.finding) for waived in report.waived]
     expected = tuple(expected_now(facts, announcements))
     unexpected = {located.key for located in open_ if not is_expected(located, expected)}
@@ -99,7 +102,7 @@ def take_snapshot(
         gaps=_gaps(facts),
         is_quorate=quorate,
         is_booting=not quorate and any(node.name == observer and _has_just_booted(node) for node in facts.nodes),
-        has_open_run=any(node.held_run and node.held_run.value for node in facts.responding_nodes),
+        has_open_run=has_open_run,
     )
 
 

@@ -13,6 +13,8 @@ from pathlib import Path
 from typing import Any
 
 _MAX_ANNOUNCEMENT_AGE = 86400
+_MAX_RUNBOOK_AGE = 7 * 86400
+"""An older journal is ignored: the node may have missed the end of a run that the other nodes have since deleted."""
 
 
 def serve(alerts: Path, runtime: Path, request: dict[str, Any]) -> dict[str, Any] | None:
@@ -30,7 +32,8 @@ def serve(alerts: Path, runtime: Path, request: dict[str, Any]) -> dict[str, Any
         states = [_read(directory / "state") for directory in (runtime, alerts)]
         if "state" not in request:
             has_pending = any(alerts.glob("*/*.json"))
-            return {"states": states, "has_pending": has_pending, "announcements": _announcements(alerts.parent, now)}
+            runs = {"announcements": _announcements(alerts.parent, now), "runbooks": _runbooks(alerts.parent, now)}
+            return {"states": states, "has_pending": has_pending, **runs}
         if request.get("replaces", states) != states:
             return {"conflict": True}
         _replace(runtime / "state", request["state"])
@@ -47,6 +50,22 @@ def _announcements(base: Path, now: float) -> list[tuple[str, float, str]]:
         with suppress(OSError):
             if (age := now - file.stat().st_mtime) < _MAX_ANNOUNCEMENT_AGE:
                 found.append((file.parent.name, age, _read(file)))
+    return found
+
+
+def _runbooks(base: Path, now: float) -> list[dict[str, Any]]:
+    """Return the last journal entry of each recent runbook run. A damaged journal is skipped."""
+    found = []
+    for journal in base.glob("runs/*/journal"):
+        with suppress(OSError, ValueError, LookupError, TypeError):
+            age = now - journal.stat().st_mtime
+            header = json.loads(_read(journal.with_name("header"))) if age < _MAX_RUNBOOK_AGE else None
+            if header and header["procedure"] == "runbook.run":
+                last = json.loads([line for line in journal.read_text().splitlines() if line.endswith("}")][-1])
+                runbook, number = json.loads(header["premise"]), int(last["step"] or 0)
+                steps = runbook["steps"][max(0, number - 1) : number + 1] if number else runbook["steps"]
+                about = {"run": journal.parent.name, "name": runbook["name"], "owner": header["owner"], "age": age}
+                found.append(about | {"last": last, "step_timeout": max(step["within"] for step in steps)})
     return found
 
 

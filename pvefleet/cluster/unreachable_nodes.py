@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from pvefleet.cluster.membership import Membership
-from pvefleet.core.errors import NodeError, Unreachable, UnreachableReason
+from pvefleet.core.errors import NodeError, ProcessingFailure, Unreachable, UnreachableReason
 from pvefleet.core.finding import Finding
 from pvefleet.core.inventory import Endpoint
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -20,6 +20,7 @@ from pvefleet.findings.node import (
     NODE_DOWN,
     NODE_STATE_UNKNOWN,
     NOT_MEMBER_BUT_RESPONDS,
+    PROCESSING_FAILED,
     RESPONSE_INCOMPLETE,
     UNREACHABLE_BUT_MEMBER,
 )
@@ -51,6 +52,9 @@ def unreachable_node_findings(facts: ClusterFacts, membership: Membership) -> It
 
 
 def _unreachable_finding(facts: ClusterFacts, node: NodeFacts, error: NodeError, membership: Membership) -> Finding:
+    if isinstance(error, ProcessingFailure):
+        message = f"a bug in pvefleet prevented it from processing the response from {node.name}"
+        return PROCESSING_FAILED.finding(node.name, message, [error.message])
     seen_by = membership.seen_by(node.name)
     evidence = [error.message]
     if isinstance(error, Unreachable) and error.tried and not _lists_addresses(error):

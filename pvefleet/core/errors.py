@@ -195,6 +195,12 @@ class Unreachable(NodeError):
         self.tried = tried
 
 
+class ProcessingFailure(NodeError):
+    """pvefleet failed while it processed the response of one node. This is a bug, not a fault of the node."""
+
+    exit_code = ExitCode.BUG
+
+
 class TimedOut(NodeError):
     """The command did not finish within *seconds* and was stopped on the node."""
 

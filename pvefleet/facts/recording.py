@@ -15,7 +15,15 @@ from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from pvefleet.core.errors import NodeError, OutcomeUnknown, TimedOut, Unreachable, UnreachableReason, UsageError
+from pvefleet.core.errors import (
+    NodeError,
+    OutcomeUnknown,
+    ProcessingFailure,
+    TimedOut,
+    Unreachable,
+    UnreachableReason,
+    UsageError,
+)
 from pvefleet.core.fingerprint import majority_fingerprint
 from pvefleet.core.node import Outcome
 from pvefleet.core.node_name import names_in_cluster
@@ -304,4 +312,5 @@ def error_from_frame(name: str, frame: dict[str, Any]) -> NodeError:
         return Unreachable(name, message, reason=UnreachableReason(frame["reason"]), tried=tried, hint=hint)
     if frame["kind"] == "TimedOut":
         return TimedOut(name, message, seconds=float(frame["seconds"]), hint=hint)
-    return OutcomeUnknown(name, message, hint=hint)
+    kind = ProcessingFailure if frame["kind"] == "ProcessingFailure" else OutcomeUnknown
+    return kind(name, message, hint=hint)

@@ -75,6 +75,15 @@ GATEWAY_FAILED = Kind(
     "connection to the node: `pvefleet -H {subject} cluster.nodes`",
 )
 
+PROCESSING_FAILED = Kind(
+    "NOD-W-0020",
+    "internal error in pvefleet",
+    "pvefleet failed while it processed a node's response, so the state of that node is unknown. This is a bug in "
+    "pvefleet, not a fault of the node.",
+    "Report the bug with the evidence. Meanwhile, use the native commands: `pvefleet node.ssh {subject}`",
+    acceptable=True,
+)
+
 RESPONSE_INCOMPLETE = Kind(
     "NOD-W-0009",
     "node's response was incomplete",

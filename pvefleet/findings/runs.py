@@ -27,3 +27,11 @@ STALE_LEASE = Kind(
     "came from another cluster. No change can start on the node until the lease is released.",
     "Release the lease (this changes nothing else): `pvefleet run.clean --run {subject}`",
 )
+
+RUNBOOK_UNFINISHED = Kind(
+    "RUN-W-0004",
+    "unfinished runbook",
+    "A runbook stopped midway, was paused, or has made no progress for an hour beyond its step's timeout. The "
+    "settings of its completed steps stay in effect. The agent raises this alert for up to a week.",
+    "Show where the run stopped, and how to resume or abort it: `pvefleet run.show {subject}`",
+)

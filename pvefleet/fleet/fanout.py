@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from typing import Protocol, TypeVar
 
-from pvefleet.core.errors import LocalFailure, NodeError, PvefleetError, TimedOut
+from pvefleet.core.errors import LocalFailure, NodeError, ProcessingFailure, PvefleetError, TimedOut
 from pvefleet.core.node import Node, Outcome
 from pvefleet.fleet.local_failure import as_local_failure, resource_failure
 
@@ -40,7 +40,7 @@ def fan_out(
 
     Returns:
         One outcome per node, in the order given. A PvefleetError from *work* becomes that node's error, and keeps its
-        exit code. So does a ValueError, with exit code 1: one node's unparsable output must not cost the other results.
+        exit code. A ValueError becomes a ProcessingFailure: one node's odd output must not cost the other results.
 
     Raises:
         LocalFailure: *work* raised any other exception. This is raised only after all nodes have had their turn, so
@@ -114,7 +114,7 @@ def _run_on_node(
         error.exit_code = problem.exit_code
         error.__cause__ = problem
     except ValueError as problem:
-        error = NodeError(node.name, as_local_failure(problem).message)
+        error = ProcessingFailure(node.name, as_local_failure(problem).message)
         error.__cause__ = problem
     except Exception as problem:
         unexpected = as_local_failure(problem)

@@ -11,12 +11,14 @@ from typing import Any
 
 import pytest
 
+from pvefleet.alerts.stopped_runbooks import RunbookCopy, stopped_runbook_findings
 from pvefleet.certificates.acme_checks import acme_report
-from pvefleet.core.errors import UnreachableReason
+from pvefleet.core.errors import ProcessingFailure, UnreachableReason
 from pvefleet.core.finding import Finding
 from pvefleet.drain.reboot_nodes import Reboot, UpdateAndReboot
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
 from pvefleet.drain.shutdown_node import Shutdown
+from pvefleet.engine.journal import Entry
 from pvefleet.facts.acme import ACME
 from pvefleet.facts.ceph import CEPH
 from pvefleet.facts.certificates import CERTIFICATES
@@ -86,6 +88,19 @@ def of_a_file(world: World) -> Sequence[Finding]:
     kept = {name: one for name, one in node.value.answers.by_name.items() if name not in lacks}
     reading = replace(node.value, answers=replace(node.value.answers, by_name=kept, missing=NOT_KEPT))
     return status_report(assemble(replace(look, outcomes=(replace(node, value=reading), *others)))).findings
+
+
+def of_status_with_a_bug(world: World) -> Sequence[Finding]:
+    facts = world.facts()
+    nodes = (replace(node, error=node.error and ProcessingFailure(node.name, "ValueError")) for node in facts.nodes)
+    return status_report(replace(facts, nodes=tuple(nodes))).findings
+
+
+def of_runbook_alerts(world: World) -> Sequence[Finding]:
+    last = Entry(1, 5, "2026-11-21T03:21:04Z", "", "stuck" if world["pve02"].breaks_off else "done")
+    return list(
+        stopped_runbook_findings([RunbookCopy("run", "lost-node", "ops@desk", 5, last, 60)], has_open_run=False)
+    )
 
 
 def of_runs(world: World) -> Sequence[Finding]:
@@ -636,6 +651,7 @@ CASES = (
     Case("NOD-W-0006", of_status, three, unreached(UnreachableReason.AUTH_TIMEOUT)),
     Case("NOD-W-0007", of_status, three, unreached(UnreachableReason.KEY_FILE)),
     Case("NOD-W-0008", of_status, three, unreached(UnreachableReason.GATEWAY)),
+    Case("NOD-W-0020", of_status_with_a_bug, three, is_("breaks_off", True)),
     Case("NOD-W-0009", of_status, three, is_("breaks_off", True)),
     Case("NOD-W-0010", of_status, three, all_dead),
     Case("NOD-E-0011", of_status, three, is_("hostname", "pve07")),
@@ -689,6 +705,7 @@ CASES = (
     ),
     Case("RUN-W-0001", of_runs, three, run(7200)),
     Case("RUN-I-0002", of_runs, three, run(3)),
+    Case("RUN-W-0004", of_runbook_alerts, three, is_("breaks_off", True)),
     Case("RUN-W-0003", of_runs, three, run(7200, header="")),
     Case("CRT-W-0001", of_check, three, certificate(NODE, ends="Nov 29 00:00:00 2026 GMT")),
     Case("CRT-E-0002", of_check, three, certificate(NODE, ends="Nov 20 00:00:00 2026 GMT")),

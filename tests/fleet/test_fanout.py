@@ -10,7 +10,15 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.core.errors import ExitCode, NodeError, NotUnderstood, TimedOut, Unreachable, UnreachableReason
+from pvefleet.core.errors import (
+    ExitCode,
+    NodeError,
+    NotUnderstood,
+    ProcessingFailure,
+    TimedOut,
+    Unreachable,
+    UnreachableReason,
+)
 from pvefleet.core.node import Node
 from pvefleet.fleet.fanout import fan_out, start_in_background
 from pvefleet.fleet.local import LocalNode
@@ -73,7 +81,7 @@ def test_one_nodes_error_is_its_own() -> None:
     strange, bug = outcomes["pve03"].error, outcomes["pve04"].error
     assert isinstance(strange, NodeError)
     assert (strange.message, strange.hint, strange.exit_code) == ("what is this", "look at it", ExitCode.NOT_UNDERSTOOD)
-    assert isinstance(bug, NodeError)
+    assert isinstance(bug, ProcessingFailure)
     assert bug.exit_code is ExitCode.BUG
     assert "ValueError: x" in bug.message
     assert isinstance(bug.__cause__, ValueError)

@@ -10,6 +10,7 @@ from pvefleet.alerts.event import AlertEvent
 from pvefleet.alerts.run_silence import AnnouncementCopy
 from pvefleet.alerts.snapshot import Snapshot, take_snapshot
 from pvefleet.alerts.state import AlertState, parse_state, serialize_state
+from pvefleet.alerts.stopped_runbooks import RunbookCopy
 from pvefleet.core.finding import Finding
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.check_report import Waiver
@@ -36,6 +37,7 @@ class Watcher:
     boot: str = "first"
     waivers: Sequence[Waiver] = ()
     announcements: Sequence[AnnouncementCopy] = ()
+    runbooks: Sequence[RunbookCopy] = ()
     raised: Sequence[Finding] = ()
     events: list[AlertEvent] = field(default_factory=list)
     next_check: float = 0.0
@@ -49,6 +51,7 @@ class Watcher:
             observer=self.observer,
             at=NOW + self.seconds + self.clock,
             announcements=self.announcements,
+            runbooks=self.runbooks,
             raised=self.raised,
         )
         return replace(snapshot, uptimes={self.boot: self.seconds})
