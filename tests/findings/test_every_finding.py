@@ -15,7 +15,7 @@ from pvefleet.alerts.stopped_runbooks import RunbookCopy, stopped_runbook_findin
 from pvefleet.certificates.acme_checks import acme_report
 from pvefleet.core.errors import ProcessingFailure, UnreachableReason
 from pvefleet.core.finding import Finding
-from pvefleet.drain.reboot_nodes import Reboot, UpdateAndReboot
+from pvefleet.drain.reboot_nodes import Reboot
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
 from pvefleet.drain.shutdown_node import Shutdown
 from pvefleet.engine.journal import Entry
@@ -164,7 +164,7 @@ def of_shutdown(world: DrainWorld) -> Sequence[Finding]:
 
 
 def of_update(world: DrainWorld) -> Sequence[Finding]:
-    update = UpdateAndReboot(("pve02",), update=True)
+    update = Reboot(("pve02",), update=True)
     return tuple(update.findings(world.facts(*update.reads)))
 
 
