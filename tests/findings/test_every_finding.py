@@ -192,7 +192,7 @@ def of_replication(world: ReplicationWorld) -> Sequence[Finding]:
     return replication_report(world.replication(*sections), rpo_seconds=3 * DAY).findings
 
 
-def of_real_states(world: GuestWorld) -> Sequence[Finding]:
+def of_real_states(world: World) -> Sequence[Finding]:
     return status_report(world.facts(GUESTS, HA, MACHINE_STATES)).findings
 
 
@@ -846,6 +846,7 @@ CASES = (
     Case("GST-W-0023", of_real_states, guests, qemu_reports({100: "unresponsive"})),
     Case("GST-I-0024", of_real_states, guests, qemu_reports({100: "busy"})),
     Case("GST-W-0025", of_real_states, guests, qemu_reports({}, failed_starts=[failed_start(102, "no such volume")])),
+    Case("GST-W-0026", of_real_states, under_ha, lambda world: world["pve01"].vms.update({100: "stopped"})),
     Case("GST-I-0011", of_what_runs, guests, lambda world: world.kill("pve03")),
     Case("SNP-W-0001", of_snapshots, guests, guest(snapshot("s1", "snapstate: delete\n"))),
     Case("SNP-I-0002", of_snapshots, guests, guest(snapshot("s1", "snapstate: delete\n"), "pve02", unread=True)),
