@@ -118,7 +118,11 @@ PARTS: tuple[Part, ...] = (
         + _system("rollback"),
     ),
     Part("the package, the single file and the agent", _system("package", "deb", "macos", "bundle", "agent")),
-    Part("a fault while a node is drained", _system("drain_faults", "drain_slow_guests", "target_checks"), BY_TEST),
+    Part(
+        "a fault while a node is drained",
+        _system("drain_faults", "drain_slow_guests", "suspend_rules", "target_checks"),
+        BY_TEST,
+    ),
     Part(
         "drains, reboots and updates, also with Ceph",
         _system("maintenance", "maintenance_ceph", "moving_many", "site_power", "update"),
