@@ -15,7 +15,8 @@ from pvefleet.alerts.stopped_runbooks import RunbookCopy, stopped_runbook_findin
 from pvefleet.certificates.acme_checks import acme_report
 from pvefleet.core.errors import ProcessingFailure, UnreachableReason
 from pvefleet.core.finding import Finding
-from pvefleet.drain.reboot_nodes import Reboot
+from pvefleet.drain.emergency.procedure import EmergencyShutdown
+from pvefleet.drain.reboot_nodes import Reboot, UpdateAndReboot
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
 from pvefleet.drain.shutdown_node import Shutdown
 from pvefleet.engine.journal import Entry
@@ -174,6 +175,10 @@ def of_next_boot(world: World) -> Sequence[Finding]:
 
 def of_site(world: DrainWorld) -> Sequence[Finding]:
     return tuple(ShutdownCluster().findings(world.facts(*ShutdownCluster.reads)))
+
+
+def of_emergency(world: DrainWorld) -> Sequence[Finding]:
+    return tuple(EmergencyShutdown().findings(world.facts(*EmergencyShutdown.reads)))
 
 
 def of_move(world: HaWorld) -> Sequence[Finding]:
@@ -827,6 +832,10 @@ CASES = (
     Case("SIT-W-0004", of_site, inhabited, lambda world: world.add("vm:105", "pve02", state="error")),
     Case("SIT-E-0005", of_site, inhabited, disarmed),
     Case("SIT-W-0007", of_site, with_ceph, lambda world: world.ceph.down.append(1)),
+    Case("SIT-W-0008", of_emergency, inhabited, lambda world: world.kill("pve03")),
+    Case("SIT-W-0009", of_emergency, inhabited, lambda world: setattr(world["pve02"], "part", 1)),
+    Case("SIT-W-0010", of_emergency, inhabited, run(0)),
+    Case("SIT-W-0011", of_emergency, inhabited, lambda world: world.task("pve02", "vzdump", 101)),
     Case("GST-E-0001", of_guests, guests, disputed),
     Case("GST-E-0002", of_guests, guests, twice),
     Case("GST-E-0012", of_guests, guests, ghost),
