@@ -717,6 +717,7 @@ CASES = (
     Case("CRT-W-0003", of_check, three, says("certificates", "missing=/etc/pve/local/pve-ssl.pem\n")),
     Case("CRT-W-0004", of_check, three, certificate(AUTHORITY, ends="Jan  5 00:00:00 2027 GMT")),
     Case("CRT-W-0005", of_check, three, certificate(NODE, mark="CD")),
+    Case("CRT-W-0008", of_check, three, says("key-pairs", "node missing pve-ssl.pem pve-ssl.key\n")),
     Case("CRT-W-0006", of_check, three, says("certificate-signed", "no\n")),
     Case("ACM-W-0002", of_acme, three, says("acme", "setting acme: account=gone,domains=a.example.com\n")),
     Case("ACM-W-0003", of_acme, three, failed_order),
