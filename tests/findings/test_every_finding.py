@@ -16,7 +16,7 @@ from pvefleet.certificates.acme_checks import acme_report
 from pvefleet.core.errors import ProcessingFailure, UnreachableReason
 from pvefleet.core.finding import Finding
 from pvefleet.drain.emergency.procedure import EmergencyShutdown
-from pvefleet.drain.reboot_nodes import Reboot, UpdateAndReboot
+from pvefleet.drain.reboot_nodes import Reboot
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
 from pvefleet.drain.shutdown_node import Shutdown
 from pvefleet.engine.journal import Entry
