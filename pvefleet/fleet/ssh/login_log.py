@@ -144,8 +144,8 @@ class LoginLog:
             "run the command again on a terminal; pvefleet prompts only when a command starts",
         )
 
-    def exit_failure(self, *, answered: bool = False) -> LoginFailure:
-        """Return the failure of a login whose ``ssh`` has exited, after a prompt was *answered* or without one."""
+    def exit_failure(self, *, may_prompt: bool = False, answered: bool = False) -> LoginFailure:
+        """Return the failure of a login whose ``ssh`` has exited, possibly after a prompt was *answered*."""
         errors = "\n".join(self._errors)
         last = (*self._proxy_errors, *self._errors, "")[-2:][0] or "ssh exited without a message"
         if self._proxied and self.stage <= LoginStage.CONNECTING:
@@ -165,7 +165,8 @@ class LoginLog:
         if "Permission denied (" in errors:
             # The server's first rejection answers the method "none".
             failure = _CANNOT_SIGN if self._signing else _NO_KEY if self._rejections <= 1 else KEY_REJECTED
-            return replace(failure, text=failure.text + _ACCEPTS_PASSWORD) if _PROMPTING.search(errors) else failure
+            could_prompt = not may_prompt and _PROMPTING.search(errors)
+            return replace(failure, text=failure.text + _ACCEPTS_PASSWORD) if could_prompt else failure
         if "unix_listener" in errors or "ControlSocket" in errors or "muxserver_listen" in errors:
             return LoginFailure(Reason.NOT_TRIED, f"ssh could not create its control socket on this host: {last}")
         return LoginFailure(Reason.CLOSED, "SSH connection closed during authentication")

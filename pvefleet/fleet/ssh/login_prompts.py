@@ -69,7 +69,7 @@ class LoginDialog:
         self.is_over = False
         self._cluster, self._node, self._give_up = cluster, node, give_up
         self._answers: dict[str, str] = {}
-        self._tried: set[str] = set()
+        self._tried: set[tuple[str, str]] = set()
         self._path = directory / "answers"
         os.mkfifo(self._path, 0o600)
         self._fifo = os.open(self._path, os.O_RDWR | os.O_NONBLOCK)
@@ -103,7 +103,7 @@ class LoginDialog:
         """Answer with a saved password, unless this login has tried it. The caller holds the lock."""
         # During cluster.discover, the first node is not known to belong to a cluster yet.
         saved = _operator.saved.get((self._cluster, prompt.key)) or _operator.saved.get(("", prompt.key))
-        if not saved or saved in self._tried:
+        if not saved or (prompt.key, saved) in self._tried:
             return False
         self.answer(prompt, saved)
         return True
@@ -112,7 +112,7 @@ class LoginDialog:
         """Send *text* to ``ssh``. The caller holds the lock."""
         if prompt.key:
             self._answers[prompt.key] = text
-        self._tried.add(text)
+        self._tried.add((prompt.key, text))
         if not self.is_over:
             with suppress(OSError):
                 os.write(self._fifo, f"{text}\n".encode(errors="surrogateescape"))

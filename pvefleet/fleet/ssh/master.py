@@ -108,11 +108,10 @@ class SshMaster:
             return self.log.untrusted_key_failure()
         if self._dialog and self._dialog.is_unanswered:
             return self.log.unanswered_prompt_failure()
-        return (
-            self.log.exit_failure(answered=bool(self._dialog and self._dialog.has_answered))
-            if self.ended.is_set()
-            else self.log.timeout_failure()
-        )
+        if not self.ended.is_set():
+            return self.log.timeout_failure()
+        dialog = self._dialog
+        return self.log.exit_failure(may_prompt=bool(dialog), answered=bool(dialog and dialog.has_answered))
 
     def presented_keys(self) -> tuple[HostKey, ...]:
         """Return the host key that a *key_only* process has received. Call this before :meth:`close`."""
