@@ -15,14 +15,16 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.health import HEALTH
 from pvefleet.facts.held_run import RUNS
+from pvefleet.facts.machine_states import MACHINE_STATES
 from pvefleet.facts.next_boot import NEXT_BOOT
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.zfs import ZFS
+from pvefleet.guests.real_state import machine_state
 
 SECTIONS = (
     *(BLACK_BOX, SETTINGS, REACH, RUNS, NEXT_BOOT, HEALTH),
-    *(GUESTS, GUEST_CONFIGS, HA, REPLICATION, CERTIFICATES),
+    *(GUESTS, GUEST_CONFIGS, MACHINE_STATES, HA, REPLICATION, CERTIFICATES),
     ZFS,
 )
 """The recorded sections. Those that activate storages, search system logs or start Proxmox VE's Perl are excluded."""
@@ -51,22 +53,23 @@ def node_summaries(facts: ClusterFacts) -> Iterator[LastSeen]:
         if local_guests is None or machine is None or replicas is None:
             continue
         guests = (
-            LastGuest(guest.vmid, guest.name or "", guest.status, tuple(replicas[guest.vmid]))
+            LastGuest(
+                guest.vmid,
+                guest.name or "",
+                _recorded_state(facts, node.name, guest.vmid, guest.status),
+                tuple(replicas[guest.vmid]),
+            )
             for guest in (*local_guests.vms, *local_guests.containers)
         )
-        yield LastSeen(node.pve_name, machine.clock, node.fingerprint.text, tuple(guests))
+        yield LastSeen(
+            node.pve_name, machine.clock, node.fingerprint.text, tuple(guests), machine.boot_id, machine.uptime
+        )
 
 
-def boot_states(facts: ClusterFacts) -> dict[str, dict[str, object]]:
-    """Return each node's boot and running guests. They are known even while pmxcfs is down."""
-    states: dict[str, dict[str, object]] = {}
-    for node in facts.responding_nodes:
-        processes, machine = node.guest_processes.value if node.guest_processes else None, node.machine.value
-        if processes is not None and machine is not None:
-            vmids = sorted(processes.vms | processes.containers)
-            running = {"at": machine.clock, "fingerprint": node.fingerprint.text, "vmids": vmids}
-            states[node.pve_name] = {"boot_id": machine.boot_id, "uptime": machine.uptime, "running": running}
-    return states
+def _recorded_state(facts: ClusterFacts, node: str, vmid: int, status: str) -> str:
+    """Return the guest's state. To back up a stopped VM, vzdump starts a QEMU process that stays in ``prelaunch``."""
+    machine = machine_state(facts, node, vmid)
+    return machine.status if machine and machine.status == "prelaunch" else status
 
 
 def _replicas(node: NodeFacts) -> dict[int, list[LastReplica]] | None:

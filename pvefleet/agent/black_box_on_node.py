@@ -4,7 +4,7 @@ The newest recording is ``blackbox.zip``. ``last-seen/NODE.zip`` is a hard link 
 read completely, so an old recording is kept only while it is the last record of some node. Each file is renamed into
 place after it has been completely written to disk.
 
-``boots/NODE.json`` keeps the guests that ran on NODE before its current boot. Older versions ignore that directory.
+``last-seen/NODE.json`` is a summary of NODE. Each summary inherits the guests that ran before the node's current boot.
 """
 
 from __future__ import annotations
@@ -13,13 +13,11 @@ import fcntl
 import hashlib
 import json
 import os
-from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 MAX_BYTES = 20_000_000
 _RECOVERY_SECONDS = 86_400
-"""Guests that have not returned by this uptime no longer count as running when the node reboots again."""
+"""Guests that have not returned by this uptime no longer count as running when the node fails again."""
 
 
 def keep(directory: Path, payload: bytes) -> None:
@@ -36,15 +34,11 @@ def keep(directory: Path, payload: bytes) -> None:
         fcntl.flock(lock, fcntl.LOCK_EX)
         temporary.unlink(missing_ok=True)
         last_seen.mkdir(mode=0o700, exist_ok=True)
-        boots = {node: _boot_record(directory, node, state) for node, state in metadata.get("boots", {}).items()}
-        _free_space(directory, len(payload) + sum(map(len, boots.values())))
+        summaries = {node: _inherit(last_seen / f"{node}.json", line) for node, line in metadata["last_seen"].items()}
+        _free_space(directory, len(payload) + sum(map(len, summaries.values())))
         try:
-            # Written first, because a record may depend on the summary that is about to be replaced.
-            for node, record in boots.items():
-                (directory / "boots").mkdir(mode=0o700, exist_ok=True)
-                _write_atomically(temporary, directory / "boots" / f"{node}.json", record)
             _write_atomically(temporary, newest, recording)
-            for node, summary in metadata["last_seen"].items():
+            for node, summary in summaries.items():
                 temporary.hardlink_to(newest)
                 temporary.replace(last_seen / f"{node}.zip")
                 _write_atomically(temporary, last_seen / f"{node}.json", summary.encode())
@@ -54,29 +48,24 @@ def keep(directory: Path, payload: bytes) -> None:
             temporary.unlink(missing_ok=True)
 
 
-def _boot_record(directory: Path, node: str, state: dict[str, Any]) -> bytes:
-    """Return the node's new record: what ran before this boot, and what counts as running if this boot ends now."""
-    running = latest = state["running"]
-    before = _running_before_boot(directory, node, state)
-    if before and state["uptime"] < _RECOVERY_SECONDS and not set(before["vmids"]) <= set(running["vmids"]):
-        latest = before
-    record = {"format": 1, "node": node, "boot_id": state["boot_id"], "before": before, "latest": latest}
-    return json.dumps(record).encode() + b"\n"
-
-
-def _running_before_boot(directory: Path, node: str, state: dict[str, Any]) -> dict[str, Any] | None:
-    """Return the stored guests from before the node's current boot. An older agent has left only a summary."""
-    before: dict[str, Any] | None
-    with suppress(OSError, ValueError, KeyError, TypeError):
-        record = json.loads((directory / "boots" / f"{node}.json").read_bytes())
-        before = record["before" if record["boot_id"] == state["boot_id"] else "latest"]
-        return before
-    with suppress(OSError, ValueError, KeyError, TypeError):
-        summary = json.loads((directory / "last-seen" / f"{node}.json").read_bytes())
-        if summary["at"] < state["running"]["at"] - state["uptime"]:
-            vmids = [guest["vmid"] for guest in summary["guests"] if guest["state"] == "running"]
-            return {"at": summary["at"], "fingerprint": summary["fingerprint"], "vmids": vmids}
-    return None
+def _inherit(stored: Path, line: str) -> str:
+    """Return the new summary *line*, completed with what the *stored* one knows about the time before the boot."""
+    try:
+        old, new = json.loads(stored.read_bytes()), json.loads(line)
+        # Release 0.2.0 stores no boot ID.
+        same_boot = old["boot_id"] == new["boot_id"] if old.get("boot_id") else old["at"] >= new["at"] - new["uptime"]
+        awaited = {guest["vmid"]: guest["awaited_since"] for guest in old["guests"] if guest.get("awaited_since")}
+        if same_boot:
+            new["before_boot"] = old.get("before_boot")
+        else:
+            awaited |= {guest["vmid"]: old["at"] for guest in old["guests"] if guest["state"] == "running"}
+            new["before_boot"] = {"at": old["at"], "guests": sorted(awaited.items())}
+        for guest in new["guests"]:
+            if guest["state"] != "running" and new["uptime"] < _RECOVERY_SECONDS:
+                guest["awaited_since"] = awaited.get(guest["vmid"], 0)
+    except (FileNotFoundError, ValueError, KeyError, TypeError, AttributeError):
+        return line
+    return json.dumps(new) + "\n"
 
 
 def _write_atomically(temporary: Path, file: Path, data: bytes) -> None:

@@ -43,9 +43,8 @@ def record_black_boxes(fleet: Fleet) -> AgentReport:
         raise Refused("the agent is not installed on any reachable node", hint=f"install it: {PROGRAM} node.install")
     packed = recording.as_zip(raw, rpo_seconds=fleet.policy.rpo_seconds)
     summaries = {summary.node: summary.line for summary in black_box_content.node_summaries(facts)}
-    boots = black_box_content.boot_states(facts)
     metadata, shared_files = (
-        {"sha256": hashlib.sha256(packed).hexdigest(), "last_seen": summaries, "boots": boots},
+        {"sha256": hashlib.sha256(packed).hexdigest(), "last_seen": summaries},
         _contacts(fleet, facts),
     )
     turns = black_box_content.writing_order(keepers, fleet.origin_node)

@@ -31,6 +31,7 @@ SINGLE_NODE_CHANGES = frozenset(
         "cluster.expected",
         "cluster.reset",
         "guest.failover",
+        "guest.unlock",
         "run.clean",
         "run.list",
         "run.pause",

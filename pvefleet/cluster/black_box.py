@@ -29,6 +29,12 @@ def last_seen_guests(facts: ClusterFacts, node: str) -> dict[int, LastGuest]:
     return {guest.vmid: guest for guest in record[0].guests} if record else {}
 
 
+def last_seen_at(facts: ClusterFacts, node: str) -> float | None:
+    """Return the time of the newest black box record of *node*, or None if there is no record."""
+    record = _newest_records(facts).get(node)
+    return record[0].at if record else None
+
+
 def _newest_records(facts: ClusterFacts) -> dict[str, tuple[LastSeen, NodeFacts]]:
     """Return the newest record of each node, and the node whose black box holds it."""
     all_records = [
@@ -73,16 +79,14 @@ def _last_seen_finding(name: str, record: LastSeen, holder: NodeFacts) -> Findin
     guests = count(len(record.guests), "guest")
     message = f"{name} had {guests} ({running} running) {when}, according to the black box on {holder.name}"
     lines = [
-        _describe_guest(guest)
-        for guest in sorted(record.guests, key=lambda guest: (guest.state != "running", guest.vmid))
+        _describe_guest(guest) for guest in sorted(record.guests, key=lambda guest: (not guest.was_running, guest.vmid))
     ]
     return BLACK_BOX_GUEST_STATES.finding(name, message, lines, node=holder.name, file=f"{LAST_SEEN}/{record.node}.zip")
 
 
 def _describe_guest(guest: LastGuest) -> str:
-    return "; ".join(
-        [f"{guest.vmid} {guest.name}".rstrip() + f": {guest.state}", *map(_describe_replica, guest.copies)]
-    )
+    state = f"{guest.state}, but running before the node's last boot" if guest.awaited_since else guest.state
+    return "; ".join([f"{guest.vmid} {guest.name}".rstrip() + f": {state}", *map(_describe_replica, guest.copies)])
 
 
 def _describe_replica(copy: LastReplica) -> str:

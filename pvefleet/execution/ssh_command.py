@@ -1,8 +1,9 @@
-"""``node.ssh``: find a working route to a node, then hand over to the system's ``ssh``."""
+"""Find a working route to a node, then hand over to the system's ``ssh``: for ``node.ssh`` and guest consoles."""
 
 from __future__ import annotations
 
 import os
+import shlex
 import signal
 from collections.abc import Sequence
 from contextlib import closing, suppress
@@ -29,10 +30,24 @@ def open_shell(fleet: Fleet, node: str) -> NoReturn:
     from pvefleet.fleet.ssh.openssh import ssh_argv
 
     (entry,) = fleet.targets
-    replace_process(ssh_argv(announce_route(fleet, inventory, entry), inventory.known_hosts, fleet.remainder))
+    _replace_process(ssh_argv(_announce_route(fleet, inventory, entry), inventory.known_hosts, fleet.remainder))
 
 
-def announce_route(fleet: Fleet, inventory: Inventory, entry: NodeEntry) -> tuple[Hop, ...]:
+def run_interactively(fleet: Fleet, entry: NodeEntry, argv: Sequence[str], note: str) -> NoReturn:
+    """Print *note*, and replace this process with *argv*, run as root on a terminal on the node *entry*."""
+    if fleet.inventory is not None and entry.name != fleet.origin_node:
+        from pvefleet.fleet.ssh.openssh import ssh_argv
+        from pvefleet.fleet.ssh.remote_command import SUDO
+
+        route = _announce_route(fleet, fleet.inventory, entry)
+        command = shlex.join(argv if route[-1].user == "root" else (*SUDO, *argv))
+        argv = ssh_argv(route, fleet.inventory.known_hosts, command, terminal=True)
+    fleet.close()
+    present_note(note)
+    _replace_process(argv)
+
+
+def _announce_route(fleet: Fleet, inventory: Inventory, entry: NodeEntry) -> tuple[Hop, ...]:
     """Find a working route to a node, print it, and return its hops."""
     with fleet.waits.waiting_for([entry.name]):
         way = _working_route(fleet, inventory, entry)
@@ -41,7 +56,7 @@ def announce_route(fleet: Fleet, inventory: Inventory, entry: NodeEntry) -> tupl
     return way
 
 
-def replace_process(argv: Sequence[str]) -> NoReturn:
+def _replace_process(argv: Sequence[str]) -> NoReturn:
     """Hand this process and its terminal over to *argv*."""
     release_terminal()
     # Python ignores SIGPIPE, and ssh would inherit that setting. A handler is reset by exec, and until then it keeps a

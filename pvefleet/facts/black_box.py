@@ -41,12 +41,30 @@ class LastReplica:
 
 @dataclass(frozen=True, slots=True)
 class LastGuest:
-    """A guest as its node last reported it."""
+    """A guest as its node last reported it.
+
+    Attributes:
+        awaited_since: if the guest has not run since its node's recent boot, when it was last seen running; else 0.
+    """
 
     vmid: int
     name: str
     state: str
     copies: tuple[LastReplica, ...]
+    awaited_since: float = 0.0
+
+    @property
+    def was_running(self) -> bool:
+        """Whether the guest was running, or had yet to return after its node's boot."""
+        return self.state == "running" or self.awaited_since > 0
+
+
+@dataclass(frozen=True, slots=True)
+class RunningGuests:
+    """The guests that a record from the time *at* counts as running: each VMID with when it was last seen running."""
+
+    at: float
+    guests: tuple[tuple[int, float], ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,12 +75,23 @@ class LastSeen:
         node: the node's name in the cluster.
         at: when the node was read, in seconds since the epoch.
         fingerprint: identifies the cluster that the node was in.
+        boot_id, uptime: the node's boot at that time; empty and 0 if release 0.2.0 or older wrote the record.
+        before_boot: what the node's last record from before that boot counted as running.
     """
 
     node: str
     at: float
     fingerprint: str
     guests: tuple[LastGuest, ...]
+    boot_id: str = ""
+    uptime: float = 0.0
+    before_boot: RunningGuests | None = None
+
+    @property
+    def running(self) -> RunningGuests:
+        """The guests that count as running if the node has failed since this record."""
+        seen = ((guest.vmid, guest.awaited_since or self.at) for guest in self.guests if guest.was_running)
+        return RunningGuests(self.at, tuple(seen))
 
     @property
     def line(self) -> str:
@@ -113,11 +142,19 @@ def parse_summary(line: str) -> LastSeen:
                 str(guest["name"]),
                 str(guest["state"]),
                 tuple(LastReplica(str(copy["job"]), str(copy["target"]), int(copy["of"])) for copy in guest["copies"]),
+                float(guest.get("awaited_since", 0)),
             )
             for guest in record["guests"]
         )
-        return LastSeen(str(record["node"]), float(record["at"]), str(record["fingerprint"]), guests)
-    except (json.JSONDecodeError, KeyError, TypeError, RecursionError) as error:
+        before_boot = None
+        if before := record.get("before_boot"):
+            seen = tuple((int(vmid), float(at)) for vmid, at in before["guests"])
+            before_boot = RunningGuests(float(before["at"]), seen)
+        boot = str(record.get("boot_id", "")), float(record.get("uptime", 0)), before_boot
+        return LastSeen(str(record["node"]), float(record["at"]), str(record["fingerprint"]), guests, *boot)
+    except ParseError:
+        raise
+    except (ValueError, KeyError, TypeError, RecursionError) as error:
         raise ParseError("last-seen", "the record is corrupt", excerpt=line[:80]) from error
 
 

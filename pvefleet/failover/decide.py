@@ -98,7 +98,7 @@ def decide_failover(
             continue
         wanted = needs_from_config(guest.vmid, guest.type, guest.conf, storages)
         if guest.vmid in last_seen:
-            wanted = replace(wanted, onboot=last_seen[guest.vmid].state == "running")
+            wanted = replace(wanted, onboot=last_seen[guest.vmid].was_running)
         why, risk = why_left_to_ha(guest, ha)
         if risk and f"{risk.code}:{guest.vmid}" in accepted:
             why, risk = "", None

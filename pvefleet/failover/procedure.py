@@ -13,12 +13,12 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster import departure
-from pvefleet.cluster.black_box import last_seen_findings, last_seen_guests
+from pvefleet.cluster.black_box import last_seen_at, last_seen_findings
 from pvefleet.cluster.run import GuestMove
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
-from pvefleet.core.formatting import count
+from pvefleet.core.formatting import count, span
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, Procedure, SafetyCritical, Step
 from pvefleet.engine.special_hosts import SpecialHosts
@@ -38,7 +38,7 @@ from pvefleet.facts.zfs import ZFS
 from pvefleet.failover import data_loss
 from pvefleet.failover import findings as failover_findings
 from pvefleet.failover import jobs as failover_jobs
-from pvefleet.failover.decide import FailoverOptions, StartPolicy, decide_failover, last_possible_write
+from pvefleet.failover.decide import FailoverOptions, StartPolicy, cluster_time, decide_failover, last_possible_write
 from pvefleet.failover.decision import Decision, Relocated
 from pvefleet.failover.start_steps import health_step, start_steps
 from pvefleet.failover.takeover_steps import (
@@ -159,14 +159,23 @@ class Failover(Procedure[Premise]):
         """Return which guests run afterwards, which stay down, and the worst-case data loss."""
         going = premise.going
         staying = (guest for guest in guest_inventory(facts).guests if guest.vmid in premise.staying)
-        lacks_record = self.wish.start is StartPolicy.WAS_RUNNING and not last_seen_guests(facts, self.wish.lost)
         return (
-            *([f"no black box record of {self.wish.lost}; using onboot instead"] if lacks_record else []),
             *impact_line("started on another node", (guest for guest in going if guest.start)),
             *impact_line("moved but not started", (guest for guest in going if not guest.start)),
             *impact_line("not moved by this run", staying),
             data_loss.failover_loss(going, last_possible_write(facts, self.wish)),
+            *self._start_basis(facts),
         )
+
+    def _start_basis(self, facts: ClusterFacts) -> Iterator[str]:
+        """Yield what ``--start was-running`` rests on."""
+        if self.wish.start is not StartPolicy.WAS_RUNNING:
+            return
+        recorded = last_seen_at(facts, self.wish.lost)
+        if recorded is None:
+            yield f"no black box record of {self.wish.lost} was read; using onboot instead"
+        else:
+            yield f"guests start by a black box record that is {span(max(0.0, cluster_time(facts) - recorded))} old"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         yield from failover_findings.failover_findings(facts, self.wish)

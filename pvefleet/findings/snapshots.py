@@ -24,7 +24,7 @@ GUESTS_HAVE_STALE_LOCK = Kind(
     "guests have a stale lock",
     "The task that locked these guests is no longer running. The operation fails for them until the lock is "
     "removed. Other guests are not affected.",
-    "Resume a hibernated VM (lock: suspended) with qm start. Unlock each of the other guests: "
+    "Resume a hibernated VM (lock: suspended) with guest.resume. Unlock each of the other guests: "
     "`pvefleet guest.unlock {guest}`",
 )
 
@@ -79,7 +79,7 @@ LOCK_IS_NOT_STALE = Kind(
     "lock is not a stale task lock",
     "This lock records a state of the guest, such as hibernation. Without the lock, Proxmox VE would start the "
     "guest as if it had been shut down.",
-    "To resume a hibernated VM, start it on {node}: `qm start {subject}`",
+    "Resume the hibernated VM: `pvefleet guest.resume {subject}`",
 )
 
 LOCK_HELD_BY_TASK = Kind(

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from pvefleet.cluster.last_shutdown import pending_start_findings
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
+from pvefleet.facts.last_shutdown import LAST_SHUTDOWN
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guest_power.procedures import ChangePower, StartGuests
 from pvefleet.guest_power.was_running import SECTIONS, choose_guests
@@ -29,14 +31,16 @@ def start_guests(fleet: Fleet, guests: str, *, was_running: bool) -> ChangePower
         if not guests:
             raise UsageError("specify the guests to start, or --was-running", hint=f"{PROGRAM} guest.start 100")
         return change_power(fleet, StartGuests, guests)
-    selector, on = guests or ALL_GUESTS, fleet.selected_node_names
-    parse(selector)
-    facts = fleet.facts(*SECTIONS)
+    parse(guests or ALL_GUESTS)
+    facts, on = fleet.facts(*SECTIONS, LAST_SHUTDOWN), fleet.selected_node_names
     if not facts.responding_nodes and (error := facts.nodes[0].error):
         raise error
     if not guest_inventory(facts).known:
         raise Refused("no node returned the guest list", hint=f"{PROGRAM} cluster.status")
-    choice = choose_guests(facts, selector, on)
+    if not guests and not on and (shutdown := next(pending_start_findings(facts), None)):
+        # Its guests count as stopped deliberately, and only cluster.start also restores HA and onboot.
+        raise Refused(shutdown.message, hint=f"start the guests that ran before it: {PROGRAM} cluster.start")
+    choice = choose_guests(facts, guests, on)
     vmids = ",".join(map(str, choice.vmids))
     if choice.unknown:
         reasons = "; ".join(f"on {node}: {reason}" for node, reason in choice.unknown.items())

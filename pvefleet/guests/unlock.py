@@ -8,8 +8,6 @@ from functools import partial
 from typing import ClassVar
 
 from pvefleet.cluster import cluster_health
-from pvefleet.cluster.membership import membership
-from pvefleet.cluster.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -30,22 +28,10 @@ from pvefleet.findings.snapshots import (
 from pvefleet.guests import guest_marks
 from pvefleet.guests.guest_lanes import PROGRAMS, READS, PlacedGuest
 from pvefleet.guests.guest_marks import TYPE_LABELS
+from pvefleet.guests.lock_kinds import HIBERNATED, LOCAL_LOCKS, TASK_LOCKS, UNFINISHED, possible_task_nodes
 from pvefleet.guests.locks import unlock_command
 from pvefleet.guests.selection import select_single_guest
 
-_UNFINISHED = {"create": "creation", "import": "import", "destroyed": "removal"}
-"""Locks of guests that are not yet or no longer complete, each with the name of the interrupted operation."""
-TASK_LOCKS = frozenset(
-    {
-        *("backup", "clone", "disk", "fstrim", "migrate", "mounted"),
-        *("rollback", "snapshot", "snapshot-delete", "suspending"),
-        *_UNFINISHED,
-    }
-)
-"""Locks that tasks hold while they run, and leave behind if they are killed."""
-_CROSS_NODE_LOCKS = frozenset({"clone", "migrate"})
-"""Locks whose task may run on a node other than the guest's."""
-_HIBERNATED = "suspended"
 _LEFT_BEHIND = {
     "backup": "an incomplete archive, frozen file systems, a fleecing image or a snapshot named vzdump",
     "clone": "an incomplete clone and its disks",
@@ -60,6 +46,11 @@ _LEFT_BEHIND = {
     "suspending": "a paused VM and a volume with part of its RAM",
 }
 """What the interrupted operation may have left behind, by its lock."""
+_FIX_BY_OWNER = "For this lock, it is enough to check the guest's own node: `pvefleet snapshot.unlock {subject}`"
+_FIX_BY_HAND = (
+    "Restore access to {node}, or confirm that it is down with `pvefleet node.evidence {node}`. Only if it stays down, "
+    "remove the lock without checks: `pvefleet cluster.exec {owner} -- {program} unlock {subject}`"
+)
 _TIMEOUT = 15.0
 
 
@@ -157,12 +148,8 @@ class RemoveLock(Procedure[Premise]):
 
 
 def _nodes_with_unknown_tasks(facts: ClusterFacts, owner: str) -> list[str]:
-    """Return the nodes of the owner's cluster whose task list was not read, including those missing in hosts.toml."""
-    outside = hosts_outside_cluster(facts)
-    names = [*(node.name for node in facts.nodes), *(peer.name for peer in membership(facts).peers)]
-    relevant = [owner] if owner in outside else [name for name in dict.fromkeys(names) if name not in outside]
     read = {node.name for node in facts.nodes if node.marks and node.marks.tasks.value is not None}
-    return [name for name in relevant if name not in read]
+    return [name for name in possible_task_nodes(facts, owner) if name not in read]
 
 
 def are_all_tasks_known(facts: ClusterFacts, *, owner: str) -> Verdict:
@@ -182,22 +169,25 @@ def unlock_findings(facts: ClusterFacts, *, node: str, vmid: int, any_lock: bool
     if not lock:
         yield GUEST_NOT_LOCKED.finding(str(vmid), f"{name} is not locked")
         return
-    if lock == _HIBERNATED or not (any_lock or lock in TASK_LOCKS):
+    if lock == HIBERNATED or not (any_lock or lock in TASK_LOCKS):
         message = f"{name} is locked ({lock}), but this is not a lock that a task leaves behind"
-        yield LOCK_IS_NOT_STALE.finding(str(vmid), message, node=node)
+        fix = "" if lock == HIBERNATED else "To remove a lock of any kind: `pvefleet guest.unlock {subject}`"
+        yield LOCK_IS_NOT_STALE.finding(str(vmid), message, fix=fix)
         return
     unread = _nodes_with_unknown_tasks(facts, node)
-    is_held_locally = lock in TASK_LOCKS and lock not in _CROSS_NODE_LOCKS and node not in unread
-    if unread and (any_lock or not is_held_locally):
+    owner_suffices = lock in LOCAL_LOCKS and node not in unread
+    if unread and (any_lock or not owner_suffices):
         message = f"{name} is locked ({lock}), and the task list of {', '.join(unread)} could not be read"
-        fix = "This lock needs a check of only the guest's own node: `pvefleet snapshot.unlock {subject}`"
-        yield LOCK_USE_UNKNOWN.finding(str(vmid), message, fix=fix if is_held_locally else "", node=unread[0])
+        fix = "" if node in unread else _FIX_BY_OWNER if owner_suffices else _FIX_BY_HAND
+        yield LOCK_USE_UNKNOWN.finding(
+            str(vmid), message, fix=fix, node=unread[0], owner=node, program=PROGRAMS[guest.type]
+        )
     elif tasks := guest_marks.lock_holding_tasks(facts, guest):
         names = [task.upid.text for task in tasks]
         message = f"{name} is locked ({lock}) by a task that is still running"
         yield LOCK_HELD_BY_TASK.finding(str(vmid), message, names, node=tasks[0].upid.node)
     elif lock == "rollback":
         yield ROLLBACK_INTERRUPTED.finding(str(vmid), f"a snapshot rollback of {name} was interrupted")
-    elif lock in _UNFINISHED:
-        message = f"the {_UNFINISHED[lock]} of {name} was interrupted, so the guest may be incomplete"
+    elif lock in UNFINISHED:
+        message = f"the {UNFINISHED[lock]} of {name} was interrupted, so the guest may be incomplete"
         yield GUEST_INCOMPLETE.finding(str(vmid), message, node=node, program=PROGRAMS[guest.type])

@@ -25,6 +25,7 @@ from pvefleet.findings.ha import GUESTS_SHUT_DOWN_BY_HA
 from pvefleet.guests import guest_state
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.lock_kinds import unlock_advice
 from pvefleet.ha import crm_commands, impact, rule_steps
 from pvefleet.ha.forced_stop import shutdown_warning
 from pvefleet.ha.recover_diagnosis import READS, StuckResource, diagnose_resource, smallest_relaxation
@@ -291,5 +292,5 @@ def is_guest_unlocked(facts: ClusterFacts, *, vmid: int) -> Verdict:
     if guest is None or guest.lock is None:
         return unmet(f"the configuration of guest {vmid} could not be read")
     if guest.lock:
-        return unmet(f"guest {vmid} is locked ({guest.lock}); unlock it: {PROGRAM} guest.unlock {vmid}")
+        return unmet(f"guest {vmid} is locked ({guest.lock}); {unlock_advice(facts, guest).hint}")
     return MET

@@ -11,7 +11,6 @@ from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.ha_report import RuleKind
 from pvefleet.cluster.membership import membership
 from pvefleet.core.errors import Refused, UsageError
-from pvefleet.core.program import PROGRAM
 from pvefleet.facts.base import QUORUM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
@@ -21,6 +20,7 @@ from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.facts.room import ROOM
 from pvefleet.guests.fit import Doubt
 from pvefleet.guests.listing import match_guests
+from pvefleet.guests.lock_kinds import unlock_advice
 from pvefleet.guests.node_fit import can_recover, needs_of
 from pvefleet.guests.selector import parse
 from pvefleet.ha.estimate import estimate_placement
@@ -206,7 +206,7 @@ def stuck_reasons(facts: ClusterFacts, resource: StuckResource) -> Iterator[str]
             f"{resource.crm_node}"
         )
     if resource.guest.lock:
-        unlock = f"{PROGRAM} guest.unlock {resource.guest.vmid}"
-        yield f"the guest is locked ({resource.guest.lock}) and cannot start; unlock it: {unlock}"
+        unlock = unlock_advice(facts, resource.guest).hint
+        yield f"the guest is locked ({resource.guest.lock}) and cannot start; {unlock}"
     if resource.failed_nodes:
         yield f"the guest failed to start on {', '.join(resource.failed_nodes)}"

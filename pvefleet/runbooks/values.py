@@ -102,7 +102,7 @@ class GuestValue:
     stopped: bool = False
     """True if the guest's node or the black box shows that the guest was not running. False if that is unknown."""
     was_running: bool = False
-    """True if the black box last saw the guest running on its unreachable node. Without a record, ``onboot``."""
+    """True if the guest's node or the black box shows that the guest was running. If neither knows, ``onboot``."""
     failback: bool = False
     ha_group: str = ""
     lock: str = ""
@@ -281,7 +281,7 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
             name=guest.name or "",
             running=guest.state is GuestState.RUNNING,
             ha=resource is not None and resource.state != "ignored",
-            stopped=guest.state is GuestState.STOPPED or (last is not None and last.state == "stopped"),
+            stopped=guest.state is GuestState.STOPPED or (last is not None and not last.was_running),
             failback=resource is not None and failback_enabled(ha, resource),
             ha_group=group.name if group else "",
             lock=guest.lock or "",
@@ -292,7 +292,7 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
             guest_needs = needs_from_config(guest.vmid, guest.type, conf, storages)
             value.onboot, value.datasets = guest_needs.onboot, tuple(disk.dataset for disk in guest_needs.disks)
             value.stopped |= guest_needs.template
-            value.was_running = last.state == "running" if last else value.onboot
+            value.was_running = not value.stopped and (value.running or last is not None or value.onboot)
             if not guest_needs.node_bound:
                 movable.add(guest.vmid)
             value.half_snapshots = tuple(snapshot.name for snapshot in conf.snapshots if snapshot.snapstate)

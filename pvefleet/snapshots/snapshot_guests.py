@@ -21,6 +21,7 @@ from pvefleet.findings.snapshots import (
 )
 from pvefleet.guests.findings import outside_guest_findings, outside_owner_findings
 from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.lock_kinds import HIBERNATED, unlock_advice
 from pvefleet.guests.selection import SelectedGuests
 from pvefleet.guests.snapshot_disks import cached_replication_view, pools_by_node, zfs_datasets
 from pvefleet.guests.storages import volumes_of
@@ -58,8 +59,12 @@ def selection_findings(facts: ClusterFacts, chosen: SelectedGuests) -> Iterator[
     locked = [guest for guest in chosen.guests if guest.lock and guest.node not in unwritable]
     stale = {guest.vmid: guest.lock for guest in locked if guest.has_running_task is False}
     held = {guest.vmid: guest.lock for guest in locked if guest.vmid not in stale}
+    first = next((guest for guest in locked if guest.vmid in stale and guest.lock != HIBERNATED), None)
+    fix = "Resume each hibernated VM: `pvefleet guest.resume {guests}`"
+    if first:
+        fix = unlock_advice(facts, first).fix("unlock each guest that is not hibernated (lock: suspended)")
     yield from finding_for_guests(
-        GUESTS_HAVE_STALE_LOCK, subject, "these guests are locked, but no task is running for them:", stale
+        GUESTS_HAVE_STALE_LOCK, subject, "these guests are locked, but no task is running for them:", stale, fix
     )
     yield from finding_for_guests(
         GUESTS_LOCKED_BY_TASK, subject, "these guests are locked and will be processed when unlocked:", held
@@ -67,13 +72,13 @@ def selection_findings(facts: ClusterFacts, chosen: SelectedGuests) -> Iterator[
 
 
 def finding_for_guests(
-    kind: Kind, subject: str, introduction: str, found: Mapping[int, str | None]
+    kind: Kind, subject: str, introduction: str, found: Mapping[int, str | None], fix: str = ""
 ) -> Iterator[Finding]:
     """Yield one finding for all guests in *found*, which maps each VMID to its evidence."""
     if found:
         message = f"{introduction} {', '.join(map(str, found))}"
         evidence = [f"{vmid}: {detail}" for vmid, detail in found.items()]
-        yield kind.finding(subject, message, evidence, guests=selector_for(found), guest=next(iter(found)))
+        yield kind.finding(subject, message, evidence, fix=fix, guests=selector_for(found), guest=next(iter(found)))
 
 
 def selector_for(vmids: Iterable[int]) -> str:

@@ -2,19 +2,27 @@
 
 from __future__ import annotations
 
+import sys
+from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
-from pvefleet.core.errors import Refused
-from pvefleet.engine import planning
+from pvefleet.cluster.run import RunState
+from pvefleet.core.errors import Refused, Unreachable
+from pvefleet.engine import planning, runs
+from pvefleet.execution import console_command, ssh_command
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
+from pvefleet.fleet.ssh.openssh import Hop
 from pvefleet.guests.console import Console, console_of
+from pvefleet.guests.list_command import list_guests
 from pvefleet.guests.selection import select_single_guest
 from pvefleet.guests.unlock import RemoveLock
 from pvefleet.snapshots.unlock import UnlockGuest
-from tests.support.power_stage import guests
+from tests.support.fleets import fleet_of
+from tests.support.power_stage import guests, stopped_guests
 from tests.support.snapshot_stage import SnapshotWorld, staged
 
 
@@ -42,6 +50,61 @@ def test_guest_unlock_takes_any_stale_lock_but_needs_every_node(
     assert [finding.code for finding in report.findings if finding.code.startswith("SNT")] == codes
 
 
+def test_a_clone_on_another_node_holds_the_lock_of_its_new_guest(tmp_path: Path) -> None:
+    world = SnapshotWorld()
+    world.vm(100, "pve01", "lock: clone\n")
+    world.vm(101, "pve02")
+    world.task("pve02", "qmclone", 101)
+    facts = staged(tmp_path, world).process("plan").site().observe(RemoveLock.reads)
+
+    assert "SNT-E-0011" in [finding.code for finding in planning.plan(RemoveLock("100"), facts, ()).report.findings]
+
+
+def test_the_lock_stays_if_a_node_is_lost_after_the_plan(tmp_path: Path) -> None:
+    world = SnapshotWorld()
+    world.vm(100, "pve01", "lock: backup\n")
+    site = staged(tmp_path, world).process("one").site()
+    plan = planning.plan(RemoveLock("100"), site.observe(RemoveLock.reads), ())
+    world.kill("pve03")
+
+    with pytest.raises(Refused):
+        runs.start(plan, site, "20261121-032104-0001")
+
+    assert world.conf(100).options["lock"] == "backup"
+
+
+@pytest.mark.parametrize(
+    ("lock", "dead", "task", "condition"),
+    [
+        ("backup", (), "guest.unlock", ""),
+        ("copy", (), "guest.unlock", ""),
+        ("backup", ("pve03",), "snapshot.unlock", ""),
+        ("migrate", ("pve03",), "guest.unlock", "When pve03 is reachable"),
+        ("backup", ("pve01",), "guest.unlock", "When pve01 is back online"),
+        ("backup", ("pve02", "pve03"), "snapshot.unlock", "When /etc/pve on pve01 is writable again"),
+    ],
+)
+def test_the_fix_for_a_stale_lock_works_or_says_what_it_waits_for(
+    tmp_path: Path, lock: str, dead: tuple[str, ...], task: str, condition: str
+) -> None:
+    world = SnapshotWorld()
+    world.vm(100, "pve01", f"lock: {lock}\n")
+    for name in dead:
+        world.kill(name)
+    (finding,) = (found for found in list_guests(fleet_of(world), "@all").findings if found.code == "GST-W-0004")
+    procedure = {kind.name: kind for kind in (RemoveLock, UnlockGuest)}[task]("100")
+    site = staged(tmp_path, world).process("one").site()
+
+    plan = planning.plan(procedure, site.observe(procedure.reads), ())
+
+    assert finding.commands == (f"fab {task} 100",)
+    assert finding.fix.startswith(condition or "Remove the lock")
+    assert bool(plan.report.refusals) is bool(condition)
+    if not condition:
+        assert runs.start(plan, site, "20261121-032104-0001").state is RunState.DONE
+        assert "lock" not in world.conf(100).options
+
+
 def console(folder: Path, vmid: str, options: str = "") -> Console:
     stage = guests(folder)
     stage.cluster.shared.confs["pve01", "qemu", 100] += options
@@ -59,3 +122,56 @@ def test_a_vm_without_a_serial_socket_is_offered_a_free_port(tmp_path: Path) -> 
         console(tmp_path, "100", "serial0: /dev/ttyS0\n")
 
     assert "qm set 100 --serial1 socket" in refused.value.hint
+
+
+def test_a_stopped_guest_is_offered_a_start(tmp_path: Path) -> None:
+    with pytest.raises(Refused) as refused:
+        console_of(select_single_guest(stopped_guests(tmp_path).world.facts(GUESTS, GUEST_CONFIGS), "102"))
+
+    assert refused.value.hint.endswith("guest.start 102")
+
+
+class HandedOver(Exception):
+    """Stands in for the exec that replaces the process."""
+
+
+@pytest.mark.parametrize(
+    ("user", "origin", "remote"),
+    [("root", "", "pct console 102"), ("ops", "pve01", "sudo -n -H -- pct console 102"), ("root", "pve02", "")],
+)
+def test_the_console_runs_as_root_on_a_terminal_on_the_owner(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, user: str, origin: str, remote: str
+) -> None:
+    def execute(argv: tuple[str, ...]) -> None:
+        raise HandedOver(*argv)
+
+    fleet = replace(fleet_of(guests(tmp_path).world), inventory=Mock(known_hosts=tmp_path / "known_hosts"))
+    monkeypatch.setattr(type(fleet), "origin_node", property(lambda _fleet: origin))
+    monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
+    monkeypatch.setattr(ssh_command, "_replace_process", execute)
+    monkeypatch.setattr(
+        ssh_command, "_working_route", lambda _fleet, _inventory, entry: (Hop(entry.name, entry.endpoint, user, None),)
+    )
+
+    with pytest.raises(HandedOver) as handed:
+        console_command.open_console(fleet, "102")
+
+    argv = handed.value.args
+    if remote:
+        assert (argv[0], argv[-1]) == ("ssh", remote)
+        assert {"-t", "HostKeyAlias=pve02"} <= set(argv)
+    else:
+        assert argv == ("pct", "console", "102")
+
+
+def test_the_console_of_a_guest_on_a_dead_node_reports_that_node(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    world = guests(tmp_path).world
+    world.kill("pve02")
+    monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
+
+    with pytest.raises(Unreachable) as unreachable:
+        console_command.open_console(fleet_of(world), "102")
+
+    assert unreachable.value.node == "pve02"

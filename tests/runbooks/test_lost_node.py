@@ -116,6 +116,24 @@ def test_the_black_box_identifies_a_recovered_guest_whose_job_state_is_unreadabl
     assert len(status_warnings(world)) == 1
 
 
+@pytest.mark.parametrize("language", ["en", "fr"])
+def test_was_running_follows_the_black_box_and_asks_about_guests_that_it_does_not_list(language: str) -> None:
+    world = FailoverWorld()
+    for vmid, onboot in ((200, 1), (201, 0), (202, 0), (203, 1), (204, 0)):
+        world.guest(vmid, {"pve03": 60}, f"onboot: {onboot}\n")
+    awaited = LastGuest(202, "", "stopped", (), awaited_since=NOW - 2000)
+    remember(world, LastGuest(200, "", "stopped", ()), LastGuest(201, "", "running", ()), awaited)
+    settings = ("node=pve02", "start=was-running")
+
+    shown = show_runbook(fleet_of(world), "lost-node", settings=settings, language=language).runbook.steps
+
+    (failover,) = (step for step in shown if any("guest.failover" in argv for argv in step.ours))
+    (asked,) = (step for step in shown if step.ask)
+    assert "was-running" in failover.ours[0]
+    assert [str(line)[-3:] for line in failover.native if "qm start" in str(line)] == ["201", "202", "203"]
+    assert str(asked.native[0]).endswith("qm start 204")
+
+
 def test_the_operator_is_asked_for_each_guest_that_may_have_been_running() -> None:
     world = FailoverWorld()
     for vmid, option in ((200, "onboot: 1\n"), (201, "name: db\n"), (202, "name: old\n")):

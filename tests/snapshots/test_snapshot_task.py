@@ -14,8 +14,8 @@ import pytest
 from pvefleet.engine.procedure import REFUSED, Command
 from pvefleet.facts.replication import LOGS
 from pvefleet.guests.guest_lanes import PlacedGuest
+from pvefleet.guests.lock_kinds import TASK_LOCKS
 from pvefleet.guests.locks import unlock_command
-from pvefleet.guests.unlock import TASK_LOCKS
 from pvefleet.snapshots.node_tasks import queue_deletion, queue_snapshot
 from tests.support.cut_short import trapped
 from tests.support.swept import moments

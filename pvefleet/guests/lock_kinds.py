@@ -1,0 +1,65 @@
+"""The kinds of guest locks, and which command removes a stale one in the cluster's current state."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from pvefleet.cluster.cluster_health import is_pmxcfs_writable
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.outside_hosts import hosts_outside_cluster
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.guests.inventory import Guest
+
+HIBERNATED = "suspended"
+"""The lock of a hibernated VM. It belongs to no task."""
+UNFINISHED = {"create": "creation", "import": "import", "destroyed": "removal"}
+"""Locks of guests that are not yet or no longer complete, each with the name of the interrupted operation."""
+LOCAL_LOCKS = frozenset(
+    {"backup", "disk", "fstrim", "mounted", "rollback", "snapshot", "snapshot-delete", "suspending", *UNFINISHED}
+)
+"""Locks for which the task list of the guest's own node suffices."""
+TASK_LOCKS = LOCAL_LOCKS | {"clone", "migrate"}
+"""Locks that tasks hold while they run, and leave behind if they are killed."""
+
+
+@dataclass(frozen=True, slots=True)
+class UnlockAdvice:
+    """The task and arguments that remove a lock, and what must happen first, such as ``pve02 is back online``."""
+
+    command: str
+    condition: str = ""
+
+    def fix(self, goal: str = "remove the stale lock", then: str = "") -> str:
+        """Return a sentence for a finding's fix. *then* is a further command that reaches the *goal*."""
+        sentence = f"When {self.condition}, {goal}" if self.condition else goal[:1].upper() + goal[1:]
+        return f"{sentence}: `pvefleet {self.command}{f' && {then}' if then else ''}`"
+
+    @property
+    def hint(self) -> str:
+        """The advice as the end of a message."""
+        return f"{f'when {self.condition}, ' if self.condition else ''}unlock it: {PROGRAM} {self.command}"
+
+
+def possible_task_nodes(facts: ClusterFacts, owner: str) -> list[str]:
+    """Return the nodes of the owner's cluster, including those that are missing in hosts.toml."""
+    outside = hosts_outside_cluster(facts)
+    names = [*(node.name for node in facts.nodes), *(peer.name for peer in membership(facts).peers)]
+    return [owner] if owner in outside else [name for name in dict.fromkeys(names) if name not in outside]
+
+
+def unlock_advice(facts: ClusterFacts, guest: Guest) -> UnlockAdvice:
+    """Return how to unlock a guest. ``guest.unlock`` needs every node; ``snapshot.unlock`` often only the owner."""
+    read = {node.name for node in facts.responding_nodes if node.guests and node.guests.tasks.value is not None}
+    unread = [name for name in possible_task_nodes(facts, guest.node) if name not in read]
+    others = [name for name in unread if name != guest.node]
+    owner_suffices = guest.lock in LOCAL_LOCKS
+    missing = [name for name in unread if name == guest.node or not owner_suffices]
+    condition = ""
+    if missing:
+        state = "back online" if guest.owner_down else "reachable"
+        condition = f"{', '.join(missing)} {'is' if len(missing) == 1 else 'are'} {state}"
+    elif not is_pmxcfs_writable(facts, node=guest.node).met:
+        condition = f"/etc/pve on {guest.node} is writable again"
+    task = "snapshot.unlock" if others and owner_suffices else "guest.unlock"
+    return UnlockAdvice(f"{task} {guest.vmid}", condition)
