@@ -324,7 +324,7 @@ def backup(c, to="", with_secrets=False):
     help={
         "stop-rest": "Hard-stop guests that do not shut down within their timeout.",
         "emergency": "Shut down in any cluster state, for a UPS. Requires --deadline; implies --stop-rest.",
-        "deadline": "Seconds from the start of this command until all nodes must be powered off.",
+        "deadline": "Seconds until all nodes must be off, from the start of this command or from its prompt.",
         "auto-start": "Let the agent run cluster.start once all nodes, quorum and storage are back.",
     },
 )

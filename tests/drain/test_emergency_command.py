@@ -16,7 +16,7 @@ from pvefleet.app.change import ChangeOptions, run_context_for
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.core.errors import ExitCode, Refused, Unreachable, UnreachableReason, UsageError
 from pvefleet.core.node import CommandResult
-from pvefleet.drain.emergency import hand_over_command
+from pvefleet.drain.emergency import command, hand_over_command
 from pvefleet.drain.emergency.bundle import bundle_for
 from pvefleet.drain.emergency.command import emergency_request
 from pvefleet.drain.emergency.order import EXCHANGE, RECEIVE, STATE_DIRECTORY
@@ -183,6 +183,18 @@ def test_the_report_and_the_journal_say_what_was_forced_and_left_out(cluster: Cl
     context = run_context_for(cluster.fleet)
     (stored,) = journal_copies.read_runs(context).runs
     assert set(report.notes) <= set(runs.run_details(context, stored).notes)
+
+
+def test_the_time_at_the_prompt_does_not_count(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(command, "confirm_plan", lambda *_args, **_options: "lab")
+    cluster.site.nodes["pve02"].guests[100] = FakeGuest(10)
+    fleet = cluster.fleet
+    request = emergency_request(fleet, emergency=True, deadline="120", auto_start=False)
+
+    report = replace(request, end=request.end - 120).run(fleet, ChangeOptions())
+
+    assert isinstance(report, RunReport)
+    assert (report.state, report.notes) == (RunState.DONE, ())
 
 
 def test_a_member_that_is_missing_from_the_inventory_gets_the_job_from_the_other_nodes(cluster: Cluster) -> None:

@@ -98,8 +98,8 @@ def test_a_node_powers_off_before_its_watchdog_and_leaves_ha_alone(site: Site, f
     site.shut_down(600)
 
     assert node.off_at < WATCHDOG_SECONDS
-    assert [command for command in node.commands if not command.startswith(("systemd-run", "mark"))] == [
-        "systemctl poweroff --force"
+    assert [command for command in node.commands if not command.startswith(("systemd-run", "mark", "sync"))] == [
+        "systemctl poweroff --force --force"
     ]
     assert f"resets it within {WATCHDOG_SECONDS} s" in site.records()["pve01"].notes[0]
 

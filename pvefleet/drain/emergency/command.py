@@ -37,7 +37,7 @@ from pvefleet.views.present import present_plan
 from pvefleet.views.progress import progress
 
 MIN_DEADLINE = 10
-_MAX_STARTUP_SECONDS = 30.0
+_MAX_STARTUP_SECONDS = 10.0
 _OVERTIME_SECONDS = 15.0
 """Seconds after the deadline until a node that still responds is reported as failed."""
 _TICK_SECONDS = 0.1
@@ -57,15 +57,16 @@ def emergency_request(fleet: Fleet, *, emergency: bool, deadline: str, auto_star
         raise UsageError("cluster.shutdown applies to the whole cluster", hint=hint)
     nodes = tuple(entry.name for entry in fleet.entries)
     procedure = EmergencyShutdown(nodes, int(deadline), auto_start, new_run_id(fleet))
-    return EmergencyRequest(procedure, fleet.environment.monotonic() - _startup_seconds() + int(deadline))
+    # The cap is for a script that calls the Python API after hours.
+    used = min(_process_age(), _MAX_STARTUP_SECONDS, procedure.deadline / 4)
+    return EmergencyRequest(procedure, fleet.environment.monotonic() - used + procedure.deadline)
 
 
-def _startup_seconds() -> float:
-    """Return the age of this process. It is capped, because a script may call the Python API after hours."""
+def _process_age() -> float:
     with suppress(OSError, AttributeError, ValueError, IndexError):
         ticks = int(Path("/proc/self/stat").read_text().rpartition(")")[2].split()[19])
         age = time.clock_gettime(time.CLOCK_BOOTTIME) - ticks / os.sysconf("SC_CLK_TCK")
-        return min(max(age, 0.0), _MAX_STARTUP_SECONDS)
+        return max(age, 0.0)
     return 1.0
 
 
@@ -95,7 +96,9 @@ class EmergencyRequest(RepeatedChange):
         if shows_plan and not options.confirm:
             present_plan(report, view_of)
         confirmed = confirm_plan(report, yes=options.yes, confirm=options.confirm, environment=fleet.environment)
-        run = _Run(fleet, planned, contacts, self.end)
+        # The time at the prompt must not be taken from the guests.
+        end = self.end if options.confirm else fleet.environment.monotonic() + self.procedure.deadline
+        run = _Run(fleet, planned, contacts, end)
         try:
             header = run.hand_over(confirmed)
             if shows_plan and options.confirm:

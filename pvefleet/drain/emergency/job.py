@@ -33,6 +33,7 @@ _ABORTED_TASKS = {
 }
 _SIGTERM = 15
 _SECONDS = 20.0
+_SYNC_SECONDS = 4.0
 _DISARM_STAGGER = 3.0
 """Seconds that each node gives the nodes before it to request the disarm."""
 _REMOVE_LOCK = f"rm -f {CLUSTER_LOCK}/owner; rmdir {CLUSTER_LOCK} 2>/dev/null"
@@ -285,6 +286,7 @@ class Job:
         if self._host.is_upgrading():
             state.note("a package upgrade was interrupted; after the next boot, run: dpkg --configure -a")
         self._report_guests()
+        self._host.start("sync", seconds=_SECONDS)
         state.update(stage=Stage.READY)
 
     @property
@@ -330,14 +332,14 @@ class Job:
             return state.timetable.force_power_off - 1.0 if is_ceph else state.timetable.power_off
 
         yield from self._wait(lambda: not unfinished(), until)
-        if names := unfinished():
-            state.note(f"stopped waiting for {', '.join(names)} because of the deadline")
+        if is_ceph and (names := unfinished()):
+            state.note(f"stopped Ceph at the deadline, while guests may have been running on {', '.join(names)}")
 
     def _finish(self) -> Waiting:
         """Close the run, and give the peers and the caller a moment to read the final record."""
         state = self._state
-        if state.is_watchdog_armed:
-            state.note("powered off without stopping its services, because the watchdog was still armed")
+        if obstacle := self._obstacle_to_orderly_power_off():
+            state.note(f"powered off without stopping its services, because {obstacle}")
         state.journal(self._number + _OFF_ENTRY, off_step(state.record.node), "done")
         state.journal(END_NUMBER, "", "done", "the nodes are powering off")
         state.update(stage=Stage.POWERING_OFF)
@@ -349,10 +351,19 @@ class Job:
 
         yield from state.wait_briefly(is_read, 3.0)
 
+    def _obstacle_to_orderly_power_off(self) -> str:
+        """Return why stopping the services would hang, or an empty string."""
+        state = self._state
+        if state.is_watchdog_armed:
+            return "the LRM could not release the watchdog"
+        if state.files is None:
+            return "/etc/pve did not respond"
+        return "" if state.stopper.all_stopped else "a guest could not be stopped"
+
     def _power_off(self) -> Waiting:
-        """Power off in order if that can finish. A hung /etc/pve or an LRM that cannot stop would block it forever."""
+        """Power off in order if that can finish, and otherwise at once."""
         state, host = self._state, self._host
-        if state.files is not None and state.stopper.all_stopped and not state.is_watchdog_armed:
+        if not self._obstacle_to_orderly_power_off():
             if state.last_files.lrm.get("mode") == "disarm":
                 # A disarmed LRM that is asked to stop arms its watchdog again. Killing it now resets no node.
                 yield from state.wait_briefly(self._start("systemctl", "kill", "--signal=KILL", _LRM).done, 3.0)
@@ -362,11 +373,12 @@ class Job:
                 lambda: request.done() and request.result()[0] != 0, lambda: state.timetable.force_power_off
             )
         host.log("powering off without stopping the services")
-        host.start("systemctl", "poweroff", "--force", seconds=_SECONDS)
-        end = host.now() + 5.0
+        # A single --force waits up to 90 s for processes to end. An armed watchdog would reboot the node meanwhile.
+        host.start("systemctl", "poweroff", "--force", "--force", seconds=_SECONDS)
+        end = host.now() + _SYNC_SECONDS
         yield from state.wait(lambda: False, lambda: end)
-        # systemd itself does not respond.
-        last = host.start("systemctl", "poweroff", "--force", "--force", seconds=_SECONDS)
+        # The command syncs all file systems first, which hangs if a storage server is already off.
+        last = host.start("poweroff", "--force", "--no-sync", seconds=_SECONDS)
         yield from state.wait(last.done, lambda: end + _SECONDS)
 
 

@@ -186,7 +186,9 @@ class JobState:
         updated = self.last_files.lrm.get("timestamp")
         if updated is None:
             return self._start + WATCHDOG_SECONDS / 2
-        return max(now + updated + WATCHDOG_SECONDS - self.host.clock(), self._blocked_since + _MIN_RESET_SECONDS)
+        return max(
+            now + float(updated) + WATCHDOG_SECONDS - self.host.clock(), self._blocked_since + _MIN_RESET_SECONDS
+        )
 
     def _observe(self) -> None:
         # While the node's services stop, neither /etc/pve nor the guests' processes are reliable any more.

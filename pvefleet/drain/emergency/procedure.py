@@ -19,7 +19,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.drain import cluster_checks, shutdown_marker
+from pvefleet.drain import shutdown_marker
 from pvefleet.drain.emergency.bundle import bundle_for
 from pvefleet.drain.emergency.order import (
     HA_STEP,
@@ -193,7 +193,7 @@ class EmergencyShutdown(Procedure[Premise]):
             Command(node, RECEIVE, HAND_OVER_TIMEOUT, stdin=bundle_for(node, order, self.deadline), note=note)
             for node in premise.boots
         )
-        were_off = partial(cluster_checks.were_powered_off, nodes=tuple(premise.boots), boots=premise.boots)
+        were_off = partial(_have_been_off, boots=premise.boots)
         hand_over = Step(
             id=HAND_OVER_STEP,
             title=f"hand the shutdown over to {listed(tuple(premise.boots))}",
@@ -224,7 +224,7 @@ class EmergencyShutdown(Procedure[Premise]):
     def _node_step(self, id: str, title: str, node: str, premise: Premise) -> Step:
         """Return a step of one node's job. For a node that has not responded, it is shown only if the node acts."""
         is_listed = node in premise.boots
-        done = (partial(cluster_checks.were_powered_off, nodes=(node,), boots=premise.boots),) if is_listed else ()
+        done = (partial(_have_been_off, boots={node: premise.boots[node]}),) if is_listed else ()
         return Step(
             id=id, title=title, gate=(), act=(), done=done, timeout=float(self.deadline), is_cleanup=not is_listed
         )
@@ -259,9 +259,19 @@ def _will_be_reset(node: NodeFacts) -> bool:
     return bool(watchdog and watchdog.armed) and not (node.pmxcfs.value and node.pmxcfs.value.writable)
 
 
+def _have_been_off(facts: ClusterFacts, *, boots: Mapping[str, str]) -> Verdict:
+    """Check that these nodes are off or have rebooted. The regular shutdown's checks take too long to import."""
+    for node in (node for node in facts.nodes if node.name in boots):
+        if node.responded and (node.machine.value is None or node.machine.value.boot_id == boots[node.name]):
+            return unmet(f"{node.name} is still reachable")
+        if not node.responded and membership(facts).seen_by(node.name):
+            return unmet(f"{node.name} is unreachable but still in the corosync membership")
+    return MET
+
+
 def _is_ha_irrelevant(facts: ClusterFacts, *, boots: Mapping[str, str]) -> Verdict:
     """Check that HA is not in use, or that the nodes have been powered off."""
-    if cluster_checks.were_powered_off(facts, nodes=tuple(boots), boots=boots).met:
+    if _have_been_off(facts, boots=boots).met:
         return MET
     is_used = build_ha_model(facts, membership(facts)).has_resources or cluster_health.armed_nodes(facts)
     return unmet("HA is in use") if is_used else MET
