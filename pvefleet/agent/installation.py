@@ -9,6 +9,7 @@ from pvefleet.alerts.shared_state import RUNTIME_DIRECTORY
 from pvefleet.engine.guard import BASE
 from pvefleet.facts.alerts import ALERTS_DIRECTORY, REMOVE_METRICS
 from pvefleet.facts.black_box import FOLDER, KEY_COMMENT_PREFIX, UNIT
+from pvefleet.facts.last_shutdown import MARKER_FILE, StartState
 from pvefleet.prepare.local_key import DROP_IN, KEYS_DIR
 
 PROGRAM = "/usr/local/sbin/pvefleet"
@@ -106,6 +107,7 @@ umask 077
 systemctl disable --now {UNIT}.timer >/dev/null 2>&1 || true
 systemctl stop {UNIT}.service >/dev/null 2>&1 || true
 {REMOVE_METRICS}
+[ ! -s {MARKER_FILE} ] || sed -i 's/ {StartState.REQUESTED} / {StartState.MANUAL} /' {MARKER_FILE}
 systemctl reset-failed {UNIT}.service >/dev/null 2>&1 || true
 if grep -qs ' {KEY_COMMENT_PREFIX}' {_KEYS}; then
   sed -i '/ {KEY_COMMENT_PREFIX}/d' {_KEYS}

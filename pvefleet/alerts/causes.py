@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from pvefleet.core.finding import Finding
 from pvefleet.findings import ceph, certificates, guests, ha, health, links, node, output, pmxcfs, quorum, replication
 from pvefleet.findings.backups import BACKUP_OLDER_THAN_RPO, BACKUP_RPO_UNKNOWN
+from pvefleet.findings.site import SITE_NOT_STARTED
 from pvefleet.findings.storage import STORAGE_NOT_ONLINE
 
 NO_LOGIN = (
@@ -57,6 +58,7 @@ _SAME_SUBJECT: Mapping[str, tuple[str, ...]] = {
     replication.NO_REPLICA_YET: _FAILING_JOB,
     replication.REPLICA_OLDER_THAN_RPO: (*_FAILING_JOB, replication.REPLICA_OLDER_THAN_TWICE_RPO),
     certificates.CERTIFICATE_EXPIRES_SOON: (certificates.CERTIFICATE_EXPIRED,),
+    ha.HA_DISARMED: (SITE_NOT_STARTED,),
 }
 """For each code, the codes that replace or cause it on the same subject."""
 CAUSE_CODES = frozenset((*_RANKS, links.LINK_DOWN, ha.IN_MAINTENANCE)).union(*_SAME_SUBJECT.values())

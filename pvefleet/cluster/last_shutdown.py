@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.last_shutdown import LAST_SHUTDOWN, MAX_WAIT_HOURS, ShutdownMarker, StartState
+from pvefleet.findings.ha import HA_DISARMED
 from pvefleet.findings.site import SITE_NOT_STARTED
 
 _REASONS = {
@@ -77,7 +78,7 @@ def pending_start_findings(facts: ClusterFacts) -> Iterator[Finding]:
         return
     if shutdown.state is StartState.BEGUN:
         leases = (node.held_run.value for node in facts.responding_nodes if node.held_run)
-        if any(lease and lease.procedure == "cluster.start" for lease in leases):
+        if not shutdown.rebooted and any(lease and lease.procedure == "cluster.start" for lease in leases):
             # The open run has its own finding.
             return
     elif not shutdown.rebooted:
@@ -87,6 +88,17 @@ def pending_start_findings(facts: ClusterFacts) -> Iterator[Finding]:
         evidence += sorted({marker.waiting_for for marker in markers} - {""})
     message = f"the cluster was shut down{_time_of(shutdown.run)} and {_REASONS[shutdown.state]}"
     yield SITE_NOT_STARTED.finding(facts.cluster or "cluster", message, evidence)
+
+
+def with_start_as_fix(findings: Sequence[Finding]) -> list[Finding]:
+    """Return *findings*. While a start is pending, it replaces ``ha.arm``, which would leave the non-HA guests off."""
+    pending = next((finding for finding in findings if finding.code == SITE_NOT_STARTED), None)
+    return [
+        replace(finding, fix=pending.fix, commands=pending.commands)
+        if pending and finding.code == HA_DISARMED
+        else finding
+        for finding in findings
+    ]
 
 
 def _time_of(run: str) -> str:

@@ -18,9 +18,11 @@ SAVED_STATES_FILE = "pvefleet-states"
 def is_lrm_cleanly_stopped(lrm: HaNode) -> bool:
     """Return whether a node's LRM was stopped cleanly, which leaves ``restart`` as the mode in its last status.
 
-    If an LRM has crashed, its unit is ``failed``, its last status is active, or its node has gone down with it.
+    An LRM in maintenance mode keeps that mode. If an LRM has crashed, its unit is ``failed``, its last status is
+    active, or its node has gone down with it.
     """
-    return bool(lrm.units and lrm.units.lrm == "inactive" and lrm.status and lrm.status.mode == "restart")
+    is_inactive = lrm.units is not None and lrm.units.lrm == "inactive"
+    return is_inactive and lrm.status is not None and lrm.status.mode in ("restart", "maintenance")
 
 
 def with_inferred_disarm(

@@ -5,22 +5,24 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
+from datetime import datetime
 from functools import partial
 
 from pvefleet.app.change import ChangeOptions, run_change, run_context_for
 from pvefleet.app.consent import parse_accepts, require_consent
 from pvefleet.app.runs import resume_run
 from pvefleet.cluster.last_shutdown import marked_shutdown
+from pvefleet.cluster.node_standing import without_unjoined_nodes
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.core.errors import PvefleetError, Refused, UsageError
 from pvefleet.core.formatting import duration, listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.drain import cluster_checks
+from pvefleet.drain import cluster_checks, missed_shutdown
 from pvefleet.drain.emergency import record, restore
 from pvefleet.drain.emergency.records_command import fetch_records, release_overridden_lock
 from pvefleet.drain.shutdown_cluster import Premise, ShutdownCluster
 from pvefleet.drain.start_cluster import StartCluster
-from pvefleet.engine import journal_copies
+from pvefleet.engine import journal_copies, lease
 from pvefleet.engine.codec import decode
 from pvefleet.engine.journal import run_state as state
 from pvefleet.engine.journal_copies import KnownRun
@@ -58,29 +60,58 @@ def start(fleet: Fleet, minutes: str, options: ChangeOptions, *, discard: bool =
         _wait(fleet, missing, recorded, 60.0 * int(minutes), options)
         # The nodes that have now responded may have a journal that records the end of the shutdown.
         known = journal_copies.read_runs(run_context_for(fleet))
-    recorded = last_shutdown(known.runs, partial(fetch_records, fleet))
+    recorded = read_last_shutdown(fleet, known.runs)
     if recorded and not options.plan:
         close_shutdown(fleet, *recorded, options)
-    return run_change(fleet, pending_start(fleet, known.runs, fleet.facts(LAST_SHUTDOWN), discard=discard), options)
+    facts = fleet.facts(LAST_SHUTDOWN, *(missed_shutdown.READS if recorded and _absent_nodes(fleet, recorded) else ()))
+    return run_change(fleet, pending_start(fleet, known.runs, facts, discard=discard), options)
+
+
+def read_last_shutdown(fleet: Fleet, known: Sequence[KnownRun]) -> RecordedShutdown | None:
+    """Return the last shutdown with the node names of *fleet*. The agent does not know the names in hosts.toml."""
+    last = last_shutdown(known, partial(fetch_records, fleet))
+    return last and (last[0], last[1].with_node_names({entry.pve_name: entry.name for entry in fleet.entries}))
 
 
 def pending_start(
     fleet: Fleet, known: Sequence[KnownRun], facts: ClusterFacts, *, discard: bool = False
 ) -> StartCluster:
-    """Return the procedure that reverses the last shutdown, and any earlier one whose start it has interrupted."""
-    find = partial(last_shutdown, records_of=partial(fetch_records, fleet))
-    last, marked = find(known), marked_shutdown(facts)
+    """Return the procedure that reverses the last shutdown, and any earlier one whose start it has interrupted.
+
+    *facts* need LAST_SHUTDOWN and, if a node has missed the shutdown, the sections of :mod:`missed_shutdown`.
+    """
+    last, marked = read_last_shutdown(fleet, known), marked_shutdown(facts)
     if last and not last[1].boots and not discard:
         raise Refused(
             f"no node has a readable record of emergency shutdown {last[0].header.id}",
-            hint=f"to start the guests by hand instead: {PROGRAM} cluster.start --discard",
+            hint=f"use guest.start --was-running and ha.arm instead, then run: {PROGRAM} cluster.start --discard",
         )
     start = replace(start_from_shutdown(last, _key(fleet)), discard=discard)
+    if last and not discard:
+        start = _with_guests_of_absent_nodes(fleet, facts, start, last)
     if marked is None or marked.state is StartState.DONE:
         return start
-    while last and (last := find(known[known.index(last[0]) + 1 :])) and last[0].header.id in marked.earlier:
+    while last and (last := read_last_shutdown(fleet, known[known.index(last[0]) + 1 :])):
+        if last[0].header.id not in marked.earlier:
+            break
         start = start.including(start_from_shutdown(last, start.key))
     return replace(start, shutdown=marked.run)
+
+
+def _absent_nodes(fleet: Fleet, last: RecordedShutdown) -> list[str]:
+    return [entry.name for entry in fleet.entries if entry.name not in last[1].boots]
+
+
+def _with_guests_of_absent_nodes(
+    fleet: Fleet, facts: ClusterFacts, start: StartCluster, last: RecordedShutdown
+) -> StartCluster:
+    """Add the guests of the nodes that missed the shutdown, such as a node that lost its power first."""
+    began = datetime.fromisoformat(last[0].header.started).timestamp()
+    guests, unrecorded = missed_shutdown.running_before(
+        without_unjoined_nodes(facts), _absent_nodes(fleet, last), began
+    )
+    ran = {guest.vmid: guest for guest in (*guests, *(start.ran or ()))}
+    return replace(start, ran=tuple(ran.values()), unrecorded=unrecorded)
 
 
 def _require_whole_cluster(fleet: Fleet, task: str, single: str) -> None:
@@ -103,7 +134,8 @@ def last_shutdown(
         if run.header.procedure == ShutdownCluster.name and run_state not in _REVERTED:
             return run, decode(Premise, json.loads(run.header.premise))
         if run.header.procedure == record.PROCEDURE and run_state not in _REVERTED:
-            return run, restore.as_shutdown_premise(run.header.cluster, records_of([run.header.id]))
+            premise = restore.as_shutdown_premise(run.header.cluster, records_of([run.header.id]))
+            return run, replace(premise, hostnames=json.loads(run.header.premise)["hostnames"])
     return None
 
 
@@ -209,9 +241,11 @@ def close_shutdown(fleet: Fleet, run: KnownRun, before: Premise, options: Change
     """
     if run.header.procedure == record.PROCEDURE:
         records = fetch_records(fleet, [run.header.id])
+        _release_missed_leases(fleet, run, before)
         release_overridden_lock(fleet, records)
-        for note in dict.fromkeys(note for node_record in records for note in node_record.notes):
-            present_note(f"emergency shutdown: {note}")
+        for node_record in records:
+            for note in node_record.notes:
+                present_note(f"emergency shutdown of {node_record.node}: {note}")
     if run.closed or not before.boots:
         return
     facts = fleet.facts()
@@ -220,3 +254,16 @@ def close_shutdown(fleet: Fleet, run: KnownRun, before: Premise, options: Change
         and cluster_checks.were_powered_off(facts, nodes=tuple(before.boots), boots=before.boots).met
     ):
         resume_run(fleet, run.header.id, replace(options, yes=True, accept=()))
+
+
+def _release_missed_leases(fleet: Fleet, run: KnownRun, before: Premise) -> None:
+    """Release the leases of earlier runs that only nodes without an emergency job still hold.
+
+    Such a run has ended, or was overridden, while the node was down. Its lease would block the start.
+    """
+    context = run_context_for(fleet)
+    leases = journal_copies.read_runs(context).leases
+    current = {held.run for held in leases if held.node in before.boots}
+    for held in leases:
+        if held.run < run.header.id and held.run not in current:
+            lease.release(lease.Lease(held.run, held.epoch, held.owner), [context.nodes[held.node]], context.on_nodes)

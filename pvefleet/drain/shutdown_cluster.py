@@ -8,7 +8,7 @@ the first node is powered off, because no node could remove it later.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
 
@@ -72,6 +72,7 @@ class Premise:
         kept_off: the stopped HA guests whose ``onboot`` option is cleared until ``cluster.start``.
         offline: the nodes that were already offline.
         marks_nodes: whether the run leaves a marker on the nodes. Runs of older releases did not.
+        hostnames: the Proxmox VE name of each node, by its name in hosts.toml.
     """
 
     cluster: str
@@ -85,6 +86,27 @@ class Premise:
     kept_off: tuple[ClusterGuest, ...] = ()
     offline: tuple[str, ...] = ()
     marks_nodes: bool = False
+    hostnames: Mapping[str, str] = field(default_factory=dict)
+
+    def with_node_names(self, names: Mapping[str, str]) -> Premise:
+        """Return the premise for another inventory. *names* has its node names, by their Proxmox VE names."""
+
+        def name(node: str) -> str:
+            return names.get(self.hostnames.get(node, ""), node)
+
+        return replace(
+            self,
+            through=name(self.through),
+            guests=tuple(replace(guest, node=name(guest.node)) for guest in self.guests),
+            boots={name(node): boot_id for node, boot_id in self.boots.items()},
+            turns=tuple(tuple(map(name, turn)) for turn in self.turns),
+            monitors=tuple(map(name, self.monitors)),
+            ceph=self.ceph and replace(self.ceph, through=tuple(map(name, self.ceph.through))),
+            services=tuple(map(name, self.services)),
+            kept_off=tuple(replace(guest, node=name(guest.node)) for guest in self.kept_off),
+            offline=tuple(map(name, self.offline)),
+            hostnames={name(node): hostname for node, hostname in self.hostnames.items()},
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,7 +177,7 @@ class ShutdownCluster(Procedure[Premise]):
                     node.name, f"tasks are still running on {node.name}: {', '.join(busy)}"
                 )
         if self.auto_start:
-            yield from shutdown_marker.auto_start_findings(facts)
+            yield from shutdown_marker.auto_start_findings(facts, blocking=True)
         if view.manager and view.manager.disarm and view.manager.disarm.mode != "ignore":
             message = "HA is disarmed in freeze mode, so the HA guests cannot be shut down"
             yield SITE_HA_FROZEN.finding(facts.cluster or "cluster", message)
@@ -209,6 +231,7 @@ class ShutdownCluster(Procedure[Premise]):
             kept_off=autostart.guests_to_keep_off(facts),
             offline=ha.offline,
             marks_nodes=True,
+            hostnames={node.name: node.pve_name for node in facts.nodes},
         )
 
     def _local_node(self, facts: ClusterFacts) -> str:
@@ -230,8 +253,12 @@ class ShutdownCluster(Procedure[Premise]):
         """Yield one lane: HA, the guests in the reverse of their startup order, the nodes."""
         onboot = [_done_once_off(autostart.clear_step(premise.kept_off), premise)] if premise.kept_off else []
         mark = shutdown_marker.mark_step(tuple(premise.boots), auto_start=self.auto_start)
+        guests = tuple(self._guests(premise))
+        if guests and not premise.through:
+            # A plan checks only the gate of its first step.
+            mark = replace(mark, gate=guests[0].gate, reads=mark.reads | guests[0].reads)
         prepare = (*self._ha(premise), *([_done_once_off(mark, premise)] if premise.marks_nodes else []))
-        first, *rest = (*prepare, *self._guests(premise), *onboot, *self._ceph(premise), *self._off(premise))
+        first, *rest = (*prepare, *guests, *onboot, *self._ceph(premise), *self._off(premise))
         if first.undo is not None:
             # An undo ends with the first step, so that one verifies that all guests run again.
             started = (guest for guest in premise.guests if guest.ha is None or guest.ha.state == STARTED)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 
 from pvefleet.cluster.last_shutdown import marked_shutdown, marker_of
@@ -43,7 +44,7 @@ grep -qsF "$file" {black_box.FOLDER}/if-due || state={StartState.MANUAL}
 store "$run" "$state" "$this_boot" "$now" $marked $earlier
 """
 
-_ADVANCE = f"""\
+ADVANCE = f"""\
 {_HEAD}\
 run=$1
 [ -n "$run" ] || read -r run _ <{BASE}/lease || exit
@@ -51,16 +52,12 @@ run=$1
 [ "$2" != {StartState.BEGUN} ] || boot=$this_boot written=$now
 store "$run" "$2" "$boot" "$written" $earlier
 """
+"""Sets a node's marker to another state. Arguments: the shutdown's run as for :func:`mark_argv`, and the state."""
 
 
 def mark_argv(run: str, *, auto_start: bool) -> tuple[str, ...]:
     """Return the command that marks a node as shut down by *run*; if that is empty, by the run that holds the lease."""
     return ("/bin/sh", "-c", _MARK, "pvefleet-mark", run, StartState.REQUESTED if auto_start else StartState.MANUAL)
-
-
-def advance_argv(run: str, state: StartState) -> tuple[str, ...]:
-    """Return the command that sets a node's marker to *state*. *run* is as for :func:`mark_argv`."""
-    return ("/bin/sh", "-c", _ADVANCE, "pvefleet-mark", run, state)
 
 
 def mark_step(nodes: Sequence[str], *, auto_start: bool) -> Step:
@@ -83,7 +80,7 @@ def mark_step(nodes: Sequence[str], *, auto_start: bool) -> Step:
 
 def advance_step(run: str, state: StartState, nodes: Sequence[str], *, title: str) -> Step:
     """Return the step that sets the markers of the shutdown *run* to *state*."""
-    argv = advance_argv(run, state)
+    argv = ("/bin/sh", "-c", ADVANCE, "pvefleet-mark", run, state)
     return Step(
         id=f"record/{state}",
         title=title,
@@ -114,10 +111,13 @@ def _have_state(facts: ClusterFacts, *, nodes: Sequence[str], states: Sequence[S
     return MET if responding else unmet("no node is reachable")
 
 
-def auto_start_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield a finding if no node could carry out an automatic start. *facts* need the BLACK_BOX section."""
+def auto_start_findings(facts: ClusterFacts, *, blocking: bool = False) -> Iterator[Finding]:
+    """Yield a finding if no node could carry out an automatic start. *facts* need the BLACK_BOX section.
+
+    With *blocking*, the finding refuses the shutdown until it is accepted.
+    """
     versions = {node.agent.version for node in facts.responding_nodes if node.agent}
     if VERSION not in versions:
         problem = f"no node has version {VERSION} of the agent" if versions else "the agent was not found on any node"
         message = f"the cluster may not start automatically: {problem}"
-        yield SITE_AUTO_START_WITHOUT_AGENT.finding(facts.cluster or "cluster", message)
+        yield replace(SITE_AUTO_START_WITHOUT_AGENT.finding(facts.cluster or "cluster", message), acceptable=blocking)

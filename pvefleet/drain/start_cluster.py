@@ -6,7 +6,7 @@ starts the rest, in startup order. Each step is complete by itself, so a new run
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import ClassVar
@@ -18,7 +18,7 @@ from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
-from pvefleet.core.formatting import count
+from pvefleet.core.formatting import count, listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.drain import autostart, ceph_steps, cluster_checks, cluster_steps, shutdown_marker
 from pvefleet.drain.ceph_steps import CephBefore
@@ -27,23 +27,30 @@ from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guest_marks import GUEST_MARKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.last_shutdown import LAST_SHUTDOWN, StartState
 from pvefleet.facts.section import Section
 from pvefleet.failover.decide import ha_sid
 from pvefleet.findings.site import SITE_NODE_UNREACHABLE, SITE_SHUTDOWN_NOT_RECORDED
-from pvefleet.guests import guest_state, start_stop
+from pvefleet.guests import guest_marks, guest_state, start_stop
+from pvefleet.guests.guest_lanes import PlacedGuest
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.locks import unlock_command
 from pvefleet.guests.startup import startup_of
 from pvefleet.ha import disarm_steps
 from pvefleet.ha.disarm import ArmHa
 from pvefleet.ha.resource_steps import IGNORED, STARTED, settings_of
 
-READS = frozenset({GUESTS, GUEST_CONFIGS, HA, TASKS, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS})
+READS = frozenset({GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, TASKS, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS})
 _HA_START_TIMEOUT = 600.0
 _CEPH_TIMEOUT = 900.0
+_UNLOCK_TIMEOUT = 30.0
+_LOCAL_LOCKS = frozenset({"backup", "disk", "fstrim", "snapshot", "snapshot-delete"})
+"""Locks that leave a guest's disks intact if their task dies, and whose task runs on the guest's own node."""
+_CROSS_NODE_LOCKS = frozenset({"clone", "migrate"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,6 +65,7 @@ class Premise:
         services: the nodes whose stopped HA services are started to arm HA.
         kept_off: the guests whose ``onboot`` option is restored.
         nodes: the nodes whose shutdown marker is updated.
+        locked: the guests whose stale lock is removed, each with that lock.
     """
 
     through: str
@@ -67,6 +75,7 @@ class Premise:
     services: tuple[str, ...] = ()
     kept_off: tuple[ClusterGuest, ...] = ()
     nodes: tuple[str, ...] = ()
+    locked: tuple[tuple[PlacedGuest, str], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,8 +93,9 @@ class StartCluster(Procedure[Premise]):
         key: distinguishes this run's tasks from those of other runs.
         kept_off: the guests whose ``onboot`` option the shutdown has cleared.
         shutdown: the shutdown's run, if the nodes have its marker.
-        automatic: the agent runs this start, so the shutdown's request must still be open.
-        discard: start nothing, and only mark the shutdown as dealt with.
+        requires_state: for a start by the agent, the state that the shutdown's marker must still have.
+        discard: start nothing and leave HA as it is; only restore ``onboot`` and ``noout``, and close the marker.
+        unrecorded: the nodes that missed the shutdown, and for which it is unknown what was running.
     """
 
     name: ClassVar[str] = "cluster.start"
@@ -103,8 +113,9 @@ class StartCluster(Procedure[Premise]):
     accepted: tuple[str, ...] = ()
     kept_off: tuple[int, ...] = ()
     shutdown: str = ""
-    automatic: bool = False
+    requires_state: str = ""
     discard: bool = False
+    unrecorded: tuple[str, ...] = ()
 
     @property
     def summary(self) -> str:
@@ -133,6 +144,7 @@ class StartCluster(Procedure[Premise]):
             services=self.services or earlier.services,
             ceph=earlier.ceph or self.ceph,
             kept_off=tuple(dict.fromkeys((*self.kept_off, *earlier.kept_off))),
+            unrecorded=tuple(dict.fromkeys((*self.unrecorded, *earlier.unrecorded))),
         )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
@@ -145,6 +157,12 @@ class StartCluster(Procedure[Premise]):
         if self.ran is None:
             message = "no cluster.shutdown run is recorded, so only guests with onboot enabled are started"
             yield SITE_SHUTDOWN_NOT_RECORDED.finding(facts.cluster or "cluster", message)
+        for name in self.unrecorded:
+            message = (
+                f"{name} missed the shutdown and has no recent black box record, so only HA and onboot start its guests"
+            )
+            fix = "Check for other guests: `pvefleet guest.start --was-running @node-{subject} --plan`"
+            yield SITE_SHUTDOWN_NOT_RECORDED.finding(name, message, fix=fix)
 
     @property
     def _excluded_nodes(self) -> tuple[str, ...]:
@@ -174,11 +192,11 @@ class StartCluster(Procedure[Premise]):
         """Return which guests this run and HA start. Run states are left out, because they change while nodes boot."""
         nodes = tuple(node.name for node in facts.responding_nodes) if self.shutdown else ()
         if self.discard:
-            return Premise("", (), (), nodes=nodes)
+            return Premise("", (), (), ceph=self.ceph, kept_off=self._kept_off(facts), nodes=nodes)
         marked = marked_shutdown(facts)
         # This is checked again under the lease, so only one of several agents gets past it.
-        if self.automatic and not (marked and (marked.run, marked.state) == (self.shutdown, StartState.REQUESTED)):
-            raise Refused("the automatic start is no longer requested")
+        if self.requires_state and not (marked and (marked.run, marked.state) == (self.shutdown, self.requires_state)):
+            raise Refused("the automatic start is no longer requested", hint=f"{PROGRAM} cluster.start")
         inventory = guest_inventory(facts)
         if not inventory.known:
             raise Refused("the guest list could not be read", hint=f"{PROGRAM} cluster.status")
@@ -198,11 +216,25 @@ class StartCluster(Procedure[Premise]):
             by_ha=tuple(guest for guest in present if managed.get(guest.vmid) == STARTED),
             ceph=self.ceph,
             nodes=nodes,
-            kept_off=tuple(
-                ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "")
-                for guest in inventory.guests
-                if guest.vmid in self.kept_off and guest.node not in self._excluded_nodes
-            ),
+            kept_off=self._kept_off(facts),
+            locked=self._stale_locks(facts, {guest.vmid for guest in present} if self.ran else set()),
+        )
+
+    def _kept_off(self, facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
+        responding = {node.name for node in facts.responding_nodes}
+        return tuple(
+            ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "")
+            for guest in guest_inventory(facts).guests
+            if guest.vmid in self.kept_off and guest.node in responding
+        )
+
+    def _stale_locks(self, facts: ClusterFacts, vmids: set[int]) -> tuple[tuple[PlacedGuest, str], ...]:
+        """Return the locks that no task holds. A node without quorum or power could not remove them."""
+        removable = _LOCAL_LOCKS if self._excluded_nodes else _LOCAL_LOCKS | _CROSS_NODE_LOCKS
+        return tuple(
+            (PlacedGuest(guest.vmid, guest.type, guest.node), guest.lock)
+            for guest in guest_inventory(facts).guests
+            if guest.vmid in vmids and guest.lock and guest.lock in removable and guest.has_running_task is False
         )
 
     def _wanted(self, facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
@@ -233,13 +265,24 @@ class StartCluster(Procedure[Premise]):
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane: wait for the cluster to form, start the guests in startup order, and arm HA."""
-        steps = () if self.discard else tuple(self._steps(premise))
+        steps = tuple(self._restore_settings(premise) if self.discard else self._steps(premise))
         if premise.nodes:
             advance = partial(shutdown_marker.advance_step, self.shutdown, nodes=premise.nodes)
-            begin = (advance(StartState.BEGUN, title="record on the nodes that the start has begun"),) if steps else ()
-            steps = (*begin, *steps, advance(StartState.DONE, title="close the record of the shutdown"))
+            begin = (
+                advance(StartState.CANCELLED, title="cancel any automatic start")
+                if self.discard
+                else advance(StartState.BEGUN, title="record on the nodes that the start has begun")
+            )
+            close = advance(StartState.DONE, title="close the record of the shutdown")
+            steps = (begin, *steps, close) if steps else (close,)
         if steps:
             yield Lane(steps)
+
+    def _restore_settings(self, premise: Premise) -> Iterator[Step]:
+        if premise.ceph is not None:
+            yield replace(ceph_steps.unset_noout_step(premise.ceph.through), atomic=True)
+        if premise.kept_off:
+            yield autostart.restore_step(premise.kept_off)
 
     def _ceph(self, premise: Premise) -> Iterator[Step]:
         """Yield the steps that make Ceph usable: wait for its OSDs, and unset ``noout`` if the shutdown has set it."""
@@ -260,6 +303,8 @@ class StartCluster(Procedure[Premise]):
     def _steps(self, premise: Premise) -> Iterator[Step]:
         yield cluster_steps.wait_for_cluster_step(self._excluded_nodes)
         yield from self._ceph(premise)
+        if premise.locked:
+            yield _unlock_step(premise.locked)
         groups = start_groups(premise.guests)
         for number, group in enumerate(groups, 1):
             yield cluster_steps.start_step(group, key=self.key, last=number == len(groups))
@@ -282,3 +327,18 @@ class StartCluster(Procedure[Premise]):
                 timeout=_HA_START_TIMEOUT,
                 atomic=True,
             )
+
+
+def _unlock_step(locked: Sequence[tuple[PlacedGuest, str]]) -> Step:
+    """Return the step that removes stale locks. Its command checks on the node that no task is using the guest."""
+    return Step(
+        id="unlock",
+        title=f"remove the stale lock of {listed([f'{guest.label} ({lock})' for guest, lock in locked])}",
+        reads=frozenset({GUEST_MARKS}),
+        gate=(),
+        parallel=True,
+        act=tuple(unlock_command(guest, (lock,)) for guest, lock in locked),
+        done=tuple(partial(guest_marks.is_unlocked, node=guest.node, vmid=guest.vmid) for guest, _ in locked),
+        timeout=_UNLOCK_TIMEOUT,
+        atomic=True,
+    )

@@ -6,22 +6,23 @@ from collections.abc import Iterable, Sequence
 from functools import partial
 
 from pvefleet.cluster.verdict import MET, Verdict, first_unmet, unmet
-from pvefleet.drain import ceph_steps, cluster_checks
+from pvefleet.drain import ceph_steps, cluster_checks, missed_shutdown
 from pvefleet.drain.start_cluster import StartCluster
 from pvefleet.drain.startup_order import ClusterGuest
 from pvefleet.engine.journal import step_history
 from pvefleet.engine.journal_copies import KnownRun
+from pvefleet.facts.boot_records import TASK_HISTORY
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.guest_tasks import GUEST_TASKS
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.room import STORAGES
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.node_fit import Doubt, needs_of
 
-READS = StartCluster.reads | {STORAGES, REPLICATION, GUEST_TASKS}
+READS = StartCluster.reads | {STORAGES, REPLICATION, TASK_HISTORY, *missed_shutdown.READS}
 _SCHEDULED = ("snapshot.create", "snapshot.prune", "cluster.backup")
 """Procedures that timers run. They do not show that an operator is present."""
 _STOP_TASKS = ("qmstop", "qmshutdown", "vzstop", "vzshutdown")
+_START_TASKS = ("qmstart", "vzstart")
 
 
 def is_ready(facts: ClusterFacts, start: StartCluster) -> Verdict:
@@ -56,11 +57,13 @@ def has_operator_acted(known: Iterable[KnownRun], shutdown: str) -> bool:
 
 def without_stopped_guests(facts: ClusterFacts, guests: Sequence[ClusterGuest]) -> tuple[ClusterGuest, ...]:
     """Return *guests* without those that were shut down or stopped since their node booted."""
-    stopped: set[int | None] = set()
+    stopped: set[str] = set()
     for node in facts.responding_nodes:
-        machine, history = node.machine.value, node[GUEST_TASKS].value
+        machine, history = node.machine.value, node[TASK_HISTORY].value
         if machine and history:
             booted = machine.clock - machine.uptime
-            last = {task.vmid: task.type for task in history.tasks if (task.ended_at or machine.clock) > booted}
+            # The start time decides, because a task that the power-off interrupted is closed after the boot.
+            since_boot = (task.upid for task in history.tasks if task.upid.starttime > booted)
+            last = {upid.id: upid.type for upid in since_boot if upid.type in (*_START_TASKS, *_STOP_TASKS)}
             stopped |= {vmid for vmid, task_type in last.items() if task_type in _STOP_TASKS}
-    return tuple(guest for guest in guests if guest.vmid not in stopped)
+    return tuple(guest for guest in guests if str(guest.vmid) not in stopped)

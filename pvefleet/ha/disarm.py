@@ -93,11 +93,12 @@ class DisarmHa(_SwitchHa):
     def premise(self, facts: ClusterFacts) -> Premise:
         """Record the current state of HA, and whether it must be disarmed by stopping its services."""
         view = _require_ha_model(facts)
-        disarmed = is_natively_disarmed(view) or systemd_services.are_ha_services_stopped(facts).met
+        offline = offline_and_unreachable(facts)
+        disarmed = is_natively_disarmed(view) or systemd_services.are_ha_services_stopped(facts, offline=offline).met
         services = (
             () if disarmed or systemd_services.all_support_disarm(facts) else systemd_services.service_stop_order(facts)
         )
-        through, offline = ha_manager_node(facts, view), offline_and_unreachable(facts)
+        through = ha_manager_node(facts, view)
         return Premise(through, view.has_resources, disarmed, service_nodes=services, offline=offline)
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
@@ -106,7 +107,13 @@ class DisarmHa(_SwitchHa):
 
     def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
         """Explain how to arm HA again, and what to avoid until then."""
-        notes = (f"HA recovers no guests until you arm it again: {PROGRAM} ha.arm",)
+        notes = (
+            f"HA recovers no guests until you arm it again: {PROGRAM} ha.arm",
+            *(
+                f"The HA services of {node} start when it boots, and may arm its watchdog. Then run ha.disarm again."
+                for node in (premise.offline if premise.service_nodes else ())
+            ),
+        )
         if not premise.service_nodes or self.mode == "ignore":
             return notes
         return (

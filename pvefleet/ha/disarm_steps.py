@@ -76,15 +76,13 @@ def disarm_step(
             order.
         offline: the nodes that may be offline. The CRM waits only for the LRMs of online nodes.
     """
+    members = partial(are_other_nodes_members, offline=offline) if offline else cluster_health.all_nodes_are_members
+    at_rest = partial(no_resource_must_move, offline=offline)
     step = Step(
         id="ha/disarm",
         title="disarm HA: guests keep running, fencing and recovery are suspended",
         reads=_READS,
-        gate=(
-            partial(are_other_nodes_members, offline=offline) if offline else cluster_health.all_nodes_are_members,
-            partial(cluster_health.is_ha_settled, except_nodes=offline),
-            partial(no_resource_must_move, offline=offline),
-        ),
+        gate=(members, partial(cluster_health.is_ha_settled, except_nodes=offline), at_rest),
         act=(Command(through, ("ha-manager", "crm-command", "disarm-ha", mode), _COMMAND_TIMEOUT),),
         done=(partial(cluster_health.is_ha_disarmed, offline=offline),),
         timeout=_STEP_TIMEOUT,
@@ -95,13 +93,13 @@ def disarm_step(
     ignoring = mode == "ignore"
     return replace(
         step,
-        gate=(cluster_health.all_nodes_are_members, systemd_services.can_stop_ha_services, is_ha_idle),
+        gate=(members, partial(systemd_services.can_stop_ha_services, offline=offline), at_rest),
         act=(
             *((saved_states.ignore_all_command(through),) if ignoring else ()),
             *systemd_services.stop_commands(stop_services_on),
         ),
         done=(
-            systemd_services.are_ha_services_stopped,
+            partial(systemd_services.are_ha_services_stopped, offline=offline),
             *((saved_states.are_all_resources_ignored,) if ignoring else ()),
         ),
     )
@@ -191,16 +189,6 @@ def no_resource_must_move(facts: ClusterFacts, *, offline: Sequence[str]) -> Ver
         if service.state == "started" and view.node_states.get(service.node) == "maintenance":
             return unmet(f"HA resource {service.sid} has not left {service.node}, which is in maintenance mode")
     return no_resource_in_transition(facts)
-
-
-def is_ha_idle(facts: ClusterFacts) -> Verdict:
-    """Check that no HA resource is in transition and no node is in maintenance, which a stopping LRM would leave."""
-    verdict = no_resource_in_transition(facts)
-    if not verdict.met:
-        return verdict
-    view = build_ha_model(facts, membership(facts))
-    in_maintenance = next((name for name, state in view.node_states.items() if state == "maintenance"), None)
-    return unmet(f"{in_maintenance} is in HA maintenance mode") if in_maintenance else MET
 
 
 def is_ha_armed(facts: ClusterFacts) -> Verdict:

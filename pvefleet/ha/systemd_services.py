@@ -8,7 +8,7 @@ in the middle of the work.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster import expected_votes as expected
@@ -87,11 +87,11 @@ def nodes_with_stopped_lrm(facts: ClusterFacts, view: HaModel) -> tuple[str, ...
     return tuple(lrm.name for lrm in view.lrms if lrm.name in online and is_lrm_cleanly_stopped(lrm))
 
 
-def can_stop_ha_services(facts: ClusterFacts) -> Verdict:
+def can_stop_ha_services(facts: ClusterFacts, *, offline: Collection[str] = ()) -> Verdict:
     """Check that every LRM can stop: the master and all running LRMs update their status. Some may be stopped already.
 
     The command queue must be empty. If a stopping LRM began a queued migration, neither the migration nor the stop
-    would finish.
+    would finish. The nodes in *offline* are skipped.
     """
     view = build_ha_model(facts, membership(facts))
     queue = view.files.commands.value if view.files else None
@@ -99,13 +99,14 @@ def can_stop_ha_services(facts: ClusterFacts) -> Verdict:
         return unmet("the CRM command queue could not be read")
     if queue.lines:
         return unmet(f"the CRM has not processed this queued command yet: {queue.lines[0]}")
-    unknown = next((lrm.name for lrm in view.lrms if lrm.units is None), None)
+    lrms = [lrm for lrm in view.lrms if lrm.name not in offline]
+    unknown = next((lrm.name for lrm in lrms if lrm.units is None), None)
     if unknown:
         return unmet(_unknown_state_message(unknown))
     stopped_lrms = set(nodes_with_stopped_lrm(facts, view))
     if not stopped_lrms:
-        return cluster_health.is_ha_settled(facts)
-    running_lrms = [lrm for lrm in view.lrms if lrm.name not in stopped_lrms]
+        return cluster_health.is_ha_settled(facts, except_nodes=offline)
+    running_lrms = [lrm for lrm in lrms if lrm.name not in stopped_lrms]
     if running_lrms and not view.has_active_master:
         return unmet(
             f"no CRM master is active, so the LRM on {running_lrms[0].name} could not stop or release its watchdog"
@@ -114,9 +115,13 @@ def can_stop_ha_services(facts: ClusterFacts) -> Verdict:
     return unmet(f"the LRM on {unresponsive} is not updating its status") if unresponsive else MET
 
 
-def are_ha_services_stopped(facts: ClusterFacts) -> Verdict:
-    """Check that the CRM and LRM are stopped on every node and that no watchdog is armed."""
-    units = {node.name: node.ha.units.value if node.ha else None for node in facts.nodes}
+def are_ha_services_stopped(facts: ClusterFacts, *, offline: Collection[str] = ()) -> Verdict:
+    """Check that the CRM and LRM are stopped on every node and that no watchdog is armed.
+
+    The nodes in *offline* are skipped for as long as they are offline.
+    """
+    skipped = set(offline).intersection(cluster_health.offline_and_unreachable(facts)) if offline else ()
+    units = {node.name: node.ha.units.value if node.ha else None for node in facts.nodes if node.name not in skipped}
     unknown = next((name for name, states in units.items() if states is None), None)
     if unknown:
         return unmet(_unknown_state_message(unknown))
@@ -125,7 +130,7 @@ def are_ha_services_stopped(facts: ClusterFacts) -> Verdict:
     for unit, name, state in (*lrms, *crms):
         if state != "inactive":
             return unmet(f"{unit} on {name} is {state}")
-    armed = cluster_health.armed_nodes(facts)
+    armed = [name for name in cluster_health.armed_nodes(facts) if name not in skipped]
     return unmet(cluster_health.describe_watchdog(facts, armed[0])) if armed else MET
 
 

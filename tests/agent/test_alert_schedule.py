@@ -90,3 +90,17 @@ def test_alerts_are_checked_although_the_black_box_is_unwritable(node: Path) -> 
     (node / "lib/pvefleet/agent/begun").symlink_to("/nonexistent/begun")
 
     assert "node.record --alerts" in tick(node)
+
+
+@pytest.mark.parametrize(
+    ("state", "has_rebooted", "starts"),
+    [("requested", True, True), ("begun", True, True), ("requested", False, False), ("manual", True, False)],
+)
+def test_the_automatic_start_runs_only_on_request_and_after_a_reboot(
+    tmp_path: Path, state: str, has_rebooted: bool, starts: bool
+) -> None:
+    boot_id = "earlier" if has_rebooted else Path("/proc/sys/kernel/random/boot_id").read_text().strip()
+    make(tmp_path / "lib/pvefleet/last-shutdown", f"20261121-032104-0001 {state} {boot_id} 0\n")
+    make(tmp_path / "bin/systemd-run", '#!/bin/sh\nshift 4\nexec "$@"\n')
+
+    assert ("cluster.start --auto" in tick(tmp_path)) is starts

@@ -106,3 +106,23 @@ def test_start_accepts_an_ha_guest_that_is_rebalanced_to_another_node(tmp_path: 
 
     assert run(stage, back(stage), 2).state is RunState.DONE
     assert running(stage) == HOME | {103: "pve03"}
+
+
+@pytest.mark.parametrize("state", ["dead", "drained"])
+def test_before_9_2_a_dead_or_drained_node_blocks_neither_shutdown_nor_start(tmp_path: Path, state: str) -> None:
+    stage = old_site.old_site(tmp_path)
+    stage.cluster.die("pve03") if state == "dead" else stage.cluster.maintenance("pve03")
+    accepts = (Accept("SIT-W-0001", "pve03", "dead"),) if state == "dead" else ()
+    context = stage.process("one").site()
+    planned = planning.plan(SHUTDOWN, context.observe(SHUTDOWN.reads), accepts)
+    assert planned.report.refusals == ()
+
+    report = runs.start(planned, context, "20261121-032104-0001")
+
+    assert (report.state, stage.is_dark, stage.down_with) == (RunState.DONE, True, [])
+    stage.switch_on()
+    stage.cluster.ha.agent_ages.clear()
+    if state == "dead":
+        stage.manager["node_status"]["pve03"] = "online"
+    assert run(stage, back(stage), 2).state is RunState.DONE
+    assert running(stage) == HOME

@@ -116,7 +116,7 @@ def test_a_node_that_reboots_meanwhile_stays_off(tmp_path: Path) -> None:
 
 
 BROKEN: dict[str, tuple[Callable[[StoppableHa], object], str]] = {
-    "dead": (lambda there: there.die("pve03"), "pve03 could not be read: pve03: no answer"),
+    "dead": (lambda there: there.die("pve02"), "HA has not recovered vm:100 from offline node pve02 yet"),
     "cut off": (
         lambda there: setattr(there["pve03"], "part", 2),
         "the corosync membership of pve01 does not include pve03",
@@ -133,7 +133,10 @@ BROKEN: dict[str, tuple[Callable[[StoppableHa], object], str]] = {
         lambda there: setattr(there.ha, "manager_age", 300),
         "the HA manager (CRM) is not updating its status",
     ),
-    "maintenance": (lambda there: there.maintenance("pve03"), "pve03 is in HA maintenance mode"),
+    "maintenance": (
+        lambda there: there.maintenance("pve02", drained=False),
+        "HA resource vm:100 has not left pve02, which is in maintenance mode",
+    ),
     "silent": (
         lambda there: there.ha.agent_ages.update(pve03=50),
         "the HA LRM on pve03 has not updated its status for 50 s",
@@ -151,7 +154,11 @@ def test_it_does_not_begin_where_a_node_could_be_fenced_for_it(tmp_path: Path, w
 
 def test_each_gate_is_the_only_one_that_notices(tmp_path: Path) -> None:
     """Without it the plan would be let through."""
-    noticed = {"all_nodes_are_members": "cut off", "can_stop_ha_services": "order", "is_ha_idle": "maintenance"}
+    noticed = {
+        "all_nodes_are_members": "cut off",
+        "can_stop_ha_services": "order",
+        "no_resource_must_move": "maintenance",
+    }
     for gate, what in noticed.items():
         stage = staged(tmp_path / gate)
         BROKEN[what][0](world(stage))

@@ -48,7 +48,8 @@ class OldSite(SiteStage):
         assert isinstance(world, OldWorld)
         (world.resting.discard if on else world.resting.add)((node, unit))
         if unit == AGENT:
-            world.ha.agents[node] |= {"mode": "active" if on else "restart"}
+            if world.ha.agents[node]["mode"] != "maintenance":
+                world.ha.agents[node] |= {"mode": "active" if on else "restart"}
             world.ha.agent_ages.pop(node, None)
         if not on:
             world.armed.discard(node)

@@ -10,6 +10,7 @@ from pvefleet.core.node import CommandResult
 from tests.support import drain_stage
 from tests.support.drain_stage import CONF, DrainStage, DrainWorld, inhabited
 from tests.support.stage import Stage
+from tests.support.world import NOW
 
 _DISARMS, _ARMS = 18.0, 6.0
 """Seconds until the HA manager has done so."""
@@ -22,7 +23,7 @@ class SiteStage(DrainStage):
     """
 
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
-        """Run a script with the node's own boot ID and uptime, and show its shutdown marker to later polls."""
+        """Run a script with the node's own boot ID, uptime and clock, and show its shutdown marker to later polls."""
         home = self.root / "nodes" / name
         home.mkdir(parents=True, exist_ok=True)
         _, boot_id, uptime = str(self.world.answer(name, "machine")[1]).splitlines()
@@ -30,6 +31,7 @@ class SiteStage(DrainStage):
             file = home / Path(path).name
             file.write_text(f"{content}\n")
             text = text.replace(f"<{path}", f"<{file}")
+        text = text.replace("last-shutdown now=$(date +%s)", f"last-shutdown now={NOW:.0f}")
         result = DrainStage.run_script(self, name, argv, text)
         if (marker := home / "pvefleet" / "last-shutdown").exists():
             self.world[name].overrides["last-shutdown"] = (0, marker.read_text(), "")

@@ -152,7 +152,9 @@ def orders(stage: Stage, name: str, argv: list[str]) -> None:
         world.states[key] = "inactive"
         world.elect()
     elif world.states[key] == "active":
-        world.states[key], world.ha.agents[name]["mode"] = "deactivating", "restart"
+        world.states[key] = "deactivating"
+        if world.ha.agents[name]["mode"] != "maintenance":
+            world.ha.agents[name]["mode"] = "restart"
         stage.later(2 * ROUND, partial(world.end, name))
     if verb == "disable" and unit == AGENT and world.states[key] == "deactivating":
         stage.pass_time(2 * ROUND)

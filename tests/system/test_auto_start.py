@@ -1,30 +1,101 @@
-"""The agent starts the cluster after a shutdown that has asked for it."""
+"""After a UPS has shut the cluster down and power has returned, the guests run again without an operator."""
 
 from __future__ import annotations
 
-from pathlib import Path
+import time
 
 import pytest
 
 from lab.client import Lab
+from pvefleet.drain.emergency.order import STATE_DIRECTORY
+from tests.support.corosync_lab import sh
+from tests.support.labs import replace_later
 from tests.support.scenarios.lab_ha import Ha, ha, is_well, lab_cluster
 from tests.support.scenarios.lab_maintenance import running
-from tests.support.waiting import wait_until
-from tests.system.conftest import Operator
+from tests.support.ups_examples import nut_command
+from tests.support.waiting import last_of, wait_until
+from tests.system.conftest import Operator, Ran
 
 __all__ = ["ha", "lab_cluster"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 
+_BACKUP = """\
+qm start 101 && echo '{"vzdump": 900}' >/etc/pvelab/durations.json && systemd-run --quiet --unit night vzdump 101
+"""
+_KILLED_CALLER = f"""\
+setsid sh -c "$1" >/tmp/ups.log 2>&1 </dev/null &
+sleep 2
+# A busy test machine needs more than two seconds to start Python.
+timeout 40 sh -c 'until [ -s {STATE_DIRECTORY}/alive ]; do sleep 0.05; done'
+kill -KILL -$!
+"""
 
-def test_guests_run_again_after_power_returns(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
+
+def owner(lab: Lab, vmid: int) -> str:
+    return sh(lab, "pve01", f"echo /etc/pve/nodes/*/*/{vmid}.conf")[1].split("/")[4]
+
+
+def lock(lab: Lab, vmid: int, kind: str) -> None:
+    path = f"/etc/pve/qemu-server/{vmid}.conf"
+    assert sh(lab, owner(lab, vmid), f"""conf=$(cat {path}) && printf 'lock: {kind}\\n%s\\n' "$conf" >{path}""")[0] == 0
+
+
+def waiting_reasons(status: Ran) -> list[str]:
+    pending = (finding for finding in status.document["findings"] if finding["code"] == "SIT-E-0020")
+    return [line for finding in pending for line in finding["evidence"]]
+
+
+def test_guests_run_again_after_a_ups_shutdown_with_a_dead_node_a_backup_and_a_stale_lock(
+    operator: Operator, lab: Lab, ha: Ha
+) -> None:
+    replace_later()
+    assert operator.fab("node.install", "--yes", seconds=120).exit == 0
+    assert sh(lab, owner(lab, 101), _BACKUP)[0] == 0
+    assert sh(lab, owner(lab, 104), "qm start 104")[0] == 0
+    lock(lab, 104, "snapshot")
+    assert wait_until(
+        lambda: sh(lab, owner(lab, 101), "grep -q ':vzdump:101:.* 0$' /var/log/pve/tasks/active")[0] == 0, 30
+    )
+    # The lab's vzdump sets no lock, and refuses a guest that has one when it begins.
+    time.sleep(2)
+    lock(lab, 101, "backup")
+    assert sh(lab, "pve01", "pvefleet node.record")[0] == 0
     before = running(lab)
-    operator.fab("node.install", "--yes")
-    operator.change(tmp_path / "one", "cluster.shutdown", "--auto-start", "--confirm", "lab")
-    assert wait_until(lambda: {row["state"] for row in lab.status()["nodes"]} == {"off"}, 30)
+    assert before[105] == "pve03", "a non-HA guest without onboot is on the node that dies"
+    assert "pve03" not in (before[101], before[104])
+    lab.kill("pve03")
+    boots, began = ha.boots(), time.monotonic()
 
-    for name in lab.names:
-        lab.start(name)
+    assert lab.exec("pve01", ["sh", "-c", _KILLED_CALLER, "ups", nut_command("lab")])[0] == 0
 
-    assert wait_until(lambda: running(lab) == before, 300), (running(lab), before)
+    print(f"caller killed after {time.monotonic() - began:.1f} s")
+    assert wait_until(lambda: {row["state"] for row in lab.status()["nodes"]} == {"off"}, 300)
+    print(f"all nodes off after {time.monotonic() - began:.0f} s")
+    assert ha.boots() == boots, "no watchdog has reset a node"
+
+    lab.start("pve01")
+    lab.start("pve02")
+    lab.wait_quorate(("pve01", "pve02"))
+
+    waiting = last_of(operator.status, lambda status: "pve03" in " ".join(waiting_reasons(status)), 90)
+    assert "pve03 is not" in " ".join(waiting_reasons(waiting)), waiting.out
+    assert not running(lab, ("pve01", "pve02")).keys() & {101, 104}
+    assert "aborted a backup" in sh(lab, "pve01", "cat /var/lib/pvefleet/runs/*/emergency/*.json")[1]
+
+    lab.start("pve03")
+    began = time.monotonic()
+
+    def starts() -> list[str]:
+        return [run["state"] for run in operator.runs() if run["procedure"] == "cluster.start"]
+
+    def has_ended() -> bool:
+        time.sleep(3)
+        return " done " in sh(lab, "pve01", "cat /var/lib/pvefleet/last-shutdown")[1]
+
+    assert wait_until(has_ended, 240), [sh(lab, name, "journalctl -u pvefleet-auto-start") for name in lab.names]
+    print(f"started after {time.monotonic() - began:.0f} s")
+    assert running(lab).keys() == before.keys()
+    assert last_of(starts, lambda states: states == ["done"], 30) == ["done"]
     ha.until(is_well)
+    assert not waiting_reasons(operator.status())

@@ -126,7 +126,7 @@ class Agent:
             if not self._announced:
                 self._announce()
             # Maintenance overrides the policy: the manager sends nobody home to a node that is going down.
-            if self.mode != "maintenance" or self.stop == "restart":
+            if self.mode != "maintenance":
                 self.mode = "shutdown" if self.stop == "poweroff" else "restart"
         elif status.get("node_request", {}).get(self._name, {}).get("maintenance"):
             self.mode = "maintenance"
@@ -138,7 +138,8 @@ class Agent:
     def _announce(self) -> None:
         self._announced = True
         if self.stop == "restart":
-            self._node.log("restart LRM, freeze all services")
+            in_maintenance = "Restarting LRM in maintenance mode may be delayed until all services are moved"
+            self._node.log(in_maintenance if self.mode == "maintenance" else "restart LRM, freeze all services")
             return
         self._node.log("got shutdown request with shutdown policy 'conditional'")
         what = (

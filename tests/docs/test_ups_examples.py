@@ -1,0 +1,42 @@
+"""The manual's NUT and apcupsd examples start an emergency shutdown, and fall back to the node's own if that fails."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from pvefleet.agent.installation import PROGRAM
+from tests.support.ups_examples import apcupsd_script, nut_command
+from tests.support.waiting import HANGS
+
+EMERGENCY = "pvefleet cluster.shutdown --emergency --deadline 300 --auto-start --confirm lab"
+
+
+def run_example(text: str, directory: Path, pvefleet_status: int) -> tuple[int, list[str]]:
+    """Run shell text with stand-ins for its programs. Return its exit status and the commands that it has run."""
+    for name, status in (("pvefleet", pvefleet_status), ("shutdown", 0)):
+        (directory / name).write_text(f'#!/bin/sh\necho "{name} $*"\nexit {status}\n')
+        (directory / name).chmod(0o755)
+    text = text.replace(PROGRAM, "pvefleet").replace("/sbin/shutdown", "shutdown")
+    assert "/" not in text.removeprefix("#!/bin/sh"), "a real program could shut this host down"
+    done = subprocess.run(
+        ["/bin/sh", "-c", text],
+        env={"PATH": str(directory)},
+        capture_output=True,
+        text=True,
+        timeout=HANGS,
+        check=False,
+    )
+    return done.returncode, done.stdout.splitlines()
+
+
+@pytest.mark.parametrize(("status", "fallback"), [(0, []), (3, ["shutdown -h +0"])])
+def test_nut_shuts_its_node_down_only_if_pvefleet_fails(tmp_path: Path, status: int, fallback: list[str]) -> None:
+    assert run_example(nut_command("lab"), tmp_path, status) == (0, [EMERGENCY, *fallback])
+
+
+@pytest.mark.parametrize(("status", "expected"), [(0, 99), (3, 3)])
+def test_apcupsd_shuts_its_node_down_only_if_pvefleet_fails(tmp_path: Path, status: int, expected: int) -> None:
+    assert run_example(apcupsd_script("lab"), tmp_path, status) == (expected, [EMERGENCY])
