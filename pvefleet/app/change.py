@@ -10,6 +10,12 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from pvefleet.app.consent import SecretSource, collect_secrets, confirm_plan, parse_accepts
+from pvefleet.app.next_commands import (
+    resumable_without_terminal,
+    resume_confirmation,
+    typed_command,
+    with_typed_options,
+)
 from pvefleet.app.polling import TimedFacts, observe
 from pvefleet.app.registry import view_of
 from pvefleet.app.report_once import report_once
@@ -177,6 +183,8 @@ def _plan_and_run(
         if options.shared_accepts:
             accepts = planning.accepts_for(procedure, facts, accepts)
         planned = planning.plan_with_retry(procedure, facts, accepts, polls)
+        typed = "" if options.quiet else typed_command(sys.argv, procedure.name)
+        planned = replace(planned, report=with_typed_options(planned.report, typed))
         if options.plan:
             if options.quiet or planned.report.refusals or not planned.report.steps:
                 return planned.report
@@ -184,16 +192,18 @@ def _plan_and_run(
                 planned.report, next_command=_command_to_apply(sys.argv, asks_to_apply=options.asks_to_apply)
             )
         if planned.report.refusals:
-            raise _refusal_error(planned.report, options)
+            raise _refusal_error(planned.report, options, typed)
         if options.unattended:
             report_once(context.runs_dir.parent / "told", options.schedule, planned.report)
         if not planned.report.steps:
             return planned.report
         confirmed = ""
         if not options.unattended or planned.report.confirmation:
-            confirmed = _obtain_consent(planned, options, fleet.environment)
+            confirmed = _obtain_consent(planned, options, fleet.environment, typed)
             collect_secrets(context, planned.lanes)
         run_report = runs.start(planned, context, new_run_id(fleet), confirmed=confirmed, poller=polls)
+        if not fleet.environment.interactive:
+            run_report = resumable_without_terminal(run_report, resume_confirmation(procedure))
         return replace(run_report, findings=planned.report.findings)
 
 
@@ -211,19 +221,25 @@ def new_run_id(fleet: Fleet) -> str:
     return f"{stamp}-{fleet.environment.nonce()[:4]}"
 
 
-def _refusal_error(report: PlanReport, options: ChangeOptions) -> Refused:
+def _refusal_error(report: PlanReport, options: ChangeOptions, typed: str) -> Refused:
     """Show the findings of a refused plan and return the error. If they are not shown, the error has the reason."""
     shows_plan = not (options.as_json or options.quiet)
     if shows_plan:
         present_plan(report, lambda _report: print_refused_plan)
-    flags = accept_flags(report)
+    hint = report.next_command
+    if flags := accept_flags(report):
+        hint = (
+            f"to accept the risk, replace REASON and run: {typed} {flags}"
+            if typed
+            else f"to accept the risk, add {flags}"
+        )
     return Refused(
         f"refused, no changes were made: {refusal(report) if shows_plan else report.reasons[0]}",
-        hint=f"to accept the risk, add {flags}" if flags else report.next_command,
+        hint=hint,
     )
 
 
-def _obtain_consent(planned: planning.Planned, options: ChangeOptions, environment: Environment) -> str:
+def _obtain_consent(planned: planning.Planned, options: ChangeOptions, environment: Environment, typed: str) -> str:
     """Show the plan and obtain the operator's consent. Return the confirmation text, if the plan has one."""
     report = planned.report
     prompts = environment.interactive and not (options.confirm if report.confirmation else options.yes)
@@ -232,6 +248,12 @@ def _obtain_consent(planned: planning.Planned, options: ChangeOptions, environme
     elif prompts:
         present_plan(report.impact, lambda _lines: print_impact)
     alternatives = planned.procedure.alternative_confirmations(planned.premise)
-    return confirm_plan(
-        report, yes=options.yes, confirm=options.confirm, environment=environment, alternatives=alternatives
-    )
+    try:
+        return confirm_plan(
+            report, yes=options.yes, confirm=options.confirm, environment=environment, alternatives=alternatives
+        )
+    except Refused as refused:
+        if environment.interactive or not typed:
+            raise
+        consent = f"--confirm {shlex.quote(report.confirmation)}" if report.confirmation else "--yes"
+        raise Refused(refused.message, hint=f"review the plan, then run: {typed} {consent}") from refused

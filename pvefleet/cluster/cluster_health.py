@@ -195,6 +195,8 @@ def explain_unknown_start(facts: ClusterFacts, node: str) -> str:
 
 def is_pmxcfs_writable(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that /etc/pve on *node* is mounted and writable."""
+    if not node:
+        return unmet("no reachable node is quorate, so /etc/pve is read-only")
     node_facts = _find_node(facts, node)
     state = node_facts.pmxcfs.value if node_facts else None
     if node_facts and node_facts.pmxcfs.kind is ProblemKind.TIMED_OUT:

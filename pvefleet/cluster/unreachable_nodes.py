@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
+from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import Membership
 from pvefleet.core.errors import NodeError, ProcessingFailure, Unreachable, UnreachableReason
 from pvefleet.core.finding import Finding
@@ -39,6 +40,14 @@ _CHECK_THE_NODE = (
     "Check the console, BMC and power supply of {subject}. Then confirm that the node is down: "
     "`pvefleet node.evidence {subject}`"
 )
+_LEAVE_TO_HA = (
+    "Confirm that the node is down: `pvefleet node.evidence {subject}`. All its guests are HA resources, so do not "
+    "start them manually. Check their recovery: `pvefleet ha.status`"
+)
+_START_SSHD = (
+    "Nothing listens on the SSH port, or a firewall rejects the connection. Start sshd at the console, on {subject}: "
+    "`systemctl start ssh; journalctl -u ssh -n 50`"
+)
 
 HOST_RESPONDED_REASONS = frozenset({UnreachableReason.REFUSED, UnreachableReason.NO_BANNER, UnreachableReason.CLOSED})
 """Failures which show that a kernel responded. Behind a port forwarder, that may be only the forwarder's kernel."""
@@ -64,8 +73,9 @@ def _unreachable_finding(facts: ClusterFacts, node: NodeFacts, error: NodeError,
     elif membership.partitions:
         viewers = ", ".join(name for part in membership.partitions for name in part.viewers)
         evidence.append(f"not in the corosync membership of {viewers}")
-    guests = _guest_evidence(facts, node)
-    evidence += guests
+    guests = _guests_of(facts, node)
+    if guests:
+        evidence.append(f"guests on {node.name}: {', '.join(f'{vmid} ({kind})' for vmid, kind in guests.items())}")
     if not isinstance(error, Unreachable):
         return RESPONSE_INCOMPLETE.finding(node.name, f"the response from {node.name} was incomplete", evidence)
     if error.reason in _BY_REASON:
@@ -73,14 +83,20 @@ def _unreachable_finding(facts: ClusterFacts, node: NodeFacts, error: NodeError,
         return code.finding(node.name, message.format(name=node.name), evidence)
     if seen_by:
         message = f"{node.name} is unreachable over SSH, but other nodes see it as a corosync member"
-        return UNREACHABLE_BUT_MEMBER.finding(node.name, message, evidence, peer=seen_by[0], name=node.pve_name)
+        fix = _START_SSHD if error.reason is UnreachableReason.REFUSED and did_host_respond(error) else ""
+        return UNREACHABLE_BUT_MEMBER.finding(
+            node.name, message, evidence, fix=fix, peer=seen_by[0], name=node.pve_name
+        )
     if membership.partitions and did_host_respond(error):
         message = f"{node.name} responds on the network, but SSH fails and no other node sees it as a corosync member"
         return NOT_MEMBER_BUT_RESPONDS.finding(node.name, message, evidence)
     if membership.partitions:
         message = f"{node.name} appears to be down: unreachable over SSH and offline in corosync"
         # No guest can be started without quorum. Restoring quorum comes first and has its own finding.
-        fix = "" if guests and any(part.quorate for part in membership.partitions) else _CHECK_THE_NODE
+        if not (guests and any(part.quorate for part in membership.partitions)):
+            fix = _CHECK_THE_NODE
+        else:
+            fix = _LEAVE_TO_HA if _ha_manages_all(facts, membership, guests) else ""
         return NODE_DOWN.finding(node.name, message, evidence, fix=fix)
     message = f"the state of {node.name} is unknown: it is unreachable, and no node reported the corosync membership"
     return NODE_STATE_UNKNOWN.finding(node.name, message, evidence)
@@ -102,11 +118,16 @@ def did_host_respond(error: Unreachable) -> bool:
     return error.reason in HOST_RESPONDED_REASONS and not any(Endpoint(host, 0).is_loopback for host in hosts)
 
 
-def _guest_evidence(facts: ClusterFacts, node: NodeFacts) -> list[str]:
-    """Return an evidence line that lists the guests of an unread node, from any other node's guest list."""
+def _ha_manages_all(facts: ClusterFacts, membership: Membership, vmids: Iterable[int]) -> bool:
+    """Return whether HA is known to be responsible for all of these guests, which leaves none to fail over."""
+    resources = (build_ha_model(facts, membership).resources or {}).values()
+    return set(vmids) <= {resource.vmid for resource in resources if resource.state != "ignored"}
+
+
+def _guests_of(facts: ClusterFacts, node: NodeFacts) -> dict[int, str]:
+    """Return the type of each guest of an unread node by VMID, from any other node's guest list."""
     for other in facts.responding_nodes:
         owned = other.guests_owned.value
         if owned is not None:
-            guests = [f"{guest.vmid} ({guest.type})" for guest in owned.guests if guest.node == node.pve_name]
-            return [f"guests on {node.name}: {', '.join(guests)}"] if guests else []
-    return []
+            return {guest.vmid: guest.type for guest in owned.guests if guest.node == node.pve_name}
+    return {}

@@ -16,6 +16,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.timers import cluster_timers
 from pvefleet.cluster.totem import Timers
 from pvefleet.cluster.verdict import MET, Verdict, unmet
+from pvefleet.cluster.vote_advice import missing_votes_fix
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, named
@@ -48,7 +49,8 @@ def restart_findings(facts: ClusterFacts, nodes: Sequence[str], *, disarming: bo
                 yield RESTART_WATCHDOG_ARMED.finding(name, message, nodes=",".join(nodes))
     if is_two_node_without_qdevice(facts):
         subject = facts.cluster or "cluster"
-        yield RESTART_LOSES_QUORUM.finding(subject, "the two-node cluster loses quorum during each corosync restart")
+        message = "the two-node cluster loses quorum during each corosync restart"
+        yield RESTART_LOSES_QUORUM.finding(subject, message, fix=missing_votes_fix(facts))
     for name, reason in migration_sources(facts):
         yield GUEST_MIGRATING.finding(name, reason)
 

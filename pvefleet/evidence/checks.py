@@ -42,6 +42,11 @@ _BMC_SILENT = (
     "{subject} --confirm '{subject} is off' --reason 'how you verified it'`"
 )
 """The fix for insufficient evidence if a BMC is required but has not reported "off"."""
+_POWER_OFF_ON_SITE = (
+    "Diagnose {subject} at its console. To make sure that it is down, power it off on site. Then check again: "
+    "`pvefleet node.evidence {subject}`"
+)
+"""The fix for a sign of life if the node has no BMC that could power it off."""
 _CHECK_AGAIN = "The BMC has reported power off only once. Check again: `pvefleet node.evidence {subject}`"
 _MORE_VANTAGE_POINTS = (
     "Find out which nodes are reachable and can probe {subject}: `pvefleet cluster.nodes`. Then check again: "
@@ -204,7 +209,8 @@ def _findings(
 ) -> Iterator[Finding]:
     node = evidence.node
     if signs:
-        yield SIGN_OF_LIFE.finding(node, f"{node} is not down: it shows signs of life", signs)
+        fix = "" if evidence.power else _POWER_OFF_ON_SITE
+        yield SIGN_OF_LIFE.finding(node, f"{node} is not down: it shows signs of life", signs, fix=fix)
         if any(reading.power is Power.OFF for reading in evidence.power):
             lines = [*(f"BMC: {reading.why}" for reading in evidence.power), *signs]
             yield OFF_BUT_ALIVE.finding(node, f"the BMC of {node} reports power off, but {node} still responds", lines)

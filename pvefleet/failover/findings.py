@@ -41,7 +41,7 @@ _SAME_TIME_SECONDS = 60
 """Replicas whose times differ by at most this many seconds count as being from the same point in time."""
 _DRAIN_FIX = (
     "If the node works, migrate its guests instead: `pvefleet node.drain {subject} --plan`. If the node is faulty, "
-    "power it off first: `pvefleet node.power {subject} off`"
+    "power it off first, on site or, if hosts.toml lists its BMC, with: `pvefleet node.power {subject} off`"
 )
 """The fix for a node that is still a cluster member."""
 PER_GUEST_CODES = frozenset(

@@ -275,7 +275,8 @@ def _unreplicated_findings(
             for vmid in unreplicated
         ]
         guest, target = next(
-            ((vmid, to) for vmid in unreplicated if (to := _target(view, vmid, volumes[vmid]))), (unreplicated[0], "")
+            ((vmid, to) for vmid in unreplicated if (to := replica_target(view, vmid, volumes[vmid]))),
+            (unreplicated[0], ""),
         )
         fix = "" if target else "No other reachable node has this storage. Check the nodes: `pvefleet cluster.nodes`"
         yield NOT_REPLICATED.finding(
@@ -283,7 +284,7 @@ def _unreplicated_findings(
         )
 
 
-def _target(view: ReplicationView, vmid: int, volumes: tuple[Volume, ...]) -> str:
+def replica_target(view: ReplicationView, vmid: int, volumes: tuple[Volume, ...]) -> str:
     """Return a node that has the storages for the guest's replicas, or an empty string if none is known.
 
     Nodes that are already replication targets are preferred.
@@ -297,6 +298,8 @@ def _target(view: ReplicationView, vmid: int, volumes: tuple[Volume, ...]) -> st
         and pools <= (owner.disks or frozenset())
         and all(not storage.nodes or owner.name in storage.nodes for storage in storages)
     ]
+    # A job that is still being removed blocks a new job to the same node.
+    nodes = [name for name in nodes if not any(job.guest == vmid and job.target == name for job in view.jobs)]
     used = {job.target for job in view.jobs}
     return min(nodes, key=lambda name: (name not in used, name), default="")
 

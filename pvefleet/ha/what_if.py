@@ -14,6 +14,7 @@ from pvefleet.cluster.report_fields import common_fields
 from pvefleet.cluster.status_report import GuestState
 from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.cluster.unread_sources import require_read
+from pvefleet.cluster.vote_advice import missing_votes_fix
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import size
@@ -82,7 +83,7 @@ def simulate_scenario(facts: ClusterFacts, scenario: Scenario) -> WhatIfReport:
     guests = tuple(fate for fate, _ in fates)
     findings += doubt_findings({fate.vmid: doubts for fate, doubts in fates}, report=True)
     nodes = tuple(_node_outcomes(facts, simulated, guests, lost | drained))
-    findings += _findings(facts, guests, nodes, ", ".join(sorted(lost)), quorate=quorate)
+    findings += _findings(facts, guests, nodes, sorted(lost), quorate=quorate)
     return WhatIfReport(
         **common_fields(facts, findings),
         lost=tuple(sorted(lost)),
@@ -185,12 +186,18 @@ def _node_outcomes(
 
 
 def _findings(
-    facts: ClusterFacts, guests: Sequence[GuestForecast], nodes: Sequence[NodeForecast], lost: str, *, quorate: bool
+    facts: ClusterFacts,
+    guests: Sequence[GuestForecast],
+    nodes: Sequence[NodeForecast],
+    lost: Sequence[str],
+    *,
+    quorate: bool,
 ) -> Iterator[Finding]:
     subject = facts.cluster or "cluster"
     if not quorate:
-        message = f"without {lost}, the remaining nodes would lose quorum" if lost else "the cluster is not quorate"
-        yield REMAINING_NODES_LOSE_QUORUM.finding(subject, message)
+        names = ", ".join(lost)
+        message = f"without {names}, the remaining nodes would lose quorum" if lost else "the cluster is not quorate"
+        yield REMAINING_NODES_LOSE_QUORUM.finding(subject, message, fix=missing_votes_fix(facts, *lost))
         return
     stuck = [guest for guest in guests if guest.fate is OutcomeKind.STUCK]
     if stuck:

@@ -101,7 +101,7 @@ class _QdeviceChange(Procedure[QdevicePremise]):
         if not nodes or timers is None:
             raise Refused(
                 f"no node of {facts.cluster} is a cluster member; create the cluster first",
-                hint=f"{PROGRAM} -H NODE cluster.create {facts.cluster}",
+                hint=f"{PROGRAM} -H {facts.nodes[0].name} cluster.create {facts.cluster}",
             )
         return QdevicePremise(
             nodes=nodes,

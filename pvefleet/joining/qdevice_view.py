@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from rich.console import Console
 from rich.text import Text
 
-from pvefleet.core.program import PROGRAM
 from pvefleet.joining.qdevice_status import QdeviceNodeRow, QdeviceReport
 from pvefleet.views.heading import print_heading, print_report_findings, qdevice_text
 from pvefleet.views.rows import Cell, Column, print_rows
@@ -17,8 +16,8 @@ _UNKNOWN: Cell = ("?", "unseen")
 
 def print_qdevice(report: QdeviceReport, console: Console) -> None:
     """Print the QDevice, its QNetd server, a row per node, and the findings."""
-    absent = Text(f"none; to add one: {PROGRAM} cluster.qdevice-setup IP", "unseen")
-    device = qdevice_text(report.qdevice) if report.qdevice else absent
+    # A cluster that can use a QDevice has a finding with the command.
+    device = qdevice_text(report.qdevice) if report.qdevice else Text("none", "unseen")
     lines = [("QDevice", device)]
     if report.server:
         served = ", ".join(report.server.clusters) or "no cluster"

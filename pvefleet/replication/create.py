@@ -81,7 +81,8 @@ class CreateJob(Procedure[CreateJobPremise]):
                 message = f"job {job.id} already replicates guest {self.guest} to {self.target}"
                 if job.remove_job:
                     raise Refused(f"{message} and is being removed")
-                raise Refused(message, hint=f"change the existing job: {PROGRAM} replication.update {job.id}")
+                hint = f"replication.update changes the job. Show its state: {PROGRAM} replication.status {self.guest}"
+                raise Refused(message, hint=hint)
         pve_name = next((node.pve_name for node in facts.nodes if node.name == self.target), self.target)
         job_id = self._free_job_id(view)
         copied = bool(jobs_with_existing_replica(facts, [JobPlace(job_id, source, self.target)]))

@@ -51,6 +51,19 @@ _CLOCK_TOLERANCE = 5.0
 _CRITICAL_RPO_FACTOR = 2
 """The multiple of the RPO beyond which an old replica is no longer treated as a mere delay."""
 
+_WRONG_SCHEDULE = "Correct the schedule: `pvefleet replication.schedule {subject} '*/15'`"
+_WRONG_TARGET = (
+    "A job's target cannot be changed. Remove the job before you create it again: "
+    "`pvefleet replication.delete {subject} --forget`"
+)
+_TARGET_OFFLINE = "The job cannot run until {node} is back online. Check the nodes: `pvefleet cluster.status`"
+_SOURCE_UNREAD = "The job's source node could not be read. Check the nodes: `pvefleet cluster.status`"
+_RUN_IN_PROGRESS = "Wait for the run that is in progress. Show its log: `pvefleet replication.log --job {subject}`"
+_KEEP_DISABLED = (
+    "Keep the job disabled until {node} is back, because {node} may have unreplicated data. Check the nodes: "
+    "`pvefleet cluster.status`"
+)
+
 
 def file_findings(facts: ClusterFacts, members: Membership, view: ReplicationView) -> Iterator[Finding]:
     """Yield a finding if replication.cfg could not be read, or if its copies differ within a partition."""
@@ -107,9 +120,10 @@ def configuration_findings(view: ReplicationView) -> Iterator[Finding]:
             continue
         reason = why_job_cannot_run(view, job, node)
         if reason and not job.disabled and job.remove_job is None:
-            yield JOB_CAN_NEVER_RUN.finding(
-                job.id, f"replication job {job.id} can never run: {reason}", [_config_line(job)]
-            )
+            message = f"replication job {job.id} can never run: {reason}"
+            wrong_target = job.target == node or (view.nodes is not None and job.target not in view.nodes)
+            fix = _WRONG_TARGET if wrong_target else _WRONG_SCHEDULE
+            yield JOB_CAN_NEVER_RUN.finding(job.id, message, [_config_line(job)], fix=fix)
         if job.source is None:
             fix = "" if node else "Find out which node the guest is on: `pvefleet guest.list`"
             message = f"replication job {job.id} has no source node in replication.cfg"
@@ -122,9 +136,9 @@ def configuration_findings(view: ReplicationView) -> Iterator[Finding]:
         if job.remove_job is not None:
             yield _removal_finding(view, job, job.remove_job)
         elif job.disabled:
-            yield JOB_DISABLED.finding(
-                job.id, f"replication job {job.id} to {job.target} is disabled", [_config_line(job)]
-            )
+            message = f"replication job {job.id} to {job.target} is disabled"
+            fix = _KEEP_DISABLED if _is_offline(view, job.target) else ""
+            yield JOB_DISABLED.finding(job.id, message, [_config_line(job)], fix=fix, node=job.target)
     yield from _schedule_findings(view)
 
 
@@ -180,9 +194,9 @@ def job_findings(view: ReplicationView, rows: Sequence[JobRow], *, rpo_seconds: 
             target = view.owners.get(row.target)
             copied = target is not None and any(datasets_of_guest(target.replication_snapshots or (), row.guest))
             action = "updated the existing replica" if copied else "created a replica"
-            yield NO_REPLICA_YET.finding(
-                row.job, f"replication job {row.job} has not {action} on {row.target} yet", running
-            )
+            message = f"replication job {row.job} has not {action} on {row.target} yet"
+            fix = _cannot_run_now(row)
+            yield NO_REPLICA_YET.finding(row.job, message, running, fix=fix, node=row.target)
         lag = row.lag_seconds
         if lag is not None and lag < -_CLOCK_TOLERANCE:
             message = f"the last run of {_job_name(row)} is dated {span(-lag)} ahead of the clock of {row.source}"
@@ -193,8 +207,23 @@ def job_findings(view: ReplicationView, rows: Sequence[JobRow], *, rpo_seconds: 
                 f"which exceeds the RPO of {span(rpo_seconds)}"
             )
             code = REPLICA_OLDER_THAN_TWICE_RPO if lag > _CRITICAL_RPO_FACTOR * rpo_seconds else REPLICA_OLDER_THAN_RPO
-            yield code.finding(row.job or str(row.guest), message)
+            fix = _SOURCE_UNREAD if row.state is JobState.NOT_SEEN else _cannot_run_now(row)
+            yield code.finding(row.job or str(row.guest), message, fix=fix, node=row.target)
     yield from _unknown_state_findings(view, rows)
+
+
+def _cannot_run_now(row: JobRow) -> str:
+    """Return the fix for a job that ``replication.run`` would not start now, or else an empty string."""
+    if row.target_online is False:
+        return _TARGET_OFFLINE
+    if row.state is JobState.DISABLED:
+        return JOB_DISABLED.fix
+    return _RUN_IN_PROGRESS if row.running else ""
+
+
+def _is_offline(view: ReplicationView, node: str) -> bool:
+    """Return whether *node* was not read, and is a corosync member for none of the nodes that were."""
+    return node not in view.owners and not any(node in (owner.members or ()) for owner in view.owners.values())
 
 
 def _failure_findings(rows: Sequence[JobRow]) -> Iterator[Finding]:

@@ -13,6 +13,7 @@ from pvefleet.cluster.node_health import unread_source_findings
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.cluster.timers import cluster_timers
 from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
+from pvefleet.cluster.vote_advice import missing_votes_fix
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import duration, span
 from pvefleet.facts.backups import BACKUPS
@@ -36,10 +37,12 @@ from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.node_fit import can_recover
 from pvefleet.guests.replicas import replica_of
+from pvefleet.guests.replication_view import ReplicationView, replication_view
 from pvefleet.guests.unreplicated_data import pool_of
 from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.what_if import keeps_quorum
 from pvefleet.ha.what_if_report import GuestForecast
+from pvefleet.runbooks.drill_fixes import BACKUP_TOO_OLD, START_TOO_LATE, replication_fix
 from pvefleet.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill
 from pvefleet.runbooks.ha_predictions import predict_ha_guests
 from pvefleet.runbooks.values import nodes_with_unread_pools, pool_failures
@@ -83,17 +86,16 @@ def predict_recovery(
     doubts: dict[int, Sequence[Doubt]] = {}
     for node in [lost] if lost else sorted({guest.node for guest in guests}):
         if not keeps_quorum(facts, frozenset({node})):
-            findings.append(
-                REMAINING_NODES_LOSE_QUORUM.finding(node, f"the cluster would lose quorum if {node} failed")
-            )
+            message = f"the cluster would lose quorum if {node} failed"
+            findings.append(REMAINING_NODES_LOSE_QUORUM.finding(node, message, fix=missing_votes_fix(facts, node)))
         node_rows = _drill_node(facts, node, [guest for guest in guests if guest.node == node], doubts)
         rows += [_with_history(row, history.get(row.vmid)) for row in node_rows]
-    node_names = [node.name for node in facts.nodes]
+    view = replication_view(facts, membership(facts))
     # A source that a recording does not contain is reported once, and does not count as a blocker for any guest.
     sources_not_recorded = any(finding.code == SOURCE_NOT_RECORDED for finding in findings)
     findings += () if sources_not_recorded else doubt_findings(doubts, report=True)
     judged = [row for row in rows if not (sources_not_recorded and row.way is DrillMethod.UNKNOWN)]
-    findings += [finding for row in judged for finding in _guest_findings(row, objectives, node_names)]
+    findings += [finding for row in judged for finding in _guest_findings(row, objectives, view)]
     return DrillReport(
         **common_fields(facts, findings),
         lost=lost,
@@ -240,21 +242,24 @@ def _with_history(row: GuestDrill, recovery: PastRecovery | None) -> GuestDrill:
     return replace(row, proven_at=recovery.at, recovery_seconds=recovery.seconds, measured=True)
 
 
-def _guest_findings(row: GuestDrill, objectives: Objectives, nodes: Sequence[str]) -> Iterator[Finding]:
-    subject, other = str(row.vmid), row.target or next((node for node in nodes if node != row.node), row.node)
+def _guest_findings(row: GuestDrill, objectives: Objectives, view: ReplicationView) -> Iterator[Finding]:
+    subject, reachable_node = str(row.vmid), view.read_from or row.node
     guest = f"guest {subject}"
     if row.way is DrillMethod.NONE:
         message = f"{guest} would be lost if {row.node} failed"
-        yield kinds.GUEST_WOULD_BE_LOST.finding(subject, message, row.obstacles, node=other)
+        fix, node = replication_fix(view, row.vmid, reachable_node)
+        yield kinds.GUEST_WOULD_BE_LOST.finding(subject, message, row.obstacles, fix=fix, node=node)
     elif row.obstacles:
         message = f"{guest} would need manual intervention if {row.node} failed: {row.obstacles[0]}"
         if row.way is DrillMethod.UNKNOWN:
             message = f"it is unknown whether {guest} would recover from the loss of {row.node}: {row.obstacles[0]}"
         yield kinds.RECOVERY_BLOCKED.finding(subject, message, row.obstacles[1:], node=row.node)
-    age, seconds = row.age_seconds, row.recovery_seconds
+    age, seconds, from_backup = row.age_seconds, row.recovery_seconds, row.way is DrillMethod.BACKUP
     if objectives.rpo is not None and age is not None and age > objectives.rpo:
         kind = kinds.RPO_EXCEEDED_TWICE if age > 2 * objectives.rpo else kinds.RPO_EXCEEDED
-        yield kind.finding(subject, f"{guest} would lose {span(age)} of data; the RPO is {span(objectives.rpo)}")
+        message = f"{guest} would lose {span(age)} of data; the RPO is {span(objectives.rpo)}"
+        yield kind.finding(subject, message, fix=BACKUP_TOO_OLD if from_backup else "", node=reachable_node)
     if objectives.rto is not None and seconds is not None and seconds > objectives.rto:
         message = f"{guest} would take {duration(seconds)} to recover; the RTO is {duration(objectives.rto)}"
-        yield kinds.RTO_EXCEEDED.finding(subject, message, node=other)
+        fix, node = replication_fix(view, row.vmid, reachable_node) if from_backup else (START_TOO_LATE, row.node)
+        yield kinds.RTO_EXCEEDED.finding(subject, message, fix=fix, node=node)

@@ -8,6 +8,8 @@ from typing import Any
 
 from pvefleet.app.change import ChangeOptions
 from pvefleet.app.child_commands import ChildCommands
+from pvefleet.app.next_commands import resume_confirmation
+from pvefleet.app.stored_run import stored_procedure
 from pvefleet.cluster.run import RunEvent, RunState
 from pvefleet.core import failure_reason
 from pvefleet.core.errors import ExitCode, NodeError, Refused, Unreachable
@@ -167,11 +169,9 @@ class ClusterIO:
         if done > sum(command[0] == task for command in step.ours[:number]):
             # The command's own run has finished, although the process that started it did not record that.
             return StepOutcome(Phase.DONE)
-        if open_run := next((run.header.id for run in begun if not run.closed), ""):
-            arguments, self.known_runs = (
-                ("run.resume", open_run),
-                [run for run in self.known_runs if run.header.id != open_run],
-            )
+        if open_run := next((run for run in begun if not run.closed), None):
+            arguments = ("run.resume", open_run.header.id)
+            self.known_runs = [run for run in self.known_runs if run.header.id != open_run.header.id]
         task_options = self.commands.parse(arguments)
         extra_options = ["--yes"] if self.options.yes and "yes" in task_options and not task_options["yes"] else []
         extra_options += (
@@ -186,14 +186,13 @@ class ClusterIO:
             raise KeyboardInterrupt
         if code in _SUCCESS_CODES:
             return StepOutcome(Phase.DONE)
-        if (
-            code == ExitCode.REFUSED
-            and {"plan", "confirm"} <= task_options.keys()
-            and not self.fleet.environment.interactive
-        ):
-            plan = self.commands.run_json(self.fleet, (arguments[0], "--plan", *arguments[1:]))
-            if plan.get("exit_code") == ExitCode.OK and (text := plan.get("confirmation")) not in (None, "", confirm):
-                return StepOutcome(Phase.PAUSED, awaiting(str(text)))
+        if code == ExitCode.REFUSED and "confirm" in task_options and not self.fleet.environment.interactive:
+            text = resume_confirmation(stored_procedure(open_run)) if open_run else ""
+            if "plan" in task_options:
+                plan = self.commands.run_json(self.fleet, (arguments[0], "--plan", *arguments[1:]))
+                text = str(plan.get("confirmation") or "") if plan.get("exit_code") == ExitCode.OK else ""
+            if text not in ("", confirm):
+                return StepOutcome(Phase.PAUSED, awaiting(text))
         phase = Phase.REFUSED if code in _NOT_STARTED_CODES else Phase.STUCK
         return StepOutcome(phase, f"{command_line(arguments)} failed with exit code {code}")
 

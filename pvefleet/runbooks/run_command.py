@@ -10,6 +10,7 @@ from dataclasses import replace
 from pvefleet.app.change import ChangeOptions, new_run_id, run_context_for
 from pvefleet.app.child_commands import ChildCommands
 from pvefleet.app.consent import require_consent
+from pvefleet.app.next_commands import resumable_without_terminal
 from pvefleet.app.registry import view_of
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.core.errors import ExitCode, Interrupted, PvefleetError, Refused, UsageError
@@ -150,6 +151,8 @@ def _execute(
         hint = f"resume the run: {PROGRAM} run.resume {header.id}"
         raise Interrupted(f"run {header.id} was interrupted", hint=hint) from error
     report = run_report(KnownRun(header, tuple(logbook.entries)))
+    if not fleet.environment.interactive:
+        report = resumable_without_terminal(report)
     journal_is_local_only = not logbook.held_by and run_state is not RunState.DONE
     note = "No node has a copy of the run journal, so the run can be resumed only from this workstation."
     return replace(report, notes=(note,) if journal_is_local_only else ())

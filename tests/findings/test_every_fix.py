@@ -10,6 +10,9 @@ from pathlib import Path
 import pytest
 
 import pvefleet
+from fabfile import ns
+from pvefleet.app.registry import PROCEDURES
+from pvefleet.cluster.fix_prerequisites import NEED_LEASE
 from pvefleet.findings import catalogue
 from pvefleet.findings.catalogue import CATALOGUE, kinds_in
 from pvefleet.findings.guests import STALE_GUEST_LOCK
@@ -103,6 +106,23 @@ def test_a_fix_in_another_language_ends_in_the_same_command(kind: Kind) -> None:
     assert said != one.fix
     assert last_command(one)
     assert said.endswith(last_command(one))
+
+
+WITHOUT_PREREQUISITES = {
+    # These act on a node that is not a member, or are advised only by the pre-checks of another change.
+    *("cluster.acme-register", "cluster.change-link", "cluster.create", "cluster.join", "cluster.reset"),
+    *("guest.migrate", "guest.salvage", "ha.disarm", "node.drain", "node.shutdown", "node.update"),
+    *("snapshot.create", "snapshot.prune", "snapshot.rollback"),
+    # These diagnose the state themselves, and wait for quorum or lead to it.
+    *("cluster.start", "guest.failover", "ha.recover"),
+}
+
+
+def test_every_change_that_a_fix_advises_has_its_prerequisites_declared() -> None:
+    advised = {token for kind in CATALOGUE for command in kind.generic_commands for token in command.split()}
+
+    assert advised.intersection(PROCEDURES) - NEED_LEASE - WITHOUT_PREREQUISITES == set()
+    assert set(ns.task_names) >= NEED_LEASE
 
 
 def test_a_fix_of_its_own_is_told_as_it_is() -> None:

@@ -43,5 +43,5 @@ def test_the_device_its_server_and_a_line_per_node() -> None:
     ]
 
 
-def test_without_a_device_it_says_how_to_get_one() -> None:
-    assert "QDevice  none; to add one: fab cluster.qdevice-setup IP" in printed(None, (), None)
+def test_without_a_device_only_a_finding_advises_one() -> None:
+    assert "QDevice  none" in printed(None, (), None)

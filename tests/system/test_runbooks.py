@@ -56,7 +56,7 @@ def test_a_lost_node_by_two_people_and_as_the_drill_has_said(operator: Operator,
     paused = operator.fab("run.resume", runs["runbook.run"], "--yes", **second)
     assert (paused.exit, paused.out.splitlines()[-1]) == (
         20,
-        f"next: fab run.resume {runs['runbook.run']} --confirm '4 done'",
+        f"next: fab run.resume {runs['runbook.run']} --confirm '4 done' --yes",
     )
     lab.start("pve03")
     report = operator.change(tmp_path / "two", "run.resume", runs["runbook.run"], "--confirm", "4 done")
@@ -68,6 +68,21 @@ def test_a_lost_node_by_two_people_and_as_the_drill_has_said(operator: Operator,
     assert [one["members"] for one in timeline["quorum"][0]["spells"]] == [2, 3]
     shell(lab, "pve03", "pct start 102")
     assert well(operator, lab)
+
+
+def test_the_last_line_continues_lost_node_without_a_terminal(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+    power_off(lab, "pve03")
+    command, commands = "fab runbook.run lost-node --set node=pve03 --set start=all --yes", []
+
+    while "'4 done'" not in command:
+        assert command not in commands
+        commands.append(command)
+        ran = operator.fab(*shlex.split(command)[1:], seconds=CHANGE_SECONDS, PVEFLEET_STATE=str(tmp_path))
+        assert ran.exit == 20, ran.err
+        command = ran.out.splitlines()[-1].removeprefix("next: ")
+
+    assert "--confirm 'pve03, accept data loss'" in commands[-1]
+    assert "105" in shell(lab, "pve01", "ls /etc/pve/nodes/pve0[12]/lxc")
 
 
 def mended_by(operator: Operator, name: str) -> list[str]:

@@ -1,0 +1,66 @@
+"""Complete a suggested command with the options that it needs, so that it works when it is pasted."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Sequence
+from dataclasses import replace
+from itertools import pairwise
+from typing import Any
+
+from pvefleet.cluster.run import PlanReport, RunReport, ends_with_command
+from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM, program_name
+from pvefleet.engine.procedure import Procedure
+
+
+def typed_command(argv: Sequence[str], task: str) -> str:
+    """Return the command line *argv* without ``--confirm``, whose text belongs to one plan.
+
+    Return an empty string unless the operator typed *task*: a wizard or a script may have started the change.
+    """
+    if task not in argv[1:]:
+        return ""
+    tokens = [
+        token
+        for previous, token in pairwise(argv)
+        if previous != "--confirm" and token.partition("=")[0] != "--confirm"
+    ]
+    return f"{program_name(argv[0])} {shlex.join(tokens)}"
+
+
+def with_typed_options(report: PlanReport, typed: str) -> PlanReport:
+    """Return the plan with the operator's own options in each fix that repeats the command with ``--accept``.
+
+    Without these options, the repeated command could be refused, or act on guests that the operator has excluded.
+    """
+    if not typed:
+        return report
+    accepted = {(risk.code, risk.subject) for risk in report.accepted}
+
+    def complete(finding: Finding) -> Finding:
+        last = finding.commands[-1] if finding.commands else ""
+        _, flag, risk = last.partition(" --accept ")
+        if not (flag and last.startswith(f"{PROGRAM} {report.procedure} ") and finding.fix.endswith(last)):
+            return finding
+        command = typed if (finding.code, finding.subject) in accepted else f"{typed}{flag}{risk}"
+        return replace(
+            finding, fix=finding.fix.removesuffix(last) + command, commands=(*finding.commands[:-1], command)
+        )
+
+    return replace(report, findings=tuple(map(complete, report.findings)))
+
+
+def resume_confirmation(procedure: Procedure[Any]) -> str:
+    """Return the ``--confirm`` text with which the operator repeats that nodes are powered off; may be empty."""
+    return ", ".join(statement.text for statement in procedure.operator_statements.values())
+
+
+def resumable_without_terminal(report: RunReport, confirmation: str = "") -> RunReport:
+    """Return *report* with the options that ``run.resume`` needs where it cannot prompt."""
+    command = report.next_command
+    if not command.startswith(f"{PROGRAM} run.resume "):
+        return report
+    options = (f" --confirm {shlex.quote(confirmation)}" if confirmation else "") + " --yes"
+    advice = tuple(line + options if ends_with_command(line, command) else line for line in report.next)
+    return replace(report, next=advice, next_command=command + options)

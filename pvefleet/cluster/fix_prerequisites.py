@@ -1,0 +1,87 @@
+"""Put a prerequisite in front of each fix whose command would be refused in the cluster's current state.
+
+A check knows the cause of its own finding, but not what else is wrong. Quorum, offline nodes and open runs affect the
+fixes of all reports alike, so they are handled here.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+
+from pvefleet.cluster.membership import membership
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.findings.guests import LOCK_MAY_BE_IN_USE
+
+NEED_ALL_NODES = frozenset(
+    {
+        "cluster.add-link",
+        "cluster.qdevice-remove",
+        "cluster.qdevice-setup",
+        "cluster.restart-corosync",
+        "cluster.set-totem",
+        "guest.unlock",
+        "node.reboot",
+    }
+)
+NEED_NAMED_NODES = frozenset({"cluster.renew-certs", "guest.switchover", "node.undrain", "replication.create"})
+"""Tasks that need the nodes on their command line, or all nodes if none is named."""
+NEED_QUORUM = (
+    NEED_ALL_NODES
+    | NEED_NAMED_NODES
+    | {"cluster.acme-order", "guest.start", "snapshot.delete", "snapshot.unlock"}
+    | {"ha.add", "ha.add-rule", "ha.arm", "ha.disable", "ha.remove", "ha.set", "ha.set-rule"}
+    | {"replication.delete", "replication.disable", "replication.enable", "replication.run", "replication.schedule"}
+)
+NEED_LEASE = NEED_QUORUM | {"cluster.expected", "cluster.refresh-node", "cluster.remove", "guest.resume", "guest.stop"}
+_TASK = re.compile(rf"{re.escape(PROGRAM)} (?:-H \S+ )?(\S+)")
+
+
+def with_prerequisites(facts: ClusterFacts, findings: Iterable[Finding]) -> Iterator[Finding]:
+    """Yield *findings*, each with a fix that begins with whatever must be done before its command is accepted."""
+    for finding in findings:
+        # This fix states its own condition.
+        commands = () if finding.code == LOCK_MAY_BE_IN_USE else finding.commands
+        text, first = next(filter(None, (_prerequisite(facts, command) for command in commands)), ("", ""))
+        # One report may be derived from another, whose fixes already begin with the prerequisite.
+        if first and first != commands[0]:
+            yield replace(finding, fix=f"{text}: {first}. {finding.fix}", commands=(first, *commands))
+        else:
+            yield finding
+
+
+def missing_nodes(facts: ClusterFacts) -> list[str]:
+    """Return the nodes of the nodelist that are unreachable or outside the main partition."""
+    members = membership(facts)
+    unreachable = {node.name for node in facts.nodes if not node.responded}
+    return [
+        peer.name
+        for peer in members.peers
+        if peer.name in unreachable or (members.main is not None and peer.nodeid not in members.main.members)
+    ]
+
+
+def _prerequisite(facts: ClusterFacts, command: str) -> tuple[str, str] | None:
+    """Return the text and the command of what must be done before *command*, or None."""
+    task = match[1] if (match := _TASK.match(command)) else ""
+    if task not in NEED_LEASE:
+        return None
+    members = membership(facts)
+    if task in NEED_QUORUM and members.main is not None and not members.main.quorate:
+        return "First restore quorum. Check the cluster", f"{PROGRAM} cluster.status"
+    named = set(re.split("[ ,]", command)).intersection(peer.name for peer in members.peers)
+    missing = [
+        name
+        for name in missing_nodes(facts)
+        if task in NEED_ALL_NODES or (task in NEED_NAMED_NODES and (name in named or not named))
+    ]
+    if missing:
+        return f"First bring {listed(missing)} back. Check the nodes", f"{PROGRAM} cluster.nodes"
+    held = (node.held_run.value for node in facts.responding_nodes if node.held_run)
+    if run := next((lease.run for lease in held if lease), ""):
+        return "First finish or abort the open run, which blocks other changes", f"{PROGRAM} run.show {run}"
+    return None

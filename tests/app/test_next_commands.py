@@ -1,0 +1,80 @@
+"""The last line of a refusal or of a stopped run works when it is pasted."""
+
+from __future__ import annotations
+
+import shlex
+import sys
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from fabfile import ns
+from pvefleet.app.change import ChangeOptions, run_change
+from pvefleet.app.child_commands import ChildCommands
+from pvefleet.app.next_commands import typed_command, with_typed_options
+from pvefleet.app.runs import resume_run
+from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.core.errors import Refused
+from pvefleet.corosync.restart_corosync import RestartCorosync
+from pvefleet.findings.failover import DATA_LOSS_EXCEEDS_RPO
+from pvefleet.runbooks.run_command import run_runbook
+from tests.support.drain_stage import DrainWorld
+from tests.support.runbooks import FRONT
+from tests.support.stage import Stage, restarts
+from tests.support.staged_fleet import fleet_on
+from tests.support.world import World
+
+RUNBOOK = FRONT.format("") + (
+    "## Check the cable\n- human: Check the cable.\n\n"
+    "## Reload\n- ask: Reload now?\n```console\npve01# systemctl reload pveproxy\n```\n"
+)
+
+
+def options_of(command: str) -> ChangeOptions:
+    parsed = ChildCommands(ns).parse(shlex.split(command)[1:])
+    return ChangeOptions(yes=parsed["yes"], confirm=parsed["confirm"], accept=tuple(parsed.get("accept") or ()))
+
+
+def test_pasting_each_hint_leads_from_a_refusal_to_the_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    stage = Stage(tmp_path / "stage", World(2), restarts)
+    fleet, command = fleet_on(stage, tmp_path / "state"), "fab cluster.restart-corosync pve02"
+
+    for missing_option in ("--accept RST-W-0002=REASON", "--yes"):
+        monkeypatch.setattr(sys, "argv", shlex.split(command))
+        with pytest.raises(Refused) as refused:
+            run_change(fleet, RestartCorosync(("pve02",)), options_of(command))
+        command = f"{command} {missing_option}"
+        assert refused.value.hint.endswith(f": {command}")
+    report = run_change(fleet, RestartCorosync(("pve02",)), options_of(command))
+
+    assert isinstance(report, RunReport)
+    assert report.state is RunState.DONE
+
+
+def test_pasting_each_last_line_finishes_a_runbook_without_a_terminal(tmp_path: Path) -> None:
+    file = tmp_path / "reload.md"
+    file.write_text(RUNBOOK)
+    stage = Stage(tmp_path / "stage", DrainWorld(), restarts)
+    fleet, commands = fleet_on(stage, tmp_path / "state"), ChildCommands(ns)
+
+    report = run_runbook(fleet, commands, str(file), settings=(), language="en", options=ChangeOptions(yes=True))
+    for _ in range(2):
+        report = resume_run(fleet, report.id, options_of(report.next_command), commands)
+
+    assert (report.state, stage.asked) == (RunState.DONE, [("pve01", "systemctl reload pveproxy")])
+
+
+def test_accepting_a_risk_keeps_the_options_that_limit_a_failover() -> None:
+    typed = ["fab", "guest.failover", "pve02", "--guests", "105", "--off", "pve02=unplugged", "--confirm", "old text"]
+    risk = DATA_LOSS_EXCEEDS_RPO.finding("105", "too old", lost="pve02")
+    plan = replace(PlanReport("lab", "guest.failover", (), (), (), (), ""), findings=(risk,))
+
+    (finding,) = with_typed_options(plan, typed_command(typed, "guest.failover")).findings
+
+    command = "fab guest.failover pve02 --guests 105 --off pve02=unplugged --accept FOV-W-0010:105='why'"
+    assert (finding.commands, finding.fix.endswith(f": {command}")) == ((command,), True)
+
+
+def test_a_wizard_is_not_repeated_for_a_change_that_it_started() -> None:
+    assert typed_command(["fab", "ha.wizard"], "ha.add") == ""

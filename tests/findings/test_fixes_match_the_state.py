@@ -1,0 +1,165 @@
+"""The first command of each fix is accepted in the state that produced the finding, and the fix matches the cause."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+import pytest
+
+from pvefleet.core.errors import UnreachableReason
+from pvefleet.core.finding import Finding
+from pvefleet.corosync.restart_corosync import RestartCorosync
+from pvefleet.facts.held_run import RUNS
+from pvefleet.ha.what_if import Scenario, simulate_scenario
+from pvefleet.replication.status_and_list import replication_report
+from pvefleet.runbooks.drill import DRILL_SECTIONS, Objectives, predict_recovery
+from pvefleet.status.reports import STATUS_SECTIONS, links_report, status_report
+from tests.support.device import Device
+from tests.support.drain_stage import DrainWorld
+from tests.support.fixes import objection
+from tests.support.pasting import refusals
+from tests.support.power_stage import PowerWorld
+from tests.support.replication_world import DAY
+
+Change = Callable[[DrainWorld], object]
+ZFS_DISK = "scsi0: local-zfs:vm-{}-disk-0\n"
+
+
+def untidy() -> PowerWorld:
+    """Return a cluster with many small faults whose fixes are changes."""
+    world = PowerWorld()
+    world.job("100-0", "pve03", synced=None)
+    world.job("101-0", "pve03", disable=True)
+    world.job("102-0", "pve03", schedule="sat 22:00", synced=7 * DAY)
+    world.job("103-0", "pve09")
+    world.job("104-0", "pve02", exists=False)
+    world.job("105-0", "pve02")
+    world.add("vm:105", "pve01")
+    world.vm(106, "pve01", ZFS_DISK.format(106))
+    world.vm(107, "pve01", "scsi0: local-lvm:vm-107-disk-0\n")
+    world.maintenance("pve03")
+    return world
+
+
+def kill(*names: str) -> Change:
+    return lambda world: [world.kill(name) for name in names]
+
+
+def open_run(world: DrainWorld) -> None:
+    lease = 'lease 20261121-032104-0001\t1\tops@desk\nheader {"procedure": "ha.add"}\nsaid\nquiet 7200\n'
+    for node in world.nodes.values():
+        node.overrides["held-run"] = (0, lease, "")
+
+
+def reported(world: DrainWorld) -> list[Finding]:
+    facts = world.facts(*STATUS_SECTIONS, *DRILL_SECTIONS, RUNS)
+    return [
+        *status_report(facts).findings,
+        *replication_report(facts, rpo_seconds=DAY).findings,
+        *predict_recovery(facts, "", Objectives(DAY, 5), {}).findings,
+        *simulate_scenario(facts, Scenario(lost=("pve02",))).findings,
+    ]
+
+
+def fix_of(findings: Sequence[Finding], code: str, subject: str = "") -> str:
+    return next(finding.fix for finding in findings if finding.code == code and subject in ("", finding.subject))
+
+
+@pytest.mark.parametrize(
+    "state",
+    [kill(), kill("pve03"), kill("pve02", "pve03"), open_run],
+    ids=["healthy", "node down", "no quorum", "open run"],
+)
+def test_the_first_command_of_every_fix_is_accepted(state: Change) -> None:
+    world = untidy()
+    state(world)
+    findings = reported(world)
+
+    first_commands = {finding.commands[0]: finding.code for finding in findings}
+    refused = {(code, command): why for command, code in first_commands.items() if (why := refusals(world, command))}
+
+    assert {"REP-W-0004", "REP-W-0005", "REP-E-0007", "REP-W-0008"} <= {finding.code for finding in findings}
+    assert refused == {}
+    assert set(map(objection, findings)) == {""}
+
+
+@pytest.mark.parametrize(
+    ("state", "command"),
+    [
+        (kill("pve03"), "fab replication.run 100-0"),
+        (kill("pve03"), "fab cluster.qdevice-setup IP --install"),
+        (kill("pve02", "pve03"), "fab replication.delete 104-0 --forget"),
+        (open_run, "fab replication.run 100-0"),
+    ],
+)
+def test_the_pasting_helper_notices_a_refusal(state: Change, command: str) -> None:
+    world = untidy()
+    state(world)
+
+    assert refusals(world, command)
+
+
+@pytest.mark.parametrize(
+    ("state", "code", "subject", "expected"),
+    [
+        (kill(), "REP-W-0004", "100-0", "fab replication.run 100-0"),
+        (kill("pve03"), "REP-W-0004", "100-0", "cannot run until pve03 is back"),
+        (kill("pve03"), "REP-W-0005", "101-0", "Keep the job disabled"),
+        (kill("pve03"), "HAV-E-0040", "", "Bring pve03 back"),
+        (kill("pve02", "pve03"), "REP-W-0008", "", "First restore quorum"),
+        (open_run, "HAV-W-0009", "", "fab run.show 20261121-032104-0001. When the maintenance"),
+        (kill(), "REP-E-0007", "103-0", "target cannot be changed"),
+        (
+            lambda world: world.job("108-0", "pve02", schedule="2001-01-01"),
+            "REP-E-0007",
+            "108-0",
+            "Correct the schedule",
+        ),
+        (kill(), "DRL-E-0001", "100", "has a replication job"),
+        (kill(), "DRL-E-0001", "106", "fab replication.create 106 pve0"),
+        (kill(), "DRL-E-0001", "107", "Replication cannot protect"),
+    ],
+)
+def test_the_fix_matches_the_cause(state: Change, code: str, subject: str, expected: str) -> None:
+    world = untidy()
+    state(world)
+
+    assert expected in fix_of(reported(world), code, subject)
+
+
+def test_a_replicated_guest_that_misses_the_rto_is_not_advised_to_replicate() -> None:
+    world = PowerWorld()
+    world.guest(200, {"pve03": 60})
+
+    assert "already has a replica" in fix_of(reported(world), "DRL-W-0005")
+
+
+def test_a_dead_node_with_only_ha_guests_is_left_to_ha() -> None:
+    world = PowerWorld()
+    world.vm(105, "pve03", ZFS_DISK.format(105))
+    world.add("vm:105", "pve03")
+    world.kill("pve03")
+    only_ha = fix_of(reported(world), "NOD-E-0001")
+    world.vm(106, "pve03", ZFS_DISK.format(106))
+
+    assert only_ha.endswith("fab ha.status")
+    assert fix_of(reported(world), "NOD-E-0001").endswith("fab guest.failover pve03 --plan")
+
+
+def test_a_stopped_sshd_is_not_tested_over_ssh() -> None:
+    world = PowerWorld()
+    world["pve03"].unreachable = UnreachableReason.REFUSED
+
+    assert "Start sshd at the console" in fix_of(links_report(world.facts(*STATUS_SECTIONS)).findings, "NOD-W-0002")
+
+
+@pytest.mark.parametrize(
+    ("device", "command"),
+    [(None, "fab cluster.qdevice-setup IP --install"), (Device(states={"pve01": "stopped"}), "cluster.qdevice-status")],
+)
+def test_a_broken_qdevice_is_repaired_and_not_set_up_again(device: Device | None, command: str) -> None:
+    world = DrainWorld(2)
+    world.device = device
+    findings = tuple(RestartCorosync().findings(world.facts(*RestartCorosync.reads)))
+
+    assert fix_of(findings, "RST-W-0002").endswith(command)
