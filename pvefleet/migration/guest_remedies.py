@@ -21,6 +21,7 @@ from pvefleet.guests.gates import format_vmids
 from pvefleet.guests.guest_lanes import PROGRAMS
 from pvefleet.guests.guest_marks import TYPE_LABELS
 from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.lock_kinds import HIBERNATED, unlock_advice
 from pvefleet.guests.needs import passthrough_devices
 from pvefleet.guests.node_fit import can_recover
 from pvefleet.guests.target_node import target_node
@@ -108,7 +109,7 @@ def _guest_remedies(facts: ClusterFacts, guest: Guest, fits: Mapping[str, Fit]) 
 
 def _obstacle_remedies(facts: ClusterFacts, guest: Guest, target: str, obstacle: Obstacle) -> Iterator[str]:
     if obstacle.need is Need.LOCK:
-        yield _lock_remedy(guest)
+        yield _lock_remedy(facts, guest)
         return
     template = _BY_NEED.get(obstacle.need, _UNSPECIFIC)
     options = guest.conf.options if guest.conf else ()
@@ -148,15 +149,14 @@ def _common_cpu_type(facts: ClusterFacts, *nodes: str) -> str:
     return next(name for name in _PORTABLE_CPU_TYPES if all(required_cpu_flags(name) <= found for found in flags))
 
 
-def _lock_remedy(guest: Guest) -> str:
-    unlock = f"`pvefleet guest.unlock {guest.vmid}`."
-    if guest.lock == "suspended":
+def _lock_remedy(facts: ClusterFacts, guest: Guest) -> str:
+    if guest.lock == HIBERNATED:
         return f"Resume {{guests}}, which is hibernated: `pvefleet guest.resume {guest.vmid}`."
     if guest.has_running_task:
         return f"Wait for the task that has locked {{guests}}. On {guest.node}: `pvenode task list --source active`."
-    if guest.has_running_task is None:
-        return f"Remove the lock of {{guests}} if its task has ended: {unlock}"
-    return f"Remove the stale lock of {{guests}}: {unlock}"
+    stale = guest.has_running_task is False
+    goal = "remove the stale lock of {guests}" if stale else "remove the lock of {guests} if its task has ended"
+    return f"{unlock_advice(facts, guest).fix(goal)}."
 
 
 def _placement_remedy(facts: ClusterFacts, guest: Guest, fits: Mapping[str, Fit]) -> str:

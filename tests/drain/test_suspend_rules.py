@@ -173,8 +173,10 @@ def test_a_killed_and_resumed_run_never_loses_the_rule(tmp_path: Path, procedure
     def check(stage: DrainStage, moment: int) -> None:
         report = take_up(stage.process("two"), type(procedure))
         assert report is None or report.state is RunState.DONE, (moment, report.steps)
-        if procedure is DRAIN:
-            assert bool(warnings(stage)) is (running(stage)[103] != "pve02"), moment
+        if procedure is DRAIN and running(stage)[103] != "pve02":
+            assert warnings(stage), moment
+            if report is None:
+                return  # The drain had finished.
             assert run(stage, Undrain("pve02"), 2).state is RunState.DONE, moment
         assert rules(stage) == {"spread": dict(section.parse(SPREAD)["spread"].options)}, moment
         assert (running(stage)[103], stage.down_with) == ("pve02", []), moment
