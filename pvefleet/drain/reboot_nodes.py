@@ -340,9 +340,6 @@ class Reboot(Procedure[Premise]):
         )
 
 
-UpdateAndReboot = Reboot
-
-
 def _update_counts(premise: Premise) -> dict[str, int]:
     return {turn.emptied.node: turn.lists for turn in premise.turns}
 

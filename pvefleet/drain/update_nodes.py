@@ -18,6 +18,7 @@ from pvefleet.cluster.package_report import NodePackages
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.cluster.timers import cluster_timers
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
+from pvefleet.cluster.vote_advice import missing_votes_fix
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
@@ -110,7 +111,7 @@ class Update(Procedure[UpdatePremise]):
         restarts = any(update_need.restarts_corosync(facts, node) for node in self.nodes)
         if restarts and restart_corosync.is_two_node_without_qdevice(facts):
             message = "the upgrade restarts corosync, so the two-node cluster briefly loses quorum"
-            yield RESTART_LOSES_QUORUM.finding(facts.cluster or "cluster", message)
+            yield RESTART_LOSES_QUORUM.finding(facts.cluster or "cluster", message, fix=missing_votes_fix(facts))
 
     def premise(self, facts: ClusterFacts) -> UpdatePremise:
         if not (healthy := first_unmet(_HEALTHY, facts)).met:
