@@ -63,9 +63,10 @@ def marked_shutdown(facts: ClusterFacts) -> MarkedShutdown | None:
     markers = {node.name: marker for node, marker in found if marker.run == run}
     machines = {node.name: node.machine.value for node, _ in found if node.name in markers and node.machine.value}
     rebooted = frozenset(name for name, machine in machines.items() if machine.boot_id != markers[name].boot_id)
+    ages = {name: machine.clock - markers[name].written for name, machine in machines.items()}
+    # A negative age means that the node's clock has lost its time.
     waits = (
-        machine.uptime if name in rebooted else machine.clock - markers[name].written
-        for name, machine in machines.items()
+        machine.uptime if ages[name] < 0 else min(machine.uptime, ages[name]) for name, machine in machines.items()
     )
     state = max((marker.state for marker in markers.values()), key=list(StartState).index)
     return MarkedShutdown(run, state, markers, rebooted, max(waits, default=0.0))

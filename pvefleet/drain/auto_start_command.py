@@ -13,6 +13,7 @@ from pvefleet.app.stored_run import stored_procedure
 from pvefleet.cluster.last_shutdown import MarkedShutdown, marked_shutdown
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.core.errors import PvefleetError, Refused, UsageError
+from pvefleet.core.formatting import listed
 from pvefleet.core.node import Node
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
@@ -23,6 +24,7 @@ from pvefleet.engine.journal import run_state
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.facts.last_shutdown import WAIT_REASON_FILE, StartState
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.views.present import present_note
 
 _OPTIONS = ChangeOptions(yes=True, unattended=True)
 _MAX_ATTEMPTS = 3
@@ -62,6 +64,8 @@ def _start(fleet: Fleet) -> PlanReport | RunReport:
         clean_run(fleet, interrupted, _OPTIONS, ended=True)
     cluster_command.close_shutdown(fleet, *recorded, _OPTIONS)
     ran = start_readiness.without_stopped_guests(facts, start.ran or ())
+    if skipped := [guest.vmid for guest in start.ran or () if guest not in ran]:
+        present_note(f"not started, because they were stopped since the boot: {listed(skipped)}")
     return run_change(fleet, replace(start, ran=ran, requires_state=shutdown.state.value), _OPTIONS)
 
 

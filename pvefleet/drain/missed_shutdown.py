@@ -33,13 +33,13 @@ def running_before(
     for node in facts.responding_nodes:
         if ProblemKind.TIMED_OUT in (node[BOOT_RECORDS].kind, node[TASK_HISTORY].kind):
             raise Refused(f"reading the black box or the task history timed out on {node.name}", hint="try again")
+    now = max((node.machine.value.clock for node in facts.responding_nodes if node.machine.value), default=0.0)
     owners = {guest.node for guest in inventory.guests}
-    for node in (node for node in returned if node.name in owners):
-        record = was_running.record_before_boot(facts, node)
-        is_recent = record is not None and record.at >= shutdown_at - _MAX_RECORD_AGE
-        choice = was_running.choose_guests(facts, ALL_GUESTS, (node.name,)) if is_recent else None
-        if choice is None or choice.unknown:
-            unknown.append(node.name)
+    for name in (node.name for node in returned if node.name in owners):
+        choice = was_running.choose_guests(facts, ALL_GUESTS, (name,))
+        is_outdated = any(now - age < shutdown_at - _MAX_RECORD_AGE for age in choice.ages.values())
+        if choice.unknown or choice.by_onboot or is_outdated:
+            unknown.append(name)
         else:
             vmids.update(choice.vmids)
     guests = tuple(

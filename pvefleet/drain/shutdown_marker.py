@@ -33,7 +33,7 @@ _MARK = f"""\
 run=$1
 [ -n "$run" ] || read -r run _ <{BASE}/lease || exit
 IFS=. read -r waited _ </proc/uptime
-[ "$boot" != "$this_boot" ] || waited=$((now - written))
+[ "$now" -lt "$written" ] || [ $((now - written)) -gt "$waited" ] || waited=$((now - written))
 # If power fails again before the cluster has been started, the next start must also reverse the earlier shutdown.
 case $state in {StartState.DONE} | {StartState.EXPIRED}) marked= earlier= ;; esac
 [ "$waited" -le {MAX_WAIT_HOURS * 3600} ] || marked= earlier=

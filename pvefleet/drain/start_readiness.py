@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from functools import partial
 
+from pvefleet.cluster.last_shutdown import marker_of
 from pvefleet.cluster.verdict import MET, Verdict, first_unmet, unmet
 from pvefleet.drain import ceph_steps, cluster_checks, missed_shutdown
 from pvefleet.drain.start_cluster import StartCluster
@@ -15,8 +16,9 @@ from pvefleet.facts.boot_records import TASK_HISTORY
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.room import STORAGES
+from pvefleet.guests.fit import Doubt
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.node_fit import Doubt, needs_of
+from pvefleet.guests.node_fit import needs_of
 
 READS = StartCluster.reads | {STORAGES, REPLICATION, TASK_HISTORY, *missed_shutdown.READS}
 _SCHEDULED = ("snapshot.create", "snapshot.prune", "cluster.backup")
@@ -56,14 +58,19 @@ def has_operator_acted(known: Iterable[KnownRun], shutdown: str) -> bool:
 
 
 def without_stopped_guests(facts: ClusterFacts, guests: Sequence[ClusterGuest]) -> tuple[ClusterGuest, ...]:
-    """Return *guests* without those that were shut down or stopped since their node booted."""
+    """Return *guests* without those that were started and stopped again since power has returned."""
     stopped: set[str] = set()
     for node in facts.responding_nodes:
-        machine, history = node.machine.value, node[TASK_HISTORY].value
-        if machine and history:
-            booted = machine.clock - machine.uptime
-            # The start time decides, because a task that the power-off interrupted is closed after the boot.
-            since_boot = (task.upid for task in history.tasks if task.upid.starttime > booted)
-            last = {upid.id: upid.type for upid in since_boot if upid.type in (*_START_TASKS, *_STOP_TASKS)}
-            stopped |= {vmid for vmid, task_type in last.items() if task_type in _STOP_TASKS}
+        machine, history, marker = node.machine.value, node[TASK_HISTORY].value, marker_of(node)
+        if machine is None or history is None:
+            continue
+        since = max(machine.clock - machine.uptime, marker.written if marker else 0)
+        started: set[str] = set()
+        # The start time decides, because a task that the power-off interrupted is closed after the boot.
+        for task in (task.upid for task in history.tasks if task.upid.starttime > since):
+            if task.type in _START_TASKS:
+                started.add(task.id)
+                stopped.discard(task.id)
+            elif task.type in _STOP_TASKS and task.id in started:
+                stopped.add(task.id)
     return tuple(guest for guest in guests if str(guest.vmid) not in stopped)

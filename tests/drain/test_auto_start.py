@@ -215,7 +215,12 @@ def test_a_guest_that_was_stopped_since_the_boot_stays_off(stage: SiteStage) -> 
     # Proxmox VE closes the task of guest 102, which the power-off has interrupted, after the boot.
     tasks = "".join(
         f"UPID:pve02:00001000:00002000:{int(NOW - age):08X}:{kind}:{vmid}:root@pam: {int(NOW) - 10:08X} OK\n"
-        for kind, vmid, age in (("vzshutdown", 102, 2 * UPTIME), ("qmstart", 100, 90), ("qmshutdown", 100, 60))
+        for kind, vmid, age in (
+            ("vzstart", 102, 3 * UPTIME),
+            ("vzshutdown", 102, 2 * UPTIME),
+            ("qmstart", 100, 90),
+            ("qmshutdown", 100, 60),
+        )
     )
     stage.world["pve02"].overrides["task-history"] = (0, f"complete\n{tasks}", "")
 

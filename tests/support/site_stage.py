@@ -31,7 +31,7 @@ class SiteStage(DrainStage):
             file = home / Path(path).name
             file.write_text(f"{content}\n")
             text = text.replace(f"<{path}", f"<{file}")
-        text = text.replace("last-shutdown now=$(date +%s)", f"last-shutdown now={NOW:.0f}")
+        text = text.replace("last-shutdown now=$(date +%s)", f"last-shutdown now={NOW - 86400:.0f}")
         result = DrainStage.run_script(self, name, argv, text)
         if (marker := home / "pvefleet" / "last-shutdown").exists():
             self.world[name].overrides["last-shutdown"] = (0, marker.read_text(), "")
