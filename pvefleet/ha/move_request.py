@@ -34,6 +34,8 @@ _GATE_TIMEOUT = 300.0
 _STEP_TIMEOUT = 4 * 3600.0
 """Seconds. A VM with a lot of memory or with local disks can take hours to migrate."""
 _KINDS = {"qemu": "vm", "lxc": "ct"}
+_CHOOSE_ALLOWED_NODE = "Choose a node that the strict rule allows. Show the rules: `pvefleet ha.rules`"
+"""The fix if a strict rule excludes the target. Such a rule applies even with failback disabled."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +121,9 @@ class MoveRequest:
             elif {sid, *along}.intersection(rule.resources) and (
                 reason := _why_ha_moves_it_back(view, rule, sid, self.node)
             ):
-                yield HA_WOULD_MIGRATE_BACK.finding(sid, reason, guest=self.guest)
+                forbidden = rule.strict and self.node not in rule.target_nodes(view.nodes)
+                fix = _CHOOSE_ALLOWED_NODE if forbidden else ""
+                yield HA_WOULD_MIGRATE_BACK.finding(sid, reason, fix=fix, guest=self.guest)
 
     def premise(self, facts: ClusterFacts) -> Premise:
         """Record the guest's current node and the node on which the command runs."""

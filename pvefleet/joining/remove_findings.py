@@ -103,9 +103,11 @@ def _running_node_findings(
     state = node_standing(facts, node.name)
     if state is Standing.AWAY or (state is Standing.MEMBER and not node.responded):
         problem = "offline in corosync" if node.responded else "unreachable"
-        yield LEAVING_NODE_UNREACHABLE.finding(
-            node.name, f"cannot shut down {node.name} for removal: the node is {problem}"
-        )
+        # --dead is refused for a node that shows a sign of life.
+        is_running = node.responded or state is Standing.MEMBER
+        fix = "{subject} is still running. Repair the node before you remove it: `pvefleet cluster.status`"
+        message = f"cannot shut down {node.name} for removal: the node is {problem}"
+        yield LEAVING_NODE_UNREACHABLE.finding(node.name, message, fix=fix if is_running else "")
         return
     empty = removal.has_no_guests(facts, node=node.name, pve_name=node.pve_name)
     if not empty.met:

@@ -11,11 +11,12 @@ from pvefleet.core.finding import Finding
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.facts.held_run import RUNS
 from pvefleet.ha.what_if import Scenario, simulate_scenario
+from pvefleet.migration.ha_migrate import MigrateGuest
 from pvefleet.replication.status_and_list import replication_report
 from pvefleet.runbooks.drill import DRILL_SECTIONS, Objectives, predict_recovery
 from pvefleet.status.reports import STATUS_SECTIONS, links_report, status_report
 from tests.support.device import Device
-from tests.support.drain_stage import DrainWorld
+from tests.support.drain_stage import DrainWorld, inhabited
 from tests.support.fixes import objection
 from tests.support.pasting import refusals
 from tests.support.power_stage import PowerWorld
@@ -144,6 +145,14 @@ def test_a_dead_node_with_only_ha_guests_is_left_to_ha() -> None:
 
     assert only_ha.endswith("fab ha.status")
     assert fix_of(reported(world), "NOD-E-0001").endswith("fab guest.failover pve03 --plan")
+
+
+@pytest.mark.parametrize(("strict", "command"), [(True, "fab ha.rules"), (False, "fab ha.set 103 --failback=no")])
+def test_disabling_failback_is_not_advised_against_a_strict_rule(strict: bool, command: str) -> None:
+    world, move = inhabited(), MigrateGuest("103", "pve01")
+    world.node_affinity("home", "vm:103", "pve02", strict=strict)
+
+    assert fix_of(tuple(move.findings(world.facts(*move.reads))), "DRN-W-0008").endswith(command)
 
 
 def test_a_stopped_sshd_is_not_tested_over_ssh() -> None:

@@ -129,6 +129,15 @@ def test_one_thing_that_is_wrong_is_one_finding(code: str, spoil: Spoil, how: di
     assert codes(judged(world, *how.get("names", ()), **more)) == {code}
 
 
+def test_dead_is_not_advised_for_a_node_that_still_responds() -> None:
+    world = HaWorld(5)
+    world["pve04"].corosync = "stopped"
+
+    (finding,) = (one for one in judged(world) if one.code == "REM-E-0008")
+
+    assert finding.commands == ("fab cluster.status",)
+
+
 def test_guests_come_with_the_commands_that_move_them() -> None:
     world = HaWorld(4)
     world.add("vm:100", "pve04")
