@@ -30,6 +30,7 @@ from pvefleet.guest_power.premise import Action, PowerGuest
 from pvefleet.guests import gates
 from pvefleet.guests.guest_lanes import PROGRAMS
 from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.lock_kinds import unlock_advice
 from pvefleet.guests.startup import startup_of
 from pvefleet.ha.resource_steps import STARTED
 
@@ -272,7 +273,6 @@ class _Judge:
         return Obstacle(GUEST_IS_LOCKED, str(guest.vmid), f"the guest is locked ({guest.lock})", fix)
 
     def _fix_for_lock(self, guest: Guest, action: Action) -> str:
-        """Return the fix if ``guest.unlock`` would refuse. It needs quorum and the task list of every node."""
         if guest.has_running_task is not False:
             return "A task may be using the guest. Wait until the lock is gone: `pvefleet guest.list {guest}`"
         if not checks.can_start_guests(self._facts, node=guest.node).met:
@@ -280,9 +280,7 @@ class _Judge:
             if guest.type != "qemu" and action is Action.SHUTDOWN:
                 native = f"lxc-stop -n {guest.vmid} --nokill"
             return f"The stale lock cannot be removed without quorum. Bypass it on {guest.node}: `{native}`"
-        if self._last_seen or self._unread_members:
-            return "No task is running for the guest on its node. Remove the lock: `pvefleet snapshot.unlock {guest}`"
-        return ""
+        return f"No task is running for the guest on its node. {unlock_advice(self._facts, guest).fix()}"
 
     def _is_in_ha_error(self, planned: PowerGuest) -> bool:
         service = self._ha.services.get(planned.sid)

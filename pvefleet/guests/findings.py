@@ -36,6 +36,7 @@ from pvefleet.findings.guests import (
     STALE_GUEST_LOCK,
 )
 from pvefleet.guests.inventory import Guest, GuestInventory
+from pvefleet.guests.lock_kinds import unlock_advice
 from pvefleet.guests.selector import Selection
 
 _STATE_LOCKS = frozenset({"suspended"})
@@ -95,8 +96,8 @@ def guest_findings(
             yield OWNER_DISPUTED.finding(str(dispute.vmid), message, dispute.views)
     for guest in chosen:
         yield from _unparsable_config_findings(guest)
-        yield from _lock_findings(guest)
-        yield from _incomplete_snapshot_findings(guest)
+        yield from _lock_findings(facts, guest)
+        yield from _incomplete_snapshot_findings(facts, guest)
         if guest.config_missing:
             message = f"guest {guest.vmid} on {guest.node} has no configuration file"
             yield GUEST_WITHOUT_CONF.finding(str(guest.vmid), message)
@@ -172,7 +173,7 @@ def _unparsable_config_findings(guest: Guest) -> Iterator[Finding]:
         yield GUEST_CONF_INVALID.finding(str(guest.vmid), message, lines, node=guest.node, file=file)
 
 
-def _lock_findings(guest: Guest) -> Iterator[Finding]:
+def _lock_findings(facts: ClusterFacts, guest: Guest) -> Iterator[Finding]:
     lock = guest.lock
     if not lock or lock in _STATE_LOCKS or guest.has_running_task:
         return
@@ -185,7 +186,7 @@ def _lock_findings(guest: Guest) -> Iterator[Finding]:
         return
     why = f"{guest.node} is down" if guest.owner_down else f"no task is running for it on {guest.node}"
     message = f"guest {guest.vmid} is locked ({lock}), but {why}"
-    fix = "When {node} is back online, remove the lock: `pvefleet guest.unlock {subject}`" if guest.owner_down else ""
+    fix = unlock_advice(facts, guest).fix("remove the lock (the command first checks that no task is using the guest)")
     yield STALE_GUEST_LOCK.finding(str(guest.vmid), message, fix=fix, node=guest.node)
 
 
@@ -193,7 +194,7 @@ def _incomplete_snapshots(guest: Guest) -> list[GuestSnapshot]:
     return [snapshot for snapshot in guest.conf.snapshots if snapshot.snapstate] if guest.conf else []
 
 
-def _incomplete_snapshot_findings(guest: Guest) -> Iterator[Finding]:
+def _incomplete_snapshot_findings(facts: ClusterFacts, guest: Guest) -> Iterator[Finding]:
     for snapshot in _incomplete_snapshots(guest):
         subject = f"{guest.vmid}/{snapshot.name}"
         evidence = [f"snapstate: {snapshot.snapstate}", *([f"lock: {guest.lock}"] if guest.lock else [])]
@@ -208,7 +209,7 @@ def _incomplete_snapshot_findings(guest: Guest) -> Iterator[Finding]:
             advice = "Delete the snapshot (the command first checks that no task is using the guest)"
             if guest.owner_down:
                 advice = f"When {guest.node} is back online, delete the snapshot"
-            unlock = "pvefleet guest.unlock {guest} && " if guest.lock else ""
+            unlock = f"pvefleet {unlock_advice(facts, guest).command} && " if guest.lock else ""
             fix = f"{advice}: `{unlock}pvefleet snapshot.delete {{guest}} {{snapshot}}`"
             yield SNAPSHOT_INCOMPLETE.finding(
                 subject, message, evidence, fix=fix, guest=guest.vmid, snapshot=snapshot.name

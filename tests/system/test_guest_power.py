@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from lab.client import Lab
+from tests.support.waiting import wait_for_script
 from tests.system.conftest import Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
@@ -37,3 +38,38 @@ def test_guests_pass_through_every_power_state(operator: Operator, lab: Lab) -> 
     succeeds("guest.stop", "100", "--confirm", "cut power to 100")
     assert on_node("qm", "status", "100") == "status: stopped"
     succeeds("guest.start", "100", "--yes")
+
+
+def test_stop_aborts_a_hanging_shutdown_task(operator: Operator, lab: Lab) -> None:
+    durations = "/etc/pvelab/durations.json"
+    wait_for_script(lab, "pve01", f"""echo '{{"qmshutdown": 900}}' >{durations}""")
+    wait_for_script(lab, "pve01", "systemd-run --collect qm shutdown 100 --timeout 900")
+    wait_for_script(lab, "pve01", "grep ':qmshutdown:100:.* 0$' /var/log/pve/tasks/active")
+
+    ran = operator.fab("guest.stop", "100", "--confirm", "cut power to 100")
+
+    wait_for_script(lab, "pve01", f"rm {durations}")
+    assert ran.exit == 0, ran.out + ran.err
+    assert lab.exec("pve01", ["pgrep", "-f", "shutdown 100"])[0] == 1
+    assert lab.exec("pve01", ["qm", "start", "100"])[0] == 0
+
+
+def test_onboot_guests_are_named_while_they_wait_for_quorum_and_if_they_fail(operator: Operator, lab: Lab) -> None:
+    wait_for_script(lab, "pve02", "qm set 101 --onboot 1 && qm set 104 --onboot 1 --lock backup")
+    for name in lab.names:
+        lab.kill(name)
+    lab.start("pve02")
+    wait_for_script(lab, "pve02", "grep -r 'waiting for quorum' /var/log/pve/tasks && ls /etc/pve/local/")
+
+    plan = operator.fab("cluster.expected", "1", "--off", "pve01=killed", "--off", "pve03=killed", "--plan", "--json")
+
+    assert "onboot guests that will start on pve02 as soon as it has quorum: 101, 104" in plan.document["impact"]
+
+    lab.start("pve01")
+    lab.start("pve03")
+    wait_for_script(lab, "pve02", "! systemctl is-active pve-guests && qm status 101 | grep running")
+    lab.settle()
+    findings = operator.fab("guest.list", "--json").findings
+    wait_for_script(lab, "pve02", "qm unlock 104 && qm set 101 --delete onboot && qm set 104 --delete onboot")
+
+    assert [subject for code, subject in findings if code == "GST-W-0025"] == ["104"]
