@@ -377,8 +377,8 @@ def start(c, accept, wait="30", plan=False, yes=False, discard=False, auto=False
     from pvefleet.drain.cluster_command import start as start_cluster
 
     options = ChangeOptions(plan=plan, yes=yes, accept=tuple(accept), as_json=c.as_json)
-    if auto and not (plan or discard):
+    if auto:
         from pvefleet.drain.auto_start_command import start_if_requested
 
-        return start_if_requested(c.fleet)
+        return start_if_requested(c.fleet, options, discard=discard)
     return start_cluster(c.fleet, wait, options, discard=discard)

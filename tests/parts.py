@@ -125,7 +125,7 @@ PARTS: tuple[Part, ...] = (
     ),
     Part(
         "drains, reboots and updates, also with Ceph",
-        _system("maintenance", "maintenance_ceph", "moving_many", "site_power", "update"),
+        _system("maintenance", "maintenance_ceph", "moving_many", "site_power", "auto_start", "update"),
         BY_TEST,
     ),
     Part("HA's commands on Proxmox VE 8, 9.0 and mixed", _system("ha_releases"), BY_TEST),

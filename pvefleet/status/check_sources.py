@@ -41,6 +41,7 @@ AREAS: Mapping[str, tuple[str, ...]] = {
     "RBT": ("next_boot",),
     "REP": ("replication", "guests_owned", "guests.files"),
     "RUN": ("held_run",),
+    "SIT": ("machine", "held_run"),
     "SNP": ("guests.files", *_REPLICATION_CONFIG),
     "STO": ("room.storages", "preflight.free"),
     "SVC": ("health.units",),

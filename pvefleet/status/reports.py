@@ -9,7 +9,7 @@ from dataclasses import replace
 from pvefleet.cluster.black_box import agent_findings, last_seen_findings
 from pvefleet.cluster.cluster_findings import cluster_findings
 from pvefleet.cluster.config_consistency import agreed_config_version, running_config_version
-from pvefleet.cluster.last_shutdown import pending_start_findings
+from pvefleet.cluster.last_shutdown import pending_start_findings, with_start_as_fix
 from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import Membership, Peer, in_no_cluster, membership
 from pvefleet.cluster.next_boot import kernel_findings
@@ -88,7 +88,7 @@ def status_findings(facts: ClusterFacts, members: Membership, *, rpo_seconds: fl
         found += replication_findings(facts, members, rpo_seconds=rpo_seconds)
     found += real_state_findings(facts)
     found += (*kernel_findings(facts), *agent_findings(facts), *last_seen_findings(facts))
-    return _merge_consequences(found)
+    return _merge_consequences(with_start_as_fix(found))
 
 
 _CAUSES: Mapping[str, frozenset[str]] = {

@@ -15,6 +15,7 @@ from pvefleet.alerts.stopped_runbooks import RunbookCopy, stopped_runbook_findin
 from pvefleet.certificates.acme_checks import acme_report
 from pvefleet.core.errors import ProcessingFailure, UnreachableReason
 from pvefleet.core.finding import Finding
+from pvefleet.core.release import VERSION
 from pvefleet.drain.emergency.procedure import EmergencyShutdown
 from pvefleet.drain.reboot_nodes import Reboot
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
@@ -30,6 +31,7 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.health import HEALTH
 from pvefleet.facts.held_run import RUNS
+from pvefleet.facts.last_shutdown import LAST_SHUTDOWN
 from pvefleet.facts.machine_states import MACHINE_STATES
 from pvefleet.facts.next_boot import NEXT_BOOT
 from pvefleet.facts.observation import NOT_KEPT
@@ -179,6 +181,24 @@ def of_site(world: DrainWorld) -> Sequence[Finding]:
 
 def of_emergency(world: DrainWorld) -> Sequence[Finding]:
     return tuple(EmergencyShutdown().findings(world.facts(*EmergencyShutdown.reads)))
+
+
+def of_auto_start(world: DrainWorld) -> Sequence[Finding]:
+    return tuple(ShutdownCluster(auto_start=True).findings(world.facts(*ShutdownCluster.reads)))
+
+
+def of_last_shutdown(world: World) -> Sequence[Finding]:
+    return status_report(world.facts(LAST_SHUTDOWN)).findings
+
+
+def was_shut_down(world: World) -> None:
+    world["pve01"].overrides["last-shutdown"] = (0, "20261121-032104-0001 manual earlier-boot 0\n", "")
+
+
+def with_agent() -> DrainWorld:
+    world = inhabited()
+    world["pve01"].overrides["agent"] = (0, f"{VERSION} 0\n", "")
+    return world
 
 
 def of_move(world: HaWorld) -> Sequence[Finding]:
@@ -832,6 +852,8 @@ CASES = (
     Case("SIT-E-0003", of_site, inhabited, lambda world: world.vm(105, "pve02", "lock: backup\n", status="running")),
     Case("SIT-W-0004", of_site, inhabited, lambda world: world.add("vm:105", "pve02", state="error")),
     Case("SIT-E-0005", of_site, inhabited, disarmed),
+    Case("SIT-E-0020", of_last_shutdown, inhabited, was_shut_down),
+    Case("SIT-W-0021", of_auto_start, with_agent, lambda world: world["pve01"].overrides.pop("agent")),
     Case("SIT-W-0007", of_site, with_ceph, lambda world: world.ceph.down.append(1)),
     Case("SIT-W-0008", of_emergency, inhabited, lambda world: world.kill("pve03")),
     Case("SIT-W-0009", of_emergency, inhabited, lambda world: setattr(world["pve02"], "part", 1)),
