@@ -10,6 +10,7 @@ from typing import Any
 from pvefleet.app.change import ChangeOptions, run_context_for
 from pvefleet.app.child_commands import ChildCommands
 from pvefleet.app.consent import collect_secrets, require_confirmation_text, require_consent
+from pvefleet.app.next_commands import resumable_without_terminal, resume_confirmation
 from pvefleet.app.registry import runbook_function
 from pvefleet.app.run_lookup import LIST_RUNS, find_run
 from pvefleet.app.run_retry import retry_run
@@ -249,7 +250,10 @@ def _continue_run(
         if action is runs.resume:
             _confirm_still_off(procedure, [name for name, _ in known.unread], options, fleet)
             collect_secrets(context, runs.lanes_of(selected.header, procedure))
-        return action(selected, procedure, context, _next_epoch(known, run, last_epoch(selected.entries)), holders)
+        report = action(selected, procedure, context, _next_epoch(known, run, last_epoch(selected.entries)), holders)
+        if fleet.environment.interactive:
+            return report
+        return resumable_without_terminal(report, resume_confirmation(procedure))
 
 
 def _continue_runbook(
@@ -364,8 +368,8 @@ def _lease_holders(
         reason = unread.get(missing[0], "the node is not in hosts.toml")
         raise Refused(
             f"{missing[0]} holds the run's lease but is unreachable: {reason}",
-            hint=f"an earlier process of this run may still be making changes on {missing[0]}; "
-            "restore access to the node, or make sure that it is powered off",
+            hint=f"an earlier process of this run may still be making changes on {missing[0]}. "
+            f"Restore access to the node first: {PROGRAM} cluster.nodes",
         )
     return tuple(context.nodes[name] for name in found.header.nodes if name not in unreachable)
 
