@@ -117,7 +117,10 @@ PARTS: tuple[Part, ...] = (
         _system("snapshots", "snapshots_by_storage", "snapshots_cut_off", "many_snapshots", "nightly_snapshots")
         + _system("rollback"),
     ),
-    Part("the package, the single file and the agent", _system("package", "deb", "macos", "bundle", "agent")),
+    Part(
+        "the package, the single file and the agent",
+        _system("package", "deb", "macos", "bundle", "agent", "was_running"),
+    ),
     Part(
         "a fault while a node is drained",
         _system("drain_faults", "drain_slow_guests", "suspend_rules", "target_checks"),
