@@ -102,11 +102,11 @@ def lint(c, name=""):
     languages have the same steps. No node is contacted. Without a name, all
     runbooks are checked.
 
-    A runbook is a Markdown file. It starts with TOML front matter between two
-    lines of +++ (when, touches and takes are required), followed by one title
-    (#) and its steps (##). A step contains text, list items (if, each, before,
-    ask, human, after, within), an sh block of pvefleet commands, and a console
-    block of native commands (NODE# COMMAND). Values are Jinja expressions.
+    A runbook is a Markdown file. It starts with TOML (+++) or YAML (---) front
+    matter that has symptoms, impact and duration, followed by one title (#) and
+    its steps (##). A step contains text, list items (if, each, before, ask,
+    human, expect, after, within, otherwise), an sh block of pvefleet commands,
+    or a console block (NODE# COMMAND). Values are Jinja expressions.
     Exit codes: 0 no errors, 5 errors found.
 
       pvefleet runbook.lint

@@ -1,4 +1,4 @@
-"""The conditions that a runbook can use. Each is a shell test, so that pvefleet and a printout run the same check."""
+"""The conditions that a runbook can use. Each has a shell test for a run, and the same as checks for a printout."""
 
 from __future__ import annotations
 
@@ -8,13 +8,15 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
 from pvefleet.core.formatting import listed
-from pvefleet.runbooks.filled import Condition, NativeCommand
+from pvefleet.runbooks.filled import Check, Condition, NativeCommand
 from pvefleet.runbooks.values import GuestValue, NodeValue
 
 _QUORATE = "corosync-quorumtool -s | grep -q '^Quorate: *Yes'"
 _WRITABLE = "timeout 5 stat -c %A /etc/pve/local | grep -q ^lrw"
 _OSDS_CAN_STOP = "cat /var/lib/ceph/osd/*/whoami 2>/dev/null | xargs -r timeout 20 ceph osd ok-to-stop"
 _MONITORS_CAN_STOP = "ls /var/lib/ceph/mon 2>/dev/null | cut -d - -f 2- | xargs -r timeout 20 ceph mon ok-to-stop"
+_STATUS = "corosync-quorumtool -s"
+_LINKS = Check("corosync-cfgtool -s", (("connected",),), ("disconnected",))
 
 
 def _(text: str) -> str:
@@ -37,34 +39,41 @@ class Conditions:
 
     def quorum(self, nodes: NodeValue | Iterable[NodeValue]) -> ConditionSet:
         """Require that each node is quorate and that its /etc/pve is writable."""
-        return self._for_each_node(nodes, _("{node} has quorum"), f"{_QUORATE} && {_WRITABLE}")
+        checks = Check(_STATUS, (("Quorate: Yes",),)), Check("timeout 5 ls -l /etc/pve/local", (("lrwxr-xr-x",),))
+        return self._for_each_node(nodes, _("{node} has quorum"), f"{_QUORATE} && {_WRITABLE}", *checks)
 
     def no_quorum(self, nodes: NodeValue | Iterable[NodeValue]) -> ConditionSet:
         """Require that corosync on each node reports no quorum."""
-        return self._for_each_node(nodes, _("{node} has no quorum"), _QUORATE.replace("Yes", "No"))
+        return self._for_each_node(
+            nodes, _("{node} has no quorum"), _QUORATE.replace("Yes", "No"), Check(_STATUS, (("Quorate: No",),))
+        )
 
     def active(self, nodes: NodeValue | Iterable[NodeValue], unit: str) -> ConditionSet:
         """Require that the systemd *unit* is active on each node."""
         test = f"systemctl -q is-active {shlex.quote(unit)}"
-        return self._for_each_node(nodes, _("{unit} is running on {node}"), test, unit=unit)
+        return self._for_each_node(
+            nodes, _("{unit} is running on {node}"), test, _unit_check(unit, "active"), unit=unit
+        )
 
     def inactive(self, nodes: NodeValue | Iterable[NodeValue], unit: str) -> ConditionSet:
         """Require that the systemd *unit* is not active on any of the nodes."""
         test = f"! systemctl -q is-active {shlex.quote(unit)}"
-        return self._for_each_node(nodes, _("{unit} is not running on {node}"), test, unit=unit)
+        return self._for_each_node(
+            nodes, _("{unit} is not running on {node}"), test, _unit_check(unit, "inactive", "failed"), unit=unit
+        )
 
     def linked(self, nodes: NodeValue | Iterable[NodeValue]) -> ConditionSet:
         """Require that all corosync links of each node are connected."""
         test = "corosync-cfgtool -s | grep -q connected && ! corosync-cfgtool -s | grep -q disconnected"
-        return self._for_each_node(nodes, _("all corosync links of {node} are connected"), test)
+        return self._for_each_node(nodes, _("all corosync links of {node} are connected"), test, _LINKS)
 
     def member(self, nodes: NodeValue | Iterable[NodeValue], by: NodeValue | None = None) -> ConditionSet:
         """Require that each node is in the corosync membership of *by*, which defaults to the node's peer."""
-        return self._membership(nodes, by, _("{node} is in the corosync membership of {by}"), "{node}")
+        return self._membership(nodes, by, _("{node} is in the corosync membership of {by}"), is_member=True)
 
     def gone(self, nodes: NodeValue | Iterable[NodeValue], by: NodeValue | None = None) -> ConditionSet:
         """Require that *by*, by default the node's peer, lists its members and that the node is not among them."""
-        return self._membership(nodes, by, _("{node} is not in the corosync membership of {by}"), "{by} && ! {node}")
+        return self._membership(nodes, by, _("{node} is not in the corosync membership of {by}"), is_member=False)
 
     def runs(self, guests: GuestValue | Iterable[GuestValue], on: NodeValue | None = None) -> ConditionSet:
         """Require that each guest is running on the node *on*, which defaults to the guest's own node."""
@@ -77,6 +86,7 @@ class Conditions:
                 Condition(
                     template.format(node=node, guests=listed(node_guests)),
                     _command_on(node, " && ".join(_running_tests(node_guests))),
+                    tuple(_running_checks(node_guests)),
                 )
                 for node, node_guests in guests_by_node.items()
             )
@@ -90,6 +100,7 @@ class Conditions:
                 Condition(
                     template.format(guest=guest, node=on),
                     _command_on(on, f"test -e /etc/pve/local/{shlex.quote(guest.file)}"),
+                    (Check(f"ls /etc/pve/local/{shlex.quote(guest.file)}"),),
                 )
                 for guest in ([guests] if isinstance(guests, GuestValue) else guests)
             )
@@ -100,9 +111,10 @@ class Conditions:
         count = "/^Total votes:/ {total = $3} /^Quorum:/ {needed = $2} END {exit !(needed && total - lost >= needed)}"
         test = f"corosync-quorumtool -s | awk -v lost={node.votes} '{count}'"
         template = self.say(_("{peer} keeps quorum without {node}"))
+        note = self.say(_("`Total votes` must exceed `Quorum` by at least {votes}")).format(votes=node.votes)
         return ConditionSet(
             tuple(
-                Condition(template.format(peer=peer, node=node), _command_on(peer, test))
+                Condition(template.format(peer=peer, node=node), _command_on(peer, test), (Check(_STATUS, note=note),))
                 for peer in node.others or [node]
             )
         )
@@ -116,29 +128,45 @@ class Conditions:
     def storage_active(self, nodes: NodeValue | Iterable[NodeValue], storage: str) -> ConditionSet:
         """Require that *storage* is active or disabled on each node."""
         test = f"{_storage_status(storage)} | grep -qE ' (active|disabled) '"
-        return self._for_each_node(nodes, _("storage {storage} is active or disabled on {node}"), test, storage=storage)
+        check = Check(
+            f"pvesm status --storage {shlex.quote(storage)}", ((f"{storage} … active", f"{storage} … disabled"),)
+        )
+        return self._for_each_node(
+            nodes, _("storage {storage} is active or disabled on {node}"), test, check, storage=storage
+        )
 
     def storage_inactive(self, nodes: NodeValue | Iterable[NodeValue], storage: str) -> ConditionSet:
         """Require that none of the nodes reports *storage* as active."""
         test = f"! {_storage_status(storage)} | grep -q ' active '"
-        return self._for_each_node(nodes, _("storage {storage} is not active on {node}"), test, storage=storage)
+        check = Check(
+            f"pvesm status --storage {shlex.quote(storage)}", ((f"{storage} … inactive", f"{storage} … disabled"),)
+        )
+        return self._for_each_node(nodes, _("storage {storage} is not active on {node}"), test, check, storage=storage)
 
     def _for_each_node(
-        self, nodes: NodeValue | Iterable[NodeValue], message: str, test: str, **names: str
+        self, nodes: NodeValue | Iterable[NodeValue], message: str, test: str, *checks: Check, **names: str
     ) -> ConditionSet:
         template = self.say(message)
         return ConditionSet(
-            tuple(Condition(template.format(node=node, **names), _command_on(node, test)) for node in _as_nodes(nodes))
+            tuple(
+                Condition(template.format(node=node, **names), _command_on(node, test), checks)
+                for node in _as_nodes(nodes)
+            )
         )
 
     def _membership(
-        self, nodes: NodeValue | Iterable[NodeValue], by: NodeValue | None, message: str, test: str
+        self, nodes: NodeValue | Iterable[NodeValue], by: NodeValue | None, message: str, *, is_member: bool
     ) -> ConditionSet:
         conditions = []
         for node in _as_nodes(nodes):
             viewer = by or node.peer
-            line = test.format(node=_membership_test(node), by=_membership_test(viewer))
-            conditions.append(Condition(self.say(message).format(node=node, by=viewer), _command_on(viewer, line)))
+            if is_member:
+                line, check = _membership_test(node), Check("corosync-quorumtool -l", ((node.pve,),))
+            else:
+                line = f"{_membership_test(viewer)} && ! {_membership_test(node)}"
+                check = Check("corosync-quorumtool -l", ((viewer.pve,),), (node.pve,))
+            words = self.say(message).format(node=node, by=viewer)
+            conditions.append(Condition(words, _command_on(viewer, line), (check,)))
         return ConditionSet(tuple(conditions))
 
 
@@ -148,6 +176,16 @@ def _as_nodes(nodes: NodeValue | Iterable[NodeValue]) -> Iterable[NodeValue]:
 
 def _command_on(node: NodeValue, line: str) -> NativeCommand:
     return NativeCommand(node.name, node.pve, line)
+
+
+def _unit_check(unit: str, *states: str) -> Check:
+    return Check(f"systemctl is-active {shlex.quote(unit)}", (states,))
+
+
+def _running_checks(guests: Iterable[GuestValue]) -> Iterable[Check]:
+    for program in ("qm", "pct"):
+        if lines := tuple((f"{guest.id} … running",) for guest in guests if guest.cli == program):
+            yield Check(f"{program} list", lines)
 
 
 def _storage_status(storage: str) -> str:

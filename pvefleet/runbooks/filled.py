@@ -26,16 +26,39 @@ class NativeCommand:
 
 
 @dataclass(frozen=True, slots=True)
+class Check:
+    """A command that a person can type, and the result to look for. With no result given, the command must succeed.
+
+    In an expected text, a space stands for any amount of space, and … for any text on the same line.
+
+    Attributes:
+        command: the command line.
+        shows: groups of alternatives. The output must contain one text of each group.
+        lacks: texts that the output must not contain.
+        is_silent: the command must print nothing.
+        note: a result that needs a sentence, in Markdown.
+    """
+
+    command: str
+    shows: tuple[tuple[str, ...], ...] = ()
+    lacks: tuple[str, ...] = ()
+    is_silent: bool = False
+    note: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class Condition:
     """A condition and the command that tests it.
 
     Attributes:
         words: a clause that describes the condition.
         test: a read-only command that exits with 0 if the condition is met.
+        checks: how a person tests the condition on the same node. If there are none, the person types *test*.
     """
 
     words: str
     test: NativeCommand
+    checks: tuple[Check, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +79,8 @@ class FilledStep:
         after: the step is done once these conditions are met.
         within: the timeout in seconds for each native command, and for the conditions after the step.
         lab: the lines that simulate the manual action in a rehearsal.
+        expect: what the operator should see.
+        otherwise: what to do if a check or a command fails.
     """
 
     id: str
@@ -71,6 +96,8 @@ class FilledStep:
     after: tuple[Condition, ...] = ()
     within: float = DEFAULT_STEP_TIMEOUT
     lab: tuple[str, ...] = ()
+    expect: str = ""
+    otherwise: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,6 +130,7 @@ class FilledRunbook:
         settings: the parameters and their values.
         steps: the steps that apply to this cluster.
         then: the command that usually follows the runbook; empty for none.
+        prerequisites: what the operator needs before starting.
     """
 
     name: str
@@ -115,3 +143,4 @@ class FilledRunbook:
     settings: tuple[Setting, ...]
     steps: tuple[FilledStep, ...]
     then: str = ""
+    prerequisites: tuple[str, ...] = ()

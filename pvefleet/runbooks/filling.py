@@ -12,6 +12,8 @@ from typing import Any
 from jinja2 import Undefined
 
 from pvefleet.core.program import with_program_name
+from pvefleet.runbooks.checks import CHECK, parse_check, shell_test
+from pvefleet.runbooks.command_blocks import with_plain_prompt
 from pvefleet.runbooks.conditions import CONDITION_NAMES, Conditions, ConditionSet
 from pvefleet.runbooks.filled import Condition, FilledRunbook, FilledStep, NativeCommand
 from pvefleet.runbooks.parameters import ResolvedParameters
@@ -22,7 +24,6 @@ PROGRAMS = ("fab", "pvefleet")
 PREVIOUS = "previous"
 """The condition that the previous step was done."""
 NATIVE_LINE = re.compile(r"([^\s#]+)# +(.+)")
-_CUSTOM_TEST = re.compile(r"(.+?) ?: `([^`]+)`")
 _EACH = re.compile(r"([a-z_]+) in (.+)")
 
 
@@ -59,6 +60,7 @@ def fill_runbook(runbook: Runbook, resolved: ResolvedParameters, *, all_steps: b
         settings=resolved.settings,
         steps=tuple(steps),
         then=templates.text(_with_program(runbook.then), "ours").strip(),
+        prerequisites=_prose(runbook.prerequisites, templates),
     )
 
 
@@ -107,6 +109,8 @@ def _fill_step(
         after=tuple(_conditions(written.after, templates)),
         within=written.within,
         lab=tuple(templates.lines(written.lab, "native")),
+        expect=templates.text(_with_program(written.expect)).strip(),
+        otherwise=templates.text(_with_program(written.otherwise)).strip(),
     )
     # If the step's pvefleet commands render to nothing, the native commands that they replace must not run instead.
     return replace(step, native=()) if written.ours and not step.ours else step
@@ -123,10 +127,16 @@ def _prose(pieces: tuple[Piece, ...], templates: Templates) -> tuple[str, ...]:
 
 def _evaluate(piece: Piece, templates: Templates) -> Any:
     """Return the conditions that an item names, or otherwise the value of its expression."""
-    if (tested := _CUSTOM_TEST.fullmatch(piece.text)) is None:
+    if (match := CHECK.fullmatch(piece.text)) is None:
         return templates.value(piece)
-    test = _native_command(piece, templates.text(Piece(tested[2], piece.line), "native").strip(), templates)
-    return ConditionSet((Condition(templates.text(Piece(tested[1], piece.line)), test),))
+    line = Piece(with_plain_prompt(templates.file, match["command"], piece.line), piece.line)
+    test = _native_command(piece, templates.text(line, "native").strip(), templates)
+    words = templates.text(Piece(match["words"], piece.line))
+    if not match["result"]:
+        return ConditionSet((Condition(words, test),))
+    with templates.errors_at(piece):
+        check = parse_check(match, test.line, lambda text: templates.text(Piece(text, piece.line), "output"))
+    return ConditionSet((Condition(words, replace(test, line=shell_test(check)), (check,)),))
 
 
 def _conditions(pieces: tuple[Piece, ...], templates: Templates) -> Iterator[Condition]:

@@ -12,6 +12,7 @@ from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.catalogue import CATALOGUE
+from pvefleet.runbooks.checks import CHECK
 from pvefleet.runbooks.filled import FilledRunbook, FilledStep, NativeCommand
 from pvefleet.runbooks.filling import PROGRAMS, applies_to_cluster, fill_runbook, templates_for
 from pvefleet.runbooks.parameters import resolve_parameters
@@ -28,7 +29,6 @@ _DIRECTORY_TASKS = frozenset({"cluster.backup", "cluster.preflight"})
 _NATIVE_GUEST = re.compile(r"\b(?:qm|pct) (?!create|restore)[a-z]+ (\d+)\b")
 _NUMBER = re.compile(r"(?<![\w-])\d{3,}(?![\w-])")
 _CODE = re.compile(r"\b[A-Z]{3}-[EWI]-\d{4}\b")
-_TEST = re.compile(r": `([^`]+)`$")
 _QUOTED_VALUE = "a template value is inside quotes, but pvefleet quotes values itself: write 'text '{{ value }}' text'"
 
 
@@ -49,6 +49,7 @@ def lint_errors(
     runbook: Runbook, values: Mapping[str, Any], parse_options: OptionParser, guests: Collection[str] | None
 ) -> Iterator[str]:
     """Yield the errors in one runbook file. *guests* are the existing VMIDs, or None if they are unknown."""
+    yield from runbook.ignored
     parameter_codes = (code for parameter in runbook.parameters for code in parameter.codes)
     for code in (*runbook.fits, *runbook.unless, *runbook.causes, *parameter_codes):
         if not any(kind.startswith(code) for kind in CATALOGUE):
@@ -60,6 +61,9 @@ def lint_errors(
         applies_to_cluster(runbook, templates)
         for parameter in (parameter for parameter in runbook.parameters if parameter.name in templates.values):
             yield f"{runbook.file}: parameter {parameter.name} hides the built-in template value with the same name"
+        taken = {*templates.values, *(parameter.name for parameter in runbook.parameters)}
+        for name in (name for name, _ in runbook.values if name in taken):
+            yield f"{runbook.file}: value {name} hides the parameter or built-in template value with the same name"
         resolved = resolve_parameters(runbook, templates, {})
         filled = fill_runbook(runbook, resolved, all_steps=True)
         resolve_parameters(runbook, templates, {}, rehearsing=True).templates.text(runbook.lab, "native")
@@ -88,8 +92,8 @@ def _commands(runbook: Runbook) -> Iterator[Piece]:
     for step in runbook.steps:
         yield from (step.ours, step.native, step.lab)
         for condition in (*step.when, *step.before, *step.after):
-            if test := _TEST.search(condition.text):
-                yield Piece(test[1], condition.line)
+            if test := CHECK.fullmatch(condition.text):
+                yield Piece(test["command"], condition.line)
 
 
 def command_errors(
@@ -127,7 +131,7 @@ def _native_commands(step: FilledStep) -> tuple[NativeCommand, ...]:
 def translation_errors(base: Runbook, other: Runbook) -> Iterator[str]:
     """Yield an error wherever the translation *other* would behave differently from the original runbook."""
     if _front_matter(base) != _front_matter(other):
-        yield f"{other.file}: parameters, fits, unless, causes, for or next differ from {base.name}.md"
+        yield f"{other.file}: the parameters, values, prerequisites or selection differ from {base.name}.md"
     if len(base.steps) != len(other.steps):
         yield f"{other.file}: the translation has {len(other.steps)} steps, but {base.name}.md has {len(base.steps)}"
         return
@@ -140,10 +144,21 @@ def _front_matter(runbook: Runbook) -> object:
     parameters = [
         (parameter.name, parameter.kind, parameter.codes, parameter.default.text) for parameter in runbook.parameters
     ]
-    return parameters, runbook.fits, runbook.unless, runbook.causes, runbook.clusters.text, runbook.then.text
+    values = [(name, expression.text) for name, expression in runbook.values]
+    return (
+        parameters,
+        values,
+        len(runbook.prerequisites),
+        runbook.fits,
+        runbook.unless,
+        runbook.causes,
+        runbook.clusters.text,
+        runbook.then.text,
+    )
 
 
 def _behavior(step: WrittenStep) -> object:
     """Return the parts of a step that determine its behavior, without the translatable text."""
     tests = [[piece.text.rpartition(": `")[2] for piece in pieces] for pieces in (step.when, step.before, step.after)]
-    return tests, step.each.text, step.ours.text, step.native.text, step.within, bool(step.ask), bool(step.human)
+    texts = [bool(text) for text in (step.ask, step.human, step.expect, step.otherwise)]
+    return tests, step.each.text, step.ours.text, step.native.text, step.within, texts

@@ -19,7 +19,7 @@ from pvefleet.runbooks.filled import FilledRunbook
 from pvefleet.runbooks.filling import applies_to_cluster, fill_runbook, templates_for
 from pvefleet.runbooks.library_command import in_language, library, named
 from pvefleet.runbooks.parameters import ResolvedParameters, parse_settings, resolve_parameters
-from pvefleet.runbooks.report import NodeAddresses, PaperReport, RunbookListReport, RunbookReport
+from pvefleet.runbooks.report import GuestRow, NodeAddresses, PaperReport, RunbookListReport, RunbookReport
 from pvefleet.runbooks.runbook import ParameterKind, Runbook
 from pvefleet.runbooks.templates import Templates, escape_markdown
 from pvefleet.runbooks.unread_sources import timeout_findings, unread_findings
@@ -138,7 +138,7 @@ class RunbookContext:
             taken_at=self.facts.taken_at,
             runbook=self.filled(resolved, error),
             findings=matching.matching_findings(runbook, self.templates, self.findings),
-            notes=self.notes,
+            notes=(*self.notes, *runbook.ignored),
             refusal=""
             if applies_to_cluster(runbook, self.templates) or not self.facts.responding_nodes
             else not_applicable,
@@ -194,5 +194,16 @@ def printable_runbook(
         taken_at=context.facts.taken_at,
         nodes=tuple(NodeAddresses(node.pve, node.login, tuple(node.links.values()), node.bmc) for node in nodes),
         copies=tuple(context.filled(copy, SourceUnread) for copy in variants),
-        notes=context.notes,
+        notes=(*context.notes, *runbook.ignored),
+        guests=tuple(
+            GuestRow(
+                guest.id,
+                guest.name,
+                guest.node.pve,
+                guest.ha,
+                guest.running,
+                tuple(job.target.pve for job in guest.jobs),
+            )
+            for guest in context.templates.values["guests"]
+        ),
     )

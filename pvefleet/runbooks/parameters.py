@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -12,7 +12,7 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.node_name import same_host, unknown_node_hint
 from pvefleet.core.program import PROGRAM
 from pvefleet.runbooks.filled import Setting
-from pvefleet.runbooks.runbook import Parameter, ParameterKind, Runbook
+from pvefleet.runbooks.runbook import Parameter, ParameterKind, Piece, Runbook
 from pvefleet.runbooks.templates import Templates
 from pvefleet.runbooks.values import GuestValue, JobValue, NodeValue
 
@@ -68,7 +68,16 @@ def resolve_parameters(
         templates = templates.with_values(
             {parameter.name: placeholder_for(parameter, templates.values) if value is None else value}
         )
+    for name, expression in runbook.values:
+        templates = templates.with_values({name: _named_value(expression, templates)})
     return ResolvedParameters(templates, tuple(settings), choices)
+
+
+def _named_value(expression: Piece, templates: Templates) -> Any:
+    """Evaluate a named value. Filters return iterators, which would be empty at their second use."""
+    value = templates.value(expression)
+    with templates.errors_at(expression):
+        return list(value) if isinstance(value, Iterator) else value
 
 
 def require_all_parameters(runbook: Runbook, resolved: ResolvedParameters) -> None:

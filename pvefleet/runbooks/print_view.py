@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+import re
+from collections.abc import Iterable, Iterator, Sequence
 from html import escape
 from itertools import groupby
 from typing import Any
@@ -10,17 +11,17 @@ from typing import Any
 from rich.console import Console
 
 from pvefleet.core.formatting import duration
-from pvefleet.runbooks.filled import Condition, FilledRunbook, FilledStep, NativeCommand
+from pvefleet.runbooks.filled import Check, Condition, FilledRunbook, FilledStep, NativeCommand
 from pvefleet.runbooks.plain_text import markdown_parser, strip_markup
-from pvefleet.runbooks.report import PaperReport
+from pvefleet.runbooks.report import GuestRow, PaperReport
 from pvefleet.runbooks.templates import escape_markdown
 from pvefleet.runbooks.view import Translate, command_line
 from pvefleet.views.translation import _, translator
 
 _INSTRUCTIONS = _(
-    "Run each command as root on the node shown in the prompt (`NODE#`). Each test prints yes or no. Skip the step if "
-    "an *Only if* test prints no. Stop if a *Before* test prints no. Repeat an *After* test until it prints yes, and "
-    "stop if the time limit passes."
+    "Run each command as root on the node shown in the prompt (`NODE#`). Skip the step if an *Only if* check does not "
+    "give the stated result. Stop if a *Before* check does not. Repeat an *After* check until it does, and stop if the "
+    "time limit passes. In a result, spacing may differ, and … stands for any text on the same line."
 )
 _STOP = _("Stop if a command prints an error or `STOP`: do not type the next line.")
 
@@ -31,19 +32,33 @@ def print_paper(report: PaperReport, console: Console) -> None:
 
 
 def paper_page(report: PaperReport) -> str:
-    """Return the runbook as an HTML page. Commands have a hanging indent, so a wrapped command still reads as one."""
+    """Return the runbook as an HTML page. Every printed sheet has a number, and the cluster and title as its header."""
     from pvefleet.views.page import page
 
-    tokens = markdown_parser().parse(paper_markdown(report))
+    copies = [
+        (_css_string(_header(report, copy)), _html("\n\n".join(_copy_blocks(report, copy, translator(copy.language)))))
+        for copy in report.copies
+    ]
+    first = report.copies[0]
+    return page("paper.html", language=first.language, title=_header(report, first), copies=copies)
+
+
+def _header(report: PaperReport, copy: FilledRunbook) -> str:
+    return f"{report.cluster}: {strip_markup(copy.title)}"
+
+
+def _css_string(text: str) -> str:
+    return "".join(character if character.isalnum() else f"\\{ord(character):06x}" for character in text)
+
+
+def _html(markdown: str) -> str:
+    """Render Markdown. Commands have a hanging indent, so a wrapped command still reads as one."""
+    tokens = markdown_parser().parse(markdown)
     for token in (token for token in tokens if token.type == "fence"):
         lines = "".join(f"<span>{escape(line)}</span>" for line in token.content.splitlines())
         token.type, token.content = "html_block", f"<pre>{lines}</pre>\n"
     renderer: Any = markdown_parser().renderer
-    first = report.copies[0]
-    html = renderer.render(tokens, markdown_parser().options, {})
-    return page(
-        "paper.html", language=first.language, title=f"{report.cluster}: {strip_markup(first.title)}", html=html
-    )
+    return str(renderer.render(tokens, markdown_parser().options, {}))
 
 
 def paper_markdown(report: PaperReport) -> str:
@@ -56,18 +71,18 @@ def paper_markdown(report: PaperReport) -> str:
 def _copy_blocks(report: PaperReport, copy: FilledRunbook, translate: Translate) -> Iterator[str]:
     yield f"# {copy.title}"
     yield from _prose(copy.intro)
-    heads = ((_("When:"), copy.when), (_("Impact:"), copy.touches), (_("Duration:"), copy.takes))
+    heads = ((_("Symptoms:"), copy.when), (_("Impact:"), copy.touches), (_("Duration:"), copy.takes))
     items = [f"- **{translate(label)}** {escape_markdown(text)}" for label, text in heads]
     items += [
         f"- **{escape_markdown(setting.value or setting.name.upper())}**: {escape_markdown(setting.about)}"
         for setting in copy.settings
     ]
     yield "\n".join(items)
-    rows: list[tuple[str, ...]] = [(translate(_("Node")), "SSH", "corosync", "BMC"), ("---",) * 4]
-    rows += [
-        tuple(map(escape_markdown, (node.name, node.login, ", ".join(node.links), node.bmc))) for node in report.nodes
-    ]
-    yield "\n".join(f"| {' | '.join(row)} |" for row in rows)
+    if copy.prerequisites:
+        yield _labeled(translate(_("Prerequisites:")))
+        yield "\n".join(f"- {text}" for text in copy.prerequisites)
+    nodes = [(node.name, node.login, ", ".join(node.links), node.bmc) for node in report.nodes]
+    yield _table((translate(_("Node")), "SSH", "corosync", "BMC"), nodes)
     age = translate(
         _("This page shows cluster {cluster} at {time}. Print it again when guests, replicas or addresses change.")
     )
@@ -77,6 +92,19 @@ def _copy_blocks(report: PaperReport, copy: FilledRunbook, translate: Translate)
     yield f"{translate(_INSTRUCTIONS)} {translate(_STOP)}"
     for step in copy.steps:
         yield from _step_blocks(step, translate)
+    if report.guests:
+        yield f"## {translate(_('Guests'))}"
+        titles = ("ID", *map(translate, (_("Name"), _("Node"), _("Running"))), "HA", translate(_("Replicas")))
+        yield _table(titles, (_guest_row(guest) for guest in report.guests))
+
+
+def _guest_row(guest: GuestRow) -> tuple[str, ...]:
+    return guest.vmid, guest.name, guest.node, "✓" * guest.running, "✓" * guest.ha, ", ".join(guest.replicas)
+
+
+def _table(titles: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
+    lines = (titles, ("---",) * len(titles), *(map(escape_markdown, row) for row in rows))
+    return "\n".join(f"| {' | '.join(line)} |" for line in lines)
 
 
 def _prose(prose: Iterable[str]) -> Iterator[str]:
@@ -98,19 +126,45 @@ def _line_to_type(command: NativeCommand) -> str:
     return f"{command} || echo STOP" if has_test and not command.line.endswith(("&", ";")) else str(command)
 
 
-def _tests(label: str, conditions: tuple[Condition, ...]) -> Iterator[str]:
+def _checks(label: str, conditions: tuple[Condition, ...], translate: Translate) -> Iterator[str]:
+    """Yield the conditions, and one line for each command to type with the result to look for."""
     if conditions:
         yield _labeled(label, "; ".join(condition.words for condition in conditions))
-        yield _fenced("console", (f"{condition.test} && echo yes || echo no" for condition in conditions))
+        checks = [(condition.test.prompt, check) for condition in conditions for check in _checks_of(condition)]
+        lines = (f"- {_code(f'{node}# {check.command}')} → {_result(check, translate)}" for node, check in checks)
+        yield "\n".join(dict.fromkeys(lines))
+
+
+def _checks_of(condition: Condition) -> tuple[Check, ...]:
+    return condition.checks or (Check(f"{condition.test.line} && echo yes || echo no", (("yes",),)),)
+
+
+def _result(check: Check, translate: Translate) -> str:
+    either = f" {translate(_('or'))} "
+    shows = f", {translate(_('and'))} ".join(either.join(map(_code, texts)) for texts in check.shows)
+    parts = [translate(_("shows {texts}")).format(texts=shows)] if shows else []
+    if check.is_silent:
+        parts.append(translate(_("prints nothing")))
+    elif not (shows or check.note):
+        parts.append(translate(_("prints no error")))
+    if check.lacks:
+        parts.append(translate(_("does not show {texts}")).format(texts=either.join(map(_code, check.lacks))))
+    return "; ".join((*parts, *filter(None, [check.note])))
+
+
+def _code(text: str) -> str:
+    """Return *text* as inline code."""
+    fence = "`" * (1 + max(map(len, re.findall("`+", text)), default=0))
+    return f"{fence} {text} {fence}" if "`" in text else f"`{text}`"
 
 
 def _step_blocks(step: FilledStep, translate: Translate) -> Iterator[str]:
     yield f"## {step.id}. {step.title}"
     if step.follows:
         yield _labeled(translate(_("Only if:")), translate(_("step {number} was done")).format(number=step.follows))
-    yield from _tests(translate(_("Only if:")), step.when)
+    yield from _checks(translate(_("Only if:")), step.when, translate)
     yield from _prose(step.prose)
-    yield from _tests(translate(_("Before:")), step.before)
+    yield from _checks(translate(_("Before:")), step.before, translate)
     if step.ask:
         yield _labeled(translate(_("Decide:")), step.ask, translate(_("If not, skip this step.")))
     if step.human:
@@ -121,5 +175,9 @@ def _step_blocks(step: FilledStep, translate: Translate) -> Iterator[str]:
     if step.ours:
         yield translate(_("If pvefleet is available, run this instead:"))
         yield _fenced("sh", map(command_line, step.ours))
-    yield from _tests(translate(_("After, within {time}:")).format(time=duration(step.within)), step.after)
+    if step.expect:
+        yield _labeled(translate(_("Expect:")), step.expect)
+    yield from _checks(translate(_("After, within {time}:")).format(time=duration(step.within)), step.after, translate)
+    if step.otherwise:
+        yield _labeled(translate(_("Otherwise:")), step.otherwise)
     yield translate(_("☐ done by ………………… at ………"))

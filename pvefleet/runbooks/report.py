@@ -104,6 +104,27 @@ class NodeAddresses:
 
 
 @dataclass(frozen=True, slots=True)
+class GuestRow:
+    """A guest in the list on a printed page.
+
+    Attributes:
+        vmid: the guest's ID.
+        name: the guest's name; empty if it has none.
+        node: the Proxmox VE name of the node that owns the guest.
+        ha: whether HA manages the guest.
+        running: whether the guest was seen running.
+        replicas: the targets of its replication jobs.
+    """
+
+    vmid: str
+    name: str
+    node: str
+    ha: bool
+    running: bool
+    replicas: tuple[str, ...]
+
+
+@dataclass(frozen=True, slots=True)
 class PaperReport:
     """The report of ``runbook.print``.
 
@@ -114,6 +135,7 @@ class PaperReport:
         copies: the runbook. If it concerns one node and that node is not known, there is one copy for each node.
         notes: what could not be read and is therefore not filled in.
         exit_code: 0.
+        guests: the guests of the cluster.
     """
 
     cluster: str
@@ -122,6 +144,7 @@ class PaperReport:
     copies: tuple[FilledRunbook, ...]
     notes: tuple[str, ...]
     exit_code: ExitCode = ExitCode.OK
+    guests: tuple[GuestRow, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -88,5 +88,6 @@ def _next_steps(run: str, current: tuple[FilledStep, RunStep] | None) -> Iterato
     elif text == f"{step.id} done":
         yield strip_markup(step.human)
     elif shown.phase in (Phase.REFUSED, Phase.STUCK):
+        yield from [strip_markup(step.otherwise)] if step.otherwise else ()
         yield f"If you have completed step {step.id} manually: {resume(f'{step.id} done')}"
     yield resume(text)

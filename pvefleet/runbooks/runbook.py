@@ -77,6 +77,8 @@ class WrittenStep:
     after: tuple[Piece, ...] = ()
     within: float = DEFAULT_STEP_TIMEOUT
     lab: Piece = Piece()
+    expect: Piece = Piece()
+    otherwise: Piece = Piece()
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +98,9 @@ class Runbook:
         then: the command that usually follows the runbook.
         lab: the lines that inject the runbook's fault into a lab.
         own: True for a user's file, False for a shipped runbook.
+        values: the named values, each with its expression. An expression may use the names before it.
+        ignored: an error for each text that looks like a command or an item but has no effect.
+        is_of_0_2: whether release 0.2.0 accepted the file. If so, it still runs in spite of *ignored*.
     """
 
     name: str
@@ -115,6 +120,10 @@ class Runbook:
     then: Piece = Piece()
     lab: Piece = Piece()
     own: bool = False
+    values: tuple[tuple[str, Piece], ...] = ()
+    prerequisites: tuple[Piece, ...] = ()
+    ignored: tuple[str, ...] = ()
+    is_of_0_2: bool = False
 
     def with_max_timeout(self, seconds: float) -> Runbook:
         """Return a copy in which no step has a timeout longer than *seconds*."""

@@ -73,7 +73,7 @@ def print_step(
     """Print a step. With *tests*, also print the command that tests each condition.
 
     Unless *full* is set, omit what a run has already decided or shows later: the ``if`` conditions, the question, the
-    pvefleet commands, and the native commands that these replace.
+    pvefleet commands, what to do after a failure, and the native commands that these replace.
     """
 
     def line(label: str, text: Text, style: str = "unseen") -> None:
@@ -83,7 +83,8 @@ def print_step(
         if some:
             line(label, Text("; ").join(highlighted(condition.words) for condition in some))
         for condition in some if tests else ():
-            console.print(Text(f"{_INDENT}  {condition.test}", "hint"), soft_wrap=True)
+            for command in [check.command for check in condition.checks] or [condition.test.line]:
+                console.print(Text(f"{_INDENT}  {condition.test.prompt}# {command}", "hint"), soft_wrap=True)
 
     print_labeled(prefix, "title", highlighted(step.title, "title"), console)
     if full and step.follows:
@@ -100,7 +101,11 @@ def print_step(
         console.print(Text(f"{_INDENT}$ {command_line(words)}", "hint"), soft_wrap=True)
     for command in step.native if full or not step.ours else ():
         console.print(Text(f"{_INDENT}{command}", "unseen" if step.ours else "hint"), soft_wrap=True)
+    if step.expect:
+        line(_("Expect:"), highlighted(step.expect))
     conditions(_("After:"), step.after)
+    if step.otherwise and full:
+        line(_("Otherwise:"), highlighted(step.otherwise))
 
 
 def print_runbook(report: RunbookReport, console: Console) -> None:
@@ -111,8 +116,15 @@ def print_runbook(report: RunbookReport, console: Console) -> None:
     if report.file:
         console.print(Text(f"custom runbook: {report.file}", "warn"), soft_wrap=True)
     _print_prose(runbook.intro, "", console)
-    for label, text in ((_("When:"), runbook.when), (_("Impact:"), runbook.touches), (_("Duration:"), runbook.takes)):
+    for label, text in (
+        (_("Symptoms:"), runbook.when),
+        (_("Impact:"), runbook.touches),
+        (_("Duration:"), runbook.takes),
+    ):
         print_labeled(f"{say(label)} ", "title", Text(text), console)
+    if runbook.prerequisites:
+        console.print(Text(say(_("Prerequisites:")), "title"))
+        _print_prose([f"- {text}" for text in runbook.prerequisites], "", console)
     for setting in runbook.settings:
         print_labeled(
             f"{setting.name} = {setting.value or setting.name.upper()}: ", "title", Text(setting.about), console

@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 from pvefleet.core.errors import UsageError
 from pvefleet.runbooks import grammar
 from pvefleet.runbooks.conditions import CONDITION_NAMES
+from pvefleet.runbooks.filled import Check
 from pvefleet.runbooks.runbook import RunbookError
 from pvefleet.runbooks.values import GuestValue, JobValue, NodeValue
 from tests.support.runbooks import FRONT, filled, written
@@ -34,10 +35,10 @@ def test_the_example_of_the_manual() -> None:
         ["pve03 has quorum"],
         (("cluster.logs", "--since", "15m"),),
     )
-    assert [str(one) for one in (*restart.native, restart.after[0].test)] == [
+    assert [str(one) for one in restart.native] == [
         "pve03# systemctl restart pveproxy",
-        "pve03# ss -ltn | grep -q :8006",
     ]
+    assert restart.after[0].checks == (Check("ss -ltn", ((":8006",),)),)
     assert (tell.follows, tell.human) == ("2", "Say in the chat that pve03 is back.")
 
 
@@ -60,12 +61,11 @@ def test_the_manual_names_every_condition_and_value() -> None:
         ("## a\n# Another\n", "line 8: a runbook must have one title"),
         ("- human: go\n## a\n", "line 6: commands and conditions must be inside a step"),
         ("## a\n- befor: quorum(nodes)\n", "line 8: unknown step item befor; did you mean before?"),
-        ("## a\n- Before: quorum(nodes)\n", "line 8: unknown step item Before; did you mean before?"),
         ("## a\n- after:\n", "line 8: step item after has no value"),
         ("## a\n- within: soon\n", "line 8: within: expected a number of seconds"),
         ("## a\n- ask: a?\n- ask: b?\n", "line 9: this item or block may occur only once"),
-        ("## a\n```bash\nreboot\n```\n", "line 8: a code block must be ```sh"),
-        ("## a\n\n    reboot\n", "line 9: a code block must be ```sh"),
+        ("## a\n```python\nreboot\n```\n", "line 8: mark this code block as ```sh"),
+        ("## a\n\n    reboot\n", "line 9: mark this code block as ```sh"),
         ("## a\n```sh\nreboot\n```\n", "line 9: an sh block contains only pvefleet commands"),
         ("## a\n```console\nreboot\n```\n", "line 9: a native command must start with its node"),
         ("## a\n- human: go\n```sh\nfab run.list\n```\n", "both a human: item and an sh block"),

@@ -1,4 +1,4 @@
-"""Somebody with a printed runbook and a root shell on each node, and without the tool: it knows the page alone."""
+"""An operator who has a printed runbook and a root shell on each node, but not pvefleet."""
 
 from __future__ import annotations
 
@@ -13,14 +13,42 @@ from lab.driver import PASSWORD, obey
 from lab.errors import LabError
 
 SECONDS = 240.0
-_PART = re.compile(r"^\*\*(Only if|Before|Type|After)[^*]*:\*\*(.*)\n\n(?:```console\n((?:.+\n)+?)```)?", re.MULTILINE)
+_PART = re.compile(
+    r"^\*\*(Only if|Before|Run|After)[^*]*:\*\*(.*)\n\n(?:```console\n((?:.+\n)+?)```|((?:- `.+ → .+\n)+))?",
+    re.MULTILINE,
+)
+_CHECK = re.compile(r"- `+ ?(\S+)# (.+?) ?`+ → (.+)")
+_SPARE_VOTES = re.compile(r"`Total votes` must exceed `Quorum` by at least (\d+)")
 
 
 def steps(page: str) -> Iterator[tuple[str, list[tuple[str, str, list[str]]]]]:
-    """Yield each step's number, and its parts: label, words, and the lines that are typed."""
+    """Yield each step's number, and its parts: the label, the description, and the commands or checks."""
     _, *pieces = re.split(r"^## (\d+)\. .*$", page, flags=re.MULTILINE)
     for number, text in zip(pieces[::2], pieces[1::2], strict=True):
-        yield number, [(label, words, lines.splitlines()) for label, words, lines in _PART.findall(text)]
+        parts = [(label, words, (lines or checks).splitlines()) for label, words, lines, checks in _PART.findall(text)]
+        assert sum(len(lines) for _, _, lines in parts) >= len(re.findall(r"^(?:- `+ ?)?[\w-]+# ", text, re.MULTILINE))
+        yield number, parts
+
+
+def gives_result(result: str, status: int, output: str) -> bool:
+    """Read the output of a check as a person would. This shares no code with the product's own test."""
+
+    def shows(text: str) -> bool:
+        parts = [r"\s+".join(map(re.escape, part.split())) for part in re.split(r"…|\.\.\.", text) if part.strip()]
+        words = [re.sub(r"^(?=\w)", r"(?<![\\w-])", re.sub(r"(?<=\w)$", r"(?![\\w-])", part)) for part in parts]
+        return any(re.search(".*".join(words), line) for line in output.splitlines())
+
+    def holds(clause: str) -> bool:
+        if votes := _SPARE_VOTES.fullmatch(clause):
+            found = dict(re.findall(r"^(Total votes|Quorum): +(\d+)", output, re.MULTILINE))
+            return len(found) == 2 and int(found["Total votes"]) - int(found["Quorum"]) >= int(votes[1])
+        if clause.startswith("shows "):
+            return all(any(map(shows, re.findall("`([^`]+)`", group))) for group in clause.split(", and "))
+        if clause.startswith("does not show "):
+            return not any(map(shows, re.findall("`([^`]+)`", clause)))
+        return {"prints nothing": not (status or output.strip()), "prints no error": not status}[clause]
+
+    return all(map(holds, re.split(r"; (?=does not show |prints |`Total)", result)))
 
 
 def follow(lab: Lab, page: str, people: Mapping[str, Sequence[str]]) -> list[str]:
@@ -29,7 +57,7 @@ def follow(lab: Lab, page: str, people: Mapping[str, Sequence[str]]) -> list[str
     for number, parts in steps(page):
         lines = {label: [line for its, _, some in parts if its == label for line in some] for label, _, _ in parts}
         earlier = [found[1] for _, words, _ in parts if (found := re.fullmatch(r" step (\d+) was done", words))]
-        if not (set(earlier) <= set(done) and all(says_yes(lab, line) for line in lines.get("Only if", ()))):
+        if not (set(earlier) <= set(done) and all(passes(lab, line) for line in lines.get("Only if", ()))):
             continue
         wait_for(lab, lines.get("Before", ()), 15)
         answers = "".join(f"{line[5:]}\n" for line in people[number] if line.startswith("type "))
@@ -38,7 +66,7 @@ def follow(lab: Lab, page: str, people: Mapping[str, Sequence[str]]) -> list[str
                 obey(lab, shlex.split(line.removeprefix("lab.")))
             else:
                 type_in(lab, line)
-        for line in lines.get("Type", ()):
+        for line in lines.get("Run", ()):
             type_in(lab, line, answers.replace(PASSWORD, lab.state.root_password.read_text().strip()))
         wait_for(lab, lines.get("After", ()), SECONDS)
         done.append(number)
@@ -59,21 +87,25 @@ def type_in(lab: Lab, line: str, answers: str = "") -> str:
     return out.decode()
 
 
-def says_yes(lab: Lab, line: str) -> bool:
-    return {"yes": True, "no": False}[type_in(lab, line).splitlines()[-1]]
+def passes(lab: Lab, line: str) -> bool:
+    """Type the command of a check, and compare its output with the stated result."""
+    node, command, result = _CHECK.fullmatch(line).groups()
+    print(time.strftime("%X"), line)
+    status, out, err = lab.exec(node, ["bash", "-c", command], timeout=SECONDS)
+    return gives_result(result, status, (out + err).decode())
 
 
 def wait_for(lab: Lab, tests: Sequence[str], seconds: float) -> None:
-    """Repeat tests until they say yes. A node that boots has no shell yet."""
+    """Repeat tests until they pass. A node that boots has no shell yet."""
     end = time.monotonic() + seconds
     for line in tests:
-        while not _yes_by_now(lab, line):
-            assert time.monotonic() < end, f"still no: {line}"
+        while not _passes_by_now(lab, line):
+            assert time.monotonic() < end, f"still failing: {line}"
             time.sleep(2)
 
 
-def _yes_by_now(lab: Lab, line: str) -> bool:
+def _passes_by_now(lab: Lab, line: str) -> bool:
     try:
-        return says_yes(lab, line)
+        return passes(lab, line)
     except LabError:
         return False

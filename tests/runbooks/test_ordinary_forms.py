@@ -1,0 +1,196 @@
+"""Runbooks as operators type them: each form either takes effect or is an error."""
+
+from __future__ import annotations
+
+import subprocess
+
+import pytest
+
+from pvefleet.runbooks.checks import shell_test
+from pvefleet.runbooks.grammar import parse_runbook
+from pvefleet.runbooks.print_view import _result
+from pvefleet.runbooks.runbook import RunbookError
+from tests.support.paper import gives_result
+from tests.support.runbooks import filled, written
+
+NEW = "prerequisites = []\n"
+"""Front matter that release 0.2.0 rejected."""
+RESTART = "```console\npve01# systemctl restart pveproxy\n```\n"
+TOUCH = "marked: `pve01# touch /root/ran`"
+YAML = """---
+symptoms: no
+impact: "GUI: none"
+duration: 10:30
+fits: [SVC-W]
+parameters:
+  node:
+    is: node
+    about: which node
+values:
+  rest: node.others | map(attribute="name")
+---
+# Restart {{ node }}
+## Check {{ rest }} and {{ rest }}
+"""
+
+
+def only_step(body: str, front: str = "", **given: str):
+    runbook = written(f"## Step\n{body}", front)
+    assert runbook.ignored == ()
+    (step,) = filled(runbook, given).steps
+    return step
+
+
+def parse(text: str):
+    return parse_runbook(text, name="own", language="en", file="own.md")
+
+
+@pytest.mark.parametrize("fence", ["console", "bash", "sh", "Shell", "shell-session"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "pve01# systemctl restart pveproxy",
+        "root@{{ nodes[0] }}:~# systemctl restart pveproxy",
+        "[root@pve01 ~]# systemctl restart pveproxy",
+        "# restart the proxy\npve01:~ # systemctl restart pveproxy",
+        "pve01# systemctl restart \\\n   pveproxy",
+        "pve01# systemctl \\\n> restart pve\\\nproxy",
+    ],
+)
+def test_a_native_command_is_read_with_any_usual_prompt(fence: str, text: str) -> None:
+    step = only_step(f"```{fence}\n{text}\n```\n")
+
+    assert ([str(command) for command in step.native], step.ours) == (["pve01# systemctl restart pveproxy"], ())
+
+
+@pytest.mark.parametrize("fence", ["sh", "bash", "console"])
+@pytest.mark.parametrize(
+    "text", ["pvefleet guest.list 100", "$ fab guest.list \\\n  100", "ops@desk:~$ fab guest.list 100"]
+)
+def test_a_pvefleet_command_is_read_with_any_usual_prompt(fence: str, text: str) -> None:
+    assert only_step(f"```{fence}\n{text}\n```\n").ours == (("guest.list", "100"),)
+
+
+def test_a_value_in_a_continuation_line_is_quoted_for_the_whole_command() -> None:
+    body = '```console\npve01# printf %s "a \\\n{{ word }}" |\n  cat\n```\n'
+
+    (command,) = only_step(body, '[parameters.word]\nabout = "x"\n', word="$(exit 7)").native
+
+    assert subprocess.run(["sh", "-c", command.line], capture_output=True, text=True).stdout == "a $(exit 7)"
+
+
+def test_a_prompt_in_another_directory_is_an_error() -> None:
+    with pytest.raises(RunbookError, match="line 9: commands run in root's home directory"):
+        written("## a\n```console\nroot@pve01:/etc/pve# rm storage.cfg\n```\n")
+
+
+@pytest.mark.parametrize(
+    "form", ["- {}:", "- **{}:**", "- **{}**:", "* _{}:_", "- `{}:`", "{}:", "Text\n{}:", "> **{}:**", "- [ ] {}:"]
+)
+@pytest.mark.parametrize("case", [str.lower, str.capitalize, str.upper])
+def test_guards_take_effect_in_every_notation(form: str, case) -> None:
+    step = only_step(f"{form.format(case('ask'))} Go on?\n\n{form.format(case('before'))} quorum(through)\n\n{RESTART}")
+
+    assert (step.ask, [condition.words for condition in step.before]) == ("Go on?", ["pve01 has quorum"])
+
+
+@pytest.mark.parametrize("item", [f"- **after:** {TOUCH}", f"- **if:** {TOUCH}", "- **each:** one in nodes"])
+def test_what_release_0_2_only_displayed_does_not_start_to_run(item: str) -> None:
+    old, new = written(f"## a\n{item}\n{RESTART}"), written(f"## a\n{item}\n{RESTART}", NEW)
+
+    (step,) = filled(old).steps
+    assert (step.prose, step.after, step.when, old.is_of_0_2) == ((item,), (), (), True)
+    assert "line 8" in old.ignored[0]
+    assert (new.ignored, new.steps[0].prose, new.is_of_0_2) == ((), (), False)
+
+
+@pytest.mark.parametrize(
+    ("body", "line"),
+    [
+        ("- **Before:** make sure that nobody is logged in\n", 8),
+        ("- **befor:** quorum(nodes)\n", 8),
+        ("- Precondition: quorum(nodes)\n", 8),
+        ("- ask: One?\n- **ask:** Two?\n", 9),
+        ("- human: Go there.\n  ask: Really?\n", 9),
+        ("- **human:** Go there.\n```sh\nfab run.list\n```\n", 8),
+        ("Type this:\npve01# reboot\n", 9),
+        ("`systemctl restart pveproxy`\n", 8),
+        ("$ pvefleet node.drain pve01\n", 8),
+        ("<pre>\npve01# reboot\n</pre>\n", 9),
+        ("<!-- lab lab.kill pve01 -->\n", 8),
+        ("```console\n# systemctl restart pveproxy\n```\n", 9),
+        (f"```sh\nfab guest.list\n```\n{RESTART}", 11),
+        (f"{RESTART}### Next\n- ask: Go on?\n", 11),
+    ],
+)
+def test_text_without_effect_is_an_error_that_does_not_invalidate_an_old_file(body: str, line: int) -> None:
+    runbook = written(f"## a\n{body}")
+
+    assert [error.split(": ")[1] for error in runbook.ignored] == [f"line {line}"]
+    assert runbook.is_of_0_2
+    assert filled(runbook).steps
+
+
+def test_ordinary_prose_is_no_error() -> None:
+    prose = "- Note: this takes a while\n- Run `qm list` to see ticket # 12.\n\n```text\npve01# reboot\n```\n"
+
+    assert only_step(f"{prose}### Details\n{RESTART}").native
+
+
+def test_yaml_front_matter_keeps_text_as_it_is_written() -> None:
+    runbook = filled(parse(YAML), {"node": "pve02"})
+
+    assert (runbook.when, runbook.touches, runbook.takes) == ("no", "GUI: none", "10:30")
+    assert runbook.steps[0].title == "Check pve01, pve03 and pve01, pve03"
+
+
+def test_toml_between_dashes_is_accepted() -> None:
+    assert parse('---\nwhen = "a"\ntouches = "b"\ntakes = "c"\n---\n# Title\n## Step\n').when == "a"
+
+
+@pytest.mark.parametrize(
+    ("line", "error"),
+    [
+        ("impact: again", "line 5: impact: this key occurs twice"),
+        ("when: now", "symptoms: this key means the same as when"),
+        ("next: {{ node }}", "line 5: in YAML, a template needs quotes"),
+        ("unless: &a [*a]", "line 5: the front matter is not valid YAML: an anchor"),
+        ("unless: [a", "the front matter is not valid YAML"),
+        ("unless: " + "[" * 9 + "]" * 9, "nested too deeply"),
+    ],
+)
+def test_invalid_yaml_is_reported_with_its_line(line: str, error: str) -> None:
+    with pytest.raises(RunbookError, match=error):
+        parse(YAML.replace("fits:", f"{line}\nfits:"))
+
+
+@pytest.mark.parametrize(
+    ("result", "output", "status", "expected"),
+    [
+        ("shows `Quorate: Yes`", "Quorate:    Yes", 0, 0),
+        ("shows `Quorate: No`", "Quorate:    No", 2, 0),
+        ("shows `active`", "inactive", 0, 1),
+        ("shows `{{ nodes[0] }}`", "pve010 pve01-old", 0, 1),
+        ("shows `100 … running`", "100 web running", 0, 0),
+        ("shows `100 … running`", "100 running", 0, 0),
+        ("shows `100 … running`", "100 web stopped\\n101 db running", 0, 1),
+        ("shows `(pve01, a.b)`", "vm (pve01, a.b)", 0, 0),
+        ("shows `a.b`", "axb", 0, 1),
+        ("shows `a` and `b` or `c` but not `d` or `e`", "a c", 0, 0),
+        ("shows `a` and `b` or `c` but not `d` or `e`", "b c", 0, 1),
+        ("shows `a` and `b` or `c` but not `d` or `e`", "a b e", 0, 1),
+        ("does not show `OSD_DOWN`", "HEALTH_OK", 0, 0),
+        ("does not show `OSD_DOWN`", "cannot connect", 1, 125),
+        ("prints nothing", "", 0, 0),
+        ("prints nothing", "lock: backup", 0, 1),
+        ("succeeds", "", 1, 1),
+    ],
+)
+def test_a_run_and_a_reader_agree_on_a_check(result: str, output: str, status: int, expected: int) -> None:
+    command = f"printf '{output}'; exit {status}"
+    (condition,) = only_step(f"- before: fine: `pve01# {command}` {result}\n").before
+    (check,) = condition.checks
+
+    assert condition.test.line == shell_test(check)
+    assert subprocess.run(["sh", "-c", condition.test.line], capture_output=True).returncode == expected
+    assert gives_result(_result(check, str), status, output.replace("\\n", "\n")) == (expected == 0)
