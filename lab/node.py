@@ -24,6 +24,8 @@ ENVIRONMENT = {
     "container": "pvelab",
 }
 CONSOLE = "/var/log/pvelab/console.log"
+SHARED_DIRECTORY = "/srv/shared"
+"""The same small directory on every node, for a shared storage."""
 _DEVICES = ("null", "zero", "full", "random", "urandom", "tty", "fuse")
 _DEVICE_LINKS = {
     "fd": "/proc/self/fd",
@@ -44,6 +46,7 @@ def main() -> None:
     socket.sethostname((root / "etc/hostname").read_text().strip())
     mounts.make_private()
     _mount_all(root)
+    _mount_shared(root)
     mounts.pivot_into(root)
     subprocess.run(["ip", "-batch", "-"], input=network.node_batch(node_id, last_id), text=True, check=True)
     print("booting", flush=True)
@@ -72,6 +75,14 @@ def _mount_all(root: Path) -> None:
     mounts.mount("tmpfs", root / "run", mounts.MS_NOSUID | mounts.MS_NODEV, "mode=755")
     (root / "run" / "lock").mkdir(mode=0o1777)
     mounts.mount("tmpfs", root / "tmp", mounts.MS_NOSUID | mounts.MS_NODEV, "mode=1777")
+
+
+def _mount_shared(root: Path) -> None:
+    """Mount a directory of the bubble. Its name cannot be that of a node."""
+    source, target = Path(".shared"), root / SHARED_DIRECTORY.lstrip("/")
+    source.mkdir(exist_ok=True)
+    target.mkdir(parents=True, exist_ok=True)
+    mounts.bind(source, target)
 
 
 def _mount_memory(folder: Path) -> None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -28,15 +28,21 @@ from pvefleet.runbooks.rehearse_command import (
     remaining_faults,
 )
 from pvefleet.runbooks.report import PaperReport
+from tests.support.disk_markers import Markers, assert_markers, write_markers
 from tests.support.labs import end
 from tests.support.paper import follow
+from tests.support.variants import Variant
 
 FIRST_BLOCK = 61
 SHIPPED = sorted(path.stem for path in (Path(__file__).parents[2] / "runbooks").glob("*.md") if "." not in path.stem)
+WAYS = ("paper", "tool")
+USUAL = Variant()
 WITH_HA = ("lost-node", "nodes-rebooted", "ha-failover-test", "rolling-reboot", "site-power", "upgrade-8-to-9")
 OF_TWO = ("lost-quorum-two-nodes", "lost-quorum-qdevice")
 EMPTY_NODES = ("rolling-reboot", "upgrade-8-to-9")
 """With its snapshots the sample's machine 100 could not leave."""
+EMPTY_THE_LAST_NODE = ("replace-node", "join-failed")
+"""Their faults destroy the guests of the last node."""
 MAKE_THEIR_SUBJECT = ("guest-from-backup", "encrypted-datasets")
 """The backup and the guest that they are about are made when the lab is broken: they are printed after that."""
 
@@ -59,9 +65,33 @@ class Rehearsal:
     name: str
     lab: Lab
     ours: RehearsalLab
+    variant: Variant = USUAL
+    markers: Markers = field(default_factory=dict)
+    """What the guests' disks must contain after the runbook. Both ways verify it."""
+
+    def prepared_for(self, name: str, variant: Variant = USUAL) -> Rehearsal:
+        """Set up *variant* on this healthy lab, except for its shape, and write the markers for runbook *name*."""
+        self.ours.run_lines(list(variant.setup_lines(has_rules=self.lab.spec.pve.startswith("9"))))
+        if name in EMPTY_THE_LAST_NODE:
+            files = self.lab.exec(self.lab.names[-1], ["sh", "-c", "ls /etc/pve/local/*/[0-9]*.conf"])[1].decode()
+            variant = replace(variant, removed=(*variant.removed, *(int(Path(file).stem) for file in files.split())))
+        return Rehearsal(name, self.lab, self.ours, variant, write_markers(self.lab))
+
+    def run(self, way: str) -> None:
+        """Inject the fault and recover in one of the :data:`WAYS`."""
+        if way == "tool":
+            self.by_the_tool(self.break_it())
+        else:
+            assert self.by_paper()
 
     def break_it(self) -> InjectedFault:
-        return inject_fault(self.ours, self.name, ())
+        self.ours.run_lines(self.variant.before_fault)
+        state = inject_fault(self.ours, self.name, self.variant.settings)
+        self.ours.run_lines(self.variant.after_fault)
+        return state
+
+    def assert_markers(self) -> None:
+        assert_markers(self.lab, self.markers, removed=self.variant.removed)
 
     def picture(self) -> dict[str, str]:
         """What each node says of votes, links, its release, guests, jobs, HA and storages."""
@@ -74,15 +104,17 @@ class Rehearsal:
     def by_the_tool(self, state: InjectedFault) -> None:
         report, _ = rehearse_on(self.ours, self.name, state)
         assert (report.exit_code, report.findings) == (0, ()), report
+        self.assert_markers()
 
     def by_paper(self) -> list[str]:
         """Print it while all is well, break the lab, follow the page, and return the steps that were done."""
         remaining_faults(self.ours, lambda one: one.code.startswith("HAV-E"))
         state = self.break_it() if self.name in MAKE_THEIR_SUBJECT else None
-        report = self._whole_page(state.settings if state else ())
+        report = self._whole_page(state.settings if state else self.variant.settings)
         state = state or self.break_it()
         done = follow(self.lab, printed(report), {step.id: step.lab for step in report.copies[0].steps})
         assert remaining_faults(self.ours, new_fault_filter(state.earlier_findings)) == ()
+        self.assert_markers()
         return done
 
     def _whole_page(self, given: Sequence[str]) -> PaperReport:
@@ -104,11 +136,16 @@ class Rehearsal:
 
 
 @contextmanager
-def rehearsal(name: str, folder: Path, **shape: Any) -> Iterator[Rehearsal]:
+def rehearsal(name: str, folder: Path, variant: Variant = USUAL, **shape: Any) -> Iterator[Rehearsal]:
+    """Start a lab for runbook *name*, with a marker in every guest disk."""
     end()
     usual = {"ha": name in WITH_HA, "nodes": 2 if name in OF_TWO else 3, "pve": "8" if "8-to-9" in name else "9.2"}
     lab = Lab.of(
-        LabSpec(**(usual | shape), block=free_block(FIRST_BLOCK), haste=2.5, token=TOKEN_TIMEOUT_MS), folder, tied=True
+        LabSpec(
+            **{**usual, **variant.shape, **shape}, block=free_block(FIRST_BLOCK), haste=2.5, token=TOKEN_TIMEOUT_MS
+        ),
+        folder,
+        tied=True,
     )
     try:
         with open_lab(folder, Environment(dict(os.environ), False), ChildCommands(fabfile.ns)) as ours:
@@ -116,6 +153,6 @@ def rehearsal(name: str, folder: Path, **shape: Any) -> Iterator[Rehearsal]:
                 ours.request(order)
             if name in EMPTY_NODES:
                 ours.request("shell", "pve01", "qm delsnapshot 100 pre-upgrade && qm delsnapshot 100 base")
-            yield Rehearsal(name, lab, ours)
+            yield Rehearsal(name, lab, ours).prepared_for(name, variant)
     finally:
         lab.down()
