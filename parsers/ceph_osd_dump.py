@@ -1,9 +1,10 @@
-"""``ceph osd dump --format json``: every OSD, and the cluster-wide OSD flags.
+"""``ceph osd dump --format json``: every OSD and pool, and the cluster-wide OSD flags.
 
 Schema::
 
     {"epoch": integer, "fsid": string, "flags": [string],
-     "osds": [{"id": integer, "is_up": boolean, "is_in": boolean}]}
+     "osds": [{"id": integer, "is_up": boolean, "is_in": boolean}],
+     "pools": [{"name": string, "size": integer, "min_size": integer}]}
 """
 
 from __future__ import annotations
@@ -28,6 +29,15 @@ class Osd:
 
 
 @dataclass(frozen=True, slots=True)
+class Pool:
+    """One pool: its number of replicas, and how many of them it needs to accept I/O."""
+
+    name: str
+    size: int
+    min_size: int
+
+
+@dataclass(frozen=True, slots=True)
 class OsdDump:
     """The OSD map.
 
@@ -35,12 +45,14 @@ class OsdDump:
         epoch: the version of the map.
         flags: the cluster-wide flags, such as ``noout``, sorted.
         osds: the OSDs, sorted by ID.
+        pools: the pools, in Ceph's order.
     """
 
     epoch: int
     fsid: str
     flags: tuple[str, ...]
     osds: tuple[Osd, ...]
+    pools: tuple[Pool, ...] = ()
 
 
 def read(text: str) -> OsdDump:
@@ -60,6 +72,7 @@ def read(text: str) -> OsdDump:
         fsid=document.text(top, "fsid", "the document"),
         flags=tuple(sorted(flag for flag in document.text(top, "flags", "the document").split(",") if flag)),
         osds=tuple(osds),
+        pools=tuple(_pool(document, pool) for pool in document.sequence(top.get("pools", []), "'pools'")),
     )
 
 
@@ -67,6 +80,15 @@ def parse(data: str, raw: bool = False, quiet: bool = False) -> dict[str, Any]: 
     """Return the result of :func:`read` as a dictionary, in jc's format."""
     result: dict[str, Any] = shape(read(data), raw)
     return result
+
+
+def _pool(document: Document, value: Value) -> Pool:
+    pool = document.mapping(value, "a pool")
+    return Pool(
+        name=document.text(pool, "pool_name", "a pool"),
+        size=document.integer(pool, "size", "a pool"),
+        min_size=document.integer(pool, "min_size", "a pool"),
+    )
 
 
 def _osd(document: Document, value: Value) -> Osd:

@@ -32,7 +32,7 @@ _ON_NODE = (
     *(certificates.CERTIFICATE_MISSING, certificates.NO_CERTIFICATE_SERVED, health.NTP_NOT_SYNCHRONIZED),
 )
 """Code prefixes of the findings that an outage causes if they concern the same node."""
-_WITHOUT_QUORUM = ("HAV", "PMX-W", "REP", "QDV", guests.GUEST_CONFS_DIFFER, *_UNREAD)
+_WITHOUT_QUORUM = ("HAV", "PMX-W", "REP", "QDV", guests.GUEST_CONFS_DIFFER, ceph.NO_MONITOR_QUORUM, *_UNREAD)
 _LESS_CAPACITY = (
     *(ha.RULE_VIOLATED, ha.RULE_WITHOUT_NODE, ha.NODE_WOULD_RUN_OUT_OF_MEMORY, ha.GUEST_BOUND_TO_ITS_NODE),
     *(ha.RULE_MOVES_GUEST_TO_UNFIT_NODE, replication.HA_NODE_WITHOUT_REPLICA),

@@ -9,7 +9,7 @@ from itertools import permutations
 from pvefleet.alerts.causes import Located
 from pvefleet.alerts.run_silence import AnnouncementCopy, expected_now, is_expected, with_run_liveness
 from pvefleet.alerts.stopped_runbooks import RunbookCopy, stopped_runbook_findings
-from pvefleet.cluster.ceph_health import ceph_daemons_of
+from pvefleet.cluster.ceph_health import osd_hosts
 from pvefleet.cluster.membership import in_no_cluster, membership
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -168,10 +168,10 @@ class _Locator:
         self._by_subject |= {name: {name} for name in names}
         inside = {members.name_of(nodeid) for nodeid in members.main.members} if members.main else set()
         self._outside = set(names) - inside
-        self._by_code: dict[tuple[str, str], set[str]] = {}
+        self._by_code: dict[tuple[str, str], set[str]] = {
+            (OSD_DOWN, str(osd)): {host} for osd, host in osd_hosts(facts).items() if host in names
+        }
         for node in facts.responding_nodes:
-            daemons = ceph_daemons_of(facts, node.name)
-            self._by_code |= {(OSD_DOWN, str(osd)): {node.name} for osd in (daemons.osds if daemons else ())}
             for storage in (node.room.storages.value or ()) if node.room else ():
                 if storage.status == "inactive":
                     self._by_code.setdefault((STORAGE_NOT_ONLINE, storage.name), set()).add(node.name)

@@ -8,22 +8,23 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from typing import Any, TypeVar
 
+from parsers.ceph_osd_dump import OsdDump
+from parsers.ceph_status import CephStatus
 from pvefleet.cluster.verdict import MET, Verdict, first_unmet, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
 from pvefleet.facts.ceph import CephDaemons, CephFacts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import Seen
-from pvefleet.findings.ceph import CEPH_FULL, NOOUT_STILL_SET, OSD_DOWN, OSDS_DOWN_WITH_NODE
+from pvefleet.findings.ceph import NOOUT_STILL_SET
 
 T = TypeVar("T")
 
 NOOUT = "noout"
-_HEALTHY_PG_STATES = frozenset(
+HEALTHY_PG_STATES = frozenset(
     {"active", "clean", "scrubbing", "deep", "snaptrim", "snaptrim_wait", "remapped", "premerge"}
 )
 """The placement group states in which all replicas are available."""
-_FULL_CHECKS = frozenset({"OSD_FULL", "OSD_BACKFILLFULL", "OSD_NEARFULL", "POOL_FULL"})
 _MAX_NAMES = 5
 
 
@@ -37,6 +38,20 @@ def ceph_daemons_of(facts: ClusterFacts, node: str) -> CephDaemons | None:
         ),
         None,
     )
+
+
+def osd_hosts(facts: ClusterFacts) -> dict[int, str]:
+    """Return the node of each OSD, from the OSD's directory or else from the CRUSH map.
+
+    The directory is empty if the disk was dead at boot. A CRUSH host that is no known node keeps its own name.
+    """
+    names = {node.pve_name: node.name for node in facts.nodes}
+    tree = _first_answer(ceph.hosts for ceph in _queried_ceph_facts(facts)).value or ()
+    hosts = {osd: names.get(host.name, host.name) for host in tree for osd in host.osds}
+    for node in facts.responding_nodes:
+        if node_daemons := ceph_daemons_of(facts, node.name):
+            hosts |= dict.fromkeys(node_daemons.osds, node.name)
+    return hosts
 
 
 def runs_ceph_daemons(facts: ClusterFacts, node: str) -> bool:
@@ -56,7 +71,7 @@ def monitor_nodes(facts: ClusterFacts) -> tuple[str, ...]:
 
 def is_ceph_responding(facts: ClusterFacts) -> Verdict:
     """Check that Ceph responds to queries. It does not if its monitors have no quorum."""
-    return _all_answered(*_status_and_osd_map(facts))
+    return _all_answered(*status_and_osd_map(facts))
 
 
 def is_ceph_healthy(facts: ClusterFacts) -> Verdict:
@@ -66,7 +81,7 @@ def is_ceph_healthy(facts: ClusterFacts) -> Verdict:
 
 def all_monitors_in_quorum(facts: ClusterFacts) -> Verdict:
     """Check that all Ceph monitors are in quorum."""
-    status, _ = _status_and_osd_map(facts)
+    status, _ = status_and_osd_map(facts)
     if status.value is None:
         return _all_answered(status)
     in_quorum, total = len(status.value.quorum_names), status.value.monitors
@@ -75,7 +90,7 @@ def all_monitors_in_quorum(facts: ClusterFacts) -> Verdict:
 
 def are_osds_up(facts: ClusterFacts, *, before: Collection[int] | None = None) -> Verdict:
     """Check that the OSDs in *before* are up and in. Without *before*, check that every OSD that is in is also up."""
-    _, dump = _status_and_osd_map(facts)
+    _, dump = status_and_osd_map(facts)
     if dump.value is None:
         return _all_answered(dump)
     osds = {osd.id: osd for osd in dump.value.osds}
@@ -83,24 +98,30 @@ def are_osds_up(facts: ClusterFacts, *, before: Collection[int] | None = None) -
     down = [f"osd.{number}" for number in sorted(wanted) if number in osds and not osds[number].is_up]
     out = [f"osd.{number}" for number in sorted(wanted) if number in osds and not osds[number].is_in]
     if down:
-        return unmet(f"Ceph OSDs are down: {_abbreviated_list(down)}")
-    return unmet(f"Ceph OSDs are marked out: {_abbreviated_list(out)}") if out else MET
+        return unmet(f"Ceph OSDs are down: {abbreviated_list(down)}")
+    return unmet(f"Ceph OSDs are marked out: {abbreviated_list(out)}") if out else MET
 
 
 def active_osd_ids(facts: ClusterFacts) -> tuple[int, ...]:
     """Return the OSDs that are up and in."""
-    _, dump = _status_and_osd_map(facts)
+    _, dump = status_and_osd_map(facts)
     return tuple(osd.id for osd in dump.value.osds if osd.is_up and osd.is_in) if dump.value else ()
 
 
-def all_pgs_clean(facts: ClusterFacts) -> Verdict:
-    """Check that every placement group is active and clean."""
-    status, _ = _status_and_osd_map(facts)
+def all_pgs_clean(facts: ClusterFacts, *, tolerated: Collection[str] = ()) -> Verdict:
+    """Check that every placement group is active and clean. Without a manager, the reported states are stale.
+
+    Args:
+        tolerated: states that count as ``clean``.
+    """
+    status, _ = status_and_osd_map(facts)
     if status.value is None:
         return _all_answered(status)
+    if status.value.has_manager is False:
+        return unmet("Ceph has no active manager, so the state of its placement groups is unknown")
     for state, number in status.value.pg_states:
-        flags = set(state.split("+"))
-        if not {"active", "clean"} <= flags <= _HEALTHY_PG_STATES:
+        flags = {"clean" if flag in tolerated else flag for flag in state.split("+")}
+        if not {"active", "clean"} <= flags <= HEALTHY_PG_STATES:
             return unmet(f"Ceph has {count(number, 'placement group')} in state {state}")
     return MET
 
@@ -115,7 +136,7 @@ def has_ok_to_stop_answer(facts: ClusterFacts, *, node: str) -> Verdict:
     if stop_check is None:
         return unmet(f"the Ceph ok-to-stop check was not run for {node}")
     return _all_answered(
-        *_status_and_osd_map(facts),
+        *status_and_osd_map(facts),
         *(answer for answer in (stop_check.osds, stop_check.monitors) if answer is not None),
     )
 
@@ -140,7 +161,7 @@ def is_stop_not_refused(facts: ClusterFacts, *, node: str) -> Verdict:
 
 def is_noout_set(facts: ClusterFacts) -> Verdict:
     """Check that the ``noout`` flag is set, by pvefleet or by anyone else."""
-    _, dump = _status_and_osd_map(facts)
+    _, dump = status_and_osd_map(facts)
     if dump.value is None:
         return _all_answered(dump)
     return MET if NOOUT in dump.value.flags else unmet("the Ceph noout flag is not set")
@@ -163,33 +184,11 @@ def noout_findings(facts: ClusterFacts) -> Iterator[Finding]:
         yield NOOUT_STILL_SET.finding(monitor_nodes(facts)[0], f"the Ceph noout flag is still set (set by {set_by})")
 
 
-def ceph_fault_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield findings for OSDs that are down and for a Ceph cluster that is full or nearly full."""
-    status, dump = _status_and_osd_map(facts)
-    osd_nodes = {
-        osd: node.name
-        for node in facts.responding_nodes
-        if (node_daemons := ceph_daemons_of(facts, node.name))
-        for osd in node_daemons.osds
-    }
-    down = [entry.id for entry in dump.value.osds if not entry.is_up] if dump.value else []
-    for osd in (osd_id for osd_id in down if osd_id in osd_nodes):
-        yield OSD_DOWN.finding(str(osd), f"osd.{osd} on {osd_nodes[osd]} is down")
-    unread = [node.name for node in facts.nodes if not node.responded]
-    if unread and (unlocated := [f"osd.{osd_id}" for osd_id in down if osd_id not in osd_nodes]):
-        subject = unread[0] if len(unread) == 1 else facts.cluster
-        yield OSDS_DOWN_WITH_NODE.finding(
-            subject, f"Ceph OSDs are down ({_abbreviated_list(unlocated)}), and {', '.join(unread)} did not respond"
-        )
-    if full := sorted(_FULL_CHECKS.intersection(status.value.checks if status.value else ())):
-        yield CEPH_FULL.finding(facts.cluster or "cluster", f"Ceph is full or nearly full: {', '.join(full)}")
-
-
 def _queried_ceph_facts(facts: ClusterFacts) -> Iterator[CephFacts]:
     return (node.ceph for node in facts.responding_nodes if node.ceph and node.ceph.status)
 
 
-def _status_and_osd_map(facts: ClusterFacts) -> tuple[Any, Any]:
+def status_and_osd_map(facts: ClusterFacts) -> tuple[Seen[CephStatus], Seen[OsdDump]]:
     """Return the Ceph status and OSD map from any node that has them. All monitors in quorum report the same."""
     return _first_answer(ceph.status for ceph in _queried_ceph_facts(facts)), _first_answer(
         ceph.osds for ceph in _queried_ceph_facts(facts)
@@ -211,6 +210,7 @@ def _all_answered(*observations: Seen[Any]) -> Verdict:
     return unmet(f"could not query Ceph: {reason}")
 
 
-def _abbreviated_list(names: list[str]) -> str:
+def abbreviated_list(names: list[str]) -> str:
+    """Return the first few *names*, and the number of the others."""
     more = f" and {len(names) - _MAX_NAMES} more" if len(names) > _MAX_NAMES else ""
     return f"{', '.join(names[:_MAX_NAMES])}{more}"

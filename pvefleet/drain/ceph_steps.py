@@ -19,13 +19,13 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
-from pvefleet.cluster import ceph_health
+from pvefleet.cluster import ceph_faults, ceph_health
 from pvefleet.cluster.verdict import MET, Check, Verdict
 from pvefleet.core.finding import Finding
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.ceph import CEPH, CEPH_STOP, NOOUT_KEY
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.findings.ceph import CEPH_NEEDS_NODE
+from pvefleet.findings.ceph import CEPH_NEEDS_NODE, REBOOT_CANNOT_FINISH, SINGLE_REPLICA_DURING_OUTAGE
 from pvefleet.findings.drain import CEPH_STATUS_UNKNOWN
 
 RECOVERY_READS = frozenset({CEPH})
@@ -33,6 +33,10 @@ RECOVERY_READS = frozenset({CEPH})
 READS = RECOVERY_READS | {CEPH_STOP}
 """The sections that the findings and the checks of :func:`node_stop_gates` read."""
 
+_BLOCKING_FLAGS = ("noup", "norecover")
+"""With one of these flags, the OSDs of a rebooted node never catch up."""
+_OUTAGE_STATES = frozenset({"undersized", "degraded"})
+"""The placement group states that a down OSD causes."""
 _SECONDS = 30.0
 _TIMEOUT = 60.0
 _OSD_UP_TIMEOUT = 1800.0
@@ -71,6 +75,42 @@ def findings(facts: ClusterFacts, nodes: Sequence[str]) -> Iterator[Finding]:
             yield CEPH_STATUS_UNKNOWN.finding(
                 node, f"it is unknown whether the Ceph services on {node} can be stopped safely", [known.why]
             )
+    dump = ceph_health.status_and_osd_map(facts)[1].value
+    if dump and not set(ceph_health.osd_hosts(facts).values()).isdisjoint(nodes):
+        for pool in (pool for pool in dump.pools if (pool.size, pool.min_size) == (2, 1)):
+            message = f"Ceph pool {pool.name} (size 2, min_size 1) runs on a single replica while a node is down"
+            yield SINGLE_REPLICA_DURING_OUTAGE.finding(pool.name, message, pool=pool.name)
+
+
+def recovery_findings(facts: ClusterFacts, nodes: Sequence[str]) -> Iterator[Finding]:
+    """Yield a finding if a fault would fail the wait for Ceph after the reboot of the first of *nodes*.
+
+    A daemon that is down on the first node is no such fault, because the reboot may repair it. Nothing is added to a
+    refusal by Ceph itself.
+    """
+    if state_before(facts, nodes) is None:
+        return
+    if all(ceph_health.is_stop_not_refused(facts, node=node).met for node in nodes) and (
+        obstacles := list(_recovery_obstacles(facts, nodes[0]))
+    ):
+        message = f"the run would stop after the reboot of {nodes[0]}, because Ceph is not healthy"
+        yield REBOOT_CANNOT_FINISH.finding(facts.cluster or "cluster", message, obstacles)
+
+
+def _recovery_obstacles(facts: ClusterFacts, first: str) -> Iterator[str]:
+    seen_status, seen_dump = ceph_health.status_and_osd_map(facts)
+    status, dump = seen_status.value, seen_dump.value
+    if status is None or dump is None:
+        return
+    returning = [node for node in ceph_faults.down_monitors(facts, status).values() if node == first]
+    if len(status.quorum_names) + len(returning) < status.monitors:
+        yield ceph_health.all_monitors_in_quorum(facts).why
+    is_own_outage = set(ceph_faults.down_osds(facts).values()) == {first}
+    if not (pgs := ceph_health.all_pgs_clean(facts, tolerated=_OUTAGE_STATES if is_own_outage else ())).met:
+        yield pgs.why
+    if "OSD_FULL" in status.checks:
+        yield "a full OSD cannot recover"
+    yield from (f"the Ceph {flag} flag is set" for flag in _BLOCKING_FLAGS if flag in dump.flags)
 
 
 def state_before(facts: ClusterFacts, nodes: Collection[str]) -> CephBefore | None:

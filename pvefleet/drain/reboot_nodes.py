@@ -135,6 +135,7 @@ class Reboot(Procedure[Premise]):
             yield from update_need.cheaper_remedies(facts, self.nodes, update=self.update)
         idle = self._idle_nodes(facts)
         yield from node_outage.findings(facts, order, self.drain_options, here="", command=command, idle=idle)
+        yield from ceph_steps.recovery_findings(facts, order)
         for node in (name for name in order if self._runs_on(facts, name)):
             yield RESUME_FROM_ANOTHER_HOST.finding(
                 node, f"{node} is rebooted last, after you resume the run from another host"

@@ -44,8 +44,9 @@ _SERVICES = (
 _OFFLINE = (
     *(node.NODE_DOWN, node.NOT_MEMBER_BUT_RESPONDS, node.UNREACHABLE_BUT_MEMBER, node.NODE_STATE_UNKNOWN),
     *(node.RESPONSE_INCOMPLETE, node.LOGIN_HANGS, node.LOGIN_REFUSED, quorum.JUST_BOOTED),
-    *(ceph.OSD_DOWN, STORAGE_NOT_ONLINE),
+    *(ceph.OSD_DOWN, ceph.MONITOR_DOWN, STORAGE_NOT_ONLINE),
 )
+_CEPH_STOPPED = (ceph.NO_MONITOR_QUORUM, ceph.NO_MANAGER, ceph.PGS_INACTIVE)
 _DELAYED_JOBS = (replication.REPLICATION_FAILED, replication.REPLICATION_OVERDUE, replication.REPLICATION_STALLED)
 _CONF_RELOAD = (config.CONF_VERSIONS_DIFFER, config.CONF_NOT_LOADED, config.CONF_COPIES_DIFFER)
 _QDEVICE = (quorum.QDEVICE_NOT_CONNECTED, quorum.QDEVICE_NOT_RUNNING, quorum.QDEVICE_WITHOUT_VOTE)
@@ -74,6 +75,7 @@ def outage(*names: str) -> tuple[Expected, ...]:
         for expected in (
             *service_restarts(name),
             Expected(_OFFLINE, name),
+            Expected((ceph.PGS_DEGRADED,), until=END_OF_RUN),
             Expected((health.NTP_NOT_SYNCHRONIZED,), name, lingers=_CATCH_UP),
         )
     )
@@ -82,7 +84,7 @@ def outage(*names: str) -> tuple[Expected, ...]:
 def cluster_shutdown(*names: str) -> tuple[Expected, ...]:
     """Return what is expected from the moment that these nodes are powered off until the last node is."""
     offline = (Expected(_OFFLINE, name, END_OF_RUN) for name in names)
-    return (*outage(*names), *offline, Expected((quorum.QUORUM_LOST,), until=END_OF_RUN))
+    return (*outage(*names), *offline, Expected((quorum.QUORUM_LOST, *_CEPH_STOPPED), until=END_OF_RUN))
 
 
 def upgrade(name: str) -> tuple[Expected, ...]:
@@ -140,5 +142,5 @@ HA_DISARMED = (Expected((ha.HA_DISARMED,), until="ha/arm"),)
 """From disarming HA until it is armed again."""
 HA_ARMING = (Expected((ha.HA_DISARMED, ha.NO_CRM_MASTER, ha.IDLE_LRM_UNRESPONSIVE, ha.LRM_UNRESPONSIVE)),)
 """While the CRM and the LRMs take their locks again."""
-CLUSTER_START = (*outage(""), *HA_DISARMED)
+CLUSTER_START = (*outage(""), *HA_DISARMED, Expected(_CEPH_STOPPED, until=END_OF_RUN))
 """While all nodes boot and form the cluster."""

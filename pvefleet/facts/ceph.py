@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from parsers import ceph_osd_dump, ceph_osd_ok_to_stop, ceph_status
+from parsers import ceph_osd_dump, ceph_osd_ok_to_stop, ceph_osd_tree, ceph_status
 from parsers.ceph_osd_dump import OsdDump
 from parsers.ceph_osd_ok_to_stop import OkToStop
+from parsers.ceph_osd_tree import CrushHost
 from parsers.ceph_status import CephStatus
 from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
@@ -43,12 +44,14 @@ class CephFacts:
 
     Attributes:
         noout_by: the run that has set ``noout``; empty if no run has.
+        hosts: the hosts of the CRUSH map. It also has the OSDs whose disk was already dead when their node booted.
     """
 
     daemons: Seen[CephDaemons]
     status: Seen[CephStatus] | None = None
     osds: Seen[OsdDump] | None = None
     noout_by: Seen[str] | None = None
+    hosts: Seen[tuple[CrushHost, ...]] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,6 +90,7 @@ SOURCES = (
     _DAEMONS_SOURCE,
     Source("ceph-status", _if_daemons_exist(_MONITORS, "status --format json"), _SECONDS, needs_pmxcfs=True),
     Source("ceph-osds", _if_daemons_exist(_MONITORS, "osd dump --format json"), _SECONDS, needs_pmxcfs=True),
+    Source("ceph-tree", _if_daemons_exist(_MONITORS, "osd tree --format json"), _SECONDS, needs_pmxcfs=True),
     Source("ceph-noout", _if_daemons_exist(_MONITORS, f"config-key get {NOOUT_KEY}"), _SECONDS, needs_pmxcfs=True),
 )
 STOP_SOURCES = (
@@ -108,6 +112,10 @@ def parse_ceph(answers: Answers) -> CephFacts:
         status=answers.read("ceph-status", "ceph status", ceph_status.read),
         osds=answers.read("ceph-osds", "ceph osd dump", ceph_osd_dump.read),
         noout_by=_noout_by(answers),
+        # Recordings of 0.2.0 do not have this source.
+        hosts=answers.read("ceph-tree", "ceph osd tree", ceph_osd_tree.read)
+        if "ceph-tree" in answers.by_name
+        else None,
     )
 
 

@@ -38,7 +38,94 @@ OSDS_DOWN_WITH_NODE = Kind(
 
 CEPH_FULL = Kind(
     "CEP-W-0005",
-    "Ceph is full or nearly full",
-    "A single full OSD blocks all writes to its pools, and guests with disks in those pools hang.",
+    "Ceph is nearly full",
+    "Ceph may be unable to recover from a disk failure. A single full OSD blocks all writes to its pools, and "
+    "guests with disks in those pools hang.",
     "Follow the runbook for a full Ceph cluster: `pvefleet runbook.show ceph-full`",
+)
+
+NO_MONITOR_QUORUM = Kind(
+    "CEP-E-0006",
+    "Ceph monitors do not respond",
+    "Ceph responds only while more than half of its monitors run and reach each other. Without monitor quorum, guests "
+    "with disks on Ceph cannot start, and running guests hang sooner or later.",
+    "Follow the runbook for Ceph without monitor quorum: `pvefleet runbook.show ceph-no-quorum`",
+)
+
+MONITOR_DOWN = Kind(
+    "CEP-W-0007",
+    "Ceph monitor is down",
+    "The remaining monitors have quorum, but Ceph may stop if another one fails. Common causes are a full root file "
+    "system, a wrong clock, and a fault of the Ceph network.",
+    "Read the monitor's log on {subject}: `journalctl -b -n 30 -u {unit}`",
+)
+
+NO_MANAGER = Kind(
+    "CEP-W-0008",
+    "Ceph has no active manager",
+    "Guests keep running, but the reported state of the placement groups is stale, and Ceph cannot tell whether an "
+    "OSD can be stopped safely.",
+    "On each node that has a manager: `systemctl reset-failed 'ceph-mgr@*' && systemctl restart ceph-mgr.target`",
+)
+
+PGS_INACTIVE = Kind(
+    "CEP-E-0009",
+    "Ceph placement groups are inactive",
+    "Too few OSDs with current data are up. Guests hang when they access the data in these placement groups. Do not "
+    "destroy an OSD that is down: it may hold the only current replica.",
+    "Follow the runbook for inactive placement groups: `pvefleet runbook.show ceph-inactive-pgs`",
+)
+
+PGS_DAMAGED = Kind(
+    "CEP-E-0010",
+    "Ceph placement groups are damaged",
+    "A scrub has found replicas that differ or cannot be read, usually because a disk is failing.",
+    "Follow the runbook for inconsistent placement groups: `pvefleet runbook.show ceph-inconsistent-pgs`",
+)
+
+HEALTH_ERROR = Kind(
+    "CEP-E-0011",
+    "Ceph reports HEALTH_ERR",
+    "A Ceph health check that has no finding of its own reports an error.",
+    "Read the details on {node}: `ceph health detail`",
+)
+
+WRITES_BLOCKED = Kind(
+    "CEP-E-0012",
+    "Ceph is full and blocks writes",
+    "An OSD has reached the full ratio, or a pool its quota. Guests with disks in the affected pools hang when they "
+    "write.",
+    "Follow the runbook for a full Ceph cluster: `pvefleet runbook.show ceph-full`",
+)
+
+PGS_DEGRADED = Kind(
+    "CEP-W-0013",
+    "Ceph data has too few replicas",
+    "All OSDs are up. Either Ceph is still recovering, or a pool needs more nodes with OSDs than the cluster has.",
+    "On {node}, check that the number of degraded objects falls: `ceph status`",
+)
+
+REBOOT_CANNOT_FINISH = Kind(
+    "CEP-W-0014",
+    "Ceph is not healthy enough to finish the reboot",
+    "After each reboot, the run waits for all monitors and for clean placement groups. Unless this fault clears by "
+    "itself, the run stops there, with the noout flag set.",
+    "Repair Ceph first, or wait until it has recovered: `pvefleet cluster.check`",
+    acceptable=True,
+)
+
+SINGLE_REPLICA_DURING_OUTAGE = Kind(
+    "CEP-W-0015",
+    "Ceph pool runs on a single replica while a node is down",
+    "A pool with size 2 and min_size 1 keeps accepting writes on its last replica. If that disk fails before Ceph has "
+    "recovered, the data is lost.",
+    "If Ceph has three nodes and enough free space, add a replica: `ceph osd pool set {pool} size 3 && ceph osd pool "
+    "set {pool} min_size 2`",
+)
+
+NO_MONITOR_READ = Kind(
+    "CEP-W-0016",
+    "Ceph's state is unknown",
+    "Ceph is queried only on nodes that have a monitor. These nodes are offline, or missing from hosts.toml.",
+    "Check Ceph on {subject}: `ceph --connect-timeout 20 status`",
 )

@@ -7,6 +7,7 @@ import shlex
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
+from pvefleet.cluster.ceph_health import HEALTHY_PG_STATES
 from pvefleet.core.formatting import listed
 from pvefleet.runbooks.filled import Check, Condition, NativeCommand
 from pvefleet.runbooks.values import GuestValue, NodeValue
@@ -15,6 +16,10 @@ _QUORATE = "corosync-quorumtool -s | grep -q '^Quorate: *Yes'"
 _WRITABLE = "timeout 5 stat -c %A /etc/pve/local | grep -q ^lrw"
 _OSDS_CAN_STOP = "cat /var/lib/ceph/osd/*/whoami 2>/dev/null | xargs -r timeout 20 ceph osd ok-to-stop"
 _MONITORS_CAN_STOP = "ls /var/lib/ceph/mon 2>/dev/null | cut -d - -f 2- | xargs -r timeout 20 ceph mon ok-to-stop"
+_OSDS_CAN_STOP_CHECK = Check(
+    "timeout 20 ceph osd ok-to-stop $(cat /var/lib/ceph/osd/*/whoami)", (('"ok_to_stop":true',),)
+)
+_CLEAN_PGS = rf"[0-9]+ active\+clean(\+({'|'.join(sorted(HEALTHY_PG_STATES - {'active', 'clean'}))}))*"
 _STATUS = "corosync-quorumtool -s"
 _LINKS = Check("corosync-cfgtool -s", (("connected",),), ("disconnected",))
 
@@ -120,10 +125,43 @@ class Conditions:
         )
 
     def ceph_without(self, node: NodeValue) -> ConditionSet:
-        """Require that Ceph allows the OSDs and the monitor of *node* to stop. These are separate conditions."""
-        osds = self._for_each_node(node, _("Ceph confirms that the OSDs of {node} can stop"), _OSDS_CAN_STOP)
-        monitors = self._for_each_node(node, _("Ceph confirms that the monitor of {node} can stop"), _MONITORS_CAN_STOP)
-        return ConditionSet(monitors.conditions + osds.conditions)
+        """Require that Ceph allows the OSDs and the monitor of *node* to stop. These are separate conditions.
+
+        A run looks for the node's daemons when it tests. A printout first confirms that a node still has none.
+        """
+        if node.monitors:
+            ask = f"timeout 20 ceph mon ok-to-stop {shlex.join(node.monitors)}"
+            words, check = (
+                _("Ceph confirms that the monitor of {node} can stop"),
+                Check(ask, (("quorum … preserved",),)),
+            )
+        else:
+            words, check = _("{node} has no Ceph monitor that must keep running"), _no_ceph_file("store.db")
+        monitors = self._for_each_node(node, words, _MONITORS_CAN_STOP, check)
+        if node.osds:
+            words, check = _("Ceph confirms that the OSDs of {node} can stop"), _OSDS_CAN_STOP_CHECK
+        else:
+            words, check = _("{node} has no Ceph OSD that must keep running"), _no_ceph_file("whoami")
+        return ConditionSet(monitors.conditions + self._for_each_node(node, words, _OSDS_CAN_STOP, check).conditions)
+
+    def ceph_quorum(self, node: NodeValue) -> ConditionSet:
+        """Require that the Ceph monitors answer *node*, which they do only with quorum."""
+        check = Check("timeout 20 ceph mon stat", (("leader … quorum",),))
+        test = f"{check.command} | grep -q 'leader.*quorum'"
+        return self._for_each_node(node, _("the Ceph monitors have quorum"), test, check)
+
+    def ceph_clean(self, node: NodeValue) -> ConditionSet:
+        """Require that all placement groups are active and clean. Only a manager answers, so no state is stale."""
+        note = _("shows no state but `active+clean`, optionally with `+scrubbing`, `+deep`, `+snaptrim` or `+remapped`")
+        check = Check("timeout 20 ceph pg stat", note=self.say(note))
+        test = f"{check.command} | grep -qE '^[0-9]+ pgs: ({_CLEAN_PGS}, )*{_CLEAN_PGS};'"
+        return self._for_each_node(node, _("all Ceph placement groups are active+clean"), test, check)
+
+    def ceph_osds_up(self, node: NodeValue) -> ConditionSet:
+        """Require that no OSD is down, not even one that is out and therefore fails no health check."""
+        check = Check("timeout 20 ceph osd tree down", (("STATUS",),), ("down",))
+        test = f'tree=$({check.command}) && ! echo "$tree" | grep -qw down'
+        return self._for_each_node(node, _("all Ceph OSDs are up"), test, check)
 
     def storage_active(self, nodes: NodeValue | Iterable[NodeValue], storage: str) -> ConditionSet:
         """Require that *storage* is active or disabled on each node."""
@@ -180,6 +218,10 @@ def _command_on(node: NodeValue, line: str) -> NativeCommand:
 
 def _unit_check(unit: str, *states: str) -> Check:
     return Check(f"systemctl is-active {shlex.quote(unit)}", (states,))
+
+
+def _no_ceph_file(name: str) -> Check:
+    return Check(f"find /var/lib/ceph -name {name}", is_silent=True)
 
 
 def _running_checks(guests: Iterable[GuestValue]) -> Iterable[Check]:

@@ -168,6 +168,15 @@ def _ceph_in_use(facts: ClusterFacts) -> Iterable[_Failure]:
     return () if any(node_daemons and node_daemons.osds for node_daemons in daemons) else _ceph_daemons(facts)
 
 
+def _ceph_tree(facts: ClusterFacts) -> Iterable[_Failure]:
+    """Only the CRUSH map has the OSDs of an offline node. Without monitor quorum, a finding reports the silence."""
+    queried = [(node, node.ceph) for node in facts.responding_nodes if node.ceph and node.ceph.status]
+    if any(ceph.hosts and ceph.hosts.value is not None for _, ceph in queried):
+        return ()
+    answering = ((node, ceph.hosts) for node, ceph in queried if ceph.status and ceph.status.value)
+    return [failure for node, hosts in answering for failure in _failed(node, (hosts,))][:1]
+
+
 def _backups(facts: ClusterFacts) -> Iterator[_Failure]:
     for node in facts.responding_nodes:
         yield from _failed(node, (node.backups,))
@@ -203,7 +212,8 @@ _DEPENDENCIES: tuple[tuple[Kind, _Failures, str], ...] = (
     (_OPTIONAL, _ha_file("rules"), ".refuge"),
     (_OPTIONAL, _guest_states, ".running .stopped"),
     (_OPTIONAL, _job_states, ".displaced .unreplicated"),
-    (_OPTIONAL, _ceph_daemons, ".osds"),
+    (_OPTIONAL, _ceph_daemons, ".osds .monitors ceph_without"),
+    (_OPTIONAL, _ceph_tree, ".osds"),
     (_OPTIONAL, _backups, ".backup .backup_node"),
     (_OPTIONAL, _on_every_node(lambda node: node.version), "release .failback"),
 )

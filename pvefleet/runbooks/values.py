@@ -45,6 +45,8 @@ class NodeValue:
     votes: int = 1
     answers: bool = False
     osds: tuple[int, ...] = ()
+    monitors: tuple[str, ...] = ()
+    """The IDs of the node's Ceph monitors; empty if the node does not respond."""
     others: list[NodeValue] = field(default_factory=list)
     """The other nodes: quorate nodes first, then responding nodes."""
     guests: list[GuestValue] = field(default_factory=list)
@@ -237,7 +239,8 @@ def _node(facts: ClusterFacts, entry: NodeEntry) -> NodeValue:
         bmc=str(entry.bmc.endpoint) if entry.bmc else "",
         votes=peer.votes if peer else 1,
         answers=any(node.name == entry.name for node in facts.responding_nodes),
-        osds=daemons.osds if daemons else (),
+        osds=tuple(sorted(osd for osd, host in ceph_health.osd_hosts(facts).items() if host == entry.name)),
+        monitors=daemons.monitors if daemons else (),
     )
 
 

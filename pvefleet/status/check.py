@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from operator import attrgetter, itemgetter
 
 from pvefleet.certificates.checks import certificate_findings
-from pvefleet.cluster import ceph_health
+from pvefleet.cluster import ceph_faults, ceph_health
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.overload import adjust_for_overload
 from pvefleet.cluster.report_fields import common_fields, sort_by_severity
@@ -61,7 +61,7 @@ def all_checks(
         HealthCheck(_guest_findings, optional=guests),
         HealthCheck(lambda facts: best_practice_findings(facts, membership(facts)), optional=(*guests, ROOM)),
         HealthCheck(ceph_health.noout_findings, optional=(CEPH,)),
-        HealthCheck(ceph_health.ceph_fault_findings, optional=(CEPH,)),
+        HealthCheck(ceph_faults.fault_findings, optional=(CEPH,)),
         *storage_checks.CHECKS,
         *alert_checks.CHECKS,
         *backup_checks(objectives, is_waived),
@@ -109,6 +109,8 @@ def check_report(
     # Several checks read the same source, and each reports its failure.
     found += source_findings(facts)
     found = list(dict.fromkeys(adjust_for_overload(facts, [*found, *timeout_findings(facts, found)])))
+    explained = ceph_faults.explained_timeouts(facts)
+    found = [finding for finding in found if finding not in explained]
     asked_for = sort_by_severity(_without_duplicates(select_findings(facts, checks, found, only) if only else found))
     covers = [(finding, _covering_waivers(finding, valid)) for finding in asked_for]
     open_ = [finding for finding, covering in covers if not covering]

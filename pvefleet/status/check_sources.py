@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
+from pvefleet.cluster import ceph_faults
 from pvefleet.cluster.membership import in_no_cluster, membership
 from pvefleet.cluster.node_health import unread_source_findings
 from pvefleet.cluster.overload import FROM_COROSYNC
@@ -64,12 +65,7 @@ def source_findings(facts: ClusterFacts) -> Iterator[Finding]:
         signed = observations_at(node, ("certificates.signed",))
         yield from unread_source_findings(node, (seen for seen in signed if seen.kind is ProblemKind.TIMED_OUT))
         yield from unread_source_findings(node, observations_at(node, ("ceph.daemons",)))
-    with_ceph = [node for node in facts.responding_nodes if node.ceph and node.ceph.daemons.value]
-    for path in ("ceph.status", "ceph.osds", "ceph.noout_by"):
-        # Every monitor in quorum gives the same answer, so one answer is enough.
-        if all(seen.problem for node in with_ceph for seen in observations_at(node, (path,))):
-            for node in with_ceph:
-                yield from unread_source_findings(node, observations_at(node, (path,)))
+    yield from ceph_faults.unread_findings(facts)
 
 
 def select_findings(

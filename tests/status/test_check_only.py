@@ -87,12 +87,12 @@ def test_only_leaves_out_the_sources_of_other_areas() -> None:
     assert findings(world) == [UNREAD]
 
 
-@pytest.mark.parametrize("answer", [TIMEOUT, (1, "", "RADOS timed out (error connecting to the cluster)")])
-def test_only_cep_reports_monitors_that_do_not_answer(answer: tuple[int, str, str]) -> None:
-    world = World(3)
-    world["pve02"].overrides |= {"ceph-daemons": (0, "mon pve02\n", ""), "ceph-status": answer, "ceph-osds": answer}
+def test_only_cep_reports_queries_that_fail() -> None:
+    world, failure = World(3), (1, "", "RADOS permission denied (error connecting to the cluster)")
+    world["pve02"].overrides |= dict.fromkeys(("ceph-status", "ceph-osds", "ceph-tree"), failure)
+    world["pve02"].overrides["ceph-daemons"] = (0, "mon pve02\n", "")
 
-    assert findings(world, "CEP") == [UNREAD, UNREAD]
+    assert findings(world, "CEP") == [UNREAD] * 3
 
 
 @pytest.mark.parametrize(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 from dataclasses import dataclass, field
 from functools import partial
@@ -76,6 +77,16 @@ class DrainWorld(FailoverWorld):
 
     def _ceph_osds(self, node: WorldNode) -> tuple[int, str, str]:
         return self._monitor(node, "osd", "dump", "--format", "json")
+
+    def _ceph_tree(self, node: WorldNode) -> tuple[int, str, str]:
+        code, out, err = self._ceph_status(node)
+        if code or not out:
+            return code, out, err
+        hosts = (
+            {"name": host.name, "type": "host", "children": list(map(int, self._osds(host)))}
+            for host in self.nodes.values()
+        )
+        return 0, json.dumps({"nodes": [host for host in hosts if host["children"]], "stray": []}), ""
 
     def _ceph_noout(self, node: WorldNode) -> tuple[int, str, str]:
         return self._monitor(node, "config-key", "get", "pvefleet/noout")

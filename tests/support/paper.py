@@ -42,6 +42,12 @@ def gives_result(result: str, status: int, output: str) -> bool:
         if votes := _SPARE_VOTES.fullmatch(clause):
             found = dict(re.findall(r"^(Total votes|Quorum): +(\d+)", output, re.MULTILINE))
             return len(found) == 2 and int(found["Total votes"]) - int(found["Quorum"]) >= int(votes[1])
+        if clause.startswith("shows no state but "):
+            base, *optional = re.findall("`([^`]+)`", clause)
+            states = re.findall(r"\d+ ([a-z_+]+)[,;]", output.partition(" pgs: ")[2].partition(";")[0] + ";")
+            return bool(states) and all(
+                re.sub("|".join(map(re.escape, optional)), "", state) == base for state in states
+            )
         if clause.startswith("shows "):
             return all(any(map(shows, re.findall("`([^`]+)`", group))) for group in clause.split(", and "))
         if clause.startswith("does not show "):

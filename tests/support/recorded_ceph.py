@@ -1,14 +1,59 @@
-"""Answers of Ceph 18.2.7 to ``ok-to-stop`` for pve01, recorded in several states of a three-node cluster."""
+"""Answers of Ceph 18.2.7, recorded in several states of a cluster with a monitor and one OSD on each of three nodes."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
+from tests.support.drain_stage import DrainWorld, with_ceph
+
 _FIXTURES = Path(__file__).parents[1] / "fixtures/ceph-18.2/ok-to-stop"
 
 
 def ok_to_stop(state: str, daemons: str) -> tuple[int, str, str]:
-    """Return exit code, stdout and stderr. *daemons* is ``osds`` or ``monitors``."""
+    """Return exit code, stdout and stderr for pve01. *daemons* is ``osds`` or ``monitors``."""
     paths = (_FIXTURES / f"{state}.stop-{daemons}-pve01.{suffix}" for suffix in ("rc", "out", "err"))
     code, out, err = (path.read_text() if path.exists() else "" for path in paths)
     return int(code), out, err
+
+
+def recorded(state: str) -> DrainWorld:
+    """Return a cluster whose monitors give the recorded status and OSD map. Every node may stop."""
+    world = with_ceph()
+    assert world.ceph is not None
+    world.ceph.osds = {str(osd): name for osd, name in enumerate(world.nodes)}
+    for source in ("status", "osds"):
+        text = (_FIXTURES.with_name("states") / f"{state}.{source}.json").read_text()
+        for node in world.nodes.values():
+            node.overrides[f"ceph-{source}"] = (0, text, "")
+    if state == "host-dead":
+        world.kill("pve03")
+    return world
+
+
+def edited(world: DrainWorld, source: str, old: str, new: str) -> DrainWorld:
+    """Replace *old* in the recorded answer of *source*, for a state that was not recorded."""
+    for node in world.nodes.values():
+        code, text, error = node.overrides[source]
+        assert old in text
+        node.overrides[source] = (code, text.replace(old, new), error)
+    return world
+
+
+def without_quorum() -> DrainWorld:
+    """Return a cluster in which every query times out, as it does while two of the three monitors are stopped."""
+    world = recorded("healthy")
+    for node in world.nodes.values():
+        node.overrides |= dict.fromkeys(("ceph-status", "ceph-osds", "ceph-tree", "ceph-noout"), (124, "", ""))
+    return world
+
+
+def with_other_error() -> DrainWorld:
+    """Return a cluster with a HEALTH_ERR that has no finding of its own."""
+    old = '"MGR_MODULE_DEPENDENCY":{"severity":"HEALTH_WARN"'
+    return edited(recorded("healthy"), "ceph-status", old, '"MON_DISK_CRIT":{"severity":"HEALTH_ERR"')
+
+
+def degraded_with_all_osds_up() -> DrainWorld:
+    """Return a cluster that is recovering after an OSD has come back."""
+    world = edited(recorded("osd-down"), "ceph-status", '"num_up_osds":2', '"num_up_osds":3')
+    return edited(world, "ceph-osds", '"up":0', '"up":1')

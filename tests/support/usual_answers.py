@@ -141,7 +141,9 @@ class UsualAnswers:
         return 0, "", ""
 
     _replication_running = _replication_logs = _guest_pools = _guest_ha = _nothing
-    _ceph_daemons = _ceph_status = _ceph_osds = _ceph_noout = _ceph_stop_osds = _ceph_stop_monitors = _nothing
+    _ceph_daemons = _ceph_status = _ceph_osds = _ceph_tree = _ceph_noout = _ceph_stop_osds = _ceph_stop_monitors = (
+        _nothing
+    )
 
     def _no_such_file(self, node: WorldNode) -> tuple[int, str, str]:
         return 44, "", ""

@@ -31,7 +31,7 @@ _SOURCE_SECONDS = 2.0
 _IDENTITY_SECONDS = 20.0
 _IDENTITY_SOURCES = frozenset({"uid", "machine", "pveversion", "authkey", "conf-local"})
 """The hand-over depends on these. They read local files, so they are slow only on an overloaded node."""
-_SLOW_SOURCES = frozenset({"ceph-status", "ceph-osds", "ceph-noout"})
+_SLOW_SOURCES = frozenset({"ceph-status", "ceph-osds", "ceph-tree", "ceph-noout"})
 _EXCHANGE_SECONDS = 5.0
 EXCHANGE_INTERVAL = 0.7
 _TICK_SECONDS = 0.02

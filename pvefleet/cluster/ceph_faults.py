@@ -1,0 +1,188 @@
+"""The findings of ``cluster.check`` about Ceph. Each cause is one finding, which lists its effects as evidence."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+from parsers.ceph_status import CephStatus
+from pvefleet.cluster import ceph_health
+from pvefleet.cluster.node_health import unread_source_findings
+from pvefleet.cluster.overload import is_unread_due_to_load
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count, listed
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.observation import ProblemKind, observations_at
+from pvefleet.findings import ceph
+
+_CLUSTER_WIDE = ("ceph.status", "ceph.osds", "ceph.hosts", "ceph.noout_by")
+"""The observations that every monitor in quorum answers identically."""
+_FULL = ("OSD_FULL", "POOL_FULL")
+_NEARLY_FULL = ("OSD_BACKFILLFULL", "OSD_NEARFULL", "PG_BACKFILL_FULL", "PG_RECOVERY_FULL")
+_UNAVAILABLE = ("PG_AVAILABILITY", "OBJECT_UNFOUND")
+_DAMAGED = ("PG_DAMAGED", "OSD_SCRUB_ERRORS")
+_INACTIVE_STATES = frozenset({"down", "incomplete", "peered", "stale"})
+"""Other inactive states, such as ``peering``, normally last seconds. They count once Ceph's health check fails."""
+_NODE_IS_DOWN = "Bring the node back, or follow the runbook: `pvefleet runbook.show ceph-dead-host`"
+
+
+def fault_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield the faults of Ceph, or the reason why its state is unknown."""
+    yield from _silence_findings(facts)
+    status = ceph_health.status_and_osd_map(facts)[0].value
+    down = down_osds(facts)
+    if status is None:
+        yield from _osd_findings(facts, down, [])
+        return
+    subject, node = _cluster(facts), next(iter(ceph_health.monitor_nodes(facts)), _cluster(facts))
+    degraded, monitors = _summaries(status, ("PG_DEGRADED",)), list(_monitor_findings(facts, status))
+    if inactive := _inactive_finding(facts, status, down):
+        # The fix for a down OSD would destroy it, although it may hold the only current replica.
+        yield inactive
+    else:
+        osds = list(_osd_findings(facts, down, degraded, monitors))
+        offline = {finding.subject for finding in osds if finding.code == ceph.OSDS_DOWN_WITH_NODE}
+        monitors = [finding for finding in monitors if finding.subject not in offline]
+        yield from osds
+        if degraded and status.osds_up == status.osds and status.has_manager is not False:
+            yield ceph.PGS_DEGRADED.finding(subject, "Ceph data has too few replicas", degraded, node=node)
+    yield from monitors
+    if status.has_manager is False:
+        yield ceph.NO_MANAGER.finding(subject, "Ceph has no active manager")
+    # Ceph also raises PG_DAMAGED for unfound objects, which a repair cannot bring back.
+    if "OSD_SCRUB_ERRORS" in status.checks or ("PG_DAMAGED" in status.checks and "OBJECT_UNFOUND" not in status.checks):
+        yield ceph.PGS_DAMAGED.finding(subject, "Ceph has damaged placement groups", _summaries(status, _DAMAGED))
+    if full := _summaries(status, _FULL):
+        yield ceph.WRITES_BLOCKED.finding(subject, "Ceph is full and blocks writes", full)
+    elif nearly_full := _summaries(status, _NEARLY_FULL):
+        yield ceph.CEPH_FULL.finding(subject, "Ceph is nearly full", nearly_full)
+    errors = [check.name for check in status.check_details if check.severity == "HEALTH_ERR" and not check.is_muted]
+    if other := [name for name in errors if name not in (*_FULL, *_DAMAGED)]:
+        message = f"Ceph reports HEALTH_ERR: {', '.join(other)}"
+        yield ceph.HEALTH_ERROR.finding(subject, message, _summaries(status, other), node=node)
+
+
+def unread_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield the failures of the queries that no monitor has answered. One answer is enough."""
+    nodes = [node for node in facts.responding_nodes if node.ceph and node.ceph.daemons.value]
+    for path in _CLUSTER_WIDE:
+        if all(seen.problem for node in nodes for seen in observations_at(node, (path,))):
+            for node in nodes:
+                yield from unread_source_findings(node, observations_at(node, (path,)))
+
+
+def explained_timeouts(facts: ClusterFacts) -> frozenset[Finding]:
+    """Return the findings about single queries that the finding about the monitors' silence replaces."""
+    return frozenset(
+        finding
+        for node in _silent_monitor_nodes(facts)
+        for finding in unread_source_findings(node, observations_at(node, _CLUSTER_WIDE))
+    )
+
+
+def down_osds(facts: ClusterFacts) -> dict[int, str]:
+    """Return the OSDs that are down, each with its node; the node is empty if it is unknown."""
+    dump, hosts = ceph_health.status_and_osd_map(facts)[1].value, ceph_health.osd_hosts(facts)
+    return {osd.id: hosts.get(osd.id, "") for osd in (dump.osds if dump else ()) if not osd.is_up}
+
+
+def down_monitors(facts: ClusterFacts, status: CephStatus) -> dict[str, str]:
+    """Return the monitors on responding nodes that are out of quorum, each with its node."""
+    if len(status.quorum_names) >= status.monitors:
+        return {}
+    daemons = {node: ceph_health.ceph_daemons_of(facts, node) for node in ceph_health.monitor_nodes(facts)}
+    return {
+        monitor: node
+        for node, node_daemons in daemons.items()
+        for monitor in (node_daemons.monitors if node_daemons else ())
+        if monitor not in status.quorum_names
+    }
+
+
+def _silent_monitor_nodes(facts: ClusterFacts) -> list[NodeFacts]:
+    """Return the monitor nodes on which Ceph timed out although the node is not overloaded; none if Ceph answered."""
+    if any(seen.value is not None for node in facts.responding_nodes for seen in observations_at(node, _CLUSTER_WIDE)):
+        return []
+    return [
+        node
+        for node in facts.responding_nodes
+        for seen in observations_at(node, ("ceph.status",))
+        if seen.kind is ProblemKind.TIMED_OUT and not is_unread_due_to_load(node, seen)
+    ]
+
+
+def _silence_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    if silent := [node.name for node in _silent_monitor_nodes(facts)]:
+        message = f"the Ceph monitors probably have no quorum: ceph status timed out on {listed(silent)}"
+        evidence = [f"{name} did not respond" for name in _offline_nodes(facts)]
+        yield ceph.NO_MONITOR_QUORUM.finding(_cluster(facts), message, evidence)
+    is_queried = any(node.ceph and node.ceph.status for node in facts.responding_nodes)
+    if not is_queried and (hosts := sorted(set(ceph_health.osd_hosts(facts).values()))):
+        message = f"could not read ceph status: {hosts[0]} has OSDs, but no responding node has a Ceph monitor"
+        yield ceph.NO_MONITOR_READ.finding(hosts[0], message)
+
+
+def _osd_findings(
+    facts: ClusterFacts, down: dict[int, str], effects: list[str], monitors: Collection[Finding] = ()
+) -> Iterator[Finding]:
+    """Yield a finding for each down OSD of a responding node, and one for all OSDs of each offline node."""
+    offline = _offline_nodes(facts)
+    by_node: dict[str, list[str]] = {}
+    for osd, node in down.items():
+        if node in offline or (offline and not node):
+            by_node.setdefault(node or _offline_subject(facts), []).append(f"osd.{osd}")
+        else:
+            yield ceph.OSD_DOWN.finding(str(osd), _describe_down_osd(osd, node), effects)
+    for subject, osds in by_node.items():
+        names = subject if subject in offline else ", ".join(offline)
+        message = f"Ceph OSDs are down ({ceph_health.abbreviated_list(osds)}), and {names} did not respond"
+        quorum = [finding.message for finding in monitors if finding.subject == subject]
+        yield ceph.OSDS_DOWN_WITH_NODE.finding(subject, message, [*quorum, *effects])
+
+
+def _monitor_findings(facts: ClusterFacts, status: CephStatus) -> Iterator[Finding]:
+    down = down_monitors(facts, status)
+    quorum = f"only {len(status.quorum_names)} of {status.monitors} Ceph monitors are in quorum"
+    for monitor, node in down.items():
+        message = f"the Ceph monitor on {node} is down"
+        yield ceph.MONITOR_DOWN.finding(node, message, [quorum], unit=f"ceph-mon@{monitor}")
+    if len(status.quorum_names) + len(down) < status.monitors:
+        fix = _NODE_IS_DOWN if _offline_nodes(facts) else "Find the missing monitor: `ceph health detail`"
+        yield ceph.MONITOR_DOWN.finding(_offline_subject(facts), quorum, fix=fix)
+
+
+def _inactive_finding(facts: ClusterFacts, status: CephStatus, down: dict[int, str]) -> Finding | None:
+    states = [
+        f"{count(number, 'placement group')}: {state}"
+        for state, number in status.pg_states
+        if not _INACTIVE_STATES.isdisjoint(state.split("+"))
+    ]
+    evidence = _summaries(status, _UNAVAILABLE) or states
+    if not evidence:
+        return None
+    by_node: dict[str, list[str]] = {}
+    for osd, node in down.items():
+        by_node.setdefault(node or "an unknown node", []).append(f"osd.{osd}")
+    causes = [f"down on {node}: {ceph_health.abbreviated_list(osds)}" for node, osds in by_node.items()]
+    return ceph.PGS_INACTIVE.finding(_cluster(facts), "some Ceph data is unavailable", [*evidence, *causes])
+
+
+def _describe_down_osd(osd: int, node: str) -> str:
+    return f"osd.{osd} on {node} is down" if node else f"osd.{osd} is down"
+
+
+def _summaries(status: CephStatus, names: Collection[str]) -> list[str]:
+    return [f"{check.name}: {check.summary}" for check in status.check_details if check.name in names]
+
+
+def _offline_nodes(facts: ClusterFacts) -> list[str]:
+    return [node.name for node in facts.nodes if not node.responded]
+
+
+def _offline_subject(facts: ClusterFacts) -> str:
+    """Return the subject for a daemon whose node is unknown: the offline node if there is only one."""
+    offline = _offline_nodes(facts)
+    return offline[0] if len(offline) == 1 else _cluster(facts)
+
+
+def _cluster(facts: ClusterFacts) -> str:
+    return facts.cluster or "cluster"

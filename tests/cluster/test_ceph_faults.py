@@ -1,0 +1,158 @@
+"""What cluster.check and the plan of node.reboot make of the recorded answers of a real Ceph."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from pvefleet.cluster import ceph_health
+from pvefleet.core.errors import ExitCode
+from pvefleet.core.finding import Finding
+from pvefleet.drain import ceph_steps
+from pvefleet.drain.reboot_nodes import Reboot
+from pvefleet.engine.acceptance import Accept
+from pvefleet.facts.ceph import CEPH
+from pvefleet.status.check import check_report
+from tests.support.drain_stage import DrainStage, DrainWorld, does
+from tests.support.recorded_ceph import degraded_with_all_osds_up, edited, recorded, with_other_error, without_quorum
+from tests.support.scenarios.drain import plan
+
+
+def checked(world: DrainWorld) -> tuple[Finding, ...]:
+    findings = check_report(world.facts(CEPH), only=["CEP"]).findings
+    return tuple(finding for finding in findings if not finding.code.startswith("NOD"))
+
+
+def codes(world: DrainWorld) -> list[str]:
+    return [finding.code for finding in checked(world)]
+
+
+@pytest.mark.parametrize(
+    ("state", "expected"),
+    [
+        ("healthy", []),
+        ("scrubbing", []),
+        ("scrub-overdue", []),
+        ("size2-min1", []),
+        ("mon-down", ["CEP-W-0007"]),
+        ("mgr-down", ["CEP-W-0008"]),
+        ("mgr-and-mon-down", ["CEP-W-0007", "CEP-W-0008"]),
+        ("mgr-down-osd-down", ["CEP-W-0003", "CEP-W-0008"]),
+        ("osd-down", ["CEP-W-0003"]),
+        ("osd-down-out", ["CEP-W-0003"]),
+        ("host-dead", ["CEP-W-0004"]),
+        ("size1-osd-lost", ["CEP-E-0009"]),
+        ("inconsistent", ["CEP-E-0010"]),
+        ("nearfull", ["CEP-W-0005"]),
+        ("full", ["CEP-E-0012"]),
+    ],
+)
+def test_each_cause_is_one_finding(state: str, expected: list[str]) -> None:
+    assert sorted(codes(recorded(state))) == expected
+
+
+def test_monitors_that_never_answer_are_one_critical_finding() -> None:
+    report = check_report(without_quorum().facts(CEPH), only=["CEP"])
+
+    assert [finding.code for finding in report.findings] == ["CEP-E-0006"]
+    assert report.exit_code is ExitCode.CRITICAL
+
+
+def test_osds_without_any_readable_monitor_are_not_reported_as_healthy() -> None:
+    world = recorded("healthy")
+    for osd, node in enumerate(world.nodes.values()):
+        node.overrides["ceph-daemons"] = (0, f"osd {osd}\n", "")
+
+    assert codes(world) == ["CEP-W-0016"]
+
+
+def test_any_other_error_is_reported_unless_it_is_muted() -> None:
+    (finding,) = checked(with_other_error())
+
+    assert (finding.code, finding.message) == ("CEP-E-0011", "Ceph reports HEALTH_ERR: MON_DISK_CRIT")
+    assert codes(edited(with_other_error(), "ceph-status", '"muted":false', '"muted":true')) == []
+
+
+def test_missing_replicas_are_reported_although_all_osds_are_up() -> None:
+    assert codes(degraded_with_all_osds_up()) == ["CEP-W-0013"]
+
+
+def test_a_disk_that_was_dead_at_boot_is_located_in_the_crush_map() -> None:
+    world = recorded("osd-down")
+    world["pve03"].overrides["ceph-daemons"] = (0, "mon pve03\n", "")
+
+    assert [finding.message for finding in checked(world)] == ["osd.2 on pve03 is down"]
+
+
+def test_a_dead_node_has_its_monitor_and_its_osds_in_one_finding() -> None:
+    (finding,) = checked(recorded("host-dead"))
+
+    assert finding.subject == "pve03"
+    assert finding.evidence[0] == "only 2 of 3 Ceph monitors are in quorum"
+
+
+def test_the_fix_for_a_down_monitor_names_its_unit() -> None:
+    (finding,) = checked(recorded("mon-down"))
+
+    assert (finding.subject, finding.commands) == ("pve03", ("journalctl -b -n 30 -u ceph-mon@pve03",))
+
+
+def test_unavailable_data_names_the_osd_and_does_not_lead_to_its_destruction() -> None:
+    (finding,) = checked(recorded("size1-osd-lost"))
+
+    assert "down on pve03: osd.2" in finding.evidence
+    assert "ceph-inactive-pgs" in finding.fix
+
+
+@pytest.mark.parametrize("state", ["mgr-down", "mgr-down-osd-down"])
+def test_placement_groups_are_not_clean_without_a_manager(state: str) -> None:
+    assert "no active manager" in ceph_health.all_pgs_clean(recorded(state).facts(CEPH)).why
+
+
+@pytest.mark.parametrize(
+    ("state", "nodes", "obstacle"),
+    [
+        ("healthy", ["pve01", "pve02"], ""),
+        ("scrub-overdue", ["pve01"], ""),
+        ("scrubbing", ["pve01"], ""),
+        ("inconsistent", ["pve01"], "active+clean+inconsistent"),
+        ("mgr-down", ["pve01"], "no active manager"),
+        ("full", ["pve01"], "a full OSD"),
+        ("osd-down", ["pve03", "pve01"], ""),
+        ("osd-down", ["pve01", "pve03"], "active+undersized+degraded"),
+        ("mon-down", ["pve03"], ""),
+        ("mon-down", ["pve01"], "only 2 of 3"),
+    ],
+)
+def test_a_fault_blocks_the_reboot_unless_the_first_reboot_can_repair_it(
+    state: str, nodes: list[str], obstacle: str
+) -> None:
+    findings = list(ceph_steps.recovery_findings(recorded(state).facts(*ceph_steps.READS), nodes))
+
+    assert [obstacle in finding.evidence[0] for finding in findings] == ([True] if obstacle else [])
+
+
+def test_a_flag_that_prevents_recovery_blocks_the_reboot() -> None:
+    world = edited(recorded("healthy"), "ceph-osds", '"flags":"', '"flags":"norecover,')
+
+    (finding,) = ceph_steps.recovery_findings(world.facts(*ceph_steps.READS), ["pve01"])
+
+    assert finding.evidence == ("the Ceph norecover flag is set",)
+
+
+def test_the_plan_is_refused_with_a_damaged_placement_group_until_the_risk_is_accepted(tmp_path: Path) -> None:
+    stage = DrainStage(tmp_path, recorded("inconsistent"), does)
+
+    (refusal,) = plan(stage, Reboot(("pve02",))).refusals
+    code, _, subject = refusal.partition(":")
+
+    assert code == "CEP-W-0014"
+    assert plan(stage, Reboot(("pve02",)), Accept(code, subject, "the repair is running")).refusals == ()
+
+
+def test_the_plan_warns_about_a_pool_that_would_run_on_one_replica(tmp_path: Path) -> None:
+    planned = plan(DrainStage(tmp_path, recorded("size2-min1"), does), Reboot(("pve02",)))
+
+    assert [finding.subject for finding in planned.findings if finding.code == "CEP-W-0015"] == ["two"]
+    assert planned.refusals == ()
