@@ -191,7 +191,7 @@ def _job_states(facts: ClusterFacts) -> Iterator[_Failure]:
 
 
 _ceph_daemons = _on_every_node(lambda node: node.ceph.daemons if node.ceph else None)
-_PLACED = ".target .refuge .unreplicated"
+_PLACED = ".target .refuge .unreplicated .failing_back"
 _CONFIGURED = f".onboot .datasets .storage .half_snapshots .lock .stopped {_PLACED}"
 _HA = f".ha .failback .ha_group {_PLACED}"
 _REPLICATED = f"jobs .jobs .displaced {_PLACED}"
@@ -203,7 +203,8 @@ _DEPENDENCIES: tuple[tuple[Kind, _Failures, str], ...] = (
     (_REQUIRED, _on_any_node(lambda node: node.replication.storages if node.replication else None), _CONFIGURED),
     (_REQUIRED, _on_any_node(lambda node: node.replication.jobs if node.replication else None), _REPLICATED),
     (_REQUIRED, _ha_file("resources"), _HA),
-    (_REQUIRED, _ha_file("groups"), ".failback .ha_group"),
+    (_REQUIRED, _ha_file("groups"), ".failback .ha_group .failing_back .ha_rules"),
+    (_REQUIRED, _ha_file("rules"), ".failing_back .ha_rules"),
     (_REQUIRED, _ceph_in_use, "ceph"),
     (_OPTIONAL, _membership, "nodes"),
     (_OPTIONAL, _corosync_conf, "links votes qdevice .links .votes .address .ssh .link_options"),
@@ -211,10 +212,10 @@ _DEPENDENCIES: tuple[tuple[Kind, _Failures, str], ...] = (
     (_OPTIONAL, placement_failures, _PLACED),
     (_OPTIONAL, _ha_file("rules"), ".refuge"),
     (_OPTIONAL, _guest_states, ".running .stopped"),
-    (_OPTIONAL, _job_states, ".displaced .unreplicated"),
+    (_OPTIONAL, _job_states, ".displaced .unreplicated .failing_back"),
     (_OPTIONAL, _ceph_daemons, ".osds .monitors ceph_without"),
     (_OPTIONAL, _ceph_tree, ".osds"),
     (_OPTIONAL, _backups, ".backup .backup_node"),
-    (_OPTIONAL, _on_every_node(lambda node: node.version), "release .failback"),
+    (_OPTIONAL, _on_every_node(lambda node: node.version), "release .failback .failing_back"),
 )
 """The finding, the function that lists failed sources, and the template values that depend on those sources."""

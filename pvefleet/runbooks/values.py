@@ -27,6 +27,7 @@ from pvefleet.guests.replication_jobs import effective_target
 from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.ha.resource_steps import pve_release
 from pvefleet.runbooks.ha_predictions import predict_ha_guests
+from pvefleet.runbooks.ha_rule_values import HaRuleValue, kept_together, rules_using_node
 from pvefleet.runbooks.unread_sources import placement_failures
 
 _NETWORK_STORAGE_TYPES = ("nfs", "cifs", "cephfs", "glusterfs", "pbs")
@@ -54,6 +55,7 @@ class NodeValue:
     """The replication jobs whose target is this node."""
     displaced: list[GuestValue] = field(default_factory=list)
     """The guests that HA or a failover has already moved away from this offline node, using their replicas."""
+    ha_rules: list[HaRuleValue] = field(default_factory=list)
 
     def __str__(self) -> str:
         return self.name
@@ -72,6 +74,12 @@ class NodeValue:
     def unreplicated(self) -> list[GuestValue]:
         """The guests that leave unreplicated data on this node when they fail over, including the displaced guests."""
         return [*(guest for guest in self.guests if guest.jobs and (guest.ha or guest.target)), *self.displaced]
+
+    @property
+    def failing_back(self) -> list[GuestValue]:
+        """The guests whose HA failback would overwrite unreplicated data on this node, their own or a partner's."""
+        affected = (partner for guest in self.unreplicated for partner in guest.together)
+        return [guest for guest in dict.fromkeys(affected) if guest.failback]
 
     @property
     def address(self) -> str:
@@ -114,6 +122,8 @@ class GuestValue:
     backup: str = ""
     backup_node: str = ""
     jobs: list[JobValue] = field(default_factory=list)
+    together: list[GuestValue] = field(default_factory=list)
+    """The HA guests that always move with this guest, including the guest itself."""
     _failover: Callable[[], str] = str
     _by_ha: Callable[[], str] = str
 
@@ -211,6 +221,7 @@ def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[st
     for offline in (node for node in facts.nodes if not node.responded and node.name in nodes):
         vmids = (guest.job.guest for guest in displaced_guests(facts, offline.name) if not guest.new_job)
         nodes[offline.name].displaced = [guests[vmid] for vmid in dict.fromkeys(vmids) if vmid in guests]
+    _add_ha_rules(facts, nodes, guests)
     releases = [version[:2] for node in facts.responding_nodes if (version := pve_release(node))]
     return {
         "cluster": cluster_name(facts),
@@ -227,6 +238,15 @@ def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[st
         "release": min(releases, default=(0, 0)),
         "votes": sum(node.votes for node in nodes.values()),
     }
+
+
+def _add_ha_rules(facts: ClusterFacts, nodes: Mapping[str, NodeValue], guests: Mapping[int, GuestValue]) -> None:
+    ha, pve_names = build_ha_model(facts, membership(facts)), {name: node.pve for name, node in nodes.items()}
+    for node in nodes.values():
+        node.ha_rules = list(rules_using_node(ha, node.name, pve_names))
+    managed = {guest.sid: guest for guest in guests.values() if guest.ha}
+    for sid, guest in managed.items():
+        guest.together = [managed[other] for other in sorted(kept_together(ha, sid)) if other in managed]
 
 
 def _node(facts: ClusterFacts, entry: NodeEntry) -> NodeValue:
