@@ -303,12 +303,12 @@ class Reboot(Procedure[Premise]):
         if not self.update:
             return report
         report = update_need.with_package_results(report, _update_counts(premise), observe)
-        notes = (
+        advice = (
             f"{row.node} did not boot kernel {row.kernel}; check its boot loader: proxmox-boot-tool kernel list"
             for row in report.packages
             if row.needs_reboot and report.state is RunState.DONE
         )
-        return replace(report, notes=(*report.notes, *notes))
+        return replace(report, next=(*report.next, *advice))
 
     def recovery(self, premise: Premise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
         """Name the guests that the run has stopped, and the nodes that it has not rebooted."""

@@ -74,7 +74,7 @@ def test_a_reboot_into_the_old_kernel_is_reported_instead_of_advising_another_re
     report = run(stage, Reboot(("pve02",), update=True, if_needed=True))
 
     assert (report.state, report.next_command, boots(stage)["pve02"]) == (RunState.DONE, "", 2)
-    assert report.notes[-1].startswith("pve02 did not boot kernel 6.14.8-2-pve")
+    assert report.next[-1].startswith("pve02 did not boot kernel 6.14.8-2-pve")
 
 
 def test_update_stops_at_a_service_that_does_not_return(stage: UpdateStage) -> None:
