@@ -20,6 +20,7 @@ from pvefleet.drain.emergency import record
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
 from pvefleet.engine import journal_copies
 from pvefleet.engine.journal import FORMAT, Entry, Header, run_state
+from pvefleet.facts.black_box import LastGuest, LastSeen
 from pvefleet.facts.last_shutdown import MARKER_FILE, MAX_WAIT_HOURS
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.ha.disarm import ArmHa
@@ -58,7 +59,6 @@ def with_agents(stage: SiteStage) -> SiteStage:
         directory = stage.root / "nodes" / name / "pvefleet"
         (directory / "agent").mkdir(parents=True, exist_ok=True)
         (directory / "agent" / "if-due").write_text(str(directory / Path(MARKER_FILE).name))
-        stage.world[name].overrides |= {"task-history": (0, "complete\n", ""), "boot-records": (0, "", "")}
     return stage
 
 
@@ -310,8 +310,8 @@ def after_emergency(folder: Path, *, record_age: float) -> SiteStage:
         started=at,
         fingerprint=fingerprint,
     )
-    boots = {"format": 1, "node": "pve02", "boot_id": "old", "before": None}
-    boots |= {"latest": {"at": NOW - 1000 - record_age, "fingerprint": "", "vmids": [100, 102, 103]}}
+    last_guests = tuple(LastGuest(vmid, "", "running", ()) for vmid in (100, 102, 103))
+    last_seen = LastSeen("pve02", NOW - 1000 - record_age, "", last_guests, boot_id="old")
     for name, vmid in (("pve01", 110), ("pve03", 104)):
         directory = stage.root / "nodes" / name / "pvefleet"
         journal_copies.write_header(directory / "runs", header)
@@ -322,7 +322,7 @@ def after_emergency(folder: Path, *, record_age: float) -> SiteStage:
         (directory / "runs" / run / record.RECORDS / f"{name}.json").write_text(node_record.line)
         (directory / "last-shutdown").write_text(f"{run} requested old 0\n")
         stage.world[name].overrides["last-shutdown"] = (0, f"{run} requested old 0\n", "")
-        stage.world[name].overrides["boot-records"] = (0, f"{json.dumps(boots)}\n", "")
+        stage.world[name].overrides["boot-records"] = (0, last_seen.line, "")
     (stage.root / "nodes/pve02/pvefleet/lease").write_text(f"{earlier}\t1\tsomebody\n")
     stage.cluster.shared.confs["pve01", "qemu", 110] += "lock: backup\n"
     power_on(stage)

@@ -22,6 +22,12 @@ class SiteStage(DrainStage):
     The order in which guests were shut down and started, and nodes went off, is what was :attr:`asked`.
     """
 
+    def __post_init__(self) -> None:
+        """Give each node an empty black box and task history."""
+        super().__post_init__()
+        for node in self.world.nodes.values():
+            node.overrides |= {"boot-records": (0, "", ""), "task-history": (0, "complete\n", "")}
+
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
         """Run a script with the node's own boot ID, uptime and clock, and show its shutdown marker to later polls."""
         home = self.root / "nodes" / name
