@@ -89,7 +89,9 @@ def _system(*names: str) -> tuple[str, ...]:
 _EDITS, _STEPS = _system("faults_in_edits"), _system("killed_at_every_step")
 _BOOKS = _system("every_runbook")
 _OF_CLUSTERS = tuple(f"tests/{room}" for room in ("joining", "certificates", "evidence", "engine"))
-_OF_GUESTS = tuple(f"tests/{room}" for room in ("guests", "snapshots", "replication", "failover", "views"))
+_OF_GUESTS = tuple(
+    f"tests/{room}" for room in ("guests", "guest_power", "snapshots", "replication", "failover", "views")
+)
 PARTS: tuple[Part, ...] = (
     Part("the lab behaves as Proxmox VE does", ("tests/lab", "tests/fleet")),
     Part("reports, guests and replication, also with nodes dead, cut off, frozen or hung", ("tests/system",)),

@@ -24,6 +24,7 @@ WITHOUT_ARGUMENTS = {
     1: """
         cluster.acme-plugin cluster.acme-register cluster.create cluster.discover cluster.qdevice-setup
         completion explain node.power parse
+        guest.console guest.reboot guest.resume guest.shutdown guest.stop guest.unlock
         ha.add ha.add-group ha.add-rule ha.disable ha.enable ha.maintenance ha.migrate ha.recover ha.relocate
         ha.remove ha.remove-group ha.remove-rule ha.set ha.set-group ha.set-rule
         replication.apply replication.create replication.delete replication.disable replication.enable
@@ -35,7 +36,7 @@ WITHOUT_ARGUMENTS = {
         cluster.acme-order cluster.add-link cluster.cert-delete cluster.cert-set cluster.change-link cluster.exec
         cluster.expected cluster.join cluster.refresh-node cluster.remove cluster.remove-link cluster.reset
         cluster.test-link cluster.wizard
-        guest.failback guest.failover guest.migrate guest.salvage guest.switchover
+        guest.failback guest.failover guest.migrate guest.salvage guest.start guest.switchover
         ha.what-if ha.wizard node.drain node.evidence node.prepare node.reboot node.shutdown node.ssh node.undrain
         node.update
     """,

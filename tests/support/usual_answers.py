@@ -154,6 +154,12 @@ class UsualAnswers:
     def _replication_storages(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "dir: local\n\tpath /var/lib/vz\n\nzfspool: local-zfs\n\tpool rpool/data\n", ""
 
+    def _boot_records(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, "", ""
+
+    def _task_history(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, "complete\n", ""
+
     def _guest_instances(self, node: WorldNode) -> tuple[int, str, str]:
         running = (vmid for vmid, status in node.vms.items() if status == "running")
         return 0, "".join(f"/run/qemu-server/{vmid}.pid:{4000 + vmid}\n" for vmid in running), ""
