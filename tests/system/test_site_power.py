@@ -8,6 +8,7 @@ import pytest
 
 from lab.client import Lab
 from tests.support.changing import Changing
+from tests.support.labs import replace_later
 from tests.support.scenarios.lab_ha import Ha, ha, is_well, lab_cluster
 from tests.support.scenarios.lab_maintenance import SETTLES, running
 from tests.support.waiting import wait_until
@@ -79,3 +80,30 @@ def test_a_start_waits_for_the_nodes(operator: Operator, lab: Lab, ha: Ha, tmp_p
 
     ha.until(is_well)
     assert wait_until(lambda: running(lab) == before, SETTLES), (running(lab), before)
+
+
+@pytest.mark.parametrize("lab_cluster", ["8"], indirect=True)
+def test_before_9_2_a_dead_and_a_drained_node_do_not_block_the_shutdown(
+    operator: Operator, lab: Lab, ha: Ha, tmp_path: Path
+) -> None:
+    replace_later()
+    before, boots = running(lab), ha.boots()
+    assert "pve02" not in before.values()
+    lab.kill("pve02")
+    lab.exec("pve01", ["ha-manager", "crm-command", "node-maintenance", "enable", "pve03"])
+    assert wait_until(lambda: 102 in running(lab, ["pve01"]), 2 * SETTLES)
+    shutdown = ("cluster.shutdown", "--accept", "SIT-W-0001:pve02=dead")
+    assert wait_until(lambda: operator.fab(*shutdown, "--plan").exit == 0, SETTLES)
+
+    operator.change(tmp_path / "one", *shutdown, "--confirm", "lab")
+
+    assert wait_until(lambda: is_dark(lab), 30)
+    assert ha.boots() == boots, "no watchdog has reset a node on the way"
+    for name in lab.names:
+        lab.start(name)
+    lab.wait_quorate()
+
+    operator.change(tmp_path / "two", "cluster.start")
+
+    assert running(lab).keys() == before.keys()
+    assert ("HAV-W-0008", "lab") not in operator.status().findings
