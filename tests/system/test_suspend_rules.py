@@ -19,7 +19,7 @@ __all__ = ["ha", "lab_cluster"]
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(500)]
 
 HOME = {131: "pve01", 132: "pve02", 133: "pve03"}
-NODE = "pve03"
+NODE = "pve02"
 
 
 def places(lab: Lab) -> dict[int, str]:
@@ -29,7 +29,7 @@ def places(lab: Lab) -> dict[int, str]:
 def test_a_drain_suspends_the_rule_until_the_undrain(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
     replace_later()
     for vmid, node in HOME.items():
-        code, output = sh(lab, node, f"qm create {vmid} --memory 64 && ha-manager add vm:{vmid} --state started")
+        code, output = sh(lab, node, f"qm create {vmid} --name vm{vmid} && ha-manager add vm:{vmid} --state started")
         assert code == 0, output
     assert wait_until(lambda: places(lab) == HOME, SETTLES)
     ha.until(is_well)
@@ -42,7 +42,7 @@ def test_a_drain_suspends_the_rule_until_the_undrain(operator: Operator, lab: La
     assert f"fab node.drain {NODE} --suspend-rules --plan" in refused.out
 
     operator.change(tmp_path / "drain", "node.drain", NODE, "--suspend-rules")
-    assert places(lab)[133] != NODE
+    assert places(lab)[132] != NODE
     assert "DRN-W-0010" in operator.fab("ha.status").out
 
     operator.change(tmp_path / "undrain", "node.undrain", NODE)
