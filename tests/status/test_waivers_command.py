@@ -45,7 +45,7 @@ def test_a_missing_file_is_no_waivers_unless_it_was_named(tmp_path: Path) -> Non
         ("2027-06-30", "2027-06-30T10:00:00", "expires"),
         ("ARC-W-0001", "ARC-W-9999", "ARC-W-9999"),
         ("owner", "onwer", "onwer"),
-        ('subject = "lab"', "subject = 3", "subject"),
+        ('subject = "lab"', "subject = true", "subject"),
         ("[[waiver]]", "[[waivers]]", "waivers"),
         ("[[waiver]]", "[waiver]", "waiver"),
         (GOOD, "waiver = [1]", "waiver 1 is not a table"),
