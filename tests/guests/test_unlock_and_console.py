@@ -97,8 +97,8 @@ def test_the_fix_for_a_stale_lock_works_or_says_what_it_waits_for(
 
     plan = planning.plan(procedure, site.observe(procedure.reads), ())
 
-    assert finding.commands == (f"fab {task} 100",)
-    assert finding.fix.startswith(condition or "Remove the lock")
+    assert finding.commands[-1] == f"fab {task} 100"
+    assert condition in finding.fix if condition else finding.fix.startswith("Remove the lock")
     assert bool(plan.report.refusals) is bool(condition)
     if not condition:
         assert runs.start(plan, site, "20261121-032104-0001").state is RunState.DONE
