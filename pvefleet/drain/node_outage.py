@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 from pvefleet.cluster import cluster_health, votes
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
+from pvefleet.cluster.vote_advice import missing_votes_fix
 from pvefleet.core.finding import Finding
 from pvefleet.corosync.restart_corosync import is_two_node_without_qdevice
 from pvefleet.drain import ceph_steps
@@ -50,7 +51,8 @@ def findings(
     yield from dict.fromkeys(findings_in_turn(facts, nodes, options, command, idle))
     if is_two_node_without_qdevice(facts):
         subject = facts.cluster or "cluster"
-        yield REBOOT_LOSES_QUORUM.finding(subject, "while one of the two nodes is down, the other node is not quorate")
+        message = "while one of the two nodes is down, the other node is not quorate"
+        yield REBOOT_LOSES_QUORUM.finding(subject, message, fix=missing_votes_fix(facts))
     else:
         yield from dict.fromkeys(finding for node in nodes for finding in votes.corosync_stop_findings(facts, node))
     for node in (member for member in facts.responding_nodes if member.name in nodes):
