@@ -158,7 +158,7 @@ def arm(c, off):
       pvefleet ha.arm
       pvefleet ha.arm --off pve03='power cables unplugged'
     """
-    from pvefleet.expected_votes.command import parse_off_statements
+    from pvefleet.evidence.command import parse_off_statements
     from pvefleet.ha.disarm import ArmHa
 
     return ArmHa(parse_off_statements(c.fleet, off))

@@ -105,13 +105,22 @@ def pause(c, run):
     return pause_run(c.fleet, run)
 
 
-@fleet(follows=True, help={"run": "ID of the run; required if several runs are open.", "yes": _YES})
-def clean(c, run="", yes=False):
+@fleet(
+    follows=True,
+    iterable=("off",),
+    help={
+        "run": "ID of the run; required if several runs are open.",
+        "yes": _YES,
+        "off": "NODE=HOW: how you know that NODE is powered off. Repeatable; not needed if its BMC confirms it.",
+    },
+)
+def clean(c, run="", yes=False, off=None):
     """Abort a run and revert its temporary settings.
 
     Each setting is reverted after the usual pre-checks, and the run is closed.
     Permanent changes are kept. Also releases a stale lease, such as that of a
-    process that was killed before its first step.
+    process that was killed before its first step. If a node of the run is down,
+    the lease is released first; repeat the command to revert the settings.
     Exit codes: same as run.resume.
 
       pvefleet run.clean
@@ -119,4 +128,4 @@ def clean(c, run="", yes=False):
     from pvefleet.app.change import ChangeOptions
     from pvefleet.app.runs import clean_run
 
-    return clean_run(c.fleet, run, ChangeOptions(yes=yes, as_json=c.as_json))
+    return clean_run(c.fleet, run, ChangeOptions(yes=yes, as_json=c.as_json), off=off or ())

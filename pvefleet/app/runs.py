@@ -12,16 +12,23 @@ from pvefleet.app.child_commands import ChildCommands
 from pvefleet.app.consent import collect_secrets, require_confirmation_text, require_consent
 from pvefleet.app.next_commands import resumable_without_terminal, resume_confirmation
 from pvefleet.app.registry import runbook_function
+from pvefleet.app.run_leases import (
+    lease_holders,
+    next_epoch,
+    release_lease,
+    release_open_run,
+    require_down,
+    unreachable_holders,
+)
 from pvefleet.app.run_lookup import LIST_RUNS, find_run
 from pvefleet.app.run_retry import retry_run
 from pvefleet.app.stored_run import stored_lanes, stored_procedure, stored_summary
 from pvefleet.cluster.run import PASSED, RunListReport, RunNoteReport, RunReport, RunRow, RunState, ShownRun
 from pvefleet.core.errors import NotUnderstood, Refused, UsageError
 from pvefleet.core.fingerprint import ClusterMatch
-from pvefleet.core.node import Node
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
-from pvefleet.engine import guard, journal_copies, lease, run_report, runs
+from pvefleet.engine import guard, journal_copies, run_report, runs
 from pvefleet.engine.journal import last_epoch, step_history
 from pvefleet.engine.journal import run_state as state
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
@@ -178,12 +185,15 @@ def _newest_open_run(context: RunContext, known: KnownRuns, options: ChangeOptio
     return candidates[0]
 
 
-def clean_run(fleet: Fleet, run: str, options: ChangeOptions, *, ended: bool = False) -> RunReport | RunNoteReport:
+def clean_run(
+    fleet: Fleet, run: str, options: ChangeOptions, *, ended: bool = False, off: Sequence[str] = ()
+) -> RunReport | RunNoteReport:
     """Revert the temporary settings of a run, or release a lease that has no journal or is from another cluster.
 
     Args:
         run: the run ID, or empty for the open run. There is rarely more than one, because it locks the cluster.
         ended: the run's process has certainly exited, so nodes that hold its lease may be unreachable.
+        off: the values of ``--off``, for lease holders that are down.
     """
     known = journal_copies.read_runs(run_context_for(fleet), run)
     if not run:
@@ -195,15 +205,17 @@ def clean_run(fleet: Fleet, run: str, options: ChangeOptions, *, ended: bool = F
                 f"{len(open_ids)} runs are open", hint=f"select a run with --run: {', '.join(sorted(open_ids))}"
             )
         if open_ids:
-            return clean_run(fleet, open_ids.pop(), options)
+            return clean_run(fleet, open_ids.pop(), options, off=off)
         return _note_report(fleet, known, "no run is open")
     if foreign_holders := [claim.node for claim in known.foreign_leases if claim.run == run]:
-        return _release_lease(fleet, run, known, options, foreign_holders)
+        return release_lease(fleet, run, known, options, foreign_holders)
     if not any(foreign.header.id == run for foreign in known.foreign_runs):
         holders = [claim.node for claim in known.leases if claim.run == run]
         if holders and all(known_run.closed for known_run in known.runs):
-            return _release_lease(fleet, run, known, options, holders)
-    return _continue_run(fleet, run, options, "Abort and revert the temporary settings of", runs.clean, ended=ended)
+            return release_lease(fleet, run, known, options, holders)
+    return _continue_run(
+        fleet, run, options, "Abort and revert the temporary settings of", runs.clean, ended=ended, off=off
+    )
 
 
 def _continue_run(
@@ -214,6 +226,7 @@ def _continue_run(
     action: Callable[..., RunReport],
     *,
     ended: bool = False,
+    off: Sequence[str] = (),
     commands: ChildCommands | None = None,
 ) -> RunReport | RunNoteReport:
     with progress(as_json=options.as_json, quiet=options.unattended) as on_event:
@@ -238,19 +251,29 @@ def _continue_run(
         if selected.judgement.match is ClusterMatch.NOT_KNOWN:
             _confirm_run_is_ours(fleet, selected, options)
         optional_nodes = selected.header.nodes if ended else procedure.optional_for_undo
+        down = [name for name in unreachable_holders(context, known, selected) if name not in optional_nodes]
+        if down and action is runs.clean:
+            require_down(fleet, run, down, off)
+            optional_nodes = (*optional_nodes, *down)
         if action is not runs.resume:
             # Do not retry, on every poll, a node that did not respond and is not needed.
             skipped = {name: unresponsive_node(name, reason) for name, reason in known.unread if name in optional_nodes}
             fleet = replace(fleet, nodes=tuple(skipped.get(node.name, node) for node in fleet.nodes))
         context = run_context_for(fleet, on_event, procedure=procedure)
-        holders = _lease_holders(context, known, selected, optional_nodes=optional_nodes)
+        holders = lease_holders(context, known, selected, optional_nodes=optional_nodes)
         summary = stored_summary(selected, procedure)
+        # Reverting may have to wait for the node or for quorum, and the lease would block both repairs meanwhile.
+        pending = [step.title for lane in runs.revert_lanes(selected, procedure) for step in lane.steps] if down else []
+        if pending and any(held.run == run for held in known.leases):
+            question = f"Release the lease of run {run} ({summary}) and keep its temporary settings for now?"
+            require_consent(question, yes=options.yes, environment=fleet.environment)
+            return release_open_run(context, known, selected, holders, pending)
         question = f"{verb} run {run} of {selected.header.owner} ({selected.header.cluster}): {summary}?"
         require_consent(question, yes=options.yes, environment=fleet.environment)
         if action is runs.resume:
             _confirm_still_off(procedure, [name for name, _ in known.unread], options, fleet)
             collect_secrets(context, runs.lanes_of(selected.header, procedure))
-        report = action(selected, procedure, context, _next_epoch(known, run, last_epoch(selected.entries)), holders)
+        report = action(selected, procedure, context, next_epoch(known, run, last_epoch(selected.entries)), holders)
         if fleet.environment.interactive:
             return report
         return resumable_without_terminal(report, resume_confirmation(procedure))
@@ -322,56 +345,6 @@ def _confirm_still_off(
             confirm=options.confirm,
             environment=fleet.environment,
         )
-
-
-def _release_lease(
-    fleet: Fleet, run: str, known: KnownRuns, options: ChangeOptions, held: Sequence[str]
-) -> RunNoteReport:
-    """Release an unneeded lease on the nodes in *held*, and change nothing else.
-
-    The lease belongs to a process that died before it wrote its journal, to a closed run, or to another cluster.
-    """
-    context = run_context_for(fleet)
-    nodes = sorted(set(held))
-    foreign_run = next((foreign for foreign in known.foreign_runs if foreign.header.id == run), None)
-    description = "is closed" if known.runs else "was never started"
-    not_reverted: tuple[str, ...] = ()
-    if foreign_run:
-        description = f"is from another cluster: {foreign_run.judgement.reason}"
-        not_reverted = run_report.unreverted_settings(foreign_run.entries, stored_lanes(foreign_run) or ())
-    elif any(claim.run == run for claim in known.foreign_leases):
-        description = "belongs to another cluster"
-    question = f"Run {run} {description}. Release its lease on {', '.join(nodes)}?"
-    require_consent(question, yes=options.yes, environment=fleet.environment)
-    own_lease = lease.Lease(run, _next_epoch(known, run, 0), context.owner)
-    holders = [context.nodes[name] for name in nodes]
-    lease.take(own_lease, holders, context.on_nodes, quorate=())
-    all_nodes = [*holders, *(node for node in context.nodes.values() if node.name not in nodes)]
-    still_held = lease.release(own_lease, all_nodes, context.on_nodes)
-    released = tuple(name for name in nodes if name not in still_held)
-    message = f"lease released; not reverted: {'; '.join(not_reverted)}" if not_reverted else "lease released"
-    return RunNoteReport(run, message, released, tuple(name for name in nodes if name in still_held))
-
-
-def _next_epoch(known: KnownRuns, run: str, journalled: int) -> int:
-    return max([journalled, *(held.epoch for held in known.leases if held.run == run)]) + 1
-
-
-def _lease_holders(
-    context: RunContext, known: KnownRuns, found: KnownRun, *, optional_nodes: Sequence[str]
-) -> tuple[Node, ...]:
-    """Return the reachable nodes of the run. Refuse if a lease holder is unreachable and not in *optional_nodes*."""
-    unread = dict(known.unread)
-    unreachable = [name for name in found.header.nodes if name in unread or name not in context.nodes]
-    missing = [name for name in unreachable if name not in optional_nodes]
-    if missing:
-        reason = unread.get(missing[0], "the node is not in hosts.toml")
-        raise Refused(
-            f"{missing[0]} holds the run's lease but is unreachable: {reason}",
-            hint=f"an earlier process of this run may still be making changes on {missing[0]}. "
-            f"Restore access to the node first: {PROGRAM} cluster.nodes",
-        )
-    return tuple(context.nodes[name] for name in found.header.nodes if name not in unreachable)
 
 
 def left_nothing_behind(known: KnownRun) -> bool:

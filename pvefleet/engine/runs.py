@@ -113,9 +113,13 @@ def clean(
     known: KnownRun, procedure: Procedure[Any], context: RunContext, epoch: int, holders: Sequence[Node]
 ) -> RunReport:
     """Abort a run: revert its temporary settings, and keep its lasting changes."""
+    return _take_over(known, procedure, context, epoch, holders, revert_lanes(known, procedure), RunState.CLEANED)
+
+
+def revert_lanes(known: KnownRun, procedure: Procedure[Any]) -> tuple[Lane, ...]:
+    """Return the lanes that revert the temporary settings of a run."""
     lanes, past = lanes_of(known.header, procedure), step_history(known.entries)
-    revert_lanes = tuple(Lane(steps, lane.uses) for lane in lanes if (steps := _revert_steps(lane, past)))
-    return _take_over(known, procedure, context, epoch, holders, revert_lanes, RunState.CLEANED)
+    return tuple(Lane(steps, lane.uses) for lane in lanes if (steps := _revert_steps(lane, past)))
 
 
 def lanes_of(header: Header, procedure: Procedure[Any]) -> tuple[Lane, ...]:

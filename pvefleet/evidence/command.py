@@ -6,7 +6,8 @@ from collections.abc import Mapping, Sequence
 
 from pvefleet.core.errors import UsageError
 from pvefleet.core.evidence import Evidence, EvidenceReport, Level, OperatorStatement
-from pvefleet.core.inventory import NodeEntry
+from pvefleet.core.inventory import NodeEntry, node_key
+from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.evidence.checks import default_minimum, evaluate_evidence
 from pvefleet.evidence.evidence_record import build_evidence
 from pvefleet.evidence.liveness_monitor import LivenessMonitor
@@ -62,3 +63,18 @@ def gather_evidence(
     return {
         entry.name: build_evidence(entry, facts, sightings[entry.name], statements.get(entry.name)) for entry in entries
     }
+
+
+def parse_off_statements(fleet: Fleet, off: Sequence[str]) -> tuple[tuple[str, str], ...]:
+    """Parse the values of ``--off NODE=HOW`` into pairs of a node and how the operator knows that it is off."""
+    statements, names = [], [entry.name for entry in fleet.entries]
+    for value in off:
+        name, _, how = value.partition("=")
+        node = node_key(name, fleet.entries)
+        if node not in names:
+            raise UsageError(f"--off {node}: no such node in hosts.toml", hint=unknown_node_hint(node, names))
+        if not how.strip():
+            hint = f"for example: --off {node}='power cable unplugged'"
+            raise UsageError(f"--off {node} must state how you know that the node is powered off", hint=hint)
+        statements.append((node, how.strip()))
+    return tuple(statements)

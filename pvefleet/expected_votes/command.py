@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from pvefleet.core.errors import UsageError
-from pvefleet.core.inventory import node_key
-from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.program import PROGRAM
+from pvefleet.evidence.command import parse_off_statements
 from pvefleet.expected_votes.hold_command import HoldExpectedVotes
 from pvefleet.expected_votes.procedure import RestoreExpectedVotes, SetExpectedVotes
 from pvefleet.fleet.fleet import Fleet
@@ -29,18 +28,3 @@ def build_expected_votes(
         raise UsageError("cluster.expected requires a number of votes from 1 to 255, or --restore", hint=hint)
     procedure = SetExpectedVotes(int(votes), parse_off_statements(fleet, off))
     return HoldExpectedVotes(procedure) if hold else procedure
-
-
-def parse_off_statements(fleet: Fleet, off: Sequence[str]) -> tuple[tuple[str, str], ...]:
-    """Parse the values of ``--off NODE=HOW`` into pairs of a node and how the operator knows that it is off."""
-    statements, names = [], [entry.name for entry in fleet.entries]
-    for value in off:
-        name, _, how = value.partition("=")
-        node = node_key(name, fleet.entries)
-        if node not in names:
-            raise UsageError(f"--off {node}: no such node in hosts.toml", hint=unknown_node_hint(node, names))
-        if not how.strip():
-            hint = f"for example: --off {node}='power cable unplugged'"
-            raise UsageError(f"--off {node} must state how you know that the node is powered off", hint=hint)
-        statements.append((node, how.strip()))
-    return tuple(statements)

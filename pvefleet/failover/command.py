@@ -33,7 +33,7 @@ def failover(
     monitor = LivenessMonitor(fleet, (lost,))
     monitor.begin([entry for entry in fleet.entries if entry.name == lost])
 
-    from pvefleet.expected_votes.command import parse_off_statements
+    from pvefleet.evidence.command import parse_off_statements
     from pvefleet.failover.decide import FailoverOptions, StartPolicy
     from pvefleet.failover.procedure import Failover
     from pvefleet.guests.selector import parse

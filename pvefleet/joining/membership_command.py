@@ -15,7 +15,7 @@ from pvefleet.core.inventory import NodeEntry
 from pvefleet.core.node import VIA_LOCAL
 from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.core.program import PROGRAM
-from pvefleet.expected_votes.command import parse_off_statements
+from pvefleet.evidence.command import parse_off_statements
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.joining.candidates import select_candidates, with_default_link

@@ -10,6 +10,7 @@ import pytest
 from lab.client import Lab
 from tests.support.bystander import bystander
 from tests.support.changing import Changing, once_each, restarted, resume, starts
+from tests.support.waiting import last_of, wait_until
 from tests.system.conftest import Operator, well
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
@@ -208,3 +209,41 @@ def test_without_quorum_nothing_is_touched(operator: Operator, lab: Lab, tmp_pat
     assert ran.exit == 3
     assert "pve02 could not be read" in ran.err
     assert starts(lab, "pve01") == before
+
+
+def test_a_run_whose_node_has_died_is_aborted_once_the_node_is_confirmed_down(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
+    killed = Changing(operator.hosts, tmp_path, "cluster.restart-corosync", "--yes")
+    killed.until("restart/pve01", "done")
+    killed.kill()
+    lab.kill("pve03")
+    failover = ("guest.failover", "pve03", "--off", "pve03=unplugged", "--plan")
+    assert "run.clean" in (refused := operator.fab("run.resume", "--yes")).err, refused.err
+
+    clean = ("run.clean", "--yes", "--off", "pve03=unplugged")
+    ran = last_of(lambda: operator.fab(*clean), lambda ran: ran.exit == 0, 90)
+
+    assert ran.exit == 0, ran.out + ran.err
+    assert operator.runs()[0]["state"] == "cleaned"
+    assert "RUN-" not in operator.fab(*failover).out
+
+
+def test_the_lease_of_a_drain_is_released_before_its_settings_can_be_reverted(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
+    lab.exec("pve03", ["sh", "-c", "ha-manager add ct:102"])
+    assert wait_until(lambda: operator.fab("node.drain", "pve02", "--plan").exit == 0, 90)
+    killed = Changing(operator.hosts, tmp_path, "node.drain", "pve02", "--yes")
+    killed.until("maintenance/pve02", "done")
+    killed.kill()
+    lab.kill("pve02")
+
+    ran = last_of(lambda: operator.fab("run.clean", "--yes", "--off", "pve02=unplugged"), lambda ran: ran.exit == 0, 90)
+
+    assert "still to do" in " ".join(ran.out.split()), ran.out + ran.err
+    assert lab.exec("pve01", ["cat", "/var/lib/pvefleet/lease"])[1] == b""
+    lab.start("pve02")
+    lab.wait_quorate()
+    assert last_of(lambda: operator.fab("run.clean", "--yes"), lambda ran: ran.exit == 0, 90).exit == 0
+    assert operator.runs()[0]["state"] == "cleaned"

@@ -1,0 +1,114 @@
+"""The leases of earlier runs: which nodes must take part in a takeover, and how a lease is released without one."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pvefleet.app.change import ChangeOptions, run_context_for
+from pvefleet.app.consent import require_consent
+from pvefleet.app.stored_run import stored_lanes
+from pvefleet.cluster.run import RunNoteReport
+from pvefleet.core.errors import Refused
+from pvefleet.core.evidence import OperatorStatement
+from pvefleet.core.node import Node
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine import lease, run_report
+from pvefleet.engine.journal import last_epoch
+from pvefleet.engine.journal_copies import KnownRun, KnownRuns
+from pvefleet.engine.run_context import RunContext
+from pvefleet.engine.run_report import first_titles
+from pvefleet.fleet.fleet import Fleet
+
+
+def release_lease(
+    fleet: Fleet, run: str, known: KnownRuns, options: ChangeOptions, held: Sequence[str]
+) -> RunNoteReport:
+    """Release an unneeded lease on the nodes in *held*, and change nothing else.
+
+    The lease belongs to a process that died before it wrote its journal, to a closed run, or to another cluster.
+    """
+    context = run_context_for(fleet)
+    nodes = sorted(set(held))
+    foreign_run = next((foreign for foreign in known.foreign_runs if foreign.header.id == run), None)
+    description = "is closed" if known.runs else "was never started"
+    not_reverted: tuple[str, ...] = ()
+    if foreign_run:
+        description = f"is from another cluster: {foreign_run.judgement.reason}"
+        not_reverted = run_report.unreverted_settings(foreign_run.entries, stored_lanes(foreign_run) or ())
+    elif any(claim.run == run for claim in known.foreign_leases):
+        description = "belongs to another cluster"
+    question = f"Run {run} {description}. Release its lease on {', '.join(nodes)}?"
+    require_consent(question, yes=options.yes, environment=fleet.environment)
+    own_lease = lease.Lease(run, next_epoch(known, run, 0), context.owner)
+    holders = [context.nodes[name] for name in nodes]
+    lease.take(own_lease, holders, context.on_nodes, quorate=())
+    all_nodes = [*holders, *(node for node in context.nodes.values() if node.name not in nodes)]
+    still_held = lease.release(own_lease, all_nodes, context.on_nodes)
+    released = tuple(name for name in nodes if name not in still_held)
+    message = f"lease released; not reverted: {'; '.join(not_reverted)}" if not_reverted else "lease released"
+    return RunNoteReport(run, message, released, tuple(name for name in nodes if name in still_held))
+
+
+def next_epoch(known: KnownRuns, run: str, journalled: int) -> int:
+    """Return an epoch above that of the run's journal and of all its leases."""
+    return max([journalled, *(held.epoch for held in known.leases if held.run == run)]) + 1
+
+
+def unreachable_holders(context: RunContext, known: KnownRuns, run: KnownRun) -> list[str]:
+    """Return the nodes of the run that did not respond, or are not in hosts.toml."""
+    return [name for name in run.header.nodes if name in dict(known.unread) or name not in context.nodes]
+
+
+def lease_holders(
+    context: RunContext, known: KnownRuns, found: KnownRun, *, optional_nodes: Sequence[str]
+) -> tuple[Node, ...]:
+    """Return the reachable nodes of the run. Refuse if a lease holder is unreachable and not in *optional_nodes*."""
+    unread = dict(known.unread)
+    unreachable = unreachable_holders(context, known, found)
+    missing = [name for name in unreachable if name not in optional_nodes]
+    if missing:
+        reason = unread.get(missing[0], "the node is not in hosts.toml")
+        raise Refused(
+            f"{missing[0]} holds the run's lease but is unreachable: {reason}",
+            hint=f"an earlier process of this run may still be making changes on {missing[0]}. "
+            f"Restore access to the node. If it is down, abort the run: {PROGRAM} run.clean --run {found.header.id}",
+        )
+    return tuple(context.nodes[name] for name in found.header.nodes if name not in unreachable)
+
+
+def require_down(fleet: Fleet, run: str, names: Sequence[str], off: Sequence[str]) -> None:
+    """Refuse unless the lease holders *names* are confirmed down, by a BMC or by the statements of ``--off``."""
+    from pvefleet.evidence.checks import evaluate_evidence, off_statement
+    from pvefleet.evidence.command import gather_evidence, parse_off_statements, required_level
+
+    stated = {node: OperatorStatement(off_statement(node), how) for node, how in parse_off_statements(fleet, off)}
+    # A node that has been removed from hosts.toml cannot be probed, and has left the cluster.
+    entries = [entry for entry in fleet.entries if entry.name in names]
+    evidence = gather_evidence(fleet, [entry.name for entry in entries], statements_by_node=stated) if entries else {}
+    for entry in entries:
+        proof = evaluate_evidence(evidence[entry.name], required_level(fleet, entry))
+        if proof.suffices:
+            continue
+        hint = proof.findings[0].fix
+        if not (proof.alive or entry.bmc or entry.name in stated):
+            statements = " ".join(f"--off {entry.name}='how you verified it'" for entry in entries if not entry.bmc)
+            hint = f"verify on site that the node is powered off, then: {PROGRAM} run.clean --run {run} {statements}"
+        raise Refused(f"{entry.name} holds the run's lease and is unreachable: {proof.findings[0].message}", hint=hint)
+
+
+def release_open_run(
+    context: RunContext, known: KnownRuns, run: KnownRun, holders: Sequence[Node], pending: Sequence[str]
+) -> RunNoteReport:
+    """Release the lease of an open run, so that a recovery can start before its temporary settings are reverted."""
+    run_id = run.header.id
+    epoch = next_epoch(known, run_id, last_epoch(run.entries))
+    own_lease = lease.Lease(run_id, epoch, context.owner, run.header.fingerprint)
+    lease.take(own_lease, holders, context.on_nodes, quorate=())
+    still_held = lease.release(own_lease, holders, context.on_nodes)
+    message = (
+        f"lease released, so that you can recover the cluster; still to do: {first_titles(pending)}. "
+        f"Complete the abort afterwards: {PROGRAM} run.clean --run {run_id}"
+    )
+    return RunNoteReport(
+        run_id, message, tuple(node.name for node in holders if node.name not in still_held), still_held
+    )
