@@ -334,7 +334,7 @@ def shutdown(c, stop_rest=False, emergency=False, deadline="", auto_start=False)
     Disarms HA first. Guests shut down in reverse startup order. Nodes with Ceph
     monitors follow the other nodes, and the node that runs this command is last.
     Records the running guests for cluster.start.
-    With --emergency, the nodes finish the shutdown even if this command is killed.
+    With --emergency, the nodes finish the job even if this command is killed.
     They override other runs, abort backups, ignore locks and unreachable nodes,
     and force off the guests that are still running shortly before the deadline.
     Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.

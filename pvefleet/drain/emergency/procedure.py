@@ -147,10 +147,12 @@ class EmergencyShutdown(Procedure[Premise]):
         vmids = sorted(vmid for found in processes if found for vmid in (*found.vms, *found.containers))
         others = [name for name in premise.hostnames if name not in premise.boots]
         also = f"; also {listed(others)}, if another node can connect" if others else ""
+        reset = [node.name for node in facts.responding_nodes if _will_be_reset(node)]
+        sooner = f" (on {listed(reset)}: before the watchdog expires)" if reset else ""
         force_at = Timetable(0, self.deadline).force_guests
         return (
             *((f"shut down until cluster.start: {count(len(vmids), 'guest')} ({listed(vmids)})",) if vmids else ()),
-            f"guests that are still running after about {force_at:.0f} s are forced off and may lose data",
+            f"guests that are still running after about {force_at:.0f} s{sooner} are forced off and may lose data",
             f"powered off: {listed(tuple(premise.boots))}{also}",
             "this cannot be canceled: the nodes continue without this command",
         )
