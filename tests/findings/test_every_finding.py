@@ -52,6 +52,7 @@ from pvefleet.snapshots.orphans import find_orphans
 from pvefleet.status.check import check_report
 from pvefleet.status.compare import compare_report
 from pvefleet.status.reports import status_report
+from tests.support import recorded_ceph
 from tests.support.backup_world import backed_up, of_backups
 from tests.support.certificates import AUTHORITY, NODE, shown
 from tests.support.device import Device
@@ -141,6 +142,14 @@ def of_compare(world: World) -> Sequence[Finding]:
 
 def of_ha(world: HaWorld) -> Sequence[Finding]:
     return ha_report(world.ha_facts()).findings
+
+
+def ceph_answers(source: Callable[..., DrainWorld], *state: str) -> Callable[[DrainWorld], None]:
+    def install(world: DrainWorld) -> None:
+        for name, node in source(*state).nodes.items():
+            world[name].overrides |= node.overrides
+
+    return install
 
 
 def noout_left(world: DrainWorld) -> None:
@@ -834,7 +843,18 @@ CASES = (
     Case("CEP-W-0002", of_reboot, with_ceph, noout_left),
     Case("CEP-W-0003", of_check_of_storage, with_ceph, lambda world: world.ceph.down.append(1)),
     Case("CEP-W-0004", of_check_of_storage, with_ceph, lambda world: world.kill("pve03")),
-    Case("CEP-W-0005", of_check_of_storage, with_ceph, lambda world: setattr(world.ceph, "used", 0.96)),
+    Case("CEP-W-0005", of_check_of_storage, with_ceph, lambda world: setattr(world.ceph, "used", 0.86)),
+    Case("CEP-E-0006", of_check_of_storage, with_ceph, ceph_answers(recorded_ceph.without_quorum)),
+    Case("CEP-W-0007", of_check_of_storage, with_ceph, ceph_answers(recorded_ceph.recorded, "mon-down")),
+    Case("CEP-W-0008", of_check_of_storage, with_ceph, ceph_answers(recorded_ceph.recorded, "mgr-down")),
+    Case("CEP-E-0009", of_check_of_storage, with_ceph, ceph_answers(recorded_ceph.recorded, "size1-osd-lost")),
+    Case("CEP-E-0010", of_check_of_storage, with_ceph, ceph_answers(recorded_ceph.recorded, "inconsistent")),
+    Case("CEP-E-0011", of_check_of_storage, with_ceph, ceph_answers(recorded_ceph.with_other_error)),
+    Case("CEP-E-0012", of_check_of_storage, with_ceph, ceph_answers(recorded_ceph.recorded, "full")),
+    Case("CEP-W-0013", of_check_of_storage, with_ceph, ceph_answers(recorded_ceph.degraded_with_all_osds_up)),
+    Case("CEP-W-0014", of_reboot, with_ceph, ceph_answers(recorded_ceph.recorded, "inconsistent")),
+    Case("CEP-W-0015", of_reboot, with_ceph, ceph_answers(recorded_ceph.recorded, "size2-min1")),
+    Case("CEP-W-0016", of_check_of_storage, with_ceph, lambda world: world.ceph.mons.clear()),
     Case("STO-W-0001", of_check_of_storage, three, storage("tank zfspool active 1000 960 40 96.00%")),
     Case("STO-W-0002", of_check_of_storage, three, storage("nas nfs inactive 0 0 0 0.00%")),
     Case("RBT-I-0001", of_next_boot, three, says("next-boot", "running 6.8.12-9-pve\ninstalled 6.14.8-2-pve\n")),
