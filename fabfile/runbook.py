@@ -100,7 +100,9 @@ def lint(c, name=""):
 
     Checks that every command, option, node and guest exists, and that both
     languages have the same steps. No node is contacted. Without a name, all
-    runbooks are checked.
+    runbooks are checked. If ShellCheck is installed, it checks the native
+    commands; the comment "# shellcheck disable=CODE" in a block silences one
+    warning for the file.
 
     A runbook is a Markdown file. It starts with TOML (+++) or YAML (---) front
     matter that has symptoms, impact and duration, followed by one title (#) and

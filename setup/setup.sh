@@ -18,14 +18,15 @@ fail() { printf 'setup: %s\n' "$*" >&2; exit 1; }
 is_linux() { [[ $OSTYPE == linux* ]]; }
 checksum() { if command -v sha256sum >/dev/null; then sha256sum "$1"; else cksum "$1"; fi; }
 
-# The programs that the lab runs on this host, each with its Debian package. Everything else is in the root file system
-# that mmdebstrap builds.
+# The programs that the lab and the tests run on this host, each with its Debian package. Everything else is in the root
+# file system that mmdebstrap builds.
 lab_needs=(
   mmdebstrap:mmdebstrap
   newuidmap:uidmap
   unshare:util-linux
   nsenter:util-linux
   ssh:openssh-client
+  shellcheck:shellcheck
   /usr/share/keyrings/debian-archive-keyring.gpg:debian-archive-keyring
 )
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any
 
 from pvefleet.core.errors import UsageError
@@ -30,6 +31,19 @@ _NATIVE_GUEST = re.compile(r"\b(?:qm|pct) (?!create|restore)[a-z]+ (\d+)\b")
 _NUMBER = re.compile(r"(?<![\w-])\d{3,}(?![\w-])")
 _CODE = re.compile(r"\b[A-Z]{3}-[EWI]-\d{4}\b")
 _QUOTED_VALUE = "a template value is inside quotes, but pvefleet quotes values itself: write 'text '{{ value }}' text'"
+_DISABLED = re.compile(r"^\s*# shellcheck disable=(\S+)", re.MULTILINE)
+
+
+@dataclass(frozen=True, slots=True)
+class ShellWarning:
+    """A warning of ShellCheck about the command *line*."""
+
+    line: str
+    code: str
+    message: str
+
+
+ShellChecker = Callable[[Collection[str]], Iterable[ShellWarning]]
 
 
 def sample_values(cluster: str, entries: Sequence[NodeEntry]) -> dict[str, Any]:
@@ -46,7 +60,11 @@ def sample_values(cluster: str, entries: Sequence[NodeEntry]) -> dict[str, Any]:
 
 
 def lint_errors(
-    runbook: Runbook, values: Mapping[str, Any], parse_options: OptionParser, guests: Collection[str] | None
+    runbook: Runbook,
+    values: Mapping[str, Any],
+    parse_options: OptionParser,
+    guests: Collection[str] | None,
+    check_shell: ShellChecker = lambda _: (),
 ) -> Iterator[str]:
     """Yield the errors in one runbook file. *guests* are the existing VMIDs, or None if they are unknown."""
     yield from runbook.ignored
@@ -71,7 +89,7 @@ def lint_errors(
         yield error.message
         return
     nodes = [node.name for node in values["nodes"]]
-    errors = [*command_errors(filled, parse_options, nodes, guests)]
+    errors = [*command_errors(filled, parse_options, nodes, guests), *shell_errors(runbook, filled, check_shell)]
     errors += [f"unknown finding code {code}" for code in _CODE.findall(repr(filled)) if code not in CATALOGUE]
     for parameter, setting in zip(runbook.parameters, resolved.settings, strict=True):
         literal = parameter.default and "{" not in parameter.default.text
@@ -122,6 +140,25 @@ def command_errors(
         for number in named_guests if guests is not None else ():
             if number not in {*(guests or ()), *parameter_values}:
                 yield f"{step.title}: guest {number} does not exist"
+
+
+def shell_errors(runbook: Runbook, filled: FilledRunbook, check_shell: ShellChecker) -> Iterator[str]:
+    """Yield each kind of ShellCheck warning once per step, unless a comment in the runbook disables it."""
+    comments = (codes for piece in _commands(runbook) for codes in _DISABLED.findall(piece.text))
+    disabled = {f"SC{code.removeprefix('SC')}" for codes in comments for code in codes.split(",")}
+    titles: dict[str, str] = {}
+    for step in filled.steps:
+        conditions = (*step.when, *step.before, *step.after)
+        checks = (check.command for condition in conditions for check in condition.checks)
+        tests = (condition.test.line for condition in conditions if not condition.checks)
+        for line in (*(command.line for command in step.native), *checks, *tests):
+            titles.setdefault(line, step.title)
+    reported = set()
+    for warning in check_shell(titles):
+        title = titles[warning.line]
+        if warning.code not in disabled and (title, warning.code) not in reported:
+            reported.add((title, warning.code))
+            yield f"{title}: ShellCheck {warning.code}: {warning.message} Command: {warning.line}"
 
 
 def _native_commands(step: FilledStep) -> tuple[NativeCommand, ...]:

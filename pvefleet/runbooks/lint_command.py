@@ -10,6 +10,7 @@ from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks.library_command import ENGLISH, library, named
 from pvefleet.runbooks.lint import lint_errors, sample_values, translation_errors
 from pvefleet.runbooks.report import LintReport
+from pvefleet.runbooks.shellcheck_command import ShellCheck
 
 _NO_GUESTS = f"VMIDs were not checked because no guest list is cached on this workstation. Run: {PROGRAM} guest.list"
 
@@ -19,6 +20,7 @@ def lint_runbooks(fleet: Fleet, commands: ChildCommands, name: str) -> LintRepor
     runbooks = [named(fleet.environment, name)] if name else list(library(fleet.environment).values())
     guests = load_known_names(fleet.environment, [fleet.cluster]).guests or None
     values = sample_values(fleet.cluster, fleet.entries)
+    shellcheck = ShellCheck(fleet.environment.variables)
     errors: list[str] = []
     for versions in runbooks:
         parsed = {}
@@ -28,8 +30,10 @@ def lint_runbooks(fleet: Fleet, commands: ChildCommands, name: str) -> LintRepor
             except UsageError as error:
                 errors.append(error.message)
             else:
-                errors += lint_errors(parsed[language], values, commands.parse, guests)
+                errors += lint_errors(parsed[language], values, commands.parse, guests, shellcheck.warnings)
         if english := parsed.pop(ENGLISH, None):
             errors += [text for other in parsed.values() for text in translation_errors(english, other)]
     code = ExitCode.CRITICAL if errors else ExitCode.OK
-    return LintReport(fleet.cluster, sum(map(len, runbooks)), tuple(errors), () if guests else (_NO_GUESTS,), code)
+    notes = [] if guests else [_NO_GUESTS]
+    notes += [f"Shell commands were not checked. {shellcheck.problem}"] if shellcheck.problem else []
+    return LintReport(fleet.cluster, sum(map(len, runbooks)), tuple(errors), tuple(notes), code)
