@@ -14,6 +14,7 @@ from pvefleet.core.formatting import duration
 from pvefleet.runbooks.filled import Check, Condition, FilledRunbook, FilledStep, NativeCommand
 from pvefleet.runbooks.plain_text import markdown_parser, strip_markup
 from pvefleet.runbooks.report import GuestRow, PaperReport
+from pvefleet.runbooks.shell_quoting import split_comment
 from pvefleet.runbooks.templates import escape_markdown
 from pvefleet.runbooks.view import Translate, command_line
 from pvefleet.views.translation import _, translator
@@ -24,6 +25,9 @@ _INSTRUCTIONS = _(
     "time limit passes. In a result, spacing may differ, and … stands for any text on the same line."
 )
 _STOP = _("Stop if a command prints an error or `STOP`: do not type the next line.")
+_SILENT_TEST = re.compile(
+    r"&&|(?:^|; )(?:!|test|\[) |\b(?:grep -[a-zA-Z]*q|cmp -s|mountpoint -q|systemctl (?:-q|--quiet))"
+)
 
 
 def print_paper(report: PaperReport, console: Console) -> None:
@@ -122,8 +126,10 @@ def _fenced(language: str, lines: Iterable[object]) -> str:
 
 def _line_to_type(command: NativeCommand) -> str:
     """Return the line to type. A line that contains a test can fail without any output, so it prints STOP."""
-    has_test = " && " in command.line or "grep -q" in command.line
-    return f"{command} || echo STOP" if has_test and not command.line.endswith(("&", ";")) else str(command)
+    line, comment = split_comment(command.line)
+    if not _SILENT_TEST.search(line) or line.endswith(("&", ";", "|| echo STOP")):
+        return str(command)
+    return f"{command.prompt}# {line} || echo STOP{comment}"
 
 
 def _checks(label: str, conditions: tuple[Condition, ...], translate: Translate) -> Iterator[str]:

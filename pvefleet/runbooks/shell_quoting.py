@@ -55,6 +55,15 @@ def has_quoted_value(line: str) -> bool:
     return any(not _is_bare(contexts) for _, contexts in _values(line))
 
 
+def split_comment(line: str) -> tuple[str, str]:
+    """Split a command line into the command and its comment, which includes the space before it."""
+    for match in re.finditer(r"\s+#", line):
+        # A value in the place of the # shows which constructs are open there.
+        if any(not contexts for _, contexts in _values(f"{line[: match.end() - 1]}{_START}{_END}")):
+            return line[: match.start()], line[match.start() :]
+    return line, ""
+
+
 def _is_bare(contexts: Sequence[str]) -> bool:
     return not contexts or (contexts[-1] == _SUBSHELL and _UNQUOTABLE.isdisjoint(contexts))
 

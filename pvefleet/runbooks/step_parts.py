@@ -93,7 +93,12 @@ class PartReader:
         pieces: list[Piece] = []
         lines = _lines(block)
         for at, text in enumerate(lines):
-            if pieces and not _keyword(text):
+            is_inside_tags = bool(pieces) and _has_open_tag(pieces[-1].text)
+            if is_inside_tags and _keyword(text) in ITEMS_OF_0_2:
+                self.ignored.append(
+                    (line_of(block) + at, f"{_keyword(text)} is only displayed: it is inside {{% … %}}")
+                )
+            if is_inside_tags or (pieces and not _keyword(text)):
                 pieces[-1] = Piece(f"{pieces[-1].text} {text}", pieces[-1].line)
             else:
                 pieces.append(Piece(text, line_of(block) + at))
@@ -156,6 +161,12 @@ def _keyword(text: str) -> str:
     """Return the keyword with which *text* starts, or empty."""
     match = _DECORATED_ITEM.fullmatch(text)
     return match[2].lower() if match and match[2].lower() in ITEMS else ""
+
+
+def _has_open_tag(text: str) -> bool:
+    """Check whether *text* starts a template block that it does not end."""
+    tags = re.findall(r"\{%[-+]?\s*(end)?(?:if|for|with|filter|raw|macro|call)\b", text)
+    return tags.count("") > tags.count("end")
 
 
 def _is_misspelled_item(word: str, value: str) -> bool:

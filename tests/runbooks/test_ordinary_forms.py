@@ -8,7 +8,7 @@ import pytest
 
 from pvefleet.runbooks.checks import shell_test
 from pvefleet.runbooks.grammar import parse_runbook
-from pvefleet.runbooks.print_view import _result
+from pvefleet.runbooks.print_view import _line_to_type, _result
 from pvefleet.runbooks.runbook import RunbookError
 from tests.support.paper import gives_result
 from tests.support.runbooks import filled, written
@@ -108,6 +108,10 @@ def test_what_release_0_2_only_displayed_does_not_start_to_run(item: str) -> Non
     ("body", "line"),
     [
         ("- **Before:** make sure that nobody is logged in\n", 8),
+        ("- **Before:** look at the log: `journalctl -b`\n", 8),
+        ("- **Before:** quorum(pve01)\n", 8),
+        ("- **Before:** quorum(nodes) must hold\n", 8),
+        ("{% if ceph %}Ceph is installed.\nAsk: is it healthy?{% endif %}\n", 9),
         ("- **befor:** quorum(nodes)\n", 8),
         ("- Precondition: quorum(nodes)\n", 8),
         ("- ask: One?\n- **ask:** Two?\n", 9),
@@ -129,6 +133,25 @@ def test_text_without_effect_is_an_error_that_does_not_invalidate_an_old_file(bo
     assert [error.split(": ")[1] for error in runbook.ignored] == [f"line {line}"]
     assert runbook.is_of_0_2
     assert filled(runbook).steps
+
+
+def test_a_bold_guard_in_an_old_file_may_use_parameters_and_loop_variables() -> None:
+    front = '[parameters.node]\nis = "node"\nabout = "x"\n'
+
+    step = only_step("- each: other in nodes[:1]\n- **Before:** member(node, other)\n", front, node="pve03")
+
+    assert [condition.words for condition in step.before] == ["pve03 is in the corosync membership of pve01"]
+
+
+@pytest.mark.parametrize(
+    "line", ["false && true # a comment", "test -e /nonexistent", "[ a = ' #' ]", "! true", "echo a | grep -Fq b"]
+)
+def test_a_printed_line_that_fails_silently_prints_stop(line: str) -> None:
+    (command,) = only_step(f"```console\npve01# {line}\n```\n").native
+
+    typed = _line_to_type(command).removeprefix("pve01# ")
+
+    assert subprocess.run(["sh", "-c", typed], capture_output=True, text=True).stdout == "STOP\n"
 
 
 def test_ordinary_prose_is_no_error() -> None:
