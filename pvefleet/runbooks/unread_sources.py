@@ -137,10 +137,13 @@ def _ha_file(name: str) -> _Failures:
     return _on_any_node(source)
 
 
-def _membership(facts: ClusterFacts) -> Iterator[_Failure]:
-    if not membership(facts).partitions:
-        for node in facts.responding_nodes:
-            yield from _failed(node, (node.quorum,), _NO_ANSWER)
+def _quorum_states(facts: ClusterFacts) -> Iterator[_Failure]:
+    for node in facts.responding_nodes:
+        yield from _failed(node, (node.quorum,), _NO_ANSWER)
+
+
+def _membership(facts: ClusterFacts) -> Iterable[_Failure]:
+    return () if membership(facts).partitions else _quorum_states(facts)
 
 
 def _corosync_conf(facts: ClusterFacts) -> Iterator[_Failure]:
@@ -207,6 +210,7 @@ _DEPENDENCIES: tuple[tuple[Kind, _Failures, str], ...] = (
     (_REQUIRED, _ha_file("rules"), ".failing_back .ha_rules"),
     (_REQUIRED, _ceph_in_use, "ceph"),
     (_OPTIONAL, _membership, "nodes"),
+    (_OPTIONAL, _quorum_states, ".quorate .side"),
     (_OPTIONAL, _corosync_conf, "links votes qdevice .links .votes .address .ssh .link_options"),
     (_OPTIONAL, _single_configs, _CONFIGURED),
     (_OPTIONAL, placement_failures, _PLACED),

@@ -56,6 +56,9 @@ class NodeValue:
     displaced: list[GuestValue] = field(default_factory=list)
     """The guests that HA or a failover has already moved away from this offline node, using their replicas."""
     ha_rules: list[HaRuleValue] = field(default_factory=list)
+    quorate: bool = False
+    """True if the node responds and reports quorum."""
+    _partition: tuple[str, ...] = ()
 
     def __str__(self) -> str:
         return self.name
@@ -69,6 +72,11 @@ class NodeValue:
     def missing(self) -> list[NodeValue]:
         """The other nodes that do not respond. If all respond, all of them: a printout assumes this node is alone."""
         return [node for node in self.others if not node.answers] or self.others
+
+    @property
+    def side(self) -> list[NodeValue]:
+        """This node and the others in its partition. Without a split, only this node: a printout assumes that."""
+        return [self, *(node for node in self.others if node.name in self._partition)]
 
     @property
     def unreplicated(self) -> list[GuestValue]:
@@ -251,6 +259,8 @@ def _add_ha_rules(facts: ClusterFacts, nodes: Mapping[str, NodeValue], guests: M
 
 def _node(facts: ClusterFacts, entry: NodeEntry) -> NodeValue:
     peer, daemons = membership(facts).by_name(entry.name), ceph_health.ceph_daemons_of(facts, entry.name)
+    members = membership(facts)
+    partition = next((partition for partition in members.partitions if entry.name in partition.viewers), None)
     return NodeValue(
         name=entry.name,
         pve=entry.pve_name,
@@ -261,6 +271,8 @@ def _node(facts: ClusterFacts, entry: NodeEntry) -> NodeValue:
         answers=any(node.name == entry.name for node in facts.responding_nodes),
         osds=tuple(sorted(osd for osd, host in ceph_health.osd_hosts(facts).items() if host == entry.name)),
         monitors=daemons.monitors if daemons else (),
+        quorate=partition is not None and partition.quorate,
+        _partition=tuple(map(members.name_of, partition.members)) if partition and members.partitions[1:] else (),
     )
 
 
