@@ -106,6 +106,7 @@ def machine() -> Iterator[Machine]:
         made = Machine(folder)
         made.has(*PLAIN_TOOLS)
         made.stub("keyring", "")
+        made.stub("shellcheck", "")
         yield made
 
 
