@@ -98,7 +98,7 @@ def mended_by(operator: Operator, name: str) -> list[str]:
 def test_a_web_interface_that_does_not_answer(operator: Operator, lab: Lab) -> None:
     shell(lab, "pve02", "systemctl stop pveproxy")
 
-    assert mended_by(operator, "web-interface-down") == ["done", "skipped", "skipped", "done"]
+    assert mended_by(operator, "web-interface-down") == ["done", "skipped", "skipped", "done", "done"]
     shell(lab, "pve02", "systemctl is-active pveproxy")
 
 
