@@ -15,11 +15,13 @@ from pvefleet.runbooks.values import GuestValue, NodeValue
 _QUORATE = "corosync-quorumtool -s | grep -q '^Quorate: *Yes'"
 _WRITABLE = "timeout 5 stat -c %A /etc/pve/local | grep -q ^lrw"
 _OSDS_CAN_STOP = "cat /var/lib/ceph/osd/*/whoami 2>/dev/null | xargs -r timeout 20 ceph osd ok-to-stop"
-_MONITORS_CAN_STOP = "ls /var/lib/ceph/mon 2>/dev/null | cut -d - -f 2- | xargs -r timeout 20 ceph mon ok-to-stop"
+# One call for each directory: Ceph exits 0 if any of the names is unknown, as that of a removed monitor is.
+_MONITORS_CAN_STOP = "ls /var/lib/ceph/mon 2>/dev/null | cut -d - -f 2- | xargs -r -n 1 timeout 20 ceph mon ok-to-stop"
 _OSDS_CAN_STOP_CHECK = Check(
     "timeout 20 ceph osd ok-to-stop $(cat /var/lib/ceph/osd/*/whoami)", (('"ok_to_stop":true',),)
 )
 _CLEAN_PGS = rf"[0-9]+ active\+clean(\+({'|'.join(sorted(HEALTHY_PG_STATES - {'active', 'clean'}))}))*"
+_INACTIVE_PGS = ("stale", "down", "incomplete", "peered", "peering", "activating", "unknown", "unfound")
 _STATUS = "corosync-quorumtool -s"
 _LINKS = Check("corosync-cfgtool -s", (("connected",),), ("disconnected",))
 
@@ -150,17 +152,23 @@ class Conditions:
         test = f"{check.command} | grep -q 'leader.*quorum'"
         return self._for_each_node(node, _("the Ceph monitors have quorum"), test, check)
 
+    def ceph_active(self, node: NodeValue) -> ConditionSet:
+        """Require that all placement groups serve all of their data, even if with too few replicas."""
+        check = Check("timeout 20 ceph pg stat", (("active",),), _INACTIVE_PGS)
+        test = _ceph_test(check, f"grep -w active | grep -qvwE {shlex.quote('|'.join(_INACTIVE_PGS))}")
+        return self._for_each_node(node, _("all Ceph placement groups are active"), test, check)
+
     def ceph_clean(self, node: NodeValue) -> ConditionSet:
         """Require that all placement groups are active and clean. Only a manager answers, so no state is stale."""
         note = _("shows no state but `active+clean`, optionally with `+scrubbing`, `+deep`, `+snaptrim` or `+remapped`")
         check = Check("timeout 20 ceph pg stat", note=self.say(note))
-        test = f"{check.command} | grep -qE '^[0-9]+ pgs: ({_CLEAN_PGS}, )*{_CLEAN_PGS};'"
+        test = _ceph_test(check, f"grep -qE '^[0-9]+ pgs: ({_CLEAN_PGS}, )*{_CLEAN_PGS};'")
         return self._for_each_node(node, _("all Ceph placement groups are active+clean"), test, check)
 
     def ceph_osds_up(self, node: NodeValue) -> ConditionSet:
         """Require that no OSD is down, not even one that is out and therefore fails no health check."""
         check = Check("timeout 20 ceph osd tree down", (("STATUS",),), ("down",))
-        test = f'tree=$({check.command}) && ! echo "$tree" | grep -qw down'
+        test = _ceph_test(check, "grep -cw down | grep -qx 0")
         return self._for_each_node(node, _("all Ceph OSDs are up"), test, check)
 
     def storage_active(self, nodes: NodeValue | Iterable[NodeValue], storage: str) -> ConditionSet:
@@ -218,6 +226,11 @@ def _command_on(node: NodeValue, line: str) -> NativeCommand:
 
 def _unit_check(unit: str, *states: str) -> Check:
     return Check(f"systemctl is-active {shlex.quote(unit)}", (states,))
+
+
+def _ceph_test(check: Check, matcher: str) -> str:
+    """Return a test that pipes the output of *check* into *matcher*. Without an answer, the result is unknown."""
+    return f'out=$({check.command}) || {{ echo Ceph did not respond >&2; exit 125; }}; echo "$out" | {matcher}'
 
 
 def _no_ceph_file(name: str) -> Check:
