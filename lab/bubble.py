@@ -21,7 +21,19 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from lab import diagnosis, formation, guests, hardware, limits, mounts, protection, qnetd, samples_replication, staging
+from lab import (
+    ceph_cluster,
+    diagnosis,
+    formation,
+    guests,
+    hardware,
+    limits,
+    mounts,
+    protection,
+    qnetd,
+    samples_replication,
+    staging,
+)
 from lab.control import Server
 from lab.errors import LabError, TimedOut
 from lab.forward import Forwarder, Route
@@ -139,6 +151,10 @@ def _build(config: dict[str, Any], folder: StateDir, spec: LabSpec, ended: threa
             for count, what in zip(pool.map(lambda make: make(site), more), more.values(), strict=True):
                 if count:
                     say(progress=f"{what}: {count}")
+    if spec.ceph:
+        say(progress="setting up Ceph")
+        ceph_cluster.create(site, folder.diagnosis)
+        say(progress=f"Ceph is healthy, with {spec.nodes * spec.ceph} OSDs")
 
 
 def _form(site: Site, held: tuple[str, ...], say: Any, *, limit: float) -> None:

@@ -47,7 +47,9 @@ _HELP = {
     "blank": "Start standalone nodes, without a cluster.",
     "guests": "The number of sample guests.",
     "ha": "Add sample guests to HA (the default). With --no-ha, no node is fenced.",
-    "token": "The corosync token timeout in ms; default: 1000, or more with 9 or more nodes.",
+    "ceph": "Run real Ceph on the nodes. The first start downloads about 100 MB.",
+    "osds": "The number of OSDs on each node with --ceph: 1 (the default) or 2.",
+    "token": "The corosync token timeout in ms; default: 1000, or more with Ceph or 9 or more nodes.",
     "block": "The address block: node N is at 127.BLOCK.1.N:2222 on link 0, and in the next block on link 1.",
     "state": "The lab's directory.",
     "node": "The node name.",
@@ -99,12 +101,16 @@ def up(
     block: str = "77",
     ha: bool = True,
     state: str = DEFAULT_STATE,
+    ceph: bool = False,
+    osds: str = "",
 ) -> None:
     """Start a lab cluster on this workstation.
 
     sshd and corosync are real; the Proxmox VE commands are emulated. Does not
     require root.
     """
+    if osds and (not ceph or osds not in ("1", "2")):
+        raise LabError("--osds must be 1 or 2, and requires --ceph")
     began = time.monotonic()
 
     def report(line: str) -> None:
@@ -119,6 +125,7 @@ def up(
         token=_number(token, "--token") if token else None,
         block=_number(block, "--block"),
         ha=ha,
+        ceph=int(osds or ceph),
         report=report,
     )
     report(f"ready: {lab.names[0]} to {lab.names[-1]}, inventory {state}/hosts.toml")
@@ -138,7 +145,7 @@ def status(_c: Context, state: str = DEFAULT_STATE) -> None:
     lab = Lab.attach(Path(state))
     now = lab.status()
     spec = lab.spec
-    shape = "no cluster" if spec.blank else "one cluster"
+    shape = "no cluster" if spec.blank else "one cluster with Ceph" if spec.ceph else "one cluster"
     print(f"{spec.nodes} nodes, {shape}, Proxmox VE {spec.pve} emulated, pid {now['pid']}")
     print(f"inventory {state}/hosts.toml")
     width = max(map(len, lab.names))

@@ -67,6 +67,7 @@ class Lab:
         scale: float = 0.25,
         ha: bool = True,
         haste: float = 1.0,
+        ceph: int = 0,
         tied: bool = False,
         report: Callable[[str], None] = lambda _line: None,
     ) -> Lab:
@@ -84,13 +85,14 @@ class Lab:
             scale: factor on the emulated delays.
             ha: put sample guests under HA, where the lab has no more than 8 nodes.
             haste: HA's rounds and the scheduler's passes come so many times as often as that says.
+            ceph: the number of OSDs on each node; 0 for a lab without Ceph.
             tied: end the lab when this process ends, however it ends.
             report: is told each step in a line.
 
         Raises:
             LabError: something is missing on this machine, a lab is running there, or it did not come up.
         """
-        spec = LabSpec(nodes, pve, blank, guests, token, block, prefix, scale, ha, haste)
+        spec = LabSpec(nodes, pve, blank, guests, token, block, prefix, scale, ha, haste, ceph=ceph)
         return cls.of(spec, state_dir, tied=tied, report=report)
 
     @classmethod
@@ -99,7 +101,7 @@ class Lab:
     ) -> Lab:
         """The same as :meth:`up`, for a lab that looks like *spec*."""
         host.check()
-        base = rootfs.ensure(spec.suite, rootfs.cache_dir(), report)
+        base = rootfs.ensure(spec.suite, rootfs.cache_dir(), report, ceph=bool(spec.ceph))
         folder = StateDir(Path(state_dir).absolute())
         lock = folder.claim()
         listeners: Listeners = []

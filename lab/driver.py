@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from lab import scenes
+from lab import ceph_faults, scenes
 from lab.client import Lab
 from lab.errors import LabError
 from lab.launch import free_block
@@ -30,7 +30,17 @@ def _shell(lab: Lab, node: str, text: str, typed: str = "") -> None:
 
 
 def _ceph(lab: Lab, *fields: str) -> None:
-    scenes.ceph(lab, **{name: json.loads(value) for name, _, value in (one.partition("=") for one in fields)})
+    """Carry out the order of 0.2.0, which set fields of an emulated Ceph."""
+    for name, _, value in (field.partition("=") for field in fields):
+        if name == "down":
+            for osd in json.loads(value):
+                ceph_faults.kill_disk(lab, str(osd))
+        elif name != "used":
+            raise ValueError(f"expected down or used, not {name!r}")
+        elif float(value) > ceph_faults.NEARFULL_RATIO:
+            ceph_faults.fill(lab, value)
+        else:
+            ceph_faults.free_space(lab)
 
 
 ORDERS: dict[str, Callable[..., object]] = {
@@ -48,6 +58,13 @@ ORDERS: dict[str, Callable[..., object]] = {
     "empty": scenes.empty,
     "qdevice": scenes.qdevice,
     "ceph": _ceph,
+    "ceph-dead-disk": ceph_faults.kill_disk,
+    "ceph-full": ceph_faults.fill,
+    "ceph-quota": ceph_faults.reach_quota,
+    "ceph-free": ceph_faults.free_space,
+    "ceph-no-quorum": ceph_faults.stop_monitors,
+    "ceph-inconsistent": ceph_faults.damage_replica,
+    "ceph-settle": ceph_faults.settle,
 }
 """Each takes the lab, and words."""
 

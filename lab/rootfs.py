@@ -31,6 +31,8 @@ PACKAGES = (
 )
 # The library alone: the package fuse3 would change the mode of the machine's own /dev/fuse.
 FUSE_LIBRARY = {"trixie": "libfuse3-4", "bookworm": "libfuse3-3"}
+CEPH_PACKAGES = ("ceph-mon", "ceph-mgr", "ceph-osd")
+"""Only a lab with Ceph has these, in a root file system of its own. Other labs never download them."""
 OPTIONS = (
     "--variant=minbase",
     "--format=tar",
@@ -50,19 +52,19 @@ def cache_dir() -> Path:
     return Path(chosen) if chosen else Path.home() / ".cache" / "pvefleet-lab"
 
 
-def packages(suite: str) -> tuple[str, ...]:
+def packages(suite: str, *, ceph: bool = False) -> tuple[str, ...]:
     """What is installed beside Debian's minimal base."""
-    return (*PACKAGES, FUSE_LIBRARY[suite])
+    return (*PACKAGES, FUSE_LIBRARY[suite], *(CEPH_PACKAGES if ceph else ()))
 
 
-def location(suite: str, cache: Path) -> Path:
+def location(suite: str, cache: Path, *, ceph: bool = False) -> Path:
     """The folder of one root file system; another package list or another owner makes it another folder."""
-    recipe = "\n".join([*packages(suite), *OPTIONS, *LEFT_OUT, platform.machine()])
+    recipe = "\n".join([*packages(suite, ceph=ceph), *OPTIONS, *LEFT_OUT, platform.machine()])
     owner = "root" if host.is_root() else f"user{os.geteuid()}"
     return cache / f"{suite}-{hashlib.sha256(recipe.encode()).hexdigest()[:12]}-{owner}"
 
 
-def ensure(suite: str, cache: Path, report: Callable[[str], None] = lambda _line: None) -> Path:
+def ensure(suite: str, cache: Path, report: Callable[[str], None] = lambda _line: None, *, ceph: bool = False) -> Path:
     """Return the root file system's folder, making it first if it is not in the cache.
 
     It is built beside its place and renamed when it is whole, so a killed build is never taken for a finished one;
@@ -72,11 +74,12 @@ def ensure(suite: str, cache: Path, report: Callable[[str], None] = lambda _line
         suite: the Debian release.
         cache: the cache's folder, made if needed.
         report: is told, in a line, that a build begins.
+        ceph: include Ceph's daemons.
 
     Raises:
         LabError: mmdebstrap is missing or failed.
     """
-    place = location(suite, cache)
+    place = location(suite, cache, ceph=ceph)
     if place.is_dir():
         return place
     cache.mkdir(parents=True, exist_ok=True)
@@ -87,14 +90,15 @@ def ensure(suite: str, cache: Path, report: Callable[[str], None] = lambda _line
         if place.is_dir():
             return place
         mmdebstrap = host.tool("mmdebstrap", "mmdebstrap")
-        report(f"building the root file system (Debian {suite}); first start only, about 30 s")
+        contents, seconds = (f"Debian {suite} with Ceph", 60) if ceph else (f"Debian {suite}", 30)
+        report(f"building the root file system ({contents}); first start only, about {seconds} s")
         building = Path(tempfile.mkdtemp(prefix=f"{place.name}.build-", dir=cache))
         # mmdebstrap's own files stand in the system's folder: its user may not enter our home.
         scratch = Path(tempfile.mkdtemp(prefix=f"{place.name}.build-"))
         try:
             for folder in (building, scratch):
                 folder.chmod(0o755)
-            _build(mmdebstrap, suite, building, scratch, lock, cache / f"{place.name}.log")
+            _build(mmdebstrap, suite, packages(suite, ceph=ceph), building, scratch, lock, cache / f"{place.name}.log")
             building.rename(place)
         finally:
             for left in (building, scratch):
@@ -115,7 +119,9 @@ def remove(folder: Path) -> None:
         raise LabError(f"cannot remove {folder}: {done.stderr.strip()}")
 
 
-def _build(mmdebstrap: str, suite: str, target: Path, scratch: Path, lock: int, log: Path) -> None:
+def _build(
+    mmdebstrap: str, suite: str, included: tuple[str, ...], target: Path, scratch: Path, lock: int, log: Path
+) -> None:
     """Run mmdebstrap and unpack what it writes; its messages go to ``log``.
 
     Both processes hold the lock too: if we are killed, nobody else builds before they have ended.
@@ -125,7 +131,7 @@ def _build(mmdebstrap: str, suite: str, target: Path, scratch: Path, lock: int, 
         mmdebstrap,
         f"--mode={mode}",
         *OPTIONS,
-        f"--include={','.join(packages(suite))}",
+        f"--include={','.join(included)}",
         suite,
         "-",
     ]

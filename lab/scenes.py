@@ -1,18 +1,24 @@
-"""What takes several steps to set up on a lab: a QDevice, Ceph, a node that is installed anew or has no guests."""
+"""What takes several steps to set up on a lab: a QDevice, a node that is installed anew or has no guests."""
 
 from __future__ import annotations
 
-import json
 import time
 from typing import Any
 
 from lab.client import Lab
 from lab.errors import LabError
-from lab.pve.ceph import CONF, STATE, Ceph
+from lab.pve.ceph_config import INACTIVE_OSDS, NOT_INSTALLED
 from lab.spec import QNETD
 
 _SECONDS = 120.0
-_CEPH = f"/etc/pve/{STATE}"
+_WIPE_CEPH = f"""\
+systemctl stop ceph.target
+systemctl reset-failed 'ceph-*'
+mkdir -p {INACTIVE_OSDS}
+[ "$1" != pool ] || find /var/lib/ceph/osd -mindepth 1 -maxdepth 1 -exec mv -t {INACTIVE_OSDS} {{}} +
+rm -rf /var/lib/ceph/*/* /etc/ceph/ceph.conf /etc/systemd/system/ceph-*.target.wants
+touch {NOT_INSTALLED}
+"""
 # Its host key stays, so that nobody has to be told a new one.
 _WIPE = """\
 for id in $(qm list | awk '$3 == "running" {print $6}'); do kill "$id"; done
@@ -71,28 +77,19 @@ def qdevice(lab: Lab) -> None:
         shell(lab, name, "until corosync-qdevice-tool -s | grep -q 'State:.*Connected'; do sleep 0.3; done")
 
 
-def ceph(lab: Lab, **fields: Any) -> None:
-    """Give each node a monitor and two OSDs, unless there is a Ceph; then set *fields* of its state."""
-    osds = {str(number): lab.names[number // 2] for number in range(2 * len(lab.names))}
-    kept = shell(lab, lab.names[0], f"[ ! -e {_CEPH} ] || cat {_CEPH}")
-    for name in () if kept else lab.names:
-        files = (*(f"osd/ceph-{one}/whoami" for one, its in osds.items() if its == name), f"mon/ceph-{name}/store.db")
-        shell(lab, name, 'for one; do install -D /dev/null "/var/lib/ceph/$one"; done', *files)
-    state = json.loads(kept or Ceph(list(lab.names), osds).text) | fields
-    shell(lab, lab.names[0], f"cat >{_CEPH}; echo '[global]' >/etc/pve/{CONF}", stdin=json.dumps(state))
-
-
 def empty(lab: Lab, node: str) -> None:
     """Destroy a node's guests, with their jobs and what HA has of them."""
     shell(lab, node, _EMPTY)
 
 
 def reinstall(lab: Lab, node: str, keep: str = "") -> None:
-    """Make a node as it is after an installation, and leave it on; with *keep* ``pool`` its guests' disks stay."""
+    """Reset a node to a fresh installation, and leave it on; *keep* ``pool`` keeps its guest disks and OSDs."""
     if _row(lab, node)["state"] == "off":
         lab.cut(node)
         lab.start(node)
         shell(lab, node, "until mountpoint -q /etc/pve && systemctl -q is-active pveproxy ssh; do sleep 0.2; done")
+    if lab.spec.ceph:
+        shell(lab, node, _WIPE_CEPH, keep)
     shell(lab, node, _WIPE, keep)
     lab.heal(node)
     _missed(lab, node)

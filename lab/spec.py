@@ -19,6 +19,8 @@ MIN_BLOCK, MAX_BLOCK = 2, 254
 SSH_PORT = 22
 OUTSIDE_PORT = 2222
 BMC_PORT = 8443
+CEPH_MONITORS, CEPH_POOL, MAX_OSDS = 3, "vm", 2
+"""With Ceph: how many nodes have a monitor and a manager, the name of the pool, and the most OSDs on a node."""
 BMC_FAULTS = ("ok", "hang", "deny", "lie")
 """Of a management controller: well; never answers; refuses every login; says off and obeys, and does nothing."""
 MIXED = "mixed"
@@ -73,6 +75,7 @@ class LabSpec:
         names: what the nodes are called, in the place of the prefix and their numbers.
         cluster: the cluster's name.
         links: on how many of the two networks corosync talks.
+        ceph: the number of OSDs on each node; 0 for a lab without Ceph.
     """
 
     nodes: int = 3
@@ -88,6 +91,7 @@ class LabSpec:
     names: tuple[str, ...] = ()
     cluster: str = "lab"
     links: int = len(LINKS)
+    ceph: int = 0
 
     def __post_init__(self) -> None:
         """Refuse what cannot work before anything is touched.
@@ -118,11 +122,15 @@ class LabSpec:
                 raise LabError(f"invalid name {name!r}: use only letters, digits and dashes")
         if not 1 <= self.links <= len(LINKS):
             raise LabError(f"corosync has 1 or {len(LINKS)} links in a lab, not {self.links}")
+        if not 0 <= self.ceph <= MAX_OSDS:
+            raise LabError(f"a lab has at most {MAX_OSDS} OSDs on each node, not {self.ceph}")
+        if self.ceph and self.blank:
+            raise LabError("Ceph needs a cluster, so a blank lab cannot have it")
 
     @property
     def token_ms(self) -> int:
-        """The token timeout that corosync.conf gets."""
-        return max(1000, 125 * self.nodes) if self.token is None else self.token
+        """The token timeout that corosync.conf gets. Starting Ceph's daemons can starve corosync for a second."""
+        return max(3000 if self.ceph else 1000, 125 * self.nodes) if self.token is None else self.token
 
     @property
     def protects(self) -> bool:
@@ -136,8 +144,8 @@ class LabSpec:
 
     @property
     def suite(self) -> str:
-        """The Debian release that this Proxmox VE release stands on."""
-        return RELEASES[self.pve]
+        """The Debian release that this Proxmox VE release stands on. Ceph always comes from Debian 13."""
+        return "trixie" if self.ceph else RELEASES[self.pve]
 
     @property
     def members(self) -> tuple[NodeSpec, ...]:

@@ -111,6 +111,8 @@ class Control:
         for unit in units:
             if unit is None:
                 return {"missing": True}
+            if isinstance(unit, Unit):
+                unit.starts.clear()
             if unit.active == "failed":
                 unit.result = "success"
                 if isinstance(unit, Unit):

@@ -82,6 +82,10 @@ class Init:
                 except StartError:
                     raise StartError("dependency") from None
         await unit.start()
+        enabled = unitfiles.wanted_by(unit.name) if unit.name.endswith(".target") else []
+        for member in enabled:
+            with contextlib.suppress(StartError):
+                await self.start(member, seen)
         for wanted in unit.file.words("Unit", "Wants"):
             known = self.load(wanted) if wanted.endswith(".service") and wanted not in seen else None
             if known is not None and known.active == "inactive":
@@ -97,6 +101,8 @@ class Init:
             requires = other.file.words("Unit", "Requires") + other.file.words("Unit", "BindsTo")
             if unit.name in requires and other.active == "active":
                 await other.stop()
+        if unit.name.endswith(".target"):
+            await asyncio.gather(*(other.stop() for other in self.units.values() if _is_part_of(other.file, unit.name)))
         await unit.stop()
         if unit.transient:
             self._forget(unit)
@@ -251,6 +257,12 @@ class Init:
         for unit in sorted(running, key=lambda unit: unit.started_at, reverse=True):
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(unit.stop(), 20.0)
+
+
+def _is_part_of(file: unitfiles.UnitFile, target: str) -> bool:
+    """Return whether stopping *target* stops the unit, directly or through another target."""
+    parents = (unitfiles.read(name) for name in file.words("Unit", "PartOf"))
+    return any(parent and (parent.name == target or _is_part_of(parent, target)) for parent in parents)
 
 
 def _tell(unit: str, active: str) -> None:

@@ -13,16 +13,18 @@ from pathlib import Path
 from typing import Any
 
 from . import quick
+from .ceph_config import ALWAYS_ON_MODULES
+from .ceph_config import MODULES as MGR_MODULES
 from .layout import DOMAIN
 from .pveversion import PVECFG, dpkg_entry, kvm, pvecfg
-from .unit_texts import ENABLED, UNITS
+from .unit_texts import CEPH_UNITS, ENABLED, UNITS
 
 LIB = "usr/lib/pvelab"
 SYSTEM_COMMANDS = ("systemctl", "journalctl", "systemd-run", "timedatectl", "hostnamectl")
 DPKG_STATUS = "var/lib/dpkg/status"
 APT_GET = "usr/bin/apt-get"
 COMMANDS = ("pmxcfs", "pvecm", "pvenode", "pveproxy", "pveversion", "pve8to9", "qm", "pct", "vzdump", "qmrestore")
-STORAGE_COMMANDS = ("zfs", "zpool", "pvesm", "pvesr", "pvescheduler", "qemu-img", "lvs", "rbd", "ceph", "pveceph")
+STORAGE_COMMANDS = ("zfs", "zpool", "pvesm", "pvesr", "pvescheduler", "qemu-img", "lvs", "pveceph")
 HA_COMMANDS = ("ha-manager", "pve-ha-crm", "pve-ha-lrm", "watchdog-mux")
 # where Debian or PVE has them: a login that is not root's does not find these
 IN_SBIN = (
@@ -38,6 +40,7 @@ IN_SBIN = (
     "halt",
     "shutdown",
     "qmrestore",
+    "ceph-volume",
 )
 MODULES = {
     "pmxcfs": "pmxcfs.main",
@@ -80,6 +83,32 @@ from lab.pve.{module} import main
 light.run(main, {arguments})
 """
 
+_MGR_MODULE_BASE = """\
+import ceph_module
+
+
+class MgrModule(ceph_module.BaseMgrModule):
+    COMMANDS = MODULE_OPTIONS = NOTIFY_TYPES = []
+
+    def __init__(self, name, modules, this):
+        super().__init__(modules, this)
+
+    @staticmethod
+    def can_run():
+        return True, ""
+
+    @classmethod
+    def _register_commands(cls, *arguments):
+        pass
+
+    _register_options = serve = shutdown = notify = _config_notify = _register_commands
+
+
+class MgrStandbyModule:
+    pass
+"""
+_EMPTY_MGR_MODULE = "import mgr_module\n\n\nclass Module(mgr_module.MgrModule):\n    pass\n"
+
 _compiled: dict[str, bytes] = {}
 _compiling = threading.Lock()
 
@@ -101,6 +130,7 @@ def install(root: Path, *, node: dict[str, Any], root_password: str) -> None:
     for name, text in UNITS.items():
         _write(root / "usr/lib/systemd/system" / name, text)
     _enable(root, ENABLED)
+    _install_ceph(root)
     _write(root / PVECFG, pvecfg(node["pve"]))
     _write(root / "usr/bin/kvm", kvm(node["pve"]), 0o755)
     _list_package(root, node["pve"], "libpve-storage-perl")
@@ -136,6 +166,20 @@ def _install_system(root: Path, node: dict[str, Any], commands: Sequence[str], r
     # Every process loads its locale: from one file and not from twelve, a small one takes a quarter less.
     _in_root(root, ["localedef", "--add-to-archive", "--replace", "/usr/lib/locale/C.utf8"])
     _in_root(root, ["chpasswd", "--crypt-method", "SHA512"], f"root:{root_password}\n")
+
+
+def _install_ceph(root: Path) -> None:
+    """Adapt Debian's Ceph to the lab. If the root file system has none, install stand-ins for `ceph` and `rbd`."""
+    if not (root / "usr/bin/ceph-mon").exists():
+        _install_commands(root, ("ceph", "rbd"))
+        return
+    _install_commands(root, ("ceph-volume",))
+    for name, text in CEPH_UNITS.items():
+        _write(root / "usr/lib/systemd/system" / name, text)
+    for name in ALWAYS_ON_MODULES:
+        _write(root / MGR_MODULES.lstrip("/") / name / "module.py", "")
+        _write(root / MGR_MODULES.lstrip("/") / name / "__init__.py", _EMPTY_MGR_MODULE)
+    _write(root / MGR_MODULES.lstrip("/") / "mgr_module.py", _MGR_MODULE_BASE)
 
 
 def _list_package(root: Path, release: str, name: str) -> None:
@@ -213,6 +257,7 @@ def _enable(root: Path, names: Sequence[str]) -> None:
     wants.mkdir(parents=True, exist_ok=True)
     for link in (*wants.glob("*.service"), *(root / "etc/systemd/system/timers.target.wants").glob("*.timer")):
         link.unlink()
+    (root / "etc/systemd/system/ceph.target.wants/ceph-crash.service").unlink(missing_ok=True)
     for name in names:
         (wants / name).symlink_to(f"/usr/lib/systemd/system/{name}")
 

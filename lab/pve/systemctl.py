@@ -69,6 +69,10 @@ def main(argv: list[str]) -> int:
     if options.flag("--version") or verb == "--version":
         print("systemd 257 (257.9-1~deb13u1)")
         return 0
+    if verb in (*JOBS, "reset-failed", "status") and any("*" in unit for unit in units):
+        units = _expand(units)
+        if not units:
+            return 0
     if verb in JOBS:
         ordered = unitfiles.in_order(units) if verb == "start" else units
         return max((_job(verb, unit, options) for unit in ordered), default=1)
@@ -100,6 +104,12 @@ def main(argv: list[str]) -> int:
         print(f"Unknown command verb '{verb}'.", file=sys.stderr)
         return 1
     return table[verb](verb, units, options)
+
+
+def _expand(units: list[str]) -> list[str]:
+    """Replace each pattern by the loaded units that match it."""
+    loaded = sorted(state["name"] for state in client.ask({"op": "list"})["units"])
+    return [name for unit in units for name in (fnmatch.filter(loaded, unit) if "*" in unit else [unit])]
 
 
 def _refuses_manual(verb: str, unit: str) -> bool:
@@ -147,6 +157,7 @@ def _job(verb: str, unit: str, options: Options) -> int:
         "timeout": "a timeout was exceeded",
         "signal": "a fatal signal was delivered to the control process",
         "exec": "the control process exited with error code",
+        "start-limit-hit": "start of the service was attempted too often",
         "protocol": "the service did not take the steps required by its unit configuration",
     }.get(answer["failed"], "the control process exited with error code")
     print(f"Job for {unit} failed because {because}.", file=sys.stderr)

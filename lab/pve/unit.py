@@ -71,6 +71,7 @@ class Unit:
     started_at: float = 0.0
     ended_at: float = 0.0
     restarts: int = 0
+    starts: list[float] = field(default_factory=list)
     transient: bool = False
     collect: bool = False
     fds: tuple[int, int, int] | None = None
@@ -186,6 +187,7 @@ class Unit:
             if unmet:
                 self.say(f"{self.name} - {self.description} was skipped because of an unmet condition check ({unmet}).")
                 return
+            self._count_start()
             self.stopping, self.result, self.exit = False, SUCCESS, None
             self.sessions.clear()
             self.ready.clear()
@@ -201,6 +203,21 @@ class Unit:
                 self.started_at = time.time()
                 self.enter("active", "running" if self.main_pid else "exited")
                 self.say(f"Started {self.name} - {self.description}.")
+
+    def _count_start(self) -> None:
+        """Enforce the start limit of a unit that sets one, as Ceph's units do. Manual starts count, too."""
+        burst = int(self.file.get("Service", "StartLimitBurst", "0"))
+        if not burst:
+            return
+        now = time.monotonic()
+        self.starts = [start for start in self.starts if now - start < self.file.span("StartLimitInterval", 10.0)]
+        if len(self.starts) >= burst:
+            self.result = "start-limit-hit" if self.result == SUCCESS else self.result
+            self.enter("failed", "failed")
+            self.say(f"{self.name}: Start request repeated too quickly.", 4)
+            self.say(f"Failed to start {self.name} - {self.description}.", 3)
+            raise StartError(self.result)
+        self.starts.append(now)
 
     async def _start_processes(self) -> None:
         seconds = self.file.span("TimeoutStartSec", 90.0)

@@ -164,6 +164,17 @@ ExecStart=/usr/sbin/zfs mount -a
 WantedBy=multi-user.target
 """
 
+# ceph.conf is in /etc/pve, and the lab has no systemd-tmpfiles. A failing daemon reaches its start limit soon.
+_CEPH_DROP_IN = """\
+[Unit]
+After=pve-cluster.service
+
+[Service]
+ExecStartPre=/usr/bin/install -d -m 770 -o ceph -g ceph /run/ceph
+RestartSec=1
+"""
+CEPH_UNITS = {f"ceph-{daemon}@.service.d/pve.conf": _CEPH_DROP_IN for daemon in ("mon", "mgr", "osd")}
+
 ENABLED = (
     "zfs-mount.service",
     "ssh.service",

@@ -101,11 +101,22 @@ def canonical(name: str) -> str:
 
 def find(name: str, dirs: tuple[Path, ...] = UNIT_DIRS) -> Path | None:
     """The file that defines a unit; a dangling link or a link to /dev/null (masked) counts as found."""
-    for directory in dirs:
-        path = directory / name
-        if path.is_symlink() or path.is_file():
-            return path
+    for candidate in _with_template(name):
+        for directory in dirs:
+            path = directory / candidate
+            if path.is_symlink() or path.is_file():
+                return path
     return None
+
+
+def _instance(name: str) -> str:
+    """`ceph-osd@3.service` -> `3`; empty for a unit that is not an instance of a template."""
+    return name.partition("@")[2].rpartition(".")[0]
+
+
+def _with_template(name: str) -> tuple[str, ...]:
+    """Return a unit's name, followed by the name of its template if it has one."""
+    return (name, name.replace(f"@{instance}.", "@.")) if (instance := _instance(name)) else (name,)
 
 
 def read(name: str, dirs: tuple[Path, ...] = UNIT_DIRS) -> UnitFile | None:
@@ -114,11 +125,11 @@ def read(name: str, dirs: tuple[Path, ...] = UNIT_DIRS) -> UnitFile | None:
     if path is None:
         return None
     real = path.resolve()
-    unit = UnitFile(name=real.name if real.suffix == Path(name).suffix else name, path=real)
-    if real.is_file():
-        unit.merge(real.read_text())
-    for drop_in in _drop_ins(unit.name, dirs):
-        unit.merge(drop_in.read_text())
+    instance = _instance(name)
+    unit = UnitFile(name=real.name if real.suffix == Path(name).suffix and not instance else name, path=real)
+    for file in (*([real] if real.is_file() else []), *_drop_ins(unit.name, dirs)):
+        text = file.read_text()
+        unit.merge(text.replace("%i", instance) if instance else text)
     return unit
 
 
@@ -135,13 +146,24 @@ def in_order(names: list[str], dirs: tuple[Path, ...] = UNIT_DIRS) -> list[str]:
 
 def _drop_ins(name: str, dirs: tuple[Path, ...]) -> Iterator[Path]:
     for directory in reversed(dirs):
-        yield from sorted((directory / f"{name}.d").glob("*.conf"))
+        for candidate in reversed(_with_template(name)):
+            yield from sorted((directory / f"{candidate}.d").glob("*.conf"))
 
 
 def enabled_at_boot(root: Path = ENABLE_DIR) -> list[str]:
     """Names of the units a boot starts: what the wants directories of the boot targets link to."""
-    names = (link.name for target in BOOT_TARGETS for link in sorted((root / f"{target}.wants").glob("*")))
-    return [name for name in names if name.endswith((".service", ".timer"))]
+    return list(dict.fromkeys(name for target in BOOT_TARGETS for name in wanted_by(target, root)))
+
+
+def wanted_by(target: str, root: Path = ENABLE_DIR) -> list[str]:
+    """Return the services and timers that are enabled for a target, directly or through other targets."""
+    names = []
+    for link in sorted((root / f"{target}.wants").glob("*")):
+        if link.suffix == ".target":
+            names += wanted_by(link.name, root)
+        elif link.suffix in (".service", ".timer"):
+            names.append(link.name)
+    return names
 
 
 def enablement(name: str, dirs: tuple[Path, ...] = UNIT_DIRS) -> str:
@@ -152,7 +174,7 @@ def enablement(name: str, dirs: tuple[Path, ...] = UNIT_DIRS) -> str:
     if path.is_symlink():
         if str(path.readlink()) == "/dev/null":
             return "masked"
-        if path.resolve().name != name:
+        if path.resolve().name not in _with_template(name):
             return "alias"
     unit = read(name, dirs)
     if unit is None or not (

@@ -15,6 +15,7 @@ from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.errors import Refused
+from pvefleet.core.formatting import count
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guests.inventory import guest_inventory
@@ -29,6 +30,7 @@ LabRequest = tuple[str, ...]
 TOKEN_TIMEOUT_MS = 3000
 """The token timeout of a real cluster, in milliseconds. With the lab's default, a busy host breaks the membership."""
 _MAX_LINKS = 2
+_MAX_OSDS = 2
 _DISK = re.compile(r"(?:ide|sata|scsi|virtio|mp)[0-9]+|rootfs")
 _COPIED_OPTIONS = ("onboot", "startup")
 _TEMPLATE = "local:vztmpl/lab.tar.zst"
@@ -69,7 +71,6 @@ def model_lab(facts: ClusterFacts) -> LabModel:
     storages = "".join(_storage_section(storage) for storage in replication.storages.values())
     orders: list[LabRequest] = [("shell", first, "cat >/etc/pve/storage.cfg", storages)]
     orders += [("qdevice",)] if record.conf.qdevice else []
-    orders += [("ceph",)] if any(ceph_health.runs_ceph_daemons(facts, name) for name in pve_names) else []
     orders += [("shell", pve_names[guest.node], _create_guest_command(guest, replication.storages)) for guest in guests]
     owners = {guest.vmid: pve_names[guest.node] for guest in guests}
     for job in (
@@ -101,7 +102,20 @@ def model_lab(facts: ClusterFacts) -> LabModel:
         *([f"the lab has {_MAX_LINKS} corosync links instead of {links}"] if links > _MAX_LINKS else []),
     ]
     differences += ["each node has one vote"] if any(node.votes != 1 for node in record.conf.nodes) else []
+    if osds := _osds_per_node(facts):
+        spec["ceph"] = osds
+        differences.append(
+            f"Ceph has {count(osds, 'OSD')} on each node, numbered from 0, monitors on up to three nodes, and one pool;"
+            " guest disks are not stored in Ceph"
+        )
     return LabModel(spec | {"pve": pve, "guests": 0, "token": TOKEN_TIMEOUT_MS}, tuple(orders), tuple(differences))
+
+
+def _osds_per_node(facts: ClusterFacts) -> int:
+    """Return the number of OSDs for each node of the lab, or 0 if the cluster has no Ceph."""
+    names = [node.name for node in facts.responding_nodes if ceph_health.runs_ceph_daemons(facts, node.name)]
+    counts = [len(daemons.osds) for name in names if (daemons := ceph_health.ceph_daemons_of(facts, name))]
+    return min(_MAX_OSDS, max(1, *counts)) if counts else 0
 
 
 def _section(head: str, options: Mapping[str, object]) -> str:

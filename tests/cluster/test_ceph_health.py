@@ -6,10 +6,10 @@ from collections.abc import Callable
 
 import pytest
 
-from lab.pve.ceph import Ceph
 from pvefleet.cluster import ceph_health
 from pvefleet.facts.ceph import CEPH, CEPH_STOP
 from pvefleet.facts.cluster_facts import ClusterFacts
+from tests.support.ceph_model import Ceph
 from tests.support.drain_stage import DrainWorld, inhabited, with_ceph
 
 

@@ -9,7 +9,6 @@ from pathlib import Path
 
 import pytest
 
-from lab.pve.ceph import Ceph
 from pvefleet.app.change import ChangeOptions, run_change, run_context_for
 from pvefleet.cluster.run import PlanReport, RunReport, RunState
 from pvefleet.core.errors import Refused, UsageError
@@ -26,6 +25,7 @@ from pvefleet.fleet.fleet import Fleet
 from pvefleet.ha.disarm import ArmHa
 from pvefleet.status.reports import STATUS_SECTIONS, status_report
 from tests.support.alerting import Watcher
+from tests.support.ceph_model import Ceph
 from tests.support.drain_stage import CONF, DrainWorld
 from tests.support.scenarios.drain import plan, running
 from tests.support.scenarios.drain_shutdown_cluster import HOME, NODES

@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from lab.pve.ceph import Ceph
 from pvefleet.cluster.run import RunState
 from pvefleet.cluster.verdict import first_unmet
 from pvefleet.core.errors import UsageError
@@ -17,6 +16,7 @@ from pvefleet.drain.shutdown_node import Shutdown
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from tests.support import branches
+from tests.support.ceph_model import Ceph
 from tests.support.drain_stage import DrainStage, ceph_cluster, does, with_ceph
 from tests.support.scenarios.drain import plan, run
 from tests.support.scenarios.engine_gates import planned, without

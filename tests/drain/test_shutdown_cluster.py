@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from lab.pve.ceph import Ceph
 from pvefleet.cluster.run import RunState
 from pvefleet.drain.cluster_command import last_shutdown
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
@@ -14,6 +13,7 @@ from pvefleet.drain.start_cluster import StartCluster
 from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.engine.acceptance import Accept
 from tests.support import branches
+from tests.support.ceph_model import Ceph
 from tests.support.drain_stage import DrainWorld
 from tests.support.old_site import old_site
 from tests.support.scenarios.drain import plan, run, running

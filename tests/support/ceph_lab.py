@@ -1,28 +1,31 @@
-"""Ceph on a lab: what its monitors keep, and taking it away again."""
+"""Labs with real Ceph. The first one on a machine builds its own root file system."""
 
 from __future__ import annotations
 
-import json
-from typing import Any
+import pytest
 
+from lab import ceph_faults
 from lab.client import Lab
-from lab.pve.ceph import CONF, STATE
+from lab.launch import free_block
+from lab.spec import LabSpec
+from tests.support.labs import shared
+from tests.system.conftest import FIRST_BLOCK
 
-_CONF, _STATE = f"/etc/pve/{CONF}", f"/etc/pve/{STATE}"
-
-
-def without_ceph(lab: Lab) -> None:
-    """Take it away again."""
-    for name in lab.names:
-        _do(lab, name, f"rm -rf /var/lib/ceph {_STATE} {_CONF}")
+TIMEOUT = 1200
+"""Seconds for a test, which may have to build the root file system first."""
 
 
-def state(lab: Lab) -> dict[str, Any]:
-    """What its monitors keep."""
-    return dict(json.loads(_do(lab, lab.names[0], f"cat {_STATE}")))
+def lab_with_ceph(folders: pytest.TempPathFactory, *, osds: int, guests: int = 0) -> Lab:
+    """Return a shared lab of three nodes, each with a monitor, a manager and *osds* OSDs. Some guests use HA."""
+
+    def start() -> Lab:
+        spec = LabSpec(block=free_block(FIRST_BLOCK), ceph=osds, guests=guests)
+        return Lab.of(spec, folders.mktemp("ceph"), tied=True)
+
+    return shared(f"ceph-{osds}-{guests}", start)
 
 
-def _do(lab: Lab, name: str, text: str) -> str:
-    code, out, err = lab.exec(name, ["sh", "-c", text])
-    assert code == 0, err
-    return out.decode()
+def noout(lab: Lab) -> tuple[bool, str]:
+    """Return whether the noout flag is set, and its recorded owner."""
+    is_set = "noout" in ceph_faults.query(lab, "osd", "dump")["flags_set"]
+    return is_set, ceph_faults.query(lab, "config-key", "dump").get("pvefleet/noout", "")

@@ -9,10 +9,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from lab.pve.ceph import Ceph
 from lab.pve.ha import placement, section
 from pvefleet.core.errors import UnreachableReason
 from tests.support import failover_stage
+from tests.support.ceph_model import Ceph
 from tests.support.failover_stage import FailoverStage
 from tests.support.failover_world import FailoverWorld
 from tests.support.guest_world import Place

@@ -30,15 +30,15 @@ CHOSEN = (
 """No finding offers them."""
 NOT_BROKEN = ("storage-hangs",)
 """The lab cannot make the fault that offers it."""
-AFTER_ANOTHER = {"ceph-dead-host": "lost-node"}
+WITH_CEPH = tuple(name for name in SHIPPED if name.startswith("ceph-"))
+"""They need real Ceph, and have tests of their own."""
 
 
 def both_ways(name: str, folders: pytest.TempPathFactory) -> None:
     with rehearsal(name, folders.mktemp("tool")) as one:
         state = one.break_it()
         if name not in (*CHOSEN, *NOT_BROKEN):
-            first = [AFTER_ANOTHER[name], name] if name in AFTER_ANOTHER else [name]
-            assert one.fitting()[: len(first)] == first
+            assert one.fitting()[:1] == [name]
         one.by_the_tool(state)
         after_the_tool = one.picture()
     with rehearsal(name, folders.mktemp("paper")) as other:
@@ -56,7 +56,9 @@ def test_for_a_node(name: str, tmp_path_factory: pytest.TempPathFactory) -> None
     both_ways(name, tmp_path_factory)
 
 
-@pytest.mark.parametrize("name", [one for one in SHIPPED if one not in (*OF_THE_CLUSTER, *OF_A_NODE, *PLANNED)])
+@pytest.mark.parametrize(
+    "name", [one for one in SHIPPED if one not in (*OF_THE_CLUSTER, *OF_A_NODE, *PLANNED, *WITH_CEPH)]
+)
 def test_for_guests_and_storage(name: str, tmp_path_factory: pytest.TempPathFactory) -> None:
     both_ways(name, tmp_path_factory)
 

@@ -1,34 +1,30 @@
-"""A node that runs Ceph reboots and is switched off: with noout, with Ceph's consent, and not without it."""
+"""Reboots and shutdowns of a node with real Ceph daemons."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from lab import scenes
+from lab import ceph_faults
 from lab.client import Lab
-from tests.support.ceph_lab import state, without_ceph
+from tests.support.ceph_lab import TIMEOUT, lab_with_ceph, noout
 from tests.support.changing import Changing
-from tests.support.scenarios.lab_ha import Ha, ha, is_well, lab_cluster
+from tests.support.scenarios.lab_ha import Ha, ha, is_well
 from tests.support.scenarios.lab_maintenance import NODE
 from tests.system.conftest import Operator
 
-__all__ = ["ha", "lab_cluster"]
+__all__ = ["ha"]
 
-pytestmark = [pytest.mark.lab, pytest.mark.timeout(500)]
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(TIMEOUT)]
 
 
 @pytest.fixture
-def ceph(lab: Lab) -> Iterator[Lab]:
-    """The lab, with Ceph on all of its nodes."""
-    scenes.ceph(lab)
-    yield lab
-    without_ceph(lab)
+def lab_cluster(tmp_path_factory: pytest.TempPathFactory) -> Lab:
+    return lab_with_ceph(tmp_path_factory, osds=2, guests=6)
 
 
-def test_a_node_with_ceph_reboots_under_noout(operator: Operator, ceph: Lab, ha: Ha, tmp_path: Path) -> None:
+def test_a_node_reboots_under_noout_and_ceph_recovers(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
     boots = ha.boots()
 
     code, lines, err = Changing(operator.hosts, tmp_path, "node.reboot", NODE, "--yes").end()
@@ -37,28 +33,22 @@ def test_a_node_with_ceph_reboots_under_noout(operator: Operator, ceph: Lab, ha:
     done = [line["step"] for line in lines if line.get("phase") == "done"]
     assert done.index("ceph/noout") < done.index(f"reboot/{NODE}") < done.index("ceph/noout-off")
     assert ha.boots() == boots | {NODE: boots[NODE] + 1}
-    assert "noout" not in state(ceph)["flags"]
-    assert state(ceph)["keys"] == {}
+    status = ceph_faults.query(lab, "status")
+    assert (sorted(status["quorum_names"]), status["osdmap"]["num_up_osds"]) == (list(lab.names), 6)
+    assert all(state["state_name"].startswith("active+clean") for state in status["pgmap"]["pgs_by_state"])
+    assert noout(lab) == (False, "")
     ha.until(is_well)
+    ceph_faults.settle(lab)
 
 
-def test_without_cephs_consent_no_node_goes_down(operator: Operator, ceph: Lab) -> None:
-    """One of its monitors was never brought back: two are left, and both are needed."""
-    scenes.ceph(ceph, mons=["gone", *ceph.names[1:]])
-
-    refused = operator.fab("node.reboot", NODE, "--plan", "--json")
-
-    assert refused.exit == 3
-    assert ("CEP-E-0001", NODE) in refused.findings
-
-
-def test_noout_stays_while_a_node_is_off(operator: Operator, ceph: Lab, ha: Ha, tmp_path: Path) -> None:
+def test_noout_stays_set_until_the_node_is_undrained(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
     operator.change(tmp_path, "node.shutdown", NODE)
 
-    assert "noout" in state(ceph)["flags"]
-    assert state(ceph)["keys"] == {"pvefleet/noout": f"node.shutdown {NODE}"}
+    assert noout(lab) == (True, f"node.shutdown {NODE}")
 
-    ceph.start(NODE)
-    ceph.settle()
+    lab.start(NODE)
+    lab.settle()
     operator.change(tmp_path / "back", "node.undrain", NODE)
     ha.until(is_well)
+    assert noout(lab) == (False, "")
+    ceph_faults.settle(lab)

@@ -1,0 +1,241 @@
+"""An in-memory model of Ceph, for the commands that pvefleet runs.
+
+An OSD or monitor is down while its node is, and recovery is immediate. tests/cluster/test_ceph_model.py compares the
+model with recorded answers of real Ceph.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Collection
+from dataclasses import dataclass, field
+from typing import Any
+
+_EBUSY, _EINVAL, _ENOENT = 16, 22, 2
+
+
+@dataclass(frozen=True)
+class Answer:
+    """What a command prints, and its exit status."""
+
+    code: int = 0
+    out: str = ""
+    err: str = ""
+
+
+@dataclass
+class Ceph:
+    """The state that the monitors keep.
+
+    Attributes:
+        mons: the monitors, each called as its node.
+        osds: number of each OSD to its node.
+        down: OSDs that do not run although their node does.
+        out: OSDs that no data belongs on.
+        states: placement groups that are in another state than follows from the OSDs, and how many.
+        keys: what `ceph config-key` keeps.
+    """
+
+    mons: list[str]
+    osds: dict[str, str]
+    fsid: str = "8ec9b64d-0f7c-4cc6-a5ee-d51d0e9bb4ae"
+    epoch: int = 40
+    flags: list[str] = field(default_factory=lambda: ["sortbitwise", "recovery_deletes", "purged_snapdirs"])
+    down: list[int] = field(default_factory=list)
+    out: list[int] = field(default_factory=list)
+    states: dict[str, int] = field(default_factory=dict)
+    keys: dict[str, str] = field(default_factory=dict)
+    pgs: int = 33
+    size: int = 3
+    min_size: int = 2
+
+    def run(self, argv: list[str], alive: Collection[str]) -> Answer | None:
+        """Do what a command line says while the nodes *alive* are up; None where no monitor answers."""
+        quorum = [name for name in self.mons if name in alive]
+        if 2 * len(quorum) <= len(self.mons):
+            return None
+        words, is_json = _format(argv)
+        match words:
+            case ["status"] | ["-s"]:
+                return _document(self._status(quorum, alive), is_json=is_json)
+            case ["osd", "dump"]:
+                return _document(self._dump(alive), is_json=is_json)
+            case ["osd", "set" | "unset" as verb, flag]:
+                return self._flag(flag, is_set=verb == "set")
+            case ["osd", "ok-to-stop", *ids] if ids:
+                return self._osds_may_stop([int(one.removeprefix("osd.")) for one in ids], alive)
+            case ["mon", "ok-to-stop", *ids] if ids:
+                return self._mons_may_stop(ids, quorum)
+            case ["config-key", verb, key, *value]:
+                return self._key(verb, key, " ".join(value))
+        return Answer(
+            _EINVAL, "", f"no valid command found; {' '.join(words)} is not emulated\nError EINVAL: invalid command"
+        )
+
+    def up(self, alive: Collection[str]) -> set[int]:
+        """The OSDs that run."""
+        return {int(number) for number, node in self.osds.items() if node in alive and int(number) not in self.down}
+
+    def _placed(self) -> list[list[int]]:
+        """The OSDs of each placement group: on as many nodes as it has copies."""
+        nodes = sorted(set(self.osds.values()))
+        every = {node: sorted(int(one) for one, its in self.osds.items() if its == node) for node in nodes}
+        # What an OSD held that is out goes to the others of its node.
+        there = {node: [one for one in osds if one not in self.out] or osds for node, osds in every.items()}
+        copies = min(self.size, len(nodes))
+        return [
+            [there[node][at % len(there[node])] for node in (nodes[(at + copy) % len(nodes)] for copy in range(copies))]
+            for at in range(self.pgs if nodes else 0)
+        ]
+
+    def _states(self, alive: Collection[str]) -> Counter[str]:
+        up, found = self.up(alive), Counter(self.states)
+        for osds in self._placed()[sum(self.states.values()) :]:
+            there = len(up.intersection(osds))
+            whole = there == len(osds)
+            found[
+                "active+clean"
+                if whole
+                else "active+undersized+degraded"
+                if there >= self.min_size
+                else "undersized+degraded+peered"
+            ] += 1
+        return found
+
+    def _checks(self, alive: Collection[str], monitors: int) -> dict[str, dict[str, Any]]:
+        up, checks = self.up(alive), {}
+        if away := len(self.mons) - monitors:
+            checks["MON_DOWN"] = _check(f"{away}/{len(self.mons)} mons down", away)
+        states = self._states(alive)
+        degraded = sum(number for state, number in states.items() if "degraded" in state)
+        if down := set(map(int, self.osds)) - up - set(self.out):
+            checks["OSD_DOWN"] = _check(f"{len(down)} osds down", len(down))
+        hosts_down = {self.osds[str(number)] for number in down} - {self.osds[str(number)] for number in up}
+        if hosts_down:
+            checks["OSD_HOST_DOWN"] = _check(f"{len(hosts_down)} host down", len(hosts_down))
+        if degraded:
+            checks["PG_DEGRADED"] = _check(f"Degraded data redundancy: {degraded} pgs degraded", degraded)
+        if "noout" in self.flags:
+            checks["OSDMAP_FLAGS"] = _check("noout flag(s) set", 1)
+        return checks
+
+    def _status(self, quorum: list[str], alive: Collection[str]) -> dict[str, object]:
+        up, states, checks = self.up(alive), self._states(alive), self._checks(alive, len(quorum))
+        return {
+            "fsid": self.fsid,
+            "health": {"status": _health(checks), "checks": checks, "mutes": []},
+            "election_epoch": 14,
+            "quorum": [self.mons.index(name) for name in quorum],
+            "quorum_names": quorum,
+            "quorum_age": 3600,
+            "monmap": {"epoch": len(self.mons), "min_mon_release_name": "squid", "num_mons": len(self.mons)},
+            "osdmap": {
+                "epoch": self.epoch,
+                "num_osds": len(self.osds),
+                "num_up_osds": len(up),
+                "osd_up_since": 1795000000,
+                "num_in_osds": len(self.osds) - len(self.out),
+                "osd_in_since": 1795000000,
+                "num_remapped_pgs": 0,
+            },
+            "pgmap": {
+                "pgs_by_state": [{"state_name": state, "count": number} for state, number in states.most_common()],
+                "num_pgs": states.total(),
+                "num_pools": 2,
+                "num_objects": 352,
+                "data_bytes": 1372130230,
+                "bytes_used": 2836897792,
+                "bytes_avail": 40104386560,
+                "bytes_total": 42941284352,
+            },
+            "fsmap": {"epoch": 1, "by_rank": [], "up:standby": 0},
+            "mgrmap": {
+                "available": True,
+                "num_standbys": len(quorum) - 1,
+                "modules": ["iostat", "nfs"],
+                "services": {},
+            },
+            "servicemap": {"epoch": 1, "modified": "2026-11-21T03:21:04.000000+0000", "services": {}},
+            "progress_events": {},
+        }
+
+    def _dump(self, alive: Collection[str]) -> dict[str, object]:
+        up = self.up(alive)
+        return {
+            "epoch": self.epoch,
+            "fsid": self.fsid,
+            "flags": ",".join(self.flags),
+            "flags_set": sorted(self.flags),
+            "pools": [],
+            "osds": [
+                {
+                    "osd": number,
+                    "up": int(number in up),
+                    "in": int(number not in self.out),
+                    "weight": float(number not in self.out),
+                    "primary_affinity": 1.0,
+                    "state": ["exists", "up"] if number in up else ["exists"],
+                }
+                for number in sorted(map(int, self.osds))
+            ],
+        }
+
+    def _flag(self, flag: str, *, is_set: bool) -> Answer:
+        self.epoch += 1
+        self.flags = [one for one in self.flags if one != flag]
+        self.flags[:0] = [flag] if is_set else []
+        return Answer(err=f"{flag} is {'set' if is_set else 'unset'}\n")
+
+    def _osds_may_stop(self, ids: list[int], alive: Collection[str]) -> Answer:
+        """Count only the placement groups that these OSDs have."""
+        left, placed = self.up(alive) - set(ids), [osds for osds in self._placed() if set(ids) & set(osds)]
+        bad = sum(len(left.intersection(osds)) < min(self.min_size, len(osds)) for osds in placed)
+        told = {"ok_to_stop": not bad, "osds": ids, "num_ok_pgs": len(placed) - bad, "num_not_ok_pgs": bad}
+        why = f"unsafe to stop osd(s) at this time ({bad} PGs are or would become offline)"
+        return Answer(_EBUSY if bad else 0, f"\n{_json(told)}\n", f"Error EBUSY: {why}\n" if bad else "")
+
+    def _mons_may_stop(self, ids: list[str], quorum: list[str]) -> Answer:
+        stay = [name for name in quorum if name not in ids]
+        if unknown := [name for name in ids if name not in self.mons]:
+            return Answer(err=f"invalid mon(s) specified: [{','.join(unknown)}]\n")
+        if 2 * len(stay) <= len(self.mons):
+            why = f"not enough monitors would be available ({','.join(stay)}) after stopping mons [{','.join(ids)}]"
+            return Answer(_EBUSY, "", f"Error EBUSY: {why}\n")
+        return Answer(err=f"quorum should be preserved ({','.join(stay)}) after stopping [{','.join(ids)}]\n")
+
+    def _key(self, verb: str, key: str, value: str) -> Answer:
+        if verb == "set":
+            self.keys[key] = value
+            return Answer(err=f"set {key}\n")
+        if verb == "rm":
+            self.keys.pop(key, None)
+            return Answer(err="key deleted\n")
+        if key not in self.keys:
+            return Answer(_ENOENT, "", "Error ENOENT: \n")
+        return Answer(out=self.keys[key])
+
+
+def _format(argv: list[str]) -> tuple[list[str], bool]:
+    """A command's words, and whether its answer is to be JSON."""
+    words = [one for one in argv if one not in ("--format", "-f", "--format=json", "json")]
+    return words, len(words) != len(argv)
+
+
+def _document(told: dict[str, object], *, is_json: bool) -> Answer:
+    if not is_json:
+        return Answer(_EINVAL, "", "only --format json is emulated\n")
+    # A blank line comes first: there was a line of status once.
+    return Answer(out=f"\n{_json(told)}\n")
+
+
+def _health(checks: dict[str, dict[str, Any]]) -> str:
+    return min((one["severity"] for one in checks.values()), default="HEALTH_OK")
+
+
+def _check(message: str, count: int) -> dict[str, Any]:
+    return {"severity": "HEALTH_WARN", "summary": {"message": message, "count": count}, "muted": False}
+
+
+def _json(value: object) -> str:
+    return json.dumps(value, separators=(",", ":"))
