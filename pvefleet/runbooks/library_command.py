@@ -26,6 +26,7 @@ MAX_BYTES = 100_000
 SHIPPED = frozenset(
     (
         *("ceph-dead-disk", "ceph-dead-host", "ceph-full", "certificates"),
+        *("ceph-inactive-pgs", "ceph-inconsistent-pgs", "ceph-no-quorum"),
         *("change-corosync-addresses", "corosync-will-not-start", "disk-full", "encrypted-datasets"),
         *("guest-from-backup", "guest-locked", "ha-failover-test", "join-failed"),
         *("lost-node", "lost-quorum", "lost-quorum-qdevice", "lost-quorum-two-nodes"),
