@@ -1,4 +1,4 @@
-"""`pvenode`: a node's certificates (`cert info|set|delete`), its settings (`config get|set`), and `acme`."""
+"""`pvenode`: a node's certificates (`cert info|set|delete`), its settings (`config get|set`), tasks and `acme`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 from time import strptime
 from typing import Any
 
-from . import arguments, cfs, locking
+from . import arguments, cfs, locking, tasks
 from .cfs import CommandError
 from .layout import ETC_PVE, node_name
 
@@ -146,12 +146,25 @@ def _set_config(_words: list[str], options: dict[str, str]) -> int:
     return 0
 
 
+def _list_tasks(_words: list[str], options: dict[str, str]) -> int:
+    """List the running tasks, without the table's borders and times."""
+    if options.get("source") != "active":
+        raise CommandError("the lab lists only active tasks")
+    tasks.collect()
+    for line in (tasks.DIRECTORY / "active").read_text().splitlines():
+        upid, _, saved = line.partition(" ")
+        if saved == "0":
+            print(upid, *upid.split(":")[5:8], "RUNNING")
+    return 0
+
+
 _COMMANDS = {
     ("cert", "info"): _info,
     ("cert", "set"): _set,
     ("cert", "delete"): _delete,
     ("config", "get"): _get_config,
     ("config", "set"): _set_config,
+    ("task", "list"): _list_tasks,
 }
 
 
@@ -163,6 +176,10 @@ def main(argv: list[str]) -> int:
             from . import acme
 
             return acme.run(argv[1:])
+        if argv == ["startall"]:
+            from . import startall
+
+            return startall.main([])
         command = _COMMANDS.get((argv[0], argv[1])) if len(argv) > 1 else None
         if command is None:
             raise CommandError(f"ERROR: unknown command 'pvenode {' '.join(argv[:2])}'")

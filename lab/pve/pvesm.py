@@ -15,6 +15,8 @@ from .zfs.values import Values, size
 Options = dict[str, str]
 
 _KIB = 1024
+_UNREACHABLE = ".invalid"
+"""The domain of storage servers that are offline. All other servers count as online."""
 _DIRECTORY_BYTES = (98497780 * _KIB, 5046152 * _KIB)
 
 
@@ -31,6 +33,10 @@ def _status(_words: list[str], options: Options) -> int:
             continue
         if not one.is_on(node_name()):
             rows.append((one.name, one.type, "disabled", "0", "0", "0", "N/A"))
+            continue
+        if one.options.get("server", "").endswith(_UNREACHABLE):
+            print(f"storage '{one.name}' is not online", file=sys.stderr)
+            rows.append((one.name, one.type, "inactive", "0", "0", "0", "0.00%"))
             continue
         total, used = _sizes(one, store)
         numbers = (str(number // _KIB) for number in (total, used, total - used))
@@ -95,6 +101,14 @@ def _path(words: list[str], _options: Options) -> int:
     return 0
 
 
+def _extract_config(words: list[str], _options: Options) -> int:
+    from . import vzdump
+
+    arguments.count(words, "pvesm extractconfig <volume>", least=1)
+    print(vzdump.configuration(words[0]))
+    return 0
+
+
 def _alloc(words: list[str], _options: Options) -> int:
     arguments.count(words, "pvesm alloc <storage> <vmid> <filename> <size> [OPTIONS]", least=4)
     one = storage.volume(f"{words[0]}:{words[2]}")
@@ -148,6 +162,7 @@ _COMMANDS: dict[str, Callable[[list[str], Options], int]] = {
     "status": _status,
     "list": _list,
     "path": _path,
+    "extractconfig": _extract_config,
     "alloc": _alloc,
     "free": _free,
     "import": _import,

@@ -1,6 +1,7 @@
 """`vzdump` to a storage of files, and the way back. An archive has its genuine name, and holds a JSON document.
 
-That has the configuration and the content of each machine's disk; a container's files are not kept.
+The document has the configuration and the content of each disk. Of a container, only top-level files are kept.
+An archive that was appended to is corrupt: its configuration is readable, but a restore fails.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ import json
 import re
 import time
 from pathlib import Path
+from typing import Any
 
 from . import arguments, cfs, guest_cli, guest_config, guests, storage
 from .cfs import CommandError
@@ -29,7 +31,9 @@ def _archive(kind: Kind, number: int, target: str, task: Task) -> None:
     name = f"vzdump-{kind.name}-{number}-{time.strftime('%Y_%m_%d-%H_%M_%S')}.{_FORMATS[kind.name]}"
     archive = storage.volume(f"{target}:backup/{name}").path
     paths = {key: storage.volume(volid).path for key, volid in guest_config.volumes(kind, config).items()}
-    disks = {key: path.read_bytes().hex() for key, path in paths.items() if path.is_file()}
+    files = {(key, "."): path for key, path in paths.items()}
+    files |= {(key, file.name): file for key, path in paths.items() for file in path.glob("*")}
+    disks = [(key, name, file.read_bytes().hex()) for (key, name), file in files.items() if file.is_file()]
     task.work()
     archive.parent.mkdir(parents=True, exist_ok=True)
     archive.write_text(json.dumps({"config": config, "disks": disks}))
@@ -74,6 +78,24 @@ def _dump(words: list[str], options: dict[str, str]) -> int:
     return run_task("vzdump", str(numbers[0]) if len(numbers) == 1 else "", body, tag="vzdump")
 
 
+def _read(archive: str) -> tuple[dict[str, Any], bool]:
+    """Return the document in an archive, and whether the archive is intact."""
+    file = Path(archive) if archive.startswith("/") else storage.volume(archive).path
+    if not file.is_file():
+        raise CommandError(f"volume '{archive}' does not exist")
+    text = file.read_text()
+    try:
+        document, end = json.JSONDecoder().raw_decode(text)
+    except ValueError:
+        raise CommandError(f"zstd: {file}: unsupported format") from None
+    return document, end == len(text)
+
+
+def configuration(archive: str) -> str:
+    """Return the guest configuration in an archive."""
+    return guests.text(_read(archive)[0]["config"])
+
+
 def restore(kind: Kind, number: int, archive: str, options: dict[str, str]) -> int:
     """Make a guest of an archive, with new volumes.
 
@@ -83,19 +105,21 @@ def restore(kind: Kind, number: int, archive: str, options: dict[str, str]) -> i
     cfs.require_quorum()
     if (owner := guests.owner(number)) is not None:
         raise CommandError(f"unable to restore {kind.word} {number} - VM {number} already exists on node '{owner}'")
-    file = Path(archive) if archive.startswith("/") else storage.volume(archive).path
-    if not file.is_file():
-        raise CommandError(f"volume '{archive}' does not exist")
-    kept = json.loads(file.read_text())
+    kept, is_intact = _read(archive)
     config = {key: value for key, value in kept["config"].items() if key not in ("parent", "lock")}
 
     def body(task: Task) -> None:
+        if not is_intact:
+            # Only qmrestore leaves a configuration behind.
+            if kind is QEMU:
+                cfs.write(ETC_PVE / guests.path(kind, number), "memory: 128\n")
+            raise CommandError(f"zstd: {archive}: data corruption detected")
         for key, volid in guest_config.volumes(kind, config).items():
             size = _SIZE.search(config.pop(key))
             wish = f"{options.get('storage', volid.partition(':')[0])}:{size[1] if size else 1}"
             config[key] = guest_cli.allocate(wish, number, config, container=kind is LXC)
-            if key in kept["disks"]:
-                storage.volume(config[key].partition(",")[0]).path.write_bytes(bytes.fromhex(kept["disks"][key]))
+        for key, name, content in kept["disks"]:
+            (storage.volume(config[key].partition(",")[0]).path / name).write_bytes(bytes.fromhex(content))
         task.work()
         cfs.write(ETC_PVE / guests.path(kind, number), guests.text(config))
 

@@ -14,7 +14,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.runbooks.filled import Setting
 from pvefleet.runbooks.runbook import Parameter, ParameterKind, Piece, Runbook
 from pvefleet.runbooks.templates import Templates
-from pvefleet.runbooks.values import GuestValue, JobValue, NodeValue
+from pvefleet.runbooks.values import GuestValue, JobValue, NodeValue, VolumeValue
 
 _VALUE_LISTS = {ParameterKind.NODE: "nodes", ParameterKind.GUEST: "guests", ParameterKind.JOB: "jobs"}
 
@@ -114,6 +114,8 @@ def _value(parameter: Parameter, text: str, values: Mapping[str, Any]) -> Any:
         return None if text in values["other_storages"] else text
     if parameter.kind is ParameterKind.NUMBER:
         return int(text) if text.isascii() and text.isdecimal() else None
+    if parameter.kind is ParameterKind.RESTORABLE_GUEST:
+        return next((guest for guest in (*values["guests"], *values["deleted_guests"]) if guest.id == text), None)
     candidates = values[_VALUE_LISTS[parameter.kind]]
     same_hosts = (
         candidate for candidate in candidates if isinstance(candidate, NodeValue) and same_host(text, candidate.pve)
@@ -125,6 +127,9 @@ def _invalid_value_error(parameter: Parameter, text: str, values: Mapping[str, A
     if parameter.kind is ParameterKind.NETWORK_STORAGE:
         message = f"--set {parameter.name}={text}: {text} is not a network share, so this runbook does not apply"
         return UsageError(message, hint=f"check the storages: {PROGRAM} cluster.check --only STO")
+    if parameter.kind is ParameterKind.RESTORABLE_GUEST:
+        message = f"--set {parameter.name}={text}: found neither a guest with this VMID nor a backup of one"
+        return UsageError(message, hint=f"check that the backup storage is online: {PROGRAM} cluster.check --only STO")
     valid = [str(value) for value in values.get(_VALUE_LISTS.get(parameter.kind, ""), ())]
     hint = (
         unknown_node_hint(text, valid)
@@ -149,8 +154,10 @@ def placeholder_for(parameter: Parameter, values: Mapping[str, Any]) -> Any:
     match parameter.kind:
         case ParameterKind.NODE:
             return node(name)
-        case ParameterKind.GUEST:
+        case ParameterKind.GUEST | ParameterKind.RESTORABLE_GUEST:
             return guest(name)
         case ParameterKind.JOB:
-            return JobValue(name, guest("GUEST"), node("TARGET"))
+            job = JobValue(name, guest("GUEST"), node("TARGET"))
+            job.guest.volumes.append(VolumeValue(job.target, "POOL", "VOLUME"))
+            return job
     return name

@@ -37,6 +37,7 @@ class ParameterKind(StrEnum):
 
     NODE = "node"
     GUEST = "guest"
+    RESTORABLE_GUEST = "restorable-guest"
     JOB = "job"
     NUMBER = "number"
     TEXT = "text"

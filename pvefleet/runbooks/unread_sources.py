@@ -83,7 +83,7 @@ def _used_names(runbook: Runbook, given: Collection[str]) -> set[str]:
         for prefix, name in _NAME.findall(code)
         if prefix + name != "job.target"
     }
-    lists = {ParameterKind.GUEST: "guests", ParameterKind.JOB: "jobs"}
+    lists = {ParameterKind.GUEST: "guests", ParameterKind.RESTORABLE_GUEST: "guests", ParameterKind.JOB: "jobs"}
     return {"nodes", *names, *(lists[parameter.kind] for parameter in runbook.parameters if parameter.kind in lists)}
 
 
@@ -219,6 +219,7 @@ _DEPENDENCIES: tuple[tuple[Kind, _Failures, str], ...] = (
     (_OPTIONAL, _job_states, ".displaced .unreplicated .failing_back"),
     (_OPTIONAL, _ceph_daemons, ".osds .monitors ceph_without"),
     (_OPTIONAL, _ceph_tree, ".osds"),
+    (_OPTIONAL, _on_every_node(lambda node: node.zfs.datasets if node.zfs else None), ".volumes"),
     (_OPTIONAL, _backups, ".backup .backup_node"),
     (_OPTIONAL, _on_every_node(lambda node: node.version), "release .failback .failing_back"),
 )

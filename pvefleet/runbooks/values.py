@@ -20,12 +20,12 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.failover.decide import FailoverOptions, decide_failover, ha_sid
 from pvefleet.failover.decision import Relocated
-from pvefleet.guests.backups import newest_backups
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.replication_jobs import effective_target
 from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.ha.resource_steps import pve_release
+from pvefleet.runbooks.guest_data import backup_to_restore, deleted_vmids, disk_storage, zfs_volumes
 from pvefleet.runbooks.ha_predictions import predict_ha_guests
 from pvefleet.runbooks.ha_rule_values import HaRuleValue, kept_together, rules_using_node
 from pvefleet.runbooks.unread_sources import placement_failures
@@ -123,6 +123,10 @@ class GuestValue:
     """True if the guest's node or the black box shows that the guest was running. If neither knows, ``onboot``."""
     failback: bool = False
     ha_group: str = ""
+    exists: bool = True
+    """False for a guest that has a backup but no configuration. Its type and HA state are unknown."""
+    volumes: list[VolumeValue] = field(default_factory=list)
+    """The guest's ZFS volumes and replicas on all responding nodes, whether or not its configuration uses them."""
     lock: str = ""
     storage: str = ""
     datasets: tuple[str, ...] = ()
@@ -184,6 +188,18 @@ class JobValue:
         return self.id
 
 
+@dataclass(eq=False, repr=False)
+class VolumeValue:
+    """A guest's ZFS volume on one node. It renders as its dataset."""
+
+    node: NodeValue
+    parent: str
+    name: str
+
+    def __str__(self) -> str:
+        return f"{self.parent}/{self.name}"
+
+
 def pool_failures(node: NodeFacts) -> tuple[Seen[Any], ...]:
     """Return the ZFS sources of *node* that failed. A node without ZFS has no failures: it has no replicas."""
     sources = (node.zfs.datasets, node.zfs.snapshots) if node.zfs else ()
@@ -230,12 +246,18 @@ def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[st
         vmids = (guest.job.guest for guest in displaced_guests(facts, offline.name) if not guest.new_job)
         nodes[offline.name].displaced = [guests[vmid] for vmid in dict.fromkeys(vmids) if vmid in guests]
     _add_ha_rules(facts, nodes, guests)
+    deleted = {vmid: _deleted_guest(facts, nodes, vmid) for vmid in deleted_vmids(facts)}
+    for vmid, guest in (guests | deleted).items():
+        guest.backup_node, guest.backup = backup_to_restore(facts, vmid, guest.node.name)
+        volumes = zfs_volumes(facts).get(vmid, ())
+        guest.volumes = [VolumeValue(nodes[node], parent, name) for node, parent, name in volumes if node in nodes]
     releases = [version[:2] for node in facts.responding_nodes if (version := pve_release(node))]
     return {
         "cluster": cluster_name(facts),
         "nodes": list(nodes.values()),
         "through": ranked[0],
         "guests": list(guests.values()),
+        "deleted_guests": list(deleted.values()),
         "jobs": jobs,
         "other_storages": [
             name for name, storage in (replication.storages or {}).items() if storage.type not in _NETWORK_STORAGE_TYPES
@@ -246,6 +268,15 @@ def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[st
         "release": min(releases, default=(0, 0)),
         "votes": sum(node.votes for node in nodes.values()),
     }
+
+
+def _deleted_guest(facts: ClusterFacts, nodes: Mapping[str, NodeValue], vmid: int) -> GuestValue:
+    """Return a guest without a configuration. Its replication jobs may still exist."""
+    jobs = [job for job in cached_replication_view(facts).jobs if job.guest == vmid and job.target in nodes]
+    last_nodes = (*(job.source for job in jobs), backup_to_restore(facts, vmid, "")[0], *nodes)
+    guest = GuestValue(str(vmid), next(nodes[name] for name in last_nodes if name in nodes), exists=False)
+    guest.jobs = [JobValue(job.id, guest, nodes[job.target], job.schedule or "*/15", not job.disabled) for job in jobs]
+    return guest
 
 
 def _add_ha_rules(facts: ClusterFacts, nodes: Mapping[str, NodeValue], guests: Mapping[int, GuestValue]) -> None:
@@ -303,7 +334,7 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
     ha = build_ha_model(facts, membership(facts))
     resources = ha.resources or {}
     remembered = {node.name: last_seen_guests(facts, node.name) for node in facts.nodes if not node.responded}
-    storages, backups = cached_replication_view(facts).storages or {}, newest_backups(facts)
+    storages = cached_replication_view(facts).storages or {}
     values: dict[int, GuestValue] = {}
     for guest in (guest for guest in guest_inventory(facts).guests if guest.node in nodes and guest.outside is None):
         resource, conf = resources.get(ha_sid(guest)), guest.conf
@@ -331,10 +362,7 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
             if not guest_needs.node_bound:
                 movable.add(guest.vmid)
             value.half_snapshots = tuple(snapshot.name for snapshot in conf.snapshots if snapshot.snapstate)
-            named = (text.partition(":")[0] for _, text in conf.options if "media=cdrom" not in text)
-            value.storage = next((name for name in named if name in storages), "")
-        if guest.vmid in backups:
-            value.backup_node, value.backup = backups[guest.vmid][0], backups[guest.vmid][1].volid
+            value.storage = disk_storage(conf, storages)
         value.node.guests.append(value)
         values[guest.vmid] = value
     return values

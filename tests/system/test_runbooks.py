@@ -106,5 +106,5 @@ def test_a_web_interface_that_does_not_answer(operator: Operator, lab: Lab) -> N
 def test_a_guest_that_is_locked(operator: Operator, lab: Lab) -> None:
     shell(lab, "pve02", "sed -i '1i lock: backup' /etc/pve/local/qemu-server/104.conf")
 
-    assert mended_by(operator, "guest-locked") == ["done", "done", "skipped"]
+    assert mended_by(operator, "guest-locked") == ["done", "skipped", "skipped", "done", "skipped"]
     assert "lock" not in shell(lab, "pve02", "qm config 104")

@@ -1,0 +1,249 @@
+"""The branches of the runbooks for guests and storage, with their checks run against stand-ins for native programs."""
+
+from __future__ import annotations
+
+import shlex
+import subprocess
+from collections.abc import Callable, Iterable
+from pathlib import Path
+
+import pytest
+
+from pvefleet.core.errors import UsageError
+from pvefleet.runbooks.filled import Condition, FilledStep
+from pvefleet.runbooks.list_show_print_command import show_runbook
+from tests.support.drain_stage import DrainWorld, inhabited, with_ceph
+from tests.support.fleets import fleet_of
+from tests.support.world import World
+
+Holds = Callable[..., bool]
+VM_ARCHIVE = "nas:backup/vzdump-qemu-200-2026_01_02-03_04_05.vma.zst"
+CT_ARCHIVE = "pbs:backup/ct/200/2026-01-02T03:04:05Z"
+
+
+@pytest.fixture
+def holds(tmp_path: Path) -> Holds:
+    """Return a function that tests conditions. Its keyword arguments are the outputs of programs."""
+
+    def run(conditions: Iterable[Condition], **outputs: str) -> bool:
+        for program, output in outputs.items():
+            (tmp_path / program).write_text(f"#!/bin/sh\nprintf '%s\\n' {shlex.quote(output)}\n")
+            (tmp_path / program).chmod(0o755)
+        lines = [condition.test.line.replace("/etc/pve/", "./") for condition in conditions]
+        environment = {"PATH": f"{tmp_path}:/usr/bin:/bin"}
+        statuses = {subprocess.call(["sh", "-c", line], env=environment, cwd=tmp_path) for line in lines}
+        assert lines
+        assert statuses <= {0, 1}
+        return statuses == {0}
+
+    return run
+
+
+def steps(world: World, name: str, *settings: str, language: str = "en") -> tuple[FilledStep, ...]:
+    return show_runbook(fleet_of(world), name, settings=settings, language=language).runbook.steps
+
+
+def titled(all_steps: Iterable[FilledStep], start: str) -> FilledStep:
+    return next(step for step in all_steps if step.title.startswith(start))
+
+
+def commands(all_steps: Iterable[FilledStep]) -> list[str]:
+    return [str(command) for step in all_steps for command in step.native]
+
+
+def with_backup(archive: str) -> DrainWorld:
+    world = inhabited()
+    for node in world.nodes.values():
+        node.overrides["backups"] = (0, f"zone +0000\n{archive} raw backup 4096 200\n", "")
+    return world
+
+
+def with_replicated_guest(*, exists: bool = True) -> DrainWorld:
+    """VM 200 is on pve02, and has a replica on pve03 and a backup that all nodes can read."""
+    world = with_backup(VM_ARCHIVE)
+    if exists:
+        world.vm(200, "pve02", "hookscript: nas:snippets/hook\nscsi0: local-zfs:vm-200-disk-0,size=4G\n")
+    world.job("200-0", "pve03", on="pve02", exists=False)
+    world.pools.snapshot("vm-200-disk-0", "__replicate_200-0_1700000000__", 300, "pve02", "pve03")
+    return world
+
+
+@pytest.mark.parametrize(
+    ("archive", "restore", "unit"),
+    [
+        (VM_ARCHIVE, f"qmrestore {VM_ARCHIVE} 200", "200.scope"),
+        (CT_ARCHIVE, f"pct restore 200 {CT_ARCHIVE}", "pve-container@200"),
+    ],
+)
+def test_a_deleted_guest_is_restored_as_the_type_of_its_backup(archive: str, restore: str, unit: str) -> None:
+    found = steps(with_backup(archive), "guest-from-backup", "guest=200", "storage=local-zfs")
+
+    step = titled(found, "Restore")
+    assert commands([step]) == [f"pve01# {restore} --storage local-zfs"]
+    assert [check.test.node for check in step.before if unit in check.words] == ["pve01", "pve02", "pve03"]
+    assert not any(" mv " in line for line in commands(found))
+
+
+def test_a_vmid_without_a_guest_or_a_backup_is_refused() -> None:
+    with pytest.raises(UsageError, match="neither a guest with this VMID nor a backup"):
+        steps(with_backup(VM_ARCHIVE), "guest-from-backup", "guest=201")
+
+
+def test_a_restore_defaults_to_the_node_and_the_disk_storage_of_the_guest() -> None:
+    restore = titled(steps(with_replicated_guest(), "guest-from-backup", "guest=200"), "Restore")
+
+    assert commands([restore]) == [f"pve02# qmrestore {VM_ARCHIVE} 200 --storage local-zfs"]
+
+
+def test_the_archive_is_read_before_anything_changes() -> None:
+    first, second, *_ = steps(with_replicated_guest(), "guest-from-backup", "guest=200")
+
+    assert commands([first])[-1] == f"pve02# pvesm extractconfig {VM_ARCHIVE}"
+    assert second.human
+
+
+def test_a_restore_keeps_the_ha_resource_and_names_excluded_disks() -> None:
+    found = steps(with_replicated_guest(), "guest-from-backup", "guest=200")
+
+    assert [line for line in commands(found) if "ha-manager" in line] == [
+        f"pve02# ha-manager set vm:200 --state {state}" for state in ("disabled", "ignored", "started")
+    ]
+    assert "`backup=0`" in titled(found, "Review").prose[0]
+
+
+@pytest.mark.parametrize("exists", [True, False])
+@pytest.mark.parametrize(("to", "target"), [("pve02", "pve03"), ("pve03", "pve02")])
+def test_the_old_job_is_resumed_after_the_old_replica_is_renamed(to: str, target: str, *, exists: bool) -> None:
+    world = with_replicated_guest(exists=exists)
+
+    found = steps(world, "guest-from-backup", "guest=200", f"to={to}", "storage=local-zfs")
+
+    words = ("pvesr disable", "qmrestore", "zfs rename", "pvesr enable")
+    order = [(line[:5], word) for line in commands(found) for word in words if word in line]
+    assert order == list(zip((to, to, target, to), words, strict=True))
+    assert [check.test.node for check in titled(found, "Resume").before] == [target]
+
+
+@pytest.mark.parametrize("enabled", ["yes", "no"])
+def test_a_restore_needs_its_jobs_disabled_and_ha_needs_them_enabled(holds: Holds, enabled: str) -> None:
+    found = steps(with_replicated_guest(), "guest-from-backup", "guest=200")
+    jobs = f"JobID Target Schedule Rate Enabled\n200-0 local/pve03 */15 - {enabled}\n2000-0 local/pve03 */15 - yes"
+
+    assert holds(titled(found, "Restore").before[-1:], pvesr=jobs) is (enabled == "no")
+    assert holds(titled(found, "Return").before, pvesr=jobs) is (enabled == "yes")
+
+
+@pytest.mark.parametrize(
+    ("log", "renamed"),
+    [
+        ("No common base snapshot on volume(s) local-zfs:vm-200-disk-1,local-zfs:vm-200-disk-0", True),
+        ("volume 'rpool/data/vm-200-disk-0' already exists", True),
+        ("No common base snapshot on volume(s) local-zfs:vm-200-disk-01", False),
+        ("full sync 'local-zfs:vm-200-disk-0'\ncannot receive new filesystem stream: out of space", False),
+    ],
+)
+def test_only_a_replica_that_the_log_names_is_set_aside(holds: Holds, log: str, *, renamed: bool) -> None:
+    step = titled(steps(with_replicated_guest(), "replication-broken", "job=200-0"), "Set aside")
+
+    assert holds(step.when, tail=log, zfs="NAME\nrpool/data/vm-200-disk-0") is renamed
+
+
+@pytest.mark.parametrize(("written", "offered"), [("0", False), ("1048576", True)])
+def test_unreplicated_data_is_protected_before_the_job_can_run(holds: Holds, written: str, *, offered: bool) -> None:
+    found = steps(with_replicated_guest(), "replication-broken", "job=200-0")
+
+    assert holds(titled(found, "Protect").when[1:], zfs=written) is offered
+    assert int(titled(found, "Protect").id) < int(titled(found, "Repair the SSH").id)
+
+
+@pytest.mark.parametrize(
+    ("task", "allowed"),
+    [
+        ("qmclone:110", False),
+        ("vzclone:102", False),
+        ("vzdump:", False),
+        ("qmigrate:100", False),
+        ("qmstart:1000", True),
+    ],
+)
+def test_a_lock_stays_while_a_task_of_any_vmid_can_hold_it(holds: Holds, task: str, *, allowed: bool) -> None:
+    step = titled(steps(inhabited(), "guest-locked", "guest=100"), "Remove")
+
+    assert holds(step.before[:1], pvenode=f"UPID:pve02:00000BAD:00001234:6A000000:{task}:root@pam: RUNNING") is allowed
+
+
+@pytest.mark.parametrize(
+    ("lock", "allowed"),
+    [("backup", True), ("suspending", True), ("suspended", False), ("rollback", False), ("create", False)],
+)
+def test_a_lock_that_needs_another_action_stays(holds: Holds, tmp_path: Path, lock: str, *, allowed: bool) -> None:
+    (tmp_path / "local/qemu-server").mkdir(parents=True)
+    (tmp_path / "local/qemu-server/100.conf").write_text(f"#create\nlock: {lock}\n")
+
+    assert holds(titled(steps(inhabited(), "guest-locked", "guest=100"), "Remove").before[1:]) is allowed
+
+
+@pytest.mark.parametrize(("lock", "checked"), [("migrate", True), ("clone", True), ("backup", False)])
+def test_other_nodes_are_checked_for_a_migration_or_clone(holds: Holds, lock: str, *, checked: bool) -> None:
+    others = [step for step in steps(inhabited(), "guest-locked", "guest=100") if step.title.startswith("Check")]
+
+    assert [step.before[0].test.node for step in others] == ["pve01", "pve03"]
+    assert holds(others[0].when, qm=f"lock: {lock}") is checked
+
+
+@pytest.mark.parametrize(
+    ("usage", "first"), [("zfs 100%", "in the root pool"), ("ext4 97%", "on the root file system")]
+)
+def test_a_zfs_root_frees_its_pool_first(holds: Holds, usage: str, first: str) -> None:
+    freeing = (step for step in steps(inhabited(), "disk-full", "node=pve02") if step.title.startswith("Free"))
+
+    assert next(step for step in freeing if holds(step.when, df=usage)).title == f"Free space {first}"
+
+
+@pytest.mark.parametrize(("usage", "is_full"), [("40% 100%", True), ("94% 9%", False), ("10% -", False)])
+def test_the_root_is_full_without_space_or_inodes(holds: Holds, usage: str, *, is_full: bool) -> None:
+    step = titled(steps(inhabited(), "disk-full", "node=pve02"), "Free space on the root")
+
+    assert (holds(step.when, df=usage), holds(step.after, df=usage)) == (is_full, not is_full)
+
+
+@pytest.mark.parametrize(("metadata", "is_full"), [("97.31", True), ("9.97", False)])
+def test_full_thin_pool_metadata_is_found(holds: Holds, metadata: str, *, is_full: bool) -> None:
+    step = titled(steps(inhabited(), "disk-full", "node=pve02"), "Extend")
+
+    assert holds(step.when, pvesm="local-lvm lvmthin active 9 1 8 11.11%", lvs=f"pve data {metadata}") is is_full
+
+
+@pytest.mark.parametrize(("quorum", "joined"), [("0,1,2 pve01,pve02,pve03", True), ("0,2 pve01,pve03", False)])
+def test_a_monitor_that_ran_out_of_space_is_started_and_must_rejoin(holds: Holds, quorum: str, *, joined: bool) -> None:
+    step = titled(steps(with_ceph(), "disk-full", "node=pve02"), "Start Ceph monitor")
+    stat = f"e1: 3 mons at {{pve02=[v2:10.77.0.2:3300/0]}}, election epoch 6, leader 0 pve01, quorum {quorum}"
+
+    assert commands([step])[-1] == "pve02# systemctl start ceph-mon@pve02"
+    assert holds(step.after, ceph=stat) is joined
+
+
+@pytest.mark.parametrize(("status", "paused"), [("io-error", True), ("running", False)])
+def test_vms_that_an_io_error_paused_are_resumed(holds: Holds, status: str, *, paused: bool) -> None:
+    step = titled(steps(inhabited(), "disk-full", "node=pve02"), "Resume")
+
+    assert holds(step.when, qm=f"100 web {status} 512 4.00 77") is paused
+
+
+@pytest.mark.parametrize(("kind", "applies"), [("nfs", True), ("pbs", True), ("iscsi", False), ("zfspool", False)])
+def test_the_page_stops_for_a_storage_that_is_no_share(
+    holds: Holds, tmp_path: Path, kind: str, *, applies: bool
+) -> None:
+    (tmp_path / "storage.cfg").write_text(f"nfs: nas2\n\n{kind}: nas\n")
+    first = steps(inhabited(), "storage-hangs", "storage=nas")[0]
+
+    assert holds(first.before[1:]) is applies
+    assert "`multipath -ll`" in first.otherwise
+
+
+@pytest.mark.parametrize("language", ["en", "fr"])
+@pytest.mark.parametrize(("node", "warned"), [("pve01", False), ("pve02", True), ("pve03", True)])
+def test_unlocking_names_the_limits_of_encrypted_replication(node: str, language: str, *, warned: bool) -> None:
+    found = steps(with_replicated_guest(), "encrypted-datasets", f"node={node}", language=language)
+
+    assert ("`libpve-storage-perl` 9.1.3" in repr(found)) is warned

@@ -1,0 +1,119 @@
+"""Restores and replication repairs on the variants that change their steps, by the tool and by paper."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from lab.node import SHARED_DIRECTORY
+from lab.scenes import power_off, shell
+from pvefleet.runbooks.list_show_print_command import printable_runbook
+from pvefleet.runbooks.print_view import paper_markdown
+from pvefleet.runbooks.rehearse_command import InjectedFault, rehearse_on
+from tests.support.paper import follow
+from tests.support.rehearsing import WAYS, Rehearsal, rehearsal
+from tests.support.variants import SHARED, Guest, Variant
+from tests.support.waiting import wait_for_script
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(900), pytest.mark.parametrize("way", WAYS)]
+
+RESTORE, REPAIR = "guest-from-backup", "replication-broken"
+
+
+class AnyFinding(frozenset):
+    """Tolerates all findings, for a runbook that leaves the cluster degraded."""
+
+    def __contains__(self, finding: object) -> bool:
+        return True
+
+
+def recover(cluster: Rehearsal, way: str, name: str, *settings: str) -> None:
+    """Follow a runbook for a fault that the test has made."""
+    if way == "tool":
+        report, _ = rehearse_on(cluster.ours, name, InjectedFault(settings, 0.0, AnyFinding()))
+        assert report.exit_code == 0, report
+        return
+    with cluster.ours.fleet() as fleet:
+        page = printable_runbook(fleet, name, settings=settings, language="en")
+    follow(cluster.lab, paper_markdown(page), {step.id: () for step in page.copies[0].steps})
+
+
+def old_volume(cluster: Rehearsal, node: str, vmid: int) -> str:
+    return shell(cluster.lab, node, f"cat /dev/zvol/rpool/data/old-*-vm-{vmid}-disk-0").strip()
+
+
+def test_an_ha_guest_in_error_keeps_its_rule_and_a_deleted_container_returns(way: str, tmp_path: Path) -> None:
+    variant = Variant(
+        shape={"ha": True, "guests": 0},
+        guests=(
+            Guest(200, "pve01", replica="pve02", ha=True, rule="pve01:2,pve02:1"),
+            Guest(201, "pve03", storage=SHARED, container=True),
+        ),
+        setup=("pve01# ha-manager set vm:200 --max_restart 0 --max_relocate 0",),
+        settings=("guest=200",),
+        after_fault=(
+            "pve01# ha-manager set vm:200 --state started",
+            "pve01# timeout 90 sh -c 'until ha-manager status | grep -q error; do sleep 1; done'",
+        ),
+    )
+    with rehearsal(RESTORE, tmp_path, variant) as cluster:
+        lab = cluster.lab
+        rules = shell(lab, "pve01", "cat /etc/pve/ha/rules.cfg")
+
+        cluster.run(way)
+
+        assert shell(lab, "pve01", "cat /etc/pve/ha/rules.cfg") == rules
+        assert "vm:200 (pve01, started)" in shell(lab, "pve01", "ha-manager status")
+        assert old_volume(cluster, "pve02", 200) == "marker-200-scsi0"
+        assert shell(lab, "pve02", "cat /dev/zvol/rpool/data/vm-200-disk-0") == "marker-200-scsi0\n"
+
+        shell(lab, "pve03", f"vzdump 201 --storage {SHARED} && pct stop 201 && pct destroy 201")
+        recover(cluster, way, RESTORE, "guest=201", f"storage={SHARED}")
+
+        assert "running" in shell(lab, "pve01", "pct status 201")
+        cluster.assert_markers()
+
+        shell(lab, "pve02", "zfs destroy -r $(zfs list -H -o name | grep /old-)")
+        shell(lab, "pve02", "echo unreplicated >/dev/zvol/rpool/data/vm-200-disk-0")
+        recover(cluster, way, REPAIR, "job=200-0")
+
+        assert old_volume(cluster, "pve02", 200) == "unreplicated"
+        assert shell(lab, "pve02", "cat /dev/zvol/rpool/data/vm-200-disk-0") == "marker-200-scsi0\n"
+        cluster.assert_markers()
+
+
+def test_an_older_backup_replaces_a_bad_one_and_a_failed_node_keeps_its_data(way: str, tmp_path: Path) -> None:
+    guests = (Guest(200, "pve03", replica="pve02"), Guest(201, "pve01", storage=SHARED))
+    with rehearsal(RESTORE, tmp_path, Variant(shape={"guests": 0}, guests=guests)) as cluster:
+        lab = cluster.lab
+        shell(lab, "pve01", "vzdump 201 --storage local && sleep 1 && vzdump 201 --storage local")
+        older, newest = shell(lab, "pve01", "ls /var/lib/vz/dump").split()
+        old_disk = shell(lab, "pve01", f"ls {SHARED_DIRECTORY}/images/201/*").strip()
+        shell(lab, "pve01", f"echo x >>/var/lib/vz/dump/{newest} && echo damaged >{old_disk}")
+
+        with pytest.raises(AssertionError, match="data corruption detected"):
+            recover(cluster, way, RESTORE, "guest=201")
+        recover(cluster, way, RESTORE, "guest=201", f"archive=local:backup/{older}", f"storage={SHARED}")
+
+        cluster.assert_markers()
+        assert shell(lab, "pve01", f"cat {old_disk}") == "damaged\n"
+        assert "name: vm201" in shell(lab, "pve01", "cat /root/201.conf.old-*")
+
+        shell(lab, "pve03", f"vzdump 200 --storage {SHARED} && echo unreplicated >/dev/zvol/rpool/data/vm-200-disk-0")
+        power_off(lab, "pve03")
+        recover(cluster, way, RESTORE, "guest=200", "to=pve02")
+
+        cluster.assert_markers()
+        assert "running" in shell(lab, "pve02", "qm status 200")
+        assert shell(lab, "pve02", "pvesr list").split()[-1] == "no"
+
+        lab.start("pve03")
+        wait_for_script(lab, "pve03", "pvecm updatecerts && pvesr status")
+        shell(lab, "pve02", "systemctl stop pvescheduler; echo >/etc/pve/nodes/pve03/ssh_known_hosts")
+        recover(cluster, way, REPAIR, "job=200-0")
+
+        assert old_volume(cluster, "pve03", 200) == "unreplicated"
+        assert shell(lab, "pve03", "cat /dev/zvol/rpool/data/vm-200-disk-1") == "marker-200-scsi0\n"
+        shell(lab, "pve02", "systemctl is-active pvescheduler")
+        cluster.assert_markers()
