@@ -129,8 +129,8 @@ PARTS: tuple[Part, ...] = (
         BY_TEST,
     ),
     Part(
-        "drains, reboots and updates, also with Ceph",
-        _system("maintenance", "maintenance_ceph", "moving_many", "site_power", "auto_start", "update"),
+        "drains, reboots and updates",
+        _system("maintenance", "moving_many", "site_power", "auto_start", "update"),
         BY_TEST,
     ),
     Part("HA's commands on Proxmox VE 8, 9.0 and mixed", _system("ha_releases"), BY_TEST),
@@ -176,6 +176,7 @@ PARTS: tuple[Part, ...] = (
     Part("every source times out for every report, plan and runbook, in memory", ("tests/unknown",), MOMENTS),
     Part("alerts for a dead node and during a rolling reboot", _system("alert_faults"), BY_TEST),
     Part("alerts from each side of a partition", _system("alert_partition"), BY_TEST),
+    Part("real Ceph: its findings, and reboots of its nodes", _system("ceph_findings", "maintenance_ceph")),
 )
 
 

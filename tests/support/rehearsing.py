@@ -140,6 +140,7 @@ def rehearsal(name: str, folder: Path, variant: Variant = USUAL, **shape: Any) -
     """Start a lab for runbook *name*, with a marker in every guest disk."""
     end()
     usual = {"ha": name in WITH_HA, "nodes": 2 if name in OF_TWO else 3, "pve": "8" if "8-to-9" in name else "9.2"}
+    usual["ceph"] = 2 if "ceph" in name else 0
     lab = Lab.of(
         LabSpec(
             **{**usual, **variant.shape, **shape}, block=free_block(FIRST_BLOCK), haste=2.5, token=TOKEN_TIMEOUT_MS
@@ -149,8 +150,8 @@ def rehearsal(name: str, folder: Path, variant: Variant = USUAL, **shape: Any) -
     )
     try:
         with open_lab(folder, Environment(dict(os.environ), False), ChildCommands(fabfile.ns)) as ours:
-            for order in (one for one in ("qdevice", "ceph") if one in name):
-                ours.request(order)
+            if "qdevice" in name:
+                ours.request("qdevice")
             if name in EMPTY_NODES:
                 ours.request("shell", "pve01", "qm delsnapshot 100 pre-upgrade && qm delsnapshot 100 base")
             yield Rehearsal(name, lab, ours).prepared_for(name, variant)
