@@ -94,6 +94,7 @@ def test_every_fault_says_what_it_did_and_status_shows_it(lab: Lab) -> None:
         (["lab.status"], "no lab is running here. Start one: inv lab.up"),
         (["lab.up", "--nodes", "many"], "--nodes must be a number, not 'many'"),
         (["lab.up", "--nodes", "1"], "a lab has 2 to 32 nodes, not 1"),
+        (["lab.up", "--osds", "2"], "--osds must be 1 or 2, and requires --ceph"),
         (["lab.exec", "pve01"], "no command was given. Usage: inv lab.exec NODE -- COMMAND"),
     ],
 )

@@ -1,0 +1,21 @@
+"""The lab that runbook.rehearse starts for a cluster."""
+
+from __future__ import annotations
+
+from lab.spec import LabSpec
+from pvefleet.runbooks.lab_model import model_lab
+from pvefleet.runbooks.list_show_print_command import load_runbook_context
+from tests.support.drain_stage import DrainWorld, inhabited, with_ceph
+from tests.support.fleets import fleet_of
+
+
+def spec_for(world: DrainWorld) -> LabSpec:
+    return LabSpec(**model_lab(load_runbook_context(fleet_of(world), "rolling-reboot", (), "en").facts).spec)
+
+
+def test_only_a_cluster_with_ceph_is_rehearsed_with_ceph_and_with_as_many_osds() -> None:
+    small = with_ceph()
+    assert small.ceph is not None
+    small.ceph.osds = {"0": "pve01", "1": "pve02", "2": "pve03"}
+
+    assert [spec_for(world).ceph for world in (inhabited(), small, with_ceph())] == [0, 1, 2]
