@@ -11,7 +11,7 @@ from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
-_BOOTS, _HISTORY = "boot-records", "task-history"
+_BOOTS, _HISTORY, _RECENT = "boot-records", "task-history", "recent-boot-tasks"
 _TASKS = "/var/log/pve/tasks"
 
 
@@ -35,6 +35,10 @@ for file in index.1 index active; do
   [ -z "$tasks" ] || printf '%s\\n' "$tasks"
 done
 """
+_READ_RECENT = f"""\
+read -r uptime _ </proc/uptime
+if [ "${{uptime%.*}}" -ge 86400 ] || [ ! -d {_TASKS} ]; then echo complete; exit; fi
+{_READ_HISTORY}"""
 
 
 def parse_boot_records(answers: Answers) -> Seen[tuple[LastSeen, ...]]:
@@ -65,3 +69,10 @@ BOOT_RECORDS = ParsedSection(_BOOTS, (Source(_BOOTS, _READ_BOOTS, 4),), parse_bo
 """The black box's summary of every node, including the nodes that respond."""
 TASK_HISTORY = ParsedSection(_HISTORY, (Source(_HISTORY, _READ_HISTORY, 4),), parse_task_history)
 """The node's last 500 to 1,000 Proxmox VE tasks."""
+TASKS_AFTER_RECENT_BOOT = ParsedSection(
+    _RECENT,
+    (Source(_RECENT, _READ_RECENT, 4),),
+    lambda answers: answers.read(_RECENT, _TASKS, _history),
+    notes_only=True,
+)
+"""The same tasks if the node has booted within the last day, and otherwise none, to keep frequent polls small."""

@@ -147,3 +147,12 @@ NODE_OVERLOADED = Kind(
     "on {subject}: `ps -eo pcpu,pmem,stat,pid,comm --sort=-pcpu | head -n 15`",
     acceptable=True,
 )
+
+RESTARTED_WITHOUT_SHUTDOWN = Kind(
+    "NOD-I-0016",
+    "all nodes restarted without a shutdown",
+    "All reachable nodes have booted within the last day, and their task lists show no shutdown before that. The usual "
+    "causes are a power loss, or a network failure after which the HA watchdog reset the nodes. Guests that have "
+    "neither onboot nor HA stay off.",
+    "Check the storage and start the remaining guests: `pvefleet runbook.run power-loss`",
+)

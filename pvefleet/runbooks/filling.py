@@ -30,7 +30,8 @@ _EACH = re.compile(r"([a-z_]+) in (.+)")
 def templates_for(runbook: Runbook, values: Mapping[str, Any], translate: Callable[[str], str]) -> Templates:
     """Return the template renderer for a runbook, with the cluster's *values* and the condition functions."""
     conditions = Conditions(translate)
-    return Templates(runbook.file, {**values, **{name: getattr(conditions, name) for name in CONDITION_NAMES}})
+    functions = {name: getattr(conditions, name) for name in CONDITION_NAMES}
+    return Templates(runbook.file, {"on_paper": False, **values, **functions})
 
 
 def applies_to_cluster(runbook: Runbook, templates: Templates) -> bool:

@@ -30,7 +30,7 @@ SHIPPED = frozenset(
         *("change-corosync-addresses", "corosync-will-not-start", "disk-full", "encrypted-datasets"),
         *("guest-from-backup", "guest-locked", "ha-failover-test", "join-failed"),
         *("lost-node", "lost-quorum", "lost-quorum-qdevice", "lost-quorum-two-nodes"),
-        *("nodes-rebooted", "pmxcfs-hangs", "replace-node", "replication-broken"),
+        *("nodes-rebooted", "pmxcfs-hangs", "power-loss", "replace-node", "replication-broken"),
         *("restore-node", "rolling-reboot", "site-power", "split-brain"),
         *("storage-hangs", "upgrade-8-to-9", "web-interface-down"),
     )

@@ -177,6 +177,7 @@ def printable_runbook(
     If the first parameter is a node and has no value, the report contains one copy for each node.
     """
     context = replace(load_runbook_context(fleet, name, settings, language), accept=accept)
+    context = replace(context, templates=context.templates.with_values({"on_paper": True}))
     runbook, resolved, nodes = (
         context.runbook,
         context.resolve_parameters(SourceUnread),

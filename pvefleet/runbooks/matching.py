@@ -82,10 +82,11 @@ def _consequences(
 
 
 def _affected_nodes(finding: Finding, values: Mapping[str, Any]) -> set[str]:
-    """Return the nodes that a finding concerns: its subject, a guest's node, or a job's source and target."""
+    """Return the nodes that a finding concerns: its subject, a guest's node, a job's two nodes, or all nodes."""
     nodes_by_subject = {node.name: {node.name} for node in values["nodes"]}
     nodes_by_subject |= {guest.id: {guest.node.name} for guest in values["guests"]}
     nodes_by_subject |= {job.id: {job.guest.node.name, job.target.name} for job in values["jobs"]}
+    nodes_by_subject.setdefault(values["cluster"], {node.name for node in values["nodes"]})
     # The subject of a link is pve02/link1, and that of a snapshot is 100/NAME.
     return nodes_by_subject.get(finding.subject.partition("/")[0], set())
 

@@ -195,7 +195,7 @@ def _job_states(facts: ClusterFacts) -> Iterator[_Failure]:
 
 _ceph_daemons = _on_every_node(lambda node: node.ceph.daemons if node.ceph else None)
 _PLACED = ".target .refuge .unreplicated .failing_back"
-_CONFIGURED = f".onboot .datasets .storage .half_snapshots .lock .stopped {_PLACED}"
+_CONFIGURED = f".onboot .startup_rank .shutdown_timeout .datasets .storage .half_snapshots .lock .stopped {_PLACED}"
 _HA = f".ha .failback .ha_group {_PLACED}"
 _REPLICATED = f"jobs .jobs .displaced {_PLACED}"
 _REQUIRED, _OPTIONAL = RUNBOOK_SAFETY_SOURCE_UNREAD, RUNBOOK_SOURCE_UNREAD
@@ -215,7 +215,7 @@ _DEPENDENCIES: tuple[tuple[Kind, _Failures, str], ...] = (
     (_OPTIONAL, _single_configs, _CONFIGURED),
     (_OPTIONAL, placement_failures, _PLACED),
     (_OPTIONAL, _ha_file("rules"), ".refuge"),
-    (_OPTIONAL, _guest_states, ".running .stopped"),
+    (_OPTIONAL, _guest_states, ".running .stopped .was_running"),
     (_OPTIONAL, _job_states, ".displaced .unreplicated .failing_back"),
     (_OPTIONAL, _ceph_daemons, ".osds .monitors ceph_without"),
     (_OPTIONAL, _ceph_tree, ".osds"),

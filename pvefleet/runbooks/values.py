@@ -24,6 +24,7 @@ from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.replication_jobs import effective_target
 from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT, startup_of
 from pvefleet.ha.resource_steps import pve_release
 from pvefleet.runbooks.guest_data import backup_to_restore, deleted_vmids, disk_storage, zfs_volumes
 from pvefleet.runbooks.ha_predictions import predict_ha_guests
@@ -122,6 +123,9 @@ class GuestValue:
     was_running: bool = False
     """True if the guest's node or the black box shows that the guest was running. If neither knows, ``onboot``."""
     failback: bool = False
+    startup_rank: tuple[bool, int] = (True, 0)
+    """A sort key for the startup order, in which guests without an order come last."""
+    shutdown_timeout: int = DEFAULT_SHUTDOWN_TIMEOUT
     ha_group: str = ""
     exists: bool = True
     """False for a guest that has a backup but no configuration. Its type and HA state are unknown."""
@@ -325,10 +329,11 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
     failed = {node for node, _ in placement_failures(facts)}
     uncertain = failed | {name for name in nodes_with_unread_pools(facts) if name in nodes and nodes[name].answers}
 
-    predictions = cache(partial(predict_ha_guests, facts, drained=True))
+    predictions = cache(partial(predict_ha_guests, facts))
 
     def by_ha(guest: Guest) -> str:
-        prediction = predictions(guest.node).get(guest.vmid)
+        # A drain leaves a stopped guest in place, but a recovery also selects a node for it.
+        prediction = predictions(guest.node, drained=guest.state is not GuestState.STOPPED).get(guest.vmid)
         return (prediction.target or "") if prediction else ""
 
     ha = build_ha_model(facts, membership(facts))
@@ -358,6 +363,9 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
             guest_needs = needs_from_config(guest.vmid, guest.type, conf, storages)
             value.onboot, value.datasets = guest_needs.onboot, tuple(disk.dataset for disk in guest_needs.disks)
             value.stopped |= guest_needs.template
+            startup = startup_of(conf)
+            value.startup_rank = startup.order is None, startup.order or 0
+            value.shutdown_timeout = startup.shutdown_timeout
             value.was_running = not value.stopped and (value.running or last is not None or value.onboot)
             if not guest_needs.node_bound:
                 movable.add(guest.vmid)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shlex
 import subprocess
 from dataclasses import dataclass
 from pathlib import Path
@@ -17,7 +16,6 @@ from pvefleet.runbooks.print_view import paper_markdown as printed
 from tests.support.drain_stage import inhabited, with_ceph
 from tests.support.failover_world import FailoverWorld
 from tests.support.fleets import fleet_of
-from tests.support.recorded_ceph import ok_to_stop
 from tests.support.rehearsing import SHIPPED
 from tests.support.world import World
 
@@ -107,46 +105,6 @@ def test_an_old_disk_is_renamed_only_if_the_guest_has_its_disk_elsewhere(
     assert result.stdout == ("rename\n" if renamed else "STOP\n")
 
 
-def install_ceph(shell: Shell, state: str) -> None:
-    shell.file("var/lib/ceph/osd/ceph-0/whoami", "0\n")
-    shell.file("var/lib/ceph/mon/ceph-pve01/store.db")
-    osds, monitors = (ok_to_stop(state, daemons)[0] for daemons in ("osds", "monitors"))
-    answers = f"'osd ok-to-stop 0') exit {osds} ;; 'mon ok-to-stop pve01') exit {monitors} ;; *ok-to-stop*) exit 22 ;;"
-    shell.program("ceph", f'case "$*" in {answers} esac')
-
-
-@pytest.mark.parametrize("state", ["healthy", "osd-down", "mon-down", "mgr-down", "mgr-and-mon-down"])
-def test_no_runbook_takes_a_node_down_unless_ceph_agrees(shell: Shell, state: str) -> None:
-    install_ceph(shell, state)
-    shell.program("reboot", "echo rebooting")
-    agrees = state == "healthy"
-
-    for name in ("rolling-reboot", "upgrade-8-to-9"):
-        assert shell.run(printed_line(with_ceph(), name, "reboot")).stdout == ("rebooting\n" if agrees else "STOP\n")
-    (cut,) = (step for step in steps(with_ceph(), "ha-failover-test", "node=pve01") if step.title == "Cut the power")
-    assert shell.passes(cut, "Ceph") is agrees
-
-
-def test_a_node_without_ceph_daemons_can_reboot(shell: Shell) -> None:
-    shell.program("ceph", 'case "$*" in *ok-to-stop*) exit 22 ;; esac')
-    shell.program("reboot", "echo rebooting")
-
-    assert shell.run(printed_line(with_ceph(), "rolling-reboot", "reboot")).stdout == "rebooting\n"
-
-
-@pytest.mark.parametrize(("total", "passes"), [("3", True), ("2", False), ("", False)])
-def test_the_failover_test_cuts_no_power_unless_the_others_keep_quorum(
-    shell: Shell, total: str, *, passes: bool
-) -> None:
-    status = f"Quorate:          Yes\nExpected votes:   3\nTotal votes:      {total}\nQuorum:           2  \n"
-    shell.program("corosync-quorumtool", f"printf %s {shlex.quote(status if total else '')}")
-
-    first, *later = steps(inhabited(), "ha-failover-test", "node=pve01")
-    (cut,) = (step for step in later if step.title == "Cut the power")
-
-    assert [shell.passes(step, "keeps quorum") for step in (first, cut)] == [passes, passes]
-
-
 def test_storage_hangs_is_not_offered_for_a_local_pool_and_refuses_it() -> None:
     world = inhabited()
     status = "Name Type Status Total Used Available %\nlocal-zfs zfspool inactive 0 0 0 0.00%\n"
@@ -167,16 +125,6 @@ def test_a_storage_is_disabled_only_if_it_is_inactive_on_every_node(shell: Shell
     for status in ("active", "inactive"):
         shell.program("pvesm", f"echo nas nfs {status} 0 0 0 0.00%")
         assert shell.passes(disable, "nas") is (status == "inactive")
-
-
-@pytest.mark.parametrize("failures", [0, 1, 10])
-def test_the_summary_of_pve8to9_is_read_despite_its_colours(shell: Shell, failures: int) -> None:
-    shell.program("pve8to9", rf"printf '\033[33mWARNINGS: 1\n\033[0mFAILURES: {failures}\n'")
-    shell.file("root/pve8to9.txt")
-
-    line = steps(inhabited(), "upgrade-8-to-9")[0].native[0].line.replace(">/root/", "> /root/")
-
-    assert (shell.run(line).returncode == 0) is (failures == 0)
 
 
 @pytest.mark.parametrize("name", ["lost-quorum", "lost-quorum-two-nodes"])

@@ -32,6 +32,7 @@ def steps(page: str) -> Iterator[tuple[str, list[tuple[str, str, list[str]]]]]:
 
 def gives_result(result: str, status: int, output: str) -> bool:
     """Read the output of a check as a person would. This shares no code with the product's own test."""
+    output = re.sub(r"\x1b\[[0-9;]*m", "", output)
 
     def shows(text: str) -> bool:
         parts = [r"\s+".join(map(re.escape, part.split())) for part in re.split(r"…|\.\.\.", text) if part.strip()]

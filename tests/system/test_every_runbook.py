@@ -17,7 +17,7 @@ OF_THE_CLUSTER = (
     *("lost-quorum", "lost-quorum-two-nodes", "lost-quorum-qdevice", "split-brain", "corosync-will-not-start"),
     *("pmxcfs-hangs", "web-interface-down", "certificates", "change-corosync-addresses"),
 )
-OF_A_NODE = ("lost-node", "nodes-rebooted", "join-failed", "restore-node", "replace-node")
+OF_A_NODE = ("lost-node", "nodes-rebooted", "join-failed", "restore-node", "replace-node", "power-loss")
 PLANNED = ("rolling-reboot", "site-power", "upgrade-8-to-9", "ha-failover-test")
 CHOSEN = (
     *PLANNED,
