@@ -277,7 +277,7 @@ def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[st
 def _deleted_guest(facts: ClusterFacts, nodes: Mapping[str, NodeValue], vmid: int) -> GuestValue:
     """Return a guest without a configuration. Its replication jobs may still exist."""
     jobs = [job for job in cached_replication_view(facts).jobs if job.guest == vmid and job.target in nodes]
-    last_nodes = (*(job.source for job in jobs), backup_to_restore(facts, vmid, "")[0], *nodes)
+    last_nodes = (*(job.source or "" for job in jobs), backup_to_restore(facts, vmid, "")[0], *nodes)
     guest = GuestValue(str(vmid), next(nodes[name] for name in last_nodes if name in nodes), exists=False)
     guest.jobs = [JobValue(job.id, guest, nodes[job.target], job.schedule or "*/15", not job.disabled) for job in jobs]
     return guest
