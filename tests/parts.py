@@ -176,7 +176,10 @@ PARTS: tuple[Part, ...] = (
     Part("every source times out for every report, plan and runbook, in memory", ("tests/unknown",), MOMENTS),
     Part("alerts for a dead node and during a rolling reboot", _system("alert_faults"), BY_TEST),
     Part("alerts from each side of a partition", _system("alert_partition"), BY_TEST),
-    Part("real Ceph: its findings, and reboots of its nodes", _system("ceph_findings", "maintenance_ceph")),
+    Part(
+        "real Ceph: its findings, and reboots of its nodes",
+        (*_system("ceph_findings", "maintenance_ceph"), "tests/lab/test_ceph_lab.py"),
+    ),
 )
 
 
