@@ -22,6 +22,8 @@ CHECK = re.compile(
 
 _WILDCARD = re.compile(r"…|\.\.\.")
 _WORD_CHARACTER = re.compile(r"[A-Za-z0-9_-]")
+_WORD_START = r"(^|[^A-Za-z0-9_-]|\[[0-9;]*m)"
+"""A word may follow a color code, which ends in a letter. Some programs also write colors to a pipe."""
 _UNKNOWN = 125
 """The exit status of a test whose command failed, if its output therefore proves nothing."""
 
@@ -62,7 +64,7 @@ def _pattern(text: str) -> str:
     """Return the regular expression for *text*: whole words, with any amount of space and with … for any text."""
     parts = [part.strip() for part in _WILDCARD.split(text) if part.strip()]
     return ".*".join(
-        ("(^|[^A-Za-z0-9_-])" if _WORD_CHARACTER.match(part[0]) and not at else "")
+        (_WORD_START if _WORD_CHARACTER.match(part[0]) and not at else "")
         + (r"\b" if _WORD_CHARACTER.match(part[0]) and part[0] != "-" and at else "")
         + "[[:space:]]+".join(re.sub(r"[][\\.^$*+?(){}|]", r"\\\g<0>", word) for word in part.split())
         + ("([^A-Za-z0-9_-]|$)" if _WORD_CHARACTER.match(part[-1]) else "")

@@ -22,6 +22,7 @@ from pvefleet.drain.shutdown_cluster import ShutdownCluster
 from pvefleet.drain.shutdown_node import Shutdown
 from pvefleet.engine.journal import Entry
 from pvefleet.facts.acme import ACME
+from pvefleet.facts.boot_records import TASKS_AFTER_RECENT_BOOT
 from pvefleet.facts.ceph import CEPH
 from pvefleet.facts.certificates import CERTIFICATES
 from pvefleet.facts.cluster import assemble
@@ -62,6 +63,7 @@ from tests.support.guest_world import Copy, GuestWorld
 from tests.support.ha_world import HaWorld
 from tests.support.interfaces import lay_links
 from tests.support.machine_states import failed_start, machine_states_answer
+from tests.support.power_loss import lose_power
 from tests.support.replication_stage import copied
 from tests.support.replication_world import DAY, HOUR, MINUTE, ReplicationWorld
 from tests.support.scenarios.findings_every_finding import OF_CHANGES
@@ -674,7 +676,12 @@ def overloaded(world: World) -> None:
     world["pve02"].delays = {"pmxcfs": 999.0}
 
 
+def of_check_after_boot(world: World) -> Sequence[Finding]:
+    return check_report(world.facts(TASKS_AFTER_RECENT_BOOT)).findings
+
+
 CASES = (
+    Case("NOD-I-0016", of_check_after_boot, three, lose_power),
     Case("NOD-W-0015", of_status, three, overloaded),
     Case("REP-W-0027", of_replication, replicated, recovered_from_pve03),
     Case("NOD-E-0001", of_status, three, lambda world: world.kill("pve02")),

@@ -38,6 +38,7 @@ SHIPPED = sorted(path.stem for path in (Path(__file__).parents[2] / "runbooks").
 WAYS = ("paper", "tool")
 USUAL = Variant()
 WITH_HA = ("lost-node", "nodes-rebooted", "ha-failover-test", "rolling-reboot", "site-power", "upgrade-8-to-9")
+WITH_HA += ("power-loss",)
 OF_TWO = ("lost-quorum-two-nodes", "lost-quorum-qdevice")
 EMPTY_NODES = ("rolling-reboot", "upgrade-8-to-9")
 """With its snapshots the sample's machine 100 could not leave."""
