@@ -8,13 +8,15 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.runbooks.list_show_print_command import show_runbook
+from pvefleet.runbooks.list_show_print_command import printable_runbook, show_runbook
 from tests.support.drain_stage import inhabited
 from tests.support.fleets import fleet_of
 
 
 def native_lines(name: str, *settings: str, language: str = "en") -> list[str]:
-    steps = show_runbook(fleet_of(inhabited()), name, settings=settings, language=language).runbook.steps
+    fleet = fleet_of(inhabited())
+    shown = show_runbook(fleet, name, settings=settings, language=language).runbook
+    steps = (*shown.steps, *printable_runbook(fleet, name, settings=settings, language=language).copies[0].steps)
     return [
         command.line
         for step in steps
