@@ -16,6 +16,8 @@ from lab.errors import LabError
 _DIRECTORY = "etc/pvelab/load"
 _MAX_DELAY = 3600.0
 _RUNNABLE_PER_CPU = 18
+_RUNNABLE_PER_CPU_WITH_CEPH = 3
+"""A node with Ceph reports that it is busy: each poll starts a dozen `ceph` clients on this one machine."""
 _DELAYED = {
     "corosync-quorumtool": "*",
     "corosync-cfgtool": "*",
@@ -69,12 +71,13 @@ def set_delay(root: Path, seconds: float) -> None:
 
 
 def _write_load(root: Path, *, overloaded: bool) -> None:
-    runnable = _RUNNABLE_PER_CPU * (os.cpu_count() or 1) if overloaded else 0
+    usual = _RUNNABLE_PER_CPU_WITH_CEPH if (root / "usr/bin/ceph-mon").exists() else 0
+    runnable = (_RUNNABLE_PER_CPU if overloaded else usual) * (os.cpu_count() or 1)
     directory = root / _DIRECTORY
     (directory / "pressure").mkdir(parents=True, exist_ok=True)
     _overwrite(directory / "loadavg", f"{runnable:.2f} " * 3 + f"{runnable + 1}/{runnable + 100} 1000\n")
     for resource in ("cpu", "io", "memory"):
-        some = 99.0 if overloaded and resource == "cpu" else 0.0
+        some = 99.0 if runnable and resource == "cpu" else 0.0
         lines = (
             f"{kind} avg10={share:.2f} avg60={share:.2f} avg300={share:.2f} total=0\n"
             for kind, share in (("some", some), ("full", 0.0))

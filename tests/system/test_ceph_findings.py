@@ -18,7 +18,7 @@ from tests.system.conftest import Operator, Ran
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(TIMEOUT)]
 
-_SECONDS = 90.0
+_SECONDS = 120.0
 _START_DAEMONS = "systemctl reset-failed && systemctl start ceph.target"
 
 
@@ -36,7 +36,7 @@ def check(lab: Lab, *expected: tuple[str, str]) -> Ran:
     """Wait until cluster.check reports exactly the *expected* codes and subjects for Ceph."""
     operator = Operator(lab.hosts_toml)
     ran = last_of(
-        lambda: operator.fab("cluster.check", "--only", "CEP", "--json"),
+        lambda: operator.fab("cluster.check", "--only", "CEP", "--json", seconds=_SECONDS),
         lambda ran: ran.findings == list(expected),
         _SECONDS,
     )
@@ -49,7 +49,7 @@ def first_finding(ran: Ran) -> dict[str, Any]:
 
 
 def plan_reboot(lab: Lab, node: str, *options: str) -> tuple[int, list[tuple[str, str]]]:
-    ran = Operator(lab.hosts_toml).fab("node.reboot", node, "--plan", "--json", *options)
+    ran = Operator(lab.hosts_toml).fab("node.reboot", node, "--plan", "--json", *options, seconds=_SECONDS)
     return ran.exit, [(code, subject) for code, subject in ran.findings if "-I-" not in code]
 
 
