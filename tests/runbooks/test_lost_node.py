@@ -143,7 +143,7 @@ def test_the_operator_is_asked_for_each_guest_that_may_have_been_running() -> No
     (start,) = (step for step in steps(world) if step.ask)
     (repair,) = (step for step in steps(world) if step.title.startswith("Repair"))
 
-    assert str(start.native[0]) == "pve03# qm status 201 | grep -q running || qm start 201"
+    assert str(start.native[0]) == "pve03# qm start 201"
     assert "off, unless you started them: 201, 202." in repair.prose[0]
     assert not [step for step in steps(world, "start=all") if step.ask]
 

@@ -90,7 +90,6 @@ def test_the_native_commands_move_what_the_failover_would() -> None:
     (step,) = (one for one in steps if one.ours and one.ours[0][0] == "guest.failover")
     assert [str(one) for one in step.native] == [
         "pve03# pvesr disable 200-0",
-        "pve03# zfs list -t snapshot -o name rpool/data/vm-200-disk-0",
         "pve03# ! corosync-quorumtool -l | grep -qE ' pve02( |$)' && zfs list rpool/data/vm-200-disk-0 && "
         "mv -n /etc/pve/nodes/pve02/qemu-server/200.conf /etc/pve/nodes/pve03/qemu-server/200.conf",
         "pve03# qm start 200",

@@ -61,7 +61,7 @@ def test_an_accepted_timeout_keeps_the_failover_step_and_is_stated(source: str) 
 
     report = show_runbook(fleet, "lost-node", settings=NODE, language="en", accept=["RBK-W-0001=overloaded"])
 
-    assert "/etc/pve/nodes/pve03/qemu-server/200.conf" in repr(report.runbook.steps[2].native)
+    assert "/etc/pve/nodes/pve03/qemu-server/200.conf" in repr([step.native for step in report.runbook.steps])
     assert report.runbook.intro[0].endswith("(accepted: overloaded)")
     assert report.next_command.endswith("--accept RBK-W-0001=overloaded")
 
@@ -75,7 +75,7 @@ def test_an_accepted_timeout_does_not_move_a_guest_whose_disk_cannot_be_elsewher
 
     report = show_runbook(fleet_of(world), "lost-node", settings=NODE, language="en", accept=["RBK-W-0001=overloaded"])
 
-    failover = repr(report.runbook.steps[2].native)
+    failover = repr([step.native for step in report.runbook.steps])
     assert ("210.conf" in failover, "211.conf" in failover) == (False, True)
 
 

@@ -1,32 +1,63 @@
-"""lost-node keeps the unreplicated data of a guest that HA has recovered and would fail back."""
+"""lost-node on the clusters that change its steps. Each guest keeps its marker, and unreplicated data is saved."""
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from lab.scenes import shell
-from pvefleet.runbooks.rehearse_command import inject_fault
-from tests.support.rehearsing import rehearsal
+from tests.support.rehearsing import WAYS, Rehearsal, rehearsal
+from tests.support.variants import SHARED, Guest, Variant, await_recovery
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 
-FIRST_RUN = "until pvesr run --id 103-0; do sleep 1; done"
-RECOVERED = "until ha-manager status | grep -q 'vm:103 (pve02, started'; do sleep 2; done"
+HOME = "pve02:2,pve01:1"
+FAILS_BACK = Guest(200, "pve02", replica="pve01", ha=True, rule=HOME)
+WITH_HA = (
+    FAILS_BACK,
+    Guest(201, "pve02", replica="pve01", ha=True, rule=HOME, container=True),
+    Guest(202, "pve02", storage=SHARED, ha=True, rule=HOME),
+)
+WITHOUT_HA = (Guest(203, "pve02", replica="pve01", onboot=False), Guest(204, "pve02", storage=SHARED))
+LATE = (await_recovery(FAILS_BACK, "pve01"),)
 
 
-def test_data_written_before_the_failure_survives_the_failback(tmp_path: Path) -> None:
-    with rehearsal("lost-node", tmp_path) as rehearsed:
-        lab = rehearsed.lab
-        # The sample's rule prefers pve01 for VM 103. The schedule keeps the write from being replicated.
-        shell(lab, "pve01", "pvesr create-local-job 103-0 pve02 --schedule yearly && " + FIRST_RUN)
-        shell(lab, "pve01", "echo UNREPLICATED >/dev/zvol/rpool/data/vm-103-disk-0")
-        state = inject_fault(rehearsed.ours, "lost-node", ["node=pve01"])
-        assert lab.exec("pve03", ["sh", "-c", RECOVERED], timeout=300)[0] == 0
+def old_disk(guest: Guest, prefix: str = "") -> str:
+    if guest.container:
+        return f"/rpool/data/{prefix}subvol-{guest.vmid}-disk-0/marker"
+    return f"/dev/zvol/rpool/data/{prefix}vm-{guest.vmid}-disk-0"
 
-        rehearsed.by_the_tool(state)
 
-        assert "UNREPLICATED" in shell(lab, "pve01", "cat /dev/zvol/rpool/data/salvage-*-vm-103-disk-0")
-        assert "running" in shell(lab, "pve01", "qm status 103")
-        assert "failback 0" not in shell(lab, "pve01", "cat /etc/pve/ha/resources.cfg")
+def variant(*guests: Guest, **shape: object) -> Variant:
+    writes = tuple(f"pve02# echo UNREPLICATED >>{old_disk(guest)}" for guest in guests if guest.replica)
+    return Variant({"guests": 0, **shape}, guests, settings=("node=pve02", "start=onboot"), before_fault=writes)
+
+
+VARIANTS = {
+    "no-ha": variant(*WITHOUT_HA, Guest(205, "pve02", replica="pve03", container=True)),
+    "failback-rule": variant(*WITH_HA, *WITHOUT_HA),
+    "late-operator": replace(variant(*WITH_HA, *WITHOUT_HA), after_fault=LATE),
+    "two-nodes-with-groups": replace(variant(FAILS_BACK, *WITHOUT_HA, nodes=2, pve="8"), setup=("lab.qdevice",)),
+}
+
+
+def assert_recovered(rehearsed: Rehearsal) -> None:
+    lab = rehearsed.lab
+    for guest in rehearsed.variant.guests:
+        status = f"{'pct' if guest.container else 'qm'} status {guest.vmid}"
+        shell(lab, "pve02", f"until {status} | grep -q running; do sleep 1; done", seconds=60)
+        if guest.replica:
+            assert "UNREPLICATED" in shell(lab, "pve02", f"cat {old_disk(guest, 'salvage-*-')}")
+    settings = shell(lab, "pve02", "find /etc/pve/ha /etc/pve/replication.cfg -name '*.cfg' -exec cat {} +")
+    assert [text for text in ("failback 0", "nofailback 1", "disable") if text in settings] == []
+
+
+@pytest.mark.parametrize("way", WAYS)
+@pytest.mark.parametrize("name", VARIANTS)
+def test_the_guests_return_and_their_unreplicated_data_is_saved(name: str, way: str, tmp_path: Path) -> None:
+    with rehearsal("lost-node", tmp_path, VARIANTS[name]) as rehearsed:
+        rehearsed.run(way)
+
+        assert_recovered(rehearsed)

@@ -1,0 +1,185 @@
+"""The printed commands of the runbooks that recover, replace, restore and join a node."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from pvefleet.runbooks.filled import FilledStep
+from pvefleet.runbooks.list_show_print_command import show_runbook
+from tests.support.device import Device
+from tests.support.drain_stage import inhabited, with_ceph
+from tests.support.failover_world import FailoverWorld
+from tests.support.fleets import fleet_of
+from tests.support.world import World
+
+
+def steps(world: World, name: str, *settings: str) -> tuple[FilledStep, ...]:
+    return show_runbook(fleet_of(world), name, settings=settings, language="en").runbook.steps
+
+
+def actions(world: World, name: str, node: str = "pve02") -> list[str]:
+    """Return the manual actions and native commands, in order."""
+    return [
+        text
+        for step in steps(world, name, f"node={node}")
+        for text in (step.human, *(command.line for command in step.native))
+        if text
+    ]
+
+
+def assert_order(lines: list[str], *texts: str) -> None:
+    remaining = iter(lines)
+    assert [text for text in texts if not any(text in line for line in remaining)] == []
+
+
+def run(line: str, root: Path, **programs: str) -> subprocess.CompletedProcess[str]:
+    """Run a line with stand-ins for a node's *programs*, and with /etc and /root below *root*."""
+    for name, script in programs.items():
+        write(root / "bin" / name.replace("_", "-"), f"#!/bin/sh\n{script}\n").chmod(0o755)
+    local = re.sub(r"(?<=[ '])/(etc|root)(?=/)", r"./\1", line)
+    environment = {"PATH": f"{root}/bin:/usr/bin:/bin"}
+    return subprocess.run(["sh", "-c", local], cwd=root, env=environment, capture_output=True, text=True, check=False)
+
+
+def write(path: Path, text: str = "") -> Path:
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text(text)
+    return path
+
+
+def with_a_replicated_guest(*, ha: bool) -> FailoverWorld:
+    world = FailoverWorld()
+    world.guest(200, {"pve03": 60})
+    if ha:
+        world.add("vm:200", "pve02")
+        world.node_affinity("home", "vm:200", "pve02:2,pve03:1")
+    return world
+
+
+@pytest.mark.parametrize(("owner", "renamed"), [("pve03", True), ("pve02", False)])
+def test_lost_node_does_not_rename_the_disk_of_a_guest_that_has_failed_back(
+    tmp_path: Path, owner: str, *, renamed: bool
+) -> None:
+    write(tmp_path / f"etc/pve/nodes/{owner}/qemu-server/200.conf")
+    (line,) = (line for line in actions(with_a_replicated_guest(ha=True), "lost-node") if "zfs rename" in line)
+
+    assert (run(line, tmp_path, zfs='echo "$1"', ssh="true").stdout == "rename\n") is renamed
+
+
+def test_lost_node_suspends_failback_from_before_the_power_on_until_the_data_is_saved() -> None:
+    lines = actions(with_a_replicated_guest(ha=True), "lost-node")
+
+    assert_order(lines, "pvesr disable 200-0", "--failback 0", "power it on", "zfs rename", "migrate", "--failback 1")
+
+
+def test_lost_node_suspends_the_failback_of_a_guest_that_would_take_a_replicated_guest_along() -> None:
+    world = with_a_replicated_guest(ha=True)
+    world.vm(201, "pve02", "scsi0: nas:201/vm-201-disk-0.raw,size=4G\n")
+    world.add("vm:201", "pve02")
+    world.resource_affinity("pair", "positive", "vm:200,vm:201")
+
+    assert "ha-manager set vm:201 --failback 0" in actions(world, "lost-node")
+
+
+@pytest.mark.parametrize("saved", [True, False])
+@pytest.mark.parametrize(("ha", "command"), [(False, "pvesr enable"), (True, "ha-manager migrate")])
+def test_lost_node_replicates_to_the_repaired_node_only_after_its_volumes_are_saved(
+    tmp_path: Path, command: str, *, ha: bool, saved: bool
+) -> None:
+    (line,) = (line for line in actions(with_a_replicated_guest(ha=ha), "lost-node") if command in line)
+    volume = f"rpool/data/{'salvage-1-' * saved}vm-200-disk-0"
+
+    result = run(line, tmp_path, zfs=f"echo {volume}", pvesr="echo replicating", ha_manager="echo replicating")
+
+    assert (result.stdout == "replicating\n") is saved
+
+
+def test_replace_node_gives_the_new_node_ceph_a_monitor_a_manager_and_osds() -> None:
+    lines = actions(with_ceph(), "replace-node")
+
+    assert_order(lines, "ceph-dead-host", "pvecm delnode", "pvecm add", "pveceph install", "pveceph mon create")
+    assert_order(lines, "pveceph mon create", "pveceph mgr create", "pveceph osd create")
+    assert not [line for line in actions(inhabited(), "replace-node") if "ceph" in line]
+
+
+def test_replace_node_keeps_the_node_out_of_the_ha_rules_until_it_has_joined() -> None:
+    lines = actions(with_a_replicated_guest(ha=True), "replace-node")
+
+    assert_order(lines, "home --nodes pve03:1", "pvecm delnode", "pvecm add", "home --nodes pve02:2,pve03:1")
+
+
+def test_replace_node_revokes_only_the_key_of_the_old_node(tmp_path: Path) -> None:
+    kept = "ssh-rsa AAAA root@pve01\nssh-rsa BBBB root@pve02-new\n"
+    keys = write(tmp_path / "etc/pve/priv/authorized_keys", f"ssh-rsa CCCC root@pve02\n{kept}")
+    (line,) = (line for line in actions(inhabited(), "replace-node") if "authorized_keys" in line)
+
+    run(line, tmp_path)
+
+    assert keys.read_text() == kept
+
+
+@pytest.mark.parametrize("name", ["replace-node", "join-failed"])
+def test_the_qdevice_is_removed_before_a_join_and_set_up_afterwards(name: str) -> None:
+    world = inhabited(2)
+    world.device = Device()
+
+    assert_order(actions(world, name), "pvecm delnode", "pvecm qdevice remove", "pvecm add", "pvecm qdevice setup")
+
+
+@pytest.mark.parametrize("has_guest", [True, False])
+@pytest.mark.parametrize(
+    ("name", "command"), [("replace-node", "delnode"), ("join-failed", "delnode"), ("join-failed", "config.db")]
+)
+def test_a_node_that_owns_a_guest_is_neither_removed_nor_reset(
+    tmp_path: Path, name: str, command: str, *, has_guest: bool
+) -> None:
+    write(tmp_path / f"etc/pve/nodes/{'pve02' if has_guest else 'pve01'}/lxc/200.conf")
+    (step,) = (step for step in steps(inhabited(), name, "node=pve02") if command in repr(step.native))
+
+    tests = [condition.test.line for condition in step.before if "guests" in condition.words]
+
+    assert {run(test, tmp_path).returncode for test in tests} == {int(has_guest)}
+
+
+def test_restore_node_warns_of_guest_disks_on_the_system_disk_before_the_installation() -> None:
+    first, second, *_ = steps(inhabited(), "restore-node", "node=pve02")
+
+    assert re.search("local-lvm.*local-zfs.*erases", first.prose[0])
+    assert second.human.startswith("Install Proxmox VE")
+
+
+def test_restore_node_restores_the_bridges_before_the_node_rejoins_and_then_its_ceph_daemons() -> None:
+    lines = actions(with_ceph(), "restore-node")
+
+    assert_order(lines, "/etc/network/interfaces", "ifreload -a", "zpool import", "systemctl start corosync")
+    assert_order(lines, "pveceph install", "ceph-volume lvm activate --all", "pveceph mon create", "pveceph mgr create")
+    assert not [line for line in lines if "osd create" in line]
+
+
+@pytest.mark.parametrize(
+    ("replies", "restored"), [("echo 0", True), ('case "$5" in *.1) echo 0 ;; *) echo 1 ;; esac', False)]
+)
+def test_restore_node_restores_the_database_only_if_no_other_node_responds(
+    tmp_path: Path, replies: str, *, restored: bool
+) -> None:
+    (step,) = (step for step in steps(inhabited(), "restore-node", "node=pve02") if "install -m" in repr(step.native))
+
+    result = run(step.when[0].test.line, tmp_path, ping=f'echo "1 packets transmitted, $({replies}\n) received"')
+
+    assert (result.returncode == 0) is restored
+
+
+@pytest.mark.parametrize(("version", "command"), [("9.2.1", "crm-command arm-ha"), ("8.4.1", "systemctl start")])
+def test_ha_is_armed_again_only_while_all_links_are_connected(version: str, command: str) -> None:
+    world = inhabited()
+    world.add("vm:100", "pve01")
+    for node in world.nodes.values():
+        node.version = version
+
+    (step,) = (step for step in steps(world, "nodes-rebooted") if command in repr(step.native))
+
+    assert [check.test.node for check in step.before if "links" in check.words] == ["pve01", "pve02", "pve03"]

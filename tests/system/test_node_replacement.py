@@ -1,0 +1,60 @@
+"""restore-node, join-failed and replace-node on the clusters that change their steps. Each guest keeps its marker."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from lab.scenes import shell
+from tests.support.rehearsing import WAYS, Rehearsal, rehearsal
+from tests.support.variants import SHARED, Guest, Variant
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
+
+TWO_NODES = Variant(
+    {"nodes": 2, "guests": 0},
+    (
+        Guest(200, "pve01", replica="pve02"),
+        Guest(201, "pve01", storage=SHARED, ha=True, rule="pve01:2,pve02:1"),
+        Guest(202, "pve02"),
+    ),
+    setup=("lab.qdevice",),
+)
+_JOIN_WITH_A_WRONG_KEY = (
+    "systemctl stop pve-cluster && cp /root/corosync.conf /etc/corosync/ && "
+    "head -c 256 /dev/urandom >/etc/corosync/authkey && systemctl start corosync pve-cluster"
+)
+HALF_JOINED = Variant(
+    before_fault=("pve02# cp /etc/corosync/corosync.conf /root/",), after_fault=(f"pve02# {_JOIN_WITH_A_WRONG_KEY}",)
+)
+
+
+def settings(rehearsed: Rehearsal) -> str:
+    votes = "corosync-quorumtool -s | grep -E '^(Quorate|Total|Flags)'"
+    return shell(rehearsed.lab, "pve01", f"grep nodes /etc/pve/ha/rules.cfg; pvesr list; {votes}")
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_two_nodes_keep_their_qdevice_rules_and_jobs(way: str, tmp_path: Path) -> None:
+    with rehearsal("restore-node", tmp_path, TWO_NODES) as rehearsed:
+        before = settings(rehearsed)
+        rehearsed.run(way)
+        assert shell(rehearsed.lab, "pve02", "grep vmbr0 /etc/network/interfaces")
+
+        for name, variant in (("replace-node", Variant()), ("join-failed", HALF_JOINED)):
+            assert settings(rehearsed) == before
+            rehearsed.prepared_for(name, variant).run(way)
+
+        assert settings(rehearsed) == before
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_ceph_gets_its_monitor_manager_and_osd_back(way: str, tmp_path: Path) -> None:
+    variant = Variant({"guests": 0, "ceph": 1}, (Guest(200, "pve01"),))
+    with rehearsal("restore-node", tmp_path, variant) as rehearsed:
+        for name in ("restore-node", "replace-node"):
+            rehearsed.prepared_for(name).run(way)
+
+            status = shell(rehearsed.lab, "pve03", "ceph mon stat; ceph osd stat; rados -p vm get sample-0 -")
+            assert [text for text in ("3 mons", "3 osds: 3 up", "sample-0") if text not in status] == []
