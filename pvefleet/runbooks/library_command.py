@@ -95,7 +95,7 @@ def library(environment: Environment) -> dict[str, dict[str, RunbookFile]]:
 
 def named(environment: Environment, name: str) -> dict[str, RunbookFile]:
     """Return the files of one runbook by language. *name* is the runbook's name, or the path of one of its files."""
-    if name.endswith(".md"):
+    if name.lower().endswith(".md"):
         path = expand_path(name).absolute()
         named_file = replace(_file(path, own=True), typed=True)
         return _by_name(_files(path.parent, own=True)).get(named_file.name, {}) | {named_file.language: named_file}
@@ -113,8 +113,8 @@ def in_language(versions: dict[str, RunbookFile], language: str) -> RunbookFile:
 
 
 def _file(place: Traversable, *, own: bool) -> RunbookFile:
-    language_suffix = next((suffix for suffix in _TRANSLATED if place.name.endswith(suffix)), ".md")
-    name = place.name.removesuffix(language_suffix)
+    language_suffix = next((suffix for suffix in _TRANSLATED if place.name.lower().endswith(suffix)), ".md")
+    name = place.name[: -len(language_suffix)]
     return RunbookFile(name, _TRANSLATED.get(language_suffix, ENGLISH), place, own or name not in SHIPPED)
 
 
@@ -124,7 +124,7 @@ def _files(folder: Traversable, *, own: bool) -> Iterator[RunbookFile]:
     except OSError as error:
         raise UsageError(f"cannot read directory {folder}: {error.strerror}") from error
     for place in entries:
-        if place.name.endswith(".md") and not place.name.upper().startswith((".", "README")):
+        if place.name.lower().endswith(".md") and not place.name.upper().startswith((".", "README")):
             yield _file(place, own=own)
 
 

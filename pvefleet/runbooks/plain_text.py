@@ -26,3 +26,17 @@ def spans(text: str) -> Iterator[tuple[str, bool]]:
 def strip_markup(text: str) -> str:
     """Return a line without its markup."""
     return "".join(part for part, _ in spans(text))
+
+
+def table_cells(text: str) -> list[list[str]]:
+    """Return the rows of a table, headings first, or nothing if *text* is not exactly one table."""
+    tokens = markdown_parser().parse(text) if "\n" in text else []
+    if [token.type for token in tokens if token.level == 0] != ["table_open", "table_close"]:
+        return []
+    rows: list[list[str]] = []
+    for token in tokens:
+        if token.type == "tr_open":
+            rows.append([])
+        elif token.type == "inline":
+            rows[-1].append(token.content)
+    return rows

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from html import escape
 from itertools import groupby
 from typing import Any
@@ -44,11 +45,15 @@ def paper_page(report: PaperReport) -> str:
         for copy in report.copies
     ]
     first = report.copies[0]
-    return page("paper.html", language=first.language, title=_header(report, first), copies=copies)
+    footer = _css_string(strip_markup(translator(first.language)(_STOP)))
+    return page("paper.html", language=first.language, title=_header(report, first), copies=copies, footer=footer)
 
 
 def _header(report: PaperReport, copy: FilledRunbook) -> str:
-    return f"{report.cluster}: {strip_markup(copy.title)}"
+    """Return the cluster and the title, and the nodes among the parameters that the title does not name."""
+    title, names = strip_markup(copy.title), {node.name for node in report.nodes}
+    nodes = [setting.value for setting in copy.settings if setting.value in names and setting.value not in title]
+    return f"{report.cluster}: {title}" + (f" ({', '.join(nodes)})" if nodes else "")
 
 
 def _css_string(text: str) -> str:
@@ -56,13 +61,23 @@ def _css_string(text: str) -> str:
 
 
 def _html(markdown: str) -> str:
-    """Render Markdown. Commands have a hanging indent, so a wrapped command still reads as one."""
+    """Render Markdown, with each step in an element of its own. A wrapped command has a hanging indent."""
     tokens = markdown_parser().parse(markdown)
-    for token in (token for token in tokens if token.type == "fence"):
-        lines = "".join(f"<span>{escape(line)}</span>" for line in token.content.splitlines())
-        token.type, token.content = "html_block", f"<pre>{lines}</pre>\n"
+    for token in tokens:
+        if token.type == "fence":
+            lines = "".join(f"<span>{_unbroken_words(line)}</span>" for line in token.content.splitlines())
+            token.type, token.content = "html_block", f"<pre>{lines}</pre>\n"
+        for code in (child for child in token.children or () if child.type == "code_inline"):
+            code.type, code.content = "html_inline", f"<code>{_unbroken_words(code.content)}</code>"
     renderer: Any = markdown_parser().renderer
-    return str(renderer.render(tokens, markdown_parser().options, {}))
+    html = str(renderer.render(tokens, markdown_parser().options, {}))
+    return "<div>" + html.replace("<h2>", '</div>\n<div class="step"><h2>') + "</div>"
+
+
+def _unbroken_words(command: str) -> str:
+    """Return HTML that wraps only at spaces. After a break at a hyphen or slash, a reader would type a space."""
+    words = (escape(word) for word in command.split(" "))
+    return " ".join(f"<kbd>{word}</kbd>" if re.search(r"[-/|?!}].", word) else word for word in words)
 
 
 def paper_markdown(report: PaperReport) -> str:
@@ -93,7 +108,8 @@ def _copy_blocks(report: PaperReport, copy: FilledRunbook, translate: Translate)
     yield " ".join(
         (escape_markdown(age.format(cluster=report.cluster, time=report.taken_at)), *map(escape_markdown, report.notes))
     )
-    yield f"{translate(_INSTRUCTIONS)} {translate(_STOP)}"
+    yield translate(_INSTRUCTIONS)
+    yield f"> **{translate(_STOP)}**"
     for step in copy.steps:
         yield from _step_blocks(step, translate)
     if report.guests:
@@ -136,9 +152,22 @@ def _checks(label: str, conditions: tuple[Condition, ...], translate: Translate)
     """Yield the conditions, and one line for each command to type with the result to look for."""
     if conditions:
         yield _labeled(label, "; ".join(condition.words for condition in conditions))
-        checks = [(condition.test.prompt, check) for condition in conditions for check in _checks_of(condition)]
+        checks = _merged((condition.test.prompt, check) for condition in conditions for check in _checks_of(condition))
         lines = (f"- {_code(f'{node}# {check.command}')} → {_result(check, translate)}" for node, check in checks)
         yield "\n".join(dict.fromkeys(lines))
+
+
+def _merged(checks: Iterable[tuple[str, Check]]) -> list[tuple[str, Check]]:
+    """Merge consecutive checks that look for different texts in the output of one command on one node."""
+    merged: list[tuple[str, Check]] = []
+    for node, check in checks:
+        last = merged[-1][1] if merged and merged[-1][0] == node else None
+        if last and last.shows and check.shows and (last.command, last.note) == (check.command, check.note):
+            shows, lacks = dict.fromkeys(last.shows + check.shows), dict.fromkeys(last.lacks + check.lacks)
+            merged[-1] = node, replace(last, shows=tuple(shows), lacks=tuple(lacks))
+        else:
+            merged.append((node, check))
+    return merged
 
 
 def _checks_of(condition: Condition) -> tuple[Check, ...]:

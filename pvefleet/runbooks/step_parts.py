@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from difflib import get_close_matches
 from html import unescape
@@ -21,6 +21,7 @@ ITEMS = (*ITEMS_OF_0_2, "expect", "otherwise")
 CONDITION_CALL = re.compile(rf"(?:{'|'.join(CONDITION_NAMES)})\(.*")
 _PLAIN_ITEM = re.compile(r"([A-Za-z]+) ?:(?: (.*))?")
 _DECORATED_ITEM = re.compile(r"(?:\[[ xX]\] )?([*_`]*)([A-Za-z]+)(?:\1 ?:| ?:\1) *(.*)")
+_TABLE_RULE = re.compile(r"(?=.*\|)[|: ]*-[-|: ]*")
 _LAB = re.compile(r"<!-- lab\n(.*?)-->\s*", re.DOTALL)
 _FENCES_OF_0_2 = {"sh": "ours", "console": "native"}
 _SHELLS = ("sh", "bash", "shell", "zsh", "console", "shell-session", "sh-session", "terminal")
@@ -59,7 +60,7 @@ class PartReader:
         if block.type == "heading":
             yield Part("h3", Piece(f"**{inline(block)}**", line_of(block)))
         elif block.type == "paragraph":
-            yield from self._paragraph(block, prefix)
+            yield from self._paragraph(_lines(block), line_of(block), prefix)
         elif block.type in ("fence", "code_block"):
             yield from self._code(block)
         elif block.type == "html_block":
@@ -88,22 +89,24 @@ class PartReader:
                 self.ignored.append((number, f"{other} continues the {keyword} item above; start the line with a dash"))
         return Part(keyword, Piece(match[2], line))
 
-    def _paragraph(self, block: SyntaxTreeNode, prefix: str) -> Iterator[Part]:
+    def _paragraph(self, lines: Sequence[str], first: int, prefix: str) -> Iterator[Part]:
         """Yield a paragraph as prose. A line that starts with a keyword, in any emphasis, starts an item."""
+        if table := _table_rows(lines):
+            yield from self._paragraph(lines[: table.start], first, prefix)
+            yield Part("prose", Piece("\n".join(lines[table.start : table.stop]), first + table.start))
+            yield from self._paragraph(lines[table.stop :], first + table.stop, prefix)
+            return
         pieces: list[Piece] = []
-        lines = _lines(block)
         for at, text in enumerate(lines):
             is_inside_tags = bool(pieces) and _has_open_tag(pieces[-1].text)
             if is_inside_tags and _keyword(text) in ITEMS_OF_0_2:
-                self.ignored.append(
-                    (line_of(block) + at, f"{_keyword(text)} is only displayed: it is inside {{% … %}}")
-                )
+                self.ignored.append((first + at, f"{_keyword(text)} is only displayed: it is inside {{% … %}}"))
             if is_inside_tags or (pieces and not _keyword(text)):
                 pieces[-1] = Piece(f"{pieces[-1].text} {text}", pieces[-1].line)
             else:
-                pieces.append(Piece(text, line_of(block) + at))
+                pieces.append(Piece(text, first + at))
             if command_blocks.looks_like_command(text) and not _keyword(pieces[-1].text):
-                self.ignored.append((line_of(block) + at, _NOT_RUN))
+                self.ignored.append((first + at, _NOT_RUN))
         for piece in pieces:
             match = _DECORATED_ITEM.fullmatch(piece.text)
             if match and match[2].lower() in ITEMS:
@@ -161,6 +164,19 @@ def _keyword(text: str) -> str:
     """Return the keyword with which *text* starts, or empty."""
     match = _DECORATED_ITEM.fullmatch(text)
     return match[2].lower() if match and match[2].lower() in ITEMS else ""
+
+
+def _table_rows(lines: Sequence[str]) -> range | None:
+    """Return the indexes of the first table in a paragraph, including the template tags among its rows."""
+    rule = next((at for at in range(1, len(lines)) if "|" in lines[at - 1] and _TABLE_RULE.fullmatch(lines[at])), None)
+    if rule is None:
+        return None
+    is_row = [("|" in line or line.startswith("{%")) and not _keyword(line) for line in lines]
+    end = next((at for at in range(rule, len(lines)) if not is_row[at]), len(lines))
+    # A template block that surrounds the table must stay in one piece with it.
+    if _has_open_tag(" ".join(lines[: rule - 1])) or _has_open_tag(" ".join(lines[:end])):
+        return None if any(map(_keyword, lines)) else range(len(lines))
+    return range(rule - 1, end)
 
 
 def _has_open_tag(text: str) -> bool:

@@ -6,14 +6,15 @@ import shlex
 from collections.abc import Callable, Sequence
 
 from rich.console import Console
+from rich.padding import Padding
 from rich.text import Text
 
 from pvefleet.core.formatting import count, duration
 from pvefleet.core.program import PROGRAM
 from pvefleet.runbooks.filled import Condition, FilledStep
-from pvefleet.runbooks.plain_text import spans, strip_markup
+from pvefleet.runbooks.plain_text import spans, strip_markup, table_cells
 from pvefleet.runbooks.report import LintReport, RehearsalReport, RunbookListReport, RunbookReport
-from pvefleet.views.console import print_labeled
+from pvefleet.views.console import print_labeled, table
 from pvefleet.views.findings import print_findings
 from pvefleet.views.rows import Cell, Column, print_rows
 from pvefleet.views.run import FAILED, phase_label
@@ -59,12 +60,25 @@ def command_line(arguments: Sequence[str]) -> str:
 
 def _print_prose(prose: Sequence[str], prefix: str, console: Console) -> None:
     for text in prose:
-        if text.startswith("    "):
+        if rows := table_cells(text):
+            _print_table(rows, len(prefix), console)
+        elif "\n" in text:
+            _print_prose(text.splitlines(), prefix, console)
+        elif text.startswith("    "):
             console.print(Text(f"{prefix}{text}", "unseen"), soft_wrap=True)
         elif text.startswith(("- ", "> ")):
             print_labeled(f"{prefix}{text[:2]}", "warn" if text[0] == ">" else "", highlighted(text[2:]), console)
         else:
             print_labeled(prefix, "", highlighted(text), console)
+
+
+def _print_table(rows: Sequence[Sequence[str]], indent: int, console: Console) -> None:
+    grid = table(*(strip_markup(heading) for heading in rows[0]))
+    for column in grid.columns:
+        column.header, column.no_wrap, column.overflow = Text(str(column.header)), False, "fold"
+    for row in rows[1:]:
+        grid.add_row(*map(highlighted, row))
+    console.print(Padding(grid, (0, 0, 0, indent), expand=False))
 
 
 def print_step(
@@ -99,6 +113,8 @@ def print_step(
     # Commands are not wrapped, so that they can be pasted.
     for words in step.ours if full else ():
         console.print(Text(f"{_INDENT}$ {command_line(words)}", "hint"), soft_wrap=True)
+    if full and step.ours and step.native:
+        console.print(Text(f"{_INDENT}{translate(_('Without pvefleet:'))}", "unseen"))
     for command in step.native if full or not step.ours else ():
         console.print(Text(f"{_INDENT}{command}", "unseen" if step.ours else "hint"), soft_wrap=True)
     if step.expect:

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import io
 import subprocess
 
 import pytest
 
 from pvefleet.runbooks.checks import shell_test
 from pvefleet.runbooks.grammar import parse_runbook
-from pvefleet.runbooks.print_view import _line_to_type, _result
+from pvefleet.runbooks.print_view import _html, _line_to_type, _result, _step_blocks
 from pvefleet.runbooks.runbook import RunbookError
+from pvefleet.runbooks.view import print_step
+from pvefleet.views.console import console as terminal
 from tests.support.paper import gives_result
 from tests.support.runbooks import filled, written
 
@@ -152,6 +155,19 @@ def test_a_printed_line_that_fails_silently_prints_stop(line: str) -> None:
     typed = _line_to_type(command).removeprefix("pve01# ")
 
     assert subprocess.run(["sh", "-c", typed], capture_output=True, text=True).stdout == "STOP\n"
+
+
+@pytest.mark.parametrize("start", ["Votes:\n", "{% if nodes %}\n"])
+def test_a_table_stays_a_table_on_the_page_and_in_the_terminal(start: str) -> None:
+    rows = "| Node | Votes |\n|---|--:|\n{% for node in nodes %}\n| `{{ node }}` | {{ node.votes }} |\n{% endfor %}\n"
+    step = only_step(start + rows + ("{% endif %}\n" if "%" in start else "Ask: Go on?\n"))
+    console = terminal(io.StringIO(), 60)
+
+    print_step(step, "1. ", console, str, full=True)
+
+    assert bool(step.ask) == ("%" not in start)
+    assert ["pve02", "1"] in [line.split() for line in console.file.getvalue().splitlines()]
+    assert "<td><code>pve02</code></td>" in _html("\n\n".join(_step_blocks(step, str)))
 
 
 def test_ordinary_prose_is_no_error() -> None:
