@@ -153,7 +153,7 @@ def test_unreplicated_data_is_protected_before_the_job_can_run(holds: Holds, wri
     found = steps(with_replicated_guest(), "replication-broken", "job=200-0")
 
     assert holds(titled(found, "Protect").when[1:], zfs=written) is offered
-    assert int(titled(found, "Protect").id) < int(titled(found, "Repair the SSH").id)
+    assert int(titled(found, "Protect").id) < int(titled(found, "Refresh the SSH").id)
 
 
 @pytest.mark.parametrize(
