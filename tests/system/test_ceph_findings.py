@@ -138,7 +138,8 @@ def test_the_host_of_an_osd_with_an_empty_directory_comes_from_the_crush_tree(la
     assert first_finding(check(lab, ("CEP-W-0003", "2")))["message"] == "osd.2 on pve03 is down"
     assert plan_reboot(lab, "pve01") == (3, [("CEP-E-0001", "pve01")])
 
-    scenes.shell(lab, "pve03", "ceph osd out 2 && pveceph osd destroy 2 && pveceph osd create /dev/sdc")
+    scenes.shell(lab, "pve03", "ceph osd out 2 && pveceph osd destroy 2")
+    scenes.shell(lab, "pve03", "systemctl reset-failed ceph-osd@2 && pveceph osd create /dev/sdc")
 
 
 def test_a_dead_node_is_one_finding_and_its_osd_survives_the_power_loss(lab: Lab) -> None:
@@ -156,4 +157,6 @@ def test_a_dead_node_is_one_finding_and_its_osd_survives_the_power_loss(lab: Lab
     # With noup, the marker cannot come from the other replicas.
     scenes.shell(lab, "pve01", "ceph osd set noup")
     scenes.power_on(lab, "pve03")
-    scenes.shell(lab, "pve03", "grep -q marker /var/lib/ceph/osd/ceph-2/*_head && ceph osd unset noup")
+    scenes.shell(lab, "pve03", "grep -q marker /var/lib/ceph/osd/ceph-2/*_head")
+    scenes.shell(lab, "pve01", "ceph osd unset noup")
+    lab.settle()
