@@ -72,13 +72,6 @@ def fill(lab: Lab, ratio: str = "0.955") -> None:
     _wait_for_check(lab, "OSD_FULL" if float(ratio) > _FULL_RATIO else "POOL_NEARFULL", "POOL_BACKFILLFULL")
 
 
-def reach_quota(lab: Lab) -> None:
-    """Write ballast, then set the pool's quota below the pool's size."""
-    _write_ballast(lab)
-    _shell(lab, f"ceph osd pool set-quota {CEPH_POOL} max_bytes {_BALLAST_OBJECTS * _BALLAST_BYTES // 2}")
-    _wait_for_check(lab, "POOL_FULL")
-
-
 def free_space(lab: Lab) -> None:
     """Restore the size of the OSDs and delete the ballast. A quota stays set."""
     for osd in query(lab, "osd", "ls"):

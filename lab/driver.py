@@ -60,7 +60,6 @@ ORDERS: dict[str, Callable[..., object]] = {
     "ceph": _ceph,
     "ceph-dead-disk": ceph_faults.kill_disk,
     "ceph-full": ceph_faults.fill,
-    "ceph-quota": ceph_faults.reach_quota,
     "ceph-free": ceph_faults.free_space,
     "ceph-no-quorum": ceph_faults.stop_monitors,
     "ceph-inconsistent": ceph_faults.damage_replica,

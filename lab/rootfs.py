@@ -90,7 +90,7 @@ def ensure(suite: str, cache: Path, report: Callable[[str], None] = lambda _line
         if place.is_dir():
             return place
         mmdebstrap = host.tool("mmdebstrap", "mmdebstrap")
-        contents, seconds = (f"Debian {suite} with Ceph", 60) if ceph else (f"Debian {suite}", 30)
+        contents, seconds = (f"Debian {suite} with Ceph", 120) if ceph else (f"Debian {suite}", 30)
         report(f"building the root file system ({contents}); first start only, about {seconds} s")
         building = Path(tempfile.mkdtemp(prefix=f"{place.name}.build-", dir=cache))
         # mmdebstrap's own files stand in the system's folder: its user may not enter our home.

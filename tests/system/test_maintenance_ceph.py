@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
@@ -9,7 +10,6 @@ import pytest
 from lab import ceph_faults
 from lab.client import Lab
 from tests.support.ceph_lab import TIMEOUT, lab_with_ceph, noout
-from tests.support.changing import Changing
 from tests.support.scenarios.lab_ha import Ha, ha, is_well
 from tests.support.scenarios.lab_maintenance import NODE
 from tests.system.conftest import Operator
@@ -24,13 +24,18 @@ def lab_cluster(tmp_path_factory: pytest.TempPathFactory) -> Lab:
     return lab_with_ceph(tmp_path_factory, osds=2, guests=6)
 
 
+def change(operator: Operator, state: Path, task: str) -> list[str]:
+    """Run *task* on the node, and return its completed steps. Ceph makes each poll take several seconds."""
+    ran = operator.fab(task, NODE, "--yes", "--json", seconds=600, PVEFLEET_STATE=str(state))
+    assert ran.exit == 0, (ran.out[-3000:], ran.err)
+    return [event["step"] for event in map(json.loads, ran.out.splitlines()) if event.get("phase") == "done"]
+
+
 def test_a_node_reboots_under_noout_and_ceph_recovers(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
     boots = ha.boots()
 
-    code, lines, err = Changing(operator.hosts, tmp_path, "node.reboot", NODE, "--yes").end()
+    done = change(operator, tmp_path, "node.reboot")
 
-    assert code == 0, (lines[-1:], err)
-    done = [line["step"] for line in lines if line.get("phase") == "done"]
     assert done.index("ceph/noout") < done.index(f"reboot/{NODE}") < done.index("ceph/noout-off")
     assert ha.boots() == boots | {NODE: boots[NODE] + 1}
     status = ceph_faults.query(lab, "status")
@@ -42,13 +47,13 @@ def test_a_node_reboots_under_noout_and_ceph_recovers(operator: Operator, lab: L
 
 
 def test_noout_stays_set_until_the_node_is_undrained(operator: Operator, lab: Lab, ha: Ha, tmp_path: Path) -> None:
-    operator.change(tmp_path, "node.shutdown", NODE)
+    change(operator, tmp_path, "node.shutdown")
 
     assert noout(lab) == (True, f"node.shutdown {NODE}")
 
     lab.start(NODE)
     lab.settle()
-    operator.change(tmp_path / "back", "node.undrain", NODE)
+    change(operator, tmp_path / "back", "node.undrain")
     ha.until(is_well)
     assert noout(lab) == (False, "")
     ceph_faults.settle(lab)
