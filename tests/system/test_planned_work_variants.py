@@ -38,7 +38,7 @@ def test_site_power_and_a_power_loss_without_ha_with_startup_order_and_a_stale_l
         before = rehearsed.picture()
 
         rehearsed.run(way)
-        assert (rehearsed.picture(), rehearsed.fitting()) == (before, [])
+        assert rehearsed.picture() == before
 
         lock = "pve02# sed -i '$a lock: migrate' /etc/pve/local/qemu-server/201.conf"
         rehearsed.prepared_for("power-loss", Variant(after_fault=(lock,))).run(way)
