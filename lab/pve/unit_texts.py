@@ -151,22 +151,6 @@ Restart=no
 [Install]
 WantedBy=multi-user.target
 """
-# A real node runs stopall from pve-guests, which stays active. Here that unit ends with startall.
-UNITS["pve-guests-stop.service"] = """\
-[Unit]
-Description=PVE guests (shutdown)
-After=pve-cluster.service
-
-[Service]
-Type=oneshot
-RemainAfterExit=yes
-ExecStart=/bin/true
-ExecStop=/usr/bin/python3 -ISB /usr/lib/pvelab/main.py stopall
-TimeoutStopSec=5
-
-[Install]
-WantedBy=multi-user.target
-"""
 UNITS["zfs-mount.service"] = """\
 [Unit]
 Description=Mount ZFS filesystems
@@ -199,7 +183,6 @@ ENABLED = (
     *HA_UNITS,
     "pvescheduler.service",
     "pve-guests.service",
-    "pve-guests-stop.service",
     "pveproxy.service",
     *_STUBS,
 )
