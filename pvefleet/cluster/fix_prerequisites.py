@@ -1,13 +1,12 @@
 """Put a prerequisite in front of each fix whose command would be refused in the cluster's current state.
 
 A check knows the cause of its own finding, but not what else is wrong. Quorum, offline nodes and open runs affect the
-fixes of all reports alike, so they are handled here.
+fixes of all reports and refusals alike, so they are handled here.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
 from pvefleet.cluster.membership import membership
@@ -41,17 +40,19 @@ NEED_LEASE = NEED_QUORUM | {"cluster.expected", "cluster.refresh-node", "cluster
 _TASK = re.compile(rf"{re.escape(PROGRAM)} (?:-H \S+ )?(\S+)")
 
 
-def with_prerequisites(facts: ClusterFacts, findings: Iterable[Finding]) -> Iterator[Finding]:
-    """Yield *findings*, each with a fix that begins with whatever must be done before its command is accepted."""
-    for finding in findings:
-        # This fix states its own condition.
-        commands = () if finding.code == LOCK_MAY_BE_IN_USE else finding.commands
-        text, first = next(filter(None, (_prerequisite(facts, command) for command in commands)), ("", ""))
-        # One report may be derived from another, whose fixes already begin with the prerequisite.
-        if first and first != commands[0]:
-            yield replace(finding, fix=f"{text}: {first}. {finding.fix}", commands=(first, *commands))
-        else:
-            yield finding
+def with_prerequisite(facts: ClusterFacts, finding: Finding, *, planned_task: str = "") -> Finding:
+    """Return *finding* with a fix that begins with whatever must be done before its command is accepted.
+
+    A command that repeats the *planned_task* is left alone: the plan's own findings list the blockers of that task.
+    """
+    # This fix states its own condition.
+    commands = () if finding.code == LOCK_MAY_BE_IN_USE else finding.commands
+    prerequisites = (_prerequisite(facts, command) for command in commands if _task(command) != planned_task)
+    text, first = next(filter(None, prerequisites), ("", ""))
+    # One report may be derived from another, whose fixes already begin with the prerequisite.
+    if not first or first == commands[0]:
+        return finding
+    return replace(finding, fix=f"{text}: {first}. {finding.fix}", commands=(first, *commands))
 
 
 def missing_nodes(facts: ClusterFacts) -> list[str]:
@@ -65,9 +66,13 @@ def missing_nodes(facts: ClusterFacts) -> list[str]:
     ]
 
 
+def _task(command: str) -> str:
+    return match[1] if (match := _TASK.match(command)) else ""
+
+
 def _prerequisite(facts: ClusterFacts, command: str) -> tuple[str, str] | None:
     """Return the text and the command of what must be done before *command*, or None."""
-    task = match[1] if (match := _TASK.match(command)) else ""
+    task = _task(command)
     if task not in NEED_LEASE:
         return None
     members = membership(facts)

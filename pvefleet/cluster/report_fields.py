@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import TypedDict
 
-from pvefleet.cluster.fix_prerequisites import with_prerequisites
+from pvefleet.cluster.fix_prerequisites import with_prerequisite
 from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.overload import adjust_for_overload
 from pvefleet.cluster.unread_sources import timeout_findings
@@ -48,7 +48,7 @@ def common_fields(
     """
     findings = tuple(findings)
     findings += () if timeouts_reported else tuple(timeout_findings(facts, findings))
-    adjusted = with_prerequisites(facts, adjust_for_overload(facts, findings))
+    adjusted = (with_prerequisite(facts, finding) for finding in adjust_for_overload(facts, findings))
     ordered = sort_by_severity(_merge_missing_data((*_not_recorded_findings(facts), *adjusted)))
     nodes_read = len(facts.responding_nodes) if nodes_read is None else nodes_read
     return {

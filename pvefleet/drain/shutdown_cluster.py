@@ -48,6 +48,7 @@ from pvefleet.guests import guest_state
 from pvefleet.guests.downtime import impact_line
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.inventory import CONSOLE_TASKS, Guest, guest_inventory
+from pvefleet.guests.lock_kinds import unlock_advice
 from pvefleet.guests.startup import startup_of
 from pvefleet.ha import disarm_steps
 from pvefleet.ha.disarm import DisarmHa
@@ -189,7 +190,9 @@ class ShutdownCluster(Procedure[Premise]):
         for guest in _running(facts):
             if guest.lock and guest.has_running_task is False:
                 message = f"guest {guest.vmid} is locked ({guest.lock}) and cannot be shut down"
-                yield SITE_GUEST_LOCKED.finding(str(guest.vmid), message)
+                unlock = unlock_advice(facts, guest).fix()
+                fix = f"In a power failure, add --emergency, which ignores locks. {unlock}"
+                yield SITE_GUEST_LOCKED.finding(str(guest.vmid), message, fix=fix)
         for service in view.services.values():
             if service.state == "error":
                 yield SITE_HA_RESOURCE_IN_ERROR.finding(service.sid, f"HA resource {service.sid} is in the error state")

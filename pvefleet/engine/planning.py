@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 from pvefleet.cluster import identity
+from pvefleet.cluster.fix_prerequisites import with_prerequisite
 from pvefleet.cluster.run import PlannedStep, PlanReport
 from pvefleet.cluster.unread_sources import plan_timeout_findings
 from pvefleet.cluster.verdict import Verdict, first_unmet
@@ -120,11 +121,15 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
     steps = planned_steps(lanes, facts)
     if not refusals and all(first_unmet(step.done, facts).met for lane in lanes for step in lane.steps):
         steps = ()
+    blocking = set(risks.blocking)
     report = PlanReport(
         cluster=facts.cluster,
         procedure=procedure.name,
         steps=steps,
-        findings=findings,
+        findings=tuple(
+            with_prerequisite(facts, finding, planned_task=procedure.name) if finding in blocking else finding
+            for finding in findings
+        ),
         accepted=risks.accepted,
         refusals=tuple(refusals),
         confirmation=procedure.confirmation_text(premise),

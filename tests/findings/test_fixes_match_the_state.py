@@ -9,6 +9,8 @@ import pytest
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.finding import Finding
 from pvefleet.corosync.restart_corosync import RestartCorosync
+from pvefleet.drain.shutdown_cluster import ShutdownCluster
+from pvefleet.engine import planning
 from pvefleet.facts.held_run import RUNS
 from pvefleet.ha.what_if import Scenario, simulate_scenario
 from pvefleet.migration.ha_migrate import MigrateGuest
@@ -126,6 +128,21 @@ def test_the_fix_matches_the_cause(state: Change, code: str, subject: str, expec
     state(world)
 
     assert expected in fix_of(reported(world), code, subject)
+
+
+@pytest.mark.parametrize(
+    ("lock", "first_command"), [("backup", "fab snapshot.unlock 105"), ("migrate", "fab cluster.nodes")]
+)
+def test_the_fix_in_a_refused_plan_is_accepted_while_a_node_is_down(lock: str, first_command: str) -> None:
+    world = inhabited()
+    world.vm(105, "pve02", f"lock: {lock}\n", status="running")
+    world.kill("pve03")
+
+    plan = planning.plan(ShutdownCluster(), world.facts(*ShutdownCluster.reads), ()).report
+
+    (locked,) = (finding for finding in plan.findings if finding.code == "SIT-E-0003")
+    assert locked.commands[0] == first_command
+    assert refusals(world, first_command) == ()
 
 
 def test_a_replicated_guest_that_misses_the_rto_is_not_advised_to_replicate() -> None:
