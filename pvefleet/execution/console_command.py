@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-import sys
 from typing import NoReturn
 
 from pvefleet.core.errors import Refused, UsageError
@@ -22,7 +21,7 @@ def open_console(fleet: Fleet, selector: str) -> NoReturn:
     parse(selector)
     if fleet.named:
         raise UsageError("-H cannot be used with this command: the guest's node is determined automatically")
-    if not sys.stdin.isatty():
+    if not fleet.environment.interactive:
         raise UsageError(
             "guest.console needs a terminal",
             hint=f"over SSH, use: ssh -t HOST {PROGRAM} guest.console {shlex.quote(selector)}",

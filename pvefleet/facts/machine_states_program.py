@@ -4,7 +4,7 @@ It runs on the node as ``python3 -I -S -c TEXT SLOWDOWN PROBE_STATUS_FILE [ROOT]
 in every status poll, so it imports as little as possible.
 """
 
-# ruff: noqa: PTH110, PTH112, PTH116, PTH123, PTH208, T201
+# ruff: noqa: PTH110, PTH112, PTH116, PTH123, PTH208
 from __future__ import annotations
 
 import json
@@ -358,4 +358,4 @@ def run_concurrently(dialogues: list[Dialogue[None]]) -> None:
 
 if __name__ == "__main__":
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    print(json.dumps(Probe(float(sys.argv[1]), *sys.argv[2:]).report()))
+    os.write(1, f"{json.dumps(Probe(float(sys.argv[1]), *sys.argv[2:]).report())}\n".encode())

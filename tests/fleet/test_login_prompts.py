@@ -23,7 +23,7 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """The prompts that the operator has seen. The answer to each is its number."""
     prompts: list[str] = []
 
-    def ask(prompt: str, stream: object) -> str:
+    def ask(prompt: str) -> str:
         prompts.append(prompt.strip())
         return f"$ecret \\{len(prompts)}"
 

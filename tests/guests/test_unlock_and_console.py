@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock
@@ -15,6 +14,7 @@ from pvefleet.engine import planning, runs
 from pvefleet.execution import console_command, ssh_command
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
+from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.ssh.openssh import Hop
 from pvefleet.guests.console import Console, console_of
 from pvefleet.guests.list_command import list_guests
@@ -135,6 +135,10 @@ class HandedOver(Exception):
     """Stands in for the exec that replaces the process."""
 
 
+def on_a_terminal(fleet: Fleet) -> Fleet:
+    return replace(fleet, environment=replace(fleet.environment, interactive=True))
+
+
 @pytest.mark.parametrize(
     ("user", "origin", "remote"),
     [("root", "", "pct console 102"), ("ops", "pve01", "sudo -n -H -- pct console 102"), ("root", "pve02", "")],
@@ -145,9 +149,10 @@ def test_the_console_runs_as_root_on_a_terminal_on_the_owner(
     def execute(argv: tuple[str, ...]) -> None:
         raise HandedOver(*argv)
 
-    fleet = replace(fleet_of(guests(tmp_path).world), inventory=Mock(known_hosts=tmp_path / "known_hosts"))
+    fleet = replace(
+        on_a_terminal(fleet_of(guests(tmp_path).world)), inventory=Mock(known_hosts=tmp_path / "known_hosts")
+    )
     monkeypatch.setattr(type(fleet), "origin_node", property(lambda _fleet: origin))
-    monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
     monkeypatch.setattr(ssh_command, "_replace_process", execute)
     monkeypatch.setattr(
         ssh_command, "_working_route", lambda _fleet, _inventory, entry: (Hop(entry.name, entry.endpoint, user, None),)
@@ -169,9 +174,8 @@ def test_the_console_of_a_guest_on_a_dead_node_reports_that_node(
 ) -> None:
     world = guests(tmp_path).world
     world.kill("pve02")
-    monkeypatch.setattr(sys.stdin, "isatty", lambda: True)
 
     with pytest.raises(Unreachable) as unreachable:
-        console_command.open_console(fleet_of(world), "102")
+        console_command.open_console(on_a_terminal(fleet_of(world)), "102")
 
     assert unreachable.value.node == "pve02"

@@ -106,7 +106,7 @@ class FakeHost(Host):
 
     @property
     def is_on(self) -> bool:
-        return self.now() < self.off_at
+        return self.monotonic() < self.off_at
 
     def detach(self, argv: Sequence[str]) -> None:
         bundle = json.loads(self.read(argv[-1]))
@@ -114,10 +114,10 @@ class FakeHost(Host):
         self.write(f"{STATE_DIRECTORY}/alive", "7")
         self.write("/proc/7/cmdline", "\0".join(argv))
 
-    def now(self) -> float:
+    def monotonic(self) -> float:
         return self.site.now
 
-    clock = now
+    clock = monotonic
 
     def log(self, message: str) -> None:
         pass
@@ -137,11 +137,15 @@ class FakeHost(Host):
 
     def glob(self, pattern: str) -> list[str]:
         if pattern == "/run/watchdog-mux.active":
-            return [pattern] if self.is_armed and self.now() < min(self.site.disarmed_at, self.lrm_stopped_at) else []
+            return (
+                [pattern]
+                if self.is_armed and self.monotonic() < min(self.site.disarmed_at, self.lrm_stopped_at)
+                else []
+            )
         return super().glob(pattern)
 
     def running_guests(self) -> dict[int, tuple[str, int]]:
-        return {vmid: (guest.type, vmid) for vmid, guest in self.guests.items() if self.now() < guest.stops_at}
+        return {vmid: (guest.type, vmid) for vmid, guest in self.guests.items() if self.monotonic() < guest.stops_at}
 
     def running_tasks(self) -> list[tuple[str, int]]:
         return self.tasks
@@ -149,7 +153,7 @@ class FakeHost(Host):
     def kill(self, pid: int, number: int) -> bool:
         self.signals.append((pid, number))
         if pid in self.guests:
-            self.guests[pid].stops_at = self.now()
+            self.guests[pid].stops_at = self.monotonic()
         return True
 
     def ask_vm(self, vmid: int, channel: str, *commands: str) -> dict[str, Any] | None:
@@ -164,7 +168,7 @@ class FakeHost(Host):
     def _ask(self, vmid: int) -> None:
         guest = self.guests[vmid]
         if guest.state == "running" and guest.asked_at == inf:
-            guest.asked_at, guest.stops_at = self.now(), self.now() + guest.seconds
+            guest.asked_at, guest.stops_at = self.monotonic(), self.monotonic() + guest.seconds
 
     def run(self, argv: Sequence[str], seconds: float, stdin: str = "") -> tuple[int, str]:
         if argv[-1] == READ_CLUSTER_FILES:
@@ -188,15 +192,15 @@ class FakeHost(Host):
             case ["systemctl", "is-enabled", _]:
                 return 0, self.lrm_enabled
             case ["systemctl", "stop", "pve-ha-lrm"]:
-                self.lrm_stopped_at = self.now()
+                self.lrm_stopped_at = self.monotonic()
             case ["systemctl", "poweroff", *_]:
-                self.off_at = self.now()
+                self.off_at = self.monotonic()
             case ["ha-manager", "crm-command", "disarm-ha", _]:
-                self.site.disarmed_at = min(self.site.disarmed_at, self.now() + self.site.disarm_seconds)
+                self.site.disarmed_at = min(self.site.disarmed_at, self.monotonic() + self.site.disarm_seconds)
             case ["qm" | "pct", "shutdown", vmid, *_] | ["lxc-stop", "-n", vmid, "--nokill", *_]:
                 self._ask(int(vmid))
             case ["lxc-stop", "-n", vmid, "--kill"]:
-                self.guests[int(vmid)].stops_at = self.now()
+                self.guests[int(vmid)].stops_at = self.monotonic()
             case ["qm" | "pct", "set", vmid, "--onboot", value]:
                 self.guests[int(vmid)].config["onboot"] = value
             case ["qm" | "pct", "unlock", vmid]:
@@ -207,11 +211,11 @@ class FakeHost(Host):
 
     def _cluster_files(self) -> str:
         site = self.site
-        is_disarmed = self.now() >= site.disarmed_at
+        is_disarmed = self.monotonic() >= site.disarmed_at
         lrm = {
             "mode": "disarm" if is_disarmed else "active",
             "state": "active" if self.is_armed and not is_disarmed else "wait_for_agent_lock",
-            "timestamp": self.now() if site.quorate else 0,
+            "timestamp": self.monotonic() if site.quorate else 0,
         }
         configs = (
             f"local/{'lxc' if guest.type == 'lxc' else 'qemu-server'}/{vmid}.conf:{line}\n"

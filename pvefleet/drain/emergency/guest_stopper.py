@@ -104,7 +104,7 @@ class GuestStopper:
 
     def stop(self, due: set[int | None], force_at: float, files: ClusterFiles | None) -> None:
         """Ask the guests of the startup orders that are *due* to shut down, and force those whose time is over."""
-        now = self._host.now()
+        now = self._host.monotonic()
         for vmid, attempt in self._attempts.items():
             guest = self.guests[vmid]
             if attempt.asked_at is None and guest.order in due:
@@ -130,7 +130,7 @@ class GuestStopper:
         return str((reply or {}).get("status", ""))
 
     def _ask(self, guest: GuestRecord, attempt: _Attempt, seconds: float, files: ClusterFiles | None) -> None:
-        now, request = self._host.now(), attempt.request
+        now, request = self._host.monotonic(), attempt.request
         if request is not None:
             is_stuck = attempt.native and files is None and not request.done()
             has_failed = request.done() and not request.result() and now >= attempt.retry_at
@@ -174,7 +174,7 @@ class GuestStopper:
         return host.ask_vm(vmid, "qmp", "system_powerdown") is not None
 
     def _force(self, guest: GuestRecord, attempt: _Attempt) -> None:
-        now = self._host.now()
+        now = self._host.monotonic()
         if attempt.forced_at is None:
             attempt.forced_at = now
             self._host.log(f"forcing off {guest.label}")

@@ -33,7 +33,7 @@ class Host:
     def __init__(self, root: str = "/") -> None:
         self._root = Path(root)
 
-    def now(self) -> float:
+    def monotonic(self) -> float:
         """Return the seconds on a monotonic clock that all processes of this boot share."""
         return time.monotonic()
 

@@ -78,7 +78,7 @@ class Job:
     def _begin(self) -> Waiting:
         """Record what is running, wait for the hand-over to the other nodes, and abort backups and migrations."""
         state, host = self._state, self._host
-        began = host.now()
+        began = host.monotonic()
         monitors = host.glob("/var/lib/ceph/mon/*/store.db")
         others = host.glob("/var/lib/ceph/osd/*/whoami") or host.glob("/var/lib/ceph/mds/*/keyring")
         state.update(ceph=bool(monitors or others), ceph_monitor=bool(monitors))
@@ -194,11 +194,11 @@ class Job:
             state.update(disarmed_by=DisarmMethod.COMMAND)
             yield from state.wait_briefly(lambda: state.is_saved, 1.0)
         earlier = sum(name < state.record.node for name in state.others)
-        turn = self._host.now() + earlier * _DISARM_STAGGER
+        turn = self._host.monotonic() + earlier * _DISARM_STAGGER
 
         def is_disarmed() -> bool:
             is_pending = state.last_files.disarm_mode or "disarm-ha" in state.last_files.queued
-            if not (is_pending or self._has_requested_disarm) and self._host.now() >= turn:
+            if not (is_pending or self._has_requested_disarm) and self._host.monotonic() >= turn:
                 self._has_requested_disarm = True
                 self._start("ha-manager", "crm-command", "disarm-ha", "ignore")
             return self._is_disarmed() or not state.is_writable
@@ -224,7 +224,7 @@ class Job:
         )
 
     def _stop_lrm(self) -> None:
-        seconds = max(_SECONDS, self._state.timetable.end - self._host.now())
+        seconds = max(_SECONDS, self._state.timetable.end - self._host.monotonic())
         self._lrm_stop = self._host.start("systemctl", "stop", _LRM, seconds=seconds)
 
     def _clear_onboot(self) -> None:
@@ -256,7 +256,7 @@ class Job:
         force_at = state.timetable.force_guests
         # Before a reset by the watchdog, whose time is only an estimate, all guests shut down at once.
         end = self._guests_began if state.reset_at < state.timetable.end + 1 else force_at
-        due = orders_due(everywhere, now=self._host.now(), start=self._guests_began, end=end)
+        due = orders_due(everywhere, now=self._host.monotonic(), start=self._guests_began, end=end)
         state.stopper.stop(due, force_at, state.files)
         for guest in state.stopper.guests.values():
             can_unlock = state.is_writable and guest.was_running and guest.outcome != GuestOutcome.RUNNING
@@ -266,7 +266,7 @@ class Job:
 
     def _stop_guests(self) -> Waiting:
         state = self._state
-        self._guests_began = began = self._host.now()
+        self._guests_began = began = self._host.monotonic()
         yield from self._wait(lambda: state.stopper.all_stopped, lambda: max(state.timetable.power_off, began + 1.0))
 
     def _get_ready(self) -> Waiting:
@@ -343,7 +343,7 @@ class Job:
         state.journal(self._number + _OFF_ENTRY, off_step(state.record.node), "done")
         state.journal(END_NUMBER, "", "done", "the nodes are powering off")
         state.update(stage=Stage.POWERING_OFF)
-        finished = self._host.now()
+        finished = self._host.monotonic()
         has_caller = finished - state.caller_seen_at < 3.0
 
         def is_read() -> bool:
@@ -375,7 +375,7 @@ class Job:
         host.log("powering off without stopping the services")
         # A single --force waits up to 90 s for processes to end. An armed watchdog would reboot the node meanwhile.
         host.start("systemctl", "poweroff", "--force", "--force", seconds=_SECONDS)
-        end = host.now() + _SYNC_SECONDS
+        end = host.monotonic() + _SYNC_SECONDS
         yield from state.wait(lambda: False, lambda: end)
         # The command syncs all file systems first, which hangs if a storage server is already off.
         last = host.start("poweroff", "--force", "--no-sync", seconds=_SECONDS)

@@ -84,7 +84,7 @@ class JobState:
         self.reset_at = inf
         self.caller_seen_at = -inf
         self.is_lrm_stopped = False
-        self._bundle, self._start, self._deadline = bundle, host.now(), inf
+        self._bundle, self._start, self._deadline = bundle, host.monotonic(), inf
         self._published: NodeRecord | None = None
         self._reading: Future[tuple[int, str]] | None = None
         self._read_at = -inf
@@ -139,13 +139,13 @@ class JobState:
     def wait(self, condition: Callable[[], object], until: Callable[[], float]) -> Waiting:
         """Wait until *condition* holds, or the time that *until* returns has come."""
         self.refresh()
-        while not condition() and self.host.now() < until():
+        while not condition() and self.host.monotonic() < until():
             yield
             self.refresh()
 
     def wait_briefly(self, condition: Callable[[], object], seconds: float) -> Waiting:
         """Wait up to *seconds* for *condition*, but not beyond the deadline."""
-        end = self.host.now() + seconds
+        end = self.host.monotonic() + seconds
         yield from self.wait(condition, lambda: min(end, self.timetable.force_power_off))
 
     def refresh(self) -> None:
@@ -167,7 +167,7 @@ class JobState:
                 peer.has_old_deadline = True
 
     def _read_files(self) -> None:
-        now = self.host.now()
+        now = self.host.monotonic()
         if self._reading is None and now >= self._read_at:
             self._reading = self.host.start("/bin/sh", "-c", READ_CLUSTER_FILES, seconds=_READ_SECONDS)
         if self._reading is not None and self._reading.done():
@@ -201,7 +201,7 @@ class JobState:
             self.host.remove(name)
             self._merge(text)
             if name.endswith(CALLER):
-                self.caller_seen_at = self.host.now()
+                self.caller_seen_at = self.host.monotonic()
 
     def _merge(self, text: str) -> None:
         try:
@@ -228,7 +228,7 @@ class JobState:
         return "".join(f"{record.line}\n" for record in self._all_records().values())
 
     def _exchange(self) -> None:
-        now = self.host.now()
+        now = self.host.monotonic()
         for name, peer in self._peers.items():
             if peer.attempt is not None and peer.attempt.done():
                 status, output = peer.attempt.result()
@@ -258,7 +258,7 @@ class JobState:
             result = (NO_JOB, "") if must_hand_over else self.host.run(exchange, _SSH_SECONDS, lines)
             if result[0] != NO_JOB:
                 return result
-            bundle = {**self._bundle, "node": name, "seconds": self._deadline - self.host.now() - 1}
+            bundle = {**self._bundle, "node": name, "seconds": self._deadline - self.host.monotonic() - 1}
             self.host.run((*ssh, shlex.join(RECEIVE)), 2 * _SSH_SECONDS, json.dumps(bundle))
             return self.host.run(exchange, _SSH_SECONDS, lines)
 

@@ -58,7 +58,7 @@ def receive(host: Host, bundle: Mapping[str, Any]) -> dict[str, str]:
     Otherwise, return ``mismatch`` for a wrong identity, or ``error``. A job that is already running continues with
     the earlier of the two deadlines.
     """
-    deadline, order = host.now() + bundle["seconds"], Order(**bundle["order"])
+    deadline, order = host.monotonic() + bundle["seconds"], Order(**bundle["order"])
     if mismatch := identity_mismatch(host, order, bundle["node"]):
         return {"mismatch": mismatch}
     host.path(STATE_DIRECTORY).mkdir(exist_ok=True)
@@ -125,7 +125,7 @@ def _start_job(host: Host) -> bool:
     if host.run((*unit, *argv), 3.0)[0] != 0:
         # systemd does not respond, or still has a unit of this name.
         host.detach(argv)
-    end = host.now() + _START_SECONDS
-    while not _is_job_alive(host) and host.now() < end:
+    end = host.monotonic() + _START_SECONDS
+    while not _is_job_alive(host) and host.monotonic() < end:
         time.sleep(0.02)
     return _is_job_alive(host)

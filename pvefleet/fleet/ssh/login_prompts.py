@@ -10,7 +10,6 @@ import getpass
 import os
 import re
 import secrets
-import sys
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -180,7 +179,7 @@ def _ask(prompt: _Prompt) -> None:
         is_settled = dialog.is_over or dialog.answer_from_memory(prompt)
     try:
         if not is_settled:
-            text = getpass.getpass(f"{prompt.text} ", stream=sys.stderr)
+            text = getpass.getpass(f"{prompt.text} ")
             with _operator.lock:
                 dialog.answer(prompt, text)
     except EOFError:
