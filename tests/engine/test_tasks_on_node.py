@@ -201,8 +201,11 @@ def test_hundreds_go_through_two_turns_and_never_three_at_once(machine: Machine)
 
 def test_who_waits_for_their_end_is_told_at_once_and_however_that_comes(machine: Machine) -> None:
     wait = " ".join(watch_queue("pve04").argv)
-    machine.begin([queued(f"take-{one}", "sleep", "0.4", most=2) for one in range(4)])
+    release = machine.root / "release"
+    until_released = ("timeout", "60", "sh", "-c", 'until [ -e "$0" ]; do sleep 0.05; done; sleep 0.4', str(release))
+    machine.begin([queued(f"take-{number}", *until_released, most=2) for number in range(4)])
     assert len(machine.tasks()) == 4
+    release.touch()
     assert machine.run(wait).returncode == 0
     assert machine.tasks() == ()
 
