@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+import time
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -14,6 +15,7 @@ import pytest
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.ssh import login_prompts
 from pvefleet.fleet.ssh.login_prompts import LoginDialog, with_prompts
+from tests.support.waiting import wait_until
 
 PASSWORD, CODE = "root@{node}'s password:", "Verification code:"
 
@@ -58,6 +60,23 @@ def test_a_password_is_asked_once_and_a_code_for_each_node(asked, login) -> None
     assert {password for password, _ in results} == {"$ecret \\1"}
     assert len({code for _, code in results}) == 3
     assert sorted(asked[1:]) == [f"(pve0{number}) {CODE}" for number in (1, 2, 3)]
+
+
+def test_a_node_that_prompts_later_waits_for_the_result_of_the_first_login(asked, login, tmp_path: Path) -> None:
+    def slow_login() -> None:
+        dialog = LoginDialog("lab", "pve01", Path(mkdtemp(dir=tmp_path)), lambda: None)
+        dialog.submit(PASSWORD.format(node="pve01"), by_node=True)
+        assert wait_until(lambda: any("pve02" in prompt.text for prompt in login_prompts._operator.waiting))
+        time.sleep(0.3)
+        dialog.end(logged_in=True)
+
+    def late_login() -> None:
+        assert wait_until(lambda: asked and not login_prompts._operator.waiting)
+        login("pve02", PASSWORD)
+
+    with_prompts([slow_login, late_login])
+
+    assert asked == ["root@pve01's password:"]
 
 
 def test_a_reconnection_reuses_the_password_but_never_prompts(asked, login) -> None:

@@ -48,6 +48,7 @@ class _Operator:
         self.waiting: list[_Prompt] = []
         self.saved: dict[tuple[str, str], str] = {}
         self.answered_at = 0.0
+        self.current: LoginDialog | None = None
 
 
 _operator = _Operator()
@@ -161,15 +162,15 @@ def with_prompts(logins: Sequence[Callable[[], T]]) -> list[T]:
 
 def _ask_waiting_prompts() -> None:
     """Complete one login after the other, so that a mistyped password is tried on only one node."""
-    current: LoginDialog | None = None
     while _operator.waiting:
+        current = _operator.current
         prompt = next((prompt for prompt in _operator.waiting if prompt.dialog is current), None)
         if prompt is None:
             if current and not current.is_over and time.monotonic() < _operator.answered_at + _VERDICT_SECONDS:
                 time.sleep(_TICK)
                 continue
             prompt = _operator.waiting[0]
-        current = prompt.dialog
+        _operator.current = prompt.dialog
         _ask(prompt)
 
 
