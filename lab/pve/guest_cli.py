@@ -9,17 +9,14 @@ import contextlib
 import os
 import re
 import signal
-import sys
 import time
 from collections.abc import Callable, Mapping
-from pathlib import Path
 
-from . import arguments, cfs, guest_config, guests, snapshots, storage, tasks, volumes
+from . import arguments, cfs, guest_config, guests, storage, tasks, volumes
 from .cfs import CommandError
 from .guests import QEMU, Kind
 from .layout import ETC_PVE, NodeSettings, node_name
 from .replication import config as replication_config
-from .snapshots import Snapshots
 from .tasks import Task
 from .zfs import keys
 from .zfs.store import Store
@@ -27,15 +24,9 @@ from .zfs.store import Store
 Options = dict[str, str]
 Command = Callable[[list[str], Options], int]
 
-_NAME = re.compile(r"[a-z][a-z0-9_-]+", re.IGNORECASE)
-_LONGEST_NAME = 40
-_BINDS_MEMORY = re.compile(r"amd-sev|intel-tdx|virtiofs\d+")
-_WIDE = 0xFF
 _LINK_SECONDS = 300
 _PROGRAMS = {"qemu": "qm", "lxc": "pct"}
 _TASKS = {"qemu": "qm", "lxc": "vz"}
-_TAKEN = {"snapshot": {"description"}, "delsnapshot": {"force"}, "rollback": {"start"}}
-"""The options of what is done to a snapshot; of a machine's also its memory."""
 _ASKED_OF_HA = ("start", "stop", "shutdown", "migrate", "destroy")
 
 
@@ -330,79 +321,6 @@ def unlock(kind: Kind) -> Command:
     return command
 
 
-def _snapname(kind: Kind, action: str, words: list[str], options: Options) -> tuple[int, str]:
-    usage = f"{program(kind)} {action} <vmid> <snapname> [OPTIONS]"
-    with_memory = {"vmstate"} if kind is QEMU and action == "snapshot" else set[str]()
-    for option in options.keys() - _TAKEN[action] - with_memory:
-        raise CommandError(f"Unknown option: {option}\n400 unable to parse option\n{usage}")
-    arguments.count(words, usage, least=2)
-    number, name = arguments.vmid(words[0], usage), words[1]
-    if not _NAME.fullmatch(name):
-        problem = f"snapname: invalid format - invalid configuration ID '{name}'\n"
-        raise CommandError(f"400 Parameter verification failed.\n{problem}\n{usage}", 2)
-    if len(name) > _LONGEST_NAME:
-        problem = f"snapname: value may only be {_LONGEST_NAME} characters long"
-        raise CommandError(f"400 Parameter verification failed.\n{problem}\n{usage}", 2)
-    load(kind, number)
-    return number, name
-
-
-def snapshot(kind: Kind) -> Command:
-    """`snapshot`."""
-
-    def command(words: list[str], options: Options) -> int:
-        number, name = _snapname(kind, "snapshot", words, options)
-        reserved = name == "current" or (name.lower() == "pending" if kind is QEMU else name == "vzdump")
-        if reserved:
-            raise CommandError(f"unable to use snapshot name '{name}' (reserved name)", 2)
-        ram, text = options.get("vmstate", "0") in ("1", "on", "yes", "true"), options.get("description", "")
-        bound = [key for key in load(kind, number) if _BINDS_MEMORY.fullmatch(key)] if ram else []
-        if bound:
-            names = ", ".join(sorted({key.rstrip("0123456789") for key in bound}))
-            raise CommandError(f"Cannot live-migrate, snapshot (with RAM), or hibernate a VM with: {names}")
-        return task(kind, "snapshot", number, lambda task: Snapshots(kind, number, task).take(name, text, ram=ram))
-
-    return command
-
-
-def delsnapshot(kind: Kind) -> Command:
-    """`delsnapshot`."""
-
-    def command(words: list[str], options: Options) -> int:
-        number, name = _snapname(kind, "delsnapshot", words, options)
-        force = options.get("force", "0") in ("1", "on", "yes", "true")
-        return task(kind, "delsnapshot", number, lambda task: Snapshots(kind, number, task).delete(name, force=force))
-
-    return command
-
-
-def rollback(kind: Kind) -> Command:
-    """`rollback`."""
-
-    def command(words: list[str], options: Options) -> int:
-        number, name = _snapname(kind, "rollback", words, options)
-        then = options.get("start", "0") in ("1", "on", "yes", "true")
-        return task(kind, "rollback", number, lambda task: Snapshots(kind, number, task).rollback(name, start=then))
-
-    return command
-
-
-def listsnapshot(kind: Kind) -> Command:
-    """`listsnapshot`."""
-
-    def command(words: list[str], _options: Options) -> int:
-        number = vmid(words, f"{program(kind)} listsnapshot <vmid>")
-        load(kind, number)
-        lines = snapshots.tree(guest_config.load(kind, number))
-        if any(ord(letter) > _WIDE for line in lines for letter in line):
-            where = Path("/usr/share/perl5/PVE/GuestHelpers.pm")
-            print(f"Wide character in printf at {where} line 175.", file=sys.stderr)
-        print("\n".join(lines))
-        return 0
-
-    return command
-
-
 def migrate(kind: Kind) -> Command:
     """`migrate`."""
 
@@ -424,10 +342,6 @@ def common(kind: Kind) -> dict[str, Command]:
         "reboot": reboot(kind),
         "unlock": unlock(kind),
         "destroy": destroy(kind),
-        "snapshot": snapshot(kind),
-        "delsnapshot": delsnapshot(kind),
-        "rollback": rollback(kind),
-        "listsnapshot": listsnapshot(kind),
         "migrate": migrate(kind),
     }
 

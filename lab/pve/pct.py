@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from . import arguments, cfs, guest_cli, guest_config, guests
+from . import arguments, cfs, guest_cli, guest_config, guests, snapshot_cli
 from .cfs import CommandError
 from .guests import LXC
 from .layout import ETC_PVE
@@ -72,7 +72,9 @@ def _restore(words: list[str], options: dict[str, str]) -> int:
     return restore(LXC, arguments.vmid(words[0], usage), words[1], options)
 
 
-_COMMANDS = guest_cli.common(LXC) | {
+_COMMANDS = {
+    **guest_cli.common(LXC),
+    **snapshot_cli.commands(LXC),
     "list": _list,
     "status": _status,
     "create": _create,

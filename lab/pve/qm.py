@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 import time
 
-from . import cfs, guest_cli, guest_config, guests
+from . import cfs, guest_cli, guest_config, guests, snapshot_cli
 from .cfs import CommandError
 from .guests import QEMU
 from .layout import ETC_PVE
@@ -157,7 +157,9 @@ def _edit(vmid: int, changes: dict[str, str], removed: list[str]) -> None:
     guest_config.save(QEMU, vmid, whole)
 
 
-_COMMANDS = guest_cli.common(QEMU) | {
+_COMMANDS = {
+    **guest_cli.common(QEMU),
+    **snapshot_cli.commands(QEMU),
     "list": _list,
     "status": _status,
     "create": _create,
