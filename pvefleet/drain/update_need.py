@@ -52,7 +52,7 @@ def cheaper_remedies(facts: ClusterFacts, nodes: Sequence[str], *, update: bool)
         if is_idle(facts, node, update=update):
             packages = ", and nothing to upgrade according to its current package lists" if update else ""
             arguments = (*nodes, *(("--update",) if update else ()))
-            yield REBOOT_NOT_NEEDED.finding(node, f"{node} has no pending kernel{packages}", arguments=arguments)
+            yield REBOOT_NOT_NEEDED.finding(node, f"{node} has no pending kernel{packages}", nodes=arguments)
         elif update and _can_upgrade_in_place(facts, node):
             yield REBOOT_NOT_NEEDED.finding(
                 node,

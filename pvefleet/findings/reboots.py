@@ -62,5 +62,5 @@ REBOOT_NOT_NEEDED = Kind(
     "a reboot would not change the node's kernel",
     "The node already runs the kernel that it would boot. Unless you reboot it for another reason, its guests would "
     "be moved or shut down needlessly.",
-    "To skip the nodes that have nothing to do: `pvefleet node.reboot {arguments} --if-needed`",
+    "To skip the nodes that have nothing to do: `pvefleet node.reboot {nodes} --if-needed`",
 )

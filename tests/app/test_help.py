@@ -80,7 +80,7 @@ def test_a_list_that_there_is_not_is_answered_with_one_that_there_is() -> None:
         ("cluster stauts", "unknown command 'cluster stauts'", "did you mean cluster.status?"),
         ("help cluster stauts", "unknown command 'cluster stauts'", "did you mean cluster.status?"),
         ("clutser", "unknown command 'clutser'", "did you mean cluster?"),
-        ("reboot", "unknown command 'reboot'", "did you mean node.reboot?"),
+        ("reboot", "unknown command 'reboot'", "did you mean guest.reboot or node.reboot?"),
         ("xyz", "unknown command 'xyz'", "to list the commands: {} help"),
         ("ha --json", "ha is a group of commands", "to list the commands: {} help ha"),
         ("status --jsn", "cluster.status has no option --jsn", "did you mean --json?"),

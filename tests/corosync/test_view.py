@@ -97,7 +97,9 @@ CRITICAL  pve03 appears to be down: unreachable over SSH and offline in corosync
 WARNING   corosync on pve01, pve02 must be restarted to apply changed settings
           [DRF-W-0002]
           totem.ip_version: ipv4 in corosync.conf, ipv4-6 at runtime
-          fix: Restart corosync on one node at a time:
+          fix: First bring pve03 back. Check the nodes:
+            fab cluster.nodes
+          Restart corosync on one node at a time:
             fab cluster.restart-corosync
 """
     )

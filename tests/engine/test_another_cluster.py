@@ -164,6 +164,7 @@ def test_without_a_fingerprint_name_and_nodes_decide(first: Stage, cluster: str,
 
 @pytest.mark.parametrize("name", sorted(PROCEDURES))
 def test_whatever_is_planned_knows_which_cluster_it_is_for(name: str) -> None:
-    reads = procedure_class(name).reads
+    procedure = procedure_class(name)
+    reads = (procedure(nodes=()) if isinstance(procedure.reads, property) else procedure).reads
 
     assert {BASE, QUORUM} & script_for_sections(*(one for one in reads if isinstance(one, Section))).sections

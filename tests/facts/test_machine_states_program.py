@@ -185,7 +185,7 @@ def test_startall_counts_as_waiting_until_systemd_has_started_its_unit(node: Nod
 
 
 def test_lab_vm_answers_as_real_qemu_does() -> None:
-    capture = Path(__file__).parents[1] / "fixtures/qemu-10.0/io-error.qmp"
+    capture = Path(__file__).parents[1] / "fixtures/qemu-10.0/qmp/io-error.qmp"
     _, _, status, disks = (json.loads(line).get("return") for line in capture.read_text().splitlines())
     machine = guest_process.Machine()
     machine.monitor("x-lab-set", {"full_disk": "virtio0"})

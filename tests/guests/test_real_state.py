@@ -16,7 +16,7 @@ from tests.support.guest_world import GuestWorld
 from tests.support.ha_world import HaWorld
 from tests.support.machine_states import failed_start, machine_states_answer
 
-CAPTURES = Path(__file__).parents[1] / "fixtures/qemu-10.0"
+CAPTURES = Path(__file__).parents[1] / "fixtures/qemu-10.0/qmp"
 
 
 def captured(name: str) -> GuestWorld:

@@ -28,7 +28,7 @@ from pvefleet.status.metrics_command import alert_rules
 from tests.support.fleets import fleet_of
 from tests.support.presented import present
 from tests.support.scenarios.status_replay import Cluster
-from tests.support.world import World
+from tests.support.world import NOW, World
 
 Capture = pytest.CaptureFixture[str]
 
@@ -137,7 +137,8 @@ def test_an_unwritable_file_is_an_error(tmp_path: Path, capsys: Capture) -> None
     assert f"cannot write the metrics to {path}: No such file or directory" in " ".join(err.split())
 
 
-def test_nagios_prints_details_and_keeps_its_json_keys(capsys: Capture) -> None:
+def test_nagios_prints_details_and_keeps_its_json_keys(capsys: Capture, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Environment, "clock", lambda _environment: NOW)
     code, out, _ = run(fleet_of(with_dead_node()), capsys, nagios=True)
     document = json.loads(run(fleet_of(with_dead_node()), capsys, nagios=True, json=True)[1])
 
