@@ -10,7 +10,6 @@ import getpass
 import os
 import re
 import secrets
-import sys
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -49,6 +48,7 @@ class _Operator:
         self.waiting: list[_Prompt] = []
         self.saved: dict[tuple[str, str], str] = {}
         self.answered_at = 0.0
+        self.current: LoginDialog | None = None
 
 
 _operator = _Operator()
@@ -162,15 +162,15 @@ def with_prompts(logins: Sequence[Callable[[], T]]) -> list[T]:
 
 def _ask_waiting_prompts() -> None:
     """Complete one login after the other, so that a mistyped password is tried on only one node."""
-    current: LoginDialog | None = None
     while _operator.waiting:
+        current = _operator.current
         prompt = next((prompt for prompt in _operator.waiting if prompt.dialog is current), None)
         if prompt is None:
             if current and not current.is_over and time.monotonic() < _operator.answered_at + _VERDICT_SECONDS:
                 time.sleep(_TICK)
                 continue
             prompt = _operator.waiting[0]
-        current = prompt.dialog
+        _operator.current = prompt.dialog
         _ask(prompt)
 
 
@@ -180,7 +180,7 @@ def _ask(prompt: _Prompt) -> None:
         is_settled = dialog.is_over or dialog.answer_from_memory(prompt)
     try:
         if not is_settled:
-            text = getpass.getpass(f"{prompt.text} ", stream=sys.stderr)
+            text = getpass.getpass(f"{prompt.text} ")
             with _operator.lock:
                 dialog.answer(prompt, text)
     except EOFError:
