@@ -114,6 +114,12 @@ def restore(kind: Kind, number: int, archive: str, options: dict[str, str]) -> i
             if kind is QEMU:
                 cfs.write(ETC_PVE / guests.path(kind, number), "memory: 128\n")
             raise CommandError(f"zstd: {archive}: data corruption detected")
+        for key in [key for key, value in config.items() if "-cloudinit" in value]:
+            # The name is fixed, so this fails if the old volume exists.
+            old_storage = config.pop(key).partition(":")[0]
+            config[key] = guest_cli.allocate(
+                f"{options.get('storage', old_storage)}:cloudinit", number, {}, container=False
+            )
         for key, volid in guest_config.volumes(kind, config).items():
             size = _SIZE.search(config.pop(key))
             wish = f"{options.get('storage', volid.partition(':')[0])}:{size[1] if size else 1}"

@@ -102,6 +102,15 @@ def test_the_archive_is_read_before_anything_changes() -> None:
     assert second.human
 
 
+@pytest.mark.parametrize(("volume", "removed"), [("200/vm-200-cloudinit.qcow2", True), ("vm-200-disk-0", False)])
+def test_an_old_cloud_init_volume_is_removed_before_the_restore(holds: Holds, volume: str, *, removed: bool) -> None:
+    found = steps(with_replicated_guest(), "guest-from-backup", "guest=200")
+    step = titled(found, "Remove the old cloud-init")
+
+    assert holds(step.when, pvesm=f"local-zfs:{volume} raw images 4194304 200") is removed
+    assert int(step.id) + 1 == int(titled(found, "Restore").id)
+
+
 def test_a_restore_keeps_the_ha_resource_and_names_excluded_disks() -> None:
     found = steps(with_replicated_guest(), "guest-from-backup", "guest=200")
 

@@ -32,7 +32,7 @@ def recover(cluster: Rehearsal, way: str, name: str, *settings: str) -> None:
     """Follow a runbook for a fault that the test has made."""
     if way == "tool":
         report, _ = rehearse_on(cluster.ours, name, InjectedFault(settings, 0.0, AnyFinding()))
-        assert report.exit_code == 0, report
+        assert report.exit_code == 0, str(report)
         return
     with cluster.ours.fleet() as fleet:
         page = printable_runbook(fleet, name, settings=settings, language="en")
@@ -87,9 +87,10 @@ def test_an_older_backup_replaces_a_bad_one_and_a_failed_node_keeps_its_data(way
     guests = (Guest(200, "pve03", replica="pve02"), Guest(201, "pve01", storage=SHARED))
     with rehearsal(RESTORE, tmp_path, Variant(shape={"guests": 0}, guests=guests)) as cluster:
         lab = cluster.lab
+        shell(lab, "pve01", f"qm stop 201 && qm set 201 --ide2 {SHARED}:cloudinit && qm start 201")
         shell(lab, "pve01", "vzdump 201 --storage local && sleep 1 && vzdump 201 --storage local")
         older, newest = shell(lab, "pve01", "ls /var/lib/vz/dump").split()
-        old_disk = shell(lab, "pve01", f"ls {SHARED_DIRECTORY}/images/201/*").strip()
+        old_disk = shell(lab, "pve01", f"ls {SHARED_DIRECTORY}/images/201/*-disk-0.*").strip()
         shell(lab, "pve01", f"echo x >>/var/lib/vz/dump/{newest} && echo damaged >{old_disk}")
 
         with pytest.raises(AssertionError, match="data corruption detected"):
@@ -98,6 +99,7 @@ def test_an_older_backup_replaces_a_bad_one_and_a_failed_node_keeps_its_data(way
 
         cluster.assert_markers()
         assert shell(lab, "pve01", f"cat {old_disk}") == "damaged\n"
+        assert "vm-201-cloudinit" in shell(lab, "pve01", f"pvesm list {SHARED} --vmid 201")
         assert "name: vm201" in shell(lab, "pve01", "cat /root/201.conf.old-*")
 
         shell(lab, "pve03", f"vzdump 200 --storage {SHARED} && echo unreplicated >/dev/zvol/rpool/data/vm-200-disk-0")
