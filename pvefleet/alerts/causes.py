@@ -56,6 +56,7 @@ _FAILING_JOB = (replication.REPLICATION_KEEPS_FAILING, replication.REPLICATION_F
 _SAME_SUBJECT: Mapping[str, tuple[str, ...]] = {
     replication.REPLICATION_FAILED: (replication.REPLICATION_KEEPS_FAILING,),
     replication.NO_REPLICA_YET: _FAILING_JOB,
+    ceph.CEPH_FULL: (ceph.WRITES_BLOCKED,),
     replication.REPLICA_OLDER_THAN_RPO: (*_FAILING_JOB, replication.REPLICA_OLDER_THAN_TWICE_RPO),
     certificates.CERTIFICATE_EXPIRES_SOON: (certificates.CERTIFICATE_EXPIRED,),
     ha.HA_DISARMED: (SITE_NOT_STARTED,),

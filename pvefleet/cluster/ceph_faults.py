@@ -1,8 +1,9 @@
-"""The findings of ``cluster.check`` about Ceph. Each cause is one finding, which lists its effects as evidence."""
+"""The findings of ``cluster.check`` about Ceph. A finding lists the effects of its cause as evidence."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator
+from dataclasses import replace
 
 from parsers.ceph_status import CephStatus
 from pvefleet.cluster import ceph_health
@@ -36,8 +37,10 @@ def fault_findings(facts: ClusterFacts) -> Iterator[Finding]:
     subject, node = _cluster(facts), next(iter(ceph_health.monitor_nodes(facts)), _cluster(facts))
     degraded, monitors = _summaries(status, ("PG_DEGRADED",)), list(_monitor_findings(facts, status))
     if inactive := _inactive_finding(facts, status, down):
-        # The fix for a down OSD would destroy it, although it may hold the only current replica.
         yield inactive
+        # The usual fix for a down OSD would destroy it, although it may hold the only current replica.
+        for finding in _osd_findings(facts, down, []):
+            yield replace(finding, fix=inactive.fix, commands=inactive.commands)
     else:
         osds = list(_osd_findings(facts, down, degraded, monitors))
         offline = {finding.subject for finding in osds if finding.code == ceph.OSDS_DOWN_WITH_NODE}
@@ -53,8 +56,9 @@ def fault_findings(facts: ClusterFacts) -> Iterator[Finding]:
         yield ceph.PGS_DAMAGED.finding(subject, "Ceph has damaged placement groups", _summaries(status, _DAMAGED))
     if full := _summaries(status, _FULL):
         yield ceph.WRITES_BLOCKED.finding(subject, "Ceph is full and blocks writes", full)
-    elif nearly_full := _summaries(status, _NEARLY_FULL):
-        yield ceph.CEPH_FULL.finding(subject, "Ceph is nearly full", nearly_full)
+    # Scripts rely on this warning for a full Ceph as well.
+    if (nearly_full := _summaries(status, _NEARLY_FULL)) or full:
+        yield ceph.CEPH_FULL.finding(subject, "Ceph is full" if full else "Ceph is nearly full", nearly_full)
     errors = [check.name for check in status.check_details if check.severity == "HEALTH_ERR" and not check.is_muted]
     if other := [name for name in errors if name not in (*_FULL, *_DAMAGED)]:
         message = f"Ceph reports HEALTH_ERR: {', '.join(other)}"

@@ -38,7 +38,7 @@ OSDS_DOWN_WITH_NODE = Kind(
 
 CEPH_FULL = Kind(
     "CEP-W-0005",
-    "Ceph is nearly full",
+    "Ceph is full or nearly full",
     "Ceph may be unable to recover from a disk failure. A single full OSD blocks all writes to its pools, and "
     "guests with disks in those pools hang.",
     "Follow the runbook for a full Ceph cluster: `pvefleet runbook.show ceph-full`",

@@ -42,13 +42,13 @@ def codes(world: DrainWorld) -> list[str]:
         ("osd-down", ["CEP-W-0003"]),
         ("osd-down-out", ["CEP-W-0003"]),
         ("host-dead", ["CEP-W-0004"]),
-        ("size1-osd-lost", ["CEP-E-0009"]),
+        ("size1-osd-lost", ["CEP-E-0009", "CEP-W-0003"]),
         ("inconsistent", ["CEP-E-0010"]),
         ("nearfull", ["CEP-W-0005"]),
-        ("full", ["CEP-E-0012"]),
+        ("full", ["CEP-E-0012", "CEP-W-0005"]),
     ],
 )
-def test_each_cause_is_one_finding(state: str, expected: list[str]) -> None:
+def test_each_state_has_its_findings(state: str, expected: list[str]) -> None:
     assert sorted(codes(recorded(state))) == expected
 
 
@@ -99,10 +99,20 @@ def test_the_fix_for_a_down_monitor_names_its_unit() -> None:
 
 
 def test_unavailable_data_names_the_osd_and_does_not_lead_to_its_destruction() -> None:
-    (finding,) = checked(recorded("size1-osd-lost"))
+    inactive, osd = checked(recorded("size1-osd-lost"))
 
-    assert "down on pve03: osd.2" in finding.evidence
-    assert "ceph-inactive-pgs" in finding.fix
+    assert "down on pve03: osd.2" in inactive.evidence
+    assert inactive.commands == osd.commands == ("fab runbook.show ceph-inactive-pgs",)
+
+
+def test_a_dead_node_keeps_its_finding_while_data_is_unavailable() -> None:
+    world = recorded("size1-osd-lost")
+    world.kill("pve03")
+
+    assert [(finding.code, "ceph-inactive-pgs" in finding.fix) for finding in checked(world)] == [
+        ("CEP-E-0009", True),
+        ("CEP-W-0004", True),
+    ]
 
 
 @pytest.mark.parametrize("state", ["mgr-down", "mgr-down-osd-down"])

@@ -146,6 +146,19 @@ def test_nobody_waits_for_a_recovery_that_three_nodes_with_one_osd_each_cannot_d
     assert "safe-to-destroy" in repr(steps(with_ceph(), "ceph-dead-disk", *DISK))
 
 
+@pytest.mark.parametrize(("answer", "flag"), [("OSD(s) 2 are safe to destroy", []), (11, ["osd set nobackfill"])])
+def test_a_rebuild_that_was_declined_is_paused_until_the_last_step(
+    ceph: Ceph, answer: str | int, flag: list[str]
+) -> None:
+    ceph.answer({"osd safe-to-destroy 2": answer})
+    filled = steps(with_ceph(), "ceph-dead-disk", *DISK)
+
+    assert ceph.calls(filled["Pause the rebuild"], filled["Wait for Ceph to recover"]) == [
+        *flag,
+        "osd unset nobackfill",
+    ]
+
+
 @pytest.mark.parametrize(("nodes", "awaited"), [(3, "active"), (4, "active+clean")])
 def test_a_lost_node_is_purged_after_the_recovery_only_if_one_is_possible(nodes: int, awaited: str) -> None:
     (condition,) = steps(with_ceph(nodes), "ceph-dead-host", "node=pve03")["Mark its OSDs out"].after

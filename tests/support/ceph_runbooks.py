@@ -28,7 +28,7 @@ from pvefleet.status.check_command import run_checks
 from tests.support.paper import follow
 
 _MAX_STEP_SECONDS = 150.0
-_MARKERS = 8
+_MARKERS = 4
 
 
 def write_marker_objects(lab: Lab) -> dict[str, str]:

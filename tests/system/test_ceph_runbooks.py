@@ -74,7 +74,7 @@ def replacement_of(node: str, osds: int) -> tuple[str, ...]:
 
 _KEY = "dm-crypt/osd/0/luks"
 CASES = {
-    "disk-of-the-only-osd": Case("ceph-dead-disk", (1, 2, 3, 4, 5, 6, 8, 9)),
+    "disk-of-the-only-osd": Case("ceph-dead-disk", (1, 2, 3, 4, 5, 7, 8)),
     "full-with-quota-and-own-ratio": Case(
         "ceph-full",
         (1, 2, 3, 4, 5, 6, 7, 8),
@@ -109,11 +109,13 @@ CASES = {
     ),
     "host-repaired": Case("ceph-dead-host", (1, 2, 3, 4)),
     "host-removed": Case("ceph-dead-host", (1, 5, 6, 7, 8), declined=(2,), afterwards=replacement_of("pve03", 1)),
+    "disk-with-a-full-sibling": Case("ceph-dead-disk", (1, 2, 3, 4, 6, 7, 8, 10, 11), osds=2, declined=(5,)),
     "disk-of-an-encrypted-osd-with-a-sibling": Case(
         "ceph-dead-disk",
-        (1, 2, 3, 4, 5, 6, 7, 8, 10),
+        (1, 2, 3, 4, 5, 7, 8, 9, 11),
         osds=2,
         before=(f"pve01# ceph config-key set {_KEY} secret",),
+        afterwards=("pve01# ceph config-key ls | grep -o 'dm-crypt/[^\"]*' | xargs -n 1 ceph config-key rm",),
     ),
     "host-removed-from-four": Case(
         "ceph-dead-host",
