@@ -99,7 +99,7 @@ def test_accepting_an_unanswered_osd_query_does_not_override_the_monitors(lab: L
 def test_inactive_placement_groups_are_critical_and_name_the_down_osds(lab: Lab) -> None:
     stop(lab, "osd", "pve02", "pve03")
 
-    ran = check(lab, ("CEP-E-0009", "lab"))
+    ran = check(lab, ("CEP-E-0009", "lab"), ("CEP-W-0003", "1"), ("CEP-W-0003", "2"))
 
     assert ran.exit == 5
     assert {"down on pve02: osd.1", "down on pve03: osd.2"} <= set(first_finding(ran)["evidence"])
@@ -127,7 +127,7 @@ def test_a_health_error_without_a_finding_of_its_own_is_critical(lab: Lab) -> No
 def test_full_osds_are_critical(lab: Lab) -> None:
     ceph_faults.fill(lab)
 
-    assert check(lab, ("CEP-E-0012", "lab")).exit == 5
+    assert check(lab, ("CEP-E-0012", "lab"), ("CEP-W-0005", "lab")).exit == 5
 
     ceph_faults.free_space(lab)
 
