@@ -256,3 +256,18 @@ def test_corosync_is_not_started_on_a_removed_node(node: Node, listed: str, *, a
     first = steps(inhabited(), "corosync-will-not-start", "node=pve03")[0]
 
     assert node.meets(first.before, "belongs to the cluster") is allowed
+
+
+def test_corosync_is_repaired_on_two_nodes_although_the_peer_has_no_quorum() -> None:
+    found = steps(inhabited(2), "corosync-will-not-start", "node=pve02")
+
+    assert "pve01 has quorum" not in [condition.words for step in found for condition in step.before]
+    assert not titled(found, "Copy corosync.conf").ours
+
+
+def test_ha_is_disarmed_while_the_network_configuration_is_edited() -> None:
+    found = steps(inhabited(), "change-corosync-addresses", "link=1", NEW_ADDRESSES)
+
+    edits = [int(step.id) for step in found if "ifreload" in step.human]
+
+    assert int(titled(found, "Disarm HA").id) < min(edits) < max(edits) < int(titled(found, "Arm HA").id)
