@@ -91,10 +91,12 @@ def test_no_page_takes_a_node_down_unless_the_others_keep_quorum(shell: Shell, t
 def test_the_wait_for_ceph_ignores_overdue_scrubs_but_not_silence(shell: Shell, name: str, title: str) -> None:
     waits = titled(page(with_ceph(), name), title).after
     overdue = "HEALTH_WARN\n[WRN] PG_NOT_DEEP_SCRUBBED: 32 pgs not deep-scrubbed in time"
+    # A dead disk must prevent the next reboot, but not the start of the guests.
+    answers = {f"echo '{CLEAN}'": True, f"echo '{DEGRADED}'": name == "site-power", "exit 124": False}
 
-    for answer, is_over in ((f"echo '{CLEAN}'", True), (f"echo '{DEGRADED}'", False), ("exit 124", False)):
+    for answer, is_over in answers.items():
         shell.program("ceph", f"case \"$1\" in health) echo '{overdue}' ;; *) {answer} ;; esac")
-        assert hold(shell, waits, "Ceph") is is_over
+        assert hold(shell, waits, "placement groups") is is_over
 
 
 @pytest.mark.parametrize("name", REBOOTING)
@@ -205,3 +207,10 @@ def test_the_failover_test_destroys_only_its_own_vm(shell: Shell, name: str, out
     destroy = titled(steps(inhabited(), "ha-failover-test", "node=pve02"), "Destroy")
 
     assert shell.run(destroy.native[0].line).stdout == output
+
+
+@pytest.mark.parametrize(("setting", "passes"), [("", True), ("crs: ha=dynamic,ha-auto-rebalance=1\n", False)])
+def test_the_failover_test_refuses_automatic_rebalancing(shell: Shell, setting: str, *, passes: bool) -> None:
+    shell.file("etc/pve/datacenter.cfg", f"keyboard: fr\n{setting}")
+
+    assert hold(shell, steps(inhabited(), "ha-failover-test", "node=pve02")[0].before, "rebalancing") is passes
