@@ -183,3 +183,39 @@ def test_ha_is_armed_again_only_while_all_links_are_connected(version: str, comm
     (step,) = (step for step in steps(world, "nodes-rebooted") if command in repr(step.native))
 
     assert [check.test.node for check in step.before if "links" in check.words] == ["pve01", "pve02", "pve03"]
+
+
+@pytest.mark.parametrize(("name", "arrival"), [("lost-node", "power it on"), ("replace-node", "pvecm add")])
+def test_the_ha_load_balancer_is_off_while_the_node_returns(tmp_path: Path, name: str, arrival: str) -> None:
+    world = with_a_replicated_guest(ha=True)
+    settings = write(tmp_path / "etc/pve/datacenter.cfg", "crs: ha=static,ha-auto-rebalance=1\n")
+    off, on = (step for step in steps(world, name, "node=pve02") if "rebalance" in repr(step.native))
+
+    for step, value in ((off, 0), (on, 1)):
+        assert run(step.when[0].test.line, tmp_path).returncode == 0
+        run(step.native[0].line, tmp_path)
+        assert settings.read_text() == f"crs: ha=static,ha-auto-rebalance={value}\n"
+    assert_order(actions(world, name), off.native[0].line, arrival, on.native[0].line)
+
+
+@pytest.mark.parametrize(("expected", "disarmed"), [(1, True), (3, False)])
+def test_replace_node_has_ha_disarmed_while_quorum_is_forced(tmp_path: Path, expected: int, *, disarmed: bool) -> None:
+    world = with_a_replicated_guest(ha=True)
+    (step,) = (step for step in steps(world, "replace-node", "node=pve02") if step.human.startswith("Disarm"))
+
+    result = run(step.when[0].test.line, tmp_path, corosync_quorumtool=f"echo 'Expected votes:   {expected}'")
+
+    assert (result.returncode == 0) is disarmed
+
+
+@pytest.mark.parametrize(("state", "may_boot"), [("SYNCING", False), ("ssh: Connection timed out", True)])
+def test_lost_node_waits_for_a_running_replication_before_the_power_on(
+    tmp_path: Path, state: str, *, may_boot: bool
+) -> None:
+    shown = steps(with_a_replicated_guest(ha=True), "lost-node", "node=pve02")
+    wait, repair = (step for step in shown if "SYNCING" in repr(step.after) or "power it on" in step.human)
+    test = wait.after[0].test
+
+    result = run(test.line, tmp_path, pvesr=f"echo JobID; echo '200-0 No local/pve02 - - - 0 {state}'")
+
+    assert (test.node, bool(repair.human), result.returncode == 0) == ("pve03", True, may_boot)

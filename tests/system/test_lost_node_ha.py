@@ -21,6 +21,7 @@ WITH_HA = (
     Guest(202, "pve02", storage=SHARED, ha=True, rule=HOME),
 )
 WITHOUT_HA = (Guest(203, "pve02", replica="pve01", onboot=False), Guest(204, "pve02", storage=SHARED))
+LOAD_BALANCER = ("pve01# echo 'crs: ha-auto-rebalance=1' >>/etc/pve/datacenter.cfg",)
 LATE = (await_recovery(FAILS_BACK, "pve01"),)
 
 
@@ -37,7 +38,7 @@ def variant(*guests: Guest, **shape: object) -> Variant:
 
 VARIANTS = {
     "no-ha": variant(*WITHOUT_HA, Guest(205, "pve02", replica="pve03", container=True)),
-    "failback-rule": variant(*WITH_HA, *WITHOUT_HA),
+    "failback-rule": replace(variant(*WITH_HA, *WITHOUT_HA), setup=LOAD_BALANCER),
     "late-operator": replace(variant(*WITH_HA, *WITHOUT_HA), after_fault=LATE),
     "two-nodes-with-groups": replace(variant(FAILS_BACK, *WITHOUT_HA, nodes=2, pve="8"), setup=("lab.qdevice",)),
 }
@@ -50,8 +51,8 @@ def assert_recovered(rehearsed: Rehearsal) -> None:
         shell(lab, "pve02", f"until {status} | grep -q running; do sleep 1; done", seconds=60)
         if guest.replica:
             assert "UNREPLICATED" in shell(lab, "pve02", f"cat {old_disk(guest, 'salvage-*-')}")
-    settings = shell(lab, "pve02", "find /etc/pve/ha /etc/pve/replication.cfg -name '*.cfg' -exec cat {} +")
-    assert [text for text in ("failback 0", "nofailback 1", "disable") if text in settings] == []
+    settings = shell(lab, "pve02", "find /etc/pve -name '*.cfg' -exec cat {} +")
+    assert [text for text in ("failback 0", "nofailback 1", "disable", "rebalance=0") if text in settings] == []
 
 
 @pytest.mark.parametrize("way", WAYS)
