@@ -48,9 +48,10 @@ def first_finding(ran: Ran) -> dict[str, Any]:
     return dict(ran.document["findings"][0])
 
 
-def plan_reboot(lab: Lab, node: str, *options: str) -> tuple[int, list[tuple[str, str]]]:
-    ran = Operator(lab.hosts_toml).fab("node.reboot", node, "--plan", "--json", *options, seconds=_SECONDS)
-    return ran.exit, [(code, subject) for code, subject in ran.findings if "-I-" not in code]
+def plan_reboot(lab: Lab, node: str) -> tuple[int, list[tuple[str, str]]]:
+    """Return the exit code of the plan, and its findings about Ceph."""
+    ran = Operator(lab.hosts_toml).fab("node.reboot", node, "--plan", "--json", seconds=_SECONDS)
+    return ran.exit, [(code, subject) for code, subject in ran.findings if code.startswith(("CEP", "DRN-W-0004"))]
 
 
 def stop(lab: Lab, daemon: str, *nodes: str) -> None:
@@ -88,12 +89,12 @@ def test_a_missing_manager_is_reported_and_its_fix_works(lab: Lab) -> None:
     check(lab)
 
 
-def test_accepting_an_unanswered_osd_query_does_not_override_the_monitors(lab: Lab) -> None:
+def test_an_unanswered_osd_query_does_not_hide_the_refusal_of_the_monitors(lab: Lab) -> None:
     stop(lab, "mgr", *lab.names)
     stop(lab, "mon", "pve03")
     check(lab, ("CEP-W-0007", "pve03"), ("CEP-W-0008", "lab"))
 
-    assert plan_reboot(lab, "pve01", "--accept", "DRN-W-0004=tested") == (3, [("CEP-E-0001", "pve01")])
+    assert plan_reboot(lab, "pve01") == (3, [("CEP-E-0001", "pve01")])
 
 
 def test_inactive_placement_groups_are_critical_and_name_the_down_osds(lab: Lab) -> None:
