@@ -32,6 +32,7 @@ class DisplacedGuest:
         confirmed: False if the owner's job state was not read and no other source shows that the guest has moved.
         new_job: the owner has no replication snapshot of the guest, so it did not start the guest from a replica.
         fails_back: HA would migrate the guest to the node. A migration uses the job even if the job is disabled.
+        rebalances: HA's load balancer may migrate the guest to the node, regardless of its failback setting.
     """
 
     job: ReplicationJob
@@ -39,11 +40,17 @@ class DisplacedGuest:
     confirmed: bool
     new_job: bool
     fails_back: bool
+    rebalances: bool
+
+    @property
+    def moved_by_ha(self) -> bool:
+        """Whether HA may migrate the guest to the node when the node returns."""
+        return self.fails_back or self.rebalances
 
     @property
     def at_risk(self) -> bool:
         """Whether the node's return would overwrite the guest's old volumes there."""
-        return self.fails_back or not self.job.disabled
+        return self.moved_by_ha or not self.job.disabled
 
 
 def displaced_guests(facts: ClusterFacts, node: str) -> Iterator[DisplacedGuest]:
@@ -72,6 +79,7 @@ def displaced_guests(facts: ClusterFacts, node: str) -> Iterator[DisplacedGuest]
             confirmed=done is not None or was_there,
             new_job=held is not None and job.guest not in held and not was_there,
             fails_back=job.guest in resources and _fails_back(ha, resources[job.guest], name, node),
+            rebalances=job.guest in resources and _is_load_balanced(ha, resources[job.guest]),
         )
 
 
@@ -98,6 +106,8 @@ def overwrite_cause(guest: DisplacedGuest) -> str:
     causes = [] if guest.job.disabled else [f"replication job {guest.job.id} is enabled"]
     if guest.fails_back:
         causes.append("HA would fail the guest back, which replicates even with a disabled job")
+    if guest.rebalances:
+        causes.append("HA's load balancer may migrate the guest back, which replicates even with a disabled job")
     return f"guest {guest.job.guest} is now on {guest.owner}: {', and '.join(causes)}"
 
 
@@ -113,6 +123,10 @@ def failback_enabled(ha: HaModel, resource: HaResource) -> bool:
     if group := failback_group(ha, resource):
         return not group.nofailback
     return ha.all_support_rules is not False and resource.failback is not False
+
+
+def _is_load_balanced(ha: HaModel, resource: HaResource) -> bool:
+    return ha.files is not None and ha.files.options.auto_rebalance and resource.state != "ignored"
 
 
 def _fails_back(ha: HaModel, resource: HaResource, owner: str, node: str) -> bool:

@@ -226,13 +226,13 @@ def _overwrite_findings(facts: ClusterFacts, entry: NodeEntry) -> Iterator[Findi
         if not guest.confirmed:
             unread.setdefault(guest.owner, []).append(job.id)
             continue
-        keep_command = "runbook.run lost-node --set node={node}" if guest.fails_back else "replication.disable {job}"
+        keep_command = "runbook.run lost-node --set node={node}" if guest.moved_by_ha else "replication.disable {job}"
         yield UNREPLICATED_DATA.finding(
             str(job.guest),
             f"powering on {entry.name} lets replication overwrite its unreplicated data of guest {job.guest}",
             [
                 f"replication job {job.id} has never run from {guest.owner}",
-                *([overwrite_cause(guest)] if guest.fails_back else []),
+                *([overwrite_cause(guest)] if guest.moved_by_ha else []),
             ],
             fix=f"To keep the data: `pvefleet {keep_command}`. To discard it: "
             "`pvefleet node.power {node} on --accept FOV-W-0020:{subject}='why'`",

@@ -30,10 +30,14 @@ from pvefleet.facts.sources import CAN_LIST, PRINT_CLOCK, Answers, Source
 
 @dataclass(frozen=True, slots=True)
 class HaOptions:
-    """The HA options in datacenter.cfg. The defaults are ``conditional`` and ``basic``."""
+    """The HA options in datacenter.cfg. The defaults are ``conditional`` and ``basic``.
+
+    *auto_rebalance* is true if the CRM's load balancer is active, which the basic scheduler does not support.
+    """
 
     shutdown_policy: str
     scheduling: str
+    auto_rebalance: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -319,7 +323,11 @@ def _options(lines: list[str]) -> HaOptions:
         for part in value.strip().split(","):
             name, _, chosen = part.partition("=")
             settings[f"{key}.{name.strip()}"] = chosen.strip()
-    return HaOptions(settings.get("ha.shutdown_policy", "conditional"), settings.get("crs.ha", "basic"))
+    scheduling = settings.get("crs.ha", "basic")
+    rebalances = settings.get("crs.ha-auto-rebalance", "").lower() in ("1", "on", "yes", "true")
+    return HaOptions(
+        settings.get("ha.shutdown_policy", "conditional"), scheduling, rebalances and scheduling != "basic"
+    )
 
 
 def _watchdog(text: str) -> Watchdog:

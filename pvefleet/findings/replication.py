@@ -236,8 +236,8 @@ POWER_ON_OVERWRITES_DATA = Kind(
     "REP-W-0027",
     "powering the node on would overwrite unreplicated data",
     "These guests were recovered from replicas. The data that they wrote after their last replication exists only on "
-    "the offline node. The next replication to that node overwrites it, and so does an HA failback, even if the "
-    "replication job is disabled.",
-    "Keep {subject} powered off until the jobs are disabled and HA failback is suspended. The runbook does both: "
-    "`pvefleet runbook.run lost-node --set node={subject}`",
+    "the offline node. The next replication to that node overwrites it, and so does an HA failback or a migration by "
+    "HA's load balancer, even if the replication job is disabled.",
+    "Keep {subject} powered off until the jobs are disabled and HA cannot move the guests back. The runbook does "
+    "both: `pvefleet runbook.run lost-node --set node={subject}`",
 )
