@@ -17,6 +17,8 @@ from pvefleet.findings import ceph
 
 _CLUSTER_WIDE = ("ceph.status", "ceph.osds", "ceph.hosts", "ceph.noout_by")
 """The observations that every monitor in quorum answers identically."""
+QUERIES = (*_CLUSTER_WIDE, "ceph_stop.osds", "ceph_stop.monitors")
+"""The observations that time out while the monitors have no quorum."""
 _FULL = ("OSD_FULL", "POOL_FULL")
 _NEARLY_FULL = ("OSD_BACKFILLFULL", "OSD_NEARFULL", "PG_BACKFILL_FULL", "PG_RECOVERY_FULL")
 _UNAVAILABLE = ("PG_AVAILABILITY", "OBJECT_UNFOUND")
@@ -83,6 +85,12 @@ def explained_timeouts(facts: ClusterFacts) -> frozenset[Finding]:
     )
 
 
+def describe_silence(facts: ClusterFacts) -> str:
+    """Return a message if no monitor has answered any query, or else an empty string."""
+    silent = [node.name for node in _silent_monitor_nodes(facts)]
+    return f"the Ceph monitors probably have no quorum: ceph status timed out on {listed(silent)}" if silent else ""
+
+
 def down_osds(facts: ClusterFacts) -> dict[int, str]:
     """Return the OSDs that are down, each with its node; the node is empty if it is unknown."""
     dump, hosts = ceph_health.status_and_osd_map(facts)[1].value, ceph_health.osd_hosts(facts)
@@ -115,8 +123,7 @@ def _silent_monitor_nodes(facts: ClusterFacts) -> list[NodeFacts]:
 
 
 def _silence_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    if silent := [node.name for node in _silent_monitor_nodes(facts)]:
-        message = f"the Ceph monitors probably have no quorum: ceph status timed out on {listed(silent)}"
+    if message := describe_silence(facts):
         evidence = [f"{name} did not respond" for name in _offline_nodes(facts)]
         yield ceph.NO_MONITOR_QUORUM.finding(_cluster(facts), message, evidence)
     is_queried = any(node.ceph and node.ceph.status for node in facts.responding_nodes)

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
+from pvefleet.cluster import ceph_faults
 from pvefleet.cluster.node_health import unread_source_findings
 from pvefleet.cluster.overload import FROM_COROSYNC
 from pvefleet.core.errors import SourceUnread
@@ -13,6 +14,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen, observations_at, observations_in
+from pvefleet.findings.drain import CEPH_STATUS_UNKNOWN
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD
 from pvefleet.findings.pmxcfs import PMXCFS_HANGS
 from pvefleet.findings.quorum import COROSYNC_UNRESPONSIVE
@@ -25,9 +27,11 @@ _GUEST_LIST = "guests_owned"
 def timeout_findings(facts: ClusterFacts, findings: Sequence[Finding]) -> Iterator[Finding]:
     """Yield a finding for each source that timed out, unless *findings* already report it or its cause."""
     reported, causes = set(findings), {(finding.code, finding.subject) for finding in findings}
+    reports_silence = any(code == CEPH_STATUS_UNKNOWN for code, _ in causes) and ceph_faults.describe_silence(facts)
     for node in facts.responding_nodes:
         explained = list(observations_at(node, FROM_COROSYNC)) if (COROSYNC_UNRESPONSIVE, node.name) in causes else []
         explained += [node.pmxcfs] if (PMXCFS_HANGS, node.name) in causes else []
+        explained += observations_at(node, ceph_faults.QUERIES) if reports_silence else []
         timed_out = (seen for seen in observations_in(node) if seen.kind is ProblemKind.TIMED_OUT)
         unexplained = unread_source_findings(node, (seen for seen in timed_out if seen not in explained))
         yield from (finding for finding in unexplained if finding not in reported)

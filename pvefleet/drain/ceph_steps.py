@@ -72,9 +72,8 @@ def findings(facts: ClusterFacts, nodes: Sequence[str]) -> Iterator[Finding]:
         if not verdict.met:
             yield CEPH_NEEDS_NODE.finding(node, verdict.why)
         elif not known.met:
-            yield CEPH_STATUS_UNKNOWN.finding(
-                node, f"it is unknown whether the Ceph services on {node} can be stopped safely", [known.why]
-            )
+            message = f"it is unknown whether the Ceph services on {node} can be stopped safely"
+            yield CEPH_STATUS_UNKNOWN.finding(node, message, [ceph_faults.describe_silence(facts) or known.why])
     dump = ceph_health.status_and_osd_map(facts)[1].value
     if dump and not set(ceph_health.osd_hosts(facts).values()).isdisjoint(nodes):
         for pool in (pool for pool in dump.pools if (pool.size, pool.min_size) == (2, 1)):

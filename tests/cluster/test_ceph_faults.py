@@ -161,6 +161,18 @@ def test_the_plan_is_refused_with_a_damaged_placement_group_until_the_risk_is_ac
     assert plan(stage, Reboot(("pve02",)), Accept(code, subject, "the repair is running")).refusals == ()
 
 
+def test_the_plan_names_the_lost_monitor_quorum_instead_of_each_timeout(tmp_path: Path) -> None:
+    world = without_quorum()
+    for node in world.nodes.values():
+        node.overrides |= dict.fromkeys(("ceph-stop-osds", "ceph-stop-monitors"), (124, "", ""))
+
+    planned = plan(DrainStage(tmp_path, world, does), Reboot(("pve02",)))
+
+    (finding,) = (finding for finding in planned.findings if finding.code.startswith(("OUT", "DRN-W-0004")))
+    assert "probably have no quorum" in finding.evidence[0]
+    assert planned.refusals == ("DRN-W-0004:pve02",)
+
+
 def test_the_plan_warns_about_a_pool_that_would_run_on_one_replica(tmp_path: Path) -> None:
     planned = plan(DrainStage(tmp_path, recorded("size2-min1"), does), Reboot(("pve02",)))
 
