@@ -46,7 +46,7 @@ def test_site_power_and_a_power_loss_without_ha_with_startup_order_and_a_stale_l
 
 
 def test_a_rolling_reboot_from_paper_with_one_ceph_osd_on_each_node(tmp_path: Path) -> None:
-    with rehearsal("rolling-reboot", tmp_path, Variant(shape={"ceph": 1, "ha": False})) as rehearsed:
+    with rehearsal("rolling-reboot", tmp_path, Variant(shape={"ceph": 1})) as rehearsed:
         before = rehearsed.picture()
 
         rehearsed.run("paper")
