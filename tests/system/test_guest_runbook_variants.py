@@ -53,8 +53,9 @@ def test_an_ha_guest_in_error_keeps_its_rule_and_a_deleted_container_returns(way
         setup=("pve01# ha-manager set vm:200 --max_restart 0 --max_relocate 0",),
         settings=("guest=200",),
         after_fault=(
-            "pve01# ha-manager set vm:200 --state started",
-            "pve01# timeout 90 sh -c 'until ha-manager status | grep -q error; do sleep 1; done'",
+            # The lab's HA starts a VM without checking its disks.
+            "pve01# qm set 200 --hookscript local:snippets/missing && ha-manager set vm:200 --state started",
+            "pve01# timeout 60 sh -c 'until ha-manager status | grep -q error; do sleep 1; done'",
         ),
     )
     with rehearsal(RESTORE, tmp_path, variant) as cluster:
