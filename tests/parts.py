@@ -162,9 +162,9 @@ PARTS: tuple[Part, ...] = (
     ),
     Part(
         "runbooks for nodes that are lost, restored and replaced, by the tool and by paper",
-        _BOOKS + _system("lost_node_ha"),
+        _BOOKS,
         BY_TEST,
-        ("for_a_node", "lost_node_ha"),
+        ("for_a_node",),
     ),
     Part("runbooks for guests and storage, by the tool and by paper", _BOOKS, BY_TEST, ("for_guests",)),
     Part(
@@ -180,6 +180,12 @@ PARTS: tuple[Part, ...] = (
         "real Ceph: its findings, and reboots of its nodes",
         (*_system("ceph_findings", "maintenance_ceph"), "tests/lab/test_ceph_lab.py"),
     ),
+    Part("real Ceph: its runbooks by the tool", _system("ceph_runbooks"), BY_FILE, ("tool", "each_condition")),
+    Part("real Ceph: its runbooks by paper", _system("ceph_runbooks"), BY_FILE, ("paper",)),
+    Part("variants of lost-node", _system("lost_node_ha"), BY_TEST),
+    Part("variants of replace-node, also with real Ceph", _system("node_replacement"), BY_TEST),
+    Part("variants of the runbooks for guests", _system("guest_runbook_variants"), BY_TEST),
+    Part("variants of the runbooks for planned work, also with real Ceph", _system("planned_work_variants"), BY_TEST),
 )
 
 

@@ -113,7 +113,7 @@ def _copy_blocks(report: PaperReport, copy: FilledRunbook, translate: Translate)
     for step in copy.steps:
         yield from _step_blocks(step, translate)
     if report.guests:
-        yield f"## {translate(_('Guests'))}"
+        yield "## " + translate(_("Guests"))
         titles = ("ID", *map(translate, (_("Name"), _("Node"), _("Running"))), "HA", translate(_("Replicas")))
         yield _table(titles, (_guest_row(guest) for guest in report.guests))
 
@@ -175,8 +175,8 @@ def _checks_of(condition: Condition) -> tuple[Check, ...]:
 
 
 def _result(check: Check, translate: Translate) -> str:
-    either = f" {translate(_('or'))} "
-    shows = f", {translate(_('and'))} ".join(either.join(map(_code, texts)) for texts in check.shows)
+    either, both = translate(_("or")), translate(_("and"))
+    shows = f", {both} ".join(f" {either} ".join(map(_code, texts)) for texts in check.shows)
     parts = [translate(_("shows {texts}")).format(texts=shows)] if shows else []
     if check.is_silent:
         parts.append(translate(_("prints nothing")))

@@ -114,7 +114,7 @@ def print_step(
     for words in step.ours if full else ():
         console.print(Text(f"{_INDENT}$ {command_line(words)}", "hint"), soft_wrap=True)
     if full and step.ours and step.native:
-        console.print(Text(f"{_INDENT}{translate(_('Without pvefleet:'))}", "unseen"))
+        console.print(Text(_INDENT + translate(_("Without pvefleet:")), "unseen"))
     for command in step.native if full or not step.ours else ():
         console.print(Text(f"{_INDENT}{command}", "unseen" if step.ours else "hint"), soft_wrap=True)
     if step.expect:

@@ -850,7 +850,7 @@ CASES = (
     Case("CEP-W-0002", of_reboot, with_ceph, noout_left),
     Case("CEP-W-0003", of_check_of_storage, with_ceph, lambda world: world.ceph.down.append(1)),
     Case("CEP-W-0004", of_check_of_storage, with_ceph, lambda world: world.kill("pve03")),
-    Case("CEP-W-0005", of_check_of_storage, with_ceph, lambda world: setattr(world.ceph, "used", 0.86)),
+    Case("CEP-W-0005", of_check_of_storage, with_ceph, ceph_answers(recorded_ceph.recorded, "nearfull")),
     Case("CEP-E-0006", of_check_of_storage, with_ceph, ceph_answers(recorded_ceph.without_quorum)),
     Case("CEP-W-0007", of_check_of_storage, with_ceph, ceph_answers(recorded_ceph.recorded, "mon-down")),
     Case("CEP-W-0008", of_check_of_storage, with_ceph, ceph_answers(recorded_ceph.recorded, "mgr-down")),

@@ -44,6 +44,7 @@ REAL = {
     "own": "10.78.0.1",
     "owner": "pve01",
     "peer": "pve01",
+    "pool": "vms",
     "port": 5406,
     "program": "qm",
     "run": "20261125-021304-7f3a",
