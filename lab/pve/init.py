@@ -16,9 +16,10 @@ from pathlib import Path
 from . import devlog, journal, process, unitfiles
 from .control import Control
 from .layout import BOOT_ID, CONTROL_SOCKET, LOG_DIR, REBOOT_STATUS, UNIT_STATES
+from .process_exit import Exit
 from .scope import Scope
 from .timer import Timer
-from .unit import Exit, Host, StartError, Unit
+from .unit import Host, StartError, Unit
 
 KERNEL_BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 _SPEAKERS = 1000

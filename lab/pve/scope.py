@@ -7,7 +7,7 @@ import signal
 import time
 
 from . import journal, process
-from .unit import Exit
+from .process_exit import Exit
 from .unitfiles import UnitFile
 
 STOP_SECONDS = 90.0
