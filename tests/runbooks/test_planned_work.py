@@ -11,11 +11,11 @@ import pytest
 
 from pvefleet.runbooks.filled import Condition, FilledStep
 from pvefleet.runbooks.list_show_print_command import printable_runbook
-from tests.runbooks.test_shipped_guards import Shell, steps
 from tests.support.drain_stage import CONF, inhabited, with_ceph
 from tests.support.fleets import fleet_of
 from tests.support.paper import gives_result
 from tests.support.recorded_ceph import ok_to_stop
+from tests.support.runbook_shell import Shell, steps
 from tests.support.world import World
 
 REBOOTING = ("rolling-reboot", "upgrade-8-to-9")

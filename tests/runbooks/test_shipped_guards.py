@@ -3,20 +3,18 @@
 from __future__ import annotations
 
 import re
-import subprocess
-from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 
 from pvefleet.core.errors import UsageError
-from pvefleet.runbooks.filled import FilledStep
-from pvefleet.runbooks.list_show_print_command import list_runbooks, printable_runbook, show_runbook
+from pvefleet.runbooks.list_show_print_command import list_runbooks, printable_runbook
 from pvefleet.runbooks.print_view import paper_markdown as printed
 from tests.support.drain_stage import inhabited, with_ceph
 from tests.support.failover_world import FailoverWorld
 from tests.support.fleets import fleet_of
 from tests.support.rehearsing import SHIPPED
+from tests.support.runbook_shell import Shell, steps
 from tests.support.world import World
 
 DESTRUCTIVE = re.compile(r"\b(zfs (rename|destroy|rollback)|(qm|pct|osd) destroy|pvecm delnode|rm|mv|umount -f) ")
@@ -25,41 +23,9 @@ OWN_FILES = re.compile(r"rm /etc/pve/local/up|mv (-b )?\S+(authkey\.new|corosync
 """These remove or move a file that the same line has just written."""
 
 
-@dataclass
-class Shell:
-    """A shell whose /etc/pve and /var/lib are below *root*."""
-
-    root: Path
-
-    def program(self, name: str, script: str) -> None:
-        self.file(f"bin/{name}", f"#!/bin/sh\n{script}\n").chmod(0o755)
-
-    def file(self, name: str, text: str = "") -> Path:
-        path = self.root / name
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text(text)
-        return path
-
-    def run(self, line: str) -> subprocess.CompletedProcess[str]:
-        local = re.sub(r"(?<= )/(etc/pve|var/lib|root)/", r"./\1/", line)
-        environment = {"PATH": f"{self.root}/bin:/usr/bin:/bin"}
-        return subprocess.run(
-            ["sh", "-c", local], cwd=self.root, env=environment, capture_output=True, text=True, check=False
-        )
-
-    def passes(self, step: FilledStep, words: str) -> bool:
-        tests = [check.test.line for check in (*step.when, *step.before) if words in check.words]
-        assert tests
-        return all(self.run(line).returncode == 0 for line in tests)
-
-
 @pytest.fixture
 def shell(tmp_path: Path) -> Shell:
     return Shell(tmp_path)
-
-
-def steps(world: World, name: str, *settings: str) -> tuple[FilledStep, ...]:
-    return show_runbook(fleet_of(world), name, settings=settings, language="en").runbook.steps
 
 
 def printed_line(world: World, name: str, pattern: str, *settings: str) -> str:

@@ -1,0 +1,45 @@
+"""Run the lines of a shipped runbook in a shell with stand-ins for the programs of a node."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+
+from pvefleet.runbooks.filled import FilledStep
+from pvefleet.runbooks.list_show_print_command import show_runbook
+from tests.support.fleets import fleet_of
+from tests.support.world import World
+
+
+@dataclass
+class Shell:
+    """A shell whose /etc/pve and /var/lib are below *root*."""
+
+    root: Path
+
+    def program(self, name: str, script: str) -> None:
+        self.file(f"bin/{name}", f"#!/bin/sh\n{script}\n").chmod(0o755)
+
+    def file(self, name: str, text: str = "") -> Path:
+        path = self.root / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+        return path
+
+    def run(self, line: str) -> subprocess.CompletedProcess[str]:
+        local = re.sub(r"(?<= )/(etc/pve|var/lib|root)/", r"./\1/", line)
+        environment = {"PATH": f"{self.root}/bin:/usr/bin:/bin"}
+        return subprocess.run(
+            ["sh", "-c", local], cwd=self.root, env=environment, capture_output=True, text=True, check=False
+        )
+
+    def passes(self, step: FilledStep, words: str) -> bool:
+        tests = [check.test.line for check in (*step.when, *step.before) if words in check.words]
+        assert tests
+        return all(self.run(line).returncode == 0 for line in tests)
+
+
+def steps(world: World, name: str, *settings: str) -> tuple[FilledStep, ...]:
+    return show_runbook(fleet_of(world), name, settings=settings, language="en").runbook.steps
