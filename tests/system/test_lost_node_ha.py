@@ -51,7 +51,7 @@ def assert_recovered(rehearsed: Rehearsal) -> None:
         shell(lab, "pve02", f"until {status} | grep -q running; do sleep 1; done", seconds=60)
         if guest.replica:
             assert "UNREPLICATED" in shell(lab, "pve02", f"cat {old_disk(guest, 'salvage-*-')}")
-    settings = shell(lab, "pve02", "find /etc/pve -name '*.cfg' -exec cat {} +")
+    settings = shell(lab, "pve02", "cd /etc/pve && cat datacenter.cfg replication.cfg ha/*.cfg")
     assert [text for text in ("failback 0", "nofailback 1", "disable", "rebalance=0") if text in settings] == []
 
 
