@@ -271,6 +271,9 @@ def _prepare(words: list[str], options: Options) -> int:
     """On the target: delete stale snapshots and replicas that are not asked for any more, and tell what is there."""
     job, last = config.job_id(words[0]), int(options.get("last_sync", "0"))
     vmid, store = int(job.partition("-")[0]), Store()
+    entry = json.loads(cfs.read_once(ETC_PVE / ".vmlist")).get("ids", {}).get(str(vmid))
+    if entry and entry["node"] == node_name():
+        raise CommandError(f"guest '{vmid}' is on local node")
     wanted = [storage.volume(volid) for volid in words[1:]]
     for one in wanted:
         if not one.storage.is_on(node_name()):
