@@ -183,7 +183,8 @@ def _result(check: Check, translate: Translate) -> str:
     elif not (shows or check.note):
         parts.append(translate(_("prints no error")))
     if check.lacks:
-        parts.append(translate(_("does not show {texts}")).format(texts=either.join(map(_code, check.lacks))))
+        lacks = f" {either} ".join(map(_code, check.lacks))
+        parts.append(translate(_("does not show {texts}")).format(texts=lacks))
     return "; ".join((*parts, *filter(None, [check.note])))
 
 
