@@ -1,0 +1,95 @@
+"""Each built-in condition passes and fails on a lab: its shell test, and the checks that a page prints for it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from pathlib import PurePath
+
+import pytest
+
+from lab.client import Lab
+from lab.scenes import power_off, shell
+from pvefleet.runbooks.conditions import CONDITION_NAMES, Conditions
+from pvefleet.runbooks.print_view import _checks
+from pvefleet.runbooks.values import GuestValue, NodeValue
+from tests.support.paper import passes
+from tests.support.waiting import wait_for_script
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
+
+_NOT_MET = range(1, 124)
+"""For a run, any higher exit status means that the result is unknown."""
+_UNREACHABLE_SHARE = (
+    r"printf '\nnfs: nas\n\texport /srv\n\tpath /mnt/pve/nas\n\tserver nas.invalid\n\tcontent backup\n'"
+)
+
+
+@dataclass
+class Observer:
+    lab: Lab
+    seen: set[tuple[str, bool]] = field(default_factory=set)
+
+    def expect(self, is_met: bool, name: str, *arguments: object) -> None:
+        conditions = getattr(Conditions(str), name)(*arguments).conditions
+        statuses = [self.lab.exec(it.test.node, ["sh", "-c", it.test.line], timeout=60)[0] for it in conditions]
+        _, checks = _checks("Before:", conditions, str)
+
+        assert max(statuses) in ((0,) if is_met else _NOT_MET), (name, arguments)
+        assert all(passes(self.lab, line) for line in checks.splitlines()) == is_met, checks
+        self.seen.add((name, is_met))
+
+
+def test_each_condition_passes_and_fails(lab: Lab) -> None:
+    first, second, third = nodes = [NodeValue(name, name) for name in lab.names]
+    for node in nodes:
+        node.others = [other for other in nodes if other is not node]
+    files = map(PurePath, shell(lab, first.name, "ls /etc/pve/nodes/*/*/[0-9]*.conf").split())
+    guests = {
+        file.stem: GuestValue(file.stem, nodes[lab.names.index(file.parts[4])], container=file.parts[5] == "lxc")
+        for file in files
+    }
+    running, stopped = guests["100"], guests["101"]
+    observer = Observer(lab)
+    expect = observer.expect
+
+    expect(True, "quorum", nodes)
+    expect(False, "no_quorum", first)
+    expect(True, "linked", nodes)
+    expect(True, "member", third)
+    expect(False, "gone", third)
+    expect(True, "quorum_without", third)
+    expect(True, "active", second, "corosync")
+    expect(False, "inactive", second, "corosync")
+    expect(True, "runs", [running, guests["105"]])
+    expect(False, "runs", stopped)
+    expect(False, "runs", [running, stopped], running.node)
+    expect(False, "runs", guests["105"], guests["105"].node.peer)
+    expect(True, "located", running, running.node)
+    expect(False, "located", running, running.node.peer)
+    expect(True, "storage_active", first, "local")
+    expect(False, "storage_inactive", first, "local")
+    shell(lab, first.name, f"cp /etc/pve/storage.cfg /run; {_UNREACHABLE_SHARE} >>/etc/pve/storage.cfg")
+    expect(False, "storage_active", first, "nas")
+    expect(True, "storage_inactive", first, "nas")
+    shell(lab, first.name, "cp /run/storage.cfg /etc/pve")
+
+    power_off(lab, third.name)
+    expect(False, "member", third)
+    expect(True, "gone", third)
+    expect(False, "linked", first)
+    expect(False, "quorum_without", NodeValue(second.name, second.name, others=[first]))
+
+    shell(lab, second.name, "systemctl stop corosync")
+    wait_for_script(lab, first.name, "! corosync-quorumtool -s")
+    expect(False, "quorum", first)
+    expect(True, "no_quorum", first)
+    expect(False, "active", second, "corosync")
+    expect(True, "inactive", second, "corosync")
+    # A node without corosync proves nothing.
+    expect(False, "quorum", second)
+    expect(False, "no_quorum", second)
+    expect(False, "gone", third, second)
+    expect(False, "linked", second)
+
+    names = [name for name in CONDITION_NAMES if not name.startswith("ceph_")]
+    assert observer.seen == {(name, is_met) for name in names for is_met in (True, False)}
