@@ -186,6 +186,7 @@ PARTS: tuple[Part, ...] = (
     Part("variants of replace-node, also with real Ceph", _system("node_replacement"), BY_TEST),
     Part("variants of the runbooks for guests", _system("guest_runbook_variants"), BY_TEST),
     Part("variants of the runbooks for planned work, also with real Ceph", _system("planned_work_variants"), BY_TEST),
+    Part("variants of the runbooks for quorum", _system("quorum_runbooks"), BY_TEST),
 )
 
 
