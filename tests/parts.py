@@ -156,9 +156,9 @@ PARTS: tuple[Part, ...] = (
     ),
     Part(
         "runbooks for quorum, corosync and certificates, by the tool and by paper",
-        _BOOKS,
+        _BOOKS + _system("runbook_conditions"),
         BY_TEST,
-        ("for_the_cluster",),
+        ("for_the_cluster", "runbook_conditions"),
     ),
     Part(
         "runbooks for nodes that are lost, restored and replaced, by the tool and by paper",
