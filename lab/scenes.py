@@ -91,6 +91,9 @@ def reinstall(lab: Lab, node: str, keep: str = "") -> None:
     if lab.spec.ceph:
         shell(lab, node, _WIPE_CEPH, keep)
     shell(lab, node, _WIPE, keep)
+    if lab.spec.ceph:
+        # A node that was still booting starts its daemons after the wipe, and they fail until their start limit.
+        shell(lab, node, "systemctl stop 'ceph-*@*' && systemctl reset-failed 'ceph-*@*'")
     lab.heal(node)
     _missed(lab, node)
 
