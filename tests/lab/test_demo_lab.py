@@ -19,6 +19,6 @@ def test_its_shop_loses_no_more_than_the_plan_says() -> None:
         [Path(sys.executable).with_name("inv"), "demo"], cwd=TREE, capture_output=True, text=True, check=False
     )
 
-    assert done.returncode == 0, (done.stdout[-2000:], done.stderr[-2000:])
+    assert done.returncode == 0, done.stdout + done.stderr
     assert "VM 101 is back on pve02" in done.stdout
     assert not Lab.lives_in(TREE / ".lab" / "demo")
