@@ -1,4 +1,4 @@
-"""What takes several steps to set up on a lab: a QDevice, a node that is installed anew or has no guests."""
+"""Lab set-ups that take several steps: a QDevice, a reinstalled node, or a node without guests."""
 
 from __future__ import annotations
 

@@ -166,7 +166,7 @@ class Conditions:
         return self._for_each_node(node, _("all Ceph placement groups are active+clean"), test, check)
 
     def ceph_osds_up(self, node: NodeValue) -> ConditionSet:
-        """Require that no OSD is down, not even one that is out and therefore fails no health check."""
+        """Require that all OSDs are up. An OSD that is down and out fails no health check, but counts here."""
         check = Check("timeout 20 ceph osd tree down", (("STATUS",),), ("down",))
         test = _ceph_test(check, "grep -cw down | grep -qx 0")
         return self._for_each_node(node, _("all Ceph OSDs are up"), test, check)
