@@ -33,6 +33,7 @@ ROOMS = (
     *("replication", "snapshots", "corosync", "failover", "drain", "certificates", "status", "joining"),
     *("agent", "wizards", "runbooks", "discovery", "backup", "execution", "help", "logs", "prepare", "trust"),
     *("migration", "expected_votes", "power", "alerts", "guest_power", "host", "boot_check", "reboot_cause"),
+    *("database", "guest_restore", "node_restore"),
 )
 PACKAGES = ("fabfile", "lab", "parsers", "pvefleet", *(f"pvefleet.{room}" for room in ROOMS))
 
