@@ -1,0 +1,12 @@
+"""Guests whose automatic actions are disabled until their disks are verified."""
+
+from pvefleet.findings.kind import Kind
+
+GUESTS_HELD = Kind(
+    "HLD-W-0001",
+    "guests are held until their disks are verified",
+    "A restore has disabled HA, onboot, replication and backups for these guests, so that a missing or outdated disk "
+    "is not started and does not replace a good replica or backup.",
+    "If the disks are back, release the guests: `pvefleet node.restore {node}`. Otherwise, restore the guests: "
+    "`pvefleet guest.restore {guests}`",
+)

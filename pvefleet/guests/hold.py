@@ -1,0 +1,167 @@
+"""Hold guests whose disks are not verified, and release them.
+
+Nothing acts on a held guest by itself: its HA resource is ``ignored``, ``onboot`` is off, its replication jobs are
+disabled, and backup jobs omit it. The previous values are recorded in /etc/pve, so any workstation can put them back.
+A hold neither stops a running guest nor interrupts a running replication or backup.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from functools import cache, partial
+from importlib.resources import files
+
+from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.cluster_health import is_pmxcfs_writable
+from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
+from pvefleet.engine.procedure import Command, Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.ha import HA
+from pvefleet.facts.held_guests import HELD_GUESTS, RECORD, HeldGuest
+from pvefleet.findings.held_guests import GUESTS_HELD
+from pvefleet.guests.gates import format_vmids, guest_owners, quorate_nodes
+from pvefleet.guests.hold_program import LOCKS
+
+READS = frozenset({HELD_GUESTS})
+KEEP_HA = "ha"
+"""In the *keep* of a release: leave the HA resource ``ignored``."""
+_COMMAND_TIMEOUT = 110.0
+"""Less than the 120 s after which a cluster lock expires."""
+_UNREAD = unmet(f"{RECORD} could not be read")
+
+
+@cached_per_facts
+def held_guests(facts: ClusterFacts) -> Mapping[int, HeldGuest] | None:
+    """Return the held guests by VMID, or None if unknown. Without quorum, any node's record is used."""
+    for node in quorate_nodes(facts) or facts.responding_nodes:
+        if (seen := node.get(HELD_GUESTS)) and seen.value is not None:
+            return seen.value
+    return None
+
+
+def _record_on(facts: ClusterFacts, node: str) -> Mapping[int, HeldGuest] | None:
+    return next((member[HELD_GUESTS].value for member in facts.responding_nodes if member.name == node), None)
+
+
+def are_held(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
+    """Check that the copy of /etc/pve on *node* records a complete hold for each of these guests."""
+    held = _record_on(facts, node)
+    if held is None:
+        return _UNREAD
+    pending = [vmid for vmid in vmids if vmid not in held or not held[vmid].complete]
+    return unmet(f"no hold is recorded for {format_vmids(pending)}") if pending else MET
+
+
+def are_released(facts: ClusterFacts, *, node: str, vmids: Sequence[int], keep: Sequence[str] = ()) -> Verdict:
+    """Check that the copy of /etc/pve on *node* records no hold for these guests, except for *keep*."""
+    held = _record_on(facts, node)
+    if held is None:
+        return _UNREAD
+    pending = [vmid for vmid in vmids if vmid in held and not _holds_only(held[vmid], keep)]
+    return unmet(f"a hold is still recorded for {format_vmids(pending)}") if pending else MET
+
+
+def _holds_only(guest: HeldGuest, keep: Sequence[str]) -> bool:
+    parts = {*guest.replication_jobs, *([KEEP_HA] if guest.ha_state else [])}
+    return bool(parts) and parts <= set(keep) and not (guest.onboot or guest.backup_jobs)
+
+
+def are_ignored_by_ha(facts: ClusterFacts, *, vmids: Sequence[int]) -> Verdict:
+    """Check that the CRM has dropped these guests. Until then, an LRM may still start them."""
+    ha = build_ha_model(facts, membership(facts))
+    if ha.resources is None or ha.files is None or ha.files.manager.problem:
+        return unmet("the HA configuration (/etc/pve/ha) could not be read")
+    managed = {*ha.services, *(sid for sid, resource in ha.resources.items() if resource.state != "ignored")}
+    pending = [vmid for vmid in vmids if f"vm:{vmid}" in managed or f"ct:{vmid}" in managed]
+    return unmet(f"HA still manages {format_vmids(pending)}") if pending else MET
+
+
+@cache
+def program_text() -> str:
+    """Return the source of the program that edits /etc/pve on a node."""
+    return files(__package__).joinpath("hold_program.py").read_text(encoding="utf-8")
+
+
+def _argv(action: str, detail: str, vmids: Sequence[int]) -> tuple[str, ...]:
+    return ("python3", "-I", "-S", "-c", program_text(), "/etc/pve", action, detail, *map(str, vmids))
+
+
+def hold_command(node: str, vmids: Sequence[int], *, by: str) -> Command:
+    """Return the command that holds guests of any node. It can be repeated, and keeps the values recorded first."""
+    note = f"disable HA, onboot, replication and backups of {format_vmids(vmids)}; record them in {RECORD}"
+    return Command(node, _argv("hold", by, vmids), _COMMAND_TIMEOUT, note=note)
+
+
+def release_command(node: str, vmids: Sequence[int], keep: Sequence[str] = ()) -> Command:
+    """Return the command that releases guests. It skips guests that are not held."""
+    note = f"put back the HA state, onboot, replication and backup jobs of {format_vmids(vmids)}"
+    note += f", except {listed(keep)}" if keep else ""
+    return Command(node, _argv("release", " ".join(keep), vmids), _COMMAND_TIMEOUT, note=note)
+
+
+def hold_step(node: str, vmids: Sequence[int], *, id: str, by: str, gate: Sequence[Check] = ()) -> Step:
+    """Return the step that holds guests through the quorate *node*, and waits until HA has dropped them.
+
+    *by* is the procedure's name. A guest needs no configuration to be held.
+    """
+    return Step(
+        id=id,
+        title=f"disable HA, onboot, replication and backups of {format_vmids(vmids)}",
+        reads=READS | {HA},
+        gate=(partial(is_pmxcfs_writable, node=node), *gate),
+        act=(hold_command(node, vmids, by=by),),
+        done=(partial(are_held, node=node, vmids=vmids), partial(are_ignored_by_ha, vmids=vmids)),
+        timeout=180.0,
+        trust_journal=True,
+        cfs_locks=LOCKS,
+    )
+
+
+def release_step(
+    node: str, vmids: Sequence[int], *, id: str, gate: Sequence[Check] = (), keep: Sequence[str] = ()
+) -> Step:
+    """Return the step that releases guests through the quorate *node*. HA then starts those that it should run.
+
+    *keep* has :data:`KEEP_HA` and the IDs of replication jobs that stay held.
+    """
+    return Step(
+        id=id,
+        title=f"restore HA, onboot, replication and backups of {format_vmids(vmids)}",
+        reads=READS,
+        gate=(partial(is_pmxcfs_writable, node=node), *gate),
+        act=(release_command(node, vmids, keep),),
+        done=(partial(are_released, node=node, vmids=vmids, keep=keep),),
+        timeout=20.0,
+        cfs_locks=LOCKS,
+    )
+
+
+def held_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield one finding for each node that owns held guests."""
+    owners = guest_owners(facts) or {}
+    by_owner: dict[str, list[HeldGuest]] = {}
+    for vmid, guest in sorted((held_guests(facts) or {}).items()):
+        by_owner.setdefault(owners.get(vmid, ""), []).append(guest)
+    for owner, guests in by_owner.items():
+        vmids = [guest.vmid for guest in guests]
+        jobs = sorted({job for guest in guests for job in guest.disabled_backup_jobs})
+        what = (
+            "HA, onboot, replication and backups are disabled"
+            if all(guest.complete for guest in guests)
+            else "some of HA, onboot, replication and backups are still disabled"
+        )
+        evidence = [f"held by {listed(sorted({guest.by for guest in guests}))}; the previous values are in {RECORD}"]
+        if jobs:
+            evidence.append(f"backup jobs that are disabled for all their guests: {listed(jobs)}")
+        yield GUESTS_HELD.finding(
+            owner or facts.cluster or "cluster",
+            f"{what} for {format_vmids(vmids)} after a restore",
+            evidence,
+            affected=vmids,
+            guests=",".join(map(str, vmids)),
+            node=owner or "NODE",
+        )
