@@ -47,6 +47,9 @@ class UsualAnswers:
     def _fallback(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "timer inactive\nservice inactive\n", ""
 
+    def _held_guests(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, "", ""
+
     def _held_run(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "", ""
 
