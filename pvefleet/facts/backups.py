@@ -76,7 +76,8 @@ SOURCES = (Source(_NAME, _READ, 30, needs_pmxcfs=True),)
 
 # Prints "list", "delegated" or "disabled" and the name of each backup storage. A shared storage is listed by the online
 # member with the lowest ID that may use it. "local" exists on every node, even if storage.cfg does not define it.
-_ASSIGN_STORAGES = r"""
+# With the variable "details", a "list" line also has the storage's type and 1 if it is shared.
+ASSIGN_STORAGES = r"""
 function allowed(node) { return nodes == "" || name == "local" || index("," nodes ",", "," node ",") }
 function assign(  lister, count, member, i) {
   if (name == "" || !backup) return
@@ -84,7 +85,7 @@ function assign(  lister, count, member, i) {
   count = split(online == "" ? own : online, member, " ")
   for (i = count; i > 0; i--) if (allowed(member[i])) lister = member[i]
   if (shared && lister != own) print "delegated", name
-  else if (allowed(own)) print "list", name
+  else if (allowed(own)) print "list", name (details ? " " type " " shared : "")
 }
 /^[a-z][^ \t]*:/ {
   assign()
@@ -115,7 +116,7 @@ echo "zone $(unset TZ; date +%z)"
 cd /etc/pve || exit 3
 own=$(readlink local) && own=${{own#nodes/}} && [ -n "$own" ] || exit 3
 {ONLINE_MEMBERS}{EXIT_IF_MISSING}config=$(there . storage.cfg; {read_once("storage.cfg")}) || exit 3
-plan=$(printf '%s\\n' "$config" | awk -v own="$own" -v online="$(echo $online)" '{_ASSIGN_STORAGES}') || exit 3
+plan=$(printf '%s\\n' "$config" | awk -v own="$own" -v online="$(echo $online)" '{ASSIGN_STORAGES}') || exit 3
 work=${{_answers}}backup-list.d
 mkdir "$work" && cd "$work" || exit 3
 list() {{

@@ -1,0 +1,211 @@
+"""Every backup on the storages that a node may use, with its notes, verification state and encryption key.
+
+Unlike :data:`~pvefleet.facts.backups.BACKUP_LIST`, each node lists the shared storages too, because a restore must know
+which nodes can read a backup. :func:`pvefleet.guests.restore_points.restore_points` merges the listings.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Any
+
+from parsers.errors import ParseError
+from pvefleet.facts.backups import ASSIGN_STORAGES
+from pvefleet.facts.guest_configs import EXIT_IF_MISSING
+from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection, PollAnswers
+from pvefleet.facts.sources import Source, read_once, scaled_timeout
+
+UNKNOWN_FINGERPRINT = "1"
+"""What Proxmox VE reports instead of the fingerprint of a key that has none."""
+
+
+class Verification(StrEnum):
+    """The result of the last verification by Proxmox Backup Server. A vzdump file is never verified."""
+
+    OK = "ok"
+    FAILED = "failed"
+    NONE = "none"
+
+
+@dataclass(frozen=True, slots=True)
+class StoredBackup:
+    """One backup, as its storage lists it.
+
+    Attributes:
+        type: ``qemu`` or ``lxc``.
+        taken: the start of the backup, in seconds since the epoch. None for a renamed file, for which Proxmox VE
+            reports only when the file was last changed or copied.
+        size: in bytes; the compressed size of a file, and the size of the data on Proxmox Backup Server.
+        key: the fingerprint of the encryption key or UNKNOWN_FINGERPRINT; empty if the backup is not encrypted.
+    """
+
+    volid: str
+    vmid: int
+    type: str
+    taken: int | None
+    size: int
+    notes: str = ""
+    protected: bool = False
+    verification: Verification = Verification.NONE
+    key: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class StorageListing:
+    """One backup storage, as one node sees it.
+
+    Attributes:
+        type: ``dir``, ``nfs``, ``pbs`` and so on.
+        backups: None if the storage could not be listed; *error* then has the reason.
+        key: the fingerprint of the storage's key file or UNKNOWN_FINGERPRINT; empty if there is no key file.
+        expects_key: storage.cfg names a key. Without the key file, Proxmox VE then reads no backup of this storage.
+        lacks_password: the storage is a Proxmox Backup Server whose password file is missing.
+    """
+
+    storage: str
+    type: str
+    shared: bool
+    backups: tuple[StoredBackup, ...] | None
+    error: str = ""
+    key: str = ""
+    expects_key: bool = False
+    lacks_password: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class BackupStorages:
+    """The backup storages that a node may use, and the names of the disabled ones."""
+
+    listings: tuple[StorageListing, ...]
+    disabled: tuple[str, ...] = ()
+
+
+_NAME = "restore-points"
+_LIST_SECONDS = 40
+# The storages are listed in parallel, so that any number of hung storages costs one timeout. They write to files,
+# because an unkillable process would keep a pipe open. vzdump names its files in the node's own time zone.
+_READ = f"""\
+unset TZ
+cd /etc/pve || exit 3
+own=$(readlink local) && own=${{own#nodes/}} && [ -n "$own" ] || exit 3
+{EXIT_IF_MISSING}config=$(there . storage.cfg; {read_once("storage.cfg")}) || exit 3
+plan=$(printf '%s\\n' "$config" | awk -v own="$own" -v details=1 '{ASSIGN_STORAGES}') || exit 3
+work=${{_answers}}{_NAME}.d
+mkdir "$work" && cd "$work" || exit 3
+secrets() {{
+  file=/etc/pve/priv/storage/$1
+  [ -e "$file.pw" ] || echo no-password
+  printf '%s\\n' "$config" | awk -v name="$1" '/^[a-z]/ {{ here = $2 == name }}
+    here && $1 == "encryption-key" {{ print "expects-key" }}'
+  [ ! -e "$file.enc" ] || echo "key $(sed -n 's/.*"fingerprint" *: *"\\([0-9a-fA-F:]*\\)".*/\\1/p' "$file.enc")"
+}}
+list() {{
+  echo "storage $1 $2 $3"
+  [ "$2" != pbs ] || secrets "$1"
+  timeout -k 1 {scaled_timeout(_LIST_SECONDS)} pvesh get "/nodes/$own/storage/$1/content" --content backup \\
+    --output-format json >"$1.json" 2>"$1.error"
+  case $? in
+  0) printf 'content '; tail -n 1 "$1.json"; echo ;;
+  124 | 137) echo "error the listing timed out" ;;
+  *) echo "error $(grep -v '^Use of uninit' "$1.error" | head -n 1)" ;;
+  esac
+}}
+outputs=
+while read -r action name type shared; do
+  case $action in
+  disabled) echo "disabled $name" ;;
+  list) outputs="$outputs $name.out"; list "$name" "${{type:-dir}}" "${{shared:-0}}" >"$name.out" </dev/null & ;;
+  esac
+done <<EOF
+$plan
+EOF
+wait
+[ -z "$outputs" ] || cat $outputs
+"""
+_TYPES = {"qemu": "qemu", "lxc": "lxc", "openvz": "lxc"}
+_FILE_FORMAT = re.compile(r"vma|tar|tgz")
+_STANDARD_NAME = re.compile(r"/vzdump-[a-z]+-\d+-\d{4}_\d\d_\d\d-\d\d_\d\d_\d\d\.(?:vma|tar|tgz)(?:\.\w+)?$")
+
+_ContentParser = Callable[[str], tuple[StoredBackup, ...]]
+
+
+def parse_backup_storages(answers: PollAnswers) -> Seen[BackupStorages]:
+    """Return the backup storages of a node. The listing of a shared storage is parsed once for all nodes."""
+    parse_content = answers.alike.cached(_parse_content)
+    return answers.read(_NAME, "the backup storages", lambda text: _parse(text, parse_content))
+
+
+def _parse(text: str, parse_content: _ContentParser) -> BackupStorages:
+    blocks: list[dict[str, str]] = []
+    disabled = []
+    for line in filter(None, text.split("\n")):
+        key, _, value = line.partition(" ")
+        if key == "disabled":
+            disabled.append(value)
+        elif key == "storage" and len(value.split()) == 3:
+            blocks.append({key: value})
+        elif blocks and key in ("no-password", "expects-key", "key", "content", "error"):
+            blocks[-1][key] = value
+        else:
+            raise ParseError(_NAME, "expected a storage or its content", excerpt=line[:80])
+    return BackupStorages(tuple(_listing(block, parse_content) for block in blocks), tuple(disabled))
+
+
+def _listing(block: dict[str, str], parse_content: _ContentParser) -> StorageListing:
+    storage, storage_type, shared = block["storage"].split()
+    backups, error = None, block.get("error") or "pvesh failed"
+    if "content" in block:
+        try:
+            backups, error = parse_content(block["content"]), ""
+        except (ValueError, TypeError, KeyError, AttributeError):
+            error = "the output of pvesh could not be parsed"
+    return StorageListing(
+        storage,
+        storage_type,
+        shared == "1",
+        backups,
+        error,
+        key=(block["key"] or UNKNOWN_FINGERPRINT) if "key" in block else "",
+        expects_key="expects-key" in block,
+        lacks_password="no-password" in block,
+    )
+
+
+def _parse_content(text: str) -> tuple[StoredBackup, ...]:
+    items = json.loads(text)
+    if not isinstance(items, list):
+        raise TypeError("expected a list")
+    return tuple(_backup(item) for item in items if _is_restorable(item))
+
+
+def _is_restorable(item: dict[str, Any]) -> bool:
+    """Whether *item* is a finished backup of a known guest. An unfinished snapshot of a backup server has size 1."""
+    is_unfinished = item["format"].startswith("pbs-") and item.get("size") == 1
+    return bool(item.get("vmid")) and item.get("subtype") in _TYPES and not is_unfinished
+
+
+def _backup(item: dict[str, Any]) -> StoredBackup:
+    is_renamed = _FILE_FORMAT.match(item["format"]) and not _STANDARD_NAME.search(item["volid"])
+    state = (item.get("verification") or {}).get("state")
+    return StoredBackup(
+        volid=item["volid"],
+        vmid=int(item["vmid"]),
+        type=_TYPES[item["subtype"]],
+        taken=None if is_renamed or "ctime" not in item else int(item["ctime"]),
+        size=int(item.get("size") or item.get("approximate-size") or 0),
+        notes=str(item.get("notes", "")),
+        protected=bool(item.get("protected")),
+        verification=Verification(state) if state in ("ok", "failed") else Verification.NONE,
+        key=str(item.get("encrypted", "")),
+    )
+
+
+RESTORE_POINTS = ParsedSection(
+    _NAME, (Source(_NAME, _READ, _LIST_SECONDS + 5, needs_pmxcfs=True),), parse_backup_storages
+)
+"""All backups that each node can read. It is slow on a large backup server, so a step should not poll it."""
