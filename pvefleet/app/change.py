@@ -146,7 +146,9 @@ def run_context_for(
         runs_dir=fleet.environment.state_directory() / "runs",
         owner=f"{fleet.environment.user()}@{fleet.environment.hostname()}",
         on_event=on_event,
-        read_secret=SecretSource(fleet.environment, procedure.secret_files if procedure else {}),
+        read_secret=SecretSource(fleet.environment, procedure.secret_files, procedure.secret_readers)
+        if procedure
+        else SecretSource(fleet.environment),
         poll_seconds=fleet.policy.poll_seconds,
     )
 

@@ -7,7 +7,7 @@ them. A prompt uses the same terminal as the plan. If that terminal is gone, no 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -25,14 +25,17 @@ _ATTEMPTS = 3
 
 @dataclass(frozen=True, slots=True)
 class SecretSource:
-    """Supplies secrets by name, from one of *files*, a terminal prompt, or a line of standard input."""
+    """Supplies secrets by name, from one of *files* or *readers*, a prompt, or a line of standard input."""
 
     environment: Environment
     files: Mapping[str, str] = field(default_factory=dict)
+    readers: Mapping[str, Callable[[bool], bytes]] = field(default_factory=dict)
     _cache: dict[str, bytes] = field(default_factory=dict, repr=False)
 
     def __call__(self, name: str) -> bytes:
         """Return the secret *name*, including its line ending. Raise Refused if it is missing."""
+        if name not in self._cache and name in self.readers:
+            self._cache[name] = self.readers[name](self.environment.interactive)
         if name not in self._cache and name in self.files:
             try:
                 self._cache[name] = Path(self.files[name]).read_bytes()

@@ -386,3 +386,8 @@ class Procedure(ABC, Generic[P]):
     def secret_files(self) -> Mapping[str, str]:
         """The file from which to read each secret that the commands need, by the secret's name."""
         return {}
+
+    @property
+    def secret_readers(self) -> Mapping[str, Callable[[bool], bytes]]:
+        """The function that produces each other secret, such as a part of a backup. It is told if it may prompt."""
+        return {}
