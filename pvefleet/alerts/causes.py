@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from pvefleet.core.finding import Finding
 from pvefleet.findings import ceph, certificates, guests, ha, health, links, node, output, pmxcfs, quorum, replication
 from pvefleet.findings.backups import BACKUP_OLDER_THAN_RPO, BACKUP_RPO_UNKNOWN
+from pvefleet.findings.kernel import TASK_STALLED
+from pvefleet.findings.network import CUT_OFF_BY_FIREWALL, NODE_CUT_OFF
 from pvefleet.findings.site import SITE_NOT_STARTED
 from pvefleet.findings.storage import GUESTS_ON_HUNG_STORAGE, MOUNT_HANGS, STORAGE_MAY_HANG, STORAGE_NOT_ONLINE
 
@@ -17,7 +19,9 @@ NO_LOGIN = (
     node.PROCESSING_FAILED,
 )
 """A node cannot observe these findings about itself."""
+_CUT_OFF = (NODE_CUT_OFF, CUT_OFF_BY_FIREWALL)
 _OUTAGES = (
+    *_CUT_OFF,
     *(quorum.QUORUM_LOST, quorum.CLUSTER_PARTITIONED),
     *(node.NODE_DOWN, node.NOT_MEMBER_BUT_RESPONDS, node.NODE_STATE_UNKNOWN),
     *(quorum.COROSYNC_NOT_RUNNING, quorum.COROSYNC_UNRESPONSIVE, quorum.JUST_BOOTED),
@@ -53,7 +57,7 @@ _NEEDS_OWN_ACTION = (
 """An outage may trigger these, but they mean that recovery has failed or that data is at risk."""
 
 _HUNG_STORAGE = (GUESTS_ON_HUNG_STORAGE, MOUNT_HANGS, STORAGE_MAY_HANG)
-"""These make every source time out that lists the storages."""
+"""These make every source time out that lists the storages, and stall tasks."""
 
 _FAILING_JOB = (replication.REPLICATION_KEEPS_FAILING, replication.REPLICATION_FAILED)
 _SAME_SUBJECT: Mapping[str, tuple[str, ...]] = {
@@ -100,11 +104,14 @@ def explains(cause: Located, effect: Located, *, cause_age: float) -> bool:
     if cause_code == ha.IN_MAINTENANCE:
         return code in _LESS_CAPACITY
     if cause_code in _HUNG_STORAGE:
-        return code == output.SOURCE_UNREAD and effect.is_about(cause.nodes)
+        return code in (output.SOURCE_UNREAD, TASK_STALLED) and effect.is_about(cause.nodes)
     if cause_code == links.LINK_DOWN:
         return is_logged_after(cause, effect)
     if cause_code not in _RANKS or code in _NEEDS_OWN_ACTION:
         return False
+    if cause_code in _CUT_OFF and code in (quorum.QUORUM_LOST, node.NODE_STATE_UNKNOWN):
+        # The cut-off node's own view is that all other nodes are missing.
+        return effect.is_about(cause.nodes) or effect.nodes.isdisjoint(cause.nodes)
     if code in _RANKS:
         is_split = code == quorum.CLUSTER_PARTITIONED
         return _RANKS[cause_code] < _RANKS[code] and (is_split or effect.is_about(cause.nodes))

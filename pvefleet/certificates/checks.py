@@ -39,6 +39,7 @@ from pvefleet.findings.certificates import (
     NO_CERTIFICATE_SERVED,
     SERVED_CERTIFICATE_DIFFERS,
 )
+from pvefleet.findings.config import CONF_FAILS_RESTART
 
 _DAY = 86400.0
 CRITICAL_DAYS = 7
@@ -48,7 +49,7 @@ _NODE_WARNING_DAYS = 13
 _CA_WARNING_DAYS = 60
 _SIGNING_DAYS = 14
 """Proxmox VE does not sign with a CA that has fewer days left than this."""
-_AREAS = ("NOD", "PMX", "CLK", "OUT")
+_AREAS = ("NOD", "PMX", "CLK", "OUT", CONF_FAILS_RESTART)
 """Code prefixes of the status findings that explain why a certificate was not read, or affect when it expires."""
 
 

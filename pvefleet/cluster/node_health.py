@@ -13,6 +13,7 @@ from pvefleet.core.node_name import node_name
 from pvefleet.core.versions import node_with_oldest_version
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import NOT_KEPT, Problem, ProblemKind, Seen
+from pvefleet.findings.config import CONF_FAILS_RESTART
 from pvefleet.findings.health import PVE_VERSIONS_DIFFER
 from pvefleet.findings.node import HOSTNAME_MISMATCH
 from pvefleet.findings.output import OUTPUT_UNPARSABLE, SOURCE_NOT_RECORDED, SOURCE_UNREAD
@@ -95,6 +96,20 @@ def _source_findings(node: NodeFacts) -> Iterator[Finding]:
     yield from unread_source_findings(node, observations, explained)
 
 
+_RESTORE_CONF = (
+    "Do not restart corosync with this file. Replace it with a correct copy: `pvefleet runbook.show "
+    "corosync-will-not-start --set node={subject}`"
+)
+
+
+def invalid_conf_files(node: NodeFacts) -> list[Seen[Any]]:
+    """Return the copies of corosync.conf that cannot be parsed, unless corosync is known to accept them."""
+    local, shared = node.conf_running_file, node.conf_cluster_file
+    verdict = node.health.conf_test.value if node.health else None
+    accepted = local.problem if verdict and verdict.valid else None
+    return [file for file in (local, shared) if file.kind is ProblemKind.NOT_UNDERSTOOD and file.problem != accepted]
+
+
 def unread_source_findings(
     node: NodeFacts, observations: Iterable[Seen[Any]], explained: Collection[str] = ()
 ) -> Iterator[Finding]:
@@ -113,6 +128,15 @@ def unread_source_findings(
         reported.add((seen.source, problem))
         if is_unread_due_to_load(node, seen):
             starved = True
+        elif any(seen is file for file in invalid_conf_files(node)):
+            # pmxcfs copies the cluster's file to the local one, so one mistake usually shows in both.
+            is_shared = problem == node.conf_cluster_file.problem
+            reported |= {(file.source, problem) for file in invalid_conf_files(node)}
+            path = node.conf_cluster_file.source if is_shared else seen.source
+            message = f"{path} on {node.name} has a syntax error"
+            yield CONF_FAILS_RESTART.finding(
+                node.name, message, [problem.message], fix="" if is_shared else _RESTORE_CONF
+            )
         elif problem.kind is ProblemKind.NOT_UNDERSTOOD:
             message = f"the output of {seen.source} on {node.name} could not be parsed"
             yield OUTPUT_UNPARSABLE.finding(node.name, message, [problem.message])

@@ -8,12 +8,14 @@ from typing import TypedDict
 
 from pvefleet.cluster.fix_prerequisites import with_prerequisite
 from pvefleet.cluster.membership import membership, newest_corosync_conf
+from pvefleet.cluster.node_health import invalid_conf_files
 from pvefleet.cluster.overload import adjust_for_overload
 from pvefleet.cluster.unit_failures import explain_stopped_services
 from pvefleet.cluster.unread_sources import timeout_findings
 from pvefleet.core.errors import ExitCode, worst_exit
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.findings.config import CONF_FAILS_RESTART
 from pvefleet.findings.output import OUTPUT_UNPARSABLE, SOURCE_NOT_RECORDED
 
 _SEVERITY_ORDER = {Severity.CRITICAL: 0, Severity.WARNING: 1, Severity.INFO: 2}
@@ -53,6 +55,10 @@ def common_fields(
     adjusted = (with_prerequisite(facts, finding) for finding in adjust_for_overload(facts, explained))
     ordered = sort_by_severity(_merge_missing_data((*_not_recorded_findings(facts), *adjusted)))
     nodes_read = len(facts.responding_nodes) if nodes_read is None else nodes_read
+    codes = {(finding.code, finding.subject) for finding in ordered}
+    unparsable |= any(
+        (CONF_FAILS_RESTART, node.name) in codes and invalid_conf_files(node) for node in facts.responding_nodes
+    )
     return {
         "cluster": cluster_name(facts),
         "taken_at": facts.taken_at,

@@ -35,6 +35,7 @@ from pvefleet.corosync.report import (
 )
 from pvefleet.corosync.totem_plan import timer_or_syntax_findings
 from pvefleet.facts.cluster_facts import ClusterFacts, ConfFile, NodeFacts
+from pvefleet.findings.config import CONF_FAILS_RESTART
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.totem import (
     ADDRESS_CHANGED_IN_PLACE,
@@ -46,7 +47,7 @@ from pvefleet.findings.totem import (
 )
 
 _RELOADED, _NOT_YET = 1, 0
-_NODE_CODE_PREFIXES = ("OUT", "PMX-E", "NOD")
+_NODE_CODE_PREFIXES = ("OUT", "PMX-E", "NOD", CONF_FAILS_RESTART)
 """Code prefixes of the node findings that explain an unreadable configuration, or which node it belongs to."""
 
 T = TypeVar("T")

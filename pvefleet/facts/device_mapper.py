@@ -63,9 +63,10 @@ class IscsiSession:
 
 
 _SECONDS = 15
+_HAS_DMSETUP = "[ -e /dev/mapper/control ] && command -v dmsetup >/dev/null"
 # Without --noflush, the query commits the metadata of each thin pool.
 _DMSETUP = f"""\
-[ -e /dev/mapper/control ] && command -v dmsetup >/dev/null || exit 0
+{_HAS_DMSETUP} || exit 0
 for disk in /sys/block/sd*; do read -r number <"$disk/dev" && echo "disk $number ${{disk##*/}}"; done 2>/dev/null
 {exec_unless_stuck("dm-status", _SECONDS, "dmsetup status --noflush")}"""
 
@@ -80,17 +81,38 @@ done 2>/dev/null
 """
 
 _MAPPED = Source("dm-status", _DMSETUP, _SECONDS)
+_LVS_COMMAND = (
+    "lvs --noheadings --units g -S segtype=thin-pool -o lv_name,vg_name,lv_attr,lv_size,data_percent,metadata_percent"
+)
+_LVS = Source(
+    "lvs-thin-pools",
+    f"{_HAS_DMSETUP} && exit 0\ncommand -v lvs >/dev/null || exit 0\n{exec_unless_stuck('lvs', 5, _LVS_COMMAND)}",
+    5,
+)
+PAUSED_VM_SOURCES = (_MAPPED, _LVS)
+"""The follow-up poll of a node on which an I/O error has paused a VM. ``lvs`` runs only if ``dmsetup`` cannot."""
 _ISCSI = Source("iscsi-sessions", _SESSIONS, 3)
 
 _DISK = re.compile(r"^disk (\d+:\d+) (\S+)\n", re.MULTILINE)
 _TARGET = re.compile(r"(?P<name>.+?): (?:\d+ \d+ (?P<type>\S+) ?(?P<status>.*))?")
 _THIN_POOL = re.compile(r"\d+ (\d+)/([1-9]\d*) (\d+)/([1-9]\d*) \S+ (\w+)")
+_LVS_ROW = re.compile(r"^ *(\S+) +(\S+) +t\S{7}(\S)\S +\S+ +(\d+\.\d+) +(\d+\.\d+) *$", re.MULTILINE)
+"""An active thin pool. The ninth attribute is its health."""
+_LVS_MODES = {"F": "failed", "D": "out_of_data_space", "M": "ro"}
 _PATH = re.compile(r"(\d+:\d+) ([AF]) \d")
 
 
 def parse_mapped_devices(answers: Answers) -> Seen[MappedDevices]:
     """Return the node's thin pools and multipath devices."""
     return answers.read(_MAPPED.name, "dmsetup status", _mapped_devices)
+
+
+def parse_pools_of_paused_vms(answers: Answers) -> Seen[tuple[ThinPool, ...]] | None:
+    """Return the thin pools from the follow-up poll, or None if the node needed none."""
+    if _LVS.name not in answers.by_name:
+        return None
+    from_kernel = answers.read(_MAPPED.name, "dmsetup status", lambda text: _mapped_devices(text).thin_pools)
+    return from_kernel if from_kernel.value or from_kernel.problem else answers.read(_LVS.name, "lvs", _lvs_pools)
 
 
 def parse_iscsi_sessions(answers: Answers) -> Seen[tuple[IscsiSession, ...]]:
@@ -127,6 +149,13 @@ def _thin_pool(mapped_name: str, status: str) -> ThinPool:
     return ThinPool(group, name, usage[5], data, metadata, "needs_check" in status.split())
 
 
+def _lvs_pools(text: str) -> tuple[ThinPool, ...]:
+    return tuple(
+        ThinPool(group, name, _LVS_MODES.get(health, "rw"), float(data) / 100, float(metadata) / 100)
+        for name, group, health, data, metadata in _LVS_ROW.findall(text)
+    )
+
+
 def _sessions(text: str) -> tuple[IscsiSession, ...]:
     sessions = []
     for line in text.splitlines():
@@ -139,5 +168,7 @@ def _sessions(text: str) -> tuple[IscsiSession, ...]:
 
 MAPPED_DEVICES = ParsedSection("device-mapper", (_MAPPED,), parse_mapped_devices, notes_only=True)
 """The usage of the node's thin pools and the paths of its multipath devices."""
+POOLS_OF_PAUSED_VMS = ParsedSection("pools-of-paused-vms", (), parse_pools_of_paused_vms, notes_only=True)
+"""After a follow-up poll, the thin pools of each node on which an I/O error has paused a VM."""
 ISCSI_SESSIONS = ParsedSection("iscsi-sessions", (_ISCSI,), parse_iscsi_sessions, notes_only=True)
 """The node's iSCSI sessions."""

@@ -1,4 +1,4 @@
-"""Follow-up polls, made only when needed: for black boxes, isolated nodes, and missing guest configurations.
+"""Follow-up polls, made only when needed: for black boxes, isolated nodes, paused VMs and missing configurations.
 
 Configurations are missing if neither speaker (see :mod:`pvefleet.facts.guest_configs`) was reached and a third node was
 not reached either, if a node's member list is stale, or if a node polls only itself.
@@ -10,11 +10,12 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 
 from pvefleet.core.node import Outcome
-from pvefleet.facts import black_box, guest_configs, isolation
+from pvefleet.facts import black_box, device_mapper, guest_configs, isolation
 from pvefleet.facts.cluster import FactsScript, NodeReading, RawFacts, facts_script
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.machine_states import IO_ERROR, MACHINE_STATES
 from pvefleet.facts.network import NETWORK
-from pvefleet.facts.sources import Answer
+from pvefleet.facts.sources import Answer, Source
 
 Readings = Sequence[Outcome[NodeReading]]
 
@@ -63,10 +64,34 @@ def with_isolated_networks(
     if isolation.ISOLATION not in raw_facts.sections or NETWORK in raw_facts.sections:
         return raw_facts
     alone = [node.name for node in facts.responding_nodes if isolation.is_alone(node)]
-    for outcome in ask(alone, facts_script(isolation.FOLLOW_UP_SOURCES)) if alone else ():
+    return _with_sources(raw_facts, alone, isolation.FOLLOW_UP_SOURCES, ask)
+
+
+def with_pools_of_paused_vms(
+    raw_facts: RawFacts, facts: ClusterFacts, ask: Callable[[Sequence[str], FactsScript], Readings]
+) -> RawFacts:
+    """Return *raw_facts* with the thin pools of nodes on which an I/O error has paused a VM. *ask* takes node names."""
+    if device_mapper.POOLS_OF_PAUSED_VMS not in raw_facts.sections:
+        return raw_facts
+    nodes = [
+        node.name
+        for node in facts.responding_nodes
+        if (seen := node.get(MACHINE_STATES)) and seen.value
+        if any(vm.status == IO_ERROR for vm in seen.value.vms.values())
+    ]
+    return _with_sources(raw_facts, nodes, device_mapper.PAUSED_VM_SOURCES, ask)
+
+
+def _with_sources(
+    raw_facts: RawFacts,
+    nodes: Sequence[str],
+    sources: Sequence[Source],
+    ask: Callable[[Sequence[str], FactsScript], Readings],
+) -> RawFacts:
+    for outcome in ask(nodes, facts_script(sources)) if nodes else ():
         if outcome.value is not None:
             answers = outcome.value.answers.by_name
-            more = {source.name: answers[source.name] for source in isolation.FOLLOW_UP_SOURCES}
+            more = {source.name: answers[source.name] for source in sources}
             raw_facts = _with_answers(raw_facts, outcome.node, more)
     return raw_facts
 

@@ -115,7 +115,7 @@ def parse_capacity(answers: Answers) -> CapacityFacts:
     """Return a node's capacity for guests. If only STORAGES was requested, the other fields are not read."""
     return CapacityFacts(
         machinery=answers.read("room-machinery", "/proc/meminfo, /proc/cpuinfo, ip link", _machinery),
-        storages=answers.read("room-storages", "pvesm status", pvesm_status.read),
+        storages=parse_storage_states(answers),
         mappings=answers.read("room-mappings", "/etc/pve/mapping", _mappings),
         qemu=answers.read(QEMU.name, "kvm --version", read_qemu),
         files=answers.read(FILES.name, "the ISO images and snippets of local storages", read_files),
@@ -171,3 +171,12 @@ ROOM = ParsedSection("room", SOURCES, parse_capacity)
 """The node's capacity for guests: memory, CPUs, bridges and available storages."""
 STORAGES = ParsedSection("storages", STORAGE_SOURCES, parse_capacity)
 """Only the storage part of ROOM: which storages are available on the node, and how full they are."""
+
+
+def parse_storage_states(answers: Answers) -> Seen[tuple[StorageStatus, ...]]:
+    """Return the rows of ``pvesm status``."""
+    return answers.read("room-storages", "pvesm status", pvesm_status.read)
+
+
+STORAGE_STATES = ParsedSection("storage-states", STORAGE_SOURCES, parse_storage_states, notes_only=True)
+"""The state of the storages, for a report that reads it only to confirm a suspicion."""

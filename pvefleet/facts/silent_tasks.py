@@ -16,7 +16,7 @@ from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
 
-MIN_SILENT_SECONDS = 300
+MIN_SILENT_SECONDS = 60
 _FOLDER = "/var/log/pve/tasks"
 _SILENT_BY_DESIGN = (
     *("vncproxy", "vncshell", "termproxy", "spiceproxy", "spiceshell", "qmtunnel", "vzmtunnel", "pbs-download"),

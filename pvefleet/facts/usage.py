@@ -48,11 +48,13 @@ class Statistics:
     Attributes:
         cpus, cpu_share: the number of CPUs, and their used share from 0 to 1; None without a recent value.
         storages: the active storages by ID.
+        silent_seconds: for how long pvestatd has published nothing, at least; None if that is unknown.
     """
 
     cpus: int | None
     cpu_share: float | None
     storages: Mapping[str, Usage]
+    silent_seconds: float | None = None
 
 
 _MEMORY = """\
@@ -62,14 +64,20 @@ while read -r key amount _; do
 done </proc/meminfo
 """
 # The file ends in a NUL byte. Its keys are pve2-TYPE/... up to Proxmox VE 8, and pve-TYPE-9.0/... since then.
+# Without any entry, the PID files show whether pmxcfs or pvestatd has only just started.
 _STATISTICS = """\
 read -r own </proc/sys/kernel/hostname
-LC_ALL=C grep -aE "^pve2?-(node|storage)[-0-9.]*/${own%%.*}[:/]" /etc/pve/.rrd || [ $? = 1 ]
+LC_ALL=C grep -aE "^pve2?-(node|storage)[-0-9.]*/${own%%.*}[:/]" /etc/pve/.rrd && return
+[ $? = 1 ] || return
+[ ! -e /run/pvestatd.pid ] || stat -c 'started %Y' /run/pvestatd.pid /run/pve-cluster.pid 2>/dev/null || :
 """
 _NODE = re.compile(r"pve2?-node[-0-9.]*/[^:]+:[^:]*:[^:]*:(\d{1,12}):[^:]*:(\d{1,6}):(\d+(?:\.\d+)?(?:e-\d+)?):")
 """Uptime, subscription level, time, load average, CPUs, used share of the CPUs."""
 _STORAGE = re.compile(r"pve2?-storage[-0-9.]*/[^/]+/([^:]+):(\d{1,12}):(\d{1,20}):(\d{1,20})(?::|$)")
+_STARTED = re.compile(r"^started (\d{1,12})$", re.MULTILINE)
 _MAX_AGE_SECONDS = 120
+_KEPT_SECONDS = 300
+"""pmxcfs removes an entry that is older."""
 
 
 def parse_root_disk(answers: Answers) -> Seen[RootDisk]:
@@ -109,11 +117,18 @@ def _statistics(text: str, now: float) -> Statistics:
     nodes = [(int(match[1]), int(match[2]), float(match[3])) for match in filter(None, map(_NODE.match, lines))]
     storages = sorted(filter(None, map(_STORAGE.match, lines)), key=lambda match: int(match[2]))
     newest = max((node for node in nodes if node[0] >= oldest), default=None)
+    updates = [*(node[0] for node in nodes), *(int(match[2]) for match in storages)]
     return Statistics(
         cpus=newest[1] if newest else None,
         cpu_share=min(1.0, newest[2]) if newest else None,
         storages={match[1]: Usage(int(match[3]), int(match[4])) for match in storages if int(match[2]) >= oldest},
+        silent_seconds=now - max(updates) if updates else _seconds_without_entry(text, now),
     )
+
+
+def _seconds_without_entry(text: str, now: float) -> float | None:
+    starts = [int(start) for start in _STARTED.findall(text)]
+    return min(now - max(starts), _KEPT_SECONDS) if len(starts) == 2 else None
 
 
 def _sources(name: str, shell: str, *, needs_pmxcfs: bool = False) -> tuple[Source]:

@@ -66,8 +66,8 @@ NODE_WITHOUT_CLUSTER = Kind(
 CONF_FAILS_RESTART = Kind(
     "CFG-E-0007",
     "corosync would not restart with its corosync.conf",
-    "Corosync is still running with the configuration that it loaded earlier, but the current file fails validation "
-    "(corosync -t).",
+    "The file has a syntax error or fails validation (corosync -t). A running corosync keeps the configuration that "
+    "it loaded earlier.",
     "Correct /etc/pve/corosync.conf and increase its config_version. Find the invalid line on {subject}: `corosync -t`",
 )
 

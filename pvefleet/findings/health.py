@@ -66,6 +66,15 @@ SERVICE_DOWN = Kind(
     acceptable=True,
 )
 
+STATUS_DAEMON_STALLED = Kind(
+    "SVC-W-0003",
+    "pvestatd has stopped updating",
+    "pvestatd is running, but has published no status for two minutes. It usually waits for a storage, a container or "
+    "a metric server. The web interface shows question marks for the node and its guests.",
+    "Find the process that pvestatd waits for, on {subject}: `systemctl status pvestatd`",
+    acceptable=True,
+)
+
 HA_SERVICES_STOPPED = Kind(
     "SVC-I-0002",
     "HA services are stopped",

@@ -1,19 +1,25 @@
-"""Network mounts that hang or fail, named by their storage."""
+"""Storages and network mounts that hang, fail or are offline."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from pvefleet.cluster.overload import is_unread_due_to_load
+from parsers.pvesm_status import StorageStatus
+from parsers.storage_cfg import Storage
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.mounts import MOUNTS, Mount
-from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.observation import Seen
+from pvefleet.facts.room import STORAGE_STATES
+from pvefleet.facts.usage import STATISTICS
 from pvefleet.findings.storage import GUESTS_ON_HUNG_STORAGE, MOUNT_HANGS, STORAGE_MAY_HANG, STORAGE_NOT_ONLINE
 from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.host.failed_probes import is_hanging
 from pvefleet.host.guests_at_risk import MOUNTED_TYPES, AtRisk, node_storages, on_mount, on_storage, storage_path
 
+_MISSED_UPDATES_SECONDS = 30
+"""pvestatd queries all storages every 10 s, and publishes nothing while one of them blocks."""
 _MOUNT_ROOT = "/mnt/pve/"
 _REPAIR_SERVER = (
     "Leave the guests running, and do not run df or list the mount. Repair the server or the network path to it. Then "
@@ -52,15 +58,14 @@ def suspected_storages(facts: ClusterFacts) -> dict[str, list[str]]:
     """Return the network storages that may be blocking ``pvesm status``, with the nodes on which it timed out."""
     found: dict[str, list[str]] = {}
     for node in facts.responding_nodes:
-        seen, status = node.get(MOUNTS), node.room.storages if node.room else None
-        if status is None or status.kind is not ProblemKind.TIMED_OUT or is_unread_due_to_load(node, status):
+        seen, status = node.get(MOUNTS), _storage_states(node)
+        if status is None or not is_hanging(node, status):
             continue
         if seen is None or seen.value is None or _hung_mounts(node):
             continue
         responding = {mount.directory for mount in seen.value}
-        for storage in node_storages(facts, node):
-            is_remote = storage.type in MOUNTED_TYPES or storage.type == "pbs"
-            if is_remote and not storage.disabled and storage_path(storage) not in responding:
+        for storage in _remote_storages(facts, node):
+            if storage_path(storage) not in responding:
                 found.setdefault(storage.id, []).append(node.name)
     return found
 
@@ -70,6 +75,53 @@ def suspected_storage_findings(facts: ClusterFacts) -> Iterator[Finding]:
     for name, nodes in suspected_storages(facts).items():
         message = f"storage {name} may be hanging: pvesm status does not finish on {listed(nodes)}"
         yield STORAGE_MAY_HANG.finding(name, message)
+
+
+def offline_storage_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield one finding for each storage that is offline on any node, unless its hung mount has a finding."""
+    offline: dict[str, list[str]] = {}
+    hung = hung_storages(facts)
+    for node in facts.responding_nodes:
+        status = _storage_states(node)
+        for storage in (status.value or ()) if status else ():
+            if storage.status == "inactive":
+                offline.setdefault(storage.name, []).append(node.name)
+    for name, nodes in offline.items():
+        if not set(nodes) <= set(hung.get(name, ())):
+            yield STORAGE_NOT_ONLINE.finding(name, f"storage {name} is not online on {listed(nodes)}", node=nodes[0])
+
+
+def has_blocked_storage(node: NodeFacts) -> bool:
+    """Check that a mount of *node* does not respond, or that ``pvesm status`` hangs there."""
+    status = _storage_states(node)
+    return bool(_hung_mounts(node)) or (status is not None and is_hanging(node, status))
+
+
+def needs_storage_query(facts: ClusterFacts, node: NodeFacts) -> bool:
+    """Check that the cheap sources suggest a storage fault that only ``pvesm status`` can confirm.
+
+    pvestatd mounts each enabled network storage and publishes its usage, unless that storage is offline or any storage
+    blocks. A hung mount needs no confirmation, and on an overloaded node a timeout would prove nothing.
+    """
+    seen, mounts = node.get(STATISTICS), node.get(MOUNTS)
+    if not (seen and seen.value and mounts) or mounts.value is None or seen.value.silent_seconds is None:
+        return False
+    if _hung_mounts(node) or (node.load and node.load.is_overloaded):
+        return False
+    mounted = {mount.directory for mount in mounts.value}
+    return seen.value.silent_seconds >= _MISSED_UPDATES_SECONDS or any(
+        storage.id not in seen.value.storages or (storage.type != "pbs" and storage_path(storage) not in mounted)
+        for storage in _remote_storages(facts, node)
+    )
+
+
+def _storage_states(node: NodeFacts) -> Seen[tuple[StorageStatus, ...]] | None:
+    return node.room.storages if node.room else node.get(STORAGE_STATES)
+
+
+def _remote_storages(facts: ClusterFacts, node: NodeFacts) -> list[Storage]:
+    storages = node_storages(facts, node)
+    return [storage for storage in storages if storage.type in (*MOUNTED_TYPES, "pbs") and not storage.disabled]
 
 
 def _storage_finding(facts: ClusterFacts, name: str, mounts: Mapping[str, Mount]) -> Finding:

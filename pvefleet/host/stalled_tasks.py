@@ -9,9 +9,10 @@ from pvefleet.core.formatting import span
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.silent_tasks import SILENT_TASKS, SilentTask
 from pvefleet.findings.kernel import TASK_STALLED
+from pvefleet.host.hung_mounts import has_blocked_storage
 from pvefleet.host.running_guests import guest_label
 
-_IDLE_SECONDS = 1800
+_IDLE_SECONDS, _BLOCKED_SECONDS = 1800, 300
 _MAX_PROCESSES = 3
 _WAITS_FOR_ANOTHER_BACKUP = "trying to get global lock"
 _FIX_BLOCKED = (
@@ -21,10 +22,14 @@ _FIX_BLOCKED = (
 
 
 def stalled_task_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield a finding for each task that is silent and idle. A backup that waits for another backup is not stalled."""
+    """Yield a finding for each task that is silent and idle. A backup that waits for another backup is not stalled.
+
+    While a storage of the node hangs, every idle task that was sampled is reported.
+    """
     for node in facts.responding_nodes:
         for task in node[SILENT_TASKS].value or ():
-            is_stalled = not task.is_working and (task.blocked or task.silent_seconds >= _IDLE_SECONDS)
+            limit = _BLOCKED_SECONDS if task.blocked else _IDLE_SECONDS
+            is_stalled = not task.is_working and (task.silent_seconds >= limit or has_blocked_storage(node))
             if is_stalled and _WAITS_FOR_ANOTHER_BACKUP not in task.last_line:
                 yield _finding(facts, node, task)
 
@@ -37,6 +42,7 @@ def _finding(facts: ClusterFacts, node: NodeFacts, task: SilentTask) -> Finding:
     for process in task.blocked[:_MAX_PROCESSES]:
         where = f" in {process.function}" if process.function not in ("", "0") else ""
         evidence.append(f"process {process.name} (PID {process.pid}) is blocked in the kernel{where}")
+    evidence += [f"a storage of {node.name} does not respond"] if has_blocked_storage(node) else []
     path = f"/nodes/{task.upid.node}/tasks/{task.upid.text}"
     fix = _FIX_BLOCKED if task.blocked else ""
     return TASK_STALLED.finding(node.name, message, evidence, fix=fix, affected=vmids, path=path)

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
-from pvefleet.facts.device_mapper import MAPPED_DEVICES, ThinPool
+from pvefleet.facts.device_mapper import MAPPED_DEVICES, POOLS_OF_PAUSED_VMS, ThinPool
+from pvefleet.facts.machine_states import MACHINE_STATES
 from pvefleet.findings.disks import THIN_POOL_FAILED, THIN_POOL_FULL, THIN_POOL_NEARLY_FULL
+from pvefleet.findings.guests import VM_PAUSED_BY_IO_ERROR
 from pvefleet.findings.kind import Kind
 from pvefleet.host import guests_at_risk
 
@@ -30,6 +33,26 @@ def thin_pool_findings(facts: ClusterFacts) -> Iterator[Finding]:
             yield kind.finding(node.name, message, evidence, affected=risk.vmids, pool=name)
 
 
+def with_thin_pool_as_cause(facts: ClusterFacts, finding: Finding) -> Finding:
+    """Return a finding about paused VMs that also names the stopped thin pools that may hold their disks."""
+    if finding.code != VM_PAUSED_BY_IO_ERROR:
+        return finding
+    causes = []
+    for node in facts.responding_nodes:
+        seen = node.get(MACHINE_STATES)
+        states = seen.value.vms if seen and seen.value else {}
+        paused = [vm for vmid, vm in states.items() if str(vmid) in finding.affected]
+        used = {vm.volumes[disk].partition(":")[0] for vm in paused for disk in vm.failed_disks if disk in vm.volumes}
+        for pool in _thin_pools(node) if paused else ():
+            fault = _fault(pool)
+            if fault is None or fault[0] == THIN_POOL_NEARLY_FULL:
+                continue
+            storages = guests_at_risk.on_volume_group(facts, node, pool.volume_group, thin_pool=pool.name).storages
+            if not used or used.intersection(storages):
+                causes.append(f"thin pool {pool.volume_group}/{pool.name} {fault[1]}")
+    return replace(finding, message="; ".join((finding.message, *causes)))
+
+
 def storages_with_thin_pool_finding(facts: ClusterFacts, node: NodeFacts) -> set[str]:
     """Return the storages of *node* whose lack of space :func:`thin_pool_findings` reports."""
     return {
@@ -41,7 +64,9 @@ def storages_with_thin_pool_finding(facts: ClusterFacts, node: NodeFacts) -> set
 
 
 def _thin_pools(node: NodeFacts) -> tuple[ThinPool, ...]:
-    seen = node.get(MAPPED_DEVICES)
+    seen, follow_up = node.get(MAPPED_DEVICES), node.get(POOLS_OF_PAUSED_VMS)
+    if follow_up and follow_up.value:
+        return follow_up.value
     return seen.value.thin_pools if seen and seen.value else ()
 
 

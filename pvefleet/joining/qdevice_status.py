@@ -11,6 +11,7 @@ from pvefleet.cluster.report_fields import common_fields
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.qnetd import QnetdFacts
 from pvefleet.findings.architecture import EVEN_VOTES, QDEVICE_VOTES_MISMATCH, TWO_NODES_WITHOUT_QDEVICE
+from pvefleet.findings.config import CONF_FAILS_RESTART
 from pvefleet.joining import qnetd_checks
 from pvefleet.status.design_checks import architecture_findings
 from pvefleet.status.reports import status_findings
@@ -66,7 +67,7 @@ class QdeviceReport(ClusterReport):
 
 
 _VOTE_FLAG = "V"
-_STATUS_PREFIXES = ("QDV", "QUO", "NOD", "OUT")
+_STATUS_PREFIXES = ("QDV", "QUO", "NOD", "OUT", CONF_FAILS_RESTART)
 """Code prefixes of the status findings that can explain a missing or unknown vote."""
 _ARCHITECTURE_CODES = frozenset({TWO_NODES_WITHOUT_QDEVICE, EVEN_VOTES, QDEVICE_VOTES_MISMATCH})
 """The architecture findings that concern a QDevice."""

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 from pvefleet.cluster.ceph_health import HEALTHY_PG_STATES
 from pvefleet.core.formatting import listed
+from pvefleet.runbooks.checks import shell_test
 from pvefleet.runbooks.filled import Check, Condition, NativeCommand
 from pvefleet.runbooks.values import GuestValue, NodeValue
 
@@ -24,6 +25,18 @@ _CLEAN_PGS = rf"[0-9]+ active\+clean(\+({'|'.join(sorted(HEALTHY_PG_STATES - {'a
 _INACTIVE_PGS = ("stale", "down", "incomplete", "peered", "peering", "activating", "unknown", "unfound")
 _STATUS = "corosync-quorumtool -s"
 _LINKS = Check("corosync-cfgtool -s", (("connected",),), ("disconnected",))
+
+_NEWEST_INITRD = "ls -v /boot/vmlinuz-* | sed -n '$s/vmlinuz/initrd.img/p' | xargs -r test -s"
+_ESPS = Check(
+    "proxmox-boot-tool status", (("is configured with", "proxmox-boot-uuids does not exist"),), ("versions: )",)
+)
+_FSTAB = Check(
+    "findmnt --verify -t noswap -O nonofail,nonoauto,no_netdev,nox-systemd.automount",
+    (("Success", "parse error", "parse errors"),),
+    ("unreachable … source",),
+)
+_OWN_ADDRESS = Check('getent ahosts "$(cat /etc/hostname)"', (("STREAM",),), ("127.0.0.1", "127.0.1.1"))
+_PENDING_NETWORK = Check("find /etc -xdev -path /etc/network/interfaces.new", is_silent=True)
 
 
 def _(text: str) -> str:
@@ -125,6 +138,24 @@ class Conditions:
                 for peer in node.others or [node]
             )
         )
+
+    def no_boot_fault(self, node: NodeValue) -> ConditionSet:
+        """Require that *node* has none of the faults of its next boot that a short native command shows."""
+        note = self.say(_("the newest `vmlinuz` has an `initrd.img` of the same version that is not empty"))
+        initrd = Check("ls -lv /boot", note=note)
+        checks = (
+            (_("the boot menu of {node} is usable"), _ESPS),
+            (_("all required devices in /etc/fstab of {node} exist"), _FSTAB),
+            (_("{node} keeps its host name"), Check("cat /etc/hostname", ((node.pve,),))),
+            (_("the host name of {node} resolves to its own address"), _OWN_ADDRESS),
+            (_("{node} has no pending network change"), _PENDING_NETWORK),
+        )
+        conditions = self._for_each_node(
+            node, _("the newest kernel of {node} is complete"), _NEWEST_INITRD, initrd
+        ).conditions
+        for message, check in checks:
+            conditions += self._for_each_node(node, message, shell_test(check), check).conditions
+        return ConditionSet(conditions)
 
     def ceph_without(self, node: NodeValue) -> ConditionSet:
         """Require that Ceph allows the OSDs and the monitor of *node* to stop. These are separate conditions.

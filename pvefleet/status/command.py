@@ -1,4 +1,4 @@
-"""``cluster.status`` and ``cluster.list``. Guest configurations are read only if a finding depends on them."""
+"""``cluster.status`` and ``cluster.list``. Slow sources are read only if a finding depends on them."""
 
 from __future__ import annotations
 
@@ -6,11 +6,18 @@ from dataclasses import replace
 from functools import partial
 
 from pvefleet.cluster.status_report import StatusReport
+from pvefleet.core.finding import Severity
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.room import STORAGE_STATES
+from pvefleet.facts.section import Section
+from pvefleet.facts.silent_tasks import SILENT_TASKS
 from pvefleet.fleet.fanout import start_in_background
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.lost_disks import may_have_lost_disks
 from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.host.hung_mounts import has_blocked_storage, needs_storage_query
+from pvefleet.host.services import is_status_daemon_running
 from pvefleet.status.clusters_report import ClustersReport, clusters_report
 from pvefleet.status.reports import STATUS_SECTIONS, status_report, urgent_storage_findings
 
@@ -18,19 +25,35 @@ from pvefleet.status.reports import STATUS_SECTIONS, status_report, urgent_stora
 def cluster_status(fleet: Fleet) -> StatusReport:
     """Return the report of ``cluster.status``."""
     facts = replace(fleet, record=None).facts(*STATUS_SECTIONS)
+    for_storage = _storage_sections(facts)
     # There may be thousands of configurations, so they are read only if a finding depends on them.
-    has_storage_fault = bool(urgent_storage_findings(facts))
-    needs_configs = has_storage_fault or may_have_lost_disks(cached_replication_view(facts))
-    configs = [GUEST_CONFIGS] if needs_configs else []
+    configs = [GUEST_CONFIGS] if for_storage or may_have_lost_disks(cached_replication_view(facts)) else []
     # A recording holds a single poll, so it is made once the sections are known.
     if configs or fleet.record:
-        facts = fleet.facts(*STATUS_SECTIONS, *configs)
-    if has_storage_fault:
-        # The configurations only name the guests at risk. Advice about replication would distract from the fault.
-        usual = replace(facts, nodes=tuple(node.without(GUEST_CONFIGS) for node in facts.nodes))
-        if not may_have_lost_disks(cached_replication_view(usual)):
-            return status_report(usual, rpo_seconds=fleet.policy.rpo_seconds, storage_facts=facts)
-    return status_report(facts, rpo_seconds=fleet.policy.rpo_seconds)
+        facts = fleet.facts(*STATUS_SECTIONS, *configs, *for_storage)
+    if not for_storage:
+        return status_report(facts, rpo_seconds=fleet.policy.rpo_seconds)
+    # The configurations only name the guests at risk. Advice about replication would distract from the fault.
+    usual = _without(facts, *for_storage)
+    if may_have_lost_disks(cached_replication_view(usual)):
+        usual = _without(facts, STORAGE_STATES, SILENT_TASKS)
+    return status_report(usual, rpo_seconds=fleet.policy.rpo_seconds, storage_facts=facts)
+
+
+def _storage_sections(facts: ClusterFacts) -> list[Section]:
+    """Return the sections that confirm a storage fault or show its effects; none for a healthy cluster."""
+    nodes = facts.responding_nodes
+    is_suspected = any(is_status_daemon_running(node) and needs_storage_query(facts, node) for node in nodes)
+    # pvesm status can take 25 s, which must not delay the report of an emergency.
+    if is_suspected and not any(finding.severity is Severity.CRITICAL for finding in status_report(facts).findings):
+        return [GUEST_CONFIGS, STORAGE_STATES, SILENT_TASKS]
+    if any(map(has_blocked_storage, nodes)):
+        return [GUEST_CONFIGS, SILENT_TASKS]
+    return [GUEST_CONFIGS] if urgent_storage_findings(facts) else []
+
+
+def _without(facts: ClusterFacts, *sections: Section) -> ClusterFacts:
+    return replace(facts, nodes=tuple(node.without(*sections) for node in facts.nodes))
 
 
 def list_clusters(fleet: Fleet) -> ClustersReport:

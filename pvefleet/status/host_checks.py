@@ -11,6 +11,7 @@ from pvefleet.cluster.authkeys import authkey_findings
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.links import count_link_flaps
 from pvefleet.cluster.membership import Membership, in_no_cluster
+from pvefleet.cluster.node_health import invalid_conf_files
 from pvefleet.cluster.ssh_trust import host_key_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
@@ -120,7 +121,13 @@ def _loopback(address: str) -> bool:
 
 def _configuration(node: NodeFacts, health: HealthFacts) -> Iterator[Finding]:
     verdict = health.conf_test.value
-    if verdict is not None and not verdict.valid and not in_no_cluster(node):
+    # A file that cannot be parsed has the same finding, with the line.
+    if (
+        verdict
+        and not verdict.valid
+        and not in_no_cluster(node)
+        and node.conf_running_file not in invalid_conf_files(node)
+    ):
         message = f"corosync.conf on {node.name} is invalid, so corosync would fail to restart"
         yield CONF_FAILS_RESTART.finding(node.name, message, [verdict.error])
 

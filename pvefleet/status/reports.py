@@ -14,6 +14,7 @@ from pvefleet.cluster.last_shutdown import pending_start_findings, with_start_as
 from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import Membership, Peer, in_no_cluster, membership
 from pvefleet.cluster.next_boot import kernel_findings
+from pvefleet.cluster.node_health import unread_source_findings
 from pvefleet.cluster.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.overload import is_unread_due_to_load
 from pvefleet.cluster.qdevice import qdevice_row
@@ -35,6 +36,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.facts.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.corosync import REACH
+from pvefleet.facts.device_mapper import POOLS_OF_PAUSED_VMS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.held_run import RUNS
@@ -45,7 +47,10 @@ from pvefleet.facts.mounts import MOUNTS
 from pvefleet.facts.next_boot import NEXT_BOOT
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.room import STORAGE_STATES
+from pvefleet.facts.silent_tasks import SILENT_TASKS
 from pvefleet.facts.zfs_pools import POOL_STATES
+from pvefleet.findings.config import CONF_FAILS_RESTART
 from pvefleet.findings.ha import HA_DISARMED, HA_FAILOVER_IN_PROGRESS, IN_MAINTENANCE, WATCHDOG_WITHOUT_QUORUM
 from pvefleet.findings.node import NODE_DOWN
 from pvefleet.findings.quorum import COROSYNC_NOT_RUNNING, COROSYNC_UNRESPONSIVE, EXPECTED_VOTES_SET_MANUALLY
@@ -55,15 +60,22 @@ from pvefleet.guests.real_state_findings import real_state_findings, stopped_ha_
 from pvefleet.guests.status_rows import guest_rows
 from pvefleet.ha.checks import ha_findings, ha_summary
 from pvefleet.host.disk_space import disk_space_findings
-from pvefleet.host.hung_mounts import hung_mount_findings
-from pvefleet.host.services import SERVICE_SECTIONS, daemon_findings
+from pvefleet.host.hung_mounts import (
+    hung_mount_findings,
+    offline_storage_findings,
+    suspected_storage_findings,
+    suspected_storages,
+)
+from pvefleet.host.services import SERVICE_SECTIONS, daemon_findings, stalled_daemon_findings
+from pvefleet.host.stalled_tasks import stalled_task_findings
+from pvefleet.host.thin_pools import thin_pool_findings, with_thin_pool_as_cause
 from pvefleet.host.zfs_pools import pool_state_findings
 from pvefleet.replication.status_and_list import replication_findings, replication_summary
 from pvefleet.status.usage_rows import USAGE_SECTIONS, usage_rows
 
 STATUS_SECTIONS = (
     *(REACH, RUNS, GUESTS, MACHINE_STATES, HA, REPLICATION, NEXT_BOOT, BLACK_BOX, LAST_SHUTDOWN),
-    *(POOL_STATES, MOUNTS, *USAGE_SECTIONS, *SERVICE_SECTIONS, ISOLATION),
+    *(POOL_STATES, MOUNTS, *USAGE_SECTIONS, *SERVICE_SECTIONS, ISOLATION, POOLS_OF_PAUSED_VMS),
 )
 """The sections that ``cluster.status`` always reads."""
 
@@ -90,7 +102,20 @@ def overrides(findings: Sequence[Finding]) -> tuple[Override, ...]:
 
 def urgent_storage_findings(facts: ClusterFacts) -> list[Finding]:
     """Return the storage faults that are cheap to detect. They name the guests at risk if GUEST_CONFIGS was read."""
-    return [*pool_state_findings(facts), *hung_mount_findings(facts), *disk_space_findings(facts)]
+    pools = (*pool_state_findings(facts), *thin_pool_findings(facts))
+    return [*pools, *hung_mount_findings(facts), *disk_space_findings(facts)]
+
+
+def _confirmed_storage_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield the findings from the sections that ``cluster.status`` reads only if a storage may hang."""
+    yield from suspected_storage_findings(facts)
+    yield from offline_storage_findings(facts)
+    explained = {name for nodes in suspected_storages(facts).values() for name in nodes}
+    for node in facts.responding_nodes:
+        unread = (None if node.name in explained else node.get(STORAGE_STATES), node.get(SILENT_TASKS))
+        yield from unread_source_findings(node, filter(None, unread))
+    if all(SILENT_TASKS in node.sections for node in facts.responding_nodes):
+        yield from stalled_task_findings(facts)
 
 
 def status_findings(
@@ -103,15 +128,17 @@ def status_findings(
     """Return the cluster's current problems, causes first. HA and replication are included if they were read.
 
     *rpo_seconds* is the maximum age of a replica; if it is None, the age is not checked. *storage_facts*
-    replace *facts* for :func:`urgent_storage_findings`.
+    replace *facts* for the findings about storages.
     """
     found = [*cluster_findings(facts, members), *pending_start_findings(facts), *run_findings(facts)]
-    found += (*urgent_storage_findings(storage_facts or facts), *daemon_findings(facts))
+    found += urgent_storage_findings(storage_facts or facts)
+    found += _confirmed_storage_findings(storage_facts) if storage_facts else ()
+    found += (*daemon_findings(facts), *stalled_daemon_findings(storage_facts or facts))
     if any(node.ha for node in facts.responding_nodes):
         found += (*ha_findings(facts, members), *stopped_ha_guest_findings(facts))
     if any(node.replication for node in facts.responding_nodes):
         found += replication_findings(facts, members, rpo_seconds=rpo_seconds)
-    found += real_state_findings(facts)
+    found += (with_thin_pool_as_cause(facts, finding) for finding in real_state_findings(facts))
     found += (*kernel_findings(facts), *agent_findings(facts), *last_seen_findings(facts))
     return _merge_consequences(with_start_as_fix(found))
 
@@ -173,7 +200,8 @@ def nodes_report(facts: ClusterFacts) -> NodesReport:
 def links_report(facts: ClusterFacts) -> LinksReport:
     """Return the report of ``cluster.links``: the link matrix and what is wrong with links and membership."""
     report = status_report(facts)
-    findings = [finding for finding in report.findings if finding.code[:3] in ("LNK", "NOD", "COR", "QUO", "OUT")]
+    prefixes = ("LNK", "NOD", "COR", "QUO", "OUT", CONF_FAILS_RESTART)
+    findings = [finding for finding in report.findings if finding.code.startswith(prefixes)]
     names = tuple(node.name for node in report.nodes)
     return LinksReport(**common_fields(facts, findings), node_names=names, links=report.links)
 

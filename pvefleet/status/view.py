@@ -57,8 +57,9 @@ def print_status(report: StatusReport, console: Console) -> None:
         print_link_matrix(report.links, [node.name for node in report.nodes], console)
     console.print()
     print_report_findings(report, console)
-    if report.exit_code is ExitCode.OK:
+    if report.nodes_read:
         console.print(Text(ONLY_IN_CHECK, "unseen"))
+    if report.exit_code is ExitCode.OK:
         print_advice("Complete daily check: ", f"{PROGRAM} cluster.check", console)
 
 

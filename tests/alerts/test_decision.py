@@ -19,7 +19,9 @@ from pvefleet.findings.replication import REPLICATION_FAILED, REPLICATION_KEEPS_
 from pvefleet.findings.runs import RUN_IN_PROGRESS
 from pvefleet.status.check_report import Waiver
 from tests.support.alerting import Watcher, revive, summaries
+from tests.support.guest_world import GuestWorld
 from tests.support.ha_world import HaWorld
+from tests.support.host_network import rename_nics
 from tests.support.world import World
 
 DOWN, BACK = ("firing", "NOD-E-0001", "pve02"), ("resolved", "NOD-E-0001", "pve02")
@@ -382,3 +384,13 @@ def test_a_damaged_state_is_rejected(alerted: Watcher) -> None:
     assert parse_state(line) == alerted.state
     assert [parse_state(text) for text in damaged] == [None] * len(damaged)
     assert merge_states([]) == AlertState()
+
+
+@pytest.mark.parametrize("is_observer", [True, False])
+def test_a_node_that_is_cut_off_gives_one_alert(is_observer: bool) -> None:
+    world = GuestWorld()
+    rename_nics(world)
+    for name in ("pve02", "pve03") if is_observer else ():
+        world[name].unreachable = UnreachableReason.TIMEOUT
+
+    assert Watcher(world, "pve01" if is_observer else "pve02").settle() == [("firing", "NET-E-0001", "pve01")]

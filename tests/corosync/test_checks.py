@@ -270,7 +270,7 @@ def test_a_file_that_is_not_understood_ends_with_13() -> None:
     world = CorosyncWorld(3)
     world.local["pve02"] = "totem {\n"
     report = report_of(world)
-    assert ("OUT-E-0001", "pve02") in codes(report)
+    assert ("CFG-E-0007", "pve02") in codes(report)
     assert report.exit_code is ExitCode.NOT_UNDERSTOOD
 
 

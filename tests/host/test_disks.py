@@ -85,7 +85,7 @@ def test_the_finding_offers_its_runbook(code: str, runbook: str) -> None:
     world = host_with_disks()
     FAULTS[code](world)
 
-    assert runbook in [row.name for row in list_runbooks(fleet_of(world), "en").runbooks if row.fits]
+    assert [row.name for row in list_runbooks(fleet_of(world), "en").runbooks if row.fits][:1] == [runbook]
     assert check(world)[0].commands[0].startswith(f"{PROGRAM} runbook.show {runbook} --set node=pve01 --set pool=")
 
 

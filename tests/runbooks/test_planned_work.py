@@ -15,6 +15,7 @@ from tests.support.drain_stage import CONF, inhabited, with_ceph
 from tests.support.fleets import fleet_of
 from tests.support.paper import gives_result
 from tests.support.recorded_ceph import ok_to_stop
+from tests.support.rehearsing import printed
 from tests.support.runbook_shell import Shell, steps
 from tests.support.world import World
 
@@ -214,3 +215,36 @@ def test_the_failover_test_refuses_automatic_rebalancing(shell: Shell, setting: 
     shell.file("etc/pve/datacenter.cfg", f"keyboard: fr\n{setting}")
 
     assert hold(shell, steps(inhabited(), "ha-failover-test", "node=pve02")[0].before, "rebalancing") is passes
+
+
+_BOOT = """\
+-rw-r--r-- 1 root root {} May 1 10:00 initrd.img-6.17.2-1-pve
+-rw-r--r-- 1 root root 9 May 1 10:00 vmlinuz-6.17.2-1-pve
+"""
+
+
+@pytest.mark.parametrize(
+    ("command", "healthy", "faulty"),
+    [
+        ("ls -lv /boot", _BOOT.format(9), _BOOT.format(0)),
+        (
+            "proxmox-boot-tool status",
+            "E: /etc/kernel/proxmox-boot-uuids does not exist.",
+            "WARN: /dev/disk/by-uuid/1A2B-0001 does not exist - clean '/etc/kernel/proxmox-boot-uuids'! - skipping",
+        ),
+        (
+            "findmnt --verify",
+            "Success, no errors or warnings detected",
+            "/srv\n   [E] unreachable on boot required source: UUID=2222\n\n0 parse errors, 1 error, 0 warnings",
+        ),
+        ("cat /etc/hostname", "pve01", "localhost"),
+        ("getent ahosts", "10.77.0.1       STREAM pve01.example", "127.0.1.1       STREAM pve01"),
+        ("find /etc", "", "/etc/network/interfaces.new"),
+    ],
+)
+@pytest.mark.parametrize("name", REBOOTING)
+def test_the_page_stops_at_a_fault_of_the_next_boot(name: str, command: str, healthy: str, faulty: str) -> None:
+    text = printed(printable_runbook(fleet_of(inhabited()), name, settings=(), language="en"))
+    (result,) = re.findall(rf"^- `+ ?pve01# {command}.* → (.+)", text[: text.index("pve01# reboot")], re.MULTILINE)
+
+    assert (gives_result(result, 0, healthy), gives_result(result, 0, faulty)) == (True, False)

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from pvefleet.core.errors import UnreachableReason
 from pvefleet.runbooks.list_show_print_command import list_runbooks, printable_runbook, show_runbook
 from tests.support.device import Device
 from tests.support.drain_stage import inhabited, with_ceph
@@ -38,11 +39,28 @@ def test_a_cluster_that_is_well_needs_none() -> None:
 
 
 def test_a_dead_node_comes_before_what_follows_from_it() -> None:
-    assert offered(with_a_dead_node()) == ["fab runbook.run lost-node --set node=pve02"]
+    assert offered(with_a_dead_node()) == [
+        "fab runbook.run lost-node --set node=pve02",
+        "fab runbook.run node-does-not-boot --set node=pve02",
+    ]
     assert offered(without(with_ceph(), "pve03")) == [
         "fab runbook.run lost-node --set node=pve03",
+        "fab runbook.run node-does-not-boot --set node=pve03",
         "fab runbook.run ceph-dead-host --set node=pve03",
     ]
+
+
+def test_a_rejected_key_offers_disk_full_which_starts_at_the_console() -> None:
+    world = inhabited()
+    world["pve03"].unreachable = UnreachableReason.AUTH_REJECTED
+
+    def first_step(node: str) -> str:
+        return (
+            show_runbook(fleet_of(world), "disk-full", settings=[f"node={node}"], language="en").runbook.steps[0].title
+        )
+
+    assert offered(world) == ["fab runbook.run disk-full --set node=pve03"]
+    assert (first_step("pve03"), first_step("pve01")) == ("Restore the SSH login", "Find what uses the space")
 
 
 @pytest.mark.parametrize(

@@ -450,3 +450,19 @@ def test_the_smaller_reports_speak_of_their_own_findings_only() -> None:
     links = links_report(world.facts())
     assert links.exit_code is ExitCode.WARNING
     assert links.node_names == ("pve01", "pve02", "pve03")
+
+
+@pytest.mark.parametrize(
+    ("sources", "path"),
+    [(["conf-local"], "/etc/corosync/corosync.conf"), (["conf-local", "conf-cluster"], "/etc/pve/corosync.conf")],
+)
+def test_a_syntax_error_in_corosync_conf_names_the_file_to_repair(sources: list[str], path: str) -> None:
+    world = World(3)
+    world["pve02"].overrides |= dict.fromkeys(sources, (0, "totem {\n  version 2\n}\n", ""))
+
+    report = status_report(world.facts())
+
+    (finding,) = report.findings
+    assert (finding.code, finding.message) == ("CFG-E-0007", f"{path} on pve02 has a syntax error")
+    assert "line 2" in finding.evidence[0]
+    assert report.exit_code is ExitCode.NOT_UNDERSTOOD

@@ -136,4 +136,4 @@ def test_usage_is_shown_in_80_columns_and_outdated_statistics_are_unknown(monkey
     assert "pve01 3% of 16 25% of 64.0G 12% of 100.0G 40% of 900.0G (local-zfs)" in lines
     assert "pve03 ? 25% of 64.0G 12% of 100.0G ?" in lines
     assert "40% of 900.0G (local-zfs)" in status_page(report)
-    assert report.findings == ()
+    assert keys(report.findings) == [("SVC-W-0003", "pve03")]

@@ -68,6 +68,7 @@ WARNING   corosync link 1 between pve01 and pve03 is down  [LNK-W-0001]
           fix: Check the cable, the switch port and the firewall (UDP port 5405
           and above). Test the link on pve01:
             ping -c 3 -I 10.78.0.1 10.78.0.3
+Only in cluster.check: SMART, kernel, network, Ceph, backups, failover, TLS.
 """
     )
 

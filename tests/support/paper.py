@@ -43,6 +43,10 @@ def gives_result(result: str, status: int, output: str) -> bool:
         if votes := _SPARE_VOTES.fullmatch(clause):
             found = dict(re.findall(r"^(Total votes|Quorum): +(\d+)", output, re.MULTILINE))
             return len(found) == 2 and int(found["Total votes"]) - int(found["Quorum"]) >= int(votes[1])
+        if clause.startswith("the newest `vmlinuz` has an `initrd.img`"):
+            sizes = {row[-1]: row[4] for row in map(str.split, output.splitlines()) if len(row) > 5}
+            newest = [name for name in sizes if name.startswith("vmlinuz-")][-1:]
+            return all(sizes.get(name.replace("vmlinuz", "initrd.img"), "0") != "0" for name in newest)
         if clause.startswith("shows no state but "):
             base, *optional = re.findall("`([^`]+)`", clause)
             states = re.findall(r"\d+ ([a-z_+]+)[,;]", output.partition(" pgs: ")[2].partition(";")[0] + ";")

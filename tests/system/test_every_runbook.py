@@ -27,14 +27,15 @@ CHOSEN = (
     "replace-node",
     "guest-from-backup",
     "encrypted-datasets",
-    "node-does-not-boot",
 )
 """No finding offers them."""
+SECOND_CHOICE = ("node-does-not-boot",)
+"""Their fault looks like a lost node from outside."""
 NOT_BROKEN = (
     "pool-degraded",
     "power-loss",
 )
-"""The lab cannot make the fault that offers them. For example, its nodes share the uptime of the host."""
+"""The lab cannot make the fault that offers them. Its nodes have the host's uptime and no ZFS kstat."""
 ON_THE_CONSOLE = ("no-network",)
 """Only the node itself can see the fault; tests/system/test_console_runbooks.py checks that it offers them."""
 WITH_CEPH = tuple(name for name in SHIPPED if name.startswith("ceph-"))
@@ -49,7 +50,9 @@ def both_ways(name: str, folders: pytest.TempPathFactory) -> None:
     variant = VARIANTS.get(name, USUAL)
     with rehearsal(name, folders.mktemp("tool"), variant) as one:
         state = one.break_it()
-        if name not in (*CHOSEN, *NOT_BROKEN, *ON_THE_CONSOLE):
+        if name in SECOND_CHOICE:
+            assert one.fitting()[:2] == ["lost-node", name]
+        elif name not in (*CHOSEN, *NOT_BROKEN, *ON_THE_CONSOLE):
             assert one.fitting()[:1] == [name]
         one.by_the_tool(state)
         after_the_tool = one.picture()

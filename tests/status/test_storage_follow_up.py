@@ -1,0 +1,112 @@
+"""The slow sources that ``cluster.status`` reads only when the cheap ones suggest a storage fault."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from pvefleet.core.finding import Finding
+from pvefleet.status.check_command import run_checks
+from pvefleet.status.command import cluster_status
+from tests.support.disk_faults import host_with_disks, thin_pool
+from tests.support.fleets import fleet_of
+from tests.support.host_storage import mount_share, with_share
+from tests.support.kernel_faults import silent_task
+from tests.support.machine_states import machine_states_answer
+from tests.support.usual_usage import GIB, statistics
+from tests.support.world import NOW, World
+
+TIMEOUT = (124, "", "")
+OFFLINE = (0, "Name Type Status Total Used Available %\nnas nfs inactive 0 0 0 0.00%\n", "")
+
+
+def status(world: World, record: Path | None = None) -> list[Finding]:
+    """Return the findings, except the one about the world's fixed clock."""
+    findings = cluster_status(replace(fleet_of(world), record=record)).findings
+    return [finding for finding in findings if finding.code != "CLK-W-0001"]
+
+
+def keys(world: World) -> list[tuple[str, str]]:
+    return [(finding.code, finding.subject) for finding in status(world)]
+
+
+@pytest.fixture
+def world() -> World:
+    """A cluster whose share works. ``pvesm status`` would time out on pve01, so that a needless call shows."""
+    world = with_share()
+    for node in world.nodes.values():
+        mount_share(node, result="0 ")
+        node.overrides["statistics"] = statistics(node, {"nas": (GIB, 0)})
+    world["pve01"].overrides["room-storages"] = TIMEOUT
+    return world
+
+
+def test_a_healthy_cluster_does_not_run_pvesm(world: World) -> None:
+    assert keys(world) == []
+
+
+def test_a_share_that_blocks_pvestatd_is_named_with_the_backup_that_waits(world: World, tmp_path: Path) -> None:
+    del world["pve01"].overrides["mounts"]
+    world["pve01"].overrides["statistics"] = statistics(world["pve01"], {"nas": (GIB, 0)}, age=200)
+    silent_task(world, silent=70)
+
+    assert keys(world) == [("STO-W-0006", "nas"), ("TSK-W-0001", "pve01")]
+    live = status(world, tmp_path / "recording")
+    replayed = cluster_status(replace(fleet_of(World(3)), replay=tmp_path / "recording")).findings
+    assert [finding for finding in replayed if finding.code != "CLK-W-0001"] == live
+
+
+def test_a_hung_mount_is_reported_with_the_backup_that_waits(world: World) -> None:
+    mount_share(world["pve01"])
+    silent_task(world, silent=70)
+    assert keys(world) == [("STO-W-0002", "nas"), ("TSK-W-0001", "pve01")]
+
+
+def test_a_share_that_pvestatd_omits_is_reported_only_if_pvesm_confirms_the_fault(world: World) -> None:
+    del world["pve01"].overrides["room-storages"], world["pve01"].overrides["statistics"]
+    silent_task(world, silent=70)
+    assert keys(world) == []
+    world["pve01"].overrides["room-storages"] = OFFLINE
+    assert keys(world) == [("STO-W-0002", "nas")]
+
+
+@pytest.mark.parametrize(("running_for", "expected"), [(5, []), (3600, [("SVC-W-0003", "pve01")])])
+def test_pvestatd_without_entries_is_stalled_unless_it_has_just_started(
+    world: World, running_for: int, expected: list[tuple[str, str]]
+) -> None:
+    del world["pve01"].overrides["room-storages"]
+    world["pve01"].overrides["statistics"] = (0, f"started {int(NOW) - running_for}\nstarted 1\n", "")
+    assert keys(world) == expected
+
+
+def test_old_statistics_of_an_overloaded_node_are_no_fault(world: World) -> None:
+    world["pve01"].overrides["statistics"] = statistics(world["pve01"], {}, age=200)
+    world["pve01"].load = "2 36.00 36 99.00 0.00"
+    assert keys(world) == []
+
+
+def test_a_critical_report_does_not_wait_for_pvesm(world: World) -> None:
+    del world["pve01"].overrides["mounts"]
+    world.kill("pve03")
+    assert keys(world) == [("NOD-E-0001", "pve03")]
+
+
+@pytest.mark.parametrize("source", ["dmsetup", "lvs"])
+def test_a_thin_pool_is_read_and_named_once_it_has_paused_a_vm(source: str) -> None:
+    world = host_with_disks()
+    if source == "dmsetup":
+        thin_pool(world, metadata=100, mode="ro")
+    else:
+        world["pve01"].overrides["lvs-thin-pools"] = (0, "  vm-data vm-data twi-aotzM- 95.37g 61.00  100.00\n", "")
+    assert keys(world) == []
+
+    world.vm(101, "pve01", "scsi0: thin:vm-101-disk-0\n", status="running")
+    world["pve01"].overrides["machine-states"] = machine_states_answer({101: "io-error"})
+
+    pool, paused = status(world)
+    assert pool.message == "thin pool vm-data/vm-data on pve01 has run out of metadata space"
+    assert pool.affected == ("101",)
+    assert paused.message.endswith("; thin pool vm-data/vm-data has run out of metadata space")
+    assert run_checks(fleet_of(world), only="GST-E,DSK")[1].findings == (pool, paused)
