@@ -745,6 +745,7 @@ CASES = (
     Case("VER-W-0002", of_check, three, says("corosync-version", "Corosync Cluster Engine, version '3.1.7'\n")),
     Case("NAM-W-0001", of_check, three, says("names", "pve02 127.0.1.1 10.77.0.2\n")),
     Case("NAM-W-0002", of_check, three, says("names", "pve02 10.77.0.2\npve01 192.0.2.9\n")),
+    Case("SVC-W-0003", of_host_storage, three, says("statistics", "started 1\nstarted 1\n")),
     Case("SVC-W-0001", of_check, three, says("units", "active\n" * 6 + "inactive\n")),
     Case(
         "SVC-I-0002",

@@ -163,6 +163,7 @@ class UsualAnswers:
         return 0, "", ""
 
     _pool_states = _pool_faults = _pool_errors = _disk_health = _mdstat = _dm_status = _iscsi_sessions = _nothing
+    _lvs_thin_pools = _nothing
     _replication_running = _replication_logs = _guest_pools = _guest_ha = _nothing
     _ceph_daemons = _ceph_status = _ceph_osds = _ceph_tree = _ceph_noout = _ceph_stop_osds = _ceph_stop_monitors = (
         _nothing

@@ -9,10 +9,20 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from lab.pve.layout import NodeSettings
+
 _INTERVAL = 10.0
 _MAX_WAIT = 0.3
 """A running `zfs` command may hold the pool's lock. The file then keeps its previous values."""
 _IDLE_SHARE = 0.02
+_NOW = "@now"
+
+
+def _clock_skew() -> float:
+    try:
+        return NodeSettings.load().date_skew
+    except (OSError, ValueError):
+        return 0.0
 
 
 class Statistics:
@@ -32,29 +42,29 @@ class Statistics:
             thread.start()
             self._refreshing = thread
             thread.join(_MAX_WAIT)
-        return f"{self._text}\0"
+        # A refresh that is still running must not look like a pvestatd that has been blocked since the last access.
+        return f"{self._text.replace(_NOW, str(int(time.time() + _clock_skew())))}\0"
 
     def _refresh(self) -> None:
         # An exception in a thread would end pmxcfs, and faults may break any of these files.
         with contextlib.suppress(Exception):
             from lab.pve import pvesm, storage
 
-            now = int(time.time())
             node_key, storage_key = (
                 ("pve2-node", "pve2-storage") if self._legacy_keys else ("pve-node-9.0", "pve-storage-9.0")
             )
-            lines = [f"{node_key}/{self._node}:{':'.join(map(str, self._node_values(now)))}"]
+            lines = [f"{node_key}/{self._node}:{':'.join(map(str, self._node_values()))}"]
             for name, (total, used) in pvesm.active_sizes(storage.parse(self._read_storage_cfg())).items():
-                lines.append(f"{storage_key}/{self._node}/{name}:{now}:{total}:{used}")
+                lines.append(f"{storage_key}/{self._node}/{name}:{_NOW}:{total}:{used}")
             self._text = "".join(f"{line}\n" for line in lines)
 
-    def _node_values(self, now: int) -> list[object]:
+    def _node_values(self) -> list[object]:
         cpus, root = os.cpu_count() or 1, os.statvfs("/")
         load = float(Path("/proc/loadavg").read_text().split()[0])
         meminfo = Path("/proc/meminfo").read_text().splitlines()
         memory = {line.split()[0]: int(line.split()[1]) * 1024 for line in meminfo}
         total, available = memory["MemTotal:"], memory["MemAvailable:"]
-        values: list[object] = [int(time.monotonic()), "", now, load, cpus, min(1, _IDLE_SHARE + load / cpus), 0]
+        values: list[object] = [int(time.monotonic()), "", _NOW, load, cpus, min(1, _IDLE_SHARE + load / cpus), 0]
         values += [total, total - available, 0, 0]
         values += [root.f_blocks * root.f_frsize, (root.f_blocks - root.f_bfree) * root.f_frsize, 0, 0]
         return values if self._legacy_keys else [*values, available, 0, 0, 0, 0, 0, 0]
