@@ -300,25 +300,27 @@ def wizard(c, accept, answers="", language="", plan=False, yes=False):
     help={
         "to": "Also download the backups to a new subdirectory of this directory, outside pvefleet's source tree.",
         "with-secrets": "Also download the private keys, encrypted with a passphrase that you are asked for.",
+        "passphrase-file": "Read the passphrase from the first line of this file. Implies --with-secrets.",
+        "keep": "Number of backups to keep on each node and under --to. Default: 10 on the nodes, all under --to.",
     },
 )
-def backup(c, to="", with_secrets=False):
+def backup(c, to="", with_secrets=False, passphrase_file="", keep=""):
     """Back up the configuration of each node.
 
-    Saves /etc/pve, the pmxcfs database, and the corosync and network
-    configuration on the node itself, and keeps the last ten backups. Works
-    without quorum or pmxcfs. A backup is also made before each change to
-    corosync.conf, certificates or membership. Downloads (--to) contain no private
-    keys unless you add --with-secrets. Each backup has instructions in its
-    RESTORE file.
+    Saves /etc/pve, the pmxcfs database, the host's network, kernel and SSH
+    settings, and the layout of its disks, on the node itself. Works without
+    quorum or pmxcfs. A backup is also made before each change to corosync.conf,
+    certificates or membership; --keep does not count or remove those.
+    Each downloaded file is verified. With --with-secrets, any one of them is
+    enough for node.restore to rebuild every node. Guest disks are not included.
     Exit codes: 0 done, 3 refused, 11 no node reachable, 20 failed on some nodes.
 
-      pvefleet cluster.backup
       pvefleet cluster.backup --to ~/pve-backups --with-secrets
+      pvefleet cluster.backup --to ~/pve-backups --passphrase-file ~/.pve-pass --keep 30
     """
     from pvefleet.backup.command import backup as back_up
 
-    return back_up(c.fleet, to=to, with_secrets=with_secrets)
+    return back_up(c.fleet, to=to, with_secrets=with_secrets, passphrase_file=passphrase_file, keep=keep)
 
 
 @fleet(

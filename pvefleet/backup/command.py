@@ -3,111 +3,92 @@
 from __future__ import annotations
 
 import hashlib
-import io
 import json
-import os
-import tarfile
-from collections.abc import Callable
-from dataclasses import replace
+import re
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 from pvefleet.app.change import new_run_id
-from pvefleet.backup.encryption import DECRYPT, encrypt
+from pvefleet.backup import store_command
+from pvefleet.backup.archive import DamagedBackup, peer_members, read_archive, with_peers
+from pvefleet.backup.contents import PVE, SECRET_FILES, Backup, describe_secrets
+from pvefleet.backup.encryption import DECRYPT
+from pvefleet.backup.open_command import are_same_cluster, passphrase_source
 from pvefleet.backup.report import BackupReport, BackupRow
+from pvefleet.backup.retention import Download
 from pvefleet.backup.secret_settings import secret_settings
-from pvefleet.core.errors import ExitCode, OutcomeUnknown, Refused, UsageError
+from pvefleet.core.errors import ExitCode, OutcomeUnknown, UsageError
 from pvefleet.core.node import CommandResult, Node, Outcome
-from pvefleet.engine.backup_on_node import FOLDER
+from pvefleet.engine.backup_on_node import FOLDER, REQUESTED
 from pvefleet.engine.backups import backup_program
+from pvefleet.facts.backup_keys import EXPORTED_KEYS
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.paths import expand_path, project_root
 
 _SECONDS = 60.0
 _FETCH_SECONDS = 300.0
-_SECRET_FILES = (
-    "config.db",
-    "etc/pve/priv",
-    "etc/pve/nodes/*/priv",
-    "*.key",
-    "*.keyring",
-    "*.p12",
-    "etc/corosync/authkey",
-    "etc/corosync/qdevice",
-    "etc/corosync/qnetd",
-)
-"""Files that are downloaded only with ``--with-secrets``. The database contains everything in /etc/pve."""
-_Fetched = tuple[Path, tuple[str, ...]]
-"""The fetched file, and the settings in it that may be secret."""
+_KEY_FILE = re.compile(r"priv/storage/([\w.-]+)\.enc")
+_ADD_LINES = 'file=$1; shift; for line; do grep -qsxF "$line" "$file" || echo "$line" >>"$file" || exit; done'
 
 
-def backup(fleet: Fleet, *, to: str, with_secrets: bool) -> BackupReport:
+@dataclass(frozen=True, slots=True)
+class _Fetched:
+    """A node's archive, and its verified contents."""
+
+    archive: bytes = field(repr=False)
+    backup: Backup
+
+
+def backup(fleet: Fleet, *, to: str, with_secrets: bool, passphrase_file: str = "", keep: str = "") -> BackupReport:
     """Create a backup on every target, and download the backups to the directory *to* if it is given.
 
-    Keys and the database are downloaded only if *with_secrets* is set, and the download is then encrypted.
+    Keys and the database are downloaded only with *with_secrets* or a *passphrase_file*, and are then encrypted.
+    Older downloads are deleted only if *keep* is given.
     """
+    count = _parse_keep(keep)
+    with_secrets = with_secrets or bool(passphrase_file)
     if with_secrets and not to:
+        option = "--passphrase-file" if passphrase_file else "--with-secrets"
         hint = "the backups that stay on the nodes always include the secrets"
-        raise UsageError("--with-secrets applies only to backups that are downloaded with --to", hint=hint)
+        raise UsageError(f"{option} applies only to backups that are downloaded with --to", hint=hint)
     destination = expand_path(to).resolve() if to else None
     if destination is not None and destination.is_relative_to(project_root().resolve()):
         hint = "choose another directory, so that the backup is not committed by accident"
         raise UsageError(
             f"cannot store the backup in {destination}: it is inside the pvefleet source directory", hint=hint
         )
-    passphrase = _passphrase(fleet) if with_secrets else b""
+    ask = passphrase_source(interactive=fleet.environment.interactive, file=passphrase_file, repeat=True)
+    passphrase = ask() if with_secrets else b""
     name = new_run_id(fleet)
-    outcomes = fleet.fan_out(_backup_creator(name), nodes=fleet.target_nodes(), seconds=_SECONDS)
-    rows = [outcome.value or BackupRow(outcome.node, error=_error_text(outcome)) for outcome in outcomes]
     if destination is not None:
-        directory = _create_directory(destination / name)
-        nodes_with_backup = [node for node, row in zip(fleet.target_nodes(), rows, strict=True) if row.path]
-        fetch = _backup_downloader(name, directory, passphrase)
-        downloads = {
-            outcome.node: outcome for outcome in fleet.fan_out(fetch, nodes=nodes_with_backup, seconds=_FETCH_SECONDS)
-        }
-        rows = [_with_fetched(row, downloads[row.node]) if row.node in downloads else row for row in rows]
-    code = ExitCode.OK
-    if any(row.error for row in rows):
-        code = ExitCode.STOPPED_MIDWAY if any(row.path for row in rows) else ExitCode.NO_NODE_READ
-    return BackupReport(fleet.cluster or fleet.here, name, tuple(rows), DECRYPT if with_secrets else "", code)
+        store_command.create_directory(destination / name)
+    outcomes = fleet.fan_out(_backup_creator(name, count), nodes=fleet.target_nodes(), seconds=_SECONDS)
+    rows = tuple(outcome.value or BackupRow(outcome.node, error=_error_text(outcome)) for outcome in outcomes)
+    report = BackupReport(fleet.cluster or fleet.here, name, rows, DECRYPT if with_secrets else "", ExitCode.OK)
+    if destination is not None:
+        report = _download(fleet, report, destination / name, passphrase, count)
+    if any(row.error for row in report.nodes):
+        return replace(
+            report, exit_code=ExitCode.STOPPED_MIDWAY if any(row.path for row in rows) else ExitCode.NO_NODE_READ
+        )
+    return report
 
 
-def _with_fetched(row: BackupRow, outcome: Outcome[_Fetched]) -> BackupRow:
-    if outcome.value is None:
-        return replace(row, error=_error_text(outcome))
-    file, secrets = outcome.value
-    return replace(row, fetched=str(file), secrets=secrets)
+def _parse_keep(keep: str) -> int:
+    """Return the value of ``--keep``, or 0 if it was not given."""
+    if keep != "" and not re.fullmatch(r"0*[1-9][0-9]{0,5}", str(keep)):
+        raise UsageError(f"--keep {keep} is not a valid number of backups", hint="use a whole number from 1 to 999999")
+    return int(keep or 0)
 
 
-def _create_directory(directory: Path) -> Path:
-    try:
-        directory.mkdir(parents=True, mode=0o700)
-    except OSError as error:
-        raise UsageError(f"cannot create {directory}: {error.strerror}") from error
-    return directory
-
-
-def _passphrase(fleet: Fleet) -> bytes:
-    """Prompt twice for the passphrase. Without a terminal, read it from the next line of standard input."""
-    from pvefleet.views.prompt import ask_secret, read_secret
-
-    if not fleet.environment.interactive:
-        text = read_secret()
-    else:
-        text = ask_secret("Passphrase for the backups: ")
-        if text != ask_secret("Repeat the passphrase: "):
-            raise Refused("the passphrases do not match")
-    if not text:
-        raise Refused("the passphrase is empty", hint="type a passphrase, or pass it as a line on standard input")
-    return text.encode(errors="surrogateescape")
-
-
-def _backup_creator(name: str) -> Callable[[Node], BackupRow]:
+def _backup_creator(name: str, count: int) -> Callable[[Node], BackupRow]:
     data = backup_program().encode()
 
     def work(node: Node) -> BackupRow:
-        result = node.run(("python3", "-ISB", "-", name, "cluster.backup"), timeout=_SECONDS, stdin=data)
+        result = node.run(("python3", "-ISB", "-", name, REQUESTED, str(count)), timeout=_SECONDS, stdin=data)
         if result.exit != 0:
             return BackupRow(node.name, error=_last_line(result) or f"python3 exited with status {result.exit}")
         summary = json.loads(result.text)
@@ -118,47 +99,100 @@ def _backup_creator(name: str) -> Callable[[Node], BackupRow]:
             summary["bytes"],
             summary["database_version"],
             fingerprint=summary["fingerprint"],
+            warnings=tuple(f"{path} was not saved: {why}" for path, why in summary["unread"].items()),
+            removed=tuple(summary["removed"]),
         )
 
     return work
 
 
-def _backup_downloader(name: str, directory: Path, passphrase: bytes) -> Callable[[Node], _Fetched]:
-    exclude = () if passphrase else tuple(f"--exclude={pattern}" for pattern in _SECRET_FILES)
+def _download(fleet: Fleet, report: BackupReport, directory: Path, passphrase: bytes, count: int) -> BackupReport:
+    """Download each node's backup into *directory*. If all are verified, keep only *count* downloads."""
+    rows = {row.node: row for row in report.nodes}
+    nodes = [node for node in fleet.target_nodes() if rows[node.name].path]
+    if not nodes:
+        with suppress(OSError):
+            directory.rmdir()
+        return report
+    outcomes = fleet.fan_out(_backup_fetcher(report.name, bool(passphrase)), nodes=nodes, seconds=_FETCH_SECONDS)
+    fetched = {outcome.node: outcome.value for outcome in outcomes if outcome.value is not None}
+    rows |= {out.node: replace(rows[out.node], error=_error_text(out)) for out in outcomes if out.value is None}
+    members = {node: peer_members(copy.archive, copy.backup.node) for node, copy in fetched.items()}
+    digests, stored = {}, []
+    for node, own in fetched.items():
+        peers = tuple(peer for peer in fetched if peer != node and are_same_cluster(fetched[peer].backup, own.backup))
+        file = directory / f"{node}.tar.gz{'.enc' if passphrase else ''}"
+        try:
+            archive = with_peers(own.archive, [members[peer] for peer in peers])
+            written, digests[file.name] = store_command.store(file, archive, passphrase)
+        except UsageError as error:
+            rows[node] = replace(rows[node], error=error.message)
+            continue
+        stored.append(written)
+        rows[node] = replace(
+            rows[node],
+            fetched=str(file),
+            secrets=() if passphrase else _secret_settings(written),
+            missing_secrets=describe_secrets(written.missing_secrets_of(written.node)),
+            peers=peers,
+        )
+    for node, warning in _record_exported_keys(fleet, nodes, stored).items():
+        rows[node] = replace(rows[node], warnings=(*rows[node].warnings, warning))
+    report = replace(report, nodes=tuple(rows.values()))
+    if any(row.error for row in report.nodes):
+        return replace(
+            report, notes=("No older download was removed, because this one is incomplete.",) if count else ()
+        )
+    download = Download(report.name, bool(passphrase), {row.node: row.fingerprint for row in report.nodes}, digests)
+    store_command.write_index(directory, download)
+    removed, notes = store_command.remove_expired(directory.parent, download, count) if count else ([], [])
+    return replace(report, removed=tuple(removed), notes=tuple(notes))
+
+
+def _backup_fetcher(name: str, with_secrets: bool) -> Callable[[Node], _Fetched]:
+    exclude = () if with_secrets else tuple(f"--exclude={pattern}" for pattern in SECRET_FILES)
     argv = ("tar", "-C", str(FOLDER), "-cz", *exclude, name)
 
     def work(node: Node) -> _Fetched:
         result = node.run(argv, timeout=_FETCH_SECONDS)
-        if result.exit != 0 or (files := _verified_files(result.stdout, name)) is None:
-            reason = _last_line(result) or "checksum mismatch"
-            raise OutcomeUnknown(node.name, f"the downloaded backup is incomplete: {reason}")
-        data, suffix = (encrypt(result.stdout, passphrase), ".enc") if passphrase else (result.stdout, "")
-        file = directory / f"{node.name}.tar.gz{suffix}"
-        try:
-            with os.fdopen(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as target:
-                target.write(data)
-        except OSError as error:
-            # The directory was just created, so the file can only be this incomplete download.
-            file.unlink(missing_ok=True)
-            raise UsageError(f"cannot write {file}: {error.strerror}") from error
-        return file, () if passphrase else secret_settings(files)
+        reason = _last_line(result) or f"tar exited with status {result.exit}"
+        if result.exit == 0:
+            try:
+                contents = read_archive(result.stdout, f"of {node.name}")
+            except DamagedBackup as error:
+                reason = error.reason
+            else:
+                if not (with_secrets and (missing := contents.missing_secrets_of(contents.node))):
+                    return _Fetched(result.stdout, contents)
+                reason = f"{missing[0]} is missing"
+        raise OutcomeUnknown(node.name, f"the downloaded backup is incomplete: {reason}")
 
     return work
 
 
-def _verified_files(archive: bytes, name: str) -> dict[str, bytes] | None:
-    """Return the files of a backup by path; None unless each has the digest that the manifest states."""
-    try:
-        with tarfile.open(fileobj=io.BytesIO(archive), mode="r:gz") as tar:
-            files = {
-                member.name.removeprefix(f"{name}/"): content.read()
-                for member in tar
-                if member.isfile() and (content := tar.extractfile(member))
-            }
-        sums = json.loads(files.pop("manifest.json"))["files"]
-    except (tarfile.TarError, EOFError, OSError, KeyError, ValueError):
-        return None
-    return files if all(sums.get(path) == hashlib.sha256(data).hexdigest() for path, data in files.items()) else None
+def _secret_settings(written: Backup) -> tuple[str, ...]:
+    files = {PVE + path: data for path, data in written.pve_files.items()}
+    return secret_settings(files | {path: file.data for path, file in written.hosts[written.node].files.items()})
+
+
+def _record_exported_keys(fleet: Fleet, nodes: Sequence[Node], stored: Sequence[Backup]) -> Mapping[str, str]:
+    """Record on *nodes* which encryption keys the *stored* files contain. Return a warning for each node that fails."""
+    lines = {
+        f"{hashlib.sha256(data).hexdigest()} {match[1]}"
+        for written in stored
+        for path, data in written.pve_files.items()
+        if (match := _KEY_FILE.fullmatch(path))
+    }
+    if not lines:
+        return {}
+    argv = ("/bin/sh", "-c", _ADD_LINES, "pvefleet-record", EXPORTED_KEYS, *sorted(lines))
+    outcomes = fleet.fan_out(lambda node: node.run(argv, timeout=_SECONDS), nodes=nodes, seconds=_SECONDS)
+    return {
+        outcome.node: "cannot record the export of the encryption keys: "
+        + (_last_line(outcome.value) if outcome.value else _error_text(outcome))
+        for outcome in outcomes
+        if outcome.value is None or outcome.value.exit != 0
+    }
 
 
 def _error_text(outcome: Outcome[Any]) -> str:

@@ -22,6 +22,10 @@ class BackupRow:
         fingerprint: identifies the cluster: the SHA-256 digests of its authkey and of its CA certificate, separated by
             a colon. A digest is empty if the file does not exist.
         secrets: the settings in the fetched, unencrypted file that may contain secrets, as ``PATH: KEY, KEY``.
+        missing_secrets: the kinds of secret that the fetched file omits, and that a restore needs.
+        peers: the other nodes whose host files are in the fetched file.
+        warnings: the parts that could not be saved or recorded, each with the reason. The backup is still usable.
+        removed: the older backups that were deleted from the node.
     """
 
     node: str
@@ -33,6 +37,10 @@ class BackupRow:
     error: str = ""
     fingerprint: str = ""
     secrets: tuple[str, ...] = ()
+    missing_secrets: tuple[str, ...] = ()
+    peers: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
+    removed: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +53,8 @@ class BackupReport:
         nodes: one row per node.
         encrypted: the command that decrypts the downloaded files; empty if they are not encrypted.
         exit_code: 0 on success, 11 if no node has a backup, 20 if some nodes failed.
+        removed: the older downloads that ``--keep`` deleted.
+        notes: why ``--keep`` did not delete older downloads.
     """
 
     cluster: str
@@ -52,3 +62,5 @@ class BackupReport:
     nodes: tuple[BackupRow, ...]
     encrypted: str
     exit_code: ExitCode
+    removed: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()

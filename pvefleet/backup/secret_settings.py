@@ -13,7 +13,9 @@ _SECRET_VALUE = re.compile(
     r"(?:pass(?:word|wd|phrase)?|secret|token|api[_-]?key)\w*\s*(?:[=:]|%3A)|://[^/@\s]+:[^/@\s]+@", re.IGNORECASE
 )
 _OPTION = re.compile(r"\s*([A-Za-z][\w.-]*)(?:\s*[:=]\s*|\s+)(\S.*)")
-_NOT_SCANNED = re.compile(r"RESTORE|manifest\.json|.*corosync\.conf.*|.*\.(?:pem|pub)|etc/network/if-[a-z-]+\.d/.*")
+_NOT_SCANNED = re.compile(
+    r"RESTORE|manifest\.json|.*corosync\.conf.*|.*\.(?:pem|pub)|etc/network/if-[a-z-]+\.d/.*|layout/.*|etc/lvm/.*"
+)
 """Files that would give false positives: corosync's token is a timeout, and ifupdown's hooks are programs."""
 
 
@@ -29,6 +31,9 @@ def _keys(path: str, data: bytes) -> Iterator[str]:
         if line.startswith("#"):
             if _SECRET_VALUE.search(line):
                 yield "description"
+        elif path == "etc/fstab":
+            if _SECRET_VALUE.search(line):
+                yield "mount options"
         elif option := _OPTION.fullmatch(line):
             key, value = option.groups()
             if path.endswith("/user.cfg") and key == "token":

@@ -15,11 +15,11 @@ from pvefleet.engine.procedure import Procedure
 from pvefleet.engine.run_context import RunContext
 
 _BACKUP_TIMEOUT = 60.0
-_CALL = "import sys\nprint(json.dumps(keep(sys.argv[1], sys.argv[2])))\n"
+_CALL = "import sys\nprint(json.dumps(keep(sys.argv[1], sys.argv[2], *map(int, sys.argv[3:]))))\n"
 
 
 def backup_program() -> str:
-    """Return the Python program that makes the backup on a node. Its arguments are the backup's name and reason."""
+    """Return the Python program that makes the backup on a node. Its arguments are those of its function ``keep``."""
     # Imported late, because it loads modules that only a node needs, such as sqlite3.
     from pvefleet.engine import backup_on_node
 

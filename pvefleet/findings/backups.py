@@ -74,3 +74,13 @@ BACKUP_EXEMPTION_IGNORED = Kind(
     "exempt.",
     "Correct backup_exempt in hosts.toml. List the guests: `pvefleet guest.list`",
 )
+
+KEY_NOT_EXPORTED = Kind(
+    "BKP-W-0010",
+    "the encryption key of a backup storage has never been exported",
+    "The key is stored in /etc/pve/priv/storage, so it is lost with the cluster, and without it no backup on that "
+    "storage can be restored. Only a download with secrets contains the key. If you keep a copy elsewhere, such as a "
+    "paper key, waive this finding.",
+    "Download the key, and keep the file and its passphrase outside the cluster: "
+    "`pvefleet cluster.backup --to ~/pve-backups --with-secrets`",
+)

@@ -7,11 +7,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
+from pvefleet.backup.key_checks import unexported_key_findings
 from pvefleet.cluster.node_health import unread_source_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, span
 from pvefleet.core.objectives import GuestObjectives
 from pvefleet.facts.backup_jobs import BACKUP_JOBS, BACKUP_TASKS, BackupJob
+from pvefleet.facts.backup_keys import BACKUP_KEYS
 from pvefleet.facts.backups import BACKUP_LIST
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
@@ -39,6 +41,7 @@ def backup_checks(objectives: GuestObjectives, is_waived: IsWaived) -> tuple[Hea
             checks.job_findings, reads=(GUEST_CONFIGS, BACKUP_JOBS, BACKUP_TASKS), optional=(GUESTS,), area="BKP"
         ),
         HealthCheck(checks.age_findings, reads=(GUEST_CONFIGS, BACKUP_JOBS, BACKUP_LIST), area="BKP"),
+        HealthCheck(unexported_key_findings, reads=(BACKUP_KEYS,), area="BKP"),
         HealthCheck(checks.snapshot_findings, reads=(GUEST_CONFIGS,)),
     )
 

@@ -9,6 +9,7 @@ from typing import Any
 from pvefleet.core.finding import Finding
 from pvefleet.core.objectives import GuestObjectives
 from pvefleet.facts.backup_jobs import BACKUP_JOBS, BACKUP_TASKS
+from pvefleet.facts.backup_keys import BACKUP_KEYS
 from pvefleet.facts.backups import BACKUP_LIST
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.status.check import check_report
@@ -33,6 +34,12 @@ class BackupWorld(GuestWorld):
         self.hung: set[str] = set()
         self.listing_age = 0
 
+    def encrypt(self, storage: str, key: str, exported: str = "") -> None:
+        """Give *storage* a key. A key is one hex digit; the last node has a record of the *exported* one."""
+        for name in ("pve01", "pve02", "pve03"):
+            record = f"exported {exported * 64} {storage}\n" if exported and name == "pve03" else ""
+            self[name].overrides["backup-keys"] = (0, f"{record}{key * 64}  {storage}.enc\n", "")
+
     def attempt(self, node: str, vmid: int | str, status: str, *, age: int = 60, storage: str = "pbs") -> None:
         """Add the result of a finished task; *vmid* is ``-`` if the task reached no guest."""
         upid = f"UPID:{node}:00000BAD:00001234:{POLLED - age - 5:08X}:vzdump::root@pam:"
@@ -44,7 +51,7 @@ class BackupWorld(GuestWorld):
 
     def backup_facts(self) -> ClusterFacts:
         """Read what the checks of backups need."""
-        return self.listing(BACKUP_JOBS, BACKUP_TASKS, BACKUP_LIST)
+        return self.listing(BACKUP_JOBS, BACKUP_TASKS, BACKUP_LIST, BACKUP_KEYS)
 
     def _backup_jobs(self, _node: WorldNode) -> tuple[int, str, str]:
         return 0, "".join(f"job {name};{options};" for name, options in self.jobs.items()).replace(";", "\n"), ""

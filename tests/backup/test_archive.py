@@ -1,0 +1,191 @@
+"""One downloaded file restores every node, and a file that cannot be used gives one clear error."""
+
+from __future__ import annotations
+
+import gzip
+import hashlib
+import io
+import json
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from pvefleet.backup import encryption
+from pvefleet.backup.archive import read_archive
+from pvefleet.backup.command import backup
+from pvefleet.backup.contents import INTERFACES, BackupFile, HostFiles, Nic
+from pvefleet.backup.open_command import open_backup, passphrase_source
+from pvefleet.backup.report import BackupReport
+from pvefleet.core.errors import ExitCode, UsageError
+from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT
+from pvefleet.facts import offline
+from tests.support.config_backups import PBS_KEY, fleet_of, install
+from tests.support.disk import SECRET, STORAGE
+from tests.support.presented import present
+
+RELEASED = Path(__file__).parents[1] / "fixtures/released"
+HOST_KEY = "etc/ssh/ssh_host_ed25519_key"
+
+
+def passphrase() -> bytes:
+    return b"correct horse"
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """pve01 and pve02 form a cluster, in which pve02 has the newer database. pve09 belongs to another cluster."""
+    directory = tmp_path_factory.mktemp("site")
+    install(directory / "pve01")
+    install(directory / "pve02", changes=1)
+    install(directory / "pve09", authkey=b"another key", changes=5)
+    (directory / "passphrase").write_bytes(passphrase() + b"\r\n")
+    return directory
+
+
+@pytest.fixture(scope="module")
+def plain(site: Path) -> BackupReport:
+    report = backup(fleet_of(site, "pve01", "pve02", "pve09"), to=str(site / "plain"), with_secrets=False)
+    assert not (site / "pve01/var/lib/pvefleet/exported-keys").exists()
+    return report
+
+
+@pytest.fixture(scope="module")
+def encrypted(site: Path, plain: BackupReport) -> Path:
+    fleet = fleet_of(site, "pve01", "pve02")
+    report = backup(fleet, to=str(site / "secret"), with_secrets=False, passphrase_file=str(site / "passphrase"))
+    assert report.exit_code is ExitCode.OK, report
+    return Path(report.nodes[0].fetched)
+
+
+def test_one_file_has_the_host_files_and_secrets_of_every_member(encrypted: Path) -> None:
+    opened = open_backup(str(encrypted), passphrase)
+
+    assert (opened.node, sorted(opened.hosts), opened.missing_secrets_of("pve02")) == ("pve01", ["pve01", "pve02"], ())
+    assert opened.database is not None
+    assert opened.pve_files["priv/storage/pbs.enc"] == PBS_KEY
+    assert opened.fingerprint.authkey == hashlib.sha256(SECRET).hexdigest()
+    peer = opened.hosts["pve02"]
+    assert peer.files[HOST_KEY] == BackupFile(SECRET + b"pve02", 0o600)
+    assert {"etc/fstab", "usr/local/lib/systemd/network/50-pve-nic0.link", "layout/mounts.txt"} <= peer.files.keys()
+    assert (peer.links, peer.has_host_settings) == ({"etc/modules": "/etc/pve/modules"}, True)
+    assert SECRET.decode() not in repr(opened)
+
+
+def test_download_with_secrets_records_the_exported_key_on_each_node(site: Path, encrypted: Path) -> None:
+    for node in ("pve01", "pve02"):
+        record = (site / node / "var/lib/pvefleet/exported-keys").read_text()
+        assert record == f"{hashlib.sha256(PBS_KEY).hexdigest()} pbs\n"
+
+
+def test_download_without_secrets_says_what_a_restore_lacks(plain: BackupReport) -> None:
+    file = Path(plain.nodes[0].fetched)
+    opened = open_backup(str(file), passphrase)
+    present(plain, as_json=False, out=(out := io.StringIO()), width=400)
+
+    assert SECRET not in gzip.decompress(file.read_bytes())
+    assert set(opened.missing_secrets_of("pve02")) == {
+        *("config.db", "etc/corosync/authkey", "etc/pve/priv/storage/pbs.enc", HOST_KEY)
+    }
+    assert "the corosync key, the encryption keys of backup storages, SSH host keys" in out.getvalue()
+
+
+def test_file_has_nothing_from_another_cluster(plain: BackupReport) -> None:
+    assert [row.peers for row in plain.nodes] == [("pve02",), ("pve01",), ()]
+
+
+def test_directory_of_a_run_gives_the_newest_database_of_the_nodes_cluster(plain: BackupReport) -> None:
+    file = Path(plain.nodes[0].fetched)
+
+    assert open_backup(str(file), passphrase).nodes_with_newer_database == ("pve02",)
+    assert open_backup(str(file.parent), passphrase, node="pve01").node == "pve02"
+    assert list(open_backup(str(file.parent), passphrase, node="pve09").hosts) == ["pve09"]
+    with pytest.raises(UsageError, match="is not a backup") as raised:
+        open_backup(str(file.parent.parent), passphrase)
+    assert str(file.parent) in raised.value.hint
+
+
+def test_offline_reports_read_a_file_with_peers(plain: BackupReport) -> None:
+    assert offline.load(Path(plain.nodes[0].fetched))[2] == "backup of pve01"
+
+
+@pytest.mark.parametrize("has_library", [True, False])
+def test_wrong_passphrase_and_truncated_file_are_told_apart(
+    encrypted: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_library: bool
+) -> None:
+    if not has_library:
+        monkeypatch.setattr(encryption, "find_spec", lambda _name: None)
+    (tmp_path / "cut").write_bytes(encrypted.read_bytes()[:-101])
+
+    with pytest.raises(UsageError, match="wrong passphrase"):
+        open_backup(str(encrypted), lambda: b"wrong")
+    with pytest.raises(UsageError, match="the file is truncated"):
+        open_backup(str(tmp_path / "cut"), passphrase)
+
+
+def test_archive_is_refused_wherever_it_is_cut(plain: BackupReport) -> None:
+    data = Path(plain.nodes[0].fetched).read_bytes()
+
+    for length in (*range(0, len(data), len(data) // 20), len(data) - 1):
+        with pytest.raises(UsageError, match="truncated"):
+            read_archive(data[:length], "FILE")
+
+
+@pytest.mark.parametrize(
+    ("command", "error"),
+    [
+        ("echo x >>peers/pve02/etc/fstab", "peers/pve02/etc/fstab does not match its checksum"),
+        ("rm etc/pve/storage.cfg", "etc/pve/storage.cfg is missing"),
+        ("echo [] >manifest.json", "manifest.json is not valid"),
+        ('sed -i \'s/"format": 1/"format": 2/\' manifest.json', "created by a newer pvefleet"),
+    ],
+)
+def test_unpacked_backup_is_checked_against_its_manifest(
+    plain: BackupReport, tmp_path: Path, command: str, error: str
+) -> None:
+    subprocess.run(["tar", "-xzf", plain.nodes[0].fetched, "--strip-components=1"], cwd=tmp_path, check=True)
+    assert open_backup(str(tmp_path), passphrase).pve_files["storage.cfg"] == STORAGE
+    subprocess.run(["/bin/sh", "-c", command], cwd=tmp_path, check=True)
+
+    with pytest.raises(UsageError, match=error):
+        open_backup(str(tmp_path), passphrase)
+
+
+@pytest.mark.parametrize("release", ["3c29f6f", "82c1e515"])
+def test_backup_of_an_earlier_release_opens(release: str, tmp_path: Path) -> None:
+    file = shutil.make_archive(str(tmp_path / "pve02"), "gztar", RELEASED / release, "backup")
+
+    opened = open_backup(file, passphrase)
+
+    assert (opened.made_at, opened.database_version) == ("2026-11-21T03:21:04Z", 8)
+    assert (opened.hosts["pve02"].has_host_settings, opened.hosts["pve02"].nics) == (False, None)
+
+
+def test_file_that_reads_back_wrong_is_deleted(site: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pvefleet.backup.store_command.encrypt", lambda data, _key: encryption.encrypt(data, b"other"))
+
+    report = backup(
+        fleet_of(site, "pve09"), to=str(tmp_path), with_secrets=True, passphrase_file=str(site / "passphrase")
+    )
+
+    assert "failed verification" in report.nodes[0].error
+    assert (report.exit_code, list((tmp_path / report.name).iterdir())) == (ExitCode.STOPPED_MIDWAY, [])
+    assert not (site / "pve09/var/lib/pvefleet/exported-keys").exists()
+
+
+@pytest.mark.parametrize("content", [b"", b"\nsecond line", "word".encode("utf-16"), b"x" * 2000])
+def test_unusable_passphrase_file_is_refused(tmp_path: Path, content: bytes) -> None:
+    (tmp_path / "file").write_bytes(content)
+
+    with pytest.raises(UsageError, match="passphrase file"):
+        passphrase_source(interactive=False, file=str(tmp_path / "file"))()
+
+
+def test_member_of_a_bond_has_its_permanent_mac_address() -> None:
+    entry = {"ifname": "nic1", "link_type": "ether", "address": "aa:00", "permaddr": "AA:01", "master": "bond0"}
+    files = {INTERFACES: BackupFile(json.dumps([{"ifname": "lo", "link_type": "loopback"}, entry]).encode())}
+
+    host = HostFiles("pve01", "", UNKNOWN_FINGERPRINT, 1, files, {}, (), {}, True)
+
+    assert host.nics == (Nic("nic1", "aa:01", master="bond0"),)

@@ -1,0 +1,49 @@
+"""Nodes in directories, and real backups of them."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from lab.pve.pmxcfs.memdb import Change, Memdb
+from lab.pve.pmxcfs.store import Store
+from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
+from pvefleet.fleet.environment import Environment
+from pvefleet.fleet.fleet import Fleet
+from tests.support.disk import AUTHORITY, SECRET, STORAGE
+from tests.support.scenarios.backup_command import Disk
+
+PBS_KEY = json.dumps({"data": SECRET.decode()}).encode()
+
+
+def install(root: Path, *, authkey: bytes = SECRET, changes: int = 0) -> None:
+    """Create the files of a node that is named after *root*. *changes* raises the version of its database."""
+    for path, data, mode in (
+        ("etc/corosync/authkey", authkey, 0o400),
+        ("etc/network/interfaces", f"# {root.name}\n".encode(), 0o644),
+        ("usr/local/lib/systemd/network/50-pve-nic0.link", b"[Link]\nName=nic0\n", 0o644),
+        ("etc/fstab", b"proc /proc proc defaults 0 0\n", 0o644),
+        ("etc/ssh/ssh_host_ed25519_key", SECRET + root.name.encode(), 0o600),
+        ("etc/ssh/ssh_host_ed25519_key.pub", b"ssh-ed25519 AAAA\n", 0o644),
+    ):
+        (root / path).parent.mkdir(parents=True, exist_ok=True)
+        (root / path).write_bytes(data)
+        (root / path).chmod(mode)
+    (root / "etc/modules").symlink_to("/etc/pve/modules")
+    tree = Memdb()
+    for directory in ("priv", "priv/storage"):
+        tree.mkdir(directory, 1, 0)
+    files = {"storage.cfg": STORAGE, "pve-root-ca.pem": AUTHORITY, "priv/storage/pbs.enc": PBS_KEY}
+    for path, data in (files | {f"change{number}": b"x" for number in range(changes)}).items():
+        tree.create(path, 1, 0)
+        tree.write(path, 1, 0, data, 0, truncate=True)
+    store = Store(root / "var/lib/pve-cluster/config.db")
+    store.save(Change(put=tuple(tree.entries())))
+    store.close()
+
+
+def fleet_of(directory: Path, *names: str) -> Fleet:
+    """Return a fleet whose nodes have their root directories in *directory*."""
+    entries = tuple(NodeEntry(name, name, "lab", Endpoint("", 0)) for name in names)
+    nodes = tuple(Disk(name, directory / name) for name in names)
+    return Fleet(Environment({}, False), "lab", entries, entries, nodes, Policy())
