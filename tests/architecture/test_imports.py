@@ -127,6 +127,7 @@ NAMED = frozenset(
         *("pvefleet.evidence.bmc", "pvefleet.evidence.liveness_monitor", "pvefleet.evidence.watch"),
         *("pvefleet.agent.black_box_on_node", "pvefleet.agent.single_file"),
         *("pvefleet.backup.encryption", "pvefleet.logs.recording", "pvefleet.evidence.local_probe"),
+        "pvefleet.backup.archive",
     }
 )
 """And those that are called otherwise."""

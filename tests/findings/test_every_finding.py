@@ -940,6 +940,7 @@ CASES = (
     Case("BKP-W-0006", of_backups(backup_rpo_seconds=DAY), backed_up, lambda w: w.attempt("pve01", 100, "no space")),
     Case("BKP-I-0007", of_backups(), backed_up, lambda world: world.hung.add("pbs")),
     Case("BKP-W-0008", of_backups(backup_rpo_seconds=DAY), backed_up, lambda world: world.hung.add("pbs")),
+    Case("BKP-W-0010", of_backups(), backed_up, lambda world: world.encrypt("pbs", "a")),
     Case("BKP-I-0009", of_backups(backup_exempt="vm100"), backed_up, lambda world: world.vm(100, "pve01", name="a")),
 )
 
