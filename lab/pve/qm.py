@@ -1,4 +1,4 @@
-"""`qm`: list, status, create, showcmd, set, suspend, resume, and what `pct` has too."""
+"""`qm`: list, status, create, showcmd, set, suspend, resume, guest cmd, and what `pct` has too."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from .tasks import Task
 
 _DISK = re.compile(r"(?:ide|sata|scsi|virtio|efidisk|tpmstate)\d+")
 _NET = re.compile(r"net\d+")
+_AGENT_PING_SECONDS = 3.0
 
 
 def _qmp_status(vmid: int) -> str:
@@ -82,8 +83,37 @@ def _resume(words: list[str], _options: dict[str, str]) -> int:
     return guest_cli.task(QEMU, "resume", vmid, body)
 
 
+def _guest(words: list[str], _options: dict[str, str]) -> int:
+    """`guest cmd VMID ping`. Other commands of the guest agent are not emulated."""
+    import socket
+
+    usage = "qm guest cmd <vmid> <command>"
+    if words[:1] != ["cmd"] or words[2:] != ["ping"]:
+        raise CommandError(f"400 Parameter verification failed.\n{usage}")
+    vmid = guest_cli.vmid(words[1:2], usage)
+    if "agent" not in guest_cli.load(QEMU, vmid):
+        raise CommandError("No QEMU guest agent configured")
+    if not guests.pid(QEMU, vmid):
+        raise CommandError(f"VM {vmid} is not running")
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.settimeout(_AGENT_PING_SECONDS)
+        try:
+            connection.connect(str(guests.PIDS["qemu"] / f"{vmid}.qga"))
+            connection.sendall(b'{"execute": "guest-ping"}\n')
+            answered = bool(connection.recv(4096))
+        except OSError:
+            answered = False
+    if not answered:
+        raise CommandError("QEMU guest agent is not running")
+    return 0
+
+
 def _create(words: list[str], options: dict[str, str]) -> int:
     vmid = guest_cli.vmid(words, "qm create <vmid> [OPTIONS]")
+    if "archive" in options:
+        from .vzdump import restore
+
+        return restore(QEMU, vmid, options.pop("archive"), options)
     import uuid
 
     cfs.require_quorum()
@@ -91,7 +121,7 @@ def _create(words: list[str], options: dict[str, str]) -> int:
     if owner is not None:
         raise CommandError(f"unable to create VM {vmid} - VM {vmid} already exists on node '{owner}'")
     start = options.pop("start", "0") == "1"
-    for key in ("storage", "force", "unique", "archive", "pool"):
+    for key in ("storage", "force", "unique", "pool"):
         options.pop(key, None)
     config = dict(options)
     for key in sorted(key for key in options if _DISK.fullmatch(key)):
@@ -167,6 +197,7 @@ _COMMANDS = {
     "set": _set,
     "suspend": _suspend,
     "resume": _resume,
+    "guest": _guest,
 }
 
 
