@@ -50,6 +50,12 @@ class UsualAnswers:
     def _held_guests(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "", ""
 
+    def _active_restore_test(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, "", ""
+
+    def _restore_tests(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, "", ""
+
     def _held_run(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "", ""
 
