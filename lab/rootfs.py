@@ -28,6 +28,7 @@ PACKAGES = (
     "nftables",
     "openssl",
     "systemd-sysv",
+    "zstd",
 )
 # The library alone: the package fuse3 would change the mode of the machine's own /dev/fuse.
 FUSE_LIBRARY = {"trixie": "libfuse3-4", "bookworm": "libfuse3-3"}

@@ -59,15 +59,24 @@ def _set(words: list[str], options: dict[str, str]) -> int:
     vmid = guest_cli.vmid(words, "pct set <vmid> [OPTIONS]")
     guest_cli.refuse_locked(LXC, guest_cli.load(LXC, vmid))
     whole = guest_config.load(LXC, vmid)
-    whole.options.update(options)
+    for key in filter(None, re.split(r"[,; ]+", options.pop("delete", ""))):
+        volid = guest_config.volumes(LXC, {key: whole.options.pop(key, "")}).get(key)
+        if volid:
+            spare = next(number for number in range(256) if f"unused{number}" not in whole.options)
+            whole.options[f"unused{spare}"] = volid
+    for key, value in options.items():
+        is_volume = _VOLUME.fullmatch(key)
+        whole.options[key] = guest_cli.allocate(value, vmid, whole.options, container=True) if is_volume else value
     guest_config.save(LXC, vmid, whole)
     return 0
 
 
 def _restore(words: list[str], options: dict[str, str]) -> int:
-    from .vzdump import restore
+    from .restore import restore
 
     usage = "pct restore <vmid> <ostemplate> [OPTIONS]"
+    if "delete" in options:
+        raise CommandError(f"Unknown option: delete\n400 unable to parse option\n{usage}", 2)
     arguments.count(words, usage, least=2)
     return restore(LXC, arguments.vmid(words[0], usage), words[1], options)
 

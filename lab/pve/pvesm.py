@@ -1,4 +1,4 @@
-"""`pvesm`: status, list, path, alloc, free, set, and `import`, by which streams of replication and migration arrive."""
+"""`pvesm`: status, list, path, alloc, free, add, set, extractconfig, and `import` for replication and migration."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from . import arguments, cfs, copies, storage
 from .cfs import CommandError
-from .layout import node_name
+from .layout import ETC_PVE, node_name
 from .storage import Storage, Volume
 from .zfs.store import POOL_BYTES, VOLUME, Store, ZfsError
 from .zfs.values import Values, size
@@ -36,16 +36,20 @@ def active_sizes(storages: dict[str, Storage]) -> dict[str, tuple[int, int]]:
 
 
 def _status(_words: list[str], options: Options) -> int:
+    from .archives import activation_error, has_content
+
     store = Store()
     rows: list[tuple[str, ...]] = []
     for one in storage.read().values():
         if options.get("storage", one.name) != one.name:
             continue
+        if "content" in options and not any(has_content(one, content) for content in options["content"].split(",")):
+            continue
         if not one.is_on(node_name()):
             rows.append((one.name, one.type, "disabled", "0", "0", "0", "N/A"))
             continue
-        if one.options.get("server", "").endswith(_UNREACHABLE):
-            print(f"storage '{one.name}' is not online", file=sys.stderr)
+        if error := activation_error(one):
+            print(error, file=sys.stderr)
             rows.append((one.name, one.type, "inactive", "0", "0", "0", "0.00%"))
             continue
         total, used = _sizes(one, store)
@@ -58,7 +62,7 @@ def _status(_words: list[str], options: Options) -> int:
     return 0
 
 
-def _volumes(one: Storage, store: Store) -> list[tuple[Volume, int]]:
+def volumes_on(one: Storage, store: Store) -> list[tuple[Volume, int]]:
     """The volumes of a storage with their sizes in bytes."""
     if one.is_zfs:
         pool = one.options["pool"]
@@ -86,13 +90,13 @@ def _list(words: list[str], options: Options) -> int:
     if words[0] not in storages:
         raise CommandError(f"storage '{words[0]}' does not exist")
     if options.get("content") == "backup":
-        from . import vzdump
+        from . import archives
 
-        print(vzdump.listing(storages[words[0]], options.get("vmid", "")), end="")
+        print(archives.table(archives.listing(words[0], options.get("vmid", ""))), end="")
         return 0
     found = [
         (one, number)
-        for one, number in _volumes(storages[words[0]], Store())
+        for one, number in volumes_on(storages[words[0]], Store())
         if options.get("vmid", str(one.owner)) == str(one.owner)
     ]
     width = max([5, *(len(one.id) for one, _ in found)])
@@ -112,10 +116,10 @@ def _path(words: list[str], _options: Options) -> int:
 
 
 def _extract_config(words: list[str], _options: Options) -> int:
-    from . import vzdump
+    from . import archives
 
     arguments.count(words, "pvesm extractconfig <volume>", least=1)
-    print(vzdump.configuration(words[0]))
+    print(archives.configuration(words[0]))
     return 0
 
 
@@ -162,6 +166,24 @@ def _import(words: list[str], options: Options) -> int:
     return 0
 
 
+def _add(words: list[str], options: Options) -> int:
+    from . import backup_server
+
+    arguments.count(words, "pvesm add <type> <storage> [OPTIONS]", least=2)
+    storage_type, name = words
+    if name in storage.read():
+        raise CommandError(f"create storage failed: storage ID '{name}' already defined")
+    if "password" in options:
+        cfs.write(backup_server.secret_file(name, "pw"), f"{options.pop('password')}\n")
+    if options.get("encryption-key") == "autogen":
+        options["encryption-key"], key = backup_server.new_key()
+        cfs.write(backup_server.secret_file(name, "enc"), key)
+    file = ETC_PVE / "storage.cfg"
+    section = "".join(f"\t{key} {value}\n" for key, value in options.items())
+    cfs.write(file, f"{cfs.read_once(file).rstrip()}\n\n{storage_type}: {name}\n{section}\n")
+    return 0
+
+
 def _set(words: list[str], options: Options) -> int:
     arguments.count(words, "pvesm set <storage> [OPTIONS]", least=1)
     storage.change(words[0], options)
@@ -176,6 +198,7 @@ _COMMANDS: dict[str, Callable[[list[str], Options], int]] = {
     "alloc": _alloc,
     "free": _free,
     "import": _import,
+    "add": _add,
     "set": _set,
 }
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from . import arguments, cfs
+from .cfs import CommandError
 from .guests import QEMU
-from .vzdump import restore
+from .restore import OWN_OPTIONS, restore
 
 _USAGE = "qmrestore <archive> <vmid> [OPTIONS]"
 
@@ -14,6 +15,8 @@ def main(argv: list[str]) -> int:
 
     def body() -> int:
         words, options = arguments.split(argv)
+        if unknown := sorted(options.keys() - OWN_OPTIONS):
+            raise CommandError(f"Unknown option: {unknown[0]}\n400 unable to parse option\n{_USAGE}", 2)
         arguments.count(words, _USAGE, least=2)
         return restore(QEMU, arguments.vmid(words[1], _USAGE), words[0], options)
 

@@ -1,42 +1,81 @@
-"""`vzdump` to a storage of files, and the way back. An archive has its genuine name, and holds a JSON document.
+"""`vzdump` to a storage of files or to a backup server. Of a container, only top-level files are kept.
 
-The document has the configuration and the content of each disk. Of a container, only top-level files are kept.
-An archive that was appended to is corrupt: its configuration is readable, but a restore fails.
+Without `--compress`, it behaves as if /etc/vzdump.conf had `compress: zstd`. It never prunes, locks or stops a guest.
 """
 
 from __future__ import annotations
 
-import json
 import re
-import time
 from pathlib import Path
-from typing import Any
 
-from . import arguments, cfs, guest_cli, guest_config, guests, storage
+from . import archives, arguments, backup_server, cfs, guest_cli, guest_config, guests, storage
 from .cfs import CommandError
+from .guest_config import GuestConfig, Options
 from .guests import LXC, QEMU, Kind
 from .layout import ETC_PVE, node_name
+from .restore import restore
+from .storage import Storage
 from .tasks import Task
 from .tasks import run as run_task
 
-_FORMATS = {"qemu": "vma.zst", "lxc": "tar.zst"}
-_NAME = re.compile(r"vzdump-(qemu|lxc)-(\d+)-[\d_-]+\.(.+)")
-_SIZE = re.compile(r"size=(\d+)G")
+__all__ = ["main", "restore"]
+
+_EXTENSIONS = {"zstd": "zst", "gzip": "gz", "0": ""}
 
 
-def _archive(kind: Kind, number: int, target: str, task: Task) -> None:
-    config = guest_cli.load(kind, number, 255)
-    if "lock" in config:
-        raise CommandError(f"{kind.word} is locked ({config['lock']})")
-    name = f"vzdump-{kind.name}-{number}-{time.strftime('%Y_%m_%d-%H_%M_%S')}.{_FORMATS[kind.name]}"
-    archive = storage.volume(f"{target}:backup/{name}").path
-    paths = {key: storage.volume(volid).path for key, volid in guest_config.volumes(kind, config).items()}
+def _is_included(kind: Kind, key: str, config: Options) -> bool:
+    properties = config[key].split(",")
+    if kind is LXC:
+        return key == "rootfs" or "backup=1" in properties
+    return "backup=0" not in properties and (key != "efidisk0" or config.get("bios") == "ovmf")
+
+
+def _config_text(kind: Kind, config: Options, included: Options) -> str:
+    omitted = re.compile(r"lock|parent|unused\d+" if kind is QEMU else "lock|parent")
+    text = GuestConfig({key: value for key, value in config.items() if not omitted.fullmatch(key)}).to_text()
+    for key, volid in included.items() if kind is QEMU else ():
+        device = f"drive-{key}-backup" if key == "tpmstate0" else f"drive-{key}"
+        text += f"#qmdump#map:{key}:{device}:{volid.partition(':')[0]}:{'qcow2' if '.qcow2' in volid else 'raw'}:\n"
+    return text
+
+
+def _disks(included: Options) -> archives.Disks:
+    paths = {key: storage.volume(volid).path for key, volid in included.items()}
     files = {(key, "."): path for key, path in paths.items()}
     files |= {(key, file.name): file for key, path in paths.items() for file in path.glob("*")}
-    disks = [(key, name, file.read_bytes().hex()) for (key, name), file in files.items() if file.is_file()]
+    return [(key, name, file.read_bytes().hex()) for (key, name), file in files.items() if file.is_file()]
+
+
+def _notes(template: str, kind: Kind, number: int, config: Options) -> str:
+    name = config.get("name" if kind is QEMU else "hostname", f"{kind.word} {number}")
+    for variable, value in (("guestname", name), ("vmid", str(number)), ("node", node_name())):
+        template = template.replace(f"{{{{{variable}}}}}", value)
+    return template
+
+
+def _archive(kind: Kind, number: int, target: Storage, options: Options, task: Task) -> None:
+    guest_cli.refuse_locked(kind, guest_cli.load(kind, number, 255))
+    config = guest_config.load(kind, number).options
+    volumes = guest_config.volumes(kind, config)
+    included = {key: volid for key, volid in volumes.items() if _is_included(kind, key, config)}
+    notes, protected = _notes(options.get("notes-template", ""), kind, number, config), options.get("protected") == "1"
+    if target.type == "pbs":
+        attributes = {key: value for key, value in (("notes", notes), ("protected", int(protected))) if value}
+        file = backup_server.new_snapshot(target, kind.name, number, attributes)
+    else:
+        name = archives.file_name(kind.name, number, _EXTENSIONS.get(options.get("compress", ""), "zst"))
+        file = storage.Volume(target, f"backup/{name}").path
+        print(f"INFO: creating vzdump archive '{file}'")
+    firewall = ETC_PVE / f"firewall/{number}.fw"
+    disks = _disks(included)
     task.work()
-    archive.parent.mkdir(parents=True, exist_ok=True)
-    archive.write_text(json.dumps({"config": config, "disks": disks}))
+    archives.write(
+        file, _config_text(kind, config, included), firewall.read_text() if firewall.exists() else None, disks
+    )
+    if notes:
+        Path(f"{file}.notes").write_text(notes)
+    if protected:
+        Path(f"{file}.protected").touch()
 
 
 def _dump(words: list[str], options: dict[str, str]) -> int:
@@ -54,10 +93,10 @@ def _dump(words: list[str], options: dict[str, str]) -> int:
     target = options.get("storage", "local")
 
     def body(task: Task) -> None:
-        known = storage.read().get(target)
-        if known is None or not known.is_on(node_name()):
-            reason = "does not exist" if known is None else "is disabled"
-            raise CommandError(f"could not activate storage '{target}': storage '{target}' {reason}")
+        try:
+            known = archives.active_storage(target)
+        except CommandError as error:
+            raise CommandError(f"could not activate storage '{target}': {error}") from None
         command = " ".join(["vzdump", *words, *(f"--{key} {value}" for key, value in options.items())])
         print(f"INFO: starting new backup job: {command}")
         failed = False
@@ -66,7 +105,7 @@ def _dump(words: list[str], options: dict[str, str]) -> int:
                 if number not in kinds:
                     raise CommandError(f"unable to find VM '{number}'")
                 print(f"INFO: Starting Backup of VM {number} ({kinds[number].name})")
-                _archive(kinds[number], number, target, task)
+                _archive(kinds[number], number, known, options, task)
                 print(f"INFO: Finished Backup of VM {number} (00:00:00)")
             except CommandError as error:
                 print(f"ERROR: Backup of VM {number} failed - {error}")
@@ -76,74 +115,6 @@ def _dump(words: list[str], options: dict[str, str]) -> int:
             raise CommandError("job errors")
 
     return run_task("vzdump", str(numbers[0]) if len(numbers) == 1 else "", body, tag="vzdump")
-
-
-def _read(archive: str) -> tuple[dict[str, Any], bool]:
-    """Return the document in an archive, and whether the archive is intact."""
-    file = Path(archive) if archive.startswith("/") else storage.volume(archive).path
-    if not file.is_file():
-        raise CommandError(f"volume '{archive}' does not exist")
-    text = file.read_text()
-    try:
-        document, end = json.JSONDecoder().raw_decode(text)
-    except ValueError:
-        raise CommandError(f"zstd: {file}: unsupported format") from None
-    return document, end == len(text)
-
-
-def configuration(archive: str) -> str:
-    """Return the guest configuration in an archive."""
-    return guests.text(_read(archive)[0]["config"])
-
-
-def restore(kind: Kind, number: int, archive: str, options: dict[str, str]) -> int:
-    """Make a guest of an archive, with new volumes.
-
-    Raises:
-        CommandError: the archive is not there, or a guest of that number is.
-    """
-    cfs.require_quorum()
-    if (owner := guests.owner(number)) is not None:
-        raise CommandError(f"unable to restore {kind.word} {number} - VM {number} already exists on node '{owner}'")
-    kept, is_intact = _read(archive)
-    config = {key: value for key, value in kept["config"].items() if key not in ("parent", "lock")}
-
-    def body(task: Task) -> None:
-        if not is_intact:
-            # Only qmrestore leaves a configuration behind.
-            if kind is QEMU:
-                cfs.write(ETC_PVE / guests.path(kind, number), "memory: 128\n")
-            raise CommandError(f"{archive} : Decoding error (36) : Restored data doesn't match checksum")
-        for key in [key for key, value in config.items() if "-cloudinit" in value]:
-            # The name is fixed, so this fails if the old volume exists.
-            old_storage = config.pop(key).partition(":")[0]
-            config[key] = guest_cli.allocate(
-                f"{options.get('storage', old_storage)}:cloudinit", number, {}, container=False
-            )
-        for key, volid in guest_config.volumes(kind, config).items():
-            size = _SIZE.search(config.pop(key))
-            wish = f"{options.get('storage', volid.partition(':')[0])}:{size[1] if size else 1}"
-            config[key] = guest_cli.allocate(wish, number, config, container=kind is LXC)
-        for key, name, content in kept["disks"]:
-            (storage.volume(config[key].partition(",")[0]).path / name).write_bytes(bytes.fromhex(content))
-        task.work()
-        cfs.write(ETC_PVE / guests.path(kind, number), guests.text(config))
-
-    return guest_cli.task(kind, "restore", number, body)
-
-
-def listing(one: storage.Storage, vmid: str) -> str:
-    """What `pvesm list --content backup` prints of a storage; of one guest, unless *vmid* is empty."""
-    files = sorted(storage.Volume(one, "backup/x").path.parent.glob("vzdump-*")) if one.has_files else []
-    rows = [
-        (f"{one.name}:backup/{file.name}", found[3], file.stat().st_size, found[2])
-        for file in files
-        if (found := _NAME.fullmatch(file.name)) and vmid in ("", found[2])
-    ]
-    width = max([5, *(len(row[0]) for row in rows)])
-    lines = [f"{'Volid':<{width}} {'Format':<7} {'Type':<9} {'Size':>12} VMID"]
-    lines += [f"{volid:<{width}} {form:<7} {'backup':<9} {size:>12} {owner}" for volid, form, size, owner in rows]
-    return "".join(f"{line}\n" for line in lines)
 
 
 def main(argv: list[str]) -> int:

@@ -92,9 +92,9 @@ def test_an_older_backup_replaces_a_bad_one_and_a_failed_node_keeps_its_data(way
         shell(lab, "pve01", "vzdump 201 --storage local && sleep 1 && vzdump 201 --storage local")
         older, newest = shell(lab, "pve01", "ls /var/lib/vz/dump").split()
         old_disk = shell(lab, "pve01", f"ls {SHARED_DIRECTORY}/images/201/*-disk-0.*").strip()
-        shell(lab, "pve01", f"echo x >>/var/lib/vz/dump/{newest} && echo damaged >{old_disk}")
+        shell(lab, "pve01", f"truncate -s -9 /var/lib/vz/dump/{newest} && echo damaged >{old_disk}")
 
-        with pytest.raises(AssertionError, match="Decoding error"):
+        with pytest.raises(AssertionError, match="premature end"):
             recover(cluster, way, RESTORE, "guest=201")
         recover(cluster, way, RESTORE, "guest=201", f"archive=local:backup/{older}", f"storage={SHARED}")
 
