@@ -67,6 +67,8 @@ class GuestMove:
         or_more: whether the loss may exceed ``lost``, because the time of the failure was not stated. Set after the
             move.
         how: how the guest leaves a node that is drained, such as ``live`` or ``short stop``; otherwise empty.
+        backup: the volume ID of the backup that the guest is restored from; otherwise empty. ``copy_age`` is then the
+            age of that backup, and ``source`` is empty if the guest had no configuration.
     """
 
     guest: int
@@ -81,6 +83,7 @@ class GuestMove:
     lost_at_most: int | None = None
     or_more: bool = False
     how: str = ""
+    backup: str = ""
 
 
 @dataclass(frozen=True, slots=True)

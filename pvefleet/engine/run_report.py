@@ -104,7 +104,8 @@ def build_run_report(
         advice, next_command = (*_kept_by_abort(past, lanes), *recovery_notes), recovery_command
     elif current_state is RunState.PARTLY:
         follow_up = procedure.follow_up_notes(premise) if past.acted and all_commands_succeeded(past, lanes) else ()
-        advice, next_command = (*follow_up, *recovery_notes, *alternatives), recovery_command or next_command
+        advice = tuple(dict.fromkeys((*follow_up, *recovery_notes, *alternatives)))
+        next_command = recovery_command or next_command
     elif current_state not in CLOSED:
         advice = (*recovery_notes, *alternatives, *_open_run_advice(header.id, left=bool(left)))
         next_command = next_command if stuck else f"{PROGRAM} run.resume {header.id}"

@@ -24,12 +24,7 @@ _START_SECONDS = 360.0
 STABLE_SECONDS = 5.0
 """Seconds for which all started guests must keep running."""
 
-# Remove the task records of earlier failovers, and eject missing ISO images, which would prevent the start.
-_PREPARE_START = f"""\
-program=$1 id=$2 key=$3
-for old in {FOLDER}/start-"$id"-* {FOLDER}/back-"$id"-* {FOLDER}/take-"$id"-* {FOLDER}/unlock-"$id"-*; do
-  case $old in *-"$id-$key") ;; *) rm -rf "$old" ;; esac
-done
+EJECT_MISSING_MEDIA = """\
 if [ "$program" = qm ]; then
   qm config "$id" | sed -n 's/^\\([a-z]*[0-9]*\\): \\([^,]*:iso\\/[^,]*\\),.*media=cdrom.*/\\1 \\2/p' |
     while read -r drive medium; do
@@ -37,6 +32,15 @@ if [ "$program" = qm ]; then
     done
 fi
 """
+"""Shell code that ejects missing ISO images, which would prevent the start. It needs ``$program`` and ``$id``."""
+
+# Remove the task records of earlier failovers.
+_PREPARE_START = f"""\
+program=$1 id=$2 key=$3
+for old in {FOLDER}/start-"$id"-* {FOLDER}/back-"$id"-* {FOLDER}/take-"$id"-* {FOLDER}/unlock-"$id"-*; do
+  case $old in *-"$id-$key") ;; *) rm -rf "$old" ;; esac
+done
+{EJECT_MISSING_MEDIA}"""
 
 # A queued start can wait for minutes. It is cancelled if the failed node is a member again by then. If the membership
 # cannot be read, the node is not assumed to be offline.

@@ -196,6 +196,9 @@ def accept_flags(report: PlanReport) -> str:
 
 def print_moves(guests: Sequence[GuestMove], console: Console) -> None:
     """Print each guest's target and data loss. Then print why other guests stay, and why each node was rejected."""
+    if any(guest.backup for guest in guests):
+        _print_restores(guests, console)
+        return
     moving = [guest for guest in guests if guest.target or guest.how]
     from_replica = any(guest.copy_age is not None for guest in moving)
     draining = any(guest.how for guest in moving)
@@ -227,6 +230,33 @@ def print_moves(guests: Sequence[GuestMove], console: Console) -> None:
             console.print(Text.assemble((f"{guest.guest} {guest.name}".rstrip() + f" {stays}: ", "bad"), guest.why))
             for other in guest.rejected:
                 console.print(Text(f"      {other}", "unseen"))
+
+
+def _print_restores(guests: Sequence[GuestMove], console: Console) -> None:
+    has_age = any(guest.copy_age is not None for guest in guests)
+    columns = [
+        Column("GUEST", shrink_order=2),
+        Column("FROM", shrink_order=1),
+        Column("TO", shrink_order=1),
+        Column("START"),
+        Column("BACKUP AGE" if has_age else "", right=True),
+        Column("BACKUP", shrink_order=3, below=True),
+    ]
+    rows: list[list[Cell]] = [
+        [
+            f"{guest.guest} {guest.name}".rstrip(),
+            guest.source or "-",
+            guest.target,
+            "yes" if guest.starts else "no",
+            "" if guest.copy_age is None else span(guest.copy_age),
+            guest.backup,
+        ]
+        for guest in guests
+    ]
+    print_rows(columns, rows, console)
+    for guest in guests:
+        if guest.why:
+            print_advice(f"{guest.guest}: ", guest.why, console)
 
 
 def _method(how: str) -> str:

@@ -1,0 +1,105 @@
+"""Findings about restoring guests from backups."""
+
+from pvefleet.findings.kind import Kind
+
+ORIGINAL_MAY_RUN = Kind(
+    "GRS-E-0001",
+    "the guest to restore may still be running",
+    "The original and the restored guest would use the same VMID and addresses. The original must be stopped and have "
+    "no running task, or its node must be confirmed down.",
+    "To restore a copy beside the original, add --as ID. To replace the original, stop it first: "
+    "`pvefleet guest.shutdown {subject}`",
+)
+
+NO_BACKUP = Kind(
+    "GRS-E-0002",
+    "no backup of the guest was found",
+    "No backup storage that could be listed has a backup of this VMID, or all of its backups are newer than --before.",
+    "Check that the backup storage is enabled and active. List the backups: `pvefleet guest.backups {subject}`",
+)
+
+BACKUP_UNREADABLE = Kind(
+    "GRS-E-0003",
+    "the backup is damaged or cannot be read",
+    "The guest's configuration could not be extracted from the backup, or the backup has failed its verification on "
+    "Proxmox Backup Server.",
+    "Choose an older backup with --before. List the backups: `pvefleet guest.backups {subject}`",
+)
+
+KEY_MISSING = Kind(
+    "GRS-E-0004",
+    "the encryption key of the backup is missing",
+    "The backup is encrypted, and the storage has no key or a different one. Without the key, the backup cannot be "
+    "restored.",
+    "Copy the key from your export, or from a cluster backup with secrets, to {file}. Then check the backups: "
+    "`pvefleet guest.backups {subject}`",
+)
+
+VMID_IN_USE = Kind(
+    "GRS-E-0005",
+    "the VMID for the copy is in use",
+    "A guest has this VMID, or a former guest has left volumes, an HA resource or a replication job that the copy "
+    "would inherit.",
+    "Pass another VMID to --as. List the VMIDs that are in use: `pvefleet guest.list`",
+)
+
+NO_TARGET = Kind(
+    "GRS-E-0006",
+    "no node can restore the backup",
+    "The target node must be quorate, be able to read the backup, and have an active storage for each disk. A backup "
+    "from another cluster often names storages that do not exist here.",
+    "Choose a storage with --storage, or a node with --to. Show which nodes can read the backup: "
+    "`pvefleet guest.backups {subject}`",
+)
+
+BACKUP_OF_OTHER_GUEST = Kind(
+    "GRS-W-0010",
+    "the backup may belong to a different guest",
+    "The backup has the guest's VMID, but a different type, SMBIOS UUID, MAC address or name. The VMID was reused, or "
+    "another cluster writes to the same backup storage.",
+    "Choose another backup with --before, or restore this one under a new VMID with --as. If it is the right backup, "
+    "add --accept GRS-W-0010:{subject}=REASON. List the backups: `pvefleet guest.backups {subject}`",
+    acceptable=True,
+    per_subject=True,
+)
+
+TARGET_STORAGE_FULL = Kind(
+    "GRS-W-0011",
+    "the target storage is too full for the restored disks",
+    "The old disks are kept, so the restored disks need additional space. Thick storage needs their full size, and "
+    "thin storage at least the size of the backup. A full thin pool also stops the other guests on it.",
+    "Free some space, or choose another storage with --storage. If the data will fit, add "
+    "--accept GRS-W-0011:{subject}=REASON. Check the usage on {node}: `pvesm status`",
+    acceptable=True,
+)
+
+BACKUP_STORAGE_UNLISTED = Kind(
+    "GRS-W-0012",
+    "a backup storage could not be listed",
+    "The storage may hold newer backups than those in the plan.",
+    "Repair the storage, or accept the risk. Show the backups that were found: `pvefleet guest.backups`",
+    acceptable=True,
+)
+
+MEMBER_NOT_CHECKED = Kind(
+    "GRS-W-0013",
+    "a cluster member is unreachable during a restore",
+    "The node may be running one of the guests, and may have newer backups or replicas.",
+    "Restore access to the node, or accept the risk. Check the nodes: `pvefleet cluster.nodes`",
+    acceptable=True,
+)
+
+REPLICA_IS_NEWER = Kind(
+    "GRS-W-0014",
+    "a replica is newer than the backup",
+    "Starting the guest from its replica loses less data, unless the replica has the same damage as the original. The "
+    "restore renames the replica's volumes and keeps them.",
+    "To start the guest from the replica instead: `pvefleet guest.switchover {subject} {node} --plan`",
+)
+
+DELETED_GUESTS_SKIPPED = Kind(
+    "GRS-I-0020",
+    "deleted guests are not selected",
+    "A guest without a configuration is restored only if the selector names its VMID, alone or in a range.",
+    "To restore them too: `pvefleet guest.restore {guests} --plan`",
+)

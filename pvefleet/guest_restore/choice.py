@@ -1,0 +1,185 @@
+"""Select the guests to restore, and choose a backup for each."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+from parsers.guest_conf import GuestConf, Options
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.archive_configs import ArchiveConfig, ArchiveDisk
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.observation import Seen
+from pvefleet.facts.restore_points import RESTORE_POINTS, Verification
+from pvefleet.findings.guest_restore import (
+    BACKUP_STORAGE_UNLISTED,
+    BACKUP_UNREADABLE,
+    DELETED_GUESTS_SKIPPED,
+    KEY_MISSING,
+    NO_BACKUP,
+)
+from pvefleet.guest_restore.options import RestoreOptions, format_time
+from pvefleet.guests import hold
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.listing import selector_scope
+from pvefleet.guests.restore_points import KeyState, RestorePoint, restore_points
+from pvefleet.guests.selector import Candidate, TermKind, parse, select
+
+READS = frozenset({GUESTS, GUEST_CONFIGS, RESTORE_POINTS}) | hold.READS
+
+# Run journals are copied to every node and workstation, so they get no free text, in which passwords are common.
+_PLANNING_OPTION = re.compile(
+    r"(?:ide|sata|scsi|virtio|efidisk|tpmstate|mp|net|hostpci|usb|serial|parallel|virtiofs|dev)\d+|rootfs|name|hostname"
+    r"|memory|cores|sockets|cpu|machine|startup|onboot|template|smbios1|hookscript|cicustom"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class ChosenBackup:
+    """The backup from which a guest is restored. Run journals store these fields.
+
+    Attributes:
+        taken: the start of the backup, in seconds since the epoch.
+        size: the size of the backup in bytes.
+        nodes: the nodes that can read the backup.
+        is_file: the backup is a vzdump file, which a node can read through to verify it.
+        previous: when the next older backup was taken; None if there is none.
+        options: the options of the backed-up configuration that a plan needs.
+    """
+
+    volid: str
+    vmid: int
+    type: str
+    taken: int
+    size: int
+    nodes: tuple[str, ...]
+    is_file: bool = True
+    previous: int | None = None
+    options: Options = ()
+    disks: tuple[ArchiveDisk, ...] = ()
+
+    @property
+    def config(self) -> ArchiveConfig:
+        """The configuration in the backup, reduced to :attr:`options`."""
+        return ArchiveConfig(self.type, GuestConf("", self.options, (), ()), self.disks)
+
+
+@dataclass(frozen=True, slots=True)
+class Choice:
+    """The result of the search for backups. Run journals store these fields.
+
+    Attributes:
+        unusable: a finding for each selected guest without a usable backup. Its subject is the VMID.
+        remarks: the findings about the search as a whole.
+    """
+
+    backups: tuple[ChosenBackup, ...] = ()
+    unusable: tuple[Finding, ...] = ()
+    remarks: tuple[Finding, ...] = ()
+
+
+def selected_vmids(facts: ClusterFacts, options: RestoreOptions) -> tuple[int, ...]:
+    """Return the guests that the options select. A deleted guest counts if it is named by its VMID, or is held."""
+    inventory, selector, held = guest_inventory(facts), parse(options.guests), hold.held_guests(facts)
+    if not inventory.known or (options.held and held is None):
+        raise Refused("no node returned the list of guests and their holds", hint=f"{PROGRAM} cluster.status")
+    ranges = [term for term in selector.terms if term.kind is TermKind.RANGE]
+    named = {vmid for vmid in restore_points(facts).by_vmid if any(term.first <= vmid <= term.last for term in ranges)}
+    named |= {term.first for term in ranges if term.first == term.last and not term.excludes}
+    nodes = {guest.vmid: guest.node for guest in inventory.guests}
+    deleted = [Candidate(vmid, "", "", False, frozenset(), "") for vmid in {*named, *(held or ())} - nodes.keys()]
+    scope = selector_scope(facts, inventory)
+    vmids = select(selector, replace(scope, guests=(*scope.guests, *deleted))).vmids
+    return tuple(
+        vmid
+        for vmid in vmids
+        if (not options.held or vmid in (held or ())) and (not options.on or nodes.get(vmid) in (*options.on, None))
+    )
+
+
+def newest_points(facts: ClusterFacts, vmids: Sequence[int], before: int | None) -> dict[int, RestorePoint]:
+    """Return each guest's newest restore point before a time. A guest without one is omitted."""
+    by_vmid = restore_points(facts).by_vmid
+    found = {
+        vmid: next((point for point in by_vmid.get(vmid, ()) if before is None or point.taken < before), None)
+        for vmid in vmids
+    }
+    return {vmid: point for vmid, point in found.items() if point is not None}
+
+
+def choose_backups(
+    facts: ClusterFacts,
+    options: RestoreOptions,
+    vmids: Sequence[int],
+    configs: Mapping[RestorePoint, Seen[ArchiveConfig]],
+) -> Choice:
+    """Return the backups of *vmids*. *configs* covers those of :func:`newest_points` that do not lack their key."""
+    points, by_vmid = newest_points(facts, vmids, options.before), restore_points(facts).by_vmid
+    backups, unusable = [], []
+    for vmid in vmids:
+        if (point := points.get(vmid)) is None:
+            unusable.append(_no_backup_finding(vmid, by_vmid.get(vmid, ()), options))
+            continue
+        previous = next((older.taken for older in by_vmid[vmid] if older.taken < point.taken), None)
+        if point.lacks_key:
+            state = "is missing" if point.key_state is KeyState.MISSING else "holds a different key"
+            message = f"cannot restore guest {vmid}: {point.volid} is encrypted, and {point.key_file} {state}"
+            unusable.append(KEY_MISSING.finding(str(vmid), message, file=point.key_file))
+        elif point.verification is Verification.FAILED:
+            unusable.append(_unreadable_finding(point, "has failed its verification", previous, options))
+        elif (config := configs[point].value) is None:
+            problem = configs[point].problem
+            cause = f"cannot be read: {problem.message if problem else 'no output'}"
+            unusable.append(_unreadable_finding(point, cause, previous, options))
+        else:
+            backups.append(_chosen(point, config, previous))
+    return Choice(tuple(backups), tuple(unusable), tuple(_remarks(facts, options, vmids)))
+
+
+def _chosen(point: RestorePoint, config: ArchiveConfig, previous: int | None) -> ChosenBackup:
+    return ChosenBackup(
+        volid=point.volid,
+        vmid=point.vmid,
+        type=point.type,
+        taken=point.taken,
+        size=point.size,
+        nodes=point.nodes,
+        is_file="/vzdump-" in point.volid,
+        previous=previous,
+        options=tuple(option for option in config.conf.options if _PLANNING_OPTION.fullmatch(option[0])),
+        disks=config.disks,
+    )
+
+
+def _no_backup_finding(vmid: int, points: Sequence[RestorePoint], options: RestoreOptions) -> Finding:
+    cause = "no backup was found"
+    if points and options.before is not None:
+        cause += f" before {format_time(options.before)}; the oldest is from {format_time(points[-1].taken)}"
+    return NO_BACKUP.finding(str(vmid), f"cannot restore guest {vmid}: {cause}")
+
+
+def _unreadable_finding(point: RestorePoint, cause: str, previous: int | None, options: RestoreOptions) -> Finding:
+    message = f"cannot restore guest {point.vmid}: {point.volid} {cause}"
+    if previous is None:
+        fix = "The guest has no older backup. Check the backup storages: `pvefleet guest.backups {subject}`"
+    else:
+        fix = f"Restore the previous backup, from {format_time(previous)}: `pvefleet guest.restore {{arguments}}`"
+    arguments = options.arguments_for(point.vmid, before=point.taken)
+    return BACKUP_UNREADABLE.finding(str(point.vmid), message, fix=fix, arguments=arguments)
+
+
+def _remarks(facts: ClusterFacts, options: RestoreOptions, vmids: Sequence[int]) -> Iterator[Finding]:
+    points, responding = restore_points(facts), {node.name for node in facts.responding_nodes}
+    for gap in points.gaps if vmids else ():
+        if gap.node in responding:
+            yield BACKUP_STORAGE_UNLISTED.finding(gap.storage or gap.node, f"newer backups may exist: {gap.reason}")
+    skipped = sorted(points.by_vmid.keys() - {*vmids, *(guest.vmid for guest in guest_inventory(facts).guests)})
+    if skipped and not options.held and parse(options.guests).has_term(TermKind.ALL):
+        message = f"deleted guests have backups, but are restored only if you name their VMIDs: {listed(skipped)}"
+        yield DELETED_GUESTS_SKIPPED.finding(facts.cluster or "cluster", message, guests=",".join(map(str, skipped)))

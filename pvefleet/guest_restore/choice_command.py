@@ -1,0 +1,22 @@
+"""Search the cluster for the backups that ``guest.restore`` will use."""
+
+from __future__ import annotations
+
+from pvefleet.core.errors import UsageError
+from pvefleet.core.formatting import count
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.guest_restore.archive_command import read_archive_configs
+from pvefleet.guest_restore.choice import READS, Choice, choose_backups, newest_points, selected_vmids
+from pvefleet.guest_restore.options import RestoreOptions
+
+
+def find_backups(fleet: Fleet, options: RestoreOptions) -> tuple[ClusterFacts, Choice]:
+    """List the backups, choose one for each selected guest, and read its configuration. Also return the poll."""
+    facts = fleet.facts(*READS)
+    vmids = selected_vmids(facts, options)
+    if options.as_id is not None and len(vmids) != 1:
+        raise UsageError(f"--as needs exactly one guest, but {options.guests!r} selects {count(len(vmids), 'guest')}")
+    points = newest_points(facts, vmids, options.before).values()
+    configs = read_archive_configs(fleet, (point for point in points if not point.lacks_key))
+    return facts, choose_backups(facts, options, vmids, configs)

@@ -1,0 +1,88 @@
+"""``guest.restore``: validate the options, find the backups and build the procedure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+
+from pvefleet.core.errors import UsageError
+from pvefleet.evidence.command import parse_off_statements
+from pvefleet.failover.command import listed_node
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.guest_restore.choice_command import find_backups
+from pvefleet.guest_restore.options import RestoreOptions, Start
+from pvefleet.guest_restore.procedure import RestoreGuests
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.selector import parse
+
+_VMID = re.compile(r"[1-9][0-9]{2,8}")
+_STORAGE = re.compile(r"[A-Za-z][A-Za-z0-9._-]*")
+_TIME_OF_DAY = re.compile(r"[0-9]{2}:[0-9]{2}(?::[0-9]{2})?")
+_DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
+_MAX_PARALLEL = 64
+
+
+def parse_options(
+    fleet: Fleet,
+    guests: str,
+    *,
+    before: str,
+    to: str,
+    storage: str,
+    as_id: str,
+    start: str,
+    parallel: str,
+    held: bool,
+    off: Sequence[str],
+) -> RestoreOptions:
+    """Return the options as typed on the command line. Raise UsageError for an invalid one."""
+    parse(guests)
+    if as_id and not _VMID.fullmatch(as_id):
+        raise UsageError(f"--as {as_id} is not a valid VMID", hint="use a number from 100 to 999999999")
+    if storage and not _STORAGE.fullmatch(storage):
+        raise UsageError(f"--storage {storage} is not a valid storage ID")
+    if start not in set(Start):
+        raise UsageError(f"invalid value {start!r} for --start; use one of: {', '.join(Start)}")
+    if not (parallel.isascii() and parallel.isdecimal() and 1 <= int(parallel) <= _MAX_PARALLEL):
+        raise UsageError(f"invalid value {parallel!r} for --parallel; use a number from 1 to {_MAX_PARALLEL}")
+    return RestoreOptions(
+        guests=guests,
+        before=parse_time(before, now=fleet.environment.clock()) if before else None,
+        to=listed_node(fleet, "to", to) if to else "",
+        storage=storage,
+        as_id=int(as_id) if as_id else None,
+        start=Start(start),
+        parallel=int(parallel),
+        held=held,
+        off=parse_off_statements(fleet, off),
+        on=fleet.selected_node_names,
+    )
+
+
+def parse_time(text: str, *, now: float) -> int:
+    """Return the Unix time of ``--before``. Without a zone the time is local, and without a date it is the latest."""
+    try:
+        if _TIME_OF_DAY.fullmatch(text):
+            moment = datetime.fromisoformat(f"{datetime.fromtimestamp(now).date()} {text}")
+            return int((moment if moment.timestamp() <= now else moment - timedelta(days=1)).timestamp())
+        if _DATE.match(text):
+            return int(datetime.fromisoformat(text).timestamp())
+    except (ValueError, OverflowError):
+        pass
+    raise UsageError(
+        f"--before {text} is not a valid time",
+        hint="for example: --before 03:10, --before 2026-11-18 or --before '2026-11-18 03:10'",
+    )
+
+
+def restore(fleet: Fleet, options: RestoreOptions) -> RestoreGuests:
+    """Return the procedure that restores the selected guests."""
+    facts, choice = find_backups(fleet, options)
+    vmids = {backup.vmid for backup in choice.backups}
+    if options.as_id in vmids:
+        raise UsageError(f"--as {options.as_id} is the guest's own VMID", hint="to replace the guest, omit --as")
+    down = {guest.node for guest in guest_inventory(facts).guests if guest.vmid in vmids and guest.owner_down}
+    listed = {entry.name for entry in fleet.entries}
+    key = "".join(filter(str.isdigit, fleet.environment.timestamp()))
+    return RestoreGuests(options, choice, key, tuple(sorted(down & listed)))

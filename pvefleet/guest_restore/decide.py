@@ -1,0 +1,223 @@
+"""Decide what a restore does with each guest, or why it excludes the guest."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, field, replace
+
+from pvefleet.cluster.run import GuestMove
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.archive_configs import ArchiveDisk, DiskContent
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.findings.guest_restore import TARGET_STORAGE_FULL, VMID_IN_USE
+from pvefleet.guest_restore import checks, originals
+from pvefleet.guest_restore.choice import Choice, ChosenBackup
+from pvefleet.guest_restore.options import RestoreOptions, Start
+from pvefleet.guest_restore.placement import Placement, Placer, needs_after_restore, target_storage
+from pvefleet.guest_restore.premise import OldConfig, RestoredGuest
+from pvefleet.guests import hold
+from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.needs import Needs, needs_from_config
+from pvefleet.guests.replication_coverage import REPLICABLE, is_shared
+from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.guests.storages import storages_of
+from pvefleet.guests.unreplicated_data import pool_of
+
+_RUNNING_STATES = ("started", "enabled")
+_LACKING = {
+    DiskContent.DROPPED: "is left out; an old volume that the node can access becomes an unused disk",
+    DiskContent.EMPTY: "is restored empty",
+    DiskContent.REFERENCED: "still refers to {volume}",
+}
+
+
+@dataclass(slots=True)
+class Decision:
+    """The outcome for all guests, in startup order. *blocked* has the finding that excludes each of the others."""
+
+    guests: list[RestoredGuest] = field(default_factory=list)
+    rows: list[GuestMove] = field(default_factory=list)
+    findings: list[Finding] = field(default_factory=list)
+    blocked: dict[int, Finding] = field(default_factory=dict)
+
+
+def decide_restore(
+    facts: ClusterFacts, options: RestoreOptions, choice: Choice, *, key: str, accepted: Collection[str] = ()
+) -> Decision:
+    """Return the decision. *accepted* risks are ``CODE:SUBJECT``, and remain among the findings."""
+    planner = _Planner(facts, options, key, accepted)
+    decision = planner.decision
+    decision.findings += choice.unusable
+    decision.blocked |= {int(finding.subject): finding for finding in choice.unusable}
+    guests = [(needs_after_restore(backup, planner.storages), backup) for backup in choice.backups]
+    for needs, backup in sorted(guests, key=lambda pair: _start_order(pair[0])):
+        planner.add(backup, needs)
+    return decision
+
+
+def _start_order(guest: Needs) -> tuple[bool, int, int]:
+    return guest.startup.order is None, guest.startup.order or 0, guest.vmid
+
+
+def restore_row(guest: RestoredGuest, backup: ChosenBackup) -> GuestMove:
+    """Return the guest's row in a report."""
+    source = guest.old.node if guest.old else ""
+    return GuestMove(
+        guest.vmid, backup.config.name, source, guest.node, None, None, guest.start, "", (), backup=backup.volid
+    )
+
+
+def lacking_disk_note(disk: ArchiveDisk) -> str:
+    """Return what becomes of a disk that is not in the backup."""
+    return f"{disk.key} is not in the backup and {_LACKING[disk.content].format(volume=disk.volume)}"
+
+
+class _Planner:
+    def __init__(self, facts: ClusterFacts, options: RestoreOptions, key: str, accepted: Collection[str]) -> None:
+        view, held, nodes = cached_replication_view(facts), hold.held_guests(facts), checks.cluster_nodes(facts)
+        hint = f"{PROGRAM} cluster.status"
+        if not checks.writable_nodes(facts):
+            raise Refused("cannot restore guests: no reachable node is quorate and can write to /etc/pve", hint=hint)
+        if checks.owners(facts) is None:
+            raise Refused("cannot restore guests: the nodes do not agree on which node owns each guest", hint=hint)
+        has_ha = any(node.guests and node.guests.ha.value is not None for node in nodes)
+        if view.storages is None or view.file is None or held is None or not has_ha:
+            unread = "the storages, replication jobs, HA resources or held guests"
+            raise Refused(f"cannot restore guests: {unread} could not be read", hint=f"{PROGRAM} cluster.check")
+        self._facts, self._options, self._key, self._accepted = facts, options, key, accepted
+        self._view, self._held, self.storages = view, held, view.storages
+        self._guests = {guest.vmid: guest for guest in guest_inventory(facts).guests}
+        self._placer = Placer(facts, self.storages, to=options.to, storage=options.storage)
+        self.decision = Decision()
+
+    def add(self, backup: ChosenBackup, needs: Needs) -> None:
+        """Plan one guest, or record why it is excluded."""
+        facts, vmid = self._facts, self._options.as_id or backup.vmid
+        existing, is_copy = self._guests.get(vmid), vmid != backup.vmid
+        receipts = (f"restored-{vmid}-{self._key}",)
+        is_restored = existing is not None and checks.has_receipt(facts, node=existing.node, receipts=receipts).met
+        if not is_restored and any(self._blocks(backup, finding) for finding in self._obstacles(backup, vmid)):
+            return
+        start = self._starts(vmid, needs, existing, is_copy=is_copy)
+        if existing and is_restored:
+            placement = Placement(existing.node)
+        else:
+            allow_full = f"{TARGET_STORAGE_FULL}:{backup.vmid}" in self._accepted
+            home = self._guests[backup.vmid].node if backup.vmid in self._guests else ""
+            placement = self._placer.place(backup, home=home, start=start, allow_full=allow_full)
+        if self._blocks(backup, placement.finding):
+            return
+        used = {target_storage(disk, self._options.storage) for disk in backup.disks if disk.is_allocated}
+        guest = RestoredGuest(
+            vmid=vmid,
+            original=backup.vmid,
+            type=backup.type,
+            node=placement.node,
+            shared=tuple(sorted(name for name in used if name in self.storages and is_shared(self.storages[name]))),
+            start=start and not placement.start_problem,
+            order=needs.startup.order,
+            pause=needs.startup.pause,
+            media=needs.media,
+            is_restored=is_restored,
+        )
+        if not is_copy:
+            guest = self._with_hold(guest if is_restored else self._with_original(guest, backup, existing))
+        if not (is_copy or is_restored) and (newer := originals.newer_replica_finding(facts, backup, existing)):
+            self.decision.findings.append(newer)
+        age = max(0, int(self._view.clock) - backup.taken)
+        notes = "; ".join(self._notes(guest, backup, placement))
+        self.decision.guests.append(guest)
+        self.decision.rows.append(replace(restore_row(guest, backup), copy_age=age, why=notes))
+
+    def _obstacles(self, backup: ChosenBackup, vmid: int) -> Iterator[Finding | None]:
+        if vmid == backup.vmid:
+            existing = self._guests.get(vmid)
+            yield originals.running_finding(self._facts, vmid, existing)
+            yield originals.identity_finding(backup, existing) if existing else None
+        elif use := originals.use_of_vmid(self._facts, vmid):
+            yield VMID_IN_USE.finding(str(vmid), f"cannot restore guest {backup.vmid} as {vmid}: {use}")
+
+    def _blocks(self, backup: ChosenBackup, finding: Finding | None) -> bool:
+        """Record a finding, and return whether it excludes the guest."""
+        if finding is None:
+            return False
+        self.decision.findings.append(finding)
+        if f"{finding.code}:{finding.subject}" in self._accepted:
+            return False
+        self.decision.blocked[backup.vmid] = finding
+        return True
+
+    def _ha_state(self, vmid: int) -> str:
+        """Return the HA state that the guest has after its release; empty if HA does not manage it."""
+        state = originals.ha_states(self._facts).get(vmid, "")
+        if state != "ignored":
+            return state
+        return self._held[vmid].ha_state if vmid in self._held else ""
+
+    def _starts(self, vmid: int, needs: Needs, existing: Guest | None, *, is_copy: bool) -> bool:
+        policy = self._options.start
+        if needs.template or policy is Start.NONE:
+            return False
+        if policy is Start.ALL or is_copy:
+            return policy is Start.ALL
+        if state := self._ha_state(vmid):
+            return state in _RUNNING_STATES
+        if needs.onboot or (vmid in self._held and self._held[vmid].onboot):
+            return True
+        return bool(existing and existing.conf and needs_from_config(vmid, existing.type, existing.conf, {}).onboot)
+
+    def _with_original(self, guest: RestoredGuest, backup: ChosenBackup, existing: Guest | None) -> RestoredGuest:
+        volumes = originals.volumes_to_rename(
+            self._facts, backup, target=guest.node, key=self._key, storages=self.storages
+        )
+        if existing is None:
+            return replace(guest, volumes=volumes)
+        pve_name = next((node.pve_name for node in self._facts.nodes if node.name == existing.node), existing.node)
+        old = OldConfig(existing.node, pve_name, existing.type, existing.owner_down)
+        used = storages_of(existing.conf) if existing.conf else frozenset[str]()
+        others = sorted(name for name in used if name in self.storages and self.storages[name].type != REPLICABLE)
+        return replace(guest, volumes=volumes, old=old, other_storages=tuple(others))
+
+    def _with_hold(self, guest: RestoredGuest) -> RestoredGuest:
+        held, state = self._held.get(guest.vmid), self._ha_state(guest.vmid)
+        jobs = [job for job in self._view.jobs if job.guest == guest.vmid]
+        # The operator may have enabled something since the hold was recorded.
+        is_active = originals.ha_states(self._facts).get(guest.vmid, "ignored") != "ignored"
+        is_active |= any(not job.disabled for job in jobs)
+        needs_hold = not guest.is_restored and (is_active or (not held.complete if held else guest.old is not None))
+        # A node that was not read may have old volumes, which a replication run or an HA migration would delete.
+        unread = [
+            job
+            for job in jobs
+            if (peer := job.source if job.target == guest.node else job.target) and pool_of(self._facts, peer) is None
+        ]
+        keep = [job.id for job in unread if not job.disabled or (held and job.id in held.replication_jobs)]
+        if state and (unread or (state in _RUNNING_STATES and not guest.start)):
+            keep.append(hold.KEEP_HA)
+        return replace(
+            guest,
+            needs_hold=needs_hold,
+            needs_release=needs_hold or held is not None,
+            keep_held=tuple(keep),
+            enables_ha=bool(state) and state not in _RUNNING_STATES and guest.start and not unread,
+        )
+
+    def _notes(self, guest: RestoredGuest, backup: ChosenBackup, placement: Placement) -> Iterator[str]:
+        if guest.is_restored:
+            yield "already restored"
+        elif guest.vmid != guest.original:
+            yield f"a copy of guest {guest.original}, with new MAC addresses but the same IP addresses"
+        yield from map(lacking_disk_note, backup.config.lacking)
+        if placement.tight and not placement.finding:
+            yield f"the disks' full size exceeds the free space on storage {listed(placement.tight)}"
+        if placement.start_problem:
+            yield f"not started: {placement.start_problem}"
+        if jobs := [job for job in guest.keep_held if job != hold.KEEP_HA]:
+            yield f"replication job {listed(jobs)} stays disabled, to protect old volumes on an unreachable node"
+        if hold.KEEP_HA in guest.keep_held:
+            yield "the HA resource stays ignored"
+        if guest.enables_ha:
+            yield "the HA state becomes started"

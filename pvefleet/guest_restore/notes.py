@@ -1,0 +1,68 @@
+"""What the report of a restore tells the operator: where the originals are, and what remains to do."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from pvefleet.core.formatting import listed
+from pvefleet.core.program import PROGRAM
+from pvefleet.guest_restore.choice import ChosenBackup
+from pvefleet.guest_restore.decide import lacking_disk_note
+from pvefleet.guest_restore.premise import RestoredGuest
+from pvefleet.guest_restore.scripts import ASIDE
+from pvefleet.guests.gates import format_vmids
+from pvefleet.guests.hold import KEEP_HA
+
+
+def kept_notes(guests: Sequence[RestoredGuest], key: str) -> Iterator[str]:
+    """Yield where the configurations and volumes of the originals are."""
+    if any(guest.old for guest in guests):
+        yield f"the old configurations are in {ASIDE}/{key}"
+    if nodes := sorted({volume.node for guest in guests for volume in guest.volumes}):
+        yield (
+            f"the old ZFS volumes and replicas on {listed(nodes)} are renamed; destroy them once you have checked the "
+            f"guests. List them: zfs list | grep /old-{key}"
+        )
+    if others := [guest.vmid for guest in guests if guest.old and guest.other_storages]:
+        storages = sorted({name for guest in guests if guest.old for name in guest.other_storages})
+        yield (
+            f"old volumes of {format_vmids(others)} on {listed(storages)}, if any, keep their names; a VM lists them "
+            "as unused disks. List them: pvesm list STORAGE --vmid VMID"
+        )
+    for node in sorted({guest.old.node for guest in guests if guest.old and guest.old.offline}):
+        yield f"the old volumes on {node} are unchanged; when it is back, save them: {PROGRAM} guest.salvage {node}"
+
+
+def next_steps(guests: Sequence[RestoredGuest], backups: Mapping[int, ChosenBackup]) -> Iterator[str]:
+    """Yield what the operator must check or do for these restored guests."""
+    for guest in guests:
+        for disk in backups[guest.original].config.lacking:
+            yield f"{guest.label}: {lacking_disk_note(disk)}"
+        if guest.vmid != guest.original:
+            yield f"{guest.label} has the IP addresses of guest {guest.original}; change them before both guests run"
+    if jobs := [job for guest in guests for job in guest.keep_held if job != KEEP_HA]:
+        yield (
+            f"replication job {listed(jobs)} stays disabled, because its target may have old volumes; once they are "
+            f"saved: {PROGRAM} replication.enable {jobs[0] if len(jobs) == 1 else 'JOB'}"
+        )
+    if ignored := [guest.vmid for guest in guests if KEEP_HA in guest.keep_held]:
+        yield (
+            f"HA still ignores {format_vmids(ignored)}; once replication works and HA may start the guests: "
+            f"{PROGRAM} ha.set {_selector(ignored)} --state started"
+        )
+    templates = {vmid for vmid, backup in backups.items() if ("template", "1") in backup.options}
+    if stopped := [guest.vmid for guest in guests if not guest.start and guest.original not in templates]:
+        yield f"to start the guests that are stopped: {PROGRAM} guest.start {_selector(stopped)}"
+
+
+def held_notes(vmids: Sequence[int]) -> Iterator[str]:
+    """Yield a note on the guests that an unfinished run has left held."""
+    if vmids:
+        yield (
+            f"HA, onboot, replication and backups stay disabled for {format_vmids(vmids)} until a restore succeeds; "
+            "run.resume tries again, and run.undo puts back the originals of guests that are not restored"
+        )
+
+
+def _selector(vmids: Sequence[int]) -> str:
+    return ",".join(map(str, sorted(vmids)))

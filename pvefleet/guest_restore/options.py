@@ -1,0 +1,70 @@
+"""The options of ``guest.restore``. Run journals store these fields."""
+
+from __future__ import annotations
+
+import shlex
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from enum import StrEnum
+
+from pvefleet.core.program import PROGRAM
+
+DEFAULT_PARALLEL = 2
+
+
+class Start(StrEnum):
+    """Which of the restored guests are started."""
+
+    ONBOOT = "onboot"
+    """The guests that start at boot, or that HA is set to run. Never a copy."""
+    ALL = "all"
+    NONE = "none"
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreOptions:
+    """The validated options.
+
+    Attributes:
+        guests: the selector.
+        before: use the newest backup that began before this Unix time; None for the newest backup.
+        to: the target node; empty to choose one for each guest.
+        storage: the storage for all disks; empty to return each disk to its original storage.
+        as_id: the VMID of a copy; None to replace the original.
+        parallel: how many restores write to one storage, and run on one node, at the same time.
+        held: select only guests that are held.
+        off: pairs of a node and the operator's reason for knowing that it is powered off.
+        on: the nodes whose guests are selected; empty for the whole cluster.
+    """
+
+    guests: str
+    before: int | None = None
+    to: str = ""
+    storage: str = ""
+    as_id: int | None = None
+    start: Start = Start.ONBOOT
+    parallel: int = DEFAULT_PARALLEL
+    held: bool = False
+    off: tuple[tuple[str, str], ...] = ()
+    on: tuple[str, ...] = ()
+
+    def arguments_for(self, vmid: int, *, before: int) -> tuple[str, ...]:
+        """Return the arguments that restore one guest with these options, from its last backup before a time."""
+        values = {
+            "--before": format_time(before),
+            "--to": self.to,
+            "--storage": self.storage,
+            "--as": str(self.as_id or ""),
+            "--start": "" if self.start is Start.ONBOOT else self.start.value,
+        }
+        pairs = [*values.items(), *(("--off", f"{node}={how}") for node, how in self.off)]
+        return (str(vmid), *(word for pair in pairs if pair[1] for word in pair))
+
+    def command_for(self, vmid: int, *, before: int) -> str:
+        """Return the command line for :meth:`arguments_for`."""
+        return f"{PROGRAM} guest.restore {shlex.join(self.arguments_for(vmid, before=before))}"
+
+
+def format_time(seconds: int) -> str:
+    """Format a Unix time in a form that ``--before`` reads the same in every time zone."""
+    return datetime.fromtimestamp(seconds, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

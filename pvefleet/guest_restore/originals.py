@@ -1,0 +1,184 @@
+"""What exists of a guest before its restore: its identity, volumes and replicas, and what blocks the restore."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from itertools import count
+
+from parsers.guest_conf import GuestConf
+from parsers.storage_cfg import Storage
+from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.expected_votes import are_confirmed_down
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed, span
+from pvefleet.facts.archive_configs import DiskContent
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.findings.guest_restore import BACKUP_OF_OTHER_GUEST, ORIGINAL_MAY_RUN, REPLICA_IS_NEWER
+from pvefleet.guest_restore import checks
+from pvefleet.guest_restore.choice import ChosenBackup
+from pvefleet.guest_restore.premise import OldVolume
+from pvefleet.guests import hold
+from pvefleet.guests.guest_marks import TYPE_LABELS
+from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.replicas import latest_common_snapshot
+from pvefleet.guests.replication_coverage import REPLICABLE, first_volume, is_volume, split_properties
+from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.guests.unreplicated_data import pool_of
+
+_VOLUME_NAME = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]+)-[^/,]+")
+_MAC = re.compile(r"=((?:[0-9a-f]{2}:){5}[0-9a-f]{2})")
+_NODE_DOWN_FIX = (
+    "Make sure that {node} is powered off, then add --off {node}='how you know'. Show the signs of life: "
+    "`pvefleet node.evidence {node}`"
+)
+_NODE_UNREAD_FIX = "Restore access to {node}. Check the nodes: `pvefleet cluster.nodes`"
+_TASK_FIX = "Wait until the task has ended. List the tasks on {node}: `pvenode task list --source active`"
+_FAILOVER_FIX = (
+    "To start the guest from the replica instead: `pvefleet guest.failover {lost} --guests {subject} --plan`"
+)
+
+
+@cached_per_facts
+def zfs_volumes(facts: ClusterFacts) -> Mapping[int, list[tuple[str, str]]]:
+    """Return the node and dataset of each guest volume on the cluster's ZFS storages, by the VMID in its name."""
+    storages = cached_replication_view(facts).storages or {}
+    parents = {storage.get("pool") for storage in storages.values() if storage.type == REPLICABLE}
+    found: dict[int, list[tuple[str, str]]] = defaultdict(list)
+    for node in checks.cluster_nodes(facts):
+        pool = pool_of(facts, node.name)
+        for dataset in pool.datasets if pool else ():
+            parent, _, name = dataset.rpartition("/")
+            if parent in parents and (match := _VOLUME_NAME.fullmatch(name)):
+                found[int(match[1])].append((node.name, dataset))
+    return dict(found)
+
+
+@cached_per_facts
+def _borrowed_volumes(facts: ClusterFacts) -> frozenset[str]:
+    """Return the names of the volumes that a guest with another VMID uses, such as the base of a linked clone."""
+    return frozenset(
+        match[0]
+        for guest in guest_inventory(facts).guests
+        for key, value in (guest.conf.options if guest.conf else ())
+        if is_volume(key)
+        for match in _VOLUME_NAME.finditer(first_volume(value))
+        if int(match[1]) != guest.vmid
+    )
+
+
+def volumes_to_rename(
+    facts: ClusterFacts, backup: ChosenBackup, *, target: str, key: str, storages: Mapping[str, Storage]
+) -> tuple[OldVolume, ...]:
+    """Return the guest's ZFS volumes on all nodes, which replication of the restored guest would delete as stale.
+
+    A VM disk that is not in the backup keeps its name on the *target*, where it becomes an unused disk of the VM.
+    """
+    dropped = {
+        f"{storages[disk.storage].get('pool')}/{disk.volume.partition(':')[2]}"
+        for disk in backup.disks
+        if disk.content in (DiskContent.DROPPED, DiskContent.REFERENCED) and disk.storage in storages
+    }
+    return tuple(
+        OldVolume(node, dataset, _free_name(facts, node, dataset, key))
+        for node, dataset in zfs_volumes(facts).get(backup.vmid, ())
+        if dataset.rpartition("/")[2] not in _borrowed_volumes(facts) and not (node == target and dataset in dropped)
+    )
+
+
+def _free_name(facts: ClusterFacts, node: str, dataset: str, key: str) -> str:
+    (parent, _, name), pool = dataset.rpartition("/"), pool_of(facts, node)
+    names = (f"{parent}/old-{key}{f'.{number}' if number > 1 else ''}-{name}" for number in count(1))
+    return next(name for name in names if pool is None or name not in pool.datasets)
+
+
+def use_of_vmid(facts: ClusterFacts, vmid: int) -> str:
+    """Return a clause that says what uses a VMID; empty if nothing is known to.
+
+    *facts* must hold GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ZFS and HELD_GUESTS.
+    """
+    if owner := (checks.owners(facts) or {}).get(vmid):
+        return f"guest {vmid} exists on {owner}"
+    if not (stopped := checks.runs_nowhere(facts, vmid=vmid)).met:
+        return stopped.why
+    for node, dataset in zfs_volumes(facts).get(vmid, ()):
+        return f"the volume {dataset} exists on {node}"
+    if vmid in ha_states(facts):
+        return f"an HA resource with the VMID {vmid} exists"
+    if jobs := [job.id for job in cached_replication_view(facts).jobs if job.guest == vmid]:
+        return f"replication job {jobs[0]} exists"
+    return f"guest {vmid} is held after an unfinished restore" if vmid in (hold.held_guests(facts) or ()) else ""
+
+
+@cached_per_facts
+def ha_states(facts: ClusterFacts) -> Mapping[int, str]:
+    """Return the requested state of each HA resource, by VMID."""
+    lists = (node.guests.ha.value for node in checks.cluster_nodes(facts) if node.guests)
+    resources = next((found for found in lists if found is not None), ())
+    return {resource.vmid: resource.state or "started" for resource in resources if resource.vmid is not None}
+
+
+def running_finding(facts: ClusterFacts, vmid: int, guest: Guest | None) -> Finding | None:
+    """Return a finding if the original may be running, or a task may be working on it."""
+    verdict, fix = checks.runs_nowhere(facts, vmid=vmid), ""
+    cause = verdict.why
+    if not (verdict.met or verdict.final):
+        fix = "Run the command again. If the node is still slow, check it: `pvefleet cluster.check`"
+    elif guest is None or verdict.final:
+        pass
+    elif guest.owner_down:
+        cause, fix = are_confirmed_down(facts, names=(guest.node,)).why, _NODE_DOWN_FIX
+    elif all(node.name != guest.node for node in checks.cluster_nodes(facts)):
+        cause, fix = f"its node {guest.node} is running, but is unreachable or not quorate", _NODE_UNREAD_FIX
+    elif guest.has_running_task is not False:
+        known = f"a task is working on it on {guest.node}"
+        cause, fix = known if guest.has_running_task else f"the tasks on {guest.node} could not be read", _TASK_FIX
+    if not cause:
+        return None
+    message = f"cannot restore guest {vmid}: {cause}"
+    return ORIGINAL_MAY_RUN.finding(str(vmid), message, fix=fix, node=guest.node if guest else "")
+
+
+def identity_finding(backup: ChosenBackup, guest: Guest) -> Finding | None:
+    """Return a finding if the backup seems to be of another guest. The most reliable common property decides."""
+    if guest.type != backup.type:
+        difference = f"it is the backup of a {TYPE_LABELS[backup.type]}, but the guest is a {TYPE_LABELS[guest.type]}"
+    elif guest.conf is None:
+        return None
+    else:
+        pairs = zip(_identities(backup.config.conf), _identities(guest.conf), strict=True)
+        comparable = ((label, then, now) for (label, then), (_, now) in pairs if then and now)
+        label, then, now = next(comparable, ("", frozenset[str](), frozenset[str]()))
+        if not label or then & now:
+            return None
+        difference = f"its {label} is {listed(sorted(then))}, but the guest's is {listed(sorted(now))}"
+    message = f"{backup.volid} may be from another cluster, or from an earlier guest {guest.vmid}: {difference}"
+    evidence = [f"name in the backup: {backup.config.name or 'none'}; name of the guest: {guest.name or 'none'}"]
+    return BACKUP_OF_OTHER_GUEST.finding(str(guest.vmid), message, evidence)
+
+
+def _identities(conf: GuestConf) -> Iterator[tuple[str, frozenset[str]]]:
+    yield "SMBIOS UUID", frozenset(filter(None, [split_properties(f",{conf.get('smbios1') or ''}")[1].get("uuid")]))
+    cards = " ".join(value for key, value in conf.options if key.startswith("net"))
+    yield "MAC address", frozenset(_MAC.findall(cards.lower()))
+    yield "name", frozenset(filter(None, [conf.get("name") or conf.get("hostname")]))
+
+
+def newer_replica_finding(facts: ClusterFacts, backup: ChosenBackup, guest: Guest | None) -> Finding | None:
+    """Return a finding if another node than the guest's own has a replica that is newer than the backup."""
+    snapshots: dict[str, list[set[str]]] = defaultdict(list)
+    for node, dataset in zfs_volumes(facts).get(backup.vmid, ()):
+        pool = pool_of(facts, node)
+        if pool and pool.snapshots.get(dataset) and (guest is None or node != guest.node):
+            snapshots[node].append({snapshot.name for snapshot in pool.snapshots[dataset]})
+    replicas = [(latest[0], node) for node, names in snapshots.items() if (latest := latest_common_snapshot(names))]
+    synced, node = max(replicas, default=(0, ""))
+    if synced <= backup.taken:
+        return None
+    message = f"the replica of guest {backup.vmid} on {node} is {span(synced - backup.taken)} newer than the backup"
+    if guest is None:
+        fix = "The guest has no configuration, so copy the data that you need from the replica on {node}: `zfs list`"
+    else:
+        fix = _FAILOVER_FIX if guest.owner_down else ""
+    return REPLICA_IS_NEWER.finding(str(backup.vmid), message, fix=fix, node=node, lost=guest.node if guest else "")

@@ -1,0 +1,98 @@
+"""The premise of a restore. Run journals store these fields."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from pvefleet.guests.guest_lanes import PlacedGuest
+from pvefleet.guests.guest_marks import TYPE_LABELS
+
+
+@dataclass(frozen=True, slots=True)
+class OldVolume:
+    """A ZFS volume or replica of the original guest, and its new name *aside*, which belongs to no guest."""
+
+    node: str
+    dataset: str
+    aside: str
+
+
+@dataclass(frozen=True, slots=True)
+class OldConfig:
+    """The configuration of the original guest.
+
+    Attributes:
+        pve_node: the name of *node* in /etc/pve.
+        offline: the node is confirmed down.
+    """
+
+    node: str
+    pve_node: str
+    type: str
+    offline: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class RestoredGuest:
+    """The plan for one guest.
+
+    Attributes:
+        original: the VMID of the backup, which differs from *vmid* for a copy.
+        node: the target node.
+        old: None if the guest has no configuration.
+        other_storages: the storages other than ZFS that the old configuration uses.
+        shared: the shared storages that receive disks.
+        needs_hold: the guest is not completely held yet, and has settings that a hold disables.
+        needs_release: the guest is held, or will be.
+        keep_held: what the release leaves out, as for :func:`pvefleet.guests.hold.release_step`.
+        enables_ha: the guest is started although its HA resource is stopped or disabled, so that state changes.
+        order, pause: the guest's startup order, and the seconds to wait after its start.
+        media: the drives that hold an ISO image, each with the image.
+        is_restored: an earlier run with the same options has restored the guest, so only its start and release remain.
+    """
+
+    vmid: int
+    original: int
+    type: str
+    node: str
+    old: OldConfig | None = None
+    volumes: tuple[OldVolume, ...] = ()
+    other_storages: tuple[str, ...] = ()
+    shared: tuple[str, ...] = ()
+    needs_hold: bool = False
+    needs_release: bool = False
+    keep_held: tuple[str, ...] = ()
+    enables_ha: bool = False
+    start: bool = False
+    order: int | None = None
+    pause: int = 0
+    media: tuple[tuple[str, str], ...] = ()
+    is_restored: bool = False
+
+    @property
+    def label(self) -> str:
+        """Such as ``VM 100``."""
+        return f"{TYPE_LABELS[self.type]} {self.vmid}"
+
+    @property
+    def place(self) -> PlacedGuest:
+        """The guest on its target node."""
+        return PlacedGuest(self.vmid, self.type, self.node)
+
+    @property
+    def sid(self) -> str:
+        """The guest's HA service ID."""
+        return f"{'vm' if self.type == 'qemu' else 'ct'}:{self.vmid}"
+
+    @property
+    def has_aside_step(self) -> bool:
+        """Whether more is set aside than a configuration on the target node, which the restore script moves itself."""
+        return bool(self.volumes) or (self.old is not None and self.old.node != self.node)
+
+
+@dataclass(frozen=True, slots=True)
+class Premise:
+    """The guests to restore, in startup order, and the excluded guests, each with the code of its finding."""
+
+    guests: tuple[RestoredGuest, ...]
+    blocked: tuple[tuple[int, str], ...] = ()

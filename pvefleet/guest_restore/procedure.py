@@ -1,0 +1,176 @@
+"""``guest.restore``: restore guests from their backups, without overwriting or freeing anything of the originals."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import ClassVar
+
+from pvefleet.cluster.run import GuestMove
+from pvefleet.core.errors import Refused
+from pvefleet.core.evidence import OperatorStatement
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed, named, span
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine.procedure import Lane, NothingToDo, Procedure
+from pvefleet.engine.special_hosts import SpecialHosts
+from pvefleet.evidence.checks import off_statement
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.replication import REPLICATION_CONFIG
+from pvefleet.facts.room import ROOM
+from pvefleet.facts.section import Reads
+from pvefleet.facts.zfs import ZFS
+from pvefleet.failover.takeover_steps import EVIDENCE_READS
+from pvefleet.findings import guest_restore
+from pvefleet.findings.catalogue import kinds_in
+from pvefleet.findings.guest_restore import BACKUP_STORAGE_UNLISTED, MEMBER_NOT_CHECKED
+from pvefleet.guest_restore import notes, steps
+from pvefleet.guest_restore.choice import Choice, ChosenBackup
+from pvefleet.guest_restore.decide import Decision, decide_restore, restore_row
+from pvefleet.guest_restore.options import RestoreOptions
+from pvefleet.guest_restore.premise import Premise, RestoredGuest
+from pvefleet.guests import gates, hold
+
+CONFIRMATION = "reset to backup"
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreGuests(Procedure[Premise]):
+    """Restore guests. A guest that is blocked or fails stops no other guest.
+
+    Attributes:
+        choice: the backups, which are listed only once, because that can take minutes.
+        key: when the command was started. It is part of the names of receipts, and of everything that is set aside.
+        down: the offline nodes that own a selected guest.
+    """
+
+    name: ClassVar[str] = steps.NAME
+    reads: ClassVar[Reads] = EVIDENCE_READS | hold.READS | {GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ZFS, ROOM, TASKS}
+    depends_on: ClassVar[tuple[str, ...]] = ("zfs.datasets", "zfs.snapshots")
+    premise_type: ClassVar[type[Premise]] = Premise
+    stops_all: ClassVar[bool] = False
+    per_guest_codes: ClassVar[frozenset[str]] = frozenset(kind.code for kind in kinds_in(guest_restore)) - {
+        BACKUP_STORAGE_UNLISTED,
+        MEMBER_NOT_CHECKED,
+    }
+    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
+
+    options: RestoreOptions
+    choice: Choice
+    key: str
+    down: tuple[str, ...] = ()
+    accepted: tuple[str, ...] = ()
+
+    @property
+    def summary(self) -> str:
+        guests = self.options.guests
+        return f"restore {'guest' if guests.isdecimal() else 'the guests'} {guests} from backup"
+
+    def detailed_summary(self, premise: Premise) -> str:
+        labels = [guest.label for guest in premise.guests] + [f"guest {vmid}" for vmid, _ in premise.blocked]
+        origin = "backup" if self.options.as_id is None else f"the backup of guest {premise.guests[0].original}"
+        return f"restore {named(labels, 'guest')} from {origin}"
+
+    @property
+    def next_command(self) -> str:
+        return f"{PROGRAM} guest.list"
+
+    @property
+    def operator_statements(self) -> Mapping[str, OperatorStatement]:
+        return {node: OperatorStatement(off_statement(node), how) for node, how in self.options.off}
+
+    @property
+    def special_hosts(self) -> SpecialHosts:
+        return SpecialHosts(presumed_down=self.down)
+
+    def confirmation_text(self, premise: Premise | None) -> str:
+        """Return a text to type if the restore replaces anything, or rests on a statement that a node is off."""
+        statements = [off_statement(node) for node, _ in self.options.off]
+        if not statements and (premise is None or not any(map(_replaces, premise.guests))):
+            return ""
+        return ", ".join((*statements, CONFIRMATION))
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        yield from self.choice.remarks
+        if self._is_empty:
+            return
+        for member in gates.unresponsive_members(facts):
+            message = f"{member} is a cluster member but is unreachable, so its guests and backups are unknown"
+            yield MEMBER_NOT_CHECKED.finding(member, message)
+        yield from self._decide(facts).findings
+
+    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
+        return () if self._is_empty else tuple(self._decide(facts).rows)
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        if self._is_empty:
+            raise NothingToDo("no selected guest is held" if self.options.held else "no guest is selected")
+        decision = self._decide(facts)
+        if not decision.guests:
+            blocked = list(decision.blocked.values())
+            codes = listed(list(dict.fromkeys(finding.code for finding in blocked)))
+            raise Refused(f"blocked by {codes}", hint=blocked[0].commands[-1])
+        excluded = tuple((vmid, finding.code) for vmid, finding in sorted(decision.blocked.items()))
+        return Premise(tuple(decision.guests), excluded)
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        return steps.restore_lanes(premise, self._backups, self.options, self.key)
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+        ages = {row.guest: row.copy_age or 0 for row in self._decide(facts).rows}
+        replaced = [guest.vmid for guest in premise.guests if _replaces(guest)]
+        created = [guest.vmid for guest in premise.guests if not (_replaces(guest) or guest.is_restored)]
+        started = [guest.vmid for guest in premise.guests if guest.start]
+        lines = [f"created, replacing nothing: {gates.format_vmids(created)}"] if created else []
+        if replaced:
+            age = f"{'up to ' * (len(replaced) > 1)}{span(max(ages[vmid] for vmid in replaced))}"
+            lines.append(
+                f"reset to the state of {age} ago, without snapshots: {gates.format_vmids(replaced)}; "
+                "old configurations and disks are kept"
+            )
+        lines.append(f"started afterwards: {gates.format_vmids(started) if started else 'no guest'}")
+        if premise.blocked:
+            lines.append(f"not restored: {gates.format_vmids([vmid for vmid, _ in premise.blocked])}")
+        return tuple(lines)
+
+    def moved(self, premise: Premise) -> tuple[GuestMove, ...]:
+        backups = self._backups
+        return tuple(restore_row(guest, backups[guest.original]) for guest in premise.guests)
+
+    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
+        return (*notes.kept_notes(premise.guests, self.key), *notes.next_steps(premise.guests, self._backups))
+
+    def recovery(self, premise: Premise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
+        def guests_with(*actions: str) -> Sequence[RestoredGuest]:
+            return [guest for guest in premise.guests if any(f"{name}/{guest.vmid}" in acted for name in actions)]
+
+        released = {guest.vmid for guest in guests_with("release")}
+        held = [guest.vmid for guest in premise.guests if guest.needs_release and guest.vmid not in released]
+        touched = {guest.vmid for guest in guests_with("hold", "aside", "restore")}
+        return (
+            *notes.kept_notes(guests_with("aside", "restore"), self.key),
+            *notes.next_steps([guest for guest in guests_with("restore") if guest.vmid not in held], self._backups),
+            *notes.held_notes([vmid for vmid in held if vmid in touched]),
+        ), ""
+
+    @property
+    def after_undo(self) -> tuple[str, ...]:
+        return (f"guests that were already restored are kept; check them, and their holds: {PROGRAM} cluster.status",)
+
+    @property
+    def _is_empty(self) -> bool:
+        return not (self.choice.backups or self.choice.unusable)
+
+    @property
+    def _backups(self) -> dict[int, ChosenBackup]:
+        return {backup.vmid: backup for backup in self.choice.backups}
+
+    def _decide(self, facts: ClusterFacts) -> Decision:
+        return decide_restore(facts, self.options, self.choice, key=self.key, accepted=self.accepted)
+
+
+def _replaces(guest: RestoredGuest) -> bool:
+    return guest.old is not None or bool(guest.volumes)

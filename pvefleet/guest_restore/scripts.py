@@ -1,0 +1,262 @@
+"""The commands that verify an archive, set the original aside, restore a backup, and put the original back."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from pvefleet.engine.attempts import RECORD_FUNCTION
+from pvefleet.engine.procedure import REFUSED, Command, Queued
+from pvefleet.facts.archive_configs import DiskContent
+from pvefleet.facts.detached import FOLDER
+from pvefleet.failover.takeover_steps import CONFIG_DIRECTORIES
+from pvefleet.guest_restore.choice import ChosenBackup
+from pvefleet.guest_restore.options import RestoreOptions
+from pvefleet.guest_restore.placement import target_storage
+from pvefleet.guest_restore.premise import OldVolume, RestoredGuest
+from pvefleet.guests.guest_lanes import BEGIN_SECONDS, PROGRAMS
+
+ASIDE = "/etc/pve/pvefleet-replaced"
+"""Has a directory for each restore, with the configurations and firewall rules of the guests that it replaced."""
+TASK_SECONDS = 7 * 86400.0
+_COMMAND_SECONDS = 30.0
+
+# Every script takes the VMID and the key of the restore first.
+_COMMON = f"""\
+set -u
+{RECORD_FUNCTION}\
+id=$1 key=$2 aside={ASIDE}/$2
+shift 2
+refuse() {{ echo "$1"; exit {REFUSED}; }}
+receipt() {{ note "$1-$id-$key" && echo 0 >"{FOLDER}/$1-$id-$key/exit"; }}
+require_stopped() {{
+  pid=
+  {{ read -r pid <"/run/qemu-server/$id.pid"; }} 2>/dev/null
+  if {{ [ -n "$pid" ] && grep -qsazx -- "$id" "/proc/$pid/cmdline"; }} ||
+    grep -qs "@/var/lib/lxc/$id/command" /proc/net/unix; then
+    refuse "guest $id is running"
+  fi
+}}
+require_no_config() {{
+  [ -d /etc/pve/nodes ] || refuse "/etc/pve is not mounted"
+  for file in /etc/pve/nodes/*/qemu-server/"$id.conf" /etc/pve/nodes/*/lxc/"$id.conf"; do
+    [ ! -e "$file" ] || refuse "guest $id has a configuration: $file"
+  done
+}}
+set_aside() {{
+  kept=$aside/$id.conf number=1
+  while [ -e "$kept" ]; do number=$((number + 1)) kept=$aside/$id.conf.$number; done
+  {{ mkdir -p "$aside" || [ -d "$aside" ]; }} && mv "$1" "$kept"
+}}
+"""
+
+# A decompressor detects a truncated or altered file without writing anything.
+_VERIFY = f"""\
+{_COMMON}\
+path=$(pvesm path "$1") || exit {REFUSED}
+echo "reading $path"
+case $path in
+*.zst) output=$(zstd -q -t "$path" 2>&1) ;;
+*.gz | *.tgz) output=$(gzip -t "$path" 2>&1) ;;
+*.lzo) output=$(lzop -t "$path" 2>&1) ;;
+*.bz2) output=$(bzip2 -t "$path" 2>&1) ;;
+*.vma) output=$(vma verify "$path" 2>&1) ;;
+*) output=$(tar -tf "$path" 2>&1 >/dev/null) ;;
+esac || refuse "the archive is damaged or unreadable: $(printf '%s\\n' "$output" | sed -n '/./ {{s/ *$//; p; q}}')"
+receipt verified
+"""
+
+# A node that has rejoined keeps its guest, because it may start the guest at any moment.
+_MOVE_CONFIG = f"""\
+{_COMMON}\
+config=$1 offline=$2
+[ -e "$config" ] || exit 0
+require_stopped
+[ -z "$offline" ] || grep -q "\\"$offline\\": *{{ *\\"id\\": *[0-9]*, *\\"online\\": *0[ ,}}]" /etc/pve/.members ||
+  refuse "$offline has rejoined the cluster"
+set_aside "$config"
+"""
+
+# Without a configuration, no volume of this VMID is in use, and none is a restored one.
+_RENAME = f"""\
+{_COMMON}\
+require_stopped
+require_no_config
+while [ $# -ge 2 ]; do
+  zfs list -H -o name "$2" >/dev/null 2>&1 || zfs rename "$1" "$2" || exit {REFUSED}
+  shift 2
+done
+"""
+
+_RENAME_BACK = f"""\
+{_COMMON}\
+require_no_config
+while [ $# -ge 2 ]; do
+  ! zfs list -H -o name "$2" >/dev/null 2>&1 || zfs rename "$2" "$1" || exit {REFUSED}
+  shift 2
+done
+"""
+
+_MOVE_CONFIG_BACK = f"""\
+{_COMMON}\
+require_no_config
+[ ! -e "$aside/$id.fw" ] || cp "$aside/$id.fw" "/etc/pve/firewall/$id.fw" || exit
+mv "$aside/$id.conf" "$1"
+"""
+
+# The native restore overwrites the guest's firewall rules. If it fails, pct deletes them, and qmrestore leaves a
+# placeholder configuration. The marker shows a later attempt that such a placeholder is not another operator's guest.
+# A cloud-init volume has a fixed name, and no data: Proxmox VE generates its content at each start.
+_RESTORE = f"""\
+{_COMMON}\
+config=$1 old=$2 cloudinit=$3 settings=$4 firewall=/etc/pve/firewall/$id.fw marker={FOLDER}/.restore-$id-$key
+shift 4
+is_placeholder() {{ grep -qsvxE "(memory: 128$1)?" "$config"; [ $? = 1 ]; }}
+require_stopped
+if [ -e "$marker" ] && is_placeholder '|lock: create'; then rm "$config" || exit; fi
+if [ -n "$old" ] && [ -e "$old" ]; then set_aside "$old" || exit {REFUSED}; fi
+require_no_config
+if [ -e "$firewall" ] && [ ! -e "$aside/$id.fw" ]; then
+  {{ mkdir -p "$aside" || [ -d "$aside" ]; }} && cp "$firewall" "$aside/$id.fw" || exit
+fi
+rm -rf {FOLDER}/restored-"$id"-*
+: >"$marker" && sync "$marker" || exit
+if [ -n "$cloudinit" ]; then
+  for volume in $(pvesm list "$cloudinit" --vmid "$id" | grep -oE "^[^ ]*[:/]vm-$id-cloudinit(\\.[a-z0-9]+)? "); do
+    pvesm free "$volume"
+  done
+fi
+if "$@" && eval "$settings"; then
+  receipt restored && exec rm -rf "$marker" {FOLDER}/verified-"$id"-*
+  exit 1
+fi
+! is_placeholder '' || rm "$config"
+[ ! -e "$config" ] || exit 1
+rm "$marker"
+if [ -e "$aside/$id.fw" ]; then cp "$aside/$id.fw" "$firewall"; else rm -f "$firewall"; fi || exit 1
+[ -z "$old" ] || mv "$aside/$id.conf" "$old" || exit 1
+exit {REFUSED}
+"""
+
+
+def native_commands(backup: ChosenBackup, vmid: int, storage: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the native restore as *vmid*, and the command that completes its configuration, which may be empty.
+
+    A copy gets new MAC addresses and does not start at boot, because it has the IP addresses of the original.
+    """
+    is_copy, values = vmid != backup.vmid, dict(backup.options)
+    unique = ("--unique", "1") if is_copy else ()
+    settings = ["--onboot", "0"] if is_copy and "onboot" in values else []
+    if backup.type == "qemu":
+        restore = ("qmrestore", backup.volid, str(vmid), *(("--storage", storage) if storage else ()), *unique)
+    else:
+        volumes = [disk for disk in backup.disks if disk.is_allocated]
+        targets = list(dict.fromkeys(target_storage(disk, storage) for disk in volumes))
+        layout = ["--storage", *targets] if targets else []
+        if len(targets) > 1:
+            # With explicit mount points, pct ignores all those in the backup.
+            layout = []
+            for disk in backup.disks:
+                if disk.is_allocated:
+                    new = f"{target_storage(disk, storage)}:{_gibibytes(disk.size or 0)}"
+                    layout += [f"--{disk.key}", ",".join((new, *_mount_options(values[disk.key])))]
+                else:
+                    settings += [f"--{disk.key}", values[disk.key]]
+        restore = ("pct", "restore", str(vmid), backup.volid, *layout, *unique)
+    return restore, (PROGRAMS[backup.type], "set", str(vmid), *settings) if settings else ()
+
+
+def _gibibytes(size: int) -> str:
+    return f"{size / 2**30:.10f}".rstrip("0").rstrip(".")
+
+
+def _mount_options(value: str) -> Iterator[str]:
+    """Yield the options of a mount point, except its volume and size."""
+    return (part for part in value.split(",") if "=" in part and not part.startswith(("volume=", "size=")))
+
+
+@dataclass(frozen=True, slots=True)
+class GuestCommands:
+    """Builds the commands for one guest. *key* identifies the restore in the names of receipts and kept files."""
+
+    guest: RestoredGuest
+    backup: ChosenBackup
+    options: RestoreOptions
+    key: str
+
+    @property
+    def task(self) -> str:
+        """The name of the guest's queued task. It has no key, so that the task of an aborted run blocks a new one."""
+        return f"restore-{self.guest.vmid}"
+
+    def verify(self) -> Command:
+        """Return the command that reads the archive through."""
+        return self._queued(_VERIFY, (self.backup.volid,), f"read {self.backup.volid} through, and check it")
+
+    def set_aside(self) -> Iterator[Command]:
+        """Yield the commands that move the old configuration out of the cluster, and then rename the ZFS volumes."""
+        if old := self.guest.old:
+            node, offline = (self.guest.node, old.pve_node) if old.offline else (old.node, "")
+            note = f"mv {self._old_config} {ASIDE}/{self.key}/"
+            yield self._script(node, _MOVE_CONFIG, (self._old_config, offline), note, may_refuse=True)
+        yield from self._rename(back=False)
+
+    def put_back(self) -> Iterator[Command]:
+        """Yield the commands that revert :meth:`set_aside`. The configuration returns only if all volumes have."""
+        yield from self._rename(back=True)
+        if self.guest.old:
+            note = f"mv {ASIDE}/{self.key}/{self.guest.vmid}.conf {self._old_config}"
+            yield self._script(self.guest.node, _MOVE_CONFIG_BACK, (self._old_config,), note, may_refuse=True)
+
+    def restore(self) -> Command:
+        """Return the command that runs the native restore. If it moves the old configuration, a failure returns it."""
+        guest, storage = self.guest, self.options.storage
+        restore, settings = native_commands(self.backup, guest.vmid, storage)
+        old = "" if guest.has_aside_step else self._old_config
+        generated = [disk for disk in self.backup.disks if disk.content is DiskContent.CLOUD_INIT]
+        cloud_init = target_storage(generated[0], storage) if generated and guest.vmid == guest.original else ""
+        config = f"/etc/pve/local/{CONFIG_DIRECTORIES[guest.type]}/{guest.vmid}.conf"
+        shown = (
+            f"mv {old} {ASIDE}/{self.key}/" if old else "",
+            f"free the old cloud-init volume on {cloud_init}, if any" if cloud_init else "",
+            shlex.join(restore),
+            shlex.join(settings),
+        )
+        arguments = (config, old, cloud_init, shlex.join(settings), *restore)
+        return self._queued(_RESTORE, arguments, "; ".join(filter(None, shown)))
+
+    @property
+    def _old_config(self) -> str:
+        old = self.guest.old
+        return f"/etc/pve/nodes/{old.pve_node}/{CONFIG_DIRECTORIES[old.type]}/{self.guest.vmid}.conf" if old else ""
+
+    def _rename(self, *, back: bool) -> Iterator[Command]:
+        by_node: dict[str, list[OldVolume]] = {}
+        for volume in self.guest.volumes:
+            by_node.setdefault(volume.node, []).append(volume)
+        for node, volumes in by_node.items():
+            pairs = [(volume.dataset, volume.aside) for volume in volumes]
+            note = "; ".join(f"zfs rename {' '.join(pair[::-1] if back else pair)}" for pair in pairs)
+            names = [name for pair in pairs for name in pair]
+            script, seconds = _RENAME_BACK if back else _RENAME, _COMMAND_SECONDS * len(pairs)
+            yield self._script(node, script, names, note, may_refuse=back, seconds=seconds)
+
+    def _argv(self, script: str, arguments: Sequence[str]) -> tuple[str, ...]:
+        return ("/bin/sh", "-c", script, "pvefleet-restore", str(self.guest.vmid), self.key, *arguments)
+
+    def _script(
+        self,
+        node: str,
+        script: str,
+        arguments: Sequence[str],
+        note: str,
+        *,
+        may_refuse: bool,
+        seconds: float = _COMMAND_SECONDS,
+    ) -> Command:
+        return Command(node, self._argv(script, arguments), seconds, note=note, may_refuse=may_refuse)
+
+    def _queued(self, script: str, arguments: Sequence[str], note: str) -> Command:
+        queued = Queued(self.task, TASK_SECONDS, self.options.parallel, revocable=True)
+        return Command(self.guest.node, self._argv(script, arguments), BEGIN_SECONDS, note=note, queued=queued)
