@@ -111,6 +111,7 @@ PROCEDURES = {
     "guest.failover": "pvefleet.failover.procedure:Failover",
     "guest.migrate": "pvefleet.migration.migrate:Migrate",
     "guest.reboot": "pvefleet.guest_power.procedures:RebootGuests",
+    "guest.restore": "pvefleet.guest_restore.procedure:RestoreGuests",
     "guest.resume": "pvefleet.guest_power.procedures:ResumeGuests",
     "guest.shutdown": "pvefleet.guest_power.procedures:ShutDownGuests",
     "guest.start": "pvefleet.guest_power.procedures:StartGuests",
