@@ -12,7 +12,7 @@ import sys
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-from lab import ceph_faults, scenes
+from lab import ceph_faults, saved_backup, scenes
 from lab.client import Lab
 from lab.errors import LabError
 from lab.launch import free_block
@@ -55,6 +55,8 @@ ORDERS: dict[str, Callable[..., object]] = {
     "settle": Lab.settle,
     "await-reset": scenes.await_reset,
     "reinstall": scenes.reinstall,
+    "keep-backup": saved_backup.keep,
+    "copy-backup": saved_backup.copy_to,
     "empty": scenes.empty,
     "qdevice": scenes.qdevice,
     "ceph": _ceph,

@@ -48,6 +48,14 @@ class Header:
     fingerprint: ClusterFingerprint = UNKNOWN_FINGERPRINT
 
     @property
+    def rebuilds_cluster(self) -> bool:
+        """Whether this is the run of a runbook that reinstalls all nodes, and so changes the fingerprint."""
+        try:
+            return self.procedure == RUNBOOK and json.loads(self.options)[REBUILDS] is True
+        except (ValueError, KeyError, TypeError):
+            return False
+
+    @property
     def line(self) -> str:
         """One line of JSON. The identifying keys come first, because the rest may be long."""
         data = encode(self)
@@ -110,6 +118,8 @@ TAKEN = "taken"
 
 RUNBOOK = "runbook.run"
 """The procedure name in the header of a runbook run."""
+REBUILDS = "rebuilds"
+"""The key in the options of a runbook run for :attr:`Header.rebuilds_cluster`."""
 
 CLOSED_PATTERN = rf'"step":"","phase":"({"|".join(sorted(CLOSED))})"'
 """An extended regular expression for the journal line that closes a run."""

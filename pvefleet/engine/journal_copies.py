@@ -176,6 +176,11 @@ def _identify_cluster(
     *clusters* has each node's fingerprint, and *locations* names the hosts that have the run's journal or lease.
     """
     header = run.header
+    if header.rebuilds_cluster and header.cluster == context.cluster and set(header.nodes) & context.nodes.keys():
+        # Its nodes are first lost, then new installations, and then the old cluster again, which has its journal.
+        has_members = any(fingerprint.authkey for fingerprint in clusters.values())
+        if not has_members or clusters.keys() & set(locations):
+            return _OURS
     judgement = compare_with_cluster(header.fingerprint, clusters, header.nodes)
     if judgement.match is not ClusterMatch.NOT_KNOWN:
         return judgement

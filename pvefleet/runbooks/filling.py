@@ -31,7 +31,7 @@ def templates_for(runbook: Runbook, values: Mapping[str, Any], translate: Callab
     """Return the template renderer for a runbook, with the cluster's *values* and the condition functions."""
     conditions = Conditions(translate)
     functions = {name: getattr(conditions, name) for name in CONDITION_NAMES}
-    return Templates(runbook.file, {"on_paper": False, **values, **functions})
+    return Templates(runbook.file, {"on_paper": False, "lab_directory": "", **values, **functions})
 
 
 def applies_to_cluster(runbook: Runbook, templates: Templates) -> bool:

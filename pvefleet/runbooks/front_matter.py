@@ -16,7 +16,7 @@ _FRONT_MATTER = re.compile(r"\s*(\+\+\+|---)[ \t]*\n(.*?)^\1[ \t]*$", re.DOTALL 
 _NAME = re.compile(r"[a-z][a-z0-9_]*")
 _SYNONYMS = {"when": "symptoms", "touches": "impact", "takes": "duration"}
 _KEYS_OF_0_2 = (*_SYNONYMS, "for", "next", "fits", "unless", "causes", "parameters")
-_KEYS = (*_KEYS_OF_0_2, *_SYNONYMS.values(), "prerequisites", "values")
+_KEYS = (*_KEYS_OF_0_2, *_SYNONYMS.values(), "prerequisites", "values", "rebuilds")
 _MAX_DEPTH = 4
 _YAML_ALIAS = "an anchor or alias (& or *) is not supported"
 
@@ -44,6 +44,12 @@ class FrontMatter:
         if type(value) not in (str, int) or (required and value == ""):
             raise self._error(key, "expected a quoted string" if key in self.table else "this key is required")
         return Piece(str(value), self._line(key))
+
+    def flag(self, key: str) -> bool:
+        """Return the Boolean value of *key*, which defaults to false."""
+        if not isinstance(value := self.table.get(key, False), bool):
+            raise self._error(key, "expected true or false")
+        return value
 
     def texts(self, key: str) -> tuple[str, ...]:
         """Return the list of texts of *key*."""

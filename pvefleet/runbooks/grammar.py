@@ -62,6 +62,7 @@ def parse_runbook(text: str, *, name: str, language: str, file: str) -> Runbook:
         fits=front.texts("fits"),
         unless=front.texts("unless"),
         causes=front.texts("causes"),
+        rebuilds=front.flag("rebuilds"),
         clusters=front.text("for"),
         then=front.text("next"),
         lab=head.lab,

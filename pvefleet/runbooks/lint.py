@@ -189,6 +189,7 @@ def _front_matter(runbook: Runbook) -> object:
         runbook.fits,
         runbook.unless,
         runbook.causes,
+        runbook.rebuilds,
         runbook.clusters.text,
         runbook.then.text,
     )

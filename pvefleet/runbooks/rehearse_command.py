@@ -88,6 +88,7 @@ def inject_fault(lab: RehearsalLab, name: str, settings: Sequence[str]) -> Injec
     remaining_faults(lab, lambda finding: finding.code.startswith("HAV") and finding.severity is Severity.CRITICAL)
     with lab.fleet() as fleet:
         context = load_runbook_context(fleet, name, settings, ENGLISH)
+    context = replace(context, templates=context.templates.with_values({"lab_directory": str(lab.directory)}))
     resolved = context.resolve_parameters(rehearsing=True)
     chosen = {*context.given, *(parameter.name for parameter in context.runbook.parameters if parameter.rehearse)}
     for setting in (setting for setting in resolved.settings if setting.name in chosen and not setting.value):

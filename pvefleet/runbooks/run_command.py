@@ -17,7 +17,7 @@ from pvefleet.core.errors import ExitCode, Interrupted, PvefleetError, Refused, 
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import journal_copies
 from pvefleet.engine.codec import encode
-from pvefleet.engine.journal import FORMAT, RUNBOOK, TAKEN, Header, last_epoch, taken_by
+from pvefleet.engine.journal import FORMAT, REBUILDS, RUNBOOK, TAKEN, Header, last_epoch, taken_by
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
 from pvefleet.engine.logbook import Logbook
 from pvefleet.fleet.fleet import Fleet
@@ -78,12 +78,13 @@ def start_run(
     )
     if own and (unmet := first_unmet_condition(site, gate)):
         raise _refused(unmet.reason)
+    stored = {"name": filled.name, "set": {setting.name: setting.value for setting in filled.settings}}
     header = Header(
         format=FORMAT,
         id=new_run_id(fleet),
         procedure=RUNBOOK,
         cluster=fleet.cluster,
-        options=json.dumps({"name": filled.name, "set": {setting.name: setting.value for setting in filled.settings}}),
+        options=json.dumps(stored | {REBUILDS: True} if context.runbook.rebuilds else stored),
         premise=json.dumps(encode(filled)),
         nodes=tuple(names),
         owner=site.owner,

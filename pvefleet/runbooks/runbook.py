@@ -102,6 +102,7 @@ class Runbook:
         values: the named values, each with its expression. An expression may use the names before it.
         ignored: an error for each text that looks like a command or an item but has no effect.
         is_of_0_2: whether release 0.2.0 accepted the file. If so, it still runs in spite of *ignored*.
+        rebuilds: whether the runbook reinstalls all nodes, so that the cluster's fingerprint changes during its run.
     """
 
     name: str
@@ -125,6 +126,7 @@ class Runbook:
     prerequisites: tuple[Piece, ...] = ()
     ignored: tuple[str, ...] = ()
     is_of_0_2: bool = False
+    rebuilds: bool = False
 
     def with_max_timeout(self, seconds: float) -> Runbook:
         """Return a copy in which no step has a timeout longer than *seconds*."""
