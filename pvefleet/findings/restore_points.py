@@ -1,0 +1,37 @@
+"""Findings about the restore points that ``guest.backups`` lists."""
+
+from pvefleet.findings.kind import Kind
+
+BACKUPS_UNLISTED = Kind(
+    "BKP-W-0020",
+    "backups could not be listed",
+    "A node or a backup storage did not return its backups. The list may lack guests, and newer backups may exist.",
+    "Check the backup storages on {node}: `pvesm status --content backup`",
+)
+
+BACKUP_KEY_UNAVAILABLE = Kind(
+    "BKP-W-0021",
+    "encryption key of backups is not in the cluster",
+    "The storage's key file is missing, or holds another key. The backups cannot be restored without their key, and "
+    "the backup server does not have it.",
+    "A backup from cluster.backup with secrets contains the key. Keep a copy of {file} if it exists, save the right "
+    "key as /root/restore.key on {node}, and install it there: `pvesm set {subject} --encryption-key "
+    "/root/restore.key`",
+)
+
+NEWEST_BACKUP_CORRUPT = Kind(
+    "BKP-W-0022",
+    "newest backup failed verification",
+    "Proxmox Backup Server has found damaged or missing data in the guest's newest backup. An older backup may share "
+    "that data.",
+    "If the guest is intact, back it up again. Otherwise restore an older backup. List them: "
+    "`pvefleet guest.backups {guests}`",
+)
+
+BACKUPS_OMITTED = Kind(
+    "BKP-I-0023",
+    "some backups are not listed",
+    "A disabled storage is not read. An archive that was renamed has no reliable time, so it is not a restore point.",
+    "Enable the storage, or give the archive its original name. List the storages on {node}: "
+    "`pvesm status --content backup`",
+)
