@@ -51,6 +51,7 @@ from pvefleet.facts.cluster import assemble
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.recording import load
 from pvefleet.findings.catalogue import CATALOGUE
+from pvefleet.guest_restore.listing_report import GuestBackupsReport
 from pvefleet.guests.report import GuestListReport
 from pvefleet.ha.recover_report import RecoverReport
 from pvefleet.ha.what_if_report import WhatIfReport
@@ -110,6 +111,7 @@ REPORTS: dict[str, type[Any]] = {
     "snapshot.list": SnapshotListReport,
     "snapshot.config": SnapshotConfigReport,
     "snapshot.orphans": OrphansReport,
+    "guest.backups": GuestBackupsReport,
     "guest.list": GuestListReport,
     "replication.status": ReplicationReport,
     "replication.list": ReplicationListReport,

@@ -27,6 +27,7 @@ from . import (
     cluster_members,
     cluster_qdevice,
     guest,
+    guest_backups,
     guest_restore,
     ha,
     ha_rules,
@@ -114,7 +115,7 @@ def parse(_, parser):
 
 ns = Collection(
     merged_collection(cluster, [cluster_members, cluster, cluster_corosync, cluster_qdevice, cluster_certificates]),
-    merged_collection(guest, [guest, guest_restore]),
+    merged_collection(guest, [guest, guest_backups, guest_restore]),
     merged_collection(ha, [ha, ha_rules]),
     merged_collection(node, [node, node_boot, node_why]),
     replication,

@@ -35,6 +35,7 @@ VIEWS = {
     "HaWizardReport": "pvefleet.wizards.ha_view:print_ha_wizard",
     "WhatIfReport": "pvefleet.ha.what_if_view:print_what_if",
     "GuestListReport": "pvefleet.guests.view:print_guest_list",
+    "GuestBackupsReport": "pvefleet.guest_restore.listing_view:print_guest_backups",
     "SnapshotListReport": "pvefleet.snapshots.view:print_snapshot_list",
     "OrphansReport": "pvefleet.snapshots.view:print_orphans",
     "SnapshotConfigReport": "pvefleet.snapshots.view:print_snapshot_config",

@@ -48,7 +48,7 @@ WITHOUT_ARGUMENTS = {
         cluster.acme-status cluster.backup cluster.certs cluster.check cluster.compare cluster.corosync cluster.links
         cluster.logs cluster.nodes cluster.preflight cluster.qdevice-status cluster.status cluster.trust
         cluster.list node.check-boot node.record node.test-alert guest.list ha.groups ha.rules ha.status
-        replication.list replication.log replication.status
+        guest.backups replication.list replication.log replication.status
         run.clean run.list run.report run.resume run.show run.undo runbook.drill runbook.list
         snapshot.list snapshot.orphans
     """,

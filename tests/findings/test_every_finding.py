@@ -67,6 +67,7 @@ from tests.support.machine_states import failed_start, machine_states_answer
 from tests.support.power_loss import lose_power
 from tests.support.replication_stage import copied
 from tests.support.replication_world import DAY, HOUR, MINUTE, ReplicationWorld
+from tests.support.restore_point_world import FAILED, of_restore_points, with_restore_point
 from tests.support.scenarios.findings_every_finding import OF_CHANGES
 from tests.support.world import NOW, World, WorldNode
 
@@ -941,6 +942,10 @@ CASES = (
     Case("BKP-I-0007", of_backups(), backed_up, lambda world: world.hung.add("pbs")),
     Case("BKP-W-0008", of_backups(backup_rpo_seconds=DAY), backed_up, lambda world: world.hung.add("pbs")),
     Case("BKP-W-0010", of_backups(), backed_up, lambda world: world.encrypt("pbs", "a")),
+    Case("BKP-W-0020", of_restore_points, with_restore_point, lambda world: world.offline.add(("pve02", "local"))),
+    Case("BKP-W-0021", of_restore_points, with_restore_point, lambda world: world.add_backup("pbs", 100, encrypted=1)),
+    Case("BKP-W-0022", of_restore_points, with_restore_point, lambda w: w.add_backup("pbs", 100, verification=FAILED)),
+    Case("BKP-I-0023", of_restore_points, with_restore_point, lambda world: world.disabled_storages.append("usb")),
     Case("BKP-I-0009", of_backups(backup_exempt="vm100"), backed_up, lambda world: world.vm(100, "pve01", name="a")),
 )
 

@@ -213,6 +213,9 @@ class UsualAnswers:
     def _backups(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "zone +0000\n", ""
 
+    def _restore_points(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, "storage local dir 0\ncontent []\n", ""
+
     def _backup_list(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "zone +0000\n", ""
 
