@@ -10,6 +10,7 @@ from pvefleet.app.task import fleet
     help={
         "guests": "Guests to restore: 100,200-220,web*,@all,@node-X,@tag-X,@pool-X. Name deleted guests by VMID.",
         "before": "Use the newest backup before this local time, such as 03:10 or '2026-11-18 03:10'.",
+        "archive": "The volume ID of the backup to use for one guest, as guest.backups lists it.",
         "to": "Target node. Default: the guest's own node, or else a node with enough capacity.",
         "storage": "Storage for all disks. Default: each disk's original storage.",
         "as": "Restore a copy with this VMID and new MAC addresses, and leave the original alone.",
@@ -26,6 +27,7 @@ def restore(
     guests,
     off,
     before="",
+    archive="",
     to="",
     storage="",
     as_="",
@@ -54,6 +56,7 @@ def restore(
         c.fleet,
         guests,
         before=before,
+        archive=archive,
         to=to,
         storage=storage,
         as_id=as_,

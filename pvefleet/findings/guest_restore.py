@@ -103,3 +103,10 @@ DELETED_GUESTS_SKIPPED = Kind(
     "A guest without a configuration is restored only if the selector names its VMID, alone or in a range.",
     "To restore them too: `pvefleet guest.restore {guests} --plan`",
 )
+
+NODE_BACKUPS_UNLISTED = Kind(
+    "GRS-I-0021",
+    "the local backups of an unreachable node are not considered",
+    "A local storage of the node may hold newer backups than those in the plan.",
+    "To use them, bring the node back first. Check the nodes: `pvefleet cluster.nodes`",
+)

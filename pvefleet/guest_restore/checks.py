@@ -36,22 +36,27 @@ def writable_nodes(facts: ClusterFacts) -> tuple[str, ...]:
 
 
 @cached_per_facts
+def _owners_by_node(facts: ClusterFacts) -> tuple[Mapping[int, str] | None, ...]:
+    names = {node.pve_name: node.name for node in facts.nodes}
+    lists = (node.guests_owned.value for node in cluster_nodes(facts))
+    return tuple(
+        None if owned is None else {guest.vmid: names.get(guest.node, guest.node) for guest in owned.guests}
+        for owned in lists
+    )
+
+
 def owners(facts: ClusterFacts) -> Mapping[int, str] | None:
-    """Return each guest's node, also on a standalone node; None if that is unknown."""
-    if gates.quorate_nodes(facts):
-        return gates.guest_owners(facts)
-    for node in cluster_nodes(facts):
-        if (owned := node.guests_owned.value) is not None:
-            return {guest.vmid: node.name for guest in owned.guests if guest.node == node.pve_name}
-    return None
+    """Return each guest's node, also on a standalone node; None unless all quorate nodes report the same owners."""
+    first, *others = _owners_by_node(facts) or (None,)
+    return first if all(other == first for other in others) else None
 
 
 def is_owned_by(facts: ClusterFacts, *, vmid: int, nodes: Sequence[str]) -> Verdict:
     """Check that one of *nodes* has the guest's configuration. An empty name stands for no configuration."""
-    known = owners(facts)
-    if known is None:
+    # Other guests are being created meanwhile, so the nodes need to agree only about this one.
+    reported = {None if known is None else known.get(vmid, "") for known in _owners_by_node(facts)}
+    if len(reported) != 1 or (owner := reported.pop()) is None:
         return gates.OWNERS_DISAGREE
-    owner = known.get(vmid, "")
     if owner in nodes:
         return MET
     return unmet(f"guest {vmid} has a configuration on {owner}" if owner else f"guest {vmid} has no configuration")

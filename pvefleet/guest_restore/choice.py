@@ -15,7 +15,8 @@ from pvefleet.facts.archive_configs import ArchiveConfig, ArchiveDisk
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.observation import Seen
+from pvefleet.facts.held_guests import HeldGuest
+from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.restore_points import RESTORE_POINTS, Verification
 from pvefleet.findings.guest_restore import (
     BACKUP_STORAGE_UNLISTED,
@@ -23,20 +24,22 @@ from pvefleet.findings.guest_restore import (
     DELETED_GUESTS_SKIPPED,
     KEY_MISSING,
     NO_BACKUP,
+    NODE_BACKUPS_UNLISTED,
 )
-from pvefleet.guest_restore.options import RestoreOptions, format_time
+from pvefleet.guest_restore.options import NAME, RestoreOptions, format_time
 from pvefleet.guests import hold
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import selector_scope
-from pvefleet.guests.restore_points import KeyState, RestorePoint, restore_points
+from pvefleet.guests.restore_points import KeyState, RestorePoint, RestorePoints, restore_points
 from pvefleet.guests.selector import Candidate, TermKind, parse, select
 
 READS = frozenset({GUESTS, GUEST_CONFIGS, RESTORE_POINTS}) | hold.READS
+_RETRY_FIX = "Run the command again. If the storage is still slow, check it: `pvefleet cluster.check`"
 
 # Run journals are copied to every node and workstation, so they get no free text, in which passwords are common.
 _PLANNING_OPTION = re.compile(
     r"(?:ide|sata|scsi|virtio|efidisk|tpmstate|mp|net|hostpci|usb|serial|parallel|virtiofs|dev)\d+|rootfs|name|hostname"
-    r"|memory|cores|sockets|cpu|machine|startup|onboot|template|smbios1|hookscript|cicustom"
+    r"|memory|cores|sockets|cpu|machine|startup|onboot|template|smbios1|hookscript|cicustom|agent"
 )
 
 
@@ -99,18 +102,29 @@ def selected_vmids(facts: ClusterFacts, options: RestoreOptions) -> tuple[int, .
     return tuple(
         vmid
         for vmid in vmids
-        if (not options.held or vmid in (held or ())) and (not options.on or nodes.get(vmid) in (*options.on, None))
+        if (not options.held or _awaits_restore((held or {}).get(vmid)))
+        and (not options.on or nodes.get(vmid) in (*options.on, None))
     )
 
 
-def newest_points(facts: ClusterFacts, vmids: Sequence[int], before: int | None) -> dict[int, RestorePoint]:
-    """Return each guest's newest restore point before a time. A guest without one is omitted."""
-    by_vmid = restore_points(facts).by_vmid
-    found = {
-        vmid: next((point for point in by_vmid.get(vmid, ()) if before is None or point.taken < before), None)
-        for vmid in vmids
-    }
-    return {vmid: point for vmid, point in found.items() if point is not None}
+def _awaits_restore(guest: HeldGuest | None) -> bool:
+    """Return whether a guest is held because of its disks. A restore may keep part of the hold after its success."""
+    return guest is not None and (guest.complete or guest.by != NAME)
+
+
+def newest_points(facts: ClusterFacts, vmids: Sequence[int], options: RestoreOptions) -> dict[int, RestorePoint]:
+    """Return each guest's newest restore point that the options allow. A guest without one is omitted."""
+    by_vmid, found = restore_points(facts).by_vmid, {}
+    for vmid in vmids:
+        allowed = [
+            point
+            for point in by_vmid.get(vmid, ())
+            if (options.before is None or point.taken < options.before) and options.archive in ("", point.volid)
+        ]
+        if allowed:
+            # Of several copies of one backup, prefer a copy that the target node can read.
+            found[vmid] = min(allowed, key=lambda point: (-point.taken, options.to not in point.nodes))
+    return found
 
 
 def choose_backups(
@@ -120,11 +134,11 @@ def choose_backups(
     configs: Mapping[RestorePoint, Seen[ArchiveConfig]],
 ) -> Choice:
     """Return the backups of *vmids*. *configs* covers those of :func:`newest_points` that do not lack their key."""
-    points, by_vmid = newest_points(facts, vmids, options.before), restore_points(facts).by_vmid
+    points, by_vmid = newest_points(facts, vmids, options), restore_points(facts).by_vmid
     backups, unusable = [], []
     for vmid in vmids:
         if (point := points.get(vmid)) is None:
-            unusable.append(_no_backup_finding(vmid, by_vmid.get(vmid, ()), options))
+            unusable.append(_no_backup_finding(vmid, restore_points(facts), options))
             continue
         previous = next((older.taken for older in by_vmid[vmid] if older.taken < point.taken), None)
         if point.lacks_key:
@@ -133,10 +147,11 @@ def choose_backups(
             unusable.append(KEY_MISSING.finding(str(vmid), message, file=point.key_file))
         elif point.verification is Verification.FAILED:
             unusable.append(_unreadable_finding(point, "has failed its verification", previous, options))
+        elif (problem := configs[point].problem) and problem.kind in (ProblemKind.FAILED, ProblemKind.NOT_UNDERSTOOD):
+            unusable.append(_unreadable_finding(point, f"cannot be read: {problem.message}", previous, options))
         elif (config := configs[point].value) is None:
-            problem = configs[point].problem
-            cause = f"cannot be read: {problem.message if problem else 'no output'}"
-            unusable.append(_unreadable_finding(point, cause, previous, options))
+            message = f"cannot restore guest {vmid}: {point.volid} was not read: {problem.message if problem else ''}"
+            unusable.append(BACKUP_UNREADABLE.finding(str(vmid), message, fix=_RETRY_FIX))
         else:
             backups.append(_chosen(point, config, previous))
     return Choice(tuple(backups), tuple(unusable), tuple(_remarks(facts, options, vmids)))
@@ -157,11 +172,19 @@ def _chosen(point: RestorePoint, config: ArchiveConfig, previous: int | None) ->
     )
 
 
-def _no_backup_finding(vmid: int, points: Sequence[RestorePoint], options: RestoreOptions) -> Finding:
+def _no_backup_finding(vmid: int, points: RestorePoints, options: RestoreOptions) -> Finding:
     cause = "no backup was found"
-    if points and options.before is not None:
-        cause += f" before {format_time(options.before)}; the oldest is from {format_time(points[-1].taken)}"
-    return NO_BACKUP.finding(str(vmid), f"cannot restore guest {vmid}: {cause}")
+    if options.archive:
+        cause = f"{options.archive} was not found among its backups"
+    elif vmid in points.by_vmid and options.before is not None:
+        oldest = format_time(points.by_vmid[vmid][-1].taken)
+        cause += f" before {format_time(options.before)}; the oldest is from {oldest}"
+    evidence = (
+        *(gap.reason for gap in points.gaps),
+        *(f"storage {storage} is disabled and was not searched" for storage in points.disabled),
+        *(f"{file.volid} was renamed, so its time is unknown" for _, file in points.undated if file.vmid == vmid),
+    )
+    return NO_BACKUP.finding(str(vmid), f"cannot restore guest {vmid}: {cause}", evidence)
 
 
 def _unreadable_finding(point: RestorePoint, cause: str, previous: int | None, options: RestoreOptions) -> Finding:
@@ -176,9 +199,9 @@ def _unreadable_finding(point: RestorePoint, cause: str, previous: int | None, o
 
 def _remarks(facts: ClusterFacts, options: RestoreOptions, vmids: Sequence[int]) -> Iterator[Finding]:
     points, responding = restore_points(facts), {node.name for node in facts.responding_nodes}
-    for gap in points.gaps if vmids else ():
-        if gap.node in responding:
-            yield BACKUP_STORAGE_UNLISTED.finding(gap.storage or gap.node, f"newer backups may exist: {gap.reason}")
+    for gap in points.gaps if vmids and not options.archive else ():
+        kind = BACKUP_STORAGE_UNLISTED if gap.node in responding else NODE_BACKUPS_UNLISTED
+        yield kind.finding(gap.storage or gap.node, f"newer backups may exist: {gap.reason}")
     skipped = sorted(points.by_vmid.keys() - {*vmids, *(guest.vmid for guest in guest_inventory(facts).guests)})
     if skipped and not options.held and parse(options.guests).has_term(TermKind.ALL):
         message = f"deleted guests have backups, but are restored only if you name their VMIDs: {listed(skipped)}"

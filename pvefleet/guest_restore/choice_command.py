@@ -15,8 +15,9 @@ def find_backups(fleet: Fleet, options: RestoreOptions) -> tuple[ClusterFacts, C
     """List the backups, choose one for each selected guest, and read its configuration. Also return the poll."""
     facts = fleet.facts(*READS)
     vmids = selected_vmids(facts, options)
-    if options.as_id is not None and len(vmids) != 1:
-        raise UsageError(f"--as needs exactly one guest, but {options.guests!r} selects {count(len(vmids), 'guest')}")
-    points = newest_points(facts, vmids, options.before).values()
+    if (options.as_id or options.archive) and len(vmids) != 1:
+        option, selected = "--as" if options.as_id else "--archive", count(len(vmids), "guest")
+        raise UsageError(f"{option} needs exactly one guest, but {options.guests!r} selects {selected}")
+    points = newest_points(facts, vmids, options).values()
     configs = read_archive_configs(fleet, (point for point in points if not point.lacks_key))
     return facts, choose_backups(facts, options, vmids, configs)

@@ -28,6 +28,7 @@ def parse_options(
     guests: str,
     *,
     before: str,
+    archive: str,
     to: str,
     storage: str,
     as_id: str,
@@ -38,6 +39,8 @@ def parse_options(
 ) -> RestoreOptions:
     """Return the options as typed on the command line. Raise UsageError for an invalid one."""
     parse(guests)
+    if archive and before:
+        raise UsageError("--archive cannot be combined with --before", hint="omit one of the two options")
     if as_id and not _VMID.fullmatch(as_id):
         raise UsageError(f"--as {as_id} is not a valid VMID", hint="use a number from 100 to 999999999")
     if storage and not _STORAGE.fullmatch(storage):
@@ -57,6 +60,7 @@ def parse_options(
         held=held,
         off=parse_off_statements(fleet, off),
         on=fleet.selected_node_names,
+        archive=archive,
     )
 
 

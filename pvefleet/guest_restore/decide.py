@@ -106,8 +106,7 @@ class _Planner:
             placement = Placement(existing.node)
         else:
             allow_full = f"{TARGET_STORAGE_FULL}:{backup.vmid}" in self._accepted
-            home = self._guests[backup.vmid].node if backup.vmid in self._guests else ""
-            placement = self._placer.place(backup, home=home, start=start, allow_full=allow_full)
+            placement = self._placer.place(backup, home=self._home(backup.vmid), start=start, allow_full=allow_full)
         if self._blocks(backup, placement.finding):
             return
         used = {target_storage(disk, self._options.storage) for disk in backup.disks if disk.is_allocated}
@@ -131,6 +130,12 @@ class _Planner:
         notes = "; ".join(self._notes(guest, backup, placement))
         self.decision.guests.append(guest)
         self.decision.rows.append(replace(restore_row(guest, backup), copy_age=age, why=notes))
+
+    def _home(self, vmid: int) -> str:
+        """Return the guest's node or, without a configuration, the source of its replication job, if any."""
+        if vmid in self._guests:
+            return self._guests[vmid].node
+        return next((job.source for job in self._view.jobs if job.guest == vmid and job.source), "")
 
     def _obstacles(self, backup: ChosenBackup, vmid: int) -> Iterator[Finding | None]:
         if vmid == backup.vmid:
@@ -195,14 +200,15 @@ class _Planner:
             if (peer := job.source if job.target == guest.node else job.target) and pool_of(self._facts, peer) is None
         ]
         keep = [job.id for job in unread if not job.disabled or (held and job.id in held.replication_jobs)]
-        if state and (unread or (state in _RUNNING_STATES and not guest.start)):
+        has_stale_copy = bool(unread or (jobs and guest.old and guest.old.offline))
+        if state and (has_stale_copy or (state in _RUNNING_STATES and not guest.start)):
             keep.append(hold.KEEP_HA)
         return replace(
             guest,
             needs_hold=needs_hold,
-            needs_release=needs_hold or held is not None,
+            was_held=held is not None,
             keep_held=tuple(keep),
-            enables_ha=bool(state) and state not in _RUNNING_STATES and guest.start and not unread,
+            enables_ha=bool(state) and state not in _RUNNING_STATES and guest.start and not has_stale_copy,
         )
 
     def _notes(self, guest: RestoredGuest, backup: ChosenBackup, placement: Placement) -> Iterator[str]:

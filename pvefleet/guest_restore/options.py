@@ -9,6 +9,7 @@ from enum import StrEnum
 
 from pvefleet.core.program import PROGRAM
 
+NAME = "guest.restore"
 DEFAULT_PARALLEL = 2
 
 
@@ -35,6 +36,7 @@ class RestoreOptions:
         held: select only guests that are held.
         off: pairs of a node and the operator's reason for knowing that it is powered off.
         on: the nodes whose guests are selected; empty for the whole cluster.
+        archive: the volume ID of the backup to use for the only guest; empty to choose by time.
     """
 
     guests: str
@@ -47,6 +49,7 @@ class RestoreOptions:
     held: bool = False
     off: tuple[tuple[str, str], ...] = ()
     on: tuple[str, ...] = ()
+    archive: str = ""
 
     def arguments_for(self, vmid: int, *, before: int) -> tuple[str, ...]:
         """Return the arguments that restore one guest with these options, from its last backup before a time."""

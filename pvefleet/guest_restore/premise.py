@@ -43,7 +43,7 @@ class RestoredGuest:
         other_storages: the storages other than ZFS that the old configuration uses.
         shared: the shared storages that receive disks.
         needs_hold: the guest is not completely held yet, and has settings that a hold disables.
-        needs_release: the guest is held, or will be.
+        was_held: the guest is held already, at least in part.
         keep_held: what the release leaves out, as for :func:`pvefleet.guests.hold.release_step`.
         enables_ha: the guest is started although its HA resource is stopped or disabled, so that state changes.
         order, pause: the guest's startup order, and the seconds to wait after its start.
@@ -60,7 +60,7 @@ class RestoredGuest:
     other_storages: tuple[str, ...] = ()
     shared: tuple[str, ...] = ()
     needs_hold: bool = False
-    needs_release: bool = False
+    was_held: bool = False
     keep_held: tuple[str, ...] = ()
     enables_ha: bool = False
     start: bool = False
@@ -83,6 +83,11 @@ class RestoredGuest:
     def sid(self) -> str:
         """The guest's HA service ID."""
         return f"{'vm' if self.type == 'qemu' else 'ct'}:{self.vmid}"
+
+    @property
+    def needs_release(self) -> bool:
+        """Whether the guest is held during its restore."""
+        return self.needs_hold or self.was_held
 
     @property
     def has_aside_step(self) -> bool:

@@ -30,7 +30,7 @@ from pvefleet.findings.guest_restore import BACKUP_STORAGE_UNLISTED, MEMBER_NOT_
 from pvefleet.guest_restore import notes, steps
 from pvefleet.guest_restore.choice import Choice, ChosenBackup
 from pvefleet.guest_restore.decide import Decision, decide_restore, restore_row
-from pvefleet.guest_restore.options import RestoreOptions
+from pvefleet.guest_restore.options import NAME, RestoreOptions
 from pvefleet.guest_restore.premise import Premise, RestoredGuest
 from pvefleet.guests import gates, hold
 
@@ -47,7 +47,7 @@ class RestoreGuests(Procedure[Premise]):
         down: the offline nodes that own a selected guest.
     """
 
-    name: ClassVar[str] = steps.NAME
+    name: ClassVar[str] = NAME
     reads: ClassVar[Reads] = EVIDENCE_READS | hold.READS | {GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ZFS, ROOM, TASKS}
     depends_on: ClassVar[tuple[str, ...]] = ("zfs.datasets", "zfs.snapshots")
     premise_type: ClassVar[type[Premise]] = Premise
@@ -124,7 +124,7 @@ class RestoreGuests(Procedure[Premise]):
         replaced = [guest.vmid for guest in premise.guests if _replaces(guest)]
         created = [guest.vmid for guest in premise.guests if not (_replaces(guest) or guest.is_restored)]
         started = [guest.vmid for guest in premise.guests if guest.start]
-        lines = [f"created, replacing nothing: {gates.format_vmids(created)}"] if created else []
+        lines = [f"newly created: {gates.format_vmids(created)}"] if created else []
         if replaced:
             age = f"{'up to ' * (len(replaced) > 1)}{span(max(ages[vmid] for vmid in replaced))}"
             lines.append(

@@ -25,13 +25,15 @@ from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.guest_power.checks import can_start_guests
 from pvefleet.guest_restore import checks
 from pvefleet.guest_restore.choice import ChosenBackup
-from pvefleet.guest_restore.options import RestoreOptions, format_time
+from pvefleet.guest_restore.options import NAME, RestoreOptions, format_time
 from pvefleet.guest_restore.premise import Premise, RestoredGuest
 from pvefleet.guest_restore.scripts import TASK_SECONDS, GuestCommands
-from pvefleet.guests import guest_lanes, guest_state, hold, start_stop
+from pvefleet.guests import gates, guest_lanes, guest_state, hold, start_stop
 
-NAME = "guest.restore"
 _QUEUE_AHEAD = 100
+_SMALL_BACKUP = 256 * 2**20
+"""Restores of this size end faster than polls can follow, so a node gets many of them in advance. Otherwise its queue
+is kept short, because starts wait in the same queue."""
 _GATE_TIMEOUT = 30.0
 """Seconds. The nodes briefly disagree about the guests' owners while any guest is created."""
 _SYNC_TIMEOUT = 1800.0
@@ -52,6 +54,8 @@ def restore_lanes(
     for guest in premise.guests:
         for storage in guest.shared:
             writers[storage].add(guest.node)
+    are_small = sum(backup.size for backup in backups.values()) < _SMALL_BACKUP * len(backups)
+    lanes_per_node = options.parallel + (_QUEUE_AHEAD if are_small else options.parallel + 1)
     later = []
     for guest in premise.guests:
         steps = _GuestSteps(GuestCommands(guest, backups[guest.original], options, key))
@@ -63,7 +67,7 @@ def restore_lanes(
         # A node's queue limits its own restores, so only a storage that several nodes write to needs a further limit.
         uses = [Use(f"storage:{name}", options.parallel) for name in guest.shared if len(writers[name]) > 1]
         if first := (*steps.replace_guest(), *(() if wave else finish)):
-            yield Lane(first, (Use(f"node:{guest.node}", options.parallel + _QUEUE_AHEAD), *uses), queued=True)
+            yield Lane(first, (Use(f"node:{guest.node}", lanes_per_node), *uses), queued=True)
     yield from sorted(later, key=lambda lane: lane.wave)
     for vmid, code in premise.blocked:
         never = (partial(checks.is_blocked, reason=f"{kind_by_code(code).name} ({code})"),)
@@ -178,9 +182,8 @@ class _GuestSteps:
         node_down, evidence = self._old_node_down()
         gate = (self._stopped(), self._owned_by(guest.old.node if guest.old else ""), *node_down)
         step = hold.hold_step(guest.node, (guest.vmid,), id=f"hold/{guest.vmid}", by=NAME, gate=gate)
-        # If the original could not be put back, HA and replication must not act on what is there.
-        undo = hold.release_step(guest.node, (guest.vmid,), id=f"undo-hold/{guest.vmid}")
-        undo = self._unless_restored(undo)
+        release = hold.release_step(guest.node, (guest.vmid,), id=f"undo-hold/{guest.vmid}", gate=(self._idle(),))
+        undo = None if guest.was_held else self._unless_restored(release)
         return replace(step, gate_reads=evidence | {GUESTS}, gate_timeout=_GATE_TIMEOUT, undo=undo)
 
     def _set_aside(self) -> Step:
@@ -299,4 +302,4 @@ def _final(check: Check) -> Check:
 
 def _without_waiting(facts: ClusterFacts, *, check: Check) -> Verdict:
     verdict = check(facts)
-    return verdict if verdict.met or checks.owners(facts) is None else replace(verdict, final=True, transient=False)
+    return verdict if verdict.met or verdict is gates.OWNERS_DISAGREE else replace(verdict, final=True, transient=False)
