@@ -20,7 +20,9 @@ from pvefleet.facts.next_boot import NEXT_BOOT
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.zfs import ZFS
+from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.real_state import machine_state
+from pvefleet.guests.restore_tests import is_test_guest
 
 SECTIONS = (
     *(BLACK_BOX, SETTINGS, REACH, RUNS, NEXT_BOOT, HEALTH),
@@ -47,6 +49,8 @@ def writing_order(nodes: Sequence[str], writer: str) -> dict[str, int]:
 
 def node_summaries(facts: ClusterFacts) -> Iterator[LastSeen]:
     """Yield a summary of each node whose guests were all read. For other nodes, the black box keeps the old summary."""
+    # The guest of a restore test must not count as one that has to run again after a failure.
+    test_guests = {guest.vmid for guest in guest_inventory(facts).guests if is_test_guest(guest)}
     for node in facts.responding_nodes:
         local_guests, machine = node.guests_here.value if node.guests_here else None, node.machine.value
         replicas = _replicas(node)
@@ -60,6 +64,7 @@ def node_summaries(facts: ClusterFacts) -> Iterator[LastSeen]:
                 tuple(replicas[guest.vmid]),
             )
             for guest in (*local_guests.vms, *local_guests.containers)
+            if guest.vmid not in test_guests
         )
         yield LastSeen(
             node.pve_name, machine.clock, node.fingerprint.text, tuple(guests), machine.boot_id, machine.uptime

@@ -24,6 +24,7 @@ from pvefleet.guests.inventory import Guest, GuestInventory, guest_inventory
 from pvefleet.guests.listing import selector_scope
 from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.replication_jobs import effective_target, quorate_jobs, quorate_view
+from pvefleet.guests.restore_tests import is_test_guest
 from pvefleet.guests.selector import ALL_GUESTS, parse, select
 from pvefleet.guests.target_node import TargetNode, target_node
 
@@ -90,7 +91,7 @@ def decide_failover(
     ha_memory = 0
     last_seen = last_seen_guests(facts, options.lost) if options.start is StartPolicy.WAS_RUNNING else {}
     for guest in inventory.guests:
-        if guest.node != options.lost or (chosen is not None and guest.vmid not in chosen):
+        if guest.node != options.lost or (chosen is not None and guest.vmid not in chosen) or is_test_guest(guest):
             continue
         if guest.conf is None or storages is None:
             why = guest.problem or "the guest's configuration or storage.cfg could not be read"

@@ -18,3 +18,30 @@ TEST_GUEST_NOT_REMOVED = Kind(
     "Correct the cause. The timer tries again every minute; if it is not running, start it on {subject}: "
     "`systemctl start pvefleet-restore-test.timer`",
 )
+
+NO_NODE_FOR_TEST = Kind(
+    "GRT-E-0003",
+    "no node can run the test guest",
+    "The test guest runs beside the production guests. It needs its full memory on top of the node's reserve, and a "
+    "node with suitable CPUs and QEMU version.",
+    "Free some memory, or choose a node with --to. Show which nodes can read the backup: "
+    "`pvefleet guest.backups {subject}`",
+)
+
+TEST_MAY_FILL_STORAGE = Kind(
+    "GRT-W-0004",
+    "the test guest could fill the target storage",
+    "The full size of the guest's disks would leave less than 5% of the storage free. On thin storage the data may "
+    "still fit, but if it does not, the production guests on that storage stop.",
+    "Choose another storage with --storage. If the data will fit, add --accept GRT-W-0004:{subject}=REASON. Check the "
+    "usage on {node}: `pvesm status`",
+    acceptable=True,
+)
+
+TEMPLATES_NOT_TESTED = Kind(
+    "GRT-I-0005",
+    "templates are not tested",
+    "A template cannot be started.",
+    "To check the backup of a template, restore a copy of it with --as. List its backups: "
+    "`pvefleet guest.backups {guests}`",
+)

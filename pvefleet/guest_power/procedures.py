@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import ClassVar
 
 from pvefleet.cluster.ha_model import build_ha_model
@@ -29,6 +29,7 @@ from pvefleet.guest_power.premise import Action, BlockedGuest, PowerGuest, Premi
 from pvefleet.guest_power.timeouts import timeout_findings
 from pvefleet.guests.findings import outside_guest_findings, outside_owner_findings
 from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.restore_tests import is_test_guest
 from pvefleet.guests.selection import SelectedGuests, select_guests
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
 from pvefleet.ha.resource_steps import ha_manager_node, pve_release
@@ -152,7 +153,11 @@ class StartGuests(ChangePower):
     reads: ClassVar[Reads] = ChangePower.reads | {BLACK_BOX}
 
     def select(self, facts: ClusterFacts) -> SelectedGuests:
-        return ChangePower.select(self, facts) if self.guests else SelectedGuests((), (), ())
+        selection = ChangePower.select(self, facts) if self.guests else SelectedGuests((), (), ())
+        # The guest of a restore test is started only by its VMID.
+        terms = self.guests.split(",")
+        guests = tuple(guest for guest in selection.guests if not is_test_guest(guest) or str(guest.vmid) in terms)
+        return replace(selection, guests=guests)
 
     def premise(self, facts: ClusterFacts) -> Premise:
         if not self.guests:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import fcntl
 import json
 import os
+import re
 import shutil
 import signal
 import subprocess
@@ -24,6 +25,8 @@ from pvefleet.guest_restore.trial_config import TrialPlan
 _HEARTBEAT_SECONDS = 5.0
 _TERMINATION_SECONDS = 60.0
 _OUTPUT_BYTES = 1 << 16
+_FAILED_PIPELINE = re.compile(r"command '.*' failed")
+_ERROR = re.compile(r"error|no space|quota|checksum|unexpected|corrupt", re.IGNORECASE)
 _CONFIG_LOCKS = {"qemu": "run/lock/qemu-server/lock-{}.conf", "lxc": "run/lock/lxc/pve-config-{}.lock"}
 _CONFIG_DIRECTORIES = {"qemu": "qemu-server", "lxc": "lxc"}
 
@@ -185,7 +188,7 @@ class Host:
                     process.wait(_HEARTBEAT_SECONDS)
             printed = lines(_OUTPUT_BYTES)
         if process.returncode:
-            raise StepFailed(f"{name} failed: {failure_reason(printed) or f'exit status {process.returncode}'}")
+            raise StepFailed(f"{name} failed: {_cause(printed) or f'exit status {process.returncode}'}")
         return "\n".join(printed)
 
     def log(self, message: str) -> None:
@@ -204,6 +207,14 @@ class Host:
         shutil.rmtree(self.folder, ignore_errors=True)
         with suppress(StepFailed):
             self.run(("systemctl", "daemon-reload"), 60)
+
+
+def _cause(output: Sequence[str]) -> str:
+    """Return why a command has failed. If it only names a pipeline that failed, an earlier line has the cause."""
+    reason = failure_reason(output)
+    if not _FAILED_PIPELINE.search(reason):
+        return reason
+    return next((line.strip() for line in output if _ERROR.search(line) and not _FAILED_PIPELINE.search(line)), reason)
 
 
 def _try_lock(descriptor: int) -> bool:

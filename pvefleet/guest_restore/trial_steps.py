@@ -25,14 +25,15 @@ from pvefleet.facts.restore_tests import (
     UNIT,
     ActiveTrial,
     TrialOutcome,
+    TrialRecords,
     TrialResult,
 )
+from pvefleet.guest_power.checks import can_start_guests
 from pvefleet.guest_restore import trial_config, trial_host_program, trial_program
+from pvefleet.guest_restore.checks import is_owned_by
 from pvefleet.guest_restore.trial_config import TrialPlan
 from pvefleet.guest_restore.trial_host_program import TrialState
 from pvefleet.guest_restore.trial_program import COMMAND_SECONDS, LOCK, RESTORE_SECONDS
-from pvefleet.guests.gates import guest_owners, is_quorate_and_owners_agree
-from pvefleet.guests.restore_tests import recorded_tests
 
 READS = frozenset({ACTIVE_RESTORE_TEST, RESTORE_TESTS, TASKS})
 TASK = "restore-test"
@@ -111,7 +112,7 @@ def program_archive() -> bytes:
 def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
     """Return the steps of one test. They are atomic, because the node cleans up by itself after any failure."""
     node, seconds = plan.node, RESTORE_SECONDS + plan.agent_timeout + 6 * COMMAND_SECONDS
-    has_quorum = partial(is_quorate_and_owners_agree, node=node)
+    has_quorum = partial(can_start_guests, node=node)
     remove = Step(
         id=f"remove/{plan.vmid}",
         title=f"stop the restore test of {plan.label} and remove test guest {plan.test_id}",
@@ -145,7 +146,7 @@ def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
         title=f"restore {plan.label} as test guest {plan.test_id}, start it without a network, and remove it",
         reads=READS,
         gate=(
-            *(has_quorum, partial(is_armed, plan=plan), partial(_spare_id_is_free, plan=plan)),
+            *(has_quorum, partial(is_armed, plan=plan), partial(is_owned_by, vmid=plan.test_id, nodes=("",))),
             partial(is_not_running, node=node, task=TASK),
         ),
         act=(detached.start(node, TASK, (*_PROGRAM, "test", plan.token), seconds=seconds, note=note),),
@@ -153,15 +154,22 @@ def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
         watch=(detached.watch_task(node, TASK),),
         timeout=seconds,
         atomic=True,
+        temporary=True,
+        undo=remove,
     )
     return arm, test
 
 
 def result_of(facts: ClusterFacts, plan: TrialPlan) -> TrialResult | None:
     """Return the newest result that this run has recorded for the guest, or None."""
-    records = recorded_tests(facts)
+    records = _records(facts, plan)
     results = records.results.get(plan.vmid, ()) if records else ()
     return next((result for result in reversed(results) if result.token == plan.token), None)
+
+
+def _records(facts: ClusterFacts, plan: TrialPlan) -> TrialRecords | None:
+    seen = next((node.get(RESTORE_TESTS) for node in facts.nodes if node.name == plan.node), None)
+    return seen.value if seen else None
 
 
 def _was_read(facts: ClusterFacts, plan: TrialPlan) -> Verdict:
@@ -210,11 +218,6 @@ def _no_test_runs_elsewhere(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
     return unmet(f"waiting for the restore test on {busy[0]}") if busy else MET
 
 
-def _spare_id_is_free(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
-    owner = (guest_owners(facts) or {}).get(plan.test_id)
-    return failed_permanently(f"the spare VMID {plan.test_id} is now in use on {owner}") if owner else MET
-
-
 def is_armed(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
     """Check that the timer guards a test that can start or is running, or that the test has passed."""
     result, test = result_of(facts, plan), _own_test(facts, plan)
@@ -239,7 +242,7 @@ def has_passed(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
     result, cleaned_up = result_of(facts, plan), is_cleaned_up(facts, plan=plan)
     if cleaned_up.met and result is not None and result.outcome is TrialOutcome.PASSED and not result.leftover:
         return MET
-    if not _was_read(facts, plan).met or recorded_tests(facts) is None:
+    if not _was_read(facts, plan).met or _records(facts, plan) is None:
         return unmet(f"the state of the restore test on {plan.node} could not be read")
     test = _own_test(facts, plan)
     if not is_not_running(facts, node=plan.node, task=TASK).met:

@@ -45,8 +45,10 @@ def guest_identity(kind: str, conf: GuestConf) -> tuple[str, ...]:
 
 @cached_per_facts
 def recorded_tests(facts: ClusterFacts) -> TrialRecords | None:
-    """Return the records according to a quorate node; None if no such node could read them."""
-    copies = (seen.value for node in quorate_nodes(facts) if (seen := node.get(RESTORE_TESTS)))
+    """Return the records according to a quorate node, or else any node; None if no node could read them."""
+    copies = (
+        seen.value for node in (*quorate_nodes(facts), *facts.responding_nodes) if (seen := node.get(RESTORE_TESTS))
+    )
     return next((records for records in copies if records is not None), None)
 
 

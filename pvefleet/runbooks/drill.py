@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from datetime import UTC, datetime
 
 from pvefleet.cluster.guest_inventory import Guest
 from pvefleet.cluster.ha_model import build_ha_model
@@ -23,6 +24,7 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.restore_tests import RESTORE_TESTS, TrialOutcome, TrialResult
 from pvefleet.facts.room import ROOM
 from pvefleet.facts.zfs import ZFS
 from pvefleet.failover.decide import FailoverOptions, cluster_storages, cluster_time, decide_failover
@@ -30,6 +32,7 @@ from pvefleet.failover.decision import NotMoved, Relocated
 from pvefleet.findings import drill as kinds
 from pvefleet.findings.ha import REMAINING_NODES_LOSE_QUORUM
 from pvefleet.findings.output import SOURCE_NOT_RECORDED
+from pvefleet.findings.restore_tests import LAST_RESTORE_TEST_FAILED
 from pvefleet.guests.backups import newest_backups
 from pvefleet.guests.fit import Doubt, doubt_findings
 from pvefleet.guests.gates import quorate_nodes
@@ -38,18 +41,19 @@ from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.node_fit import can_recover
 from pvefleet.guests.replicas import replica_of
 from pvefleet.guests.replication_view import ReplicationView, replication_view
+from pvefleet.guests.restore_tests import is_test_guest, last_conclusive_test
 from pvefleet.guests.unreplicated_data import pool_of
 from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.what_if import keeps_quorum
 from pvefleet.ha.what_if_report import GuestForecast
 from pvefleet.runbooks.drill_fixes import BACKUP_TOO_OLD, START_TOO_LATE, replication_fix
-from pvefleet.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill
+from pvefleet.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill, RestoreTest
 from pvefleet.runbooks.ha_predictions import predict_ha_guests
 from pvefleet.runbooks.values import nodes_with_unread_pools, pool_failures
 
 DRILL_SECTIONS = (
     *(GUESTS, GUEST_CONFIGS, REPLICATION, HA),
-    *(ZFS, ROOM, BACKUPS),
+    *(ZFS, ROOM, BACKUPS, RESTORE_TESTS),
 )
 
 _HA_SECONDS, _HA_SECONDS_CRM_LOST = 141, 187
@@ -81,7 +85,8 @@ def predict_recovery(
 ) -> DrillReport:
     """Return the drill for the guests of the node *lost*. If *lost* is empty, assume the loss of each node in turn."""
     findings = [*unreachable_node_findings(facts, membership(facts)), *_unread_findings(facts)]
-    guests = [guest for guest in guest_inventory(facts).guests if guest.outside is None and not _is_template(guest)]
+    guests = [guest for guest in guest_inventory(facts).guests if guest.outside is None and _needs_recovery(guest)]
+    tests = {guest.vmid: last_conclusive_test(facts, guest) for guest in guests}
     rows: list[GuestDrill] = []
     doubts: dict[int, Sequence[Doubt]] = {}
     for node in [lost] if lost else sorted({guest.node for guest in guests}):
@@ -89,7 +94,7 @@ def predict_recovery(
             message = f"the cluster would lose quorum if {node} failed"
             findings.append(REMAINING_NODES_LOSE_QUORUM.finding(node, message, fix=missing_votes_fix(facts, node)))
         node_rows = _drill_node(facts, node, [guest for guest in guests if guest.node == node], doubts)
-        rows += [_with_history(row, history.get(row.vmid)) for row in node_rows]
+        rows += [_with_restore_test(_with_history(row, history.get(row.vmid)), tests[row.vmid]) for row in node_rows]
     view = replication_view(facts, membership(facts))
     # A source that a recording does not contain is reported once, and does not count as a blocker for any guest.
     sources_not_recorded = any(finding.code == SOURCE_NOT_RECORDED for finding in findings)
@@ -105,14 +110,15 @@ def predict_recovery(
     )
 
 
-def _is_template(guest: Guest) -> bool:
-    return guest.conf is not None and guest.conf.get("template") == "1"
+def _needs_recovery(guest: Guest) -> bool:
+    return guest.conf is None or not (guest.conf.get("template") == "1" or is_test_guest(guest))
 
 
 def _unread_findings(facts: ClusterFacts) -> Iterator[Finding]:
     for node in facts.responding_nodes:
         yield from unread_source_findings(node, pool_failures(node))
         yield from unread_source_findings(node, (node.backups,) if node.backups else ())
+        yield from unread_source_findings(node, (tests,) if (tests := node.get(RESTORE_TESTS)) else ())
         if node.backups and node.backups.value and (unread_storages := ", ".join(node.backups.value.unread)):
             message = f"{node.name} could not list the backups on storage {unread_storages}"
             yield kinds.BACKUPS_UNREAD.finding(node.name, message)
@@ -242,6 +248,24 @@ def _with_history(row: GuestDrill, recovery: PastRecovery | None) -> GuestDrill:
     return replace(row, proven_at=recovery.at, recovery_seconds=recovery.seconds, measured=True)
 
 
+def _with_restore_test(row: GuestDrill, result: TrialResult | None) -> GuestDrill:
+    if result is None:
+        return row
+    test = RestoreTest(
+        at=f"{datetime.fromtimestamp(result.ended, UTC):%Y-%m-%dT%H:%M:%SZ}",
+        passed=result.outcome is TrialOutcome.PASSED,
+        backup=result.archive,
+        node=result.node,
+        storage=result.storage,
+        restore_seconds=result.seconds,
+        agent_seconds=result.agent_seconds,
+        reason=result.reason,
+    )
+    if row.way is DrillMethod.BACKUP and test.passed and test.restore_seconds is not None:
+        row = replace(row, recovery_seconds=test.restore_seconds, measured=True, proven_at=test.at)
+    return replace(row, restore_test=test)
+
+
 def _guest_findings(row: GuestDrill, objectives: Objectives, view: ReplicationView) -> Iterator[Finding]:
     subject, reachable_node = str(row.vmid), view.read_from or row.node
     guest = f"guest {subject}"
@@ -254,6 +278,9 @@ def _guest_findings(row: GuestDrill, objectives: Objectives, view: ReplicationVi
         if row.way is DrillMethod.UNKNOWN:
             message = f"it is unknown whether {guest} would recover from the loss of {row.node}: {row.obstacles[0]}"
         yield kinds.RECOVERY_BLOCKED.finding(subject, message, row.obstacles[1:], node=row.node)
+    if (test := row.restore_test) and not test.passed:
+        message = f"the last restore test of {guest} failed on {test.at[:10]}: {test.reason}"
+        yield LAST_RESTORE_TEST_FAILED.finding(subject, message, (f"backup {test.backup}",))
     age, seconds, from_backup = row.age_seconds, row.recovery_seconds, row.way is DrillMethod.BACKUP
     if objectives.rpo is not None and age is not None and age > objectives.rpo:
         kind = kinds.RPO_EXCEEDED_TWICE if age > 2 * objectives.rpo else kinds.RPO_EXCEEDED

@@ -24,6 +24,30 @@ class DrillMethod(StrEnum):
 
 
 @dataclass(frozen=True, slots=True)
+class RestoreTest:
+    """The last conclusive ``guest.restore --test`` of a guest.
+
+    Attributes:
+        at: when the test ended, UTC ISO 8601.
+        passed: whether the test guest ran and, if it has a guest agent, the agent answered.
+        backup: the backup that was restored.
+        node, storage: where the test guest was restored.
+        restore_seconds: the time from the start of the restore to the guest's start; None if it never started.
+        agent_seconds: the further time until the guest agent answered; None if there is no agent or no answer.
+        reason: why the test failed; empty if it passed.
+    """
+
+    at: str
+    passed: bool
+    backup: str
+    node: str
+    storage: str
+    restore_seconds: int | None
+    agent_seconds: int | None
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
 class GuestDrill:
     """The predicted recovery of one guest after the loss of its node.
 
@@ -40,9 +64,10 @@ class GuestDrill:
         obstacles: what would block the recovery.
         recovery_seconds: the time from the failure to the guest's start, excluding operator response and boot time;
             None if the guest would not be started.
-        measured: True if that time was measured in a rehearsal, False if it is an estimate.
-        proven_at: when the guest was last recovered by this method, in a failover or a rehearsal, UTC ISO 8601; empty
-            if never.
+        measured: True if that time was measured in a rehearsal or a restore test, False if it is an estimate.
+        proven_at: when the guest was last recovered by this method, in a failover, a rehearsal or a restore test, UTC
+            ISO 8601; empty if never.
+        restore_test: the guest's last restore test, whatever its recovery method; None if none is known.
     """
 
     vmid: int
@@ -57,6 +82,7 @@ class GuestDrill:
     recovery_seconds: int | None = None
     measured: bool = False
     proven_at: str = ""
+    restore_test: RestoreTest | None = None
 
 
 @dataclass(frozen=True, slots=True)

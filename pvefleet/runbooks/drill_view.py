@@ -24,6 +24,7 @@ _COLUMNS = (
     *(Column("RPO", right=True), Column("RTO", right=True), Column("TESTED")),
     Column("BLOCKERS", shrink_order=2, below=True),
 )
+_RESTORE_LEGEND = "RESTORE TEST: measured time to restore and start the guest from a backup, and the date of the test."
 _TOTALS = (("bad", "unprotected"), ("warn", "at risk"), ("unseen", "unknown"), ("good", "recoverable"))
 """The style and the label of each group of guests, in the order of the page's table."""
 
@@ -55,7 +56,18 @@ class _Row:
         if self.guest.way in (DrillMethod.NONE, DrillMethod.UNKNOWN):
             return "bad" if self.guest.way is DrillMethod.NONE else "unseen"
         missed = any((measure.share or 0) > 1 for measure in (self.rpo, self.rto))
-        return "warn" if missed or self.guest.obstacles else "good"
+        test_failed = self.guest.restore_test is not None and not self.guest.restore_test.passed
+        return "warn" if missed or test_failed or self.guest.obstacles else "good"
+
+    @property
+    def restore_test(self) -> tuple[str, str]:
+        """The text and the style of the guest's last restore test."""
+        test = self.guest.restore_test
+        if test is None:
+            return "-", ""
+        if test.passed and test.restore_seconds is not None:
+            return f"{duration(test.restore_seconds)}, {test.at[:10]}", ""
+        return f"FAILED, {test.at[:10]}", "bad"
 
 
 def _measure(text: str, seconds: int, objective: float | None) -> _Measure:
@@ -78,7 +90,7 @@ def _row(guest: GuestDrill, report: DrillReport) -> _Row:
     return _Row(guest, method, rpo, rto)
 
 
-def _cells(row: _Row) -> list[Cell]:
+def _cells(row: _Row, *, with_tests: bool) -> list[Cell]:
     guest = row.guest
     return [
         f"{guest.vmid} {guest.name}".rstrip(),
@@ -88,6 +100,7 @@ def _cells(row: _Row) -> list[Cell]:
         (row.rpo.text, row.rpo.style),
         (row.rto.text, row.rto.style),
         guest.proven_at[:10] or "never",
+        *([row.restore_test] if with_tests else []),
         ("; ".join(guest.obstacles), "warn"),
     ]
 
@@ -100,12 +113,22 @@ def _objectives(report: DrillReport) -> str:
     return f"Objectives: RPO {rpo}, RTO {rto}."
 
 
+def _has_restore_tests(report: DrillReport) -> bool:
+    return any(guest.restore_test for guest in report.guests)
+
+
+def _legend(report: DrillReport) -> tuple[str, ...]:
+    return (*_LEGEND, _RESTORE_LEGEND) if _has_restore_tests(report) else _LEGEND
+
+
 def print_drill(report: DrillReport, console: Console) -> None:
     """Print the objectives, the guests and the findings."""
     console.print(Text(_objectives(report)))
     if report.guests:
-        print_rows(_COLUMNS, [_cells(_row(guest, report)) for guest in report.guests], console)
-        for line in _LEGEND:
+        with_tests = _has_restore_tests(report)
+        columns = (*_COLUMNS[:-1], Column("RESTORE TEST"), _COLUMNS[-1]) if with_tests else _COLUMNS
+        print_rows(columns, [_cells(_row(guest, report), with_tests=with_tests) for guest in report.guests], console)
+        for line in _legend(report):
             console.print(Text(line, "unseen"))
     else:
         console.print(Text("No guests were found.", "unseen"))
@@ -126,5 +149,5 @@ def drill_page(report: DrillReport) -> str:
         for style, label in _TOTALS
         if counts[style]
     ]
-    texts = {"objectives": _objectives(report), "legend": _LEGEND}
+    texts = {"objectives": _objectives(report), "legend": _legend(report), "with_tests": _has_restore_tests(report)}
     return page("drill.html", report=report, head=headline(report), rows=rows, totals=totals, **texts)

@@ -12,6 +12,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.kind import Kind, PlaceholderValue
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.listing import selector_scope
+from pvefleet.guests.restore_tests import is_test_guest
 from pvefleet.guests.selector import Lookup, SelectorError, TermKind, parse
 
 IsWaived = Callable[[str, int], bool]
@@ -40,7 +41,7 @@ def checked_guests(facts: ClusterFacts, exempt: str, key: str, invalid: Kind) ->
     """
     inventory = guest_inventory(facts)
     # Without its configuration, a guest may be a template or have an exempting tag.
-    guests = [guest for guest in inventory.guests if guest.conf or guest.problem]
+    guests = [guest for guest in inventory.guests if (guest.conf or guest.problem) and not is_test_guest(guest)]
     if not exempt.strip() or not guests:
         return guests, []
 

@@ -336,7 +336,7 @@ def test_a_native_command_reports_its_error_or_its_timeout(tmp_path: Path) -> No
     host = Host(tmp_path, tmp_path, "unit", tmp_path)
 
     with pytest.raises(StepFailed, match="failed: no space left"):
-        host.run(("sh", "-c", "echo progress; echo no space left >&2; exit 1"), HANGS)
+        host.run(("sh", "-c", "echo progress; echo no space left >&2; echo command \\'tar\\' failed; exit 1"), HANGS)
     with pytest.raises(StepFailed, match="timed out"):
         host.run(("sleep", "60"), -1)
 
