@@ -113,6 +113,7 @@ PROCEDURES = {
     "guest.migrate": "pvefleet.migration.migrate:Migrate",
     "guest.reboot": "pvefleet.guest_power.procedures:RebootGuests",
     "guest.restore": "pvefleet.guest_restore.procedure:RestoreGuests",
+    "guest.restore --test": "pvefleet.guest_restore.trial:RunRestoreTests",
     "guest.resume": "pvefleet.guest_power.procedures:ResumeGuests",
     "guest.shutdown": "pvefleet.guest_power.procedures:ShutDownGuests",
     "guest.start": "pvefleet.guest_power.procedures:StartGuests",

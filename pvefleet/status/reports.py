@@ -47,6 +47,7 @@ from pvefleet.facts.mounts import MOUNTS
 from pvefleet.facts.next_boot import NEXT_BOOT
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.restore_tests import ACTIVE_RESTORE_TEST
 from pvefleet.facts.room import STORAGE_STATES
 from pvefleet.facts.silent_tasks import SILENT_TASKS
 from pvefleet.facts.zfs_pools import POOL_STATES
@@ -57,6 +58,7 @@ from pvefleet.findings.quorum import COROSYNC_NOT_RUNNING, COROSYNC_UNRESPONSIVE
 from pvefleet.findings.replication import JOB_DISABLED
 from pvefleet.guests.real_state import displayed_state
 from pvefleet.guests.real_state_findings import real_state_findings, stopped_ha_guest_findings
+from pvefleet.guests.restore_tests import leftover_test_findings
 from pvefleet.guests.status_rows import guest_rows
 from pvefleet.ha.checks import ha_findings, ha_summary
 from pvefleet.host.disk_space import disk_space_findings
@@ -76,6 +78,7 @@ from pvefleet.status.usage_rows import USAGE_SECTIONS, usage_rows
 STATUS_SECTIONS = (
     *(REACH, RUNS, GUESTS, MACHINE_STATES, HA, REPLICATION, NEXT_BOOT, BLACK_BOX, LAST_SHUTDOWN),
     *(POOL_STATES, MOUNTS, *USAGE_SECTIONS, *SERVICE_SECTIONS, ISOLATION, POOLS_OF_PAUSED_VMS),
+    ACTIVE_RESTORE_TEST,
 )
 """The sections that ``cluster.status`` always reads."""
 
@@ -139,6 +142,7 @@ def status_findings(
     if any(node.replication for node in facts.responding_nodes):
         found += replication_findings(facts, members, rpo_seconds=rpo_seconds)
     found += (with_thin_pool_as_cause(facts, finding) for finding in real_state_findings(facts))
+    found += leftover_test_findings(facts)
     found += (*kernel_findings(facts), *agent_findings(facts), *last_seen_findings(facts))
     return _merge_consequences(with_start_as_fix(found))
 
