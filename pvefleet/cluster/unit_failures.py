@@ -41,6 +41,8 @@ _STOP = re.compile(r"^Stopped |: Deactivated successfully|: Succeeded")
 _DAMAGED = re.compile(
     r"disk image is malformed|file is not a database|duplicate name|missing directory inode|parent is not a directory"
     r"|directory inode contains data|inode has (?:unknown type|no name|unexpected name)"
+    r"|duplicate VMID|vmlist_add_dir: assertion|table tree has no column|malformed database schema"
+    r"|unsupported file format"
 )
 _UNWRITABLE = re.compile(r"disk is full|disk I/O error|Read-only file system|readonly database|No space left")
 _START = "`systemctl reset-failed pve-cluster; systemctl start pve-cluster`"
@@ -49,13 +51,12 @@ _FIX_NAME = (
     f"`nano /etc/hosts`. Then start pmxcfs on {{subject}}: {_START}"
 )
 _FIX_FROM_PEERS = (
-    "{peer} is quorate and has a copy of the database. Move the damaged database aside on {subject}: `mkdir "
-    "/root/damaged-config-db && mv /var/lib/pve-cluster/config.db* /root/damaged-config-db/`. Then start pmxcfs, which "
-    f"fetches the copy, on {{subject}}: {_START}"
+    "{peer} is quorate and has a copy of the database. Set the damaged database aside and fetch that copy: "
+    "`pvefleet node.repair-db {subject}`"
 )
 _FIX_ONLY_COPY = (
-    "Do not delete the database: no quorate node is known to have another copy. Before you repair it or restore a "
-    "backup, save it on {subject}: `cp -a /var/lib/pve-cluster /root/damaged-config-db`"
+    "Do not delete the database: no quorate node is known to have another copy. List its defects and its backups: "
+    "`pvefleet node.check-db {subject}`. Then review the plan of a repair: `pvefleet node.repair-db {subject} --plan`"
 )
 _FIX_DISK = "Check that the root file system is writable and has free space, on {subject}: `df -h /var/lib/pve-cluster`"
 

@@ -46,7 +46,8 @@ class DatabaseCopy:
 
     Attributes:
         version, written_at: those of the last write; 0 if no row is readable.
-        is_complete: whether all rows could be read.
+        is_complete: false if rows or transactions are lost, or if there are none.
+        entries: the number of files and directories.
         set_aside: the file names under which a repair keeps the rows that have no place in /etc/pve.
         authority: the SHA-256 of the cluster's CA certificate; empty if the copy has none.
         cluster: the cluster's name in corosync.conf; empty if the copy has none.
@@ -56,6 +57,7 @@ class DatabaseCopy:
     version: int
     written_at: int
     is_complete: bool
+    entries: int
     defects: tuple[DatabaseDefect, ...]
     set_aside: tuple[str, ...]
     authority: str
@@ -83,13 +85,10 @@ class DatabaseBackup:
 class DatabaseCheck:
     """A node's database. The files of *copy* and the *backups* are listed only if it has defects.
 
-    Attributes:
-        entries: the number of files and directories.
-        repairs: the state of each repair that has begun on the node, by its name.
+    *repairs* has the state of each repair that has begun on the node, by its name.
     """
 
     copy: DatabaseCopy
-    entries: int
     wal_bytes: int
     backups: tuple[DatabaseBackup, ...]
     repairs: Mapping[str, str]
@@ -107,6 +106,7 @@ def copy_from(data: Any) -> DatabaseCopy:
         int(data["version"]),
         int(data["written_at"]),
         bool(data["is_complete"]),
+        int(data["entries"]),
         tuple(
             DatabaseDefect(kind, _printable(where), _printable(detail), stops, repair)
             for kind, where, detail, stops, repair in data["defects"]
@@ -132,9 +132,7 @@ def _backup(data: Any) -> DatabaseBackup:
 
 def _check(data: Any) -> DatabaseCheck:
     backups = tuple(map(_backup, data["backups"]))
-    return DatabaseCheck(
-        copy_from(data["copy"]), int(data["entries"]), int(data["wal_bytes"]), backups, dict(data["repairs"])
-    )
+    return DatabaseCheck(copy_from(data["copy"]), int(data["wal_bytes"]), backups, dict(data["repairs"]))
 
 
 def _parse(answers: Answers) -> Seen[DatabaseCheck]:

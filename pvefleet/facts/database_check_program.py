@@ -91,6 +91,7 @@ def describe_tree(tree: Tree) -> dict[str, Any]:
         "version": tree.version,
         "written_at": tree.mtime,
         "is_complete": tree.is_complete,
+        "entries": len(tree.entries),
         "defects": tree.defects,
         "set_aside": [name for name, _ in tree.set_aside],
         "authority": hashlib.sha256(authority.data).hexdigest() if authority else "",
@@ -137,7 +138,6 @@ def node_report(root: Path) -> dict[str, Any]:
     copy = describe_tree(tree)
     return {
         "copy": copy if tree.defects else copy | {"files": {}},
-        "entries": len(tree.entries),
         "wal_bytes": len(files.wal),
         "backups": [_describe_backup(path) for path in backup_paths(root)] if tree.defects else [],
         "repairs": {path.parent.name: path.read_text().strip() for path in (root / REPAIRS).glob("*/state")},

@@ -44,7 +44,7 @@ class Tree(NamedTuple):
         entries: the rows by path, each directory before its content.
         set_aside: the rows that have no place in the tree, each with a descriptive file name.
         version, mtime: those of the last write to the database.
-        is_complete: whether all rows of the database could be read.
+        is_complete: false if rows or transactions are lost, or if there are none.
     """
 
     entries: dict[str, Row]
@@ -60,7 +60,17 @@ def build_tree(table: Table) -> Tree:
     builder = _TreeBuilder(table.rows)
     defects = [*_file_defects(table), *builder.build()]
     version, mtime, version_defects = _last_write(table.rows)
-    return Tree(builder.entries, builder.set_aside, [*defects, *version_defects], version, mtime, table.is_complete)
+    is_complete = table.is_complete and not table.lost_transactions and bool(builder.entries)
+    return Tree(builder.entries, builder.set_aside, [*defects, *version_defects], version, mtime, is_complete)
+
+
+def replacement_version(source: int, entries: int, damaged: int) -> int:
+    """Return the version of a database with so many *entries* that replaces one with the version *damaged*.
+
+    The highest version wins when nodes reconnect, so the result is never higher than *damaged*. The exception is a
+    version that is too low to be a state of this cluster, as that of an empty file is: the *source* then keeps its own.
+    """
+    return max(entries, min(source, damaged) if damaged >= entries else source)
 
 
 def numbered_rows(entries: dict[str, Row], version: int, mtime: int) -> list[Row]:

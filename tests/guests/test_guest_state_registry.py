@@ -66,6 +66,7 @@ LEAVE_GUESTS_ALONE = {
         "snapshot.prune",
         "snapshot.unlock",
     ),
+    "the pmxcfs database only; no guest is moved or stopped": ("node.repair-db",),
     "packages only; no guest is moved or stopped": ("node.update",),
     "HA stops acting on guests, which stay as they are": ("ha.disable", "ha.disarm", "ha.remove"),
     "each node's job verifies its own guests, without the engine": ("cluster.shutdown --emergency",),

@@ -62,8 +62,8 @@ def without_pmxcfs(*errors: str) -> World:
 @pytest.mark.parametrize(
     ("error", "cause", "first_command"),
     [
-        (MALFORMED, ": its database is damaged", "mkdir /root/damaged-config-db"),
-        ("[database] crit: missing directory inode (inode = 00A1)", ": its database is damaged", "mkdir"),
+        (MALFORMED, ": its database is damaged", "fab node.repair-db pve02"),
+        ("[database] crit: missing directory inode (inode = 00A1)", ": its database is damaged", "fab node.r"),
         (UNRESOLVED, ": its hostname does not resolve to a non-loopback address", "nano /etc/hosts"),
         ("[database] crit: unable to set WAL mode: disk I/O error", ": it cannot write to /var/lib/pve-cluster", "df"),
         (NOT_OPENED, "", "systemctl start pve-cluster"),
@@ -80,12 +80,12 @@ def test_status_quotes_why_pmxcfs_does_not_start(error: str, cause: str, first_c
     assert nodes_report(world.facts(*SERVICE_SECTIONS)).findings == (finding,)
 
 
-def test_a_damaged_database_is_only_copied_if_no_quorate_peer_has_another() -> None:
+def test_a_damaged_database_is_checked_first_if_no_quorate_peer_has_another() -> None:
     world = without_pmxcfs(MALFORMED)
     world["pve02"].part = 1
     (finding,) = (finding for finding in status(world) if finding.code == "PMX-E-0001")
 
-    assert finding.commands == ("cp -a /var/lib/pve-cluster /root/damaged-config-db",)
+    assert finding.commands == ("fab node.check-db pve02", "fab node.repair-db pve02 --plan")
 
 
 def test_status_quotes_why_corosync_does_not_start() -> None:

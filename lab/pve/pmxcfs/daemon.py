@@ -41,10 +41,11 @@ class Daemon:
     def __init__(self, settings: NodeSettings, *, local: bool, directory: Path = PMXCFS_DIR) -> None:
         self.settings = settings
         self.started = int(time.time())
+        is_new = not (directory / "config.db").exists()
         self._store = Store(directory / "config.db")
         self.memdb = Memdb(self._store.load())
         if self.memdb.version == 0:
-            self._seed(directory / seed.INSTALLED, local=local)
+            self._seed(directory / seed.INSTALLED, import_conf=is_new and not local)
         self.clustered = not local and self.memdb.lookup(paths.COROSYNC_CONF) is not None
         self.members = Members(settings.name, quorate=not self.clustered)
         self.dfsm = Dfsm(self.memdb, self._hooks())
@@ -57,12 +58,12 @@ class Daemon:
         self._loop: Loop | None = None
         self._thread: threading.Thread | None = None
 
-    def _seed(self, installed: Path, *, local: bool) -> None:
+    def _seed(self, installed: Path, *, import_conf: bool) -> None:
         """Fill a new database; corosync.conf comes from the local file, as after a reinstallation."""
         if not installed.exists():
             seed.fill(self.memdb, self.settings, COROSYNC_CONF)
             installed.touch()
-        elif not local:
+        elif import_conf:
             seed.adopt(self.memdb, COROSYNC_CONF)
         self._store.save(Change(put=tuple(self.memdb.entries())))
 

@@ -6,7 +6,6 @@ import contextlib
 import ctypes
 import fcntl
 import os
-import sqlite3
 import sys
 import syslog
 import threading
@@ -15,6 +14,8 @@ import traceback
 from pathlib import Path
 
 from lab.pve.layout import ETC_PVE, PMXCFS_DIR, PMXCFS_PID, NodeSettings, node_name
+
+from .load_check import CannotLoad
 
 LOCK_TRIES = 10
 MNT_DETACH = 2
@@ -88,8 +89,9 @@ def _run(settings: NodeSettings, *, local: bool, ready: object) -> int:
     threading.excepthook = _end
     try:
         return _mount(settings, local=local, ready=ready)
-    except sqlite3.DatabaseError as error:
-        syslog.syslog(syslog.LOG_CRIT, f"[database] crit: unable to set WAL mode: {error}")
+    except CannotLoad as error:
+        for line in error.args:
+            syslog.syslog(syslog.LOG_CRIT, line)
         database = PMXCFS_DIR / "config.db"
         syslog.syslog(syslog.LOG_CRIT, f"[main] crit: memdb_open failed - unable to open database '{database}'")
         return 255

@@ -5,6 +5,7 @@ from __future__ import annotations
 import sqlite3
 from pathlib import Path
 
+from .load_check import CannotLoad, check_rows
 from .memdb import ROOT, Change, Entry
 
 _SCHEMA = """\
@@ -18,6 +19,7 @@ CREATE TABLE IF NOT EXISTS tree (
   name TEXT NOT NULL,
   data BLOB)
 """
+_COLUMNS = "inode, parent, version, writer, mtime, type, name, data"
 _DIR, _FILE = 4, 8
 _ROOT_NAME = "__version__"
 
@@ -30,14 +32,30 @@ class Store:
         self._db = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
         path.chmod(0o600)
         # a lab node dies by the death of its processes, never of its kernel: no need to wait for the disk
-        for pragma in ("journal_mode=WAL", "synchronous=OFF"):
-            self._db.execute(f"PRAGMA {pragma}").fetchall()
-        self._db.execute(_SCHEMA)
+        for statement, failure in (
+            ("PRAGMA journal_mode=WAL", "unable to set WAL mode"),
+            ("PRAGMA synchronous=OFF", "unable to set synchronous mode"),
+            (_SCHEMA, "init database failed"),
+            (
+                f"EXPLAIN INSERT INTO tree ({_COLUMNS}) VALUES (0, 0, 0, 0, 0, 0, 0, 0)",
+                "sqlite3_prepare 'sql_insert_entry' failed",
+            ),
+        ):
+            try:
+                self._db.execute(statement).fetchall()
+            except sqlite3.DatabaseError as error:
+                self._db.close()
+                # The genuine message ends in a line break, which the journal shows as #010.
+                raise CannotLoad(f"[database] crit: {failure}: {error}#010") from error
 
     def load(self) -> list[Entry]:
-        """Every entry; none when the database is new."""
-        columns = "inode, parent, version, writer, mtime, type, name, data"
-        return [_entry(*row) for row in self._db.execute(f"SELECT {columns} FROM tree ORDER BY inode")]
+        """Return every entry; none if the database is new. Raise CannotLoad where the genuine pmxcfs gives up."""
+        try:
+            rows = self._db.execute(f"SELECT {_COLUMNS} FROM tree ORDER BY inode").fetchall()
+        except sqlite3.DatabaseError as error:
+            raise CannotLoad.from_database(f"select returned error: {error}") from error
+        check_rows(rows)
+        return [_entry(*row) for row in rows]
 
     def save(self, change: Change) -> None:
         """Write what an operation changed, all or nothing."""

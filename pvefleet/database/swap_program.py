@@ -1,0 +1,396 @@
+"""Replace a node's pmxcfs database. This runs on the node as a detached task, with only the standard library.
+
+SSH logins may fail while pmxcfs is stopped, so the program finishes or rolls back by itself. If it is killed or the
+node loses power, config.db is the old database, the new one, or a placeholder that pmxcfs refuses. Running the program
+again continues from each of these.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import signal
+import sqlite3
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from itertools import count
+from pathlib import Path
+from typing import NamedTuple
+
+from pvefleet.facts.database_check_program import (
+    DATABASE_FILE,
+    HOST_COROSYNC_CONF,
+    PLACEHOLDER,
+    REPAIRS,
+    DatabaseFiles,
+    check_files,
+    check_node,
+    read_backup,
+    read_files,
+)
+from pvefleet.facts.database_rows_program import DIRECTORY_TYPE, FILE_TYPE, Row
+from pvefleet.facts.database_tree_program import GUEST_CONFIG, Tree, numbered_rows, replacement_version
+
+FROM_PEERS, FROM_COPY, FROM_BACKUP, UNDO = "peers", "copy", "backup", "undo"
+SWAPPING, DONE, ROLLED_BACK = "swapping", "done", "rolled-back"
+"""The states of a repair, in the file ``state`` of its directory."""
+UPLOADED_BACKUP = "backup.db"
+EXIT_UNCHANGED = 75
+HA_STOP_SECONDS, START_SECONDS = 150, 90
+
+_HA_UNITS = ("pve-ha-lrm", "pve-ha-crm")
+"""In the order in which they stop: an LRM needs a CRM master to freeze its resources."""
+_DEPENDENT_UNITS = ("pvedaemon", "pveproxy", "pvestatd", "pvescheduler", "pve-firewall", *_HA_UNITS)
+_WATCHDOG_MARKER = "run/watchdog-mux.active"
+_SCHEMA = """\
+CREATE TABLE tree (
+  inode INTEGER PRIMARY KEY NOT NULL,
+  parent INTEGER NOT NULL CHECK(typeof(parent)=='integer'),
+  version INTEGER NOT NULL CHECK(typeof(version)=='integer'),
+  writer INTEGER NOT NULL CHECK(typeof(writer)=='integer'),
+  mtime INTEGER NOT NULL CHECK(typeof(mtime)=='integer'),
+  type INTEGER NOT NULL CHECK(typeof(type)=='integer'),
+  name TEXT NOT NULL,
+  data BLOB)
+"""
+
+
+class SwapOrder(NamedTuple):
+    """What the operator has confirmed.
+
+    Attributes:
+        name: the name of the repair's directory.
+        node: the node's name in the cluster.
+        defects: the kind of each defect in the plan.
+        backup: the path of a backup on the node; empty for the one that was uploaded.
+        backup_version: the version of that backup in the plan.
+    """
+
+    name: str
+    method: str
+    node: str
+    defects: tuple[str, ...] = ()
+    backup: str = ""
+    backup_version: int = 0
+
+
+class Unchanged(Exception):
+    """The repair has failed, and the node is as it was before."""
+
+
+def run_native(*argv: str, seconds: float = 60) -> tuple[bool, str]:
+    """Return whether a command succeeded in time, and its output."""
+    try:
+        result = subprocess.run(argv, capture_output=True, text=True, errors="replace", timeout=seconds, check=False)
+    except subprocess.TimeoutExpired:
+        return False, ""
+    return result.returncode == 0, result.stdout.strip()
+
+
+class Swap:
+    """One attempt to carry out an order on the node whose file system begins at *root*."""
+
+    def __init__(
+        self,
+        order: SwapOrder,
+        root: Path,
+        run: Callable[..., tuple[bool, str]] = run_native,
+        pause: Callable[[float], None] = time.sleep,
+    ) -> None:
+        self._order, self._root, self._run, self._pause = order, root, run, pause
+        self._database, self._work = root / DATABASE_FILE, root / REPAIRS / order.name
+        self._original = self._work / "original/config.db"
+        self._mounted_copy: Path | None = None
+
+    def repair(self) -> None:
+        """Swap the new database in and start pmxcfs on it, or put the old database back."""
+        files, was_mounted = read_files(self._database), self._is_mounted()
+        live = check_node(self._root, files)
+        if live.defects and not files.is_interrupted and self._order.method != FROM_PEERS:
+            # The old database is in place, and pmxcfs may have written to it since an earlier attempt.
+            _write(self._work / "state", None)
+        is_resumed = self._state() == SWAPPING
+        if not is_resumed and sorted(defect.kind for defect in live.defects) != sorted(self._order.defects):
+            raise Unchanged("the database has changed since the plan was made")
+        with self._ha_stopped():
+            if was_mounted and not is_resumed:
+                self._save_running_pmxcfs(live)
+            try:
+                if live.defects:
+                    self._replace(is_resumed=is_resumed)
+                self._start_and_verify()
+            except Exception as error:
+                is_swapped = self._state() == SWAPPING
+                if is_swapped:
+                    self._roll_back()
+                outcome = "the old database is back in place" if is_swapped else "the database was not changed"
+                if was_mounted and not self._start_pmxcfs():
+                    raise RuntimeError(f"{error}; {outcome}, and pmxcfs is not running") from error
+                raise Unchanged(f"{error}; {outcome}") from error
+        failed = [unit for unit in _DEPENDENT_UNITS if self._run("systemctl", "is-active", unit)[1] == "failed"]
+        self._start_units(failed)
+        _write(self._work / "state", DONE.encode())
+
+    def undo(self) -> None:
+        """Put the old database back, unless that would discard configuration changes made since the repair."""
+        if self._state() not in (SWAPPING, DONE):
+            return
+        live = check_files(read_files(self._database))
+        installed = check_files(read_files(self._work / "new.db"))
+        changed = sorted({path for path, _ in _settings(live) ^ _settings(installed)})
+        if changed and not live.defects:
+            raise Unchanged(f"/etc/pve/{changed[0]} was changed after the repair, and the old database lacks that")
+        with self._ha_stopped():
+            self._roll_back()
+
+    def _state(self) -> str:
+        state = self._work / "state"
+        return state.read_text() if state.exists() else ""
+
+    def _is_mounted(self) -> bool:
+        return self._run("test", "-e", str(self._root / "etc/pve/.version"), seconds=10)[0]
+
+    def _start_units(self, units: list[str]) -> None:
+        # pveproxy needs more than a minute to start without quorum.
+        if units:
+            self._run("systemctl", "reset-failed", *units)
+            self._run("systemctl", "start", "--no-block", *units)
+
+    @contextmanager
+    def _ha_stopped(self) -> Iterator[None]:
+        """Stop the HA services, which releases the watchdog and keeps it from being armed before a rollback."""
+        record = self._work / "stopped-units"
+        earlier = record.read_text().split() if record.exists() else []
+        units = [unit for unit in _HA_UNITS if unit in earlier or self._run("systemctl", "is-active", unit)[0]]
+        _write(record, " ".join(units).encode())
+        try:
+            for unit in units:
+                _report(f"stopping {unit}")
+                if not self._run("systemctl", "stop", unit, seconds=HA_STOP_SECONDS)[0]:
+                    raise Unchanged(f"{unit} did not stop within {HA_STOP_SECONDS} s")
+            if not self._wait(lambda: not (self._root / _WATCHDOG_MARKER).exists(), 5):
+                raise Unchanged("the HA watchdog is still armed, so stopping pmxcfs would reset the node")
+            yield
+        finally:
+            self._start_units(units)
+            record.unlink()
+
+    def _wait(self, condition: Callable[[], bool], seconds: int) -> bool:
+        for _ in range(2 * seconds):
+            if condition():
+                return True
+            self._pause(0.5)
+        return False
+
+    @contextmanager
+    def _pmxcfs_stopped(self) -> Iterator[None]:
+        """Stop pmxcfs and hold its lock, so that no other service can start it."""
+        self._run("systemctl", "stop", "pve-cluster")
+        with self._database.with_name(".pmxcfs.lockfile").open("a") as lock:
+            if not self._wait(lambda: _try_lock(lock.fileno()), 5):
+                raise RuntimeError("pmxcfs is still running; it may have been started by hand")
+            yield
+
+    def _start_pmxcfs(self) -> bool:
+        self._run("systemctl", "reset-failed", "pve-cluster")
+        return self._run("systemctl", "start", "pve-cluster")[0]
+
+    def _save_running_pmxcfs(self, live: Tree) -> None:
+        """Save /etc/pve. A running pmxcfs may have the last complete copy in memory, and stopping it discards that."""
+        _save_files(read_files(self._database), _unused(self._work / "before-stop"))
+        target = _unused(self._work / "mounted")
+        if self._run("cp", "-r", f"{self._root}/etc/pve/.", str(target))[0]:
+            self._mounted_copy = target
+            self._run("sync", "-f", str(target))
+        elif self._order.method != FROM_PEERS:
+            raise Unchanged("cannot copy /etc/pve from the running pmxcfs")
+        try:
+            self._new_database(live)
+        except (OSError, ValueError, sqlite3.Error) as error:
+            raise Unchanged(str(error)) from error
+
+    def _replace(self, *, is_resumed: bool) -> None:
+        _report("stopping pmxcfs")
+        with self._pmxcfs_stopped():
+            files = read_files(self._database)
+            if is_resumed:
+                _save_files(files, _unused(self._work / "interrupted"))
+                new = read_files(self._work / "new.db")
+            else:
+                # A placeholder may still point to an earlier copy, which must then stay where it is.
+                if self._original.parent.exists() and read_files(self._original)[:2] != files[:2]:
+                    self._original.parent.rename(_unused(self._original.parent))
+                _save_files(files, self._original.parent)
+                damaged = check_node(self._root, files)
+                _extract(damaged, self._work)
+                new = self._new_database(damaged)
+                _write(self._work / "state", SWAPPING.encode())
+            self._install(new)
+
+    def _new_database(self, damaged: Tree) -> DatabaseFiles:
+        """Write and verify new.db. There is none if the other nodes are to fill a new database."""
+        order, target = self._order, self._work / "new.db"
+        if order.method == FROM_PEERS:
+            if not (self._root / HOST_COROSYNC_CONF).is_file():
+                raise ValueError("/etc/corosync/corosync.conf is missing, so pmxcfs would start in local mode")
+            return DatabaseFiles(None)
+        source = self._backup() if order.method == FROM_BACKUP else damaged
+        entries = dict(source.entries)
+        if order.method == FROM_COPY and self._mounted_copy and not damaged.is_complete:
+            entries = _read_directory(self._mounted_copy, damaged)
+        if f"nodes/{order.node}" not in entries:
+            raise ValueError(f"the new database would have no directory for {order.node}")
+        self._add_corosync_conf(entries, source)
+        version = replacement_version(source.version, len(entries), damaged.version)
+        # Between equal versions the later write wins, so an intact copy on another node wins against this one.
+        mtime = max(0, min(source.mtime, damaged.mtime or source.mtime) - 1)
+        _write(target, _database_content(numbered_rows(entries, version, mtime)))
+        files = read_files(target)
+        written = check_node(self._root, files)
+        if written.defects or _contents(written.entries) != _contents(entries):
+            raise ValueError("the new database has failed its verification")
+        return files
+
+    def _backup(self) -> Tree:
+        if self._order.backup:
+            tree, _ = read_backup(Path(self._order.backup))
+        else:
+            tree = check_files(read_files(self._work / UPLOADED_BACKUP))
+        if tree.defects or tree.version != self._order.backup_version:
+            raise ValueError("the backup differs from the one in the plan")
+        return tree
+
+    def _add_corosync_conf(self, entries: dict[str, Row], source: Tree) -> None:
+        """Use the corosync.conf that the node runs. An older one would be out of date, and none means local mode."""
+        host_conf = self._root / HOST_COROSYNC_CONF
+        if host_conf.exists() and (self._order.method == FROM_BACKUP or "corosync.conf" not in entries):
+            new = Row(0, 0, source.version, 0, source.mtime, FILE_TYPE, "corosync.conf", b"")
+            entries["corosync.conf"] = entries.get("corosync.conf", new)._replace(data=host_conf.read_bytes())
+
+    def _install(self, files: DatabaseFiles) -> None:
+        """Replace config.db and its WAL. SQLite would apply the WAL of one database to the other."""
+        wal = self._database.with_name("config.db-wal")
+        _write(self._database, PLACEHOLDER + os.fsencode(self._original.parent) + b"\n")
+        self._database.with_name("config.db-shm").unlink(missing_ok=True)
+        _write(wal, files.wal or None)
+        _write(self._database, files.database)
+
+    def _start_and_verify(self) -> None:
+        _report("starting pmxcfs")
+        if not self._start_pmxcfs():
+            journal = self._run("journalctl", "-u", "pve-cluster", "-n", "12", "-o", "cat")[1].splitlines()
+            reasons = [line for line in journal if "crit:" in line or line.startswith("fuse")]
+            raise RuntimeError(f"pmxcfs does not start on the new database: {(reasons or ['no reason logged'])[0]}")
+        directory = str(self._root / "etc/pve/nodes" / self._order.node)
+        if not self._wait(lambda: self._run("test", "-d", directory, seconds=10)[0], START_SECONDS):
+            raise RuntimeError(f"pmxcfs has started, but {directory} did not appear within {START_SECONDS} s")
+
+    def _roll_back(self) -> None:
+        _report("putting the old database back")
+        with self._pmxcfs_stopped():
+            _save_files(read_files(self._database), _unused(self._work / "rejected"))
+            self._install(read_files(self._original))
+            _write(self._work / "state", ROLLED_BACK.encode())
+
+
+def _report(progress: str) -> None:
+    os.write(1, f"{progress}\n".encode())
+
+
+def _try_lock(descriptor: int) -> bool:
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
+
+
+def _write(path: Path, content: bytes | None) -> None:
+    """Replace *path* atomically and durably. Remove it if *content* is None."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    if content is None:
+        path.unlink(missing_ok=True)
+    else:
+        temporary = path.with_name(f".{path.name}.pvefleet")
+        with temporary.open("wb") as file:
+            file.write(content)
+            file.flush()
+            os.fsync(file.fileno())
+        temporary.replace(path)
+    for directory in path.parents[:3]:
+        descriptor = os.open(directory, os.O_RDONLY)
+        os.fsync(descriptor)
+        os.close(descriptor)
+
+
+def _unused(path: Path) -> Path:
+    numbered = (path.with_name(f"{path.name}.{number}") for number in count(2))
+    return next(name for name in numbered if not name.exists()) if path.exists() else path
+
+
+def _save_files(files: DatabaseFiles, directory: Path) -> None:
+    _write(directory / "config.db-wal", files.wal or None)
+    _write(directory / "config.db", files.database)
+
+
+def _extract(tree: Tree, work: Path) -> None:
+    """Write the readable files of the damaged database, and the rows that have no place in it, as plain files."""
+    rows = [(f"files/{path}", row) for path, row in tree.entries.items() if row.type == FILE_TYPE]
+    for name, row in (*rows, *((f"lost+found/{name[:60]}", row) for name, row in tree.set_aside)):
+        (work / name).parent.mkdir(parents=True, exist_ok=True)
+        (work / name).write_bytes(row.data)
+
+
+def _read_directory(directory: Path, damaged: Tree) -> dict[str, Row]:
+    """Return the entries in a copy of /etc/pve, without the links and status files that pmxcfs generates."""
+    entries = {}
+    for file in sorted(directory.rglob("*")):
+        path = file.relative_to(directory).as_posix()
+        if not (file.is_symlink() or path.startswith(".")):
+            kind, data = (DIRECTORY_TYPE, b"") if file.is_dir() else (FILE_TYPE, file.read_bytes())
+            known = damaged.entries.get(path, Row(0, 0, damaged.version, 0, damaged.mtime, kind, file.name, data))
+            entries[path] = known._replace(type=kind, data=data)
+    return entries
+
+
+def _database_content(rows: list[Row]) -> bytes:
+    with closing(sqlite3.connect(":memory:")) as connection:
+        connection.execute(_SCHEMA)
+        connection.executemany(
+            "INSERT INTO tree VALUES (?, ?, ?, ?, ?, ?, CAST(? AS TEXT), ?)",
+            [(*row[:6], row.name.encode(errors="surrogateescape"), row.data or None) for row in rows],
+        )
+        connection.commit()
+        return connection.serialize()
+
+
+def _contents(entries: dict[str, Row]) -> set[tuple[str, bytes]]:
+    return {(path, row.data) for path, row in entries.items()}
+
+
+def _settings(tree: Tree) -> set[tuple[str, bytes]]:
+    """Return the files that operators change, as opposed to the status files and keys that services rewrite."""
+    contents = _contents(tree.entries)
+    return {(path, data) for path, data in contents if GUEST_CONFIG.fullmatch(path) or path.endswith((".cfg", ".fw"))}
+
+
+def _on_termination(_number: int, _frame: object) -> None:
+    raise TimeoutError("the repair was stopped")
+
+
+def main() -> int:
+    """Carry out the order in the first argument, and return the exit status."""
+    os.umask(0o077)
+    signal.signal(signal.SIGTERM, _on_termination)
+    order = SwapOrder(*json.loads(sys.argv[1]))
+    swap = Swap(order, Path("/"))
+    try:
+        (swap.undo if order.method == UNDO else swap.repair)()
+    except (Unchanged, RuntimeError, OSError, sqlite3.Error) as error:
+        _report(f"error: {error}")
+        return EXIT_UNCHANGED if isinstance(error, Unchanged) else 1
+    return 0

@@ -1,0 +1,209 @@
+"""The program that replaces config.db: what it installs and keeps, and what a kill at any write leaves behind."""
+
+from __future__ import annotations
+
+import sqlite3
+from contextlib import closing, suppress
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from lab.database_faults import FAULTS, damage
+from lab.pve.pmxcfs.load_check import CannotLoad
+from pvefleet.database import swap_program
+from pvefleet.database.swap_program import SwapOrder, Unchanged
+from pvefleet.facts.database_check_program import check_node, read_backup, read_files
+from tests.support.database_stage import (
+    CONF,
+    FILES,
+    NODE,
+    REPAIR_ID,
+    WRITTEN_AT,
+    Host,
+    files_in,
+    load,
+    plain_files,
+    write_database,
+)
+from tests.support.stage import Killed
+
+LOSSY = ("bad-page", "truncated", "directory-loop", "duplicate-vmid", "empty")
+HA_UNITS = {"pve-ha-lrm", "pve-ha-crm"}
+
+
+def order_for(host: Host, method: str = "copy", backup: Path | None = None) -> SwapOrder:
+    kinds = tuple(defect.kind for defect in check_node(host.root, read_files(host.database)).defects)
+    version = read_backup(backup)[0].version if backup else 0
+    return SwapOrder(REPAIR_ID, method, NODE, kinds, str(backup or ""), version)
+
+
+def execute(host: Host, statements: str) -> None:
+    with closing(sqlite3.connect(host.database)) as connection:
+        connection.executescript(statements)
+
+
+@pytest.mark.parametrize("fault", [fault for fault in FAULTS if fault != "empty"])
+def test_a_repaired_copy_loads_and_never_has_a_higher_version(fault: str, tmp_path: Path) -> None:
+    host = Host.install(tmp_path)
+    # Some faults are a write of their own, and one lowers the version.
+    highest = load(host.database).version + 1
+    damage(fault, host.database)
+    damaged = host.database.read_bytes()
+    with suppress(sqlite3.Error, TypeError), closing(sqlite3.connect(host.database)) as connection:
+        (highest,) = connection.execute("SELECT version FROM tree WHERE inode = 0").fetchone()
+
+    host.carry_out(order_for(host))
+
+    memdb, files = load(host.database), files_in(host.database)
+    assert max(entry.inode for entry in memdb.entries()) <= memdb.version <= highest
+    assert memdb.root.mtime < WRITTEN_AT
+    assert files == plain_files(FILES) or fault in LOSSY
+    assert set(files.values()) <= set(FILES.values())
+    assert (host.work / "original/config.db").read_bytes() == damaged
+    assert host.active == HA_UNITS | {"pve-cluster"}
+
+
+def test_the_later_duplicate_wins_and_the_other_is_kept(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "duplicate-file")
+    execute(host, "UPDATE tree SET data = x'4e' WHERE inode = (SELECT max(inode) FROM tree)")
+
+    host.carry_out(order_for(host))
+
+    (loser,) = (host.work / "lost+found").iterdir()
+    assert files_in(host.database)["storage.cfg"] == b"N"
+    assert (loser.name.partition("-")[2], loser.read_bytes()) == ("storage.cfg", FILES["storage.cfg"])
+
+
+def test_guests_of_an_unknown_owner_are_set_aside(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "missing-directory")
+    execute(host, "DELETE FROM tree WHERE inode = (SELECT parent FROM tree WHERE name = '101.conf')")
+
+    host.carry_out(order_for(host))
+
+    kept = {path.read_bytes() for path in (host.work / "lost+found").iterdir()}
+    assert len(kept) == 20
+    assert kept | set(files_in(host.database).values()) == set(plain_files(FILES).values())
+
+
+@pytest.mark.parametrize("fault", ["bad-page", "empty"])
+def test_a_running_pmxcfs_supplies_what_the_disk_has_lost(fault: str, tmp_path: Path) -> None:
+    host = Host.install(tmp_path)
+    host.start_pmxcfs()
+    host.watchdog.mkdir()
+    damage(fault, host.database)
+
+    host.carry_out(order_for(host))
+
+    assert files_in(host.database) == plain_files(FILES)
+    assert host.active == HA_UNITS | {"pve-cluster"}
+
+
+def test_pmxcfs_keeps_running_if_the_watchdog_stays_armed(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "low-version")
+    host.start_pmxcfs()
+    host.watchdog.mkdir()
+    host.lrm_releases_watchdog = False
+
+    with pytest.raises(Unchanged, match="watchdog is still armed"):
+        host.carry_out(order_for(host))
+
+    assert "systemctl stop pve-cluster" not in host.commands
+    assert host.active == HA_UNITS | {"pve-cluster"}
+
+
+def test_a_backup_gets_the_running_corosync_conf_and_no_higher_version(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "root-name")
+    before = check_node(host.root, read_files(host.database)).version
+    more = {f"file-{number}.cfg": b"x" for number in range(9)}
+    backup = host.back_up("20261101-000000-aaaa", {**FILES, **more, "corosync.conf": CONF + b"# old\n"})
+    order = order_for(host, "backup", backup)
+
+    host.carry_out(order)
+
+    assert order.backup_version > before == load(host.database).version
+    assert files_in(host.database) == plain_files(FILES) | more
+    assert (host.work / "files/storage.cfg").read_bytes() == FILES["storage.cfg"]
+
+
+@pytest.mark.parametrize("method", ["copy", "peers"])
+def test_the_old_database_and_its_wal_come_back_if_the_new_one_does_not_work(method: str, tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "duplicate-file")
+    host.database.with_name("config.db-wal").write_bytes(b"old WAL")
+    host.refuses_to_start, host.peers_supply = method == "copy", False
+    before = read_files(host.database)
+
+    with pytest.raises(Unchanged, match="the old database is back in place"):
+        host.carry_out(order_for(host, method))
+
+    assert (read_files(host.database), host.active) == (before, HA_UNITS)
+
+
+def test_a_database_with_other_defects_than_planned_is_left_alone(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "duplicate-file")
+    order = order_for(host)
+    damage("bad-page", host.database)
+
+    with pytest.raises(Unchanged, match="changed since the plan"):
+        host.carry_out(order)
+
+
+def test_services_that_failed_without_pmxcfs_are_started(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "no-name")
+    host.active, host.failed = set(), {"pvestatd", "pve-ha-lrm"}
+
+    host.carry_out(order_for(host, "peers"))
+
+    assert host.active == {"pve-cluster", "pvestatd", "pve-ha-lrm"}
+
+
+def test_undo_restores_the_old_file_unless_the_configuration_has_changed(tmp_path: Path) -> None:
+    undo = SwapOrder(REPAIR_ID, "undo", NODE)
+    first, second = (Host.install(tmp_path / name, "no-name") for name in ("first", "second"))
+    before = read_files(first.database)
+    for host, path in ((first, "nodes/pve02/lrm_status"), (second, "nodes/pve02/qemu-server/300.conf")):
+        host.carry_out(order_for(host))
+        write_database(host.database, {path: b"new"})
+
+    first.carry_out(undo)
+    with pytest.raises(Unchanged, match=r"300\.conf was changed"):
+        second.carry_out(undo)
+
+    assert read_files(first.database) == before
+    assert "nodes/pve02/qemu-server/300.conf" in files_in(second.database)
+
+
+@pytest.mark.parametrize("method", ["copy", "peers"])
+def test_a_kill_at_any_write_leaves_no_mixture_and_can_be_resumed(
+    method: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write = swap_program._write
+    for kill_at in count():
+        host, writes = Host.install(tmp_path / str(kill_at)), count()
+        # Only the WAL has the defect, so pmxcfs would start on the old file alone, with an outdated storage.cfg.
+        with closing(sqlite3.connect(host.database, isolation_level=None)) as connection:
+            connection.execute("UPDATE tree SET data = x'4e', type = 3 WHERE name = 'storage.cfg'")
+            original = read_files(host.database)
+        swap_program._save_files(original, host.database.parent)
+        expected = plain_files(FILES) | ({"storage.cfg": b"N"} if method == "copy" else {})
+        order = order_for(host, method)
+
+        def write_or_die(*arguments: Any, writes: Any = writes, kill_at: int = kill_at) -> None:
+            if next(writes) >= kill_at:
+                raise Killed
+            write(*arguments)
+
+        with monkeypatch.context() as patch, suppress(Killed):
+            patch.setattr(swap_program, "_write", write_or_die)
+            host.carry_out(order)
+            break
+        if host.database.exists():
+            with suppress(CannotLoad):
+                assert files_in(host.database) == expected
+
+        host.carry_out(order)
+
+        assert (files_in(host.database), (host.work / "state").read_text()) == (expected, "done")
+        assert read_files(host.work / "original/config.db") == original
+    assert kill_at > 6

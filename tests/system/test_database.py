@@ -1,0 +1,79 @@
+"""A damaged pmxcfs database on the lab: found by status and by the check, and replaced from each source."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from inspect import getsource
+from pathlib import Path
+
+import pytest
+
+from lab import database_faults
+from lab.client import Lab
+from lab.scenes import power_off, shell
+from tests.support.labs import replace_later
+from tests.system.conftest import CHANGE_SECONDS, Operator, well
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
+
+NODE = "pve02"
+GUESTS = "cat /etc/pve/nodes/*/*/[0-9]*.conf"
+
+
+@pytest.fixture
+def prepared(operator: Operator, lab: Lab) -> Iterator[Operator]:
+    """An operator who can log in to pve02 without pmxcfs."""
+    assert operator.fab("node.prepare", NODE, "--yes").exit == 0
+    yield operator
+    lab.exec(NODE, ["rm", "-rf", "/etc/ssh/pvefleet", "/etc/ssh/sshd_config.d/00-pvefleet.conf"])
+    lab.exec(NODE, ["systemctl", "reload", "ssh"])
+
+
+def damage(lab: Lab, fault: str) -> None:
+    shell(lab, NODE, "systemctl stop pve-cluster")
+    argv = ["python3", "-", fault, "/var/lib/pve-cluster/config.db"]
+    assert lab.exec(NODE, argv, stdin=getsource(database_faults).encode())[0] == 0
+    assert lab.exec(NODE, ["systemctl", "start", "pve-cluster"])[0] != 0
+
+
+@pytest.mark.story("node.repair-db")
+def test_a_member_gets_a_new_database_from_its_peers(prepared: Operator, lab: Lab, tmp_path: Path) -> None:
+    before = shell(lab, NODE, GUESTS)
+    damage(lab, "duplicate-file")
+
+    status = prepared.until(("PMX-E-0001", NODE), others=True)
+    check = prepared.fab("node.check-db", "--json")
+    prepared.change(tmp_path, "node.repair-db", NODE)
+
+    assert "its database is damaged" in status.out
+    assert (check.exit, check.findings) == (5, [("CDB-E-0001", NODE)])
+    assert shell(lab, NODE, GUESTS) == before
+    assert well(prepared, lab)
+
+
+def test_the_last_node_uses_a_repaired_copy_and_then_a_backup_file(
+    prepared: Operator, lab: Lab, tmp_path: Path
+) -> None:
+    replace_later()
+    before, passphrase = shell(lab, NODE, GUESTS), tmp_path / "passphrase"
+    passphrase.write_text("correct horse\n")
+    with_passphrase = ("--passphrase-file", str(passphrase))
+    backup = prepared.fab("cluster.backup", "--to", str(tmp_path / "backups"), "--with-secrets", *with_passphrase)
+    assert backup.exit == 0, backup.out + backup.err
+    (file,) = tmp_path.glob(f"backups/**/{NODE}.tar.gz.enc")
+    power_off(lab, "pve01")
+    power_off(lab, "pve03")
+    repair = ("node.repair-db", NODE, "--confirm", f"repair {NODE}")
+    risks = ("--accept", "CDB-W-0009=test", "--accept", "CDB-W-0010=test")
+
+    for fault, options in (("missing-directory", ()), ("bad-page", ("--backup", str(file), *with_passphrase))):
+        damage(lab, fault)
+        plan = prepared.fab(*repair[:2], *options, "--plan", "--json")
+        accepts = [word for code, _ in plan.findings for word in ("--accept", f"{code}=test")]
+        ran = prepared.fab(*repair, *options, *accepts, seconds=CHANGE_SECONDS)
+        print(ran.out, ran.err)
+
+        assert set(accepts) <= set(risks if options else ())
+        assert ran.exit == 0
+        assert shell(lab, NODE, GUESTS) == before
+        assert prepared.fab("node.check-db", NODE).exit == 0
