@@ -44,6 +44,7 @@ from pvefleet.core.program import NAME, PROGRAM
 from pvefleet.core.stored_names import kind_name
 from pvefleet.corosync.report import CorosyncReport
 from pvefleet.corosync.totem_keys import INTERFACE_KEYS, TOTEM_KEYS
+from pvefleet.database.report import DatabaseReport
 from pvefleet.discovery.report import DiscoveryReport
 from pvefleet.evidence.power import PowerReport
 from pvefleet.execution.report import ExecReport
@@ -132,6 +133,7 @@ REPORTS: dict[str, type[Any]] = {
     "node.prepare": PrepareReport,
     "node.evidence": EvidenceReport,
     "node.check-boot": BootCheckReport,
+    "node.check-db": DatabaseReport,
     "node.why": RebootCauseReport,
     "node.power": PowerReport,
 }

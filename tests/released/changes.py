@@ -20,6 +20,7 @@ from pvefleet.corosync.refresh_node import RefreshNode
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.corosync.test_link import TestLink
+from pvefleet.database.repair import RepairDatabase
 from pvefleet.drain.drain_node import Drain
 from pvefleet.drain.reboot_nodes import Reboot
 from pvefleet.drain.shutdown_cluster import ShutdownCluster
@@ -65,6 +66,8 @@ from tests.released import clusters
 from tests.support import power_stage
 from tests.support.certificate_stage import fingerprint
 from tests.support.certificate_stage import staged as certified
+from tests.support.database_stage import REPAIR_ID
+from tests.support.database_stage import staged as with_damaged_database
 from tests.support.drain_stage import cluster as inhabited
 from tests.support.failover_stage import returned
 from tests.support.qdevice_stage import HOST
@@ -141,6 +144,7 @@ _TABLE = (
     Change(JoinCluster((_NEWCOMER,), login="ssh-ed25519 AAAAours me@here"), clusters.joining, "join/"),
     Change(RemoveNode(("pve04",), provable=True), clusters.leaving, "delnode/"),
     Change(ResetNode("pve03"), removed, "separate/"),
+    Change(RepairDatabase("pve02", REPAIR_ID), with_damaged_database, "replace/"),
     Change(SetUpQdevice(HOST), clusters.without_device, "qdevice/setup"),
     Change(RemoveQdevice(HOST), clusters.with_device, "qdevice/remove"),
     Change(SetExpectedVotes(1, _OFF), clusters.one_left, "expect/"),

@@ -59,6 +59,11 @@ class UsualAnswers:
     def _held_run(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "", ""
 
+    def _database_check(self, node: WorldNode) -> tuple[int, str, str]:
+        copy = {"version": 500, "written_at": 1_794_999_000, "is_complete": True, "entries": 60, "defects": []}
+        copy |= {"set_aside": [], "authority": node.authority, "cluster": "", "nodes": [node.name], "files": {}}
+        return 0, json.dumps({"copy": copy, "wal_bytes": 0, "backups": [], "repairs": {}}), ""
+
     def _detached_tasks(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "", ""
 

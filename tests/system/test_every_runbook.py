@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
 
 OF_THE_CLUSTER = (
     *("lost-quorum", "lost-quorum-two-nodes", "lost-quorum-qdevice", "split-brain", "corosync-will-not-start"),
-    *("pmxcfs-hangs", "web-interface-down", "certificates", "change-corosync-addresses"),
+    *("pmxcfs-hangs", "pmxcfs-will-not-start", "web-interface-down", "certificates", "change-corosync-addresses"),
 )
 OF_A_NODE = ("lost-node", "nodes-rebooted", "join-failed", "restore-node", "replace-node", "power-loss")
 PLANNED = ("rolling-reboot", "site-power", "upgrade-8-to-9", "ha-failover-test")
