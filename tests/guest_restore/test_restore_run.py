@@ -1,0 +1,193 @@
+"""guest.restore keeps all old data, whether it succeeds, fails, or is killed and then resumed or undone."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.engine import planning, runs
+from pvefleet.guest_restore.options import Start
+from pvefleet.guest_restore.procedure import RestoreGuests
+from pvefleet.guests import hold_program
+from tests.support.cut_short import cut_short
+from tests.support.failover_stage import proof
+from tests.support.kill_points import KillPoints
+from tests.support.restore_stage import KEY, RestoreStage, damaged_world, staged
+from tests.support.stage import Killed, Process
+from tests.support.swept import moments
+from tests.support.takeover import take_up
+
+OLD = f"old-{KEY}-vm-100-disk-0"
+
+
+def run(process: Process, procedure: RestoreGuests) -> RunReport:
+    site = process.site()
+    planned = planning.plan(procedure, site.observe(procedure.reads), ())
+    assert planned.report.refusals == ()
+    return runs.start(planned, site, f"20261121-032104-{process.folder.name}")
+
+
+def restore(stage: RestoreStage, guests: str = "100-102", name: str = "one", **options: Any) -> RunReport:
+    return run(stage.process(name), stage.restores.restore(guests, **options))
+
+
+def asked(stage: RestoreStage, prefix: str) -> list[int]:
+    return [int(line.split()[2]) for _, line in stage.asked if line.startswith(prefix)]
+
+
+def state(stage: RestoreStage) -> tuple[object, ...]:
+    """Return the guests' configurations and volumes, their settings in the cluster, and the holds."""
+    world = stage.cluster
+    data = {node: stage.data(node) for node in world.nodes}
+    return dict(world.shared.confs), data, world.ha.resources, world.cfg, (stage.pve / hold_program.RECORD).exists()
+
+
+def hold_as_node_restore(stage: RestoreStage, vmid: int) -> None:
+    stage.run_script("pve01", ["/bin/sh"], ":")
+    hold_program.hold(hold_program.Mounted(stage.pve), [vmid], "node.restore", 0)
+    stage.read_cluster()
+
+
+def assert_vm_100_is_restored(stage: RestoreStage) -> None:
+    world = stage.cluster
+    assert stage.runs[100] == "pve01"
+    volume = world.shared.confs["pve01", "qemu", 100].partition("local-zfs:")[2].partition(",")[0]
+    assert stage.data("pve01")[volume].startswith("vzdump-qemu-100-")
+    assert [stage.data(node)[OLD] for node in ("pve01", "pve02")] == [f"vm-100-disk-0 of pve0{n}" for n in (1, 2)]
+    assert (stage.pve / "pvefleet-replaced" / KEY / "100.conf").read_text().startswith("name: vm100")
+    assert (world.ha.resources, world.cfg) == (damaged_world().ha.resources, damaged_world().cfg)
+    assert not (stage.pve / hold_program.RECORD).exists()
+
+
+def test_guests_are_restored_and_start_in_their_order(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+
+    report = restore(stage)
+
+    assert report.state is RunState.DONE, report.steps
+    assert_vm_100_is_restored(stage)
+    assert asked(stage, "qm start") == [102, 100, 101]
+    assert "onboot: 1" in stage.cluster.shared.confs["pve02", "qemu", 101]
+    assert [step.id for step in report.steps if step.id.startswith("verify/")] == ["verify/100", "verify/101"]
+    assert f"pvefleet-replaced/{KEY}" in report.next[0]
+    assert f"/old-{KEY}" in report.next[1]
+
+
+@pytest.mark.parametrize("vmid", [100, 101, 102], ids=["with volumes", "held", "deleted"])
+def test_a_truncated_archive_changes_nothing(tmp_path: Path, vmid: int) -> None:
+    world = damaged_world()
+    newest = world.backup(vmid, age=60)
+    stage = staged(tmp_path, world)
+    stage.truncate(newest)
+    hold_as_node_restore(stage, 101)
+    (firewall := stage.pve / "firewall" / f"{vmid}.fw").write_text("current\n")
+    before = state(stage)
+
+    report = restore(stage, str(vmid))
+
+    assert (report.state, state(stage), firewall.read_text()) == (RunState.REFUSED, before, "current\n")
+    (failure,) = [step.why for step in report.steps if step.why]
+    assert f"guest.restore {vmid} --before " in failure
+
+
+def test_a_bad_archive_stops_no_other_guest_and_a_retry_restores_only_its_guest(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    procedure = stage.restores.restore("100-102", start=Start.NONE)
+    stage.truncate(procedure.choice.backups[1].volid)
+
+    assert run(stage.process("one"), procedure).state is RunState.PARTLY
+    assert sorted(asked(stage, "qmrestore")) == [100, 102]
+    next(stage.root.glob("archives/*.damaged")).unlink()
+
+    report = run(stage.process("two"), procedure)
+
+    assert (report.state, asked(stage, "qmrestore")[2:], stage.runs) == (RunState.DONE, [101], {})
+    assert "state ignored" in stage.cluster.ha.resources
+    assert any("HA still ignores guest 100" in line for line in report.next)
+
+
+def test_a_held_guest_is_released_without_reading_its_archive_twice(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    hold_as_node_restore(stage, 101)
+
+    report = restore(stage, "@all", held=True)
+
+    assert [step.id for step in report.steps] == ["restore/101", "start/101", "release/101", "health"]
+    assert (report.state, stage.runs) == (RunState.DONE, {101: "pve02"})
+    assert not (stage.pve / hold_program.RECORD).exists()
+
+
+def test_a_dead_nodes_old_volumes_stay_protected_from_replication_and_ha(tmp_path: Path) -> None:
+    world = damaged_world()
+    world.kill("pve01")
+    world.ha.manager["master_node"] = "pve02"
+    stage = staged(tmp_path, world)
+    stage.proofs = (proof("pve01"),)
+
+    report = restore(stage, "100", to="pve02")
+
+    assert (report.state, stage.runs) == (RunState.DONE, {100: "pve02"}), report.steps
+    assert stage.data("pve02")[OLD] == "vm-100-disk-0 of pve02"
+    assert "disable 1" in (world.cfg or "")
+    assert "state ignored" in world.ha.resources
+
+
+def test_a_guest_that_is_started_during_the_run_is_not_replaced(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+
+    def start_once_held(_moment: int) -> None:
+        if (stage.pve / hold_program.RECORD).exists():
+            stage.world["pve02"].vms[101] = "running"
+
+    report = run(stage.process("one", at_moment=start_once_held), stage.restores.restore("101"))
+
+    assert (report.state, asked(stage, "qmrestore"), stage.places[101]) == (RunState.PARTLY, [], "pve02")
+
+
+def test_a_guest_whose_start_fails_stays_held(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    stage.fails(100)
+
+    report = restore(stage)
+
+    assert (report.state, sorted(stage.runs)) == (RunState.PARTLY, [101, 102])
+    assert any("stay disabled for guest 100 " in line for line in report.next)
+
+
+@pytest.mark.sweep
+@pytest.mark.parametrize("undo", [False, True], ids=["resume", "undo"])
+def test_a_run_that_is_killed_anywhere_is_resumed_or_undone(tmp_path: Path, undo: bool) -> None:
+    calm = staged(tmp_path / "calm")
+    procedure, points, before = calm.restores.restore("100"), KillPoints(calm), state(calm)
+    run(points.process, procedure)
+    for moment in points.each():
+        stage = staged(tmp_path / str(moment))
+        with suppress(Killed):
+            run(stage.process("one", kill_at=moment), procedure)
+        report = take_up(stage.process("two"), RestoreGuests, runs.undo if undo else runs.resume)
+        if report is None:
+            continue
+        assert report.state is (RunState.UNDONE if undo else RunState.DONE), (moment, report.steps)
+        if not undo:
+            assert_vm_100_is_restored(stage)
+            assert asked(stage, "qmrestore") == [100]
+        elif not asked(stage, "qmrestore"):
+            assert state(stage) == before, moment
+
+
+@pytest.mark.sweep
+def test_scripts_that_are_cut_short_lose_no_data_and_a_new_run_succeeds(tmp_path: Path) -> None:
+    calm = staged(tmp_path / "calm")
+    count = cut_short(calm, "pve01")
+    procedure = calm.restores.restore("100")
+    run(calm.process("one"), procedure)
+    for at in moments(len(count.read_text()), 3):
+        stage = staged(tmp_path / str(at))
+        cut_short(stage, "pve01", at=at + 1)
+        if run(stage.process("one"), procedure).state is not RunState.DONE:
+            assert run(stage.process("two"), procedure).state is RunState.DONE, at
+        assert_vm_100_is_restored(stage)

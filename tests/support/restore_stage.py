@@ -1,0 +1,218 @@
+"""A stage on which guests are restored. /etc/pve and the ZFS pools are directories, and all scripts run for real."""
+
+from __future__ import annotations
+
+import json
+import re
+import sys
+import time
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from pvefleet.core.node import CommandResult
+from pvefleet.facts.archive_configs import parse_archive_config
+from pvefleet.facts.held_guests import RECORD
+from pvefleet.facts.observation import Problem, ProblemKind, Seen
+from pvefleet.guest_restore import choice
+from pvefleet.guest_restore.options import RestoreOptions
+from pvefleet.guest_restore.procedure import RestoreGuests
+from tests.support import drain_stage
+from tests.support.drain_stage import ROUND, DrainStage, DrainWorld
+from tests.support.pools import DATA, Volume
+from tests.support.queued import python3
+from tests.support.stage import Stage
+from tests.support.world import NOW, WorldNode
+
+KEY = "20261121032104"
+HOUR = 3600
+
+_ZFS = """\
+#!/bin/sh
+cd "$STAGE_NODE/zfs" || exit
+case $1 in
+list) test -e "${5##*/}" ;;
+rename) test ! -e "${3##*/}" && mv "${2##*/}" "${3##*/}" ;;
+*) exit 2 ;;
+esac
+"""
+_ZSTD = '#!/bin/sh\n[ ! -e "$3.damaged" ] || { echo "$3 : Read error (39) : premature end " >&2; exit 1; }\n'
+_PVESM = '#!/bin/sh\n[ "$1" != path ] || echo "$STAGE_NODE/../../archives/${2##*/}"\n'
+# Like the real command, it replaces the firewall rules first, and leaves a placeholder after a failure.
+_QMRESTORE = """\
+#!/bin/sh
+cd "$STAGE_NODE/../.." || exit
+archive=archives/${1##*/} config=pve/nodes/$STAGE_NAME/qemu-server/$2.conf number=0
+! ls pve/nodes/*/*/"$2.conf" >/dev/null 2>&1 || { echo "VM $2 already exists" >&2; exit 255; }
+echo "qmrestore $*" >>"$STAGE_ASKED"
+echo "memory: 128" >"$config"
+echo "from the backup" >"pve/firewall/$2.fw"
+[ ! -e "$archive.damaged" ] || { echo "vma: short vma extent" >&2; exit 255; }
+while [ -e "$STAGE_NODE/zfs/vm-$2-disk-$number" ]; do number=$((number + 1)); done
+echo "${1##*/}" >"$STAGE_NODE/zfs/vm-$2-disk-$number"
+sed "/^#/d; s/vm-[0-9]*-disk-0/vm-$2-disk-$number/" "$archive" >"$config"
+"""
+
+
+def vm_config(vmid: int, more: str = "") -> str:
+    """Return the configuration of a VM with one disk on ZFS, without its name."""
+    return f"memory: 512\nscsi0: local-zfs:vm-{vmid}-disk-0,size=4G\n{more}"
+
+
+class RestoreWorld(DrainWorld):
+    """Three healthy nodes with backup storages.
+
+    Attributes:
+        archives: the content of each backup by volume ID; None if it cannot be extracted.
+        listings: the backups that each node lists, by node and storage.
+    """
+
+    def __init__(self, count: int = 3) -> None:
+        super().__init__(count)
+        self.archives: dict[str, str | None] = {}
+        self.listings: dict[tuple[str, str], list[dict[str, Any]]] = {}
+
+    @property
+    def fingerprint(self) -> str:
+        """With the backups."""
+        return f"{super().fingerprint} {self.listings}"
+
+    def backup(self, vmid: int, text: str = "", *, age: int = HOUR, node: str = "", **listed: Any) -> str:
+        """Add a backup to the shared storage, or to the local storage of *node*, and return its volume ID."""
+        text = text or f"name: vm{vmid}\n{vm_config(vmid)}"
+        kind, extension = ("lxc", "tar.zst") if "rootfs:" in text else ("qemu", "vma.zst")
+        storage, taken = "local" if node else "nas", int(NOW) - age
+        volid = f"{storage}:backup/vzdump-{kind}-{vmid}-{time.strftime('%Y_%m_%d-%H_%M_%S', time.gmtime(taken))}"
+        volid += f".{extension}"
+        keys = re.findall(r"^(scsi\d+): (?!.*backup=0)", text, re.MULTILINE)
+        self.archives[volid] = text + "".join(f"#qmdump#map:{key}:drive-{key}:local-zfs:raw:\n" for key in keys)
+        item = {"volid": volid, "vmid": vmid, "subtype": kind, "format": extension, "ctime": taken, "size": 2**30}
+        for name in [node] if node else self.nodes:
+            self.listings.setdefault((name, storage), []).append(item | listed)
+        return volid
+
+    def restore(self, guests: str, **options: Any) -> RestoreGuests:
+        """Return the procedure as the command builds it."""
+        facts, parsed = self.facts(*choice.READS), RestoreOptions(guests, **options)
+        vmids = choice.selected_vmids(facts, parsed)
+        configs = {
+            point: Seen("pvesm", parse_archive_config(point.type, text))
+            if (text := self.archives[point.volid])
+            else Seen("pvesm", problem=Problem(ProblemKind.FAILED, "unsupported format"))
+            for point in choice.newest_points(facts, vmids, parsed).values()
+        }
+        down = tuple(node.name for node in self.nodes.values() if node.corosync != "running")
+        return RestoreGuests(parsed, choice.choose_backups(facts, parsed, vmids, configs), KEY, down)
+
+    def _restore_points(self, node: WorldNode) -> tuple[int, str, str]:
+        blocks = (
+            f"storage {name} {kind}\ncontent {json.dumps(self.listings.get((node.name, name), []))}\n"
+            for name, kind in (("local", "dir 0"), ("nas", "nfs 1"))
+        )
+        return 0, "".join(blocks), ""
+
+    def _guest_ha(self, _node: WorldNode) -> tuple[int, str, str]:
+        return 0, self.ha.resources, ""
+
+
+@dataclass
+class RestoreStage(DrainStage):
+    """The cluster of a :class:`RestoreWorld`. A volume is a file whose content says where its data came from."""
+
+    _volumes: dict[str, Volume] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        DrainStage.__post_init__(self)
+        queue = self.root / "shims" / "queue"
+        python = f'#!/bin/sh\n[ "$3" != -c ] || exec {sys.executable} "$@"\nexec {queue} "$@"\n'
+        shims = {"zfs": _ZFS, "zstd": _ZSTD, "pvesm": _PVESM, "qmrestore": _QMRESTORE}
+        for name, text in (shims | {"python3": python, "queue": python3()}).items():
+            (self.root / "shims" / name).write_text(text)
+            (self.root / "shims" / name).chmod(0o755)
+        (self.pve / "firewall").mkdir(parents=True)
+        (self.root / "archives").mkdir()
+        for volid, text in self.restores.archives.items():
+            (self.root / "archives" / volid.rpartition("/")[2]).write_text(text or "")
+        for node in self.world.nodes:
+            (pool := self.root / "nodes" / node / "zfs").mkdir(parents=True)
+            for dataset, volume in self.cluster.pools.volumes.get(node, {}).items():
+                name = dataset.rpartition("/")[2]
+                (pool / name).write_text(f"{name} of {node}\n")
+                self._volumes[f"{name} of {node}"] = volume
+
+    @property
+    def restores(self) -> RestoreWorld:
+        """The world."""
+        assert isinstance(self.world, RestoreWorld)
+        return self.world
+
+    def truncate(self, volid: str) -> None:
+        """Damage a backup behind its configuration."""
+        (self.root / "archives" / f"{volid.rpartition('/')[2]}.damaged").touch()
+
+    def data(self, node: str) -> dict[str, str]:
+        """Return where the data of each volume on *node* came from, by the volume's name."""
+        return {file.name: file.read_text().strip() for file in sorted((self.root / "nodes" / node / "zfs").iterdir())}
+
+    def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
+        """Run a script on a node. The world then shows what the script has done to the files."""
+        world, mine = self.restores, self.root / "nodes" / name
+        running = [vmid for vmid, status in world[name].vms.items() if status == "running"]
+        (mine / "running").write_text("".join(f"{vmid}\n" for vmid in running))
+        (mine / "sockets").write_text("".join(f"@/var/lib/lxc/{vmid}/command\n" for vmid in running))
+        self._write_files(name)
+        resources, jobs = world.ha.resources, self.pve / "replication.cfg"
+        jobs.write_text(world.cfg or "")
+        text = text.replace("/etc/pve/local", f"{self.pve}/nodes/{name}").replace("/proc/net/unix", f"{mine}/sockets")
+        text = re.sub(r"/etc/pve(?!/priv/lock)", str(self.pve), text).replace("/run/qemu-server", f"{mine}/pids")
+        result = Stage.run_script(self, name, argv, text)
+        world.cfg = jobs.read_text() or None
+        if (edited := (self.pve / "ha" / "resources.cfg").read_text()) != resources:
+            world.ha.resources = edited
+            for vmid in re.findall(r"^vm: (\d+)", edited, re.MULTILINE):
+                self.later(ROUND, partial(self.apply_ha_state, f"vm:{vmid}"))
+        self.read_cluster()
+        world.pools.volumes[name] = {
+            f"{DATA}/{volume}": self._volumes.get(origin) or Volume() for volume, origin in self.data(name).items()
+        }
+        if (mine / "pvefleet" / "tasks").exists():
+            world[name].overrides["detached-tasks"] = (0, self._tasks(name), "")
+        return result
+
+    def read_cluster(self) -> None:
+        """Update the world from the files in /etc/pve."""
+        files = sorted(self.pve.glob("nodes/*/*/*.conf"))
+        types = {"qemu-server": "qemu", "lxc": "lxc"}
+        confs = {(path.parts[-3], types[path.parts[-2]], int(path.stem)): path.read_text() for path in files}
+        self.cluster.shared.confs = confs
+        record = self.pve / Path(RECORD).name
+        for node in self.world.nodes.values():
+            node.overrides["held-guests"] = (0, record.read_text() if record.exists() else "", "")
+            owned = {vmid: "stopped" for owner, kind, vmid in confs if (owner, kind) == (node.name, "qemu")}
+            node.vms = owned | {vmid: status for vmid, status in node.vms.items() if status == "running"}
+
+
+def damaged_world() -> RestoreWorld:
+    """Return a cluster with three guests to restore, which start in the order 102, 100, 101.
+
+    VM 100 on pve01 is an HA resource in the error state, with a replica on pve02. VM 101 on pve02 has lost its disk.
+    VM 102 was deleted.
+    """
+    world = RestoreWorld()
+    first = vm_config(100, "startup: order=2\n")
+    world.vm(100, "pve01", first)
+    world.add("vm:100", "pve01", state="error", running=False, max_restart=3)
+    world.job("100-0", "pve02")
+    world.pools.snapshot("vm-100-disk-0", f"__replicate_100-0_{int(NOW) - 2 * HOUR}__", 2 * HOUR, "pve01", "pve02")
+    world.backup(100, f"name: vm100\n{first}")
+    world.vm(101, "pve02", vm_config(101, "onboot: 1\n"))
+    world.backup(101, f"name: vm101\n{vm_config(101, 'onboot: 1')}\n")
+    world.backup(102, f"name: vm102\n{vm_config(102, 'onboot: 1')}\nstartup: order=1,up=20\n", node="pve03")
+    return world
+
+
+def staged(folder: Path, world: RestoreWorld | None = None) -> RestoreStage:
+    """Return a stage with *world*, by default :func:`damaged_world`."""
+    return RestoreStage(folder, world or damaged_world(), drain_stage.does)

@@ -1,0 +1,99 @@
+"""Guests are restored from vzdump archives on a lab."""
+
+from __future__ import annotations
+
+import re
+import shlex
+
+import pytest
+
+from lab.client import Lab
+from lab.scenes import shell
+from tests.support.disk_markers import assert_markers, write_markers
+from tests.support.labs import replace_later
+from tests.support.waiting import wait_for_script
+from tests.system.conftest import CHANGE_SECONDS, Operator, Ran
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
+
+CONFIRM = ("--confirm", "reset to backup")
+
+
+def restore(operator: Operator, *arguments: str, exit: int = 0) -> Ran:
+    ran = operator.fab("guest.restore", *arguments, seconds=CHANGE_SECONDS, COLUMNS="1000")
+    print("$ guest.restore", *arguments, f"\n{ran.out}{ran.err}")
+    assert ran.exit == exit
+    return ran
+
+
+def disk(vmid: int) -> str:
+    return f"$(pvesm path local-zfs:vm-{vmid}-disk-0)"
+
+
+@pytest.mark.story("guest.restore")
+def test_a_damaged_vm_is_restored_and_its_old_disk_is_kept(operator: Operator, lab: Lab) -> None:
+    shell(lab, "pve02", f"echo good >{disk(101)} && vzdump 101 --storage local && echo damaged >{disk(101)}")
+
+    restore(operator, "101", *CONFIRM)
+
+    assert shell(lab, "pve02", f"head -n 1 {disk(101)}").strip() == "good"
+    assert shell(lab, "pve02", "head -n 1 /dev/zvol/rpool/data/old-*-vm-101-disk-0").strip() == "damaged"
+    shell(lab, "pve02", "rm -r /var/lib/vz/dump/vzdump-qemu-101-* /etc/pve/pvefleet-replaced")
+    for node in lab.names:
+        shell(lab, node, "zfs list -H -o name | grep /old- | xargs -rn1 zfs destroy -r")
+
+
+def test_ha_rules_and_replication_survive_and_a_bad_archive_stops_no_other_guest(operator: Operator, lab: Lab) -> None:
+    replace_later()
+    shell(lab, "pve01", "pvesr create-local-job 100-7 pve02; ha-manager add vm:100 --max_restart 3")
+    shell(lab, "pve01", "ha-manager rules add node-affinity home --resources vm:100 --nodes pve01")
+    shell(lab, "pve01", "qm set 100 --startup order=2 --ide2 local-zfs:cloudinit")
+    shell(lab, "pve03", "pct set 102 --onboot 1 --startup order=1")
+    markers = write_markers(lab)
+    for node in lab.names:
+        shell(lab, node, "vzdump --all 1 --storage local")
+    shell(lab, "pve02", "vzdump 101 --storage local && truncate -s -9 $(ls /var/lib/vz/dump/*-101-*.zst | tail -n 1)")
+    assert "GRS-E-0001" in restore(operator, "100", *CONFIRM, exit=3).err
+    shell(lab, "pve03", "pct stop 102 && pct destroy 102")
+    shell(lab, "pve01", "ha-manager set vm:100 --state stopped")
+    wait_for_script(lab, "pve01", "qm status 100 | grep stopped")
+    shell(lab, "pve01", f"echo damaged >{disk(100)}")
+    untouched = shell(lab, "pve02", "qm config 101")
+
+    ran = restore(operator, "100-102", "--start", "all", *CONFIRM, exit=20)
+
+    assert shell(lab, "pve02", "qm config 101") == untouched
+    previous = re.search(r"previous backup.* guest\.restore (101 --before \S+)", ran.out)
+    assert previous
+    restore(operator, *shlex.split(previous[1]), *CONFIRM)
+    assert_markers(lab, markers)
+    wait_for_script(lab, "pve01", "ha-manager status | grep 'vm:100 (pve01, started)' && pvesr run --id 100-7")
+    assert "max_restart 3" in shell(lab, "pve01", "cat /etc/pve/ha/resources.cfg")
+    assert "vm:100" in shell(lab, "pve01", "cat /etc/pve/ha/rules.cfg")
+    assert re.search(r"/old-\d+-vm-100-disk-0", shell(lab, "pve02", "zfs list -H -o name"))
+    assert "running" in shell(lab, "pve03", "pct status 102")
+
+    restore(operator, "100", "--as", "900", "--yes")
+    macs = {re.findall(r"virtio=([^,]+)", shell(lab, "pve01", f"qm config {vmid}"))[0] for vmid in (100, 900)}
+    assert (len(macs), "stopped" in shell(lab, "pve01", "qm status 900")) == (2, True)
+
+
+def test_the_guest_of_a_dead_node_is_restored_once_the_node_is_confirmed_down(operator: Operator, lab: Lab) -> None:
+    replace_later()
+    shell(lab, "pve03", "pct set 105 --onboot 1")
+    markers = {key: text for key, text in write_markers(lab).items() if key[0] == 105}
+    archive = shell(lab, "pve03", "vzdump 105 --storage local >&2 && ls /var/lib/vz/dump/*-105-*.zst").strip()
+    content = shell(lab, "pve03", f"base64 -w0 {archive}")
+    shell(lab, "pve01", f"mkdir -p /var/lib/vz/dump && echo {content} | base64 -d >{archive}")
+    lab.kill("pve03")
+    wait_for_script(lab, "pve01", """grep '"pve03".*"online": 0' /etc/pve/.members""")
+    restore(operator, "105", *CONFIRM, exit=3)
+
+    restore(operator, "105", "--off", "pve03=unplugged", "--confirm", "pve03 is off, reset to backup")
+
+    assert_markers(lab, markers)
+    lab.start("pve03")
+    wait_for_script(lab, "pve03", "test -w /etc/pve/local/ && test ! -e /etc/pve/local/lxc/105.conf")
+    assert "subvol-105-disk-0" in shell(lab, "pve03", "zfs list -H -o name")
+    assert re.search(r"^105-0 +No", shell(lab, "pve01", "pvesr status"), re.MULTILINE)
+    print(operator.fab("guest.salvage", "pve03", "--plan"))
