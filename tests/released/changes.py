@@ -63,7 +63,7 @@ from pvefleet.snapshots.retention import Keep
 from pvefleet.snapshots.rollback import RollbackGuest
 from pvefleet.snapshots.unlock import UnlockGuest
 from tests.released import clusters
-from tests.support import power_stage
+from tests.support import power_stage, restore_stage
 from tests.support.certificate_stage import fingerprint
 from tests.support.certificate_stage import staged as certified
 from tests.support.database_stage import REPAIR_ID
@@ -158,6 +158,7 @@ _TABLE = (
     Change(StopGuests("100,102"), power_stage.guests, "stop/"),
     Change(RebootGuests("100,102"), power_stage.guests, "reboot/"),
     Change(ResumeGuests("100"), power_stage.paused_vm, "resume/"),
+    Change(restore_stage.damaged_world().restore("100"), restore_stage.staged, "aside/"),
     Change(Salvage("pve02"), returned, "aside/"),
     Change(Drain("pve02"), inhabited, "move/"),
     Change(Undrain("pve02", ((110, "pve01"),)), inhabited, "move/"),
