@@ -27,6 +27,9 @@ def test_each_has_a_line_and_all_are_read_at_once() -> None:
             return Wired.run(self, argv, timeout=timeout, stdin=stdin)
 
     well, hurt = ReplicationWorld(3), ReplicationWorld(3)
+    for node in well.nodes.values():
+        # The world's network storages are not mounted, which would cause a second poll.
+        node.overrides["replication-storages"] = (0, "dir: local\n\tpath /var/lib/vz\n", "")
     hurt.name = "prod"
     hurt.kill("pve02")
     fleets = [replace(fleet_of(one), nodes=tuple(Waiting(one, name) for name in one.nodes)) for one in (well, hurt)]
