@@ -75,10 +75,11 @@ def reset(c):
         "gateway": "Trust this jump host from hosts.toml instead of nodes. Do this before the nodes behind it.",
         "qnetd": "The IP address of a QNetd server: make the nodes trust its host key, and authorize their root keys.",
         "fingerprint": "Trust the key without asking if it has this SHA256:... fingerprint (one node only).",
+        "reinstalled": "Trust the new key of a reinstalled node in addition to its old key, which node.restore needs.",
         "yes": "Trust all unknown keys without asking. Use only on a trusted network.",
     },
 )
-def trust(c, gateway="", qnetd="", fingerprint="", yes=False):
+def trust(c, gateway="", qnetd="", fingerprint="", yes=False, reinstalled=False):
     """Fetch, show and pin the nodes' host keys.
 
     After you confirm, each SSH host key is pinned under the node's name. Compare
@@ -97,7 +98,7 @@ def trust(c, gateway="", qnetd="", fingerprint="", yes=False):
         return trust_qnetd(c.fleet, qnetd, fingerprint=fingerprint, yes=yes)
     from pvefleet.trust.command import trust as trust_nodes
 
-    return trust_nodes(c.fleet, gateway=gateway, fingerprint=fingerprint, yes=yes)
+    return trust_nodes(c.fleet, gateway=gateway, fingerprint=fingerprint, yes=yes, reinstalled=reinstalled)
 
 
 @fleet(

@@ -19,7 +19,12 @@ mkdir -p {INACTIVE_OSDS}
 rm -rf /var/lib/ceph/*/* /etc/ceph/ceph.conf /etc/systemd/system/ceph-*.target.wants
 touch {NOT_INSTALLED}
 """
-# Its host key stays, so that nobody has to be told a new one.
+_NEW_HOST_KEY = """\
+set -e
+rm /etc/ssh/ssh_host_*
+ssh-keygen -q -t ed25519 -N '' -f /etc/ssh/ssh_host_ed25519_key
+systemctl reload-or-restart ssh
+"""
 _WIPE = """\
 for id in $(qm list | awk '$3 == "running" {print $6}'); do kill "$id"; done
 pkill -f '^/usr/bin/lxc-start'
@@ -82,14 +87,22 @@ def empty(lab: Lab, node: str) -> None:
     shell(lab, node, _EMPTY)
 
 
-def reinstall(lab: Lab, node: str, keep: str = "") -> None:
-    """Reset a node to a fresh installation, and leave it on; *keep* ``pool`` keeps its guest disks and OSDs."""
+def reinstall(lab: Lab, node: str, *options: str) -> None:
+    """Reset a node to a fresh installation, and leave it on.
+
+    The option ``pool`` keeps its guest disks and OSDs, and ``new-key`` gives it a new SSH host key.
+    """
+    if unknown := set(options) - {"pool", "new-key", ""}:
+        raise LabError(f"unknown option of reinstall: {unknown.pop()}")
+    keep = "pool" if "pool" in options else ""
     if _row(lab, node)["state"] == "off":
         lab.cut(node)
         lab.start(node)
         shell(lab, node, "until mountpoint -q /etc/pve && systemctl -q is-active pveproxy ssh; do sleep 0.2; done")
     if lab.spec.ceph:
         shell(lab, node, _WIPE_CEPH, keep)
+    if "new-key" in options:
+        shell(lab, node, _NEW_HOST_KEY)
     shell(lab, node, _WIPE, keep)
     if lab.spec.ceph:
         # A node that was still booting starts its daemons after the wipe, and they fail until their start limit.

@@ -123,6 +123,8 @@ def run_context_for(
             and not expected.are_confirmed_down(facts, names=presumed_down).met
         ):
             facts = observe(expected_up, reads, liveness, statements, qnetd_address)
+        if procedure and (reinstalled := procedure.special_hosts.reinstalled):
+            facts = reinstalled.with_future_identity(facts)
         if procedure and procedure.members_only:
             facts = without_unjoined_nodes(facts)
             members = restrict_to_polled_nodes(fleet, facts)

@@ -21,6 +21,8 @@ T = TypeVar("T")
 _KEY = "alias"
 """The metadata entry that pydantic reads too, so the generated schemas use the stored key."""
 _KIND = "_stored_kind"
+NOT_STORED: Mapping[str, bool] = {"exclude": True}
+"""The metadata for a field that never reaches a journal, such as a secret. A resumed run gets the field's default."""
 
 
 def stored_as(key: str) -> Mapping[str, str]:
@@ -48,7 +50,8 @@ def stored_keys(record_type: type) -> Mapping[str, str]:
     """Map each stored key of a dataclass to the name of its field. Other types have no keys."""
     if not is_dataclass(record_type):
         return {}
-    keys = {field.metadata.get(_KEY, field.name): field.name for field in fields(record_type)}
-    if len(keys) != len(fields(record_type)):
+    stored = [field for field in fields(record_type) if not field.metadata.get("exclude")]
+    keys = {field.metadata.get(_KEY, field.name): field.name for field in stored}
+    if len(keys) != len(stored):
         raise TypeError(f"two fields of {record_type.__name__} are stored under the same key")
     return keys

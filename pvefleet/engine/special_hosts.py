@@ -2,7 +2,38 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.observation import ProblemKind
+
+
+@dataclass(frozen=True, slots=True)
+class ReinstalledHost:
+    """A fresh installation that takes over the identity of the node *name* during the run.
+
+    *authorities* are the digests of the CA that it will have afterwards.
+    """
+
+    name: str
+    authorities: tuple[str, ...]
+
+    def with_future_identity(self, facts: ClusterFacts) -> ClusterFacts:
+        """Return *facts* in which the host already has the node's hostname and, after its own CA, the future one.
+
+        The identity checks then pass, and the run still belongs to the cluster when it is resumed after the change.
+        """
+        return replace(facts, nodes=tuple(self._adjusted(node) for node in facts.nodes))
+
+    def _adjusted(self, node: NodeFacts) -> NodeFacts:
+        machine, own = node.machine.value, node.fingerprint.authorities
+        if node.name != self.name or machine is None or node.conf_running_file.kind is not ProblemKind.ABSENT:
+            return node
+        return replace(
+            node,
+            machine=replace(node.machine, value=replace(machine, hostname=node.expected_name)),
+            fingerprint=replace(node.fingerprint, authorities=(*own, *self.authorities) if own else ()),
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -13,8 +44,10 @@ class SpecialHosts:
         departing: nodes that leave the cluster before the run ends. They get neither the lease nor the journal.
         presumed_down: nodes that are presumed dead. An SSH login is attempted only in polls that collect evidence.
         qnetd_address: the address of a QNetd server to poll in addition to the nodes.
+        reinstalled: a host whose identity the run changes.
     """
 
     departing: tuple[str, ...] = ()
     presumed_down: tuple[str, ...] = ()
     qnetd_address: str = ""
+    reinstalled: ReinstalledHost | None = None

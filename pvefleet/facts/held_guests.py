@@ -21,7 +21,7 @@ class HeldGuest:
     """A held guest, and the settings that its release puts back.
 
     Attributes:
-        by: the command that held it first, such as ``node.restore``.
+        by: the command that held it last, such as ``node.restore``.
         since: seconds since the epoch.
         complete: false if only some settings are disabled, after a partial release or an interruption.
         ha_state: its requested HA state; empty if it was not an HA resource, or was ignored.

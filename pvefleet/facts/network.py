@@ -157,11 +157,12 @@ def _files(text: str) -> NetworkFiles:
     before, *parts = re.split(r"^#(current|pending)\n", text, flags=re.MULTILINE)
     if before.strip():
         raise ParseError("network-config", "unexpected line", excerpt=before[:80])
-    configs = {label: _config(part) for label, part in zip(parts[::2], parts[1::2], strict=True)}
+    configs = {label: read_config(part) for label, part in zip(parts[::2], parts[1::2], strict=True)}
     return NetworkFiles(configs.get("current"), configs.get("pending"))
 
 
-def _config(text: str) -> NetworkConfig:
+def read_config(text: str) -> NetworkConfig:
+    """Parse the lines of configuration files, each preceded by a line ``#in PATH``."""
     auto: list[str] = []
     hotplug: set[str] = set()
     stanzas: dict[str, tuple[Stanza, ...]] = {}

@@ -7,23 +7,21 @@ A hold neither stops a running guest nor interrupts a running replication or bac
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import cache, partial
 from importlib.resources import files
 
-from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Check, Verdict, unmet
-from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HA
 from pvefleet.facts.held_guests import HELD_GUESTS, RECORD, HeldGuest
-from pvefleet.findings.held_guests import GUESTS_HELD
-from pvefleet.guests.gates import format_vmids, guest_owners, quorate_nodes
+from pvefleet.guests.gates import format_vmids
+from pvefleet.guests.hold_findings import held_guests as held_guests
 from pvefleet.guests.hold_program import LOCKS
 
 READS = frozenset({HELD_GUESTS})
@@ -34,25 +32,16 @@ _COMMAND_TIMEOUT = 110.0
 _UNREAD = unmet(f"{RECORD} could not be read")
 
 
-@cached_per_facts
-def held_guests(facts: ClusterFacts) -> Mapping[int, HeldGuest] | None:
-    """Return the held guests by VMID, or None if unknown. Without quorum, any node's record is used."""
-    for node in quorate_nodes(facts) or facts.responding_nodes:
-        if (seen := node.get(HELD_GUESTS)) and seen.value is not None:
-            return seen.value
-    return None
-
-
 def _record_on(facts: ClusterFacts, node: str) -> Mapping[int, HeldGuest] | None:
     return next((member[HELD_GUESTS].value for member in facts.responding_nodes if member.name == node), None)
 
 
-def are_held(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
-    """Check that the copy of /etc/pve on *node* records a complete hold for each of these guests."""
+def are_held(facts: ClusterFacts, *, node: str, vmids: Sequence[int], by: str = "") -> Verdict:
+    """Check that the copy of /etc/pve on *node* records a complete hold for these guests, last made *by* if given."""
     held = _record_on(facts, node)
     if held is None:
         return _UNREAD
-    pending = [vmid for vmid in vmids if vmid not in held or not held[vmid].complete]
+    pending = [vmid for vmid in vmids if vmid not in held or not held[vmid].complete or by not in ("", held[vmid].by)]
     return unmet(f"no hold is recorded for {format_vmids(pending)}") if pending else MET
 
 
@@ -114,7 +103,7 @@ def hold_step(node: str, vmids: Sequence[int], *, id: str, by: str, gate: Sequen
         reads=READS | {HA},
         gate=(partial(is_pmxcfs_writable, node=node), *gate),
         act=(hold_command(node, vmids, by=by),),
-        done=(partial(are_held, node=node, vmids=vmids), partial(are_ignored_by_ha, vmids=vmids)),
+        done=(partial(are_held, node=node, vmids=vmids, by=by), partial(are_ignored_by_ha, vmids=vmids)),
         timeout=180.0,
         trust_journal=True,
         cfs_locks=LOCKS,
@@ -138,30 +127,3 @@ def release_step(
         timeout=20.0,
         cfs_locks=LOCKS,
     )
-
-
-def held_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield one finding for each node that owns held guests."""
-    owners = guest_owners(facts) or {}
-    by_owner: dict[str, list[HeldGuest]] = {}
-    for vmid, guest in sorted((held_guests(facts) or {}).items()):
-        by_owner.setdefault(owners.get(vmid, ""), []).append(guest)
-    for owner, guests in by_owner.items():
-        vmids = [guest.vmid for guest in guests]
-        jobs = sorted({job for guest in guests for job in guest.disabled_backup_jobs})
-        what = (
-            "HA, onboot, replication and backups are disabled"
-            if all(guest.complete for guest in guests)
-            else "some of HA, onboot, replication and backups are still disabled"
-        )
-        evidence = [f"held by {listed(sorted({guest.by for guest in guests}))}; the previous values are in {RECORD}"]
-        if jobs:
-            evidence.append(f"backup jobs that are disabled for all their guests: {listed(jobs)}")
-        yield GUESTS_HELD.finding(
-            owner or facts.cluster or "cluster",
-            f"{what} for {format_vmids(vmids)} after a restore",
-            evidence,
-            affected=vmids,
-            guests=",".join(map(str, vmids)),
-            node=owner or "NODE",
-        )

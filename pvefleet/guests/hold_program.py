@@ -167,9 +167,9 @@ def hold(files: Files, vmids: Iterable[int], by: str, now: int) -> None:
     record, configs = _load(files), files.guest_configs()
     guests: dict[str, Record] = {}
     for vmid in map(str, vmids):
-        new = {"by": by, "since": now, "ha_state": "", "onboot": False, "replication_jobs": [], "backup_jobs": {}}
+        new = {"since": now, "ha_state": "", "onboot": False, "replication_jobs": [], "backup_jobs": {}}
         guest = guests[vmid] = record["guests"].setdefault(vmid, new)
-        guest["complete"] = False
+        guest.update(by=by, complete=False)
         guest["onboot"] |= int(vmid) in configs and _starts_at_boot(files.read(configs[int(vmid)]))
     for resource in _sections(files.read(_HA)):
         if resource.id in guests and resource.get("state") != "ignored":

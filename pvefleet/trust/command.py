@@ -15,23 +15,35 @@ if TYPE_CHECKING:
     from pvefleet.fleet.ssh.known_hosts import HostKey
 
 
-def trust(fleet: Fleet, *, gateway: str, fingerprint: str, yes: bool) -> TrustReport:
-    """Pin the host keys of the targets, or of a *gateway* in hosts.toml, under their names."""
+def trust(fleet: Fleet, *, gateway: str, fingerprint: str, yes: bool, reinstalled: bool = False) -> TrustReport:
+    """Pin the host keys of the targets, or of a *gateway* in hosts.toml, under their names.
+
+    With *reinstalled*, a new key is pinned in addition to the old key, which ``node.restore`` brings back.
+    """
     inventory = fleet.inventory
     if inventory is None:
         raise UsageError("cluster.trust is not available in local mode: run it on the host that connects to the nodes")
+    if reinstalled and not (fleet.named or gateway):
+        raise UsageError("--reinstalled requires the names of the nodes that were reinstalled")
     known_gateways = {entry.name: entry for entry in inventory.gateways}
     if gateway and gateway not in known_gateways:
         raise UsageError(f"gateway {gateway!r} is not defined in hosts.toml")
     entries: tuple[NodeEntry | GatewayEntry, ...] = (known_gateways[gateway],) if gateway else fleet.targets
     if fingerprint and len(entries) != 1:
         raise UsageError(f"--fingerprint applies to one node, but {len(entries)} are selected: select one with -H")
-    rows = tuple(_trust_host(fleet, inventory, entry, fingerprint, yes) for entry in entries)
+    rows = tuple(_trust_host(fleet, inventory, entry, fingerprint, yes, reinstalled) for entry in entries)
     return TrustReport(str(inventory.known_hosts), rows)
 
 
 def verify_and_pin(
-    fleet: Fleet, inventory: Inventory, address: str, key: HostKey, *, fingerprint: str, yes: bool
+    fleet: Fleet,
+    inventory: Inventory,
+    address: str,
+    key: HostKey,
+    *,
+    fingerprint: str,
+    yes: bool,
+    reinstalled: bool = False,
 ) -> TrustRow:
     """Pin a host key if it is confirmed and does not conflict with a pinned key. Return the result.
 
@@ -40,6 +52,7 @@ def verify_and_pin(
         key: the key that the server presented when asked for the pinned key types first, under the name to pin.
         fingerprint: trust the key if and only if it has this fingerprint. If empty, the operator is asked.
         yes: trust the key without asking.
+        reinstalled: the key may differ from the pinned keys, which stay pinned.
     """
     from pvefleet.fleet.ssh import known_hosts
 
@@ -49,12 +62,12 @@ def verify_and_pin(
     known = known_hosts.pinned_keys(inventory.known_hosts, key.name)
     if any(pin.base64 == key.base64 for pin in known):
         return row(TrustState.KNOWN)
-    if known:
+    if known and not reinstalled:
         # The server was asked for the pinned key types first. A key of another type means that it has none of them.
         pins = ", ".join(f"{pin.fingerprint} ({pin.type}, line {pin.line})" for pin in known)
         note = (
             f"the host key does not match the trusted key {pins}. If {key.name} was reinstalled, remove its lines from "
-            "the known_hosts file and run this command again"
+            "the known_hosts file and run this command again. Before node.restore, add --reinstalled instead"
         )
         return row(TrustState.CHANGED, note)
     if fingerprint and fingerprint != key.fingerprint:
@@ -65,12 +78,12 @@ def verify_and_pin(
             "" if fleet.environment.interactive else "no terminal to ask for confirmation: pass --fingerprint or --yes"
         )
         return row(TrustState.DECLINED, note)
-    known_hosts.append(inventory.known_hosts, key)
+    known_hosts.append(inventory.known_hosts, key, additional=reinstalled)
     return row(TrustState.ADDED)
 
 
 def _trust_host(
-    fleet: Fleet, inventory: Inventory, entry: NodeEntry | GatewayEntry, fingerprint: str, yes: bool
+    fleet: Fleet, inventory: Inventory, entry: NodeEntry | GatewayEntry, fingerprint: str, yes: bool, reinstalled: bool
 ) -> TrustRow:
     try:
         with fleet.waits.waiting_for([entry.name]):
@@ -86,7 +99,9 @@ def _trust_host(
                 "fingerprint at its console and pass it with --fingerprint"
             )
             return TrustRow(key.name, TrustState.CHANGED, key.type, key.fingerprint, note)
-    return verify_and_pin(fleet, inventory, str(entry.endpoint), key, fingerprint=fingerprint, yes=yes)
+    return verify_and_pin(
+        fleet, inventory, str(entry.endpoint), key, fingerprint=fingerprint, yes=yes, reinstalled=reinstalled
+    )
 
 
 def _fetch_host_key(fleet: Fleet, inventory: Inventory, entry: NodeEntry | GatewayEntry) -> HostKey:

@@ -107,11 +107,12 @@ def pinned_keys(path: Path, name: str) -> tuple[HostKey, ...]:
     return keys
 
 
-def append(path: Path, key: HostKey) -> bool:
+def append(path: Path, key: HostKey, *, additional: bool = False) -> bool:
     """Append *key* to *path* under a file lock. Return False if the key was already pinned.
 
     Raises:
-        HostKeysError: the file cannot be written, or it pins another key of the same type under that name.
+        HostKeysError: the file cannot be written, or it pins another key of the same type under that name and the new
+            key is not *additional*.
     """
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -121,10 +122,11 @@ def append(path: Path, key: HostKey) -> bool:
     try:
         fcntl.flock(handle, fcntl.LOCK_EX)
         data = os.pread(handle, os.fstat(handle).st_size, 0)
-        for old in _parse(path, data).keys(key.name):
-            if old.base64 == key.base64:
-                return False
-            if old.type == key.type:
+        pinned = _parse(path, data).keys(key.name)
+        if any(old.base64 == key.base64 for old in pinned):
+            return False
+        for old in pinned:
+            if old.type == key.type and not additional:
                 raise HostKeysError(
                     f"{path} line {old.line} has a different {key.type} host key for {key.name}: {old.fingerprint}",
                     hint=f"if {key.name} was reinstalled, remove that line first",

@@ -1,0 +1,108 @@
+"""The pre-checks of ``node.restore``."""
+
+from pvefleet.findings.kind import Kind
+
+NOT_FRESH = Kind(
+    "NRS-E-0001",
+    "the host is not a fresh installation",
+    "The host is in a cluster, has guests, or is the node that made the backup. A restore would replace its "
+    "configuration with an older one.",
+    "Check the address of {subject} in hosts.toml. If the old node is running, it needs no restore: "
+    "`pvefleet cluster.status`",
+)
+
+FOREIGN_BACKUP = Kind(
+    "NRS-E-0002",
+    "the backup belongs to another cluster or node",
+    "Its keys, addresses and guests are not those of this node.",
+    "Use a backup of this cluster. Show what a backup contains: `pvefleet cluster.status --offline BACKUP`",
+)
+
+MEMBER_UNACCOUNTED = Kind(
+    "NRS-E-0003",
+    "another node may have a newer /etc/pve",
+    "When nodes meet, they all adopt the database with the highest version. /etc/pve is therefore taken from a backup "
+    "only if every other node is a fresh installation or is known to be powered off.",
+    "If {subject} is powered off, add --off {subject}='how you verified it'. If it was reinstalled, trust its new host "
+    "key: `pvefleet cluster.trust {subject} --reinstalled`",
+)
+
+OLD_SERVER_NOT_OFF = Kind(
+    "NRS-E-0004",
+    "the old server is not confirmed off",
+    "No MAC address shows that the new installation runs on the old hardware. The old server may only be isolated, and "
+    "may still run its guests.",
+    "Power the old server off and keep it off. Then add --off {subject}='how you verified it' and check the plan: "
+    "`pvefleet node.restore {subject} BACKUP --off {subject}=HOW --plan`",
+)
+
+SECRETS_MISSING = Kind(
+    "NRS-W-0005",
+    "the backup lacks the secrets of /etc/pve",
+    "It was downloaded without --with-secrets. The cluster gets a new corosync key and a new CA. Passwords, tokens and "
+    "storage keys must be set again, and encrypted backups cannot be read without another copy of their key.",
+    "Use a backup with secrets if there is one. To make such backups in future: "
+    "`pvefleet cluster.backup --with-secrets --to DIRECTORY`",
+    acceptable=True,
+)
+
+REDACTED_BACKUP = Kind(
+    "NRS-E-0006",
+    "the backup contains redacted values",
+    "Some files have a placeholder instead of a password or key, so they come from a recording.",
+    "Use a file that this command has written: `pvefleet cluster.backup --with-secrets --to DIRECTORY`",
+)
+
+NETWORK_DOES_NOT_FIT = Kind(
+    "NRS-E-0007",
+    "the network configuration does not fit the host",
+    "A NIC or a package that the old configuration needs is missing, or the node would lack an address that corosync "
+    "uses.",
+    "Assign each NIC with --nic OLD=NEW, or configure the network yourself and add --keep-network. List the NICs on "
+    "{subject}: `ip -brief link`",
+)
+
+INSTALLATION_DIFFERS = Kind(
+    "NRS-W-0008",
+    "the installation has another hostname or release",
+    "With another hostname, the host may be the wrong server; the restore renames it. Another major release of "
+    "Proxmox VE may not understand the old configuration.",
+    "Check on the console that {subject} is the intended server: `pveversion`",
+    acceptable=True,
+)
+
+NODE_WAS_REMOVED = Kind(
+    "NRS-W-0009",
+    "the node was removed from the cluster",
+    "The node is no longer in the nodelist, so only its network, storage and host keys can be restored.",
+    "Accept this to restore the host without its membership. Afterwards, join it as a new node: "
+    "`pvefleet cluster.join {subject}`",
+    acceptable=True,
+)
+
+GUESTS_NOT_RESTORED = Kind(
+    "NRS-I-0010",
+    "guests in the backup are not restored",
+    "The running cluster's configuration is newer than the backup. A guest that another node owns now stays there. "
+    "A guest that no longer exists is restored only if --guests names it.",
+    "List where the guests are now: `pvefleet guest.list`",
+)
+
+DISKS_NOT_VERIFIED = Kind(
+    "NRS-W-0011",
+    "the disks of a held guest are not verified",
+    "A disk is missing, or may be an outdated replica. If the guest were released, HA could start it, and replication "
+    "or a backup could replace newer data.",
+    "If the disks are current, accept this finding for the guest. Otherwise, list its backups: "
+    "`pvefleet guest.backups {subject}`",
+    acceptable=True,
+    per_subject=True,
+)
+
+BACKUP_INCOMPLETE = Kind(
+    "NRS-I-0012",
+    "the backup lacks some files of the node",
+    "It is from an older release, was downloaded without secrets, or was made while the node was down. The node keeps "
+    "the new installation's version of these files.",
+    "After the restore, make a complete backup: `pvefleet cluster.backup --with-secrets --to DIRECTORY`",
+)

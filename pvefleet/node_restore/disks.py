@@ -1,0 +1,93 @@
+"""Decide whether the disks of a held guest are verified: they exist, and none may be an outdated replica."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from parsers.guest_conf import GuestConf
+from pvefleet.cluster.membership import membership
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.held_guests import HELD_GUESTS
+from pvefleet.facts.node_restore import HELD_VOLUMES
+from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.replication import REPLICATION_CONFIG
+from pvefleet.facts.zfs import ZFS
+from pvefleet.guests.gates import quorate_nodes
+from pvefleet.guests.replication_coverage import dataset_of, first_volume, is_volume
+from pvefleet.guests.unreplicated_data import MOUNT_WRITE_BYTES, Pool, pool_of
+
+HOLDER = "node.restore"
+READS = frozenset({HELD_GUESTS, HELD_VOLUMES, GUEST_CONFIGS, REPLICATION_CONFIG, ZFS})
+
+
+def disk_problem(facts: ClusterFacts, node: NodeFacts, vmid: int) -> str:
+    """Return why the guest of *node* must stay held, or an empty string if its disks are verified."""
+    held = (node[HELD_GUESTS].value or {}).get(vmid)
+    if held and held.by != HOLDER:
+        return f"{held.by} has not released it, so its disks may be incomplete"
+    files = node[GUEST_CONFIGS].files.value
+    own = (file.conf for file in (files.files if files else ()) if (file.node, file.vmid) == (node.pve_name, vmid))
+    conf = next(own, None)
+    if conf is None:
+        return f"its configuration could not be read on {node.name}"
+    if lock := conf.get("lock"):
+        return f"it is locked ({lock})"
+    return next(filter(None, (_volume_problem(facts, node, vmid, volume) for volume in _disks(conf))), "")
+
+
+def _disks(conf: GuestConf) -> Iterator[str]:
+    for key, value in conf.options:
+        if is_volume(key) and not key.startswith(("unused", "vmstate")) and "media=cdrom" not in value:
+            yield first_volume(value)
+
+
+def _volume_problem(facts: ClusterFacts, node: NodeFacts, vmid: int, volume: str) -> str:
+    visible, config = node[HELD_VOLUMES].value, node[REPLICATION_CONFIG]
+    if visible is None or config.storages.value is None or config.jobs.value is None:
+        return f"the storages of {node.name} could not be read"
+    if volume.startswith("/"):
+        return "" if volume in visible.paths else f"{volume} does not exist on {node.name}"
+    storages, name = {storage.id: storage for storage in config.storages.value}, volume.partition(":")[0]
+    if name not in visible.by_storage or name not in storages:
+        return f"storage {name} is not available on {node.name}"
+    if volume not in visible.by_storage[name]:
+        return f"{volume} does not exist on {node.name}"
+    if storages[name].type != "zfspool":
+        return ""
+    targets = [job.target for job in config.jobs.value.jobs if job.guest == vmid and job.target != node.pve_name]
+    problem = _replica_problem(facts, node, dataset_of(volume, storages), targets)
+    return f"{volume} may be an outdated replica: {problem}" if problem else ""
+
+
+def _replica_problem(facts: ClusterFacts, node: NodeFacts, dataset: str, targets: Sequence[str]) -> str:
+    """Compare a ZFS volume with its copies. The guest may have moved to another node after the backup was made."""
+    own = pool_of(facts, node.name)
+    if own is None or dataset not in own.datasets:
+        return f"the ZFS pools of {node.name} could not be read"
+    snapshots = own.snapshots.get(dataset, ())
+    was_replicated = any(snapshot.name.startswith("__replicate_") for snapshot in snapshots)
+    if not (targets or was_replicated):
+        return ""
+    members = {member.name: member for member in quorate_nodes(facts)}
+    aliases = {other.pve_name: other.name for other in facts.nodes}
+    required = [aliases.get(name, name) for name in targets] or [peer.name for peer in membership(facts).peers]
+    has_copy = False
+    for name in sorted({*required, *members} - {node.name}):
+        pool = pool_of(facts, name) if name in members else None
+        if pool is None:
+            if name in required and not (name in members and members[name][ZFS].datasets.kind is ProblemKind.ABSENT):
+                return f"the copy on {name} cannot be compared yet"
+        elif dataset in pool.datasets:
+            latest = pool.snapshots.get(dataset, ())[-1:]
+            if _was_written(pool, dataset) or not any(a.guid == b.guid for a in latest for b in snapshots):
+                return f"{name} has data that it lacks"
+            has_copy = True
+    if has_copy or not was_replicated or _was_written(own, dataset):
+        return ""
+    return "it is unchanged since its last replication, and no other copy is left"
+
+
+def _was_written(pool: Pool, name: str) -> bool:
+    dataset = pool.datasets[name]
+    return dataset.written > (0 if dataset.volume else MOUNT_WRITE_BYTES)

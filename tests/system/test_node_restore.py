@@ -1,0 +1,137 @@
+"""``node.restore`` on the lab: one reinstalled node, a whole cluster from one file, and a standalone node."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from lab import scenes
+from lab.client import Lab
+from lab.launch import free_block
+from tests.system.conftest import CHANGE_SECONDS, FIRST_BLOCK, Operator, Ran
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
+
+INTERFACES = "".join(f"auto eth{n}\niface eth{n} inet static\n\taddress 10.{77 + n}.0.2/24\n\n" for n in (0, 1))
+SETTINGS = "cd /etc/pve; grep -Hs ^onboot nodes/*/*/*.conf; cat ha/resources.cfg; grep -v source replication.cfg"
+
+
+class Site:
+    """A lab of its own, because a restore does not leave a lab as it was."""
+
+    def __init__(self, lab: Lab, directory: Path) -> None:
+        self.lab, self.directory, self.operator = lab, directory, Operator(lab.hosts_toml)
+        self.passphrase = directory / "passphrase"
+        self.passphrase.write_text("correct horse\n")
+
+    def sh(self, node: str, text: str, stdin: str = "") -> str:
+        return scenes.shell(self.lab, node, text, stdin=stdin)
+
+    def fab(self, *argv: str, exit_: int = 0) -> Ran:
+        ran = self.operator.fab(*argv, seconds=CHANGE_SECONDS)
+        print("$", *argv, f"\n{ran.out}{ran.err}")
+        assert ran.exit == exit_
+        return ran
+
+    def back_up(self, node: str, *, secrets: bool = True) -> Path:
+        options = ("--with-secrets", "--passphrase-file", str(self.passphrase)) if secrets else ()
+        self.fab("cluster.backup", "--to", str(self.directory / "backups"), *options)
+        return next(self.directory.glob(f"backups/**/{node}.tar.gz*"))
+
+    def restore(self, node: str, backup: Path, *options: str, exit_: int = 0) -> Ran:
+        argv = ("node.restore", node, str(backup), "--passphrase-file", str(self.passphrase))
+        return self.fab(*argv, "--confirm", f"restore {node}", *options, exit_=exit_)
+
+    def held(self, node: str) -> set[int]:
+        record = self.sh(node, "cat /etc/pve/pvefleet-held-guests.json 2>/dev/null || :")
+        return set(map(int, json.loads(record)["guests"])) if record else set()
+
+    def guests(self, node: str) -> set[int]:
+        return {int(Path(path).stem) for path in self.sh(node, "ls /etc/pve/local/*/*.conf").split()}
+
+
+@pytest.fixture
+def site(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Site]:
+    lab = Lab.up(tmp_path / "lab", block=free_block(FIRST_BLOCK), haste=2.5, tied=True, **getattr(request, "param", {}))
+    try:
+        yield Site(lab, tmp_path)
+    finally:
+        lab.down()
+
+
+@pytest.mark.story("node.restore")
+@pytest.mark.parametrize("site", [{"ha": False}], indirect=True)
+def test_a_reinstalled_node_rejoins_and_keeps_a_guest_without_disks_held(site: Site) -> None:
+    site.sh("pve02", "mkdir -p /etc/network; cat >/etc/network/interfaces", INTERFACES)
+    site.sh("pve02", "qm set 101 --onboot 1; pvesr run --id 101-0")
+    host_key, settings = site.sh("pve02", "cat /etc/ssh/ssh_host_ed25519_key.pub"), site.sh("pve01", SETTINGS)
+    backup = site.back_up("pve01")
+    assert "NRS-E-0001" in site.restore("pve02", backup, exit_=3).err
+
+    scenes.reinstall(site.lab, "pve02", "pool", "new-key")
+    site.sh("pve02", "zfs rename rpool/data/vm-101-disk-0 rpool/away; echo 'auto lo' >/etc/network/interfaces")
+    site.sh("pve02", "ip link set eth1 down; ip address flush eth1; ip link set eth1 name nic1; hostname installer")
+    assert "cluster.trust pve02 --reinstalled" in site.restore("pve02", backup, exit_=3).err
+    site.fab("cluster.trust", "pve02", "--reinstalled", "--yes")
+    site.restore("pve02", backup, "--accept", "NRS-W-0008=it is the right server")
+
+    assert site.sh("pve02", "cat /etc/ssh/ssh_host_ed25519_key.pub") == host_key
+    assert site.sh("pve02", "cat /etc/network/interfaces") == INTERFACES.replace("eth1", "nic1")
+    assert site.held("pve01") == {101}
+    assert "onboot: 0" in site.sh("pve02", "qm config 101")
+    assert ("HLD-W-0001", "pve02") in site.operator.status().findings
+
+    site.sh("pve02", "zfs rename rpool/away rpool/data/vm-101-disk-0")
+    site.fab("node.restore", "pve02", "--yes")
+    assert (site.held("pve01"), site.sh("pve01", SETTINGS)) == (set(), settings)
+    assert site.sh("pve02", "ls /root/.ssh /var/lib/pvefleet/restore | grep -E 'keys2|payload|inhibit' || :") == ""
+
+
+@pytest.mark.parametrize("secrets", [True, False])
+def test_a_cluster_is_rebuilt_from_one_file(site: Site, secrets: bool) -> None:
+    backup, guests = site.back_up("pve02", secrets=secrets), {name: site.guests(name) for name in site.lab.names}
+    for name in site.lab.names:
+        site.sh(name, "systemctl stop pve-ha-lrm")
+    for name in site.lab.names:
+        site.sh(name, "systemctl stop pve-ha-crm")
+    scenes.reinstall(site.lab, "pve01", "pool", "new-key")
+    scenes.reinstall(site.lab, "pve02", "new-key")
+    site.lab.kill("pve03")
+    accept = () if secrets else ("--accept", "NRS-W-0005=there is no other backup")
+    site.fab("cluster.trust", "pve01", "--reinstalled", "--yes")
+    assert "NRS-E-0003" in site.restore("pve01", backup, *accept, exit_=3).err
+    site.fab("cluster.trust", "pve02", "--reinstalled", "--yes")
+
+    assert "no quorum yet" in site.restore("pve01", backup, *accept).out
+    assert site.held("pve01") == set().union(*guests.values())
+    site.restore("pve02", backup)
+
+    assert guests["pve02"] | guests["pve03"] <= site.held("pve02")
+    assert guests["pve01"] - site.held("pve02")
+    assert site.sh("pve01", "systemctl is-active pve-ha-lrm pvescheduler").split() == ["active", "active"]
+    assert "running" not in site.sh("pve02", "qm list; pct list")
+    assert {run["state"] for run in site.operator.runs()} == {"done"}
+
+
+@pytest.mark.parametrize("site", [{"nodes": 1, "blank": True}], indirect=True)
+def test_a_standalone_node_reverts_a_network_that_cuts_it_off(site: Site) -> None:
+    good = "auto eth0\niface eth0 inet static\n\taddress 10.77.0.1/24\n"
+    site.sh("pve01", "mkdir -p /etc/network; cat >/etc/network/interfaces", good + "\taddress 10.77.9.1/24\n")
+    site.sh("pve01", "qm create 100 --onboot 1 --scsi0 local-zfs:1")
+    backup = site.back_up("pve01")
+    scenes.reinstall(site.lab, "pve01", "pool")
+    site.sh("pve01", "cat >/etc/network/interfaces", good)
+    # This stands in for a wrong bridge port: the configuration does not take effect.
+    site.sh("pve01", "mkdir -p /usr/local/sbin; ln -s /bin/true /usr/local/sbin/ifreload")
+
+    assert "reverted" in site.restore("pve01", backup, exit_=21).out
+    assert site.sh("pve01", "cat /etc/network/interfaces*") == good
+
+    site.sh("pve01", "rm /usr/local/sbin/ifreload")
+    site.fab("run.resume", "--yes")
+    assert (site.guests("pve01"), site.held("pve01")) == ({100}, set())
+    assert "onboot: 1" in site.sh("pve01", "qm config 100")
+    assert "no held guest" in site.restore("pve01", backup).out
