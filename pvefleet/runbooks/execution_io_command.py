@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from pvefleet.app.change import ChangeOptions
@@ -35,6 +35,8 @@ _TIMEOUT_STATUS = 124
 _SUCCESS_CODES = (ExitCode.OK, ExitCode.WARNING, ExitCode.CRITICAL)
 """Exit codes of a successful command. WARNING and CRITICAL describe the cluster, not the command."""
 _NOT_STARTED_CODES = (ExitCode.USAGE, ExitCode.REFUSED, ExitCode.NO_NODE_READ)
+_PINNING_TASKS = ("cluster.trust", "node.restore")
+"""The commands that pin host keys. A connection knows only the keys that were pinned when it was created."""
 
 
 def first_unmet_condition(
@@ -81,6 +83,21 @@ class ClusterIO:
     options: ChangeOptions
     known_runs: Sequence[KnownRun]
     _shown: FilledStep | None = None
+    _own_connections: list[Node] = field(default_factory=list)
+
+    def close(self) -> None:
+        """Close the connections that this attempt has opened."""
+        while self._own_connections:
+            self._own_connections.pop().close()
+
+    def _reconnect(self) -> None:
+        """Replace the connections by new ones, and try the unresponsive nodes again."""
+        self.close()
+        entries = (entry for entry in self.fleet.entries if entry.name != self.fleet.origin_node)
+        self._own_connections = [self.fleet.connect_again(entry) for entry in entries]
+        nodes = {**self.logbook.context.nodes, **{node.name: node for node in self._own_connections}}
+        self.logbook.context = replace(self.logbook.context, nodes=nodes)
+        self.logbook.unresponsive.clear()
 
     @property
     def operator(self) -> str:
@@ -185,6 +202,8 @@ class ClusterIO:
         if code == ExitCode.INTERRUPTED:
             raise KeyboardInterrupt
         if code in _SUCCESS_CODES:
+            if task in _PINNING_TASKS and self.fleet.inventory is not None:
+                self._reconnect()
             return StepOutcome(Phase.DONE)
         if code == ExitCode.REFUSED and "confirm" in task_options and not self.fleet.environment.interactive:
             text = resume_confirmation(stored_procedure(open_run)) if open_run else ""

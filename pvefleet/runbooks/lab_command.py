@@ -9,6 +9,7 @@ import sys
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -75,9 +76,18 @@ class RehearsalLab:
 
         inventory = load_inventory(self.directory / "hosts.toml")
         (cluster,) = inventory.clusters
-        nodes = ssh_nodes(cluster.nodes, inventory, passphrase=lambda _: None, peers=cluster.nodes)
+        connect = partial(ssh_nodes, inventory=inventory, passphrase=lambda _: None, peers=cluster.nodes)
         entries = cluster.nodes
-        fleet = Fleet(self.environment, cluster.name, entries, entries, nodes, cluster.policy, inventory=inventory)
+        fleet = Fleet(
+            self.environment,
+            cluster.name,
+            entries,
+            entries,
+            connect(entries),
+            cluster.policy,
+            inventory=inventory,
+            _open=connect,
+        )
         try:
             yield fleet
         finally:

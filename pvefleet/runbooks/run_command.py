@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 
 from pvefleet.app.change import ChangeOptions, new_run_id, run_context_for
@@ -142,7 +142,7 @@ def _execute(
     filled = journaled_runbook(header)
     surroundings = ClusterIO(fleet, commands, logbook, filled, options, others)
     try:
-        with journal_copies.mark_active(logbook.context.runs_dir, header.id):
+        with closing(surroundings), journal_copies.mark_active(logbook.context.runs_dir, header.id):
             logbook.note("", TAKEN, taken_by(RunState.DONE, surroundings.operator))
             surroundings.print_event("begun", summary=run_summary(filled))
             run_state = RunbookExecutor(filled.steps, past, surroundings, options.confirm).execute()
