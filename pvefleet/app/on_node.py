@@ -32,6 +32,7 @@ SINGLE_NODE_CHANGES = frozenset(
         "cluster.reset",
         "guest.failover",
         "guest.unlock",
+        "node.repair-db",
         "run.clean",
         "run.list",
         "run.pause",

@@ -37,6 +37,7 @@ NEED_QUORUM = (
     | {"replication.delete", "replication.disable", "replication.enable", "replication.run", "replication.schedule"}
 )
 NEED_LEASE = NEED_QUORUM | {"cluster.expected", "cluster.refresh-node", "cluster.remove", "guest.resume", "guest.stop"}
+NEED_LEASE |= {"node.repair-db"}
 _TASK = re.compile(rf"{re.escape(PROGRAM)} (?:-H \S+ )?(\S+)")
 
 

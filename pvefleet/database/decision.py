@@ -68,9 +68,9 @@ def decide(facts: ClusterFacts, node: NodeFacts, request: SourceRequest) -> Deci
         return Decision()
     if blockers := tuple(node_blockers(facts, node)):
         return Decision(findings=blockers)
-    if peers := sources.healthy_peers(facts, node):
+    if peers := sources.supplying_peers(facts, node):
         if request != SourceRequest():
-            message = f"{peers[0]} has the cluster's current database, which an older copy must not replace"
+            message = f"{peers[0]} is online, and an older copy must not replace its database"
             return Decision(findings=(kinds.PEER_HAS_DATABASE.finding(node.name, message, fix=_USE_PEERS),))
         return Decision(Method.PEERS, tuple(_peer_risks(facts, node, damaged, peers)), peers)
     findings = (*peer_blockers(facts, node), *_damaged_peer_risks(facts, node, damaged))
@@ -140,7 +140,10 @@ def _damaged_peer_risks(facts: ClusterFacts, node: NodeFacts, damaged: DatabaseC
 
 def _peer_risks(facts: ClusterFacts, node: NodeFacts, damaged: DatabaseCopy, peers: tuple[str, ...]) -> list[Finding]:
     """Return the risks of replacing *damaged* with the database of the *peers*."""
-    peer = next(peer for peer in facts.nodes if peer.name == peers[0])
+    peer = next((peer for peer in facts.responding_nodes if peer.name == peers[0]), None)
+    if peer is None:
+        message = f"could not determine whether {node.name} has changes that the other nodes lack"
+        return [kinds.REPAIR_LOSES_DATA.finding(node.name, message, [f"online, but not readable: {listed(peers)}"])]
     check, vmlist = peer[DATABASE_CHECK].value, peer.guests_owned.value
     if check is None or vmlist is None:
         return [kinds.REPAIR_STATE_UNKNOWN.finding(peer.name, f"the database of {peer.name} could not be checked")]
@@ -191,7 +194,8 @@ def _no_source(node: NodeFacts, message: str, rated: tuple[RatedBackup, ...]) ->
 
 
 def _copy_risks(node: NodeFacts, damaged: DatabaseCopy) -> Iterator[Finding]:
-    if _has_copy_in_memory(node, damaged):
+    # pmxcfs starts on a damaged WAL, so its memory may lack the same writes.
+    if _has_copy_in_memory(node, damaged) and all(defect.kind != "damaged-wal" for defect in damaged.defects):
         return
     evidence = [f"set aside: {listed(damaged.set_aside)}"] if damaged.set_aside else []
     if not damaged.is_complete:

@@ -25,9 +25,9 @@ def can_stop_pmxcfs(facts: ClusterFacts, *, node: str) -> Verdict:
     return unmet(blocker.message) if blocker else MET
 
 
-def has_healthy_peer(facts: ClusterFacts, *, node: str) -> Verdict:
+def has_supplying_peer(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that another node would fill an empty database on *node*."""
-    peers = sources.healthy_peers(facts, node_named(facts, node))
+    peers = sources.supplying_peers(facts, node_named(facts, node))
     return MET if peers else unmet(f"no other node can supply a database to {node}")
 
 

@@ -16,7 +16,7 @@ from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
-from pvefleet.database import differences, gates, sources, swap_program
+from pvefleet.database import differences, files_program, gates, sources, swap_program
 from pvefleet.database.backup_file_command import read_planned_database
 from pvefleet.database.decision import Decision, Method, SourceRequest, decide
 from pvefleet.database.swap_program import SwapOrder
@@ -53,7 +53,7 @@ class RepairPremise:
     Attributes:
         defects: the kind of each defect.
         changes: the lines that show the defects and what differs afterwards.
-        peers: the nodes that supply the database.
+        peers: the nodes that supply the database, by their names in the cluster.
         backup: the path of the backup, on the node or on the workstation.
     """
 
@@ -130,6 +130,7 @@ class RepairDatabase(Procedure[RepairPremise]):
         changes = differences.defect_lines(check.copy, with_repairs=decision.method is Method.COPY)
         if backup and backup.copy:
             changes += differences.backup_lines(check.copy, backup.copy)
+        names = {peer.name: peer.pve_name for peer in facts.nodes}
         return RepairPremise(
             decision.method,
             node.pve_name,
@@ -137,7 +138,7 @@ class RepairDatabase(Procedure[RepairPremise]):
             changes,
             sources.is_clustered(facts, node),
             sources.is_mounted(node),
-            decision.peers,
+            tuple(names.get(peer, peer) for peer in decision.peers),
             backup.path if backup else "",
             backup.copy.version if backup and backup.copy else 0,
         )
@@ -147,11 +148,14 @@ class RepairDatabase(Procedure[RepairPremise]):
 
     def impact(self, premise: RepairPremise, facts: ClusterFacts) -> tuple[str, ...]:
         lines = [f"guests keep running; new SSH logins to {self.node} may fail until pmxcfs has started"]
-        check, backup = gates.node_named(facts, self.node)[DATABASE_CHECK].value, self._decide(facts).backup
+        node = gates.node_named(facts, self.node)
+        check, backup, quorum = node[DATABASE_CHECK].value, self._decide(facts).backup, node.quorum.value
         if check and premise.method is not Method.PEERS:
             source, before = backup.copy if backup and backup.copy else check.copy, check.copy.version
             if after := replacement_version(source.version, source.entries, before):
                 lines.append(f"database version: {after} (before: {before or 'unreadable'})")
+        if premise.method is not Method.PEERS and (not premise.is_clustered or (quorum and quorum.quorate)):
+            lines.append("HA and scheduled jobs act on the new database as soon as pmxcfs has started")
         return tuple(lines)
 
     def follow_up_notes(self, premise: RepairPremise) -> tuple[str, ...]:
@@ -172,7 +176,13 @@ class RepairDatabase(Procedure[RepairPremise]):
         """Yield one step, because SSH logins may fail between stopping and starting pmxcfs."""
         backup = "" if self.source.file else premise.backup
         order = SwapOrder(
-            self.repair_id, premise.method.value, premise.pve_name, premise.defects, backup, premise.backup_version
+            self.repair_id,
+            premise.method.value,
+            premise.pve_name,
+            premise.defects,
+            backup,
+            premise.backup_version,
+            *premise.peers[:1],
         )
         title, action = {
             Method.PEERS: (f"get a new database from {listed(premise.peers)}", "remove config.db"),
@@ -190,7 +200,7 @@ class RepairDatabase(Procedure[RepairPremise]):
             (
                 Step(
                     id=f"replace/{self.node}",
-                    title=f"{self.node}: {title}",
+                    title=title,
                     reads=_STEP_READS,
                     gate_reads=frozenset({HA} if premise.method is Method.PEERS else {HA, EVIDENCE}),
                     gate=self._gate(premise),
@@ -206,7 +216,7 @@ class RepairDatabase(Procedure[RepairPremise]):
         )
 
     def _gate(self, premise: RepairPremise) -> tuple[Check, ...]:
-        source = gates.has_healthy_peer if premise.method is Method.PEERS else gates.has_no_other_source
+        source = gates.has_supplying_peer if premise.method is Method.PEERS else gates.has_no_other_source
         return (
             partial(detached_tasks.is_not_running, node=self.node, task=gates.TASK),
             partial(gates.can_stop_pmxcfs, node=self.node),
@@ -217,7 +227,7 @@ class RepairDatabase(Procedure[RepairPremise]):
         order = SwapOrder(self.repair_id, swap_program.UNDO, premise.pve_name)
         return Step(
             id=f"put-back/{self.node}",
-            title=f"{self.node}: put the old database back",
+            title="put the old database back",
             reads=_STEP_READS,
             gate_reads=frozenset({HA, EVIDENCE}),
             gate=self._gate(premise),
@@ -229,7 +239,7 @@ class RepairDatabase(Procedure[RepairPremise]):
         )
 
     def _commands(self, order: SwapOrder, note: str) -> tuple[Command, ...]:
-        program = program_source(getsource(swap_program), "sys.exit(main())\n")
+        program = program_source(getsource(files_program), getsource(swap_program), "sys.exit(main())\n")
         argv = ("python3", "-I", "-S", f"{self._directory}/repair.py", json.dumps(order).replace("$", "\\u0024"))
         return (
             self._upload("repair.py", content=program.encode()),

@@ -66,6 +66,16 @@ def healthy_peers(facts: ClusterFacts, node: NodeFacts) -> tuple[str, ...]:
     )
 
 
+def supplying_peers(facts: ClusterFacts, node: NodeFacts) -> tuple[str, ...]:
+    """Return the healthy peers or, if there is none, the unreadable nodes that are in the membership of *node*.
+
+    Without /etc/pve, a node lacks the other nodes' host keys, so pvefleet on its console may not be able to read them.
+    """
+    status, responding = node.quorum.value, {peer.name for peer in facts.responding_nodes}
+    members = (membership(facts).by_id(member.nodeid) for member in (status.members if status else ()))
+    return healthy_peers(facts, node) or tuple(peer.name for peer in members if peer and peer.name not in responding)
+
+
 def rated_backups(facts: ClusterFacts, node: NodeFacts) -> tuple[RatedBackup, ...]:
     """Return the backups on *node*, the one with the latest write first."""
     check = node[DATABASE_CHECK].value

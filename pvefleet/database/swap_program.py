@@ -16,11 +16,20 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
-from itertools import count
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
+from pvefleet.database.files_program import (
+    contents_of,
+    database_content,
+    extract_files,
+    move_aside,
+    read_directory,
+    save_files,
+    unused_path,
+    write_durably,
+)
 from pvefleet.facts.database_check_program import (
     DATABASE_FILE,
     HOST_COROSYNC_CONF,
@@ -32,7 +41,7 @@ from pvefleet.facts.database_check_program import (
     read_backup,
     read_files,
 )
-from pvefleet.facts.database_rows_program import DIRECTORY_TYPE, FILE_TYPE, Row
+from pvefleet.facts.database_rows_program import FILE_TYPE, Row
 from pvefleet.facts.database_tree_program import GUEST_CONFIG, Tree, numbered_rows, replacement_version
 
 FROM_PEERS, FROM_COPY, FROM_BACKUP, UNDO = "peers", "copy", "backup", "undo"
@@ -46,17 +55,6 @@ _HA_UNITS = ("pve-ha-lrm", "pve-ha-crm")
 """In the order in which they stop: an LRM needs a CRM master to freeze its resources."""
 _DEPENDENT_UNITS = ("pvedaemon", "pveproxy", "pvestatd", "pvescheduler", "pve-firewall", *_HA_UNITS)
 _WATCHDOG_MARKER = "run/watchdog-mux.active"
-_SCHEMA = """\
-CREATE TABLE tree (
-  inode INTEGER PRIMARY KEY NOT NULL,
-  parent INTEGER NOT NULL CHECK(typeof(parent)=='integer'),
-  version INTEGER NOT NULL CHECK(typeof(version)=='integer'),
-  writer INTEGER NOT NULL CHECK(typeof(writer)=='integer'),
-  mtime INTEGER NOT NULL CHECK(typeof(mtime)=='integer'),
-  type INTEGER NOT NULL CHECK(typeof(type)=='integer'),
-  name TEXT NOT NULL,
-  data BLOB)
-"""
 
 
 class SwapOrder(NamedTuple):
@@ -68,6 +66,7 @@ class SwapOrder(NamedTuple):
         defects: the kind of each defect in the plan.
         backup: the path of a backup on the node; empty for the one that was uploaded.
         backup_version: the version of that backup in the plan.
+        peer: the name in the cluster of a node that supplies the database.
     """
 
     name: str
@@ -76,6 +75,7 @@ class SwapOrder(NamedTuple):
     defects: tuple[str, ...] = ()
     backup: str = ""
     backup_version: int = 0
+    peer: str = ""
 
 
 class Unchanged(Exception):
@@ -104,7 +104,7 @@ class Swap:
         self._order, self._root, self._run, self._pause = order, root, run, pause
         self._database, self._work = root / DATABASE_FILE, root / REPAIRS / order.name
         self._original = self._work / "original/config.db"
-        self._mounted_copy: Path | None = None
+        self._mounted_copy = self._work / "mounted"
 
     def repair(self) -> None:
         """Swap the new database in and start pmxcfs on it, or put the old database back."""
@@ -112,9 +112,11 @@ class Swap:
         live = check_node(self._root, files)
         if live.defects and not files.is_interrupted and self._order.method != FROM_PEERS:
             # The old database is in place, and pmxcfs may have written to it since an earlier attempt.
-            _write(self._work / "state", None)
+            write_durably(self._work / "state", None)
         is_resumed = self._state() == SWAPPING
-        if not is_resumed and sorted(defect.kind for defect in live.defects) != sorted(self._order.defects):
+        # Stopping pmxcfs writes its WAL into the file, which can change the defects.
+        has_begun = is_resumed or self._mounted_copy.exists()
+        if not has_begun and sorted(defect.kind for defect in live.defects) != sorted(self._order.defects):
             raise Unchanged("the database has changed since the plan was made")
         with self._ha_stopped():
             if was_mounted and not is_resumed:
@@ -133,7 +135,7 @@ class Swap:
                 raise Unchanged(f"{error}; {outcome}") from error
         failed = [unit for unit in _DEPENDENT_UNITS if self._run("systemctl", "is-active", unit)[1] == "failed"]
         self._start_units(failed)
-        _write(self._work / "state", DONE.encode())
+        write_durably(self._work / "state", DONE.encode())
 
     def undo(self) -> None:
         """Put the old database back, unless that would discard configuration changes made since the repair."""
@@ -166,7 +168,7 @@ class Swap:
         record = self._work / "stopped-units"
         earlier = record.read_text().split() if record.exists() else []
         units = [unit for unit in _HA_UNITS if unit in earlier or self._run("systemctl", "is-active", unit)[0]]
-        _write(record, " ".join(units).encode())
+        write_durably(record, " ".join(units).encode())
         try:
             for unit in units:
                 _report(f"stopping {unit}")
@@ -201,11 +203,12 @@ class Swap:
 
     def _save_running_pmxcfs(self, live: Tree) -> None:
         """Save /etc/pve. A running pmxcfs may have the last complete copy in memory, and stopping it discards that."""
-        _save_files(read_files(self._database), _unused(self._work / "before-stop"))
-        target = _unused(self._work / "mounted")
+        save_files(read_files(self._database), unused_path(self._work / "before-stop"))
+        target = unused_path(self._work / "mounted.incomplete")
         if self._run("cp", "-r", f"{self._root}/etc/pve/.", str(target))[0]:
-            self._mounted_copy = target
             self._run("sync", "-f", str(target))
+            move_aside(self._mounted_copy)
+            target.rename(self._mounted_copy)
         elif self._order.method != FROM_PEERS:
             raise Unchanged("cannot copy /etc/pve from the running pmxcfs")
         try:
@@ -218,17 +221,17 @@ class Swap:
         with self._pmxcfs_stopped():
             files = read_files(self._database)
             if is_resumed:
-                _save_files(files, _unused(self._work / "interrupted"))
+                save_files(files, unused_path(self._work / "interrupted"))
                 new = read_files(self._work / "new.db")
             else:
                 # A placeholder may still point to an earlier copy, which must then stay where it is.
-                if self._original.parent.exists() and read_files(self._original)[:2] != files[:2]:
-                    self._original.parent.rename(_unused(self._original.parent))
-                _save_files(files, self._original.parent)
+                if read_files(self._original)[:2] != files[:2]:
+                    move_aside(self._original.parent)
+                save_files(files, self._original.parent)
                 damaged = check_node(self._root, files)
-                _extract(damaged, self._work)
+                extract_files(damaged, self._work)
                 new = self._new_database(damaged)
-                _write(self._work / "state", SWAPPING.encode())
+                write_durably(self._work / "state", SWAPPING.encode())
             self._install(new)
 
     def _new_database(self, damaged: Tree) -> DatabaseFiles:
@@ -240,18 +243,18 @@ class Swap:
             return DatabaseFiles(None)
         source = self._backup() if order.method == FROM_BACKUP else damaged
         entries = dict(source.entries)
-        if order.method == FROM_COPY and self._mounted_copy and not damaged.is_complete:
-            entries = _read_directory(self._mounted_copy, damaged)
+        if order.method == FROM_COPY and self._mounted_copy.exists() and not damaged.is_complete:
+            entries = read_directory(self._mounted_copy, damaged)
         if f"nodes/{order.node}" not in entries:
             raise ValueError(f"the new database would have no directory for {order.node}")
         self._add_corosync_conf(entries, source)
         version = replacement_version(source.version, len(entries), damaged.version)
         # Between equal versions the later write wins, so an intact copy on another node wins against this one.
         mtime = max(0, min(source.mtime, damaged.mtime or source.mtime) - 1)
-        _write(target, _database_content(numbered_rows(entries, version, mtime)))
+        write_durably(target, database_content(numbered_rows(entries, version, mtime)))
         files = read_files(target)
         written = check_node(self._root, files)
-        if written.defects or _contents(written.entries) != _contents(entries):
+        if written.defects or contents_of(written.entries) != contents_of(entries):
             raise ValueError("the new database has failed its verification")
         return files
 
@@ -274,10 +277,10 @@ class Swap:
     def _install(self, files: DatabaseFiles) -> None:
         """Replace config.db and its WAL. SQLite would apply the WAL of one database to the other."""
         wal = self._database.with_name("config.db-wal")
-        _write(self._database, PLACEHOLDER + os.fsencode(self._original.parent) + b"\n")
+        write_durably(self._database, PLACEHOLDER + os.fsencode(self._original.parent) + b"\n")
         self._database.with_name("config.db-shm").unlink(missing_ok=True)
-        _write(wal, files.wal or None)
-        _write(self._database, files.database)
+        write_durably(wal, files.wal or None)
+        write_durably(self._database, files.database)
 
     def _start_and_verify(self) -> None:
         _report("starting pmxcfs")
@@ -285,16 +288,17 @@ class Swap:
             journal = self._run("journalctl", "-u", "pve-cluster", "-n", "12", "-o", "cat")[1].splitlines()
             reasons = [line for line in journal if "crit:" in line or line.startswith("fuse")]
             raise RuntimeError(f"pmxcfs does not start on the new database: {(reasons or ['no reason logged'])[0]}")
-        directory = str(self._root / "etc/pve/nodes" / self._order.node)
+        # A node creates its own directory, but only the other nodes can supply theirs.
+        directory = str(self._root / "etc/pve/nodes" / (self._order.peer or self._order.node))
         if not self._wait(lambda: self._run("test", "-d", directory, seconds=10)[0], START_SECONDS):
             raise RuntimeError(f"pmxcfs has started, but {directory} did not appear within {START_SECONDS} s")
 
     def _roll_back(self) -> None:
         _report("putting the old database back")
         with self._pmxcfs_stopped():
-            _save_files(read_files(self._database), _unused(self._work / "rejected"))
+            save_files(read_files(self._database), unused_path(self._work / "rejected"))
             self._install(read_files(self._original))
-            _write(self._work / "state", ROLLED_BACK.encode())
+            write_durably(self._work / "state", ROLLED_BACK.encode())
 
 
 def _report(progress: str) -> None:
@@ -309,72 +313,9 @@ def _try_lock(descriptor: int) -> bool:
     return True
 
 
-def _write(path: Path, content: bytes | None) -> None:
-    """Replace *path* atomically and durably. Remove it if *content* is None."""
-    path.parent.mkdir(parents=True, exist_ok=True)
-    if content is None:
-        path.unlink(missing_ok=True)
-    else:
-        temporary = path.with_name(f".{path.name}.pvefleet")
-        with temporary.open("wb") as file:
-            file.write(content)
-            file.flush()
-            os.fsync(file.fileno())
-        temporary.replace(path)
-    for directory in path.parents[:3]:
-        descriptor = os.open(directory, os.O_RDONLY)
-        os.fsync(descriptor)
-        os.close(descriptor)
-
-
-def _unused(path: Path) -> Path:
-    numbered = (path.with_name(f"{path.name}.{number}") for number in count(2))
-    return next(name for name in numbered if not name.exists()) if path.exists() else path
-
-
-def _save_files(files: DatabaseFiles, directory: Path) -> None:
-    _write(directory / "config.db-wal", files.wal or None)
-    _write(directory / "config.db", files.database)
-
-
-def _extract(tree: Tree, work: Path) -> None:
-    """Write the readable files of the damaged database, and the rows that have no place in it, as plain files."""
-    rows = [(f"files/{path}", row) for path, row in tree.entries.items() if row.type == FILE_TYPE]
-    for name, row in (*rows, *((f"lost+found/{name[:60]}", row) for name, row in tree.set_aside)):
-        (work / name).parent.mkdir(parents=True, exist_ok=True)
-        (work / name).write_bytes(row.data)
-
-
-def _read_directory(directory: Path, damaged: Tree) -> dict[str, Row]:
-    """Return the entries in a copy of /etc/pve, without the links and status files that pmxcfs generates."""
-    entries = {}
-    for file in sorted(directory.rglob("*")):
-        path = file.relative_to(directory).as_posix()
-        if not (file.is_symlink() or path.startswith(".")):
-            kind, data = (DIRECTORY_TYPE, b"") if file.is_dir() else (FILE_TYPE, file.read_bytes())
-            known = damaged.entries.get(path, Row(0, 0, damaged.version, 0, damaged.mtime, kind, file.name, data))
-            entries[path] = known._replace(type=kind, data=data)
-    return entries
-
-
-def _database_content(rows: list[Row]) -> bytes:
-    with closing(sqlite3.connect(":memory:")) as connection:
-        connection.execute(_SCHEMA)
-        connection.executemany(
-            "INSERT INTO tree VALUES (?, ?, ?, ?, ?, ?, CAST(? AS TEXT), ?)",
-            [(*row[:6], row.name.encode(errors="surrogateescape"), row.data or None) for row in rows],
-        )
-        connection.commit()
-        return connection.serialize()
-
-
-def _contents(entries: dict[str, Row]) -> set[tuple[str, bytes]]:
-    return {(path, row.data) for path, row in entries.items()}
-
-
 def _settings(tree: Tree) -> set[tuple[str, bytes]]:
     """Return the files that operators change, as opposed to the status files and keys that services rewrite."""
-    contents = _contents(tree.entries)
+    contents = contents_of(tree.entries)
     return {(path, data) for path, data in contents if GUEST_CONFIG.fullmatch(path) or path.endswith((".cfg", ".fw"))}
 
 

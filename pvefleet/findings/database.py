@@ -56,7 +56,8 @@ NO_DATABASE_SOURCE = Kind(
     "CDB-E-0007",
     "no usable copy of the database",
     "The backup is missing, damaged or from before the node joined, or too little of config.db is readable.",
-    "Name a file that cluster.backup downloaded with secrets: `pvefleet node.repair-db {subject} --backup FILE --plan`",
+    "If cluster.backup has downloaded a file with secrets, pass it with --backup. List the backups on the node: "
+    "`pvefleet node.check-db {subject}`",
 )
 
 BACKUP_OF_ANOTHER_CLUSTER = Kind(

@@ -9,7 +9,7 @@ import pytest
 
 from lab.database_faults import damage
 from pvefleet.cluster.run import RunReport, RunState
-from pvefleet.core.errors import Refused
+from pvefleet.core.errors import Refused, UnreachableReason
 from pvefleet.database.check import check_database
 from pvefleet.database.decision import SourceRequest
 from pvefleet.database.repair import RepairDatabase
@@ -51,9 +51,7 @@ def plan(stage: DatabaseStage, source: SourceRequest | None = None, *accepted: s
     procedure = replace(REPAIR, source=source or SourceRequest())
     facts = stage.process("planner").site().observe(procedure.reads)
     planned = planning.plan(procedure, facts, [Accept(code, "", "checked") for code in accepted])
-    assert [objection(finding) for finding in planned.report.findings if "FILE" not in finding.fix] == [""] * sum(
-        "FILE" not in finding.fix for finding in planned.report.findings
-    )
+    assert not any(map(objection, planned.report.findings))
     return planned
 
 
@@ -93,6 +91,15 @@ def test_an_older_copy_never_replaces_the_database_of_a_live_cluster(source: Sou
     stage.host.back_up(BACKUP, FILES)
 
     assert codes(plan(stage, source)) == ["CDB-E-0006"]
+
+
+def test_members_that_cannot_be_read_supply_the_database_at_the_operators_risk(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    stage.world["pve01"].unreachable = stage.world["pve03"].unreachable = UnreachableReason.TIMEOUT
+
+    assert plan(stage).report.refusals == ("CDB-W-0009:pve02",)
+    assert codes(plan(stage, SourceRequest(salvage=True))) == ["CDB-E-0006"]
+    assert run(stage, plan(stage, None, "CDB-W-0009")).state is RunState.DONE
 
 
 def test_guests_that_only_the_damaged_database_has_are_a_risk(tmp_path: Path) -> None:

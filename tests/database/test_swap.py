@@ -12,7 +12,7 @@ import pytest
 
 from lab.database_faults import FAULTS, damage
 from lab.pve.pmxcfs.load_check import CannotLoad
-from pvefleet.database import swap_program
+from pvefleet.database import files_program, swap_program
 from pvefleet.database.swap_program import SwapOrder, Unchanged
 from pvefleet.facts.database_check_program import check_node, read_backup, read_files
 from tests.support.database_stage import (
@@ -100,6 +100,26 @@ def test_a_running_pmxcfs_supplies_what_the_disk_has_lost(fault: str, tmp_path: 
     assert host.active == HA_UNITS | {"pve-cluster"}
 
 
+def test_the_copy_from_memory_survives_a_kill_after_pmxcfs_has_stopped(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host = Host.install(tmp_path)
+    host.start_pmxcfs()
+    damage("bad-page", host.database)
+    order = order_for(host)
+
+    def die(*_arguments: object) -> None:
+        raise Killed
+
+    with monkeypatch.context() as patch:
+        patch.setattr(swap_program, "extract_files", die)
+        with pytest.raises(Killed):
+            host.carry_out(order)
+    host.carry_out(order)
+
+    assert files_in(host.database) == plain_files(FILES)
+
+
 def test_pmxcfs_keeps_running_if_the_watchdog_stays_armed(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "low-version")
     host.start_pmxcfs()
@@ -178,14 +198,14 @@ def test_undo_restores_the_old_file_unless_the_configuration_has_changed(tmp_pat
 def test_a_kill_at_any_write_leaves_no_mixture_and_can_be_resumed(
     method: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    write = swap_program._write
+    write = files_program.write_durably
     for kill_at in count():
         host, writes = Host.install(tmp_path / str(kill_at)), count()
         # Only the WAL has the defect, so pmxcfs would start on the old file alone, with an outdated storage.cfg.
         with closing(sqlite3.connect(host.database, isolation_level=None)) as connection:
             connection.execute("UPDATE tree SET data = x'4e', type = 3 WHERE name = 'storage.cfg'")
             original = read_files(host.database)
-        swap_program._save_files(original, host.database.parent)
+        files_program.save_files(original, host.database.parent)
         expected = plain_files(FILES) | ({"storage.cfg": b"N"} if method == "copy" else {})
         order = order_for(host, method)
 
@@ -195,7 +215,8 @@ def test_a_kill_at_any_write_leaves_no_mixture_and_can_be_resumed(
             write(*arguments)
 
         with monkeypatch.context() as patch, suppress(Killed):
-            patch.setattr(swap_program, "_write", write_or_die)
+            for module in (files_program, swap_program):
+                patch.setattr(module, "write_durably", write_or_die)
             host.carry_out(order)
             break
         if host.database.exists():

@@ -11,6 +11,7 @@ import pytest
 from lab import database_faults
 from lab.client import Lab
 from lab.scenes import power_off, shell
+from pvefleet.agent import single_file
 from tests.support.labs import replace_later
 from tests.system.conftest import CHANGE_SECONDS, Operator, well
 
@@ -39,7 +40,7 @@ def damage(lab: Lab, fault: str) -> None:
 @pytest.mark.story("node.repair-db")
 def test_a_member_gets_a_new_database_from_its_peers(prepared: Operator, lab: Lab, tmp_path: Path) -> None:
     before = shell(lab, NODE, GUESTS)
-    damage(lab, "duplicate-file")
+    damage(lab, "bad-page")
 
     status = prepared.until(("PMX-E-0001", NODE), others=True)
     check = prepared.fab("node.check-db", "--json")
@@ -49,6 +50,26 @@ def test_a_member_gets_a_new_database_from_its_peers(prepared: Operator, lab: La
     assert (check.exit, check.findings) == (5, [("CDB-E-0001", NODE)])
     assert shell(lab, NODE, GUESTS) == before
     assert well(prepared, lab)
+
+
+@pytest.mark.parametrize("scope", [(), ("--alone",)])
+def test_a_node_that_refuses_logins_is_repaired_from_its_console(
+    scope: tuple[str, ...], operator: Operator, lab: Lab
+) -> None:
+    before, program = shell(lab, NODE, GUESTS), ["python3", "-I", "-S", "/root/pvefleet.pyz", *scope]
+    assert lab.exec(NODE, ["sh", "-c", f"cat >{program[3]}"], stdin=single_file.build_from_running_program())[0] == 0
+    damage(lab, "unknown-type")
+
+    assert lab.exec(NODE, [*program, "node.check-db", NODE], timeout=60)[0] == 5
+    repair = [*program, "node.repair-db", NODE, "--yes"]
+    status, *output = lab.exec(NODE, repair, timeout=CHANGE_SECONDS)
+    print(*(text.decode() for text in output))
+    if status == 3:
+        status, *output = lab.exec(NODE, [*repair, "--accept", "CDB-W-0009=test"], timeout=CHANGE_SECONDS)
+
+    assert status == 0, output
+    assert shell(lab, NODE, GUESTS) == before
+    assert well(operator, lab)
 
 
 def test_the_last_node_uses_a_repaired_copy_and_then_a_backup_file(
