@@ -96,11 +96,17 @@ class RunRestoreTests(Procedure[Premise]):
         age = span(max(0, cached_replication_view(facts).clock - min(backup.taken for backup in backups)))
         places = list(dict.fromkeys(f"{test.storage} on {test.node}" for test in premise.tests))
         lacking = [f"{disk.key} of guest {backup.vmid}" for backup in backups for disk in backup.config.lacking]
-        return (
+        lines = [
             f"no existing guest is changed; the restore adds I/O load to storage {listed(places)}",
             f"the backup is {age} old" if len(backups) == 1 else f"the backups are up to {age} old",
-            *([f"not in the backup, so not tested: {listed(lacking)}"] if lacking else []),
-        )
+        ]
+        if lacking:
+            lines.append(f"not in the backup, so not tested: {listed(lacking)}")
+        if jobs := listed(self.request.jobs_for_all_guests):
+            lines.append(
+                f"backup job {jobs} selects all guests; if it starts during a test, it includes the test guest"
+            )
+        return tuple(lines)
 
     def amend_report(self, report: RunReport, premise: Premise, observe: Callable[[Reads], ClusterFacts]) -> RunReport:
         facts = observe(frozenset({RESTORE_TESTS}))

@@ -33,10 +33,15 @@ def restore_test(fleet: Fleet, options: RestoreOptions, agent_timeout: int) -> R
     if not 1 <= agent_timeout <= _MAX_AGENT_TIMEOUT:
         raise UsageError(f"invalid value {agent_timeout} for --agent-timeout; use 1 to {_MAX_AGENT_TIMEOUT} seconds")
     facts, choice = find_backups(fleet, options)
-    uses = (*_uses_by_backups_and_pools(facts), *_uses_by_volumes_and_jobs(fleet.facts(VOLUMES, BACKUP_JOBS)))
+    more_facts = fleet.facts(VOLUMES, BACKUP_JOBS)
+    uses = (*_uses_by_backups_and_pools(facts), *_uses_by_volumes_and_jobs(more_facts))
     used_ids = {vmid: use for vmid, use in uses if vmid >= FIRST_SPARE_ID or vmid == options.as_id}
     token = fleet.environment.nonce()[:16]
-    return RunRestoreTests(TrialRequest(options, choice, token, agent_timeout, tuple(sorted(used_ids.items()))))
+    jobs = (job for node in more_facts.responding_nodes for job in node[BACKUP_JOBS].value or ())
+    for_all = tuple(sorted({job.id for job in jobs if job.enabled and job.all_guests}))
+    return RunRestoreTests(
+        TrialRequest(options, choice, token, agent_timeout, tuple(sorted(used_ids.items())), for_all)
+    )
 
 
 def _uses_by_backups_and_pools(facts: ClusterFacts) -> Iterator[tuple[int, str]]:

@@ -75,9 +75,9 @@ class TrialPlan:
         marked, locked and without ``onboot``.
         """
         if self.type == "qemu":
-            restore, name = ("qm", "create", str(self.test_id), "--archive", self.archive), "--name"
+            restore, name = ["qm", "create", str(self.test_id), "--archive", self.archive], "--name"
         else:
-            restore, name = ("pct", "restore", str(self.test_id), self.archive), "--hostname"
+            restore, name = ["pct", "restore", str(self.test_id), self.archive], "--hostname"
         return (
             *(*restore, "--storage", self.storage, "--onboot", "0", "--protection", "0", "--lock", CREATE_LOCK),
             *(name, f"{TAG}-{self.vmid}", "--tags", TAG, "--description", self.marker),

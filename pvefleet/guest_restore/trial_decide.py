@@ -38,6 +38,7 @@ class TrialRequest:
     Attributes:
         token: a random hexadecimal number that identifies the run in markers and records.
         used_ids: possible spare VMIDs that have backups, volumes, a backup job or a pool, each with a clause.
+        jobs_for_all_guests: the enabled backup jobs that would select a test guest.
     """
 
     options: RestoreOptions
@@ -45,6 +46,7 @@ class TrialRequest:
     token: str
     agent_timeout: int
     used_ids: tuple[tuple[int, str], ...] = ()
+    jobs_for_all_guests: tuple[str, ...] = ()
 
 
 @dataclass(slots=True)

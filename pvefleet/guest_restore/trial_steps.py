@@ -61,7 +61,9 @@ if [ -e {FOLDER}/state.json ] && [ "$(cat {FOLDER}/state.json)" != "$1" ]; then
   exit {REFUSED}
 fi
 mkdir -p {FOLDER}
-cat >{FOLDER}/program.zip
+cat >{FOLDER}/program.new
+sync {FOLDER}/program.new
+mv -T {FOLDER}/program.new {FOLDER}/program.zip
 cat >{_UNITS}/{UNIT}.service <<'end of the unit'
 [Unit]
 Description=Remove the test guest of an interrupted restore test
@@ -83,9 +85,10 @@ AccuracySec=1
 [Install]
 WantedBy=timers.target
 end of the unit
+sync {FOLDER} {_UNITS}/{UNIT}.service {_UNITS}/{UNIT}.timer {_UNITS}
 systemctl daemon-reload 8>&-
 systemctl -q enable --now {UNIT}.timer 8>&-
-sync {FOLDER}/program.zip {_UNITS}/{UNIT}.service {_UNITS}/{UNIT}.timer {_UNITS} {_UNITS}/timers.target.wants
+sync {_UNITS}/timers.target.wants
 printf '%s\\n' "$1" >{FOLDER}/state.new
 sync {FOLDER}/state.new
 mv -T {FOLDER}/state.new {FOLDER}/state.json
@@ -146,7 +149,7 @@ def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
         title=f"restore {plan.label} as test guest {plan.test_id}, start it without a network, and remove it",
         reads=READS,
         gate=(
-            *(has_quorum, partial(is_armed, plan=plan), partial(is_owned_by, vmid=plan.test_id, nodes=("",))),
+            *(has_quorum, partial(_is_still_armed, plan=plan), partial(is_owned_by, vmid=plan.test_id, nodes=("",))),
             partial(is_not_running, node=node, task=TASK),
         ),
         act=(detached.start(node, TASK, (*_PROGRAM, "test", plan.token), seconds=seconds, note=note),),
@@ -226,6 +229,12 @@ def is_armed(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
     if test and test.timer_active and (not test.started or _is_running(facts, plan.node)):
         return MET
     return unmet(f"the cleanup timer is not armed on {plan.node}")
+
+
+def _is_still_armed(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
+    """Like :func:`is_armed`. If a resumed run has waited for a test that then failed, give the reason for that."""
+    armed, result = is_armed(facts, plan=plan), result_of(facts, plan)
+    return unmet(result.reason) if not armed.met and result and _own_test(facts, plan) is None else armed
 
 
 def is_cleaned_up(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
