@@ -11,7 +11,7 @@ import pytest
 
 from pvefleet.core.errors import UsageError
 from pvefleet.runbooks.filled import Condition, FilledStep
-from pvefleet.runbooks.list_show_print_command import show_runbook
+from pvefleet.runbooks.list_show_print_command import printable_runbook, show_runbook
 from tests.support.drain_stage import DrainWorld, inhabited, with_ceph
 from tests.support.fleets import fleet_of
 from tests.support.world import World
@@ -41,6 +41,10 @@ def holds(tmp_path: Path) -> Holds:
 
 def steps(world: World, name: str, *settings: str, language: str = "en") -> tuple[FilledStep, ...]:
     return show_runbook(fleet_of(world), name, settings=settings, language=language).runbook.steps
+
+
+def restore_page(world: World, *settings: str) -> tuple[FilledStep, ...]:
+    return printable_runbook(fleet_of(world), "guest-from-backup", settings=settings, language="en").copies[0].steps
 
 
 def titled(all_steps: Iterable[FilledStep], start: str) -> FilledStep:
@@ -76,12 +80,34 @@ def with_replicated_guest(*, exists: bool = True) -> DrainWorld:
     ],
 )
 def test_a_deleted_guest_is_restored_as_the_type_of_its_backup(archive: str, restore: str, unit: str) -> None:
-    found = steps(with_backup(archive), "guest-from-backup", "guest=200", "storage=local-zfs")
+    found = restore_page(with_backup(archive), "guest=200", "storage=local-zfs")
 
     step = titled(found, "Restore")
     assert commands([step]) == [f"pve01# {restore} --storage local-zfs"]
     assert [check.test.node for check in step.before if unit in check.words] == ["pve01", "pve02", "pve03"]
     assert not any(" mv " in line for line in commands(found))
+
+
+@pytest.mark.parametrize("language", ["en", "fr"])
+def test_the_tool_lists_and_restores_with_its_own_commands(language: str) -> None:
+    found = steps(with_replicated_guest(), "guest-from-backup", "guest=200", language=language)
+
+    assert [" ".join(command) for step in found for command in step.ours] == [
+        "guest.backups 200 -o wide",
+        "guest.stop 200",
+        f"guest.restore 200 --archive {VM_ARCHIVE} --to pve02 --storage local-zfs --start all",
+        "replication.run 200-0",
+    ]
+    assert not any(word in line for line in commands(found) for word in ("qmrestore", " mv ", "zfs rename"))
+
+
+@pytest.mark.parametrize(
+    "archive", ["/mnt/usb/vzdump-qemu-200-2026_01_02-03_04_05.vma", "nas:backup/vzdump-qemu-x.vma"]
+)
+def test_an_archive_that_is_no_restore_point_is_restored_with_native_commands(archive: str) -> None:
+    found = steps(with_replicated_guest(), "guest-from-backup", "guest=200", f"archive={archive}")
+
+    assert commands([titled(found, "Restore")]) == [f"pve02# qmrestore {archive} 200 --storage local-zfs"]
 
 
 def test_a_vmid_without_a_guest_or_a_backup_is_refused() -> None:
@@ -90,13 +116,13 @@ def test_a_vmid_without_a_guest_or_a_backup_is_refused() -> None:
 
 
 def test_a_restore_defaults_to_the_node_and_the_disk_storage_of_the_guest() -> None:
-    restore = titled(steps(with_replicated_guest(), "guest-from-backup", "guest=200"), "Restore")
+    restore = titled(restore_page(with_replicated_guest(), "guest=200"), "Restore")
 
     assert commands([restore]) == [f"pve02# qmrestore {VM_ARCHIVE} 200 --storage local-zfs"]
 
 
 def test_the_archive_is_read_before_anything_changes() -> None:
-    first, second, *_ = steps(with_replicated_guest(), "guest-from-backup", "guest=200")
+    first, second, *_ = restore_page(with_replicated_guest(), "guest=200")
 
     assert commands([first])[-1] == f"pve02# pvesm extractconfig {VM_ARCHIVE}"
     assert second.human
@@ -104,7 +130,7 @@ def test_the_archive_is_read_before_anything_changes() -> None:
 
 @pytest.mark.parametrize(("volume", "removed"), [("200/vm-200-cloudinit.qcow2", True), ("vm-200-disk-0", False)])
 def test_an_old_cloud_init_volume_is_removed_before_the_restore(holds: Holds, volume: str, *, removed: bool) -> None:
-    found = steps(with_replicated_guest(), "guest-from-backup", "guest=200")
+    found = restore_page(with_replicated_guest(), "guest=200")
     step = titled(found, "Remove the old cloud-init")
 
     assert holds(step.when, pvesm=f"local-zfs:{volume} raw images 4194304 200") is removed
@@ -112,7 +138,7 @@ def test_an_old_cloud_init_volume_is_removed_before_the_restore(holds: Holds, vo
 
 
 def test_a_restore_keeps_the_ha_resource_and_names_excluded_disks() -> None:
-    found = steps(with_replicated_guest(), "guest-from-backup", "guest=200")
+    found = restore_page(with_replicated_guest(), "guest=200")
 
     assert [line for line in commands(found) if "ha-manager" in line] == [
         f"pve02# ha-manager set vm:200 --state {state}" for state in ("disabled", "ignored", "started")
@@ -125,7 +151,7 @@ def test_a_restore_keeps_the_ha_resource_and_names_excluded_disks() -> None:
 def test_the_old_job_is_resumed_after_the_old_replica_is_renamed(to: str, target: str, *, exists: bool) -> None:
     world = with_replicated_guest(exists=exists)
 
-    found = steps(world, "guest-from-backup", "guest=200", f"to={to}", "storage=local-zfs")
+    found = restore_page(world, "guest=200", f"to={to}", "storage=local-zfs")
 
     words = ("pvesr disable", "qmrestore", "zfs rename", "pvesr enable")
     order = [(line[:5], word) for line in commands(found) for word in words if word in line]
@@ -135,7 +161,7 @@ def test_the_old_job_is_resumed_after_the_old_replica_is_renamed(to: str, target
 
 @pytest.mark.parametrize("enabled", ["yes", "no"])
 def test_a_restore_needs_its_jobs_disabled_and_ha_needs_them_enabled(holds: Holds, enabled: str) -> None:
-    found = steps(with_replicated_guest(), "guest-from-backup", "guest=200")
+    found = restore_page(with_replicated_guest(), "guest=200")
     jobs = f"JobID Target Schedule Rate Enabled\n200-0 local/pve03 */15 - {enabled}\n2000-0 local/pve03 */15 - yes"
 
     assert holds(titled(found, "Restore").before[-1:], pvesr=jobs) is (enabled == "no")

@@ -94,14 +94,16 @@ def test_an_older_backup_replaces_a_bad_one_and_a_failed_node_keeps_its_data(way
         old_disk = shell(lab, "pve01", f"ls {SHARED_DIRECTORY}/images/201/*-disk-0.*").strip()
         shell(lab, "pve01", f"truncate -s -9 /var/lib/vz/dump/{newest} && echo damaged >{old_disk}")
 
-        with pytest.raises(AssertionError, match="premature end"):
+        with pytest.raises(AssertionError, match=r"zstd -q -t|premature end"):
             recover(cluster, way, RESTORE, "guest=201")
+        assert "running" in shell(lab, "pve01", "qm status 201")
         recover(cluster, way, RESTORE, "guest=201", f"archive=local:backup/{older}", f"storage={SHARED}")
 
         cluster.assert_markers()
         assert shell(lab, "pve01", f"cat {old_disk}") == "damaged\n"
         assert "vm-201-cloudinit" in shell(lab, "pve01", f"pvesm list {SHARED} --vmid 201")
-        assert "name: vm201" in shell(lab, "pve01", "cat /root/201.conf.old-*")
+        old_config = "/etc/pve/pvefleet-replaced/*/201.conf" if way == "tool" else "/root/201.conf.old-*"
+        assert "name: vm201" in shell(lab, "pve01", f"cat {old_config}")
 
         shell(lab, "pve03", f"vzdump 200 --storage {SHARED} && echo unreplicated >/dev/zvol/rpool/data/vm-200-disk-0")
         power_off(lab, "pve03")
@@ -117,6 +119,8 @@ def test_an_older_backup_replaces_a_bad_one_and_a_failed_node_keeps_its_data(way
         recover(cluster, way, REPAIR, "job=200-0")
 
         assert old_volume(cluster, "pve03", 200) == "unreplicated"
-        assert shell(lab, "pve03", "cat /dev/zvol/rpool/data/vm-200-disk-1") == "marker-200-scsi0\n"
+        # The tool renames the old replica before the restore, so the restored disk gets the first name.
+        new_disk = f"vm-200-disk-{0 if way == 'tool' else 1}"
+        assert shell(lab, "pve03", f"cat /dev/zvol/rpool/data/{new_disk}") == "marker-200-scsi0\n"
         shell(lab, "pve02", "systemctl is-active pvescheduler")
         cluster.assert_markers()
