@@ -55,10 +55,10 @@ NO_TARGET = Kind(
 BACKUP_OF_OTHER_GUEST = Kind(
     "GRS-W-0010",
     "the backup may belong to a different guest",
-    "The backup has the guest's VMID, but a different type, SMBIOS UUID, MAC address or name. The VMID was reused, or "
-    "another cluster writes to the same backup storage.",
-    "Choose another backup with --before, or restore this one under a new VMID with --as. If it is the right backup, "
-    "add --accept GRS-W-0010:{subject}=REASON. List the backups: `pvefleet guest.backups {subject}`",
+    "The backup has a different type, SMBIOS UUID, MAC address or name than the guest or, if the guest was deleted, "
+    "than its previous backup. The VMID was reused, or another cluster writes to the same backup storage.",
+    "Choose another backup with --before or --archive. If it is the right backup, add "
+    "--accept GRS-W-0010:{subject}=REASON. List the backups: `pvefleet guest.backups {subject}`",
     acceptable=True,
     per_subject=True,
 )
@@ -95,6 +95,24 @@ REPLICA_IS_NEWER = Kind(
     "Starting the guest from its replica loses less data, unless the replica has the same damage as the original. The "
     "restore renames the replica's volumes and keeps them.",
     "To start the guest from the replica instead: `pvefleet guest.switchover {subject} {node} --plan`",
+)
+
+THIN_STORAGE_MAY_FILL = Kind(
+    "GRS-W-0015",
+    "the restored disks may fill a thin storage that running guests use",
+    "The full size of the restored disks exceeds the free space, and a compressed backup does not show how much data "
+    "it holds. If the storage fills up, the guests that run on it get I/O errors.",
+    "Restore fewer guests at a time, choose another storage with --storage, or accept the risk. Check the usage on "
+    "{node}: `pvesm status`",
+    acceptable=True,
+)
+
+BACKUP_JOB_PAUSED = Kind(
+    "GRS-W-0016",
+    "a backup job is disabled during the restore",
+    "A job for a pool, or in vzdump.cron, cannot omit a single guest. It skips all its guests while one is held, "
+    "which lasts until that guest's restore has succeeded.",
+    "After the restore, check that no guest is still held: `pvefleet cluster.status`",
 )
 
 DELETED_GUESTS_SKIPPED = Kind(

@@ -87,7 +87,7 @@ def has_receipt(facts: ClusterFacts, *, node: str, receipts: Sequence[str]) -> V
     found = (detached_tasks.task_on(facts, node=node, task=receipt) for receipt in receipts)
     if any(task is not None and task.exit == 0 for task in found):
         return MET
-    return unmet(f"{node} has no record of a successful restore")
+    return unmet(f"{node} has no record that the command succeeded")
 
 
 def is_online(facts: ClusterFacts, *, node: str) -> Verdict:

@@ -39,7 +39,7 @@ _RETRY_FIX = "Run the command again. If the storage is still slow, check it: `pv
 # Run journals are copied to every node and workstation, so they get no free text, in which passwords are common.
 _PLANNING_OPTION = re.compile(
     r"(?:ide|sata|scsi|virtio|efidisk|tpmstate|mp|net|hostpci|usb|serial|parallel|virtiofs|dev)\d+|rootfs|name|hostname"
-    r"|memory|cores|sockets|cpu|machine|startup|onboot|template|smbios1|hookscript|cicustom|agent"
+    r"|memory|cores|sockets|cpu|machine|startup|onboot|template|smbios1|hookscript|cicustom|agent|protection"
 )
 
 
@@ -54,6 +54,7 @@ class ChosenBackup:
         is_file: the backup is a vzdump file, which a node can read through to verify it.
         previous: when the next older backup was taken; None if there is none.
         options: the options of the backed-up configuration that a plan needs.
+        earlier: for a deleted guest, the options in the next older backup, with which its identity is compared.
     """
 
     volid: str
@@ -66,6 +67,7 @@ class ChosenBackup:
     previous: int | None = None
     options: Options = ()
     disks: tuple[ArchiveDisk, ...] = ()
+    earlier: Options = ()
 
     @property
     def config(self) -> ArchiveConfig:
@@ -127,20 +129,33 @@ def newest_points(facts: ClusterFacts, vmids: Sequence[int], options: RestoreOpt
     return found
 
 
+def points_to_read(facts: ClusterFacts, vmids: Sequence[int], options: RestoreOptions) -> Iterator[RestorePoint]:
+    """Yield the restore points whose configuration :func:`choose_backups` needs."""
+    existing = {guest.vmid for guest in guest_inventory(facts).guests}
+    for vmid, point in newest_points(facts, vmids, options).items():
+        older = None if vmid in existing else _previous_point(facts, point)
+        yield from (wanted for wanted in (point, older) if wanted and not wanted.lacks_key)
+
+
+def _previous_point(facts: ClusterFacts, point: RestorePoint) -> RestorePoint | None:
+    return next((older for older in restore_points(facts).by_vmid[point.vmid] if older.taken < point.taken), None)
+
+
 def choose_backups(
     facts: ClusterFacts,
     options: RestoreOptions,
     vmids: Sequence[int],
     configs: Mapping[RestorePoint, Seen[ArchiveConfig]],
 ) -> Choice:
-    """Return the backups of *vmids*. *configs* covers those of :func:`newest_points` that do not lack their key."""
-    points, by_vmid = newest_points(facts, vmids, options), restore_points(facts).by_vmid
+    """Return the backups of *vmids*. *configs* covers :func:`points_to_read`."""
+    points = newest_points(facts, vmids, options)
     backups, unusable = [], []
     for vmid in vmids:
         if (point := points.get(vmid)) is None:
             unusable.append(_no_backup_finding(vmid, restore_points(facts), options))
             continue
-        previous = next((older.taken for older in by_vmid[vmid] if older.taken < point.taken), None)
+        older = _previous_point(facts, point)
+        previous = older.taken if older else None
         if point.lacks_key:
             state = "is missing" if point.key_state is KeyState.MISSING else "holds a different key"
             message = f"cannot restore guest {vmid}: {point.volid} is encrypted, and {point.key_file} {state}"
@@ -153,8 +168,13 @@ def choose_backups(
             message = f"cannot restore guest {vmid}: {point.volid} was not read: {problem.message if problem else ''}"
             unusable.append(BACKUP_UNREADABLE.finding(str(vmid), message, fix=_RETRY_FIX))
         else:
-            backups.append(_chosen(point, config, previous))
+            earlier = configs[older].value if older and older in configs else None
+            backups.append(replace(_chosen(point, config, previous), earlier=_planning_options(earlier)))
     return Choice(tuple(backups), tuple(unusable), tuple(_remarks(facts, options, vmids)))
+
+
+def _planning_options(config: ArchiveConfig | None) -> Options:
+    return tuple(option for option in config.conf.options if _PLANNING_OPTION.fullmatch(option[0])) if config else ()
 
 
 def _chosen(point: RestorePoint, config: ArchiveConfig, previous: int | None) -> ChosenBackup:
@@ -167,7 +187,7 @@ def _chosen(point: RestorePoint, config: ArchiveConfig, previous: int | None) ->
         nodes=point.nodes,
         is_file="/vzdump-" in point.volid,
         previous=previous,
-        options=tuple(option for option in config.conf.options if _PLANNING_OPTION.fullmatch(option[0])),
+        options=_planning_options(config),
         disks=config.disks,
     )
 

@@ -7,7 +7,7 @@ from pvefleet.core.formatting import count
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guest_restore.archive_command import read_archive_configs
-from pvefleet.guest_restore.choice import READS, Choice, choose_backups, newest_points, selected_vmids
+from pvefleet.guest_restore.choice import READS, Choice, choose_backups, points_to_read, selected_vmids
 from pvefleet.guest_restore.options import RestoreOptions
 
 
@@ -18,6 +18,5 @@ def find_backups(fleet: Fleet, options: RestoreOptions) -> tuple[ClusterFacts, C
     if (options.as_id or options.archive) and len(vmids) != 1:
         option, selected = "--as" if options.as_id else "--archive", count(len(vmids), "guest")
         raise UsageError(f"{option} needs exactly one guest, but {options.guests!r} selects {selected}")
-    points = newest_points(facts, vmids, options).values()
-    configs = read_archive_configs(fleet, (point for point in points if not point.lacks_key))
+    configs = read_archive_configs(fleet, points_to_read(facts, vmids, options))
     return facts, choose_backups(facts, options, vmids, configs)

@@ -55,6 +55,12 @@ def decide_restore(
     guests = [(needs_after_restore(backup, planner.storages), backup) for backup in choice.backups]
     for needs, backup in sorted(guests, key=lambda pair: _start_order(pair[0])):
         planner.add(backup, needs)
+    existing = guest_inventory(facts).guests
+    to_hold = {guest.vmid for guest in decision.guests if guest.needs_hold}
+    decision.findings += planner.placer.overcommit_findings(existing)
+    decision.findings += originals.disabled_backup_jobs_findings(
+        facts, [guest for guest in existing if guest.vmid in to_hold]
+    )
     return decision
 
 
@@ -90,7 +96,7 @@ class _Planner:
         self._facts, self._options, self._key, self._accepted = facts, options, key, accepted
         self._view, self._held, self.storages = view, held, view.storages
         self._guests = {guest.vmid: guest for guest in guest_inventory(facts).guests}
-        self._placer = Placer(facts, self.storages, to=options.to, storage=options.storage)
+        self.placer = Placer(facts, self.storages, to=options.to, storage=options.storage)
         self.decision = Decision()
 
     def add(self, backup: ChosenBackup, needs: Needs) -> None:
@@ -106,7 +112,7 @@ class _Planner:
             placement = Placement(existing.node)
         else:
             allow_full = f"{TARGET_STORAGE_FULL}:{backup.vmid}" in self._accepted
-            placement = self._placer.place(backup, home=self._home(backup.vmid), start=start, allow_full=allow_full)
+            placement = self.placer.place(backup, home=self._home(backup.vmid), start=start, allow_full=allow_full)
         if self._blocks(backup, placement.finding):
             return
         used = {target_storage(disk, self._options.storage) for disk in backup.disks if disk.is_allocated}
@@ -139,11 +145,10 @@ class _Planner:
 
     def _obstacles(self, backup: ChosenBackup, vmid: int) -> Iterator[Finding | None]:
         if vmid == backup.vmid:
-            existing = self._guests.get(vmid)
-            yield originals.running_finding(self._facts, vmid, existing)
-            yield originals.identity_finding(backup, existing) if existing else None
+            yield originals.running_finding(self._facts, vmid, self._guests.get(vmid))
         elif use := originals.use_of_vmid(self._facts, vmid):
             yield VMID_IN_USE.finding(str(vmid), f"cannot restore guest {backup.vmid} as {vmid}: {use}")
+        yield originals.identity_finding(backup, self._guests.get(backup.vmid))
 
     def _blocks(self, backup: ChosenBackup, finding: Finding | None) -> bool:
         """Record a finding, and return whether it excludes the guest."""
@@ -178,13 +183,14 @@ class _Planner:
         volumes = originals.volumes_to_rename(
             self._facts, backup, target=guest.node, key=self._key, storages=self.storages
         )
+        guest = replace(guest, volumes=volumes, unsaved=tuple(originals.unsaved_disks(backup, existing).items()))
         if existing is None:
-            return replace(guest, volumes=volumes)
+            return guest
         pve_name = next((node.pve_name for node in self._facts.nodes if node.name == existing.node), existing.node)
         old = OldConfig(existing.node, pve_name, existing.type, existing.owner_down)
         used = storages_of(existing.conf) if existing.conf else frozenset[str]()
         others = sorted(name for name in used if name in self.storages and self.storages[name].type != REPLICABLE)
-        return replace(guest, volumes=volumes, old=old, other_storages=tuple(others))
+        return replace(guest, old=old, other_storages=tuple(others))
 
     def _with_hold(self, guest: RestoredGuest) -> RestoredGuest:
         held, state = self._held.get(guest.vmid), self._ha_state(guest.vmid)
@@ -217,8 +223,11 @@ class _Planner:
         elif guest.vmid != guest.original:
             yield f"a copy of guest {guest.original}, with new MAC addresses but the same IP addresses"
         yield from map(lacking_disk_note, backup.config.lacking)
-        if placement.tight and not placement.finding:
-            yield f"the disks' full size exceeds the free space on storage {listed(placement.tight)}"
+        known = {disk.key for disk in backup.disks}
+        if added := [key for key, _ in guest.unsaved if key not in known]:
+            yield f"the backup does not have {listed(added)}, so the restored guest lacks that data"
+        if placement.tight:
+            yield f"at their full size, the disks exceed the free space on storage {listed(placement.tight)}"
         if placement.start_problem:
             yield f"not started: {placement.start_problem}"
         if jobs := [job for job in guest.keep_held if job != hold.KEEP_HA]:

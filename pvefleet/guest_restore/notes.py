@@ -20,9 +20,18 @@ def kept_notes(guests: Sequence[RestoredGuest], key: str) -> Iterator[str]:
         yield f"the old configurations are in {ASIDE}/{key}"
     if nodes := sorted({volume.node for guest in guests for volume in guest.volumes}):
         yield (
-            f"the old ZFS volumes and replicas on {listed(nodes)} are renamed; destroy them once you have checked the "
-            f"guests. List them: zfs list | grep /old-{key}"
+            f"the old ZFS volumes and replicas on {listed(nodes)} are renamed, and keep using space until you destroy "
+            f"them. List them: zfs list | grep /old-{key}"
         )
+    for guest in guests:
+        for option, volume in guest.unsaved:
+            name = volume.partition(":")[2].rpartition("/")[2]
+            renamed = [f"{old.aside} on {old.node}" for old in guest.volumes if old.dataset.endswith(f"/{name}")]
+            is_renamed = any(old.node == guest.node and old.dataset.endswith(f"/{name}") for old in guest.volumes)
+            moved = guest.old is not None and guest.old.node != guest.node
+            place = listed(renamed) if renamed and (is_renamed or moved) else volume
+            if guest.old or renamed:
+                yield f"do not destroy {place}: it holds {option} of {guest.label}, which is not in the backup"
     if others := [guest.vmid for guest in guests if guest.old and guest.other_storages]:
         storages = sorted({name for guest in guests if guest.old for name in guest.other_storages})
         yield (
@@ -59,8 +68,9 @@ def held_notes(vmids: Sequence[int]) -> Iterator[str]:
     """Yield a note on the guests that an unfinished run has left held."""
     if vmids:
         yield (
-            f"HA, onboot, replication and backups stay disabled for {format_vmids(vmids)} until a restore succeeds; "
-            "run.resume tries again, and run.undo puts back the originals of guests that are not restored"
+            f"HA, onboot, replication and backups stay disabled for {format_vmids(vmids)}, including the whole backup "
+            "job of a pool; "
+            "run.resume continues with the missing steps, and run.undo puts back the guests that are not restored"
         )
 
 

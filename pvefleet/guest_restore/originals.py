@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import count
 
 from parsers.guest_conf import GuestConf
@@ -14,12 +14,14 @@ from pvefleet.cluster.expected_votes import are_confirmed_down
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, span
 from pvefleet.facts.archive_configs import DiskContent
+from pvefleet.facts.backup_jobs import BACKUP_JOBS
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.findings.guest_restore import BACKUP_OF_OTHER_GUEST, ORIGINAL_MAY_RUN, REPLICA_IS_NEWER
+from pvefleet.findings.guest_restore import BACKUP_JOB_PAUSED, BACKUP_OF_OTHER_GUEST, ORIGINAL_MAY_RUN, REPLICA_IS_NEWER
 from pvefleet.guest_restore import checks
 from pvefleet.guest_restore.choice import ChosenBackup
 from pvefleet.guest_restore.premise import OldVolume
 from pvefleet.guests import hold
+from pvefleet.guests.gates import format_vmids
 from pvefleet.guests.guest_marks import TYPE_LABELS
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.replicas import latest_common_snapshot
@@ -93,6 +95,39 @@ def _free_name(facts: ClusterFacts, node: str, dataset: str, key: str) -> str:
     return next(name for name in names if pool is None or name not in pool.datasets)
 
 
+def unsaved_disks(backup: ChosenBackup, guest: Guest | None) -> dict[str, str]:
+    """Return the volume of each disk of the original whose data is not in the backup, by its option."""
+    if guest is None or guest.conf is None:
+        volumes = {disk.key: disk.volume for disk in backup.config.lacking}
+    else:
+        disks = ((key, value) for key, value in guest.conf.options if is_volume(key) and "media=cdrom" not in value)
+        volumes = {key: first_volume(value) for key, value in disks}
+    saved = {disk.key for disk in backup.config.included}
+    return {
+        key: volume
+        for key, volume in volumes.items()
+        if key not in saved and ":" in volume and not volume.startswith("/")
+    }
+
+
+def disabled_backup_jobs_findings(facts: ClusterFacts, held: Sequence[Guest]) -> Iterator[Finding]:
+    """Yield a finding for each backup job that holding these guests disables for all its other guests too."""
+    lists = (node[BACKUP_JOBS].value for node in checks.cluster_nodes(facts))
+    for job in next((jobs for jobs in lists if jobs is not None), ()):
+        if job.pool:
+            included = [guest.vmid for guest in held if guest.pool == job.pool]
+        elif job.id.startswith("vzdump.cron:"):
+            vmids = (guest.vmid for guest in held)
+            included = [vmid for vmid in vmids if (vmid in job.vmids if job.vmids else vmid not in job.excluded)]
+        else:
+            continue
+        if job.enabled and included:
+            message = (
+                f"backup job {job.id} is disabled for all its guests until {format_vmids(included)} can be released"
+            )
+            yield BACKUP_JOB_PAUSED.finding(job.id, message)
+
+
 def use_of_vmid(facts: ClusterFacts, vmid: int) -> str:
     """Return a clause that says what uses a VMID; empty if nothing is known to.
 
@@ -140,22 +175,27 @@ def running_finding(facts: ClusterFacts, vmid: int, guest: Guest | None) -> Find
     return ORIGINAL_MAY_RUN.finding(str(vmid), message, fix=fix, node=guest.node if guest else "")
 
 
-def identity_finding(backup: ChosenBackup, guest: Guest) -> Finding | None:
-    """Return a finding if the backup seems to be of another guest. The most reliable common property decides."""
-    if guest.type != backup.type:
+def identity_finding(backup: ChosenBackup, guest: Guest | None) -> Finding | None:
+    """Return a finding if the backup seems to be of another guest. A deleted guest is known by its previous backup."""
+    reference, conf = (
+        ("the guest", guest.conf) if guest else ("the previous backup", GuestConf("", backup.earlier, (), ()))
+    )
+    if guest and guest.type != backup.type:
         difference = f"it is the backup of a {TYPE_LABELS[backup.type]}, but the guest is a {TYPE_LABELS[guest.type]}"
-    elif guest.conf is None:
+    elif conf is None:
         return None
     else:
-        pairs = zip(_identities(backup.config.conf), _identities(guest.conf), strict=True)
-        comparable = ((label, then, now) for (label, then), (_, now) in pairs if then and now)
-        label, then, now = next(comparable, ("", frozenset[str](), frozenset[str]()))
-        if not label or then & now:
+        # The most reliable property that both have decides.
+        pairs = zip(_identities(backup.config.conf), _identities(conf), strict=True)
+        comparable = ((label, ours, theirs) for (label, ours), (_, theirs) in pairs if ours and theirs)
+        label, ours, theirs = next(comparable, ("", frozenset[str](), frozenset[str]()))
+        if not label or ours & theirs:
             return None
-        difference = f"its {label} is {listed(sorted(then))}, but the guest's is {listed(sorted(now))}"
-    message = f"{backup.volid} may be from another cluster, or from an earlier guest {guest.vmid}: {difference}"
-    evidence = [f"name in the backup: {backup.config.name or 'none'}; name of the guest: {guest.name or 'none'}"]
-    return BACKUP_OF_OTHER_GUEST.finding(str(guest.vmid), message, evidence)
+        difference = f"its {label} is {listed(sorted(ours))}, but that of {reference} is {listed(sorted(theirs))}"
+    name = (conf.get("name") or conf.get("hostname") if conf else "") or "none"
+    message = f"{backup.volid} may be from another cluster, or from another guest {backup.vmid}: {difference}"
+    evidence = [f"name in the backup: {backup.config.name or 'none'}; name of {reference}: {name}"]
+    return BACKUP_OF_OTHER_GUEST.finding(str(backup.vmid), message, evidence)
 
 
 def _identities(conf: GuestConf) -> Iterator[tuple[str, frozenset[str]]]:

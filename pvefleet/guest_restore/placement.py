@@ -6,23 +6,26 @@ The guest's own node is preferred. Among the other nodes, the choice is that of 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from parsers.storage_cfg import Storage
+from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, size
 from pvefleet.evidence.last_write import LastWriteBounds
 from pvefleet.facts.archive_configs import ArchiveDisk, DiskContent
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.failover.placement import PlacementTerms, place_guests
-from pvefleet.findings.guest_restore import NO_TARGET, TARGET_STORAGE_FULL
+from pvefleet.findings.guest_restore import NO_TARGET, TARGET_STORAGE_FULL, THIN_STORAGE_MAY_FILL
 from pvefleet.guest_restore.checks import writable_nodes
 from pvefleet.guest_restore.choice import ChosenBackup
 from pvefleet.guests.fit import Need
+from pvefleet.guests.inventory import Guest
 from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.node_fit import can_start
 from pvefleet.guests.replication_coverage import FALSE_VALUES, is_shared
+from pvefleet.guests.storages import storages_of
 from pvefleet.guests.target_node import target_node
 
 _FALLBACK_STORAGE = "local"
@@ -49,7 +52,7 @@ class Placement:
         node: empty if no node can restore the guest.
         finding: why no node can, or that the storage is too full; None if all is well.
         start_problem: why the guest cannot start on the node; empty if it can, or is not to be started.
-        tight: the thin storages that have less free space than the full size of the guest's disks.
+        tight: the thin storages that have less free space than the full size of the disks placed so far.
     """
 
     node: str
@@ -74,6 +77,8 @@ class Placer:
             if row.status == "active"
         }
         self._taken: Counter[tuple[str, str]] = Counter()
+        self._promised: Counter[tuple[str, str]] = Counter()
+        self._overcommitted: dict[tuple[str, str], str] = {}
 
     def place(self, backup: ChosenBackup, *, home: str, start: bool, allow_full: bool = False) -> Placement:
         """Return the placement of one guest, whose own node is *home*. A full storage is used only if allowed."""
@@ -90,11 +95,33 @@ class Placer:
             if not allow_full:
                 return Placement("", finding)
         node, start_problem = self._choose(backup, roomy or able, home=home, start=start)
-        full_sizes = self._sizes(backup, thin=False)
-        tight = tuple(name for name, needed in full_sizes.items() if needed > self._remaining(node, name))
+        tight = []
+        for name, full_size in self._sizes(backup, thin=False).items():
+            account = self._account(node, name)
+            self._promised[account] += full_size
+            if self._promised[account] > self._free.get((node, name), 0) and not finding:
+                tight.append(name)
+                self._overcommitted[account] = node
         for name, needed in self._sizes(backup).items():
             self._taken[self._account(node, name)] += needed
-        return Placement(node, finding, start_problem, tight)
+        return Placement(node, finding, start_problem, tuple(tight))
+
+    def overcommit_findings(self, guests: Iterable[Guest]) -> Iterator[Finding]:
+        """Yield a finding for each thin storage that the placed guests may fill, if one of *guests* runs on it."""
+        in_use = {
+            self._account(guest.node, name)
+            for guest in guests
+            if guest.conf and guest.state is GuestState.RUNNING
+            for name in storages_of(guest.conf) & self._storages.keys()
+        }
+        for account, node in self._overcommitted.items():
+            if account in in_use:
+                name, free = account[1], size(self._free[node, account[1]])
+                message = (
+                    f"the restored disks may take up to {size(self._promised[account])} on storage {name}, but "
+                    f"{node} has only {free} free, and running guests use that storage"
+                )
+                yield THIN_STORAGE_MAY_FILL.finding("/".join(filter(None, account)), message, node=node)
 
     def _choose(self, backup: ChosenBackup, nodes: Sequence[str], *, home: str, start: bool) -> tuple[str, str]:
         """Return the best of *nodes*. If the guest can start on none, return the first one with the reason."""

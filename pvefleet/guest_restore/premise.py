@@ -40,6 +40,7 @@ class RestoredGuest:
         original: the VMID of the backup, which differs from *vmid* for a copy.
         node: the target node.
         old: None if the guest has no configuration.
+        unsaved: the option and volume ID of each disk of the original whose data is not in the backup.
         other_storages: the storages other than ZFS that the old configuration uses.
         shared: the shared storages that receive disks.
         needs_hold: the guest is not completely held yet, and has settings that a hold disables.
@@ -57,6 +58,7 @@ class RestoredGuest:
     node: str
     old: OldConfig | None = None
     volumes: tuple[OldVolume, ...] = ()
+    unsaved: tuple[tuple[str, str], ...] = ()
     other_storages: tuple[str, ...] = ()
     shared: tuple[str, ...] = ()
     needs_hold: bool = False

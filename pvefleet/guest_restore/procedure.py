@@ -15,6 +15,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure
 from pvefleet.engine.special_hosts import SpecialHosts
 from pvefleet.evidence.checks import off_statement
+from pvefleet.facts.backup_jobs import BACKUP_JOBS
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
@@ -26,7 +27,7 @@ from pvefleet.facts.zfs import ZFS
 from pvefleet.failover.takeover_steps import EVIDENCE_READS
 from pvefleet.findings import guest_restore
 from pvefleet.findings.catalogue import kinds_in
-from pvefleet.findings.guest_restore import BACKUP_STORAGE_UNLISTED, MEMBER_NOT_CHECKED
+from pvefleet.findings.guest_restore import BACKUP_STORAGE_UNLISTED, MEMBER_NOT_CHECKED, THIN_STORAGE_MAY_FILL
 from pvefleet.guest_restore import notes, steps
 from pvefleet.guest_restore.choice import Choice, ChosenBackup
 from pvefleet.guest_restore.decide import Decision, decide_restore, restore_row
@@ -48,13 +49,16 @@ class RestoreGuests(Procedure[Premise]):
     """
 
     name: ClassVar[str] = NAME
-    reads: ClassVar[Reads] = EVIDENCE_READS | hold.READS | {GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ZFS, ROOM, TASKS}
+    reads: ClassVar[Reads] = (
+        EVIDENCE_READS | hold.READS | {GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ZFS, ROOM, TASKS, BACKUP_JOBS}
+    )
     depends_on: ClassVar[tuple[str, ...]] = ("zfs.datasets", "zfs.snapshots")
     premise_type: ClassVar[type[Premise]] = Premise
     stops_all: ClassVar[bool] = False
     per_guest_codes: ClassVar[frozenset[str]] = frozenset(kind.code for kind in kinds_in(guest_restore)) - {
         BACKUP_STORAGE_UNLISTED,
         MEMBER_NOT_CHECKED,
+        THIN_STORAGE_MAY_FILL,
     }
     status_command: ClassVar[str] = f"{PROGRAM} guest.list"
 

@@ -26,7 +26,7 @@ _COMMAND_SECONDS = 30.0
 _COMMON = f"""\
 set -u
 {RECORD_FUNCTION}\
-id=$1 key=$2 aside={ASIDE}/$2
+id=$1 key=$2 aside={ASIDE}/$2 marker={FOLDER}/.restore-$1-$2
 shift 2
 refuse() {{ echo "$1"; exit {REFUSED}; }}
 receipt() {{ note "$1-$id-$key" && echo 0 >"{FOLDER}/$1-$id-$key/exit"; }}
@@ -45,9 +45,16 @@ require_no_config() {{
   done
 }}
 set_aside() {{
-  kept=$aside/$id.conf number=1
-  while [ -e "$kept" ]; do number=$((number + 1)) kept=$aside/$id.conf.$number; done
+  kept=$aside/$2 number=1
+  while [ -e "$kept" ]; do number=$((number + 1)) kept=$aside/$2.$number; done
   {{ mkdir -p "$aside" || [ -d "$aside" ]; }} && mv "$1" "$kept"
+}}
+clear_failed_attempt() {{
+  # The marker exists from the start of a native restore until its result is handled.
+  [ -e "$marker" ] || return 0
+  require_stopped
+  [ ! -e "$1" ] || set_aside "$1" "$id.failed" || exit {REFUSED}
+  rm "$marker"
 }}
 """
 
@@ -75,7 +82,7 @@ config=$1 offline=$2
 require_stopped
 [ -z "$offline" ] || grep -q "\\"$offline\\": *{{ *\\"id\\": *[0-9]*, *\\"online\\": *0[ ,}}]" /etc/pve/.members ||
   refuse "$offline has rejoined the cluster"
-set_aside "$config"
+set_aside "$config" "$id.conf"
 """
 
 # Without a configuration, no volume of this VMID is in use, and none is a restored one.
@@ -89,39 +96,52 @@ while [ $# -ge 2 ]; do
 done
 """
 
+_CLEAR = f"""\
+{_COMMON}\
+clear_failed_attempt "$1"
+"""
+
+# An interrupted restore may have left a partial volume under the original's name.
 _RENAME_BACK = f"""\
 {_COMMON}\
-require_no_config
+exists() {{ zfs list -H -o name "$1" >/dev/null 2>&1; }}
 while [ $# -ge 2 ]; do
-  ! zfs list -H -o name "$2" >/dev/null 2>&1 || zfs rename "$2" "$1" || exit {REFUSED}
+  if exists "$2"; then
+    require_no_config
+    ! exists "$1" || zfs rename "$1" "${{2%/*}}/failed-${{2##*/old-}}" || exit {REFUSED}
+    zfs rename "$2" "$1" || exit {REFUSED}
+  fi
   shift 2
 done
 """
 
-_MOVE_CONFIG_BACK = f"""\
+_FINISH_UNDO = f"""\
 {_COMMON}\
-require_no_config
+old=$1
 [ ! -e "$aside/$id.fw" ] || cp "$aside/$id.fw" "/etc/pve/firewall/$id.fw" || exit
-mv "$aside/$id.conf" "$1"
+if [ -n "$old" ] && [ -e "$aside/$id.conf" ]; then
+  require_no_config
+  mv "$aside/$id.conf" "$old" || exit
+fi
+receipt returned
 """
 
 # The native restore overwrites the guest's firewall rules. If it fails, pct deletes them, and qmrestore leaves a
-# placeholder configuration. The marker shows a later attempt that such a placeholder is not another operator's guest.
+# placeholder configuration.
 # A cloud-init volume has a fixed name, and no data: Proxmox VE generates its content at each start.
 _RESTORE = f"""\
 {_COMMON}\
-config=$1 old=$2 cloudinit=$3 settings=$4 firewall=/etc/pve/firewall/$id.fw marker={FOLDER}/.restore-$id-$key
+config=$1 old=$2 cloudinit=$3 settings=$4 firewall=/etc/pve/firewall/$id.fw
 shift 4
-is_placeholder() {{ grep -qsvxE "(memory: 128$1)?" "$config"; [ $? = 1 ]; }}
 require_stopped
-if [ -e "$marker" ] && is_placeholder '|lock: create'; then rm "$config" || exit; fi
-if [ -n "$old" ] && [ -e "$old" ]; then set_aside "$old" || exit {REFUSED}; fi
+clear_failed_attempt "$config"
+if [ -n "$old" ] && [ -e "$old" ]; then set_aside "$old" "$id.conf" || exit {REFUSED}; fi
 require_no_config
 if [ -e "$firewall" ] && [ ! -e "$aside/$id.fw" ]; then
   {{ mkdir -p "$aside" || [ -d "$aside" ]; }} && cp "$firewall" "$aside/$id.fw" || exit
 fi
-rm -rf {FOLDER}/restored-"$id"-*
-: >"$marker" && sync "$marker" || exit
+rm -rf {FOLDER}/restored-"$id"-* {FOLDER}/returned-"$id"-*
+: >"$marker" || exit
 if [ -n "$cloudinit" ]; then
   for volume in $(pvesm list "$cloudinit" --vmid "$id" | grep -oE "^[^ ]*[:/]vm-$id-cloudinit(\\.[a-z0-9]+)? "); do
     pvesm free "$volume"
@@ -131,7 +151,8 @@ if "$@" && eval "$settings"; then
   receipt restored && exec rm -rf "$marker" {FOLDER}/verified-"$id"-*
   exit 1
 fi
-! is_placeholder '' || rm "$config"
+grep -qsvxE '(memory: 128)?' "$config"
+[ $? != 1 ] || rm "$config"
 [ ! -e "$config" ] || exit 1
 rm "$marker"
 if [ -e "$aside/$id.fw" ]; then cp "$aside/$id.fw" "$firewall"; else rm -f "$firewall"; fi || exit 1
@@ -163,6 +184,10 @@ def native_commands(backup: ChosenBackup, vmid: int, storage: str) -> tuple[tupl
                     layout += [f"--{disk.key}", ",".join((new, *_mount_options(values[disk.key])))]
                 else:
                     settings += [f"--{disk.key}", values[disk.key]]
+            if len(volumes) < len(backup.disks) and "protection" in values:
+                # Protection would block the bind mounts from being added.
+                layout += ["--protection", "0"]
+                settings += ["--protection", values["protection"]]
         restore = ("pct", "restore", str(vmid), backup.volid, *layout, *unique)
     return restore, (PROGRAMS[backup.type], "set", str(vmid), *settings) if settings else ()
 
@@ -204,10 +229,12 @@ class GuestCommands:
 
     def put_back(self) -> Iterator[Command]:
         """Yield the commands that revert :meth:`set_aside`. The configuration returns only if all volumes have."""
+        node, old = self.guest.node, self._old_config
+        note = "set aside the configuration of a failed restore, if any"
+        yield self._script(node, _CLEAR, (self._new_config,), note, may_refuse=True)
         yield from self._rename(back=True)
-        if self.guest.old:
-            note = f"mv {ASIDE}/{self.key}/{self.guest.vmid}.conf {self._old_config}"
-            yield self._script(self.guest.node, _MOVE_CONFIG_BACK, (self._old_config,), note, may_refuse=True)
+        note = f"mv {ASIDE}/{self.key}/{self.guest.vmid}.conf {old}" if old else "put back the firewall rules, if any"
+        yield self._script(node, _FINISH_UNDO, (old,), note, may_refuse=False)
 
     def restore(self) -> Command:
         """Return the command that runs the native restore. If it moves the old configuration, a failure returns it."""
@@ -216,15 +243,18 @@ class GuestCommands:
         old = "" if guest.has_aside_step else self._old_config
         generated = [disk for disk in self.backup.disks if disk.content is DiskContent.CLOUD_INIT]
         cloud_init = target_storage(generated[0], storage) if generated and guest.vmid == guest.original else ""
-        config = f"/etc/pve/local/{CONFIG_DIRECTORIES[guest.type]}/{guest.vmid}.conf"
         shown = (
             f"mv {old} {ASIDE}/{self.key}/" if old else "",
             f"free the old cloud-init volume on {cloud_init}, if any" if cloud_init else "",
             shlex.join(restore),
             shlex.join(settings),
         )
-        arguments = (config, old, cloud_init, shlex.join(settings), *restore)
+        arguments = (self._new_config, old, cloud_init, shlex.join(settings), *restore)
         return self._queued(_RESTORE, arguments, "; ".join(filter(None, shown)))
+
+    @property
+    def _new_config(self) -> str:
+        return f"/etc/pve/local/{CONFIG_DIRECTORIES[self.guest.type]}/{self.guest.vmid}.conf"
 
     @property
     def _old_config(self) -> str:

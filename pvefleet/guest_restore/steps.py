@@ -105,7 +105,7 @@ class _GuestSteps:
         guest = self.guest
         if guest.is_restored:
             return
-        put_back = self._put_back() if guest.old or guest.volumes else None
+        put_back = self._put_back()
         if self.commands.backup.is_file and (guest.needs_hold or guest.has_aside_step):
             yield self._verify()
         if guest.needs_hold:
@@ -226,16 +226,17 @@ class _GuestSteps:
 
     def _put_back(self) -> Step:
         guest = self.guest
+        owner = guest.old.node if guest.old else ""
         step = Step(
             id=f"undo-aside/{guest.vmid}",
-            title=f"put back the original of {guest.label}",
+            title=f"put back the previous state of {guest.label}",
             reads=Reads({ZFS} if guest.volumes else ()),
-            gate=(self._writable(), self._idle(), self._owned_by("")),
+            gate=(self._writable(), self._idle(), self._owned_by("", guest.node, owner)),
             gate_timeout=_GATE_TIMEOUT,
             act=tuple(self.commands.put_back()),
             done=(
-                self._idle(),
-                self._owned_by(guest.old.node if guest.old else ""),
+                partial(checks.has_receipt, node=guest.node, receipts=self._receipts("returned")),
+                self._owned_by(owner),
                 partial(checks.volumes_are_renamed, volumes=guest.volumes, back=True),
             ),
             timeout=_STEP_TIMEOUT,

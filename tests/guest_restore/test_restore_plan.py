@@ -25,7 +25,7 @@ from pvefleet.guest_restore.procedure import RestoreGuests
 from pvefleet.guest_restore.scripts import native_commands
 from tests.support.failover_stage import proof
 from tests.support.fixes import objection
-from tests.support.restore_stage import HOUR, RestoreWorld, damaged_world, vm_config
+from tests.support.restore_stage import HOUR, KEY, RestoreWorld, damaged_world, vm_config
 from tests.support.world import NOW
 
 GIB = 2**30
@@ -61,6 +61,16 @@ def other_guest(world: RestoreWorld) -> None:
     world.backup(101, "name: vm101\n" + vm_config(101, "smbios1: uuid=2222\n"), age=60)
 
 
+def deleted_with_foreign_backup(world: RestoreWorld) -> None:
+    del world.shared.confs["pve02", "qemu", 101], world["pve02"].vms[101]
+    world.backup(101, "name: foreign\n" + vm_config(101), age=60)
+
+
+def thin_storage_in_use(world: RestoreWorld) -> None:
+    free_space(world, 2 * GIB)
+    world.vm(110, "pve02", "scsi0: local-lvm:vm-110-disk-0,size=4G\n", status="running")
+
+
 def unlisted_storage(world: RestoreWorld) -> None:
     world["pve01"].overrides["restore-points"] = (0, "storage usb dir 0\nerror not mounted\n", "")
 
@@ -90,6 +100,9 @@ BAD_INPUTS: dict[str, tuple[str, Callable[[RestoreWorld], object], dict[str, Any
     "other guest": ("GRS-W-0010", other_guest, {}),
     "other type": ("GRS-W-0010", lambda w: w.backup(101, "rootfs: local-zfs:subvol-101-disk-0,size=1G\n", age=60), {}),
     "full storage": ("GRS-W-0011", lambda world: free_space(world, 3 * GIB), {}),
+    "thin storage in use": ("GRS-W-0015", thin_storage_in_use, {"storage": "local-lvm", "to": "pve02"}),
+    "copy of another guest": ("GRS-W-0010", other_guest, {"as_id": 900}),
+    "deleted, and another cluster": ("GRS-W-0010", deleted_with_foreign_backup, {}),
     "unlisted storage": ("GRS-W-0012", unlisted_storage, {}),
     "unreachable member": ("GRS-W-0013", unreachable_member, {}),
 }
@@ -188,6 +201,30 @@ def test_the_plan_shows_a_newer_replica_and_the_disks_that_the_backup_lacks() ->
     assert renamed == {("pve01", "disk-0"), ("pve02", "disk-0"), ("pve02", "disk-1")}
 
 
+def test_a_disk_that_was_added_after_the_backup_is_named_as_the_only_copy() -> None:
+    world = damaged_world()
+    world.vm(101, "pve02", vm_config(101, "scsi1: local-zfs:vm-101-disk-1,size=4G\n"))
+    world.pools.volume("pve02", "vm-101-disk-1")
+
+    planned = plan(world, "101")
+
+    assert "does not have scsi1" in rows(planned)[101].why
+    warning = f"do not destroy rpool/data/old-{KEY}-vm-101-disk-1 on pve02"
+    assert any(note.startswith(warning) for note in planned.procedure.follow_up_notes(planned.premise))
+
+
+def test_the_plan_warns_that_the_backup_job_of_a_pool_is_disabled() -> None:
+    world = damaged_world()
+    world.user_cfg = "pool:shop::101,110::\n"
+    for node in world.nodes.values():
+        node.overrides["backup-jobs"] = (0, "job nightly\npool shop\njob all\nall 1\n", "")
+
+    report = plan(world, "100,101").report
+
+    assert [(finding.code, finding.subject) for finding in report.findings] == [("GRS-W-0016", "nightly")]
+    assert report.refusals == ()
+
+
 def test_a_volume_that_another_guest_uses_keeps_its_name() -> None:
     world = damaged_world()
     world.pools.volume("pve02", "vm-101-disk-1")
@@ -223,7 +260,7 @@ def test_thin_storage_needs_only_the_size_of_the_backup() -> None:
     world = damaged_world()
     free_space(world, 2 * GIB)
 
-    assert "exceeds the free space" in rows(plan(world, "101", storage="local-lvm"))[101].why
+    assert "exceed the free space" in rows(plan(world, "101", storage="local-lvm"))[101].why
 
 
 def test_a_copy_gets_new_mac_addresses_and_is_started_only_on_request() -> None:
@@ -241,14 +278,15 @@ def test_container_volumes_return_to_their_own_storages() -> None:
     world = RestoreWorld()
     root, bind = "rootfs: local-zfs:subvol-200-disk-0,size=512M\n", "mp1: /srv,mp=/srv\n"
     one = world.backup(200, root + bind)
-    two = world.backup(201, root + "mp0: local-lvm:vm-201-disk-0,mp=/data,backup=1,size=20G\n" + bind)
+    two = world.backup(201, root + "mp0: local-lvm:vm-201-disk-0,mp=/data,backup=1,size=20G\nprotection: 1\n" + bind)
+    layout = ("--rootfs", "local-zfs:0.5", "--mp0", "local-lvm:20,mp=/data,backup=1")
     first, second = world.restore("200,201").choice.backups
 
     assert native_commands(first, 200, "") == (("pct", "restore", "200", one, "--storage", "local-zfs"), ())
     assert native_commands(second, 201, "nas") == (("pct", "restore", "201", two, "--storage", "nas"), ())
     assert native_commands(second, 201, "") == (
-        ("pct", "restore", "201", two, "--rootfs", "local-zfs:0.5", "--mp0", "local-lvm:20,mp=/data,backup=1"),
-        ("pct", "set", "201", "--mp1", "/srv,mp=/srv"),
+        ("pct", "restore", "201", two, *layout, "--protection", "0"),
+        ("pct", "set", "201", "--mp1", "/srv,mp=/srv", "--protection", "1"),
     )
 
 

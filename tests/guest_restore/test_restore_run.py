@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from pvefleet.cluster.run import RunReport, RunState
-from pvefleet.engine import planning, runs
+from pvefleet.engine import journal_copies, planning, runs
 from pvefleet.guest_restore.options import Start
 from pvefleet.guest_restore.procedure import RestoreGuests
 from pvefleet.guests import hold_program
@@ -155,10 +155,32 @@ def test_a_guest_whose_start_fails_stays_held(tmp_path: Path) -> None:
     report = restore(stage)
 
     assert (report.state, sorted(stage.runs)) == (RunState.PARTLY, [101, 102])
-    assert any("stay disabled for guest 100 " in line for line in report.next)
+    assert any("stay disabled for guest 100," in line for line in report.next)
+
+
+@pytest.mark.parametrize("vmid", [100, 101], ids=["with volumes", "without volumes"])
+def test_undo_returns_the_original_after_a_restore_was_killed_on_the_node(tmp_path: Path, vmid: int) -> None:
+    stage = staged(tmp_path)
+    configs, _, resources, *_ = state(stage)
+    native = stage.root / "shims" / "qmrestore"
+    native.write_text(native.read_text().replace('sed "', 'kill -9 $PPID; exit; sed "'))
+    assert restore(stage, str(vmid)).state is RunState.PARTLY
+    assert "memory: 128\n" in stage.cluster.shared.confs.values()
+    site = stage.process("two").site()
+    (known,) = journal_copies.read_runs(site).runs
+
+    report = runs.undo(known, runs.procedure_of(known.header, RestoreGuests), site, 2, list(site.nodes.values()))
+
+    assert (report.state, stage.cluster.shared.confs, stage.cluster.ha.resources) == (
+        RunState.UNDONE,
+        configs,
+        resources,
+    )
+    assert stage.data("pve01")["vm-100-disk-0"] == "vm-100-disk-0 of pve01"
 
 
 @pytest.mark.sweep
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize("undo", [False, True], ids=["resume", "undo"])
 def test_a_run_that_is_killed_anywhere_is_resumed_or_undone(tmp_path: Path, undo: bool) -> None:
     calm = staged(tmp_path / "calm")
@@ -180,6 +202,7 @@ def test_a_run_that_is_killed_anywhere_is_resumed_or_undone(tmp_path: Path, undo
 
 
 @pytest.mark.sweep
+@pytest.mark.timeout(1800)
 def test_scripts_that_are_cut_short_lose_no_data_and_a_new_run_succeeds(tmp_path: Path) -> None:
     calm = staged(tmp_path / "calm")
     count = cut_short(calm, "pve01")

@@ -101,7 +101,7 @@ class RestoreWorld(DrainWorld):
             point: Seen("pvesm", parse_archive_config(point.type, text))
             if (text := self.archives[point.volid])
             else Seen("pvesm", problem=Problem(ProblemKind.FAILED, "unsupported format"))
-            for point in choice.newest_points(facts, vmids, parsed).values()
+            for point in choice.points_to_read(facts, vmids, parsed)
         }
         down = tuple(node.name for node in self.nodes.values() if node.corosync != "running")
         return RestoreGuests(parsed, choice.choose_backups(facts, parsed, vmids, configs), KEY, down)
@@ -137,7 +137,7 @@ class RestoreStage(DrainStage):
             (self.root / "archives" / volid.rpartition("/")[2]).write_text(text or "")
         for node in self.world.nodes:
             (pool := self.root / "nodes" / node / "zfs").mkdir(parents=True)
-            for dataset, volume in self.cluster.pools.volumes.get(node, {}).items():
+            for dataset, volume in self.cluster.pools.volumes.setdefault(node, {}).items():
                 name = dataset.rpartition("/")[2]
                 (pool / name).write_text(f"{name} of {node}\n")
                 self._volumes[f"{name} of {node}"] = volume
