@@ -138,7 +138,7 @@ SCENARIOS = (
     released("guest.failover", 101),
     released("guest.migrate", 101),
     released("guest.reboot", 100),
-    released("guest.restore", 100),
+    released("guest.restore", 101),
     released("guest.resume", 100),
     released("guest.shutdown", 102),
     released("guest.start", 102),

@@ -158,7 +158,7 @@ _TABLE = (
     Change(StopGuests("100,102"), power_stage.guests, "stop/"),
     Change(RebootGuests("100,102"), power_stage.guests, "reboot/"),
     Change(ResumeGuests("100"), power_stage.paused_vm, "resume/"),
-    Change(restore_stage.damaged_world().restore("100"), restore_stage.staged, "aside/"),
+    Change(restore_stage.damaged_world().restore("100,101"), restore_stage.staged, "aside/"),
     Change(Salvage("pve02"), returned, "aside/"),
     Change(Drain("pve02"), inhabited, "move/"),
     Change(Undrain("pve02", ((110, "pve01"),)), inhabited, "move/"),
