@@ -42,6 +42,7 @@ class TrialPlan:
         identity: what distinguishes the guest in the backup from other guests with the same VMID.
         disks: the configuration keys of the disks in the backup.
         memory: the bytes of free memory without which the test guest is not started.
+        network_devices: the configuration keys of the network devices in the backup.
     """
 
     token: str
@@ -56,6 +57,7 @@ class TrialPlan:
     disks: tuple[str, ...]
     memory: int
     agent_timeout: int
+    network_devices: tuple[str, ...] = ()
 
     @property
     def label(self) -> str:
@@ -78,6 +80,9 @@ class TrialPlan:
             restore, name = ["qm", "create", str(self.test_id), "--archive", self.archive], "--name"
         else:
             restore, name = ["pct", "restore", str(self.test_id), self.archive], "--hostname"
+            # A failed restore deletes the IPAM entries of the container's MAC addresses, which are the original's.
+            for key in self.network_devices:
+                restore += (f"--{key}", f"name=eth{key.removeprefix('net')}")
         return (
             *(*restore, "--storage", self.storage, "--onboot", "0", "--protection", "0", "--lock", CREATE_LOCK),
             *(name, f"{TAG}-{self.vmid}", "--tags", TAG, "--description", self.marker),

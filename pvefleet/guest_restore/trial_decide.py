@@ -94,6 +94,7 @@ def decide_tests(facts: ClusterFacts, request: TrialRequest, accepted: Collectio
             disks=tuple(disk.key for disk in backup.config.included),
             memory=needs.memory + _memory_reserve(facts, node),
             agent_timeout=request.agent_timeout,
+            network_devices=tuple(key for key, _ in backup.options if key.startswith("net")),
         )
         decision.tests.append(plan)
     if templates:

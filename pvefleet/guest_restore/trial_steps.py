@@ -30,7 +30,7 @@ from pvefleet.facts.restore_tests import (
 )
 from pvefleet.guest_power.checks import can_start_guests
 from pvefleet.guest_restore import trial_config, trial_host_program, trial_program
-from pvefleet.guest_restore.checks import is_owned_by
+from pvefleet.guest_restore.checks import is_online, is_owned_by
 from pvefleet.guest_restore.trial_config import TrialPlan
 from pvefleet.guest_restore.trial_host_program import TrialState
 from pvefleet.guest_restore.trial_program import COMMAND_SECONDS, LOCK, RESTORE_SECONDS
@@ -176,6 +176,8 @@ def _records(facts: ClusterFacts, plan: TrialPlan) -> TrialRecords | None:
 
 
 def _was_read(facts: ClusterFacts, plan: TrialPlan) -> Verdict:
+    if not (online := is_online(facts, node=plan.node)).met:
+        return replace(online, why=f"{online.why}; when it returns, its timer removes any test guest")
     seen = next((node.get(ACTIVE_RESTORE_TEST) for node in facts.nodes if node.name == plan.node), None)
     if seen is None or seen.problem is not None:
         return unmet(f"the state of the restore test on {plan.node} could not be read")
@@ -251,8 +253,10 @@ def has_passed(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
     result, cleaned_up = result_of(facts, plan), is_cleaned_up(facts, plan=plan)
     if cleaned_up.met and result is not None and result.outcome is TrialOutcome.PASSED and not result.leftover:
         return MET
-    if not _was_read(facts, plan).met or _records(facts, plan) is None:
-        return unmet(f"the state of the restore test on {plan.node} could not be read")
+    if not (read := _was_read(facts, plan)).met:
+        return read
+    if _records(facts, plan) is None:
+        return unmet(f"the results of restore tests could not be read on {plan.node}")
     test = _own_test(facts, plan)
     if not is_not_running(facts, node=plan.node, task=TASK).met:
         return unmet(test.progress if test and test.progress else f"the test is running on {plan.node}")

@@ -35,7 +35,8 @@ from tests.support.restore_point_world import with_restore_point
 from tests.support.restore_stage import RestoreWorld, vm_config
 from tests.support.stage import Killed, Process
 from tests.support.takeover import take_up
-from tests.support.trial_stage import TOKEN, backed_up_world, record, result, staged, trial_of
+from tests.support.trial_stage import TEST_SECONDS, TOKEN, backed_up_world, record, result, staged, trial_of
+from tests.support.world import NOW
 
 GIB = 2**30
 
@@ -138,6 +139,13 @@ def test_the_plan_names_a_backup_job_that_would_include_the_test_guest() -> None
     assert impact[-1].startswith("backup job nightly selects all guests")
 
 
+def test_a_container_is_restored_without_the_mac_addresses_of_the_original() -> None:
+    world = backed_up_world()
+    world.backup(300, "net2: name=eth0,bridge=vnet,hwaddr=BC:24:11:00:00:01\nrootfs: local-zfs:subvol-300-disk-0\n")
+
+    assert "--net2 name=eth2 " in " ".join(plan(world, "300").premise.tests[0].restore_argv)
+
+
 def test_a_template_is_skipped() -> None:
     world = backed_up_world()
     world.backup(100, "name: vm100\n" + vm_config(100, "template: 1\n"), age=60)
@@ -164,6 +172,16 @@ def test_a_failed_test_closes_the_run_and_does_not_stop_the_next_test(tmp_path: 
     assert (report.state, report.exit_code, stage.tested) == (RunState.PARTLY, 21, [100, 101])
     assert [step.why for step in report.steps if step.phase == "stuck"] == ["the guest agent did not answer"]
     assert "VM 101: test passed; restored and started in 42 s" in report.notes[-1]
+
+
+def test_the_run_ends_and_releases_the_cluster_if_the_node_dies_during_a_test(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    stage.later(TEST_SECONDS / 2, lambda: stage.world.kill("pve01"))
+
+    report = run(stage.process("one"), "100")
+
+    assert (report.state, stage.now < NOW + 600) == (RunState.PARTLY, True)
+    assert report.steps[-1].why == "pve01 has left the cluster; when it returns, its timer removes any test guest"
 
 
 def test_a_guest_without_a_backup_fails_the_run_but_the_others_are_tested(tmp_path: Path) -> None:
