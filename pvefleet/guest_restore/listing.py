@@ -30,6 +30,7 @@ from pvefleet.guests.selector import Candidate, Selection, Selector, SelectorErr
 _GUEST_NAME = re.compile(r"[A-Za-z][A-Za-z0-9.-]*")
 """Notes of this form are taken for the guest's name, which backup jobs write there by default."""
 _SHORT_FINGERPRINT = 23
+_REACH_NODE = "Backups on the local storages of {node} need that node. Check the nodes: `pvefleet cluster.nodes`"
 _SET_PASSWORD = "Set the password again on {node}, where the command asks for it: `pvesm set {storage} --password`"
 
 
@@ -69,7 +70,7 @@ def backup_list(
     findings = (
         *reading_findings(facts, membership(facts)),
         *uncertain_match_findings(facts, selection),
-        *(_gap_finding(gap) for gap in found.gaps if facts.responding_nodes),
+        *(_gap_finding(facts, gap) for gap in found.gaps if facts.responding_nodes),
         *_key_findings([point for points in shown for point in points]),
         *_corrupt_findings([points[0] for points in shown if points]),
         *_omission_findings(facts, found, selection),
@@ -131,8 +132,9 @@ def _listed_backup(point: RestorePoint, now: int) -> ListedBackup:
     )
 
 
-def _gap_finding(gap: ListingGap) -> Finding:
-    fix = _SET_PASSWORD if gap.lacks_password else ""
+def _gap_finding(facts: ClusterFacts, gap: ListingGap) -> Finding:
+    is_reachable = any(node.name == gap.node for node in facts.responding_nodes)
+    fix = _SET_PASSWORD if gap.lacks_password else "" if is_reachable else _REACH_NODE
     return BACKUPS_UNLISTED.finding(gap.storage or gap.node, gap.reason, fix=fix, node=gap.node, storage=gap.storage)
 
 

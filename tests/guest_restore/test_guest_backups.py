@@ -112,7 +112,8 @@ def test_a_dead_node_may_have_further_backups(world: RestorePointWorld) -> None:
     report = listed(world)
 
     assert not report.complete
-    assert ("BKP-W-0020", "pve03") in {(finding.code, finding.subject) for finding in report.findings}
+    (finding,) = (finding for finding in report.findings if finding.code == "BKP-W-0020")
+    assert (finding.subject, finding.commands) == ("pve03", ("fab cluster.nodes",))
 
 
 @pytest.mark.parametrize(
