@@ -313,7 +313,8 @@ def backup(c, to="", with_secrets=False, passphrase_file="", keep=""):
     certificates or membership; --keep does not count or remove those.
     Each downloaded file is verified. With --with-secrets, any one of them is
     enough for node.restore to rebuild every node. Guest disks are not included.
-    Exit codes: 0 done, 3 refused, 11 no node reachable, 20 failed on some nodes.
+    Exit codes: 0 done, 3 refused, 4 done with warnings, 11 no node reachable, 20
+    failed on some nodes.
 
       pvefleet cluster.backup --to ~/pve-backups --with-secrets
       pvefleet cluster.backup --to ~/pve-backups --passphrase-file ~/.pve-pass --keep 30

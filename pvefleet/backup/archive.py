@@ -23,6 +23,7 @@ _FORMAT = 1
 _IDENTITY = ("etc/corosync/authkey", "etc/pve/pve-root-ca.pem")
 _NAME = re.compile(r"\d{8}-\d{6}[\w-]*")
 _NODE = re.compile(r"\w[\w-]*")
+_SETTING = re.compile(r"etc/pve/(?!ha/manager_status|ha/crm_commands|nodes/[^/]+/lrm_status|priv/lock/|.*\.tmp\.\d+$)")
 
 Entries = Mapping[str, BackupFile | str]
 """The regular files and the targets of the symbolic links in a backup, by path."""
@@ -130,6 +131,7 @@ def _verify_node(entries: Entries, prefix: str, source: str) -> tuple[dict[str, 
         tuple(missing),
         dict(manifest.get("unread", {})),
         "unread" in manifest,
+        _digest(repr(sorted(item for item in manifest["files"].items() if _SETTING.match(item[0]))).encode()),
     )
 
 

@@ -14,7 +14,7 @@ from typing import Any
 from pvefleet.app.change import new_run_id
 from pvefleet.backup import store_command
 from pvefleet.backup.archive import DamagedBackup, peer_members, read_archive, with_peers
-from pvefleet.backup.contents import PVE, SECRET_FILES, Backup, describe_secrets
+from pvefleet.backup.contents import PEERS, PVE, SECRET_FILES, Backup, describe_secrets
 from pvefleet.backup.encryption import DECRYPT
 from pvefleet.backup.open_command import are_same_cluster, passphrase_source
 from pvefleet.backup.report import BackupReport, BackupRow
@@ -22,6 +22,7 @@ from pvefleet.backup.retention import Download
 from pvefleet.backup.secret_settings import secret_settings
 from pvefleet.core.errors import ExitCode, OutcomeUnknown, UsageError
 from pvefleet.core.node import CommandResult, Node, Outcome
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine.backup_on_node import FOLDER, REQUESTED
 from pvefleet.engine.backups import backup_program
 from pvefleet.facts.backup_keys import EXPORTED_KEYS
@@ -74,7 +75,7 @@ def backup(fleet: Fleet, *, to: str, with_secrets: bool, passphrase_file: str = 
         return replace(
             report, exit_code=ExitCode.STOPPED_MIDWAY if any(row.path for row in rows) else ExitCode.NO_NODE_READ
         )
-    return report
+    return replace(report, exit_code=ExitCode.WARNING) if any(row.warnings for row in report.nodes) else report
 
 
 def _parse_keep(keep: str) -> int:
@@ -99,7 +100,11 @@ def _backup_creator(name: str, count: int) -> Callable[[Node], BackupRow]:
             summary["bytes"],
             summary["database_version"],
             fingerprint=summary["fingerprint"],
-            warnings=tuple(f"{path} was not saved: {why}" for path, why in summary["unread"].items()),
+            warnings=(
+                *(f"{problem}; check it: {PROGRAM} node.check-db {node.name}" for problem in summary["problems"]),
+                *(f"{path} was not saved: {why}" for path, why in summary["unread"].items()),
+            ),
+            complete=summary["complete"],
             removed=tuple(summary["removed"]),
         )
 
@@ -136,17 +141,19 @@ def _download(fleet: Fleet, report: BackupReport, directory: Path, passphrase: b
             missing_secrets=describe_secrets(written.missing_secrets_of(written.node)),
             peers=peers,
         )
-    for node, warning in _record_exported_keys(fleet, nodes, stored).items():
+    keys, notes = _key_records(stored), []
+    if keys and (fleet.here or fleet.origin_node) and not store_command.is_on_network_share(directory):
+        keys, notes = [], ["The encryption keys of the backup storages are still only on this cluster's disks."]
+    for node, warning in _record_exported_keys(fleet, nodes, keys).items():
         rows[node] = replace(rows[node], warnings=(*rows[node].warnings, warning))
     report = replace(report, nodes=tuple(rows.values()))
-    if any(row.error for row in report.nodes):
-        return replace(
-            report, notes=("No older download was removed, because this one is incomplete.",) if count else ()
-        )
+    if any(row.error or not row.complete for row in report.nodes):
+        notes += ["No older download was removed, because this one is incomplete."] if count else []
+        return replace(report, notes=tuple(notes))
     download = Download(report.name, bool(passphrase), {row.node: row.fingerprint for row in report.nodes}, digests)
     store_command.write_index(directory, download)
-    removed, notes = store_command.remove_expired(directory.parent, download, count) if count else ([], [])
-    return replace(report, removed=tuple(removed), notes=tuple(notes))
+    removed, failures = store_command.remove_expired(directory.parent, download, count) if count else ([], [])
+    return replace(report, removed=tuple(removed), notes=(*notes, *failures))
 
 
 def _backup_fetcher(name: str, with_secrets: bool) -> Callable[[Node], _Fetched]:
@@ -171,21 +178,25 @@ def _backup_fetcher(name: str, with_secrets: bool) -> Callable[[Node], _Fetched]
 
 
 def _secret_settings(written: Backup) -> tuple[str, ...]:
-    files = {PVE + path: data for path, data in written.pve_files.items()}
-    return secret_settings(files | {path: file.data for path, file in written.hosts[written.node].files.items()})
+    found = secret_settings({PVE + path: data for path, data in written.pve_files.items()})
+    for name, host in written.hosts.items():
+        lines = secret_settings({path: file.data for path, file in host.files.items()})
+        found += lines if name == written.node else tuple(f"{PEERS}{name}/{line}" for line in lines)
+    return tuple(sorted(found))
 
 
-def _record_exported_keys(fleet: Fleet, nodes: Sequence[Node], stored: Sequence[Backup]) -> Mapping[str, str]:
-    """Record on *nodes* which encryption keys the *stored* files contain. Return a warning for each node that fails."""
-    lines = {
-        f"{hashlib.sha256(data).hexdigest()} {match[1]}"
-        for written in stored
-        for path, data in written.pve_files.items()
-        if (match := _KEY_FILE.fullmatch(path))
-    }
+def _key_records(stored: Sequence[Backup]) -> list[str]:
+    """Return the line for :data:`EXPORTED_KEYS` of each encryption key in the *stored* files."""
+    files = (file for written in stored for file in written.pve_files.items())
+    keys = ((match[1], data) for path, data in files if (match := _KEY_FILE.fullmatch(path)))
+    return sorted({f"{hashlib.sha256(data).hexdigest()} {storage}" for storage, data in keys})
+
+
+def _record_exported_keys(fleet: Fleet, nodes: Sequence[Node], lines: Sequence[str]) -> Mapping[str, str]:
+    """Add *lines* to the record of exported keys on *nodes*. Return a warning for each node on which that fails."""
     if not lines:
         return {}
-    argv = ("/bin/sh", "-c", _ADD_LINES, "pvefleet-record", EXPORTED_KEYS, *sorted(lines))
+    argv = ("/bin/sh", "-c", _ADD_LINES, "pvefleet-record", EXPORTED_KEYS, *lines)
     outcomes = fleet.fan_out(lambda node: node.run(argv, timeout=_SECONDS), nodes=nodes, seconds=_SECONDS)
     return {
         outcome.node: "cannot record the export of the encryption keys: "

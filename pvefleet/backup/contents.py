@@ -23,6 +23,8 @@ SECRET_FILES = (
     "etc/corosync/qnetd",
     "etc/ssh/ssh_host_*_key",
     "etc/iscsi/iscsid.conf",
+    "etc/systemd/network/*.netdev",
+    "usr/local/lib/systemd/network/*.netdev",
 )
 """Files that are downloaded only with ``--with-secrets``. The database contains everything in /etc/pve."""
 DATABASE = "config.db"
@@ -104,6 +106,7 @@ class HostFiles:
         missing_secrets: the files that the node had, but that the download omitted.
         unread: why a file or a part of the layout could not be saved, by path.
         has_host_settings: false for an older backup, which has only the corosync and network configuration.
+        settings_digest: identifies the content of /etc/pve on this node, without the status files of HA.
     """
 
     node: str
@@ -115,6 +118,7 @@ class HostFiles:
     missing_secrets: tuple[str, ...]
     unread: Mapping[str, str]
     has_host_settings: bool
+    settings_digest: str = ""
 
     @property
     def nics(self) -> tuple[Nic, ...] | None:
@@ -173,8 +177,16 @@ class Backup:
 
     @property
     def nodes_with_newer_database(self) -> tuple[str, ...]:
-        """The nodes whose own file of the same run has a later version of /etc/pve."""
-        return tuple(name for name, host in self.hosts.items() if host.database_version > self.database_version)
+        """The nodes whose own file of the same run has later changes to /etc/pve.
+
+        The version alone does not tell, because HA writes its status every few seconds.
+        """
+        own = self.hosts[self.node].settings_digest if self.node in self.hosts else ""
+        return tuple(
+            name
+            for name, host in self.hosts.items()
+            if host.database_version > self.database_version and not (own and own == host.settings_digest)
+        )
 
     def missing_secrets_of(self, node: str) -> tuple[str, ...]:
         """Return the paths of all secrets that a restore of *node* lacks."""

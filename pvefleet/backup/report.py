@@ -24,7 +24,8 @@ class BackupRow:
         secrets: the settings in the fetched, unencrypted file that may contain secrets, as ``PATH: KEY, KEY``.
         missing_secrets: the kinds of secret that the fetched file omits, and that a restore needs.
         peers: the other nodes whose host files are in the fetched file.
-        warnings: the parts that could not be saved or recorded, each with the reason. The backup is still usable.
+        warnings: the parts that could not be saved or recorded, each with the reason.
+        complete: false if the database is suspect or a host file is missing. Such a backup replaces no older one.
         removed: the older backups that were deleted from the node.
     """
 
@@ -40,6 +41,7 @@ class BackupRow:
     missing_secrets: tuple[str, ...] = ()
     peers: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
+    complete: bool = False
     removed: tuple[str, ...] = ()
 
 
@@ -52,9 +54,9 @@ class BackupReport:
         name: the backup's name, which is the same on every node.
         nodes: one row per node.
         encrypted: the command that decrypts the downloaded files; empty if they are not encrypted.
-        exit_code: 0 on success, 11 if no node has a backup, 20 if some nodes failed.
+        exit_code: 0 on success, 4 if a node has warnings, 11 if no node has a backup, 20 if some nodes failed.
         removed: the older downloads that ``--keep`` deleted.
-        notes: why ``--keep`` did not delete older downloads.
+        notes: why ``--keep`` did not delete older downloads, or why the encryption keys do not count as exported.
     """
 
     cluster: str

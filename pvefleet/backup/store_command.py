@@ -14,6 +14,21 @@ from pvefleet.backup.open_command import open_backup
 from pvefleet.backup.retention import INDEX, Download, expired_downloads, read_index
 from pvefleet.core.errors import UsageError
 
+_NETWORK_FILE_SYSTEMS = ("nfs", "nfs4", "cifs", "smb3", "fuse.sshfs", "fuse.rclone")
+
+
+def is_on_network_share(directory: Path) -> bool:
+    """Check that *directory*, on a node, is stored on another host. CephFS usually runs on the cluster itself."""
+    try:
+        device = directory.stat().st_dev
+        mounts = Path("/proc/self/mountinfo").read_text(encoding="utf-8", errors="replace").splitlines()
+    except OSError:
+        return False
+    number = f"{os.major(device)}:{os.minor(device)}"
+    return any(
+        line.split()[2] == number and line.partition(" - ")[2].split()[0] in _NETWORK_FILE_SYSTEMS for line in mounts
+    )
+
 
 def create_directory(directory: Path) -> None:
     """Create the directory of a download."""

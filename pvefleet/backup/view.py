@@ -5,6 +5,7 @@ from __future__ import annotations
 from rich.console import Console
 from rich.text import Text
 
+from pvefleet.backup.contents import PEERS
 from pvefleet.backup.report import BackupReport, BackupRow
 from pvefleet.core.formatting import count
 from pvefleet.views.rows import Cell, Column, print_rows
@@ -37,7 +38,7 @@ def print_backup(report: BackupReport, console: Console) -> None:
         console.print(Text(f"Removed {count(len(report.removed), 'older download')}."))
     for note in report.notes:
         console.print(Text(note, "warn"), soft_wrap=True)
-    if secrets := sorted({line for row in report.nodes for line in row.secrets}):
+    if secrets := sorted({line for row in report.nodes for line in row.secrets if not line.startswith(PEERS)}):
         console.print()
         console.print(Text("The fetched backups are not encrypted, and these settings may contain secrets:", "warn"))
         for line in secrets[:_MAX_LISTED]:
@@ -53,7 +54,7 @@ def _print_what_a_restore_needs(report: BackupReport, console: Console) -> None:
         console.print()
         console.print(Text(f"These files cannot rebuild a lost cluster. They lack {', '.join(missing)}.", "warn"))
         console.print(Text("For a complete backup, add --with-secrets."))
-    elif len(fetched) > 1 and all(len(row.peers) == len(fetched) - 1 for row in fetched):
+    elif len(fetched) > 1 and all(row.complete and len(row.peers) == len(fetched) - 1 for row in fetched):
         nodes = ", ".join(row.node for row in fetched)
         console.print(Text(f"Each file can restore {nodes}. Keep one, and the passphrase, outside the cluster."))
 

@@ -19,6 +19,7 @@ import shutil
 import sqlite3
 import subprocess
 import time
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
@@ -96,16 +97,22 @@ The removal did not change guests, HA, replication, storages or jobs. If you edi
 the previous versions: diff -r etc/pve /etc/pve
 
 Restore the network configuration of this node:
-  cp -a etc/network/. /etc/network/ && ifreload -a
+  cp -rb etc/network/interfaces* /etc/network/ && rm -f /etc/network/interfaces.new && ifreload -a
 
 Restore all of /etc/pve only on a standalone node, or while no other node of its cluster is running. When members
-reconnect, they all adopt the database with the highest version, even if it is the wrong one.
+reconnect, they all adopt the database with the highest version, even if it is the wrong one. pvefleet checks this:
+  pvefleet node.repair-db NAME --backup DIRECTORY
+By hand, stop HA first, or its watchdog resets the node. Continue only if each command succeeds.
+  systemctl stop pve-ha-lrm
+  systemctl stop pve-ha-crm
   systemctl stop pve-cluster corosync
+  cp -a /var/lib/pve-cluster /etc/corosync "$(mktemp -d /root/before-restore.XXXXXX)"
   rm -f /var/lib/pve-cluster/config.db-wal /var/lib/pve-cluster/config.db-shm
   install -m 0600 config.db /var/lib/pve-cluster/config.db
   cp -a etc/corosync/. /etc/corosync/
   systemctl start pve-cluster
 While the other nodes are powered off, the node is not quorate. To regain quorum: pvecm expected 1
+When the guests' configurations are correct: systemctl start pve-ha-crm pve-ha-lrm
 """
 
 
@@ -130,7 +137,11 @@ def keep(name: str, reason: str, count: int = 0, *, root: Path = Path("/")) -> d
             raise
         (backups / f"{name}.new").rename(backups / name)
         _sync(backups)
-        expired = _expired(backups, backups / name, count)
+        expired = _expired(backups, backups / name, count) if manifest["complete"] else []
+        # With --keep 1, this becomes the only backup, so all of it must survive a power failure.
+        for path in (backups / name, *(backups / name).rglob("*")) if expired and reason == REQUESTED else ():
+            if not path.is_symlink():
+                _sync(path)
         for old in expired:
             # If this is interrupted, the next backup deletes the remainder.
             shutil.rmtree(old.rename(old.with_name(f"{old.name}.new")))
@@ -202,7 +213,7 @@ def _make(root: Path, target: Path, reason: str, count: int, cleanup: ExitStack)
     for pattern in (*HOST_SETTINGS, *((_LVM_METADATA,) if is_requested else ())):
         _copy_host_files(root, pattern, target, unread)
     (target / "layout").mkdir()
-    for path, process in programs.items():
+    for path, process in ((path, process) for path, process in programs.items() if process):
         output, problem = _program_output(process, deadline)
         if problem:
             unread[path] = f"{commands[path][0]} {problem}"
@@ -218,6 +229,7 @@ def _make(root: Path, target: Path, reason: str, count: int, cleanup: ExitStack)
     paths = [path for path in sorted(target.rglob("*")) if not path.is_symlink() and path.is_file()]
     files = {str(path.relative_to(target)): path for path in paths}
     size = sum(path.stat().st_size for path in files.values())
+    problems = list(_database_problems(target))
     manifest: dict[str, object] = {
         "format": 1,
         "name": target.name.removesuffix(".new"),
@@ -228,12 +240,29 @@ def _make(root: Path, target: Path, reason: str, count: int, cleanup: ExitStack)
         "fingerprint": ":".join(identity.values()),
         "keep": count,
         "unread": unread,
+        "problems": problems,
+        # Only a complete backup replaces older ones. A restore does not need the layout of disks and packages.
+        "complete": not problems and all(path in _LAYOUT or path.startswith(_POOLS) for path in unread),
     }
     sums = {path: _digest(file) for path, file in files.items()}
     (target / "manifest.json").write_text(json.dumps(manifest | {"files": sums}, indent=1) + "\n", encoding="utf-8")
     for name in ("config.db", "manifest.json"):
         _sync(target / name)
     return manifest | {"files": len(files), "bytes": size}
+
+
+def _database_problems(backup: Path) -> Iterator[str]:
+    """Yield the signs that a database is not the cluster's working one, although SQLite accepts it."""
+    with closing(sqlite3.connect(backup / "config.db")) as copy:
+        for (name,) in copy.execute("SELECT name FROM tree GROUP BY parent, name HAVING count(*) > 1 LIMIT 1"):
+            yield f"config.db has two entries named {name}"
+    guests = [file.stem for kind in ("qemu-server", "lxc") for file in backup.glob(f"etc/pve/nodes/*/{kind}/*.conf")]
+    for vmid, number in Counter(filter(str.isdigit, guests)).most_common(1):
+        if number > 1:
+            yield f"config.db has guest {vmid} twice"
+    has_cluster_files = all((backup / "etc/pve" / name).exists() for name in ("corosync.conf", "pve-root-ca.pem"))
+    if (backup / "etc/corosync/corosync.conf").exists() and not has_cluster_files:
+        yield "config.db lacks the cluster's configuration"
 
 
 def _pool_commands(root: Path, unread: dict[str, str]) -> dict[str, tuple[str, ...]]:

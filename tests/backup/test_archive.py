@@ -8,6 +8,7 @@ import io
 import json
 import shutil
 import subprocess
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -38,8 +39,8 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """pve01 and pve02 form a cluster, in which pve02 has the newer database. pve09 belongs to another cluster."""
     directory = tmp_path_factory.mktemp("site")
     install(directory / "pve01")
-    install(directory / "pve02", changes=1)
-    install(directory / "pve09", authkey=b"another key", changes=5)
+    install(directory / "pve02", extra=("user.cfg",))
+    install(directory / "pve09", authkey=b"another key", extra=("user.cfg", "jobs.cfg"))
     (directory / "passphrase").write_bytes(passphrase() + b"\r\n")
     return directory
 
@@ -79,6 +80,15 @@ def test_download_with_secrets_records_the_exported_key_on_each_node(site: Path,
         assert record == f"{hashlib.sha256(PBS_KEY).hexdigest()} pbs\n"
 
 
+def test_download_to_a_nodes_own_disk_is_no_export(site: Path, tmp_path: Path) -> None:
+    fleet = replace(fleet_of(site, "pve09"), origin_node="pve09")
+
+    report = backup(fleet, to=str(tmp_path), with_secrets=True, passphrase_file=str(site / "passphrase"))
+
+    assert "still only on this cluster's disks" in report.notes[0]
+    assert not (site / "pve09/var/lib/pvefleet/exported-keys").exists()
+
+
 def test_download_without_secrets_says_what_a_restore_lacks(plain: BackupReport) -> None:
     file = Path(plain.nodes[0].fetched)
     opened = open_backup(str(file), passphrase)
@@ -86,7 +96,8 @@ def test_download_without_secrets_says_what_a_restore_lacks(plain: BackupReport)
 
     assert SECRET not in gzip.decompress(file.read_bytes())
     assert set(opened.missing_secrets_of("pve02")) == {
-        *("config.db", "etc/corosync/authkey", "etc/pve/priv/storage/pbs.enc", HOST_KEY)
+        *("config.db", "etc/corosync/authkey", "etc/pve/priv/storage/pbs.enc", HOST_KEY),
+        "etc/systemd/network/wg0.netdev",
     }
     assert "the corosync key, the encryption keys of backup storages, SSH host keys" in out.getvalue()
 
@@ -104,6 +115,16 @@ def test_directory_of_a_run_gives_the_newest_database_of_the_nodes_cluster(plain
     with pytest.raises(UsageError, match="is not a backup") as raised:
         open_backup(str(file.parent.parent), passphrase)
     assert str(file.parent) in raised.value.hint
+
+
+def test_a_newer_ha_status_is_not_a_newer_configuration(tmp_path: Path) -> None:
+    install(tmp_path / "pve01")
+    install(tmp_path / "pve02", extra=("ha/manager_status",))
+
+    own, peer = backup(fleet_of(tmp_path, "pve01", "pve02"), to=str(tmp_path / "to"), with_secrets=False).nodes
+
+    assert peer.database_version > own.database_version
+    assert open_backup(own.fetched, passphrase).nodes_with_newer_database == ()
 
 
 def test_offline_reports_read_a_file_with_peers(plain: BackupReport) -> None:

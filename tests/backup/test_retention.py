@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import os
 import shutil
+import sqlite3
+from contextlib import closing
 from dataclasses import replace
 from itertools import count
 from pathlib import Path
@@ -12,7 +14,7 @@ import pytest
 
 from pvefleet.backup.command import backup
 from pvefleet.backup.retention import Download, expired_downloads, read_index
-from pvefleet.core.errors import UsageError
+from pvefleet.core.errors import ExitCode, UsageError
 from pvefleet.engine import backup_on_node
 from pvefleet.engine.journal import CLOSED_PATTERN
 from tests.support.config_backups import fleet_of, install
@@ -134,6 +136,33 @@ def test_keep_removes_downloads_only_after_a_complete_one(tmp_path: Path, monkey
 
     assert download("1", "pve01", "pve02") == [*NAMES[:3], "before-upgrade"]
     assert download("2", "pve01") == [*NAMES[1:4], "before-upgrade"]
+
+
+@pytest.mark.parametrize(
+    ("damage", "warning"),
+    [
+        ("UPDATE tree SET name = 'priv' WHERE name = 'ha'", "two entries named priv"),
+        ("DELETE FROM tree WHERE inode != 0", "lacks the cluster's configuration"),
+    ],
+)
+def test_backup_of_a_damaged_database_replaces_nothing(tmp_path: Path, damage: str, warning: str) -> None:
+    install(tmp_path / "pve01", extra=("corosync.conf",))
+    (tmp_path / "pve01/etc/corosync/corosync.conf").write_text("totem {}")
+    fleet, target = fleet_of(tmp_path, "pve01"), tmp_path / "downloads"
+    good = backup(fleet, to=str(target), with_secrets=False)
+    with closing(sqlite3.connect(tmp_path / "pve01/var/lib/pve-cluster/config.db")) as database, database:
+        database.execute(damage)
+
+    report = backup(fleet, to=str(target), with_secrets=False, keep="1")
+
+    assert (good.exit_code, report.exit_code) == (ExitCode.OK, ExitCode.WARNING)
+    assert warning in report.nodes[0].warnings[0]
+    assert (
+        make(tmp_path / "pve01", [])
+        == sorted(path.name for path in target.iterdir())
+        == sorted((good.name, report.name))
+    )
+    assert not (target / report.name / "index.json").exists()
 
 
 @pytest.mark.parametrize("keep", ["0", "-1", "ten", "1.5"])

@@ -16,12 +16,13 @@ from tests.support.scenarios.backup_command import Disk
 PBS_KEY = json.dumps({"data": SECRET.decode()}).encode()
 
 
-def install(root: Path, *, authkey: bytes = SECRET, changes: int = 0) -> None:
-    """Create the files of a node that is named after *root*. *changes* raises the version of its database."""
+def install(root: Path, *, authkey: bytes = SECRET, extra: tuple[str, ...] = ()) -> None:
+    """Create the files of a node that is named after *root*. *extra* are further files in /etc/pve."""
     for path, data, mode in (
         ("etc/corosync/authkey", authkey, 0o400),
         ("etc/network/interfaces", f"# {root.name}\n".encode(), 0o644),
         ("usr/local/lib/systemd/network/50-pve-nic0.link", b"[Link]\nName=nic0\n", 0o644),
+        ("etc/systemd/network/wg0.netdev", b"PrivateKey=" + SECRET, 0o640),
         ("etc/fstab", b"proc /proc proc defaults 0 0\n", 0o644),
         ("etc/ssh/ssh_host_ed25519_key", SECRET + root.name.encode(), 0o600),
         ("etc/ssh/ssh_host_ed25519_key.pub", b"ssh-ed25519 AAAA\n", 0o644),
@@ -31,10 +32,10 @@ def install(root: Path, *, authkey: bytes = SECRET, changes: int = 0) -> None:
         (root / path).chmod(mode)
     (root / "etc/modules").symlink_to("/etc/pve/modules")
     tree = Memdb()
-    for directory in ("priv", "priv/storage"):
+    for directory in ("ha", "priv", "priv/storage"):
         tree.mkdir(directory, 1, 0)
     files = {"storage.cfg": STORAGE, "pve-root-ca.pem": AUTHORITY, "priv/storage/pbs.enc": PBS_KEY}
-    for path, data in (files | {f"change{number}": b"x" for number in range(changes)}).items():
+    for path, data in (files | dict.fromkeys(extra, b"x")).items():
         tree.create(path, 1, 0)
         tree.write(path, 1, 0, data, 0, truncate=True)
     store = Store(root / "var/lib/pve-cluster/config.db")
