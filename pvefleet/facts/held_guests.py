@@ -29,6 +29,7 @@ class HeldGuest:
         replication_jobs: its replication jobs that were enabled.
         backup_jobs: the enabled backup jobs that included it.
         disabled_backup_jobs: those of *backup_jobs* that cannot omit one guest, and are disabled for all their guests.
+        released: a release has begun or was partial, so the guest's disks were verified or restored.
     """
 
     vmid: int
@@ -40,6 +41,7 @@ class HeldGuest:
     replication_jobs: tuple[str, ...] = ()
     backup_jobs: tuple[str, ...] = ()
     disabled_backup_jobs: tuple[str, ...] = ()
+    released: bool = False
 
 
 _NAME = "held-guests"
@@ -66,6 +68,7 @@ def _held_guests(record: Any) -> Mapping[int, HeldGuest]:
             by=str(guest["by"]),
             since=int(guest["since"]),
             complete=bool(guest["complete"]),
+            released=bool(guest.get("released")),
             ha_state=str(guest["ha_state"]),
             onboot=bool(guest["onboot"]),
             replication_jobs=tuple(guest["replication_jobs"]),

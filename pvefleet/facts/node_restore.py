@@ -43,7 +43,7 @@ class RestoreState:
 
 @dataclass(frozen=True, slots=True)
 class VisibleVolumes:
-    """The volumes of each storage that responded, and the devices and bind mounts that exist."""
+    """The volumes of each storage that responded, and the devices and non-empty bind mounts that exist."""
 
     by_storage: Mapping[str, frozenset[str]]
     paths: frozenset[str]
@@ -64,7 +64,8 @@ _VOLUMES = f"""\
 [ -e {RECORD} ] || exit 0
 disks=$(cat /etc/pve/local/*/*.conf 2>/dev/null | sed -nE '/media=cdrom/d; s/{_DISK_LINE}([^,]*).*/\\4/p')
 printf '%s\\n' "$disks" | while IFS= read -r path; do
-  case $path in /*) ! timeout 5 test -e "$path" || printf 'path %s\\n' "$path" ;; esac
+  # An empty directory may be the mount point of a missing disk.
+  case $path in /*) [ -z "$(timeout 5 ls -A "$path" 2>/dev/null | head -n 1)" ] || printf 'path %s\\n' "$path" ;; esac
 done
 for storage in $(printf '%s\\n' "$disks" | sed -n 's|^\\([^/:]*\\):.*|\\1|p' | sort -u); do
   listing=$(timeout {scaled_timeout(20)} pvesm list "$storage" 2>/dev/null) || continue

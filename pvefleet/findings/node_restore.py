@@ -15,14 +15,14 @@ FOREIGN_BACKUP = Kind(
     "NRS-E-0002",
     "the backup belongs to another cluster or node",
     "Its keys, addresses and guests are not those of this node.",
-    "Use a backup of this cluster. Show what a backup contains: `pvefleet cluster.status --offline BACKUP`",
+    "Use a backup of this cluster. Check which cluster hosts.toml selects: `pvefleet cluster.nodes`",
 )
 
 MEMBER_UNACCOUNTED = Kind(
     "NRS-E-0003",
     "another node may have a newer /etc/pve",
-    "When nodes meet, they all adopt the database with the highest version. /etc/pve is therefore taken from a backup "
-    "only if every other node is a fresh installation or is known to be powered off.",
+    "When nodes meet, they all adopt the database with the highest version. /etc/pve is therefore taken from a backup, "
+    "or from nodes without quorum, only if every other node is a fresh installation or is known to be off.",
     "If {subject} is powered off, add --off {subject}='how you verified it'. If it was reinstalled, trust its new host "
     "key: `pvefleet cluster.trust {subject} --reinstalled`",
 )
@@ -32,8 +32,8 @@ OLD_SERVER_NOT_OFF = Kind(
     "the old server is not confirmed off",
     "No MAC address shows that the new installation runs on the old hardware. The old server may only be isolated, and "
     "may still run its guests.",
-    "Power the old server off and keep it off. Then add --off {subject}='how you verified it' and check the plan: "
-    "`pvefleet node.restore {subject} BACKUP --off {subject}=HOW --plan`",
+    "Power the old server off and keep it off. Then add --off {subject}='how you verified it'. Check that the other "
+    "nodes do not see it: `pvefleet cluster.nodes`",
 )
 
 SECRETS_MISSING = Kind(
@@ -42,7 +42,7 @@ SECRETS_MISSING = Kind(
     "It was downloaded without --with-secrets. The cluster gets a new corosync key and a new CA. Passwords, tokens and "
     "storage keys must be set again, and encrypted backups cannot be read without another copy of their key.",
     "Use a backup with secrets if there is one. To make such backups in future: "
-    "`pvefleet cluster.backup --with-secrets --to DIRECTORY`",
+    "`pvefleet cluster.backup --with-secrets --to backups`",
     acceptable=True,
 )
 
@@ -50,7 +50,7 @@ REDACTED_BACKUP = Kind(
     "NRS-E-0006",
     "the backup contains redacted values",
     "Some files have a placeholder instead of a password or key, so they come from a recording.",
-    "Use a file that this command has written: `pvefleet cluster.backup --with-secrets --to DIRECTORY`",
+    "Use a file that this command has written: `pvefleet cluster.backup --with-secrets --to backups`",
 )
 
 NETWORK_DOES_NOT_FIT = Kind(
@@ -67,7 +67,7 @@ INSTALLATION_DIFFERS = Kind(
     "the installation has another hostname or release",
     "With another hostname, the host may be the wrong server; the restore renames it. Another major release of "
     "Proxmox VE may not understand the old configuration.",
-    "Check on the console that {subject} is the intended server: `pveversion`",
+    "Check that {subject} is the intended server, and compare its release: `pvefleet cluster.nodes`",
     acceptable=True,
 )
 
@@ -104,5 +104,5 @@ BACKUP_INCOMPLETE = Kind(
     "the backup lacks some files of the node",
     "It is from an older release, was downloaded without secrets, or was made while the node was down. The node keeps "
     "the new installation's version of these files.",
-    "After the restore, make a complete backup: `pvefleet cluster.backup --with-secrets --to DIRECTORY`",
+    "After the restore, make a complete backup: `pvefleet cluster.backup --with-secrets --to backups`",
 )

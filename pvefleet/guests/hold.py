@@ -56,7 +56,7 @@ def are_released(facts: ClusterFacts, *, node: str, vmids: Sequence[int], keep: 
 
 def _holds_only(guest: HeldGuest, keep: Sequence[str]) -> bool:
     parts = {*guest.replication_jobs, *([KEEP_HA] if guest.ha_state else [])}
-    return bool(parts) and parts <= set(keep) and not (guest.onboot or guest.backup_jobs)
+    return guest.released and bool(parts) and parts <= set(keep) and not (guest.onboot or guest.backup_jobs)
 
 
 def are_ignored_by_ha(facts: ClusterFacts, *, vmids: Sequence[int]) -> Verdict:
@@ -81,7 +81,7 @@ def _argv(action: str, detail: str, vmids: Sequence[int]) -> tuple[str, ...]:
 
 def hold_command(node: str, vmids: Sequence[int], *, by: str) -> Command:
     """Return the command that holds guests of any node. It can be repeated, and keeps the values recorded first."""
-    note = f"disable HA, onboot, replication and backups of {format_vmids(vmids)}; record them in {RECORD}"
+    note = f"disable HA, onboot, replication and backups of {format_vmids(vmids)} (a pool's backup job as a whole)"
     return Command(node, _argv("hold", by, vmids), _COMMAND_TIMEOUT, note=note)
 
 

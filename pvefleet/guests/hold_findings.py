@@ -8,9 +8,14 @@ from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.ha import HA
 from pvefleet.facts.held_guests import HELD_GUESTS, RECORD, HeldGuest
+from pvefleet.facts.replication import REPLICATION
 from pvefleet.findings.held_guests import GUESTS_HELD
 from pvefleet.guests.gates import format_vmids, quorate_nodes
+
+_PARTLY_HELD = "When all replication targets are online, release the guests: `pvefleet node.restore {node}`"
+_DELETED = "The guests have no configuration. Restore them: `pvefleet guest.restore {guests}`"
 
 
 @cached_per_facts
@@ -24,32 +29,42 @@ def held_guests(facts: ClusterFacts) -> Mapping[int, HeldGuest] | None:
     return None
 
 
+def _is_released_by_hand(facts: ClusterFacts, guest: HeldGuest) -> bool:
+    """Check that the operator has enabled everything that a partial release had left disabled."""
+    node = next(iter(quorate_nodes(facts) or facts.responding_nodes))
+    ha, replication = node.get(HA), node.get(REPLICATION)
+    resources = ha.files.value.resources.value if ha and ha.files.value else None
+    jobs = replication.jobs.value if replication else None
+    if not guest.released or guest.onboot or guest.backup_jobs or resources is None or jobs is None:
+        return False
+    is_ignored = any(resource.vmid == guest.vmid and resource.state == "ignored" for resource in resources)
+    is_disabled = any(job.disabled and job.id in guest.replication_jobs for job in jobs.jobs)
+    return not (is_disabled or (is_ignored and guest.ha_state))
+
+
 def held_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield one finding for each node that owns held guests."""
+    """Yield a finding for the held guests of each node, and another one for those that are only partly held."""
     if not (held := held_guests(facts)):
         return
     names = {node.pve_name: node.name for node in facts.nodes}
     lists = (node.guests_owned.value for node in reversed(quorate_nodes(facts) or facts.responding_nodes))
     owners = {guest.vmid: names.get(guest.node, guest.node) for owned in lists if owned for guest in owned.guests}
-    by_owner: dict[str, list[HeldGuest]] = {}
+    groups: dict[tuple[str, bool], list[HeldGuest]] = {}
     for vmid, guest in sorted(held.items()):
-        by_owner.setdefault(owners.get(vmid, ""), []).append(guest)
-    for owner, guests in by_owner.items():
+        if not _is_released_by_hand(facts, guest):
+            groups.setdefault((owners.get(vmid, ""), not guest.released), []).append(guest)
+    for (owner, awaits_disks), guests in groups.items():
         vmids = [guest.vmid for guest in guests]
-        jobs = sorted({job for guest in guests for job in guest.disabled_backup_jobs})
-        what = (
-            "HA, onboot, replication and backups are disabled"
-            if all(guest.complete for guest in guests)
-            else "some of HA, onboot, replication and backups are still disabled"
-        )
         evidence = [f"held by {listed(sorted({guest.by for guest in guests}))}; the previous values are in {RECORD}"]
-        if jobs:
+        if jobs := sorted({job for guest in guests for job in guest.disabled_backup_jobs}):
             evidence.append(f"backup jobs that are disabled for all their guests: {listed(jobs)}")
+        what = "HA, onboot, replication and backups are" if awaits_disks else "HA or other automatic actions are still"
         yield GUESTS_HELD.finding(
             owner or facts.cluster or "cluster",
-            f"{what} for {format_vmids(vmids)} after a restore",
+            f"{what} disabled for {format_vmids(vmids)} after a restore",
             evidence,
+            fix=_DELETED if not owner else "" if awaits_disks else _PARTLY_HELD,
             affected=vmids,
             guests=",".join(map(str, vmids)),
-            node=owner or "NODE",
+            node=owner,
         )

@@ -163,17 +163,17 @@ def _save(files: Files, record: Record) -> None:
 
 
 def hold(files: Files, vmids: Iterable[int], by: str, now: int) -> None:
-    """Disable HA, ``onboot``, replication and backups for these guests. Values that are already recorded are kept."""
+    """Disable HA, ``onboot``, replication and backups for these guests. A repeated hold keeps the recorded values."""
     record, configs = _load(files), files.guest_configs()
     guests: dict[str, Record] = {}
     for vmid in map(str, vmids):
         new = {"since": now, "ha_state": "", "onboot": False, "replication_jobs": [], "backup_jobs": {}}
         guest = guests[vmid] = record["guests"].setdefault(vmid, new)
-        guest.update(by=by, complete=False)
+        guest.update(by=by, complete=False, released=False)
         guest["onboot"] |= int(vmid) in configs and _starts_at_boot(files.read(configs[int(vmid)]))
     for resource in _sections(files.read(_HA)):
         if resource.id in guests and resource.get("state") != "ignored":
-            guests[resource.id]["ha_state"] = guests[resource.id]["ha_state"] or resource.get("state") or "started"
+            guests[resource.id]["ha_state"] = resource.get("state") or "started"
     for job in _sections(files.read(_REPLICATION)):
         owner = guests.get(job.id.partition("-")[0])
         if owner and not job.is_true("disable"):
@@ -229,7 +229,7 @@ def release(files: Files, vmids: Iterable[int], keep: Collection[str] = ()) -> N
     record, configs = _load(files), files.guest_configs()
     guests = {vmid: record["guests"][vmid] for vmid in map(str, vmids) if vmid in record["guests"]}
     for guest in guests.values():
-        guest["complete"] = False
+        guest.update(complete=False, released=True)
     _save(files, record)
 
     def users(job_id: str, method: str) -> set[str]:

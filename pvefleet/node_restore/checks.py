@@ -80,7 +80,7 @@ def _why_not_fresh(node: NodeFacts) -> str:
     owned = node.guests_owned.value
     if node.conf_running_file.value or node.conf_cluster_file.value:
         return "it is a member of a cluster"
-    if owned is None or not in_no_cluster(node):
+    if owned is None or not in_no_cluster(node) or not node.fingerprint.authorities:
         return "its /etc/pve could not be read"
     if owned.guests:
         return f"it has {format_vmids([guest.vmid for guest in owned.guests])}"
@@ -124,12 +124,19 @@ def _cluster_findings(situation: Situation, stated_off: Collection[str]) -> Iter
             f"{source.name} still has the cluster's configuration, but its corosync or pmxcfs is not running",
             fix="Repair {subject} first, so that the restored node can join it: `pvefleet cluster.status`",
         )
-    for pve_name, peer in situation.peers.items() if situation.mode is Mode.REBUILD else ():
+    for pve_name, peer in situation.peers.items():
         if peer is None:
             fix = "Add {subject} to hosts.toml, even if it no longer exists. Then check: `pvefleet cluster.nodes`"
             yield kinds.MEMBER_UNACCOUNTED.finding(pve_name, f"cluster member {pve_name} is not in hosts.toml", fix=fix)
         else:
             yield from _peer_findings(situation, peer, stated_off)
+    for other in situation.facts.responding_nodes if situation.mode is Mode.REBUILD else ():
+        guests = other.guests_owned.value.guests if other.guests_owned.value else ()
+        taken = [guest.vmid for guest in guests if guest.vmid in situation.owners]
+        if taken and other is not situation.node and other.pve_name not in situation.peers:
+            message = f"{other.name} has {format_vmids(taken)}, which the backup would restore a second time"
+            fix = "Use a newer backup, or join the host as a new node. List the guests: `pvefleet guest.list`"
+            yield kinds.MEMBER_UNACCOUNTED.finding(other.name, message, fix=fix)
 
 
 def _peer_findings(situation: Situation, peer: NodeFacts, stated_off: Collection[str]) -> Iterator[Finding]:
@@ -207,8 +214,6 @@ def _completeness_findings(situation: Situation, backup: Backup) -> Iterator[Fin
     else:
         gaps += [] if network_files(host) else ["the network configuration"]
         gaps += [] if host.has_host_settings else ["SSH host keys, mounts and kernel settings"]
-    if situation.mode is Mode.REBUILD and (newer := backup.nodes_with_newer_database):
-        gaps.append(f"the last changes to /etc/pve, which the file of {newer[0]} has")
     if gaps:
         yield kinds.BACKUP_INCOMPLETE.finding(name, f"for {name}, the backup lacks: {'; '.join(gaps)}")
 
@@ -218,15 +223,12 @@ def _guest_findings(situation: Situation, added: Collection[int]) -> Iterator[Fi
     if moved := [
         vmid for vmid in sorted(situation.guests_in_backup) if owners.get(vmid, (node.pve_name,))[0] != node.pve_name
     ]:
-        evidence = [
-            *(f"guest {vmid} is on {owners[vmid][0]}" for vmid in moved[:10]),
-            f"replication to {node.name} overwrites their old disks there, including any unreplicated data",
-        ]
+        evidence = [f"guest {vmid} is on {owners[vmid][0]}" for vmid in moved[:10]]
         yield kinds.GUESTS_NOT_RESTORED.finding(node.name, f"other nodes now own {format_vmids(moved)}", evidence)
     if deleted := [vmid for vmid in sorted(situation.guests_in_backup) if vmid not in owners and vmid not in added]:
         yield kinds.GUESTS_NOT_RESTORED.finding(
             node.name,
             f"the cluster no longer has {format_vmids(deleted)}",
-            fix="To restore their configurations: `pvefleet node.restore {subject} BACKUP --guests {guests}`",
+            fix="To restore their configurations, add --guests. List their backups: `pvefleet guest.backups {guests}`",
             guests=",".join(map(str, deleted)),
         )

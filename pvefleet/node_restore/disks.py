@@ -8,7 +8,7 @@ from parsers.guest_conf import GuestConf
 from pvefleet.cluster.membership import membership
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.facts.held_guests import HELD_GUESTS
+from pvefleet.facts.held_guests import HELD_GUESTS, HeldGuest
 from pvefleet.facts.node_restore import HELD_VOLUMES
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.replication import REPLICATION_CONFIG
@@ -21,10 +21,15 @@ HOLDER = "node.restore"
 READS = frozenset({HELD_GUESTS, HELD_VOLUMES, GUEST_CONFIGS, REPLICATION_CONFIG, ZFS})
 
 
+def is_releasable(held: HeldGuest) -> bool:
+    """Check that no restore of the guest can have failed halfway. A finished one has released it at least partly."""
+    return held.by == HOLDER or held.released
+
+
 def disk_problem(facts: ClusterFacts, node: NodeFacts, vmid: int) -> str:
     """Return why the guest of *node* must stay held, or an empty string if its disks are verified."""
     held = (node[HELD_GUESTS].value or {}).get(vmid)
-    if held and held.by != HOLDER:
+    if held and not is_releasable(held):
         return f"{held.by} has not released it, so its disks may be incomplete"
     files = node[GUEST_CONFIGS].files.value
     own = (file.conf for file in (files.files if files else ()) if (file.node, file.vmid) == (node.pve_name, vmid))
@@ -47,7 +52,7 @@ def _volume_problem(facts: ClusterFacts, node: NodeFacts, vmid: int, volume: str
     if visible is None or config.storages.value is None or config.jobs.value is None:
         return f"the storages of {node.name} could not be read"
     if volume.startswith("/"):
-        return "" if volume in visible.paths else f"{volume} does not exist on {node.name}"
+        return "" if volume in visible.paths else f"{volume} is missing or empty on {node.name}"
     storages, name = {storage.id: storage for storage in config.storages.value}, volume.partition(":")[0]
     if name not in visible.by_storage or name not in storages:
         return f"storage {name} is not available on {node.name}"
@@ -79,13 +84,30 @@ def _replica_problem(facts: ClusterFacts, node: NodeFacts, dataset: str, targets
             if name in required and not (name in members and members[name][ZFS].datasets.kind is ProblemKind.ABSENT):
                 return f"the copy on {name} cannot be compared yet"
         elif dataset in pool.datasets:
-            latest = pool.snapshots.get(dataset, ())[-1:]
-            if _was_written(pool, dataset) or not any(a.guid == b.guid for a in latest for b in snapshots):
+            if _has_other_data(pool, own, dataset):
                 return f"{name} has data that it lacks"
             has_copy = True
     if has_copy or not was_replicated or _was_written(own, dataset):
         return ""
     return "it is unchanged since its last replication, and no other copy is left"
+
+
+def _has_other_data(pool: Pool, own: Pool, dataset: str) -> bool:
+    latest = {snapshot.guid for snapshot in pool.snapshots.get(dataset, ())[-1:]}
+    return _was_written(pool, dataset) or latest.isdisjoint(
+        snapshot.guid for snapshot in own.snapshots.get(dataset, ())
+    )
+
+
+def node_with_other_data(facts: ClusterFacts, node: NodeFacts, vmid: int) -> NodeFacts | None:
+    """Return a member whose copy of one of the guest's ZFS volumes has data that the copy on *node* lacks."""
+    own = pool_of(facts, node.name)
+    datasets = [name for name in (own.datasets if own else ()) if f"-{vmid}-" in name.rpartition("/")[2]]
+    for member in quorate_nodes(facts):
+        pool = pool_of(facts, member.name) if member is not node else None
+        if own and pool and any(name in pool.datasets and _has_other_data(pool, own, name) for name in datasets):
+            return member
+    return None
 
 
 def _was_written(pool: Pool, name: str) -> bool:

@@ -16,6 +16,7 @@ from pvefleet.backup.contents import BackupFile, HostFiles
 from pvefleet.facts.network import NetworkConfig, by_any_name, read_config
 
 _MAIN_FILE = "etc/network/interfaces"
+_MAX_NAME = 15
 _INHERIT_MAC = ("bridge", "bond", "vlan", "openvswitch")
 
 
@@ -42,8 +43,12 @@ def _config(files: Mapping[str, BackupFile]) -> NetworkConfig:
 
 
 def is_same_hardware(host: HostFiles | None, interfaces: Sequence[Interface]) -> bool:
-    """Check that the new installation has a NIC of the old server, which therefore cannot be running."""
-    old = {nic.mac for nic in (host.nics if host else None) or () if nic.kind not in _INHERIT_MAC}
+    """Check that the new installation has a NIC that the old server used, so that the old one cannot be running.
+
+    An unused NIC proves nothing: the USB NIC of some BMCs has the same MAC address on every server.
+    """
+    nics = (host.nics if host else None) or ()
+    old = {nic.mac for nic in nics if nic.kind not in _INHERIT_MAC and (nic.master or nic.addresses)}
     return any(interface.mac in old for interface in interfaces if interface.kind not in _INHERIT_MAC)
 
 
@@ -75,6 +80,9 @@ def plan_network(
     for new_name in sorted(set(nics.values())):
         if len(users := [old for old in nics if nics[old] == new_name and old in used]) > 1:
             problems.append(f"{' and '.join(users)} would both be {new_name}")
+    vlans = (name.partition(".") for name in config.stack(*config.auto))
+    renamed = (f"{nics[nic]}.{tag}" for nic, dot, tag in vlans if dot and nic in nics)
+    problems += [f"the VLAN name {name} exceeds {_MAX_NAME} characters" for name in renamed if len(name) > _MAX_NAME]
     if not has_ovs and any(config.words(name, "ovs-type") for name in config.stanzas):
         problems.append("the configuration uses Open vSwitch, but the package openvswitch-switch is not installed")
     addresses = (address for name in config.stack(*config.auto) for address in config.addresses(name))

@@ -63,6 +63,7 @@ def write_database(file: Path, entries: dict[str, bytes | None], version: int) -
         rows.append((inode, inodes.get(parent, 0), inode, 0, now, 4 if data is None else 8, name, data or None))
     numbers = ", ".join(f"{column} INTEGER NOT NULL" for column in ("parent", "version", "writer", "mtime", "type"))
     file.unlink(missing_ok=True)
+    file.touch(0o600)
     with contextlib.closing(sqlite3.connect(file)) as database, database:
         database.execute(
             f"CREATE TABLE tree (inode INTEGER PRIMARY KEY NOT NULL, {numbers}, name TEXT NOT NULL, data BLOB)"
@@ -176,7 +177,8 @@ class Restore:
         for path, (data, mode) in self.payload["network"].items():
             self._write(path, base64.b64decode(data), mode)
         # ifreload also fails for a mere warning, so the addresses and a new login decide.
-        print(self.run("timeout", "60", "ifreload", "-a")[1])  # noqa: T201
+        self._try("Check the bridges and bonds, because ifreload reported", "timeout", "60", "ifreload", "-a")
+        self._record()
 
     def revert_network(self) -> None:
         """Put back the network configuration of the installation, unless the trial was confirmed."""
@@ -244,10 +246,11 @@ class Restore:
 
     def join(self) -> None:
         """Take over the node's name and corosync files, and start pmxcfs with an empty or the rebuilt database."""
+        guest = next(self.root.glob("etc/pve/nodes/*/*/[0-9]*.conf"), None)
+        if guest and not ("joining" in self.state["stages"] and self._read(f"etc/pve/{self.payload['origin']}")):
+            print(f"{guest} was created after the plan was made")  # noqa: T201
+            sys.exit(_REFUSED)
         if "joining" not in self.state["stages"]:
-            if guest := next(self.root.glob("etc/pve/nodes/*/*/[0-9]*.conf"), None):
-                print(f"{guest} was created after the plan was made")  # noqa: T201
-                sys.exit(_REFUSED)
             self.state["login_keys"] = self._read("root/.ssh/authorized_keys").decode("latin-1").splitlines()
             for path in self.payload["keep_own"]:
                 self._set_aside(f"etc/pve/{path}")
@@ -297,9 +300,8 @@ class Restore:
             lines = dict.fromkeys((*keys, *self.state["login_keys"]))
             entries["priv/authorized_keys"] = "".join(f"{line}\n" for line in lines).encode("latin-1")
             write_database(self.root / f"{_DATABASE}.new", entries, self.payload["version"])
-            (self.root / f"{_DATABASE}.new").chmod(0o600)
             (self.root / f"{_DATABASE}.new").rename(self.root / _DATABASE)
-        self._record("joined", *(() if self.payload["corosync"] else ("standalone",)))
+        self._record("joined", *(() if self.payload["corosync"] else ("standalone",)), without=("joining",))
 
     def _add_lines(self, path: str, lines: list[str]) -> None:
         present = self._read(path).decode("latin-1").splitlines()
@@ -335,7 +337,7 @@ class Restore:
             self._write(_SPARE_KEYS, "".join(f"{line}\n" for line in others).encode("latin-1"))
         else:
             (self.root / _SPARE_KEYS).unlink(missing_ok=True)
-        self._record("finished")
+        self._record("joined", "finished", without=("joining",))
 
 
 def main(stage: str) -> None:

@@ -6,15 +6,17 @@ from collections.abc import Collection, Iterator, Mapping
 
 from parsers import storage_cfg
 from parsers.errors import ParseError
-from pvefleet.core.errors import UsageError
+from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.node_name import node_name
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import NodeFacts
 from pvefleet.facts.held_guests import HELD_GUESTS, HeldGuest
+from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.guests.gates import format_vmids
 from pvefleet.guests.guest_lanes import PlacedGuest
+from pvefleet.guests.unreplicated_data import pool_of
 from pvefleet.node_restore import host_files
-from pvefleet.node_restore.disks import HOLDER, disk_problem
+from pvefleet.node_restore.disks import disk_problem, is_releasable
 from pvefleet.node_restore.premise import RestorePremise, corosync_files
 from pvefleet.node_restore.situation import Mode, Situation, addresses_on, awaits_quorum, ip_addresses, state_of
 
@@ -74,7 +76,7 @@ def build_premise(situation: Situation, named: Collection[int], accepted: Collec
     # Guests that are held already keep their holder, so that a failed guest.restore is not mistaken for complete.
     restored = {member.pve_name for member in finishing}
     hold = [vmid for vmid, (owner, _) in owners.items() if (owner in restored or vmid in added) and vmid not in held]
-    candidates = {*hold, *(vmid for vmid, guest in held.items() if guest.by == HOLDER), *accepted}
+    candidates = {*hold, *(vmid for vmid, guest in held.items() if is_releasable(guest)), *accepted}
     guests = [
         PlacedGuest(vmid, kind, members[owner].name)
         for vmid, (owner, kind) in sorted(owners.items())
@@ -106,11 +108,31 @@ def build_premise(situation: Situation, named: Collection[int], accepted: Collec
         pools=_pools(situation) if is_fresh else (),
         mounts=_mounts(situation) if is_fresh else (),
         starts_qdevice=is_fresh and _has_qdevice(situation) and not _why_no_qdevice(situation),
+        jobs=_jobs_to_disable(situation),
         added=added,
         hold=() if mode is Mode.REBUILD else tuple(sorted(hold)),
         finishing=tuple(member.name for member in finishing),
         guests=tuple(guests),
         notes=tuple(_notes(situation)) if is_fresh else (),
+    )
+
+
+def _jobs_to_disable(situation: Situation) -> tuple[str, ...]:
+    """Return the enabled jobs that replicate a former guest back to the node, if its old disks may have survived."""
+    node, source = situation.node, situation.source
+    if situation.mode is not Mode.JOIN or source is None or not situation.will_have_quorum:
+        return ()
+    jobs, pool = source[REPLICATION_CONFIG].jobs.value, pool_of(situation.facts, node.name)
+    if jobs is None:
+        raise Refused(f"the replication jobs could not be read on {source.name}", hint=f"{PROGRAM} cluster.check")
+    return tuple(
+        job.id
+        for job in jobs.jobs
+        if not job.disabled
+        and job.target == node.pve_name
+        and job.guest in situation.guests_in_backup
+        and situation.owners.get(job.guest, (node.pve_name,))[0] != node.pve_name
+        and (_pools(situation) or pool is None or any(f"-{job.guest}-" in name for name in pool.datasets))
     )
 
 

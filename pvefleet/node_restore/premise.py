@@ -10,6 +10,7 @@ from functools import cache
 from importlib.resources import files
 
 from pvefleet.backup.contents import BackupFile
+from pvefleet.facts.node_restore import ORIGIN
 from pvefleet.guests.guest_lanes import PlacedGuest
 from pvefleet.node_restore import cluster_files, host_files
 from pvefleet.node_restore.disks import HOLDER
@@ -28,11 +29,12 @@ class RestorePremise:
         fingerprint: identifies that member's corosync.conf and authkey, of which the node gets copies.
         is_clustered: whether the node will run corosync.
         has_quorum, will_have_quorum: whether /etc/pve is writable before the run, and after the node has joined.
-        peers: the other nodes in the nodelist.
+        peers: the nodes that must be fresh installations or off.
         old_addresses: addresses of the old node at which nothing may respond.
         peer_addresses: the same for the peers that must be off.
         network: None if the network stays as it is.
         restores_hosts: whether the old /etc/hosts fits the addresses that the node will have.
+        jobs: the replication jobs to disable, because they would overwrite old disks on the node.
         added: the guests whose configurations are created from the backup.
         hold: the guests to hold in a running /etc/pve. A rebuilt one has all its guests held from the start.
         finishing: the restored nodes whose guest services the run starts.
@@ -55,6 +57,7 @@ class RestorePremise:
     pools: tuple[str, ...] = ()
     mounts: tuple[str, ...] = ()
     starts_qdevice: bool = False
+    jobs: tuple[str, ...] = ()
     added: tuple[int, ...] = ()
     hold: tuple[int, ...] = ()
     finishing: tuple[str, ...] = ()
@@ -116,6 +119,7 @@ def payload(premise: RestorePremise, inputs: Inputs, *, attempt: str, now: int) 
         "corosync": _group(corosync_files(inputs, mode, premise.pve_name)),
         "qdevice": premise.starts_qdevice,
         "pve": {path: None if data is None else _encoded(data) for path, data in pve.items()},
+        "origin": ORIGIN,
         "version": backup.database_version,
         "keep_own": cluster_files.files_from_installation(backup) if pve else (),
         "guests": {

@@ -12,13 +12,13 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import NOT_STORED
-from pvefleet.engine.procedure import Lane, NothingToDo, Procedure
+from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, SafetyCritical
 from pvefleet.engine.special_hosts import ReinstalledHost, SpecialHosts
 from pvefleet.evidence.checks import off_statement
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.ha import HA
-from pvefleet.facts.held_guests import HELD_GUESTS, RECORD
+from pvefleet.facts.held_guests import HELD_GUESTS
 from pvefleet.facts.network import NETWORK
 from pvefleet.facts.node_restore import DIRECTORY, RESTORE_STATE
 from pvefleet.facts.section import Reads
@@ -30,6 +30,11 @@ from pvefleet.node_restore.planning import build_premise, guests_to_add, unverif
 from pvefleet.node_restore.premise import RestorePremise, payload
 from pvefleet.node_restore.situation import Inputs, Mode, Situation, state_of
 from pvefleet.node_restore.steps import RestoreSteps, guest_lane
+
+_MOVE_TO_NEWER_COPY = (
+    "A release would let replication overwrite the copy on {node}. If the guest last ran there, move it on {node}: "
+    "`mv -n {file} {directory}`. Then verify it there: `pvefleet node.restore {node}`"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +56,9 @@ class RestoreNode(Procedure[RestorePremise]):
     name: ClassVar[str] = disks.HOLDER
     reads: ClassVar[Reads] = disks.READS | {RESTORE_STATE, NETWORK, TASKS, HA}
     premise_type: ClassVar[type[RestorePremise]] = RestorePremise
+    depends_on: ClassVar[tuple[str, ...]] = tuple(
+        map(SafetyCritical, ("quorum", "links", "members", "pmxcfs", "conf_cluster_file", "guests_owned", "folders"))
+    )
     keeps_backup: ClassVar[bool] = True
     per_guest_codes: ClassVar[frozenset[str]] = frozenset({DISKS_NOT_VERIFIED})
 
@@ -98,8 +106,8 @@ class RestoreNode(Procedure[RestorePremise]):
                 f"{self.node} is a fresh installation, so a backup is required",
                 hint=f"{PROGRAM} node.restore {self.node} BACKUP",
             )
-        if situation.source is not None and situation.has_quorum and situation.source[HELD_GUESTS].value is None:
-            raise Refused(f"{RECORD} could not be read on {situation.source.name}", hint=f"{PROGRAM} cluster.check")
+        if unread := next(situation.unread_sources(), ""):
+            raise Refused(f"cannot restore {self.node}: {unread}", hint=f"{PROGRAM} cluster.check")
         return situation
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
@@ -107,7 +115,16 @@ class RestoreNode(Procedure[RestorePremise]):
         if self.backup:
             yield from restore_findings(situation, stated_off=self.off, added=guests_to_add(situation, self.guests))
         for vmid, problem in unverified_guests(situation).items():
-            yield DISKS_NOT_VERIFIED.finding(str(vmid), f"guest {vmid} stays held: {problem}")
+            other = disks.node_with_other_data(facts, situation.node, vmid)
+            directory = "lxc" if situation.owners[vmid][1] == "lxc" else "qemu-server"
+            yield DISKS_NOT_VERIFIED.finding(
+                str(vmid),
+                f"guest {vmid} stays held: {problem}",
+                fix=_MOVE_TO_NEWER_COPY if other else "",
+                node=other.name if other else "",
+                file=f"/etc/pve/nodes/{situation.node.pve_name}/{directory}/{vmid}.conf",
+                directory=f"/etc/pve/local/{directory}/",
+            )
 
     @property
     def _accepted_guests(self) -> frozenset[int]:
@@ -152,6 +169,11 @@ class RestoreNode(Procedure[RestorePremise]):
         notes, again = list(premise.notes), f"{PROGRAM} node.restore {self.node}"
         if premise.mode is not Mode.FINISH:
             notes.append(f"The replaced files are in {DIRECTORY}/replaced on {self.node}.")
+        if premise.jobs:
+            notes.append(
+                f"Replication to {self.node} stays disabled for {listed(premise.jobs)}, because the old disks may have "
+                f"unreplicated data. Save it before you enable these jobs: {PROGRAM} guest.salvage {self.node}"
+            )
         if premise.mode is Mode.HOST_ONLY:
             notes.append(f"{self.node} is standalone. To join it: {PROGRAM} cluster.join {self.node}")
         elif not premise.will_have_quorum:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from functools import cached_property
@@ -18,8 +18,13 @@ from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.node_name import node_name
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.held_guests import HELD_GUESTS
 from pvefleet.facts.network import NETWORK
-from pvefleet.facts.node_restore import RESTORE_STATE, RestoreState
+from pvefleet.facts.node_restore import HELD_VOLUMES, RESTORE_STATE, RestoreState
+from pvefleet.facts.observation import ProblemKind, observations_in
+from pvefleet.facts.replication import REPLICATION_CONFIG
+from pvefleet.facts.zfs import ZFS
 from pvefleet.node_restore.cluster_files import guest_configs
 from pvefleet.node_restore.network import NetworkPlan, network_files, plan_network
 
@@ -69,7 +74,7 @@ def is_empty_and_alone(node: NodeFacts) -> bool:
 def awaits_quorum(node: NodeFacts) -> bool:
     """Check that *node* was restored, but that its guest services are still inhibited."""
     state = state_of(node)
-    return state is not None and "joined" in state.stages and "finished" not in state.stages
+    return state is not None and bool({"joining", "joined"} & state.stages) and "finished" not in state.stages
 
 
 def interfaces_of(node: NodeFacts) -> tuple[Interface, ...]:
@@ -114,15 +119,31 @@ class Situation:
         self.state = state
         self.host: HostFiles | None = self.backup.hosts.get(self.node.pve_name) if self.backup else None
 
+    def unread_sources(self) -> Iterator[str]:
+        """Yield what the plan depends on, but could not be read."""
+        node = self.node
+        for member in (node, *filter(is_running_member, self.members)):
+            needed = (member[RESTORE_STATE], *((member[HELD_GUESTS],) if member is self.source else ()))
+            yield from (f"{seen.source} could not be read on {member.name}" for seen in needed if seen.problem)
+        if self.mode is Mode.JOIN and self.source and not self.source.fingerprint.authkey:
+            yield f"the corosync authkey could not be read on {self.source.name}"
+        if self.mode is not Mode.FINISH or not node[HELD_GUESTS].value:
+            return
+        for section in (node[HELD_VOLUMES], node[GUEST_CONFIGS].files, node[REPLICATION_CONFIG], node[ZFS]):
+            late = (seen for seen in observations_in(section) if seen.kind is ProblemKind.TIMED_OUT)
+            yield from (f"{seen.source} timed out on {node.name}" for seen in late)
+
     @cached_property
     def is_fresh(self) -> bool:
         """Whether the host's /etc/pve may be replaced: it is new and empty, or a restore was interrupted."""
         stages = self.state.stages
-        if "joining" in stages and "joined" not in stages:
-            return True
+        if "joining" in stages:
+            # The operator may have completed the restore by hand since.
+            owned = self.node.guests_owned.value
+            return owned is None or not owned.guests or bool(self.state.origin)
         own_ca = self.node.fingerprint.authorities[:1]
         is_old_node = self.backup is not None and set(own_ca) & set(self.backup.fingerprint.authorities)
-        return is_empty_and_alone(self.node) and "standalone" not in stages and not is_old_node
+        return is_empty_and_alone(self.node) and bool(own_ca) and "standalone" not in stages and not is_old_node
 
     @cached_property
     def members(self) -> tuple[NodeFacts, ...]:
@@ -180,16 +201,27 @@ class Situation:
 
     @cached_property
     def peers(self) -> Mapping[str, NodeFacts | None]:
-        """The other nodes in the nodelist by their name in the cluster; None for a node that hosts.toml lacks."""
+        """The nodes that may have a newer /etc/pve, by their name in the cluster; None if hosts.toml lacks the node.
+
+        There are none if the node joins a quorate partition. An unreachable node that the backup does not list may have
+        joined later.
+        """
+        if self.mode is not Mode.REBUILD and (self.mode is not Mode.JOIN or self.has_quorum):
+            return {}
+        status = self.source.quorum.value if self.source else None
+        present = {member.nodeid for member in status.members} if status else set()
+        entries = [entry for entry in (self.conf.nodes if self.conf else ()) if entry.nodeid not in present]
+        names = [entry.name or str(entry.nodeid) for entry in entries]
+        if self.mode is Mode.REBUILD:
+            names += [node.pve_name for node in self.facts.nodes if not node.responded]
         by_name = {node.pve_name: node for node in self.facts.nodes}
-        names = (entry.name or str(entry.nodeid) for entry in (self.conf.nodes if self.conf else ()))
-        return {name: by_name.get(name) for name in names if name != self.node.pve_name}
+        known = (self.node.pve_name, self.source.pve_name if self.source else "")
+        return {name: by_name.get(name) for name in names if name not in known}
 
     @cached_property
     def unreachable_peers(self) -> tuple[NodeFacts, ...]:
-        """The nodes that must be off because /etc/pve is taken from the backup."""
-        peers = self.peers.values() if self.mode is Mode.REBUILD else ()
-        return tuple(peer for peer in peers if peer and not peer.responded)
+        """The peers that must be confirmed off."""
+        return tuple(peer for peer in self.peers.values() if peer and not peer.responded)
 
     @cached_property
     def silent_addresses(self) -> Mapping[str, tuple[str, ...]]:

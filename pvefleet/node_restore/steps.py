@@ -19,6 +19,7 @@ from pvefleet.facts.detached import TASKS
 from pvefleet.facts.held_guests import HELD_GUESTS
 from pvefleet.facts.network import NETWORK
 from pvefleet.facts.node_restore import DIRECTORY, RESTORE_STATE
+from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.facts.section import Login
 from pvefleet.guests import hold
 from pvefleet.guests.gates import format_vmids
@@ -32,6 +33,7 @@ from pvefleet.node_restore.premise import RestorePremise, program_text
 from pvefleet.node_restore.situation import Mode, addresses_on, ip_addresses, is_empty_and_alone, state_of
 
 PING = f"""\
+command -v ping >/dev/null || {{ echo "ping is not installed"; exit {REFUSED}; }}
 answered=$(for address; do ping -n -q -c 2 -i 0.5 -W 1 "$address" >/dev/null 2>&1 && echo "$address" & done; wait)
 [ -n "$answered" ] || exit 0
 echo $answered responds to ping
@@ -109,7 +111,8 @@ def has_addresses(facts: ClusterFacts, *, node: str, addresses: Sequence[str]) -
         why = f"{node} has reverted the network configuration, because it was not confirmed in time"
         return Verdict(False, why, final=True, needs_second_poll=True)
     missing = [address for address in ip_addresses(addresses) if address not in addresses_on(host)]
-    return unmet(f"{node} does not have the address {listed(missing)}") if missing else MET
+    hint = f"if it has rebooted, run {PROGRAM} run.clean, then node.restore again"
+    return unmet(f"{node} does not have the address {listed(missing)}; {hint}") if missing else MET
 
 
 def is_running_with_cluster(facts: ClusterFacts, *, node: str, source: str, is_clustered: bool) -> Verdict:
@@ -207,8 +210,12 @@ class RestoreSteps:
             yield from self._host_steps()
         if early:
             yield hold.hold_step(premise.source, early, id="hold", by=disks.HOLDER, gate=(self._absent,))
+        if premise.jobs and premise.has_quorum:
+            yield _disable_jobs(premise.source, premise.jobs)
         if premise.mode in (Mode.JOIN, Mode.REBUILD):
             yield self._join()
+        if premise.jobs and not premise.has_quorum:
+            yield _disable_jobs(premise.source, premise.jobs)
         if premise.added:
             title = f"restore the configuration of {format_vmids(premise.added)}"
             done = partial(has_guests, node=node, vmids=premise.added)
@@ -282,19 +289,42 @@ class RestoreSteps:
 
     def _join(self) -> Step:
         node, premise = self._node, self._premise
+        responding = [peer for peer in premise.peers if peer not in self._off]
+        gate: list[Check] = [self._staged, self._absent]
+        gate.append(partial(is_no_member_left, peers=premise.peers, must_respond=responding))
         if premise.mode is Mode.JOIN:
             title = f"rejoin {node} to the cluster, with /etc/pve from {premise.source}"
             note = f"set config.db aside; copy corosync.conf and the authkey of {premise.source}; restart pve-cluster"
-            safe: Check = partial(is_source_unchanged, source=premise.source, fingerprint=premise.fingerprint)
+            gate.append(partial(is_source_unchanged, source=premise.source, fingerprint=premise.fingerprint))
         else:
             title = f"install /etc/pve from the backup on {node}, with all guests held"
             note = "set config.db aside; write the new config.db and /etc/corosync; restart pve-cluster"
-            responding = [peer for peer in premise.peers if peer not in self._off]
-            safe = partial(is_no_member_left, peers=premise.peers, must_respond=responding)
-        step = _stage_step(node, "join", title, note, self._has("joined"), gate=(self._staged, self._absent, safe))
+        step = _stage_step(node, "join", title, note, self._has("joined"), gate=gate)
         running = partial(is_running_with_cluster, node=node, source=premise.source, is_clustered=premise.is_clustered)
         step = replace(step, act=(*_probe(node, premise.peer_addresses), *step.act))
         return replace(_with_login(step, node, running), expects=expected_findings.nodelist_change(node))
+
+
+def are_jobs_disabled(facts: ClusterFacts, *, node: str, jobs: Sequence[str]) -> Verdict:
+    """Check that none of these replication jobs is enabled."""
+    config = _node(facts, node)[REPLICATION_CONFIG].jobs.value
+    if config is None:
+        return unmet(f"the replication jobs could not be read on {node}")
+    enabled = [job.id for job in config.jobs if job.id in jobs and not job.disabled]
+    return unmet(f"replication job {listed(enabled)} is still enabled") if enabled else MET
+
+
+def _disable_jobs(node: str, jobs: Sequence[str]) -> Step:
+    return Step(
+        id="disable-jobs",
+        title=f"disable the replication that would overwrite old disks: {listed(jobs)}",
+        reads=frozenset({REPLICATION_CONFIG}),
+        gate=(partial(is_pmxcfs_writable, node=node),),
+        gate_timeout=_SHORT_TIMEOUT,
+        act=tuple(Command(node, ("pvesr", "disable", job), _SHORT_TIMEOUT) for job in jobs),
+        done=(partial(are_jobs_disabled, node=node, jobs=jobs),),
+        timeout=_SHORT_TIMEOUT,
+    )
 
 
 def _finish(node: str) -> Step:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.runbooks.filled import FilledStep
-from pvefleet.runbooks.list_show_print_command import show_runbook
+from pvefleet.runbooks.list_show_print_command import printable_runbook, show_runbook
 from tests.support.device import Device
 from tests.support.drain_stage import inhabited, with_ceph
 from tests.support.failover_world import FailoverWorld
@@ -21,11 +21,15 @@ def steps(world: World, name: str, *settings: str) -> tuple[FilledStep, ...]:
     return show_runbook(fleet_of(world), name, settings=settings, language="en").runbook.steps
 
 
-def actions(world: World, name: str, node: str = "pve02") -> list[str]:
+def printed_steps(world: World, name: str, *settings: str) -> tuple[FilledStep, ...]:
+    return printable_runbook(fleet_of(world), name, settings=settings, language="en").copies[0].steps
+
+
+def actions(world: World, name: str, node: str = "pve02", *, on_paper: bool = False) -> list[str]:
     """Return the manual actions and native commands, in order."""
     return [
         text
-        for step in steps(world, name, f"node={node}")
+        for step in (printed_steps if on_paper else steps)(world, name, f"node={node}")
         for text in (step.human, *(command.line for command in step.native))
         if text
     ]
@@ -146,16 +150,18 @@ def test_a_node_that_owns_a_guest_is_neither_removed_nor_reset(
 
 
 def test_restore_node_warns_of_guest_disks_on_the_system_disk_before_the_installation() -> None:
-    first, second, *_ = steps(inhabited(), "restore-node", "node=pve02")
+    power_off, first, second, *_ = steps(inhabited(), "restore-node", "node=pve02")
 
     assert re.search("local-lvm.*local-zfs.*erases", first.prose[0])
+    assert power_off.human.startswith("Power the old server")
     assert second.human.startswith("Install Proxmox VE")
 
 
 def test_restore_node_restores_the_bridges_before_the_node_rejoins_and_then_its_ceph_daemons() -> None:
-    lines = actions(with_ceph(), "restore-node")
+    lines = actions(with_ceph(), "restore-node", on_paper=True)
 
     assert_order(lines, "/etc/network/interfaces", "ifreload -a", "zpool import", "systemctl start corosync")
+    assert_order(lines, "systemctl mask", "systemctl start corosync", "pvesm list", "manager_status", "unmask")
     assert_order(lines, "pveceph install", "ceph-volume lvm activate --all", "pveceph mon create", "pveceph mgr create")
     assert not [line for line in lines if "osd create" in line]
 
@@ -166,7 +172,8 @@ def test_restore_node_restores_the_bridges_before_the_node_rejoins_and_then_its_
 def test_restore_node_restores_the_database_only_if_no_other_node_responds(
     tmp_path: Path, replies: str, *, restored: bool
 ) -> None:
-    (step,) = (step for step in steps(inhabited(), "restore-node", "node=pve02") if "install -m" in repr(step.native))
+    page = printed_steps(inhabited(), "restore-node", "node=pve02")
+    (step,) = (step for step in page if "install -m" in repr(step.native))
 
     result = run(step.when[0].test.line, tmp_path, ping=f'echo "1 packets transmitted, $({replies}\n) received"')
 
