@@ -140,6 +140,7 @@ PROCEDURES = {
     "node.drain": "pvefleet.drain.drain_node:Drain",
     "node.reboot": "pvefleet.drain.reboot_nodes:Reboot",
     "node.repair-db": "pvefleet.database.repair:RepairDatabase",
+    "node.restore": "pvefleet.node_restore.procedure:RestoreNode",
     "node.shutdown": "pvefleet.drain.shutdown_node:Shutdown",
     "node.undrain": "pvefleet.drain.undrain_node:Undrain",
     "node.update": "pvefleet.drain.update_nodes:Update",

@@ -39,6 +39,7 @@ from pvefleet.facts.corosync import REACH
 from pvefleet.facts.device_mapper import POOLS_OF_PAUSED_VMS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
+from pvefleet.facts.held_guests import HELD_GUESTS
 from pvefleet.facts.held_run import RUNS
 from pvefleet.facts.isolation import ISOLATION
 from pvefleet.facts.last_shutdown import LAST_SHUTDOWN
@@ -56,6 +57,7 @@ from pvefleet.findings.ha import HA_DISARMED, HA_FAILOVER_IN_PROGRESS, IN_MAINTE
 from pvefleet.findings.node import NODE_DOWN
 from pvefleet.findings.quorum import COROSYNC_NOT_RUNNING, COROSYNC_UNRESPONSIVE, EXPECTED_VOTES_SET_MANUALLY
 from pvefleet.findings.replication import JOB_DISABLED
+from pvefleet.guests.hold_findings import held_guest_findings
 from pvefleet.guests.real_state import displayed_state
 from pvefleet.guests.real_state_findings import real_state_findings, stopped_ha_guest_findings
 from pvefleet.guests.restore_tests import leftover_test_findings
@@ -77,7 +79,7 @@ from pvefleet.status.usage_rows import USAGE_SECTIONS, usage_rows
 
 STATUS_SECTIONS = (
     *(REACH, RUNS, GUESTS, MACHINE_STATES, HA, REPLICATION, NEXT_BOOT, BLACK_BOX, LAST_SHUTDOWN),
-    *(POOL_STATES, MOUNTS, *USAGE_SECTIONS, *SERVICE_SECTIONS, ISOLATION, POOLS_OF_PAUSED_VMS),
+    *(POOL_STATES, MOUNTS, *USAGE_SECTIONS, *SERVICE_SECTIONS, ISOLATION, HELD_GUESTS, POOLS_OF_PAUSED_VMS),
     ACTIVE_RESTORE_TEST,
 )
 """The sections that ``cluster.status`` always reads."""
@@ -142,6 +144,7 @@ def status_findings(
     if any(node.replication for node in facts.responding_nodes):
         found += replication_findings(facts, members, rpo_seconds=rpo_seconds)
     found += (with_thin_pool_as_cause(facts, finding) for finding in real_state_findings(facts))
+    found += held_guest_findings(facts)
     found += leftover_test_findings(facts)
     found += (*kernel_findings(facts), *agent_findings(facts), *last_seen_findings(facts))
     return _merge_consequences(with_start_as_fix(found))

@@ -64,6 +64,7 @@ from tests.support.ha_world import HaWorld
 from tests.support.host_storage import mount_share, with_share
 from tests.support.interfaces import lay_links
 from tests.support.machine_states import failed_start, machine_states_answer
+from tests.support.node_restore_stage import RebuildWorld
 from tests.support.power_loss import lose_power
 from tests.support.replication_stage import copied
 from tests.support.replication_world import DAY, HOUR, MINUTE, ReplicationWorld
@@ -75,7 +76,7 @@ AREAS = frozenset(
     """
     NOD QUO QDV COR LNK CFG CLU PMX CLK VER NAM SVC RUN CRT ACM PRE HAV REP GST SNP DRN CEP RBT SIT ARC OUT STO BKP
     DSK KRN TSK NET
-    BOT
+    BOT HLD
     """.split()  # noqa: SIM905 - a table
 )
 """Areas whose findings reports have."""
@@ -90,6 +91,10 @@ class CoverWorld(ReplicationWorld, HaWorld):
 
 def of_status(world: World) -> Sequence[Finding]:
     return status_report(world.facts()).findings
+
+
+def of_held_guests(world: World) -> Sequence[Finding]:
+    return status_report(world.facts(*STATUS_SECTIONS)).findings
 
 
 def of_a_file(world: World) -> Sequence[Finding]:
@@ -946,6 +951,7 @@ CASES = (
     Case("BKP-W-0021", of_restore_points, with_restore_point, lambda world: world.add_backup("pbs", 100, encrypted=1)),
     Case("BKP-W-0022", of_restore_points, with_restore_point, lambda w: w.add_backup("pbs", 100, verification=FAILED)),
     Case("BKP-I-0023", of_restore_points, with_restore_point, lambda world: world.disabled_storages.append("usb")),
+    Case("HLD-W-0001", of_held_guests, RebuildWorld, lambda world: world.hold(100)),
     Case("BKP-I-0009", of_backups(backup_exempt="vm100"), backed_up, lambda world: world.vm(100, "pve01", name="a")),
 )
 

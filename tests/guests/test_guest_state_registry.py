@@ -68,6 +68,7 @@ LEAVE_GUESTS_ALONE = {
     ),
     "the pmxcfs database only; no guest is moved or stopped": ("node.repair-db",),
     "only a test guest, which its node verifies and removes": ("guest.restore --test",),
+    "holds are released; no guest is moved or stopped": ("node.restore",),
     "packages only; no guest is moved or stopped": ("node.update",),
     "HA stops acting on guests, which stay as they are": ("ha.disable", "ha.disarm", "ha.remove"),
     "each node's job verifies its own guests, without the engine": ("cluster.shutdown --emergency",),

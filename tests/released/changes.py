@@ -49,6 +49,7 @@ from pvefleet.joining.remove import RemoveNode
 from pvefleet.joining.reset import ResetNode
 from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
 from pvefleet.migration.migrate import Failback, Migrate, Switchover
+from pvefleet.node_restore.procedure import RestoreNode
 from pvefleet.replication.apply import ApplyJobs
 from pvefleet.replication.create import CreateJob
 from pvefleet.replication.declared_jobs import Declaration
@@ -70,6 +71,7 @@ from tests.support.database_stage import REPAIR_ID
 from tests.support.database_stage import staged as with_damaged_database
 from tests.support.drain_stage import cluster as inhabited
 from tests.support.failover_stage import returned
+from tests.support.node_restore_stage import with_held_guest
 from tests.support.qdevice_stage import HOST
 from tests.support.scenarios import corosync_change_links as linking
 from tests.support.scenarios.corosync_refresh_node import staged as asleep
@@ -145,6 +147,7 @@ _TABLE = (
     Change(RemoveNode(("pve04",), provable=True), clusters.leaving, "delnode/"),
     Change(ResetNode("pve03"), removed, "separate/"),
     Change(RepairDatabase("pve02", REPAIR_ID), with_damaged_database, "replace/"),
+    Change(RestoreNode("pve02"), with_held_guest, "release/"),
     Change(SetUpQdevice(HOST), clusters.without_device, "qdevice/setup"),
     Change(RemoveQdevice(HOST), clusters.with_device, "qdevice/remove"),
     Change(SetExpectedVotes(1, _OFF), clusters.one_left, "expect/"),
