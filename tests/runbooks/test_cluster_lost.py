@@ -1,0 +1,67 @@
+"""The run of ``cluster-lost`` outlives the cluster's identity, and its page never overwrites a live member."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT, ClusterFingerprint, ClusterMatch
+from pvefleet.engine import journal_copies
+from pvefleet.engine.journal import FORMAT, RUNBOOK, Header
+from pvefleet.engine.logbook import Logbook
+from pvefleet.runbooks.list_show_print_command import printable_runbook
+from tests.support.drain_stage import inhabited
+from tests.support.fleets import fleet_of
+from tests.support.runbook_shell import Shell
+from tests.support.stage import Stage, restarts
+from tests.support.world import World
+
+NODES = ("pve01", "pve02", "pve03")
+FRESH = ClusterFingerprint("", ("f" * 64,))
+
+
+@pytest.mark.parametrize(
+    ("rebuilds", "started_with", "nodes_have_journal", "is_ours"),
+    [
+        pytest.param(True, FRESH, True, True, id="started-on-new-installations"),
+        pytest.param(True, UNKNOWN_FINGERPRINT, True, True, id="started-without-nodes"),
+        pytest.param(True, UNKNOWN_FINGERPRINT, False, False, id="a-live-cluster-that-never-saw-the-run"),
+        pytest.param(False, FRESH, True, False, id="another-runbook"),
+    ],
+)
+def test_run_that_rebuilds_belongs_to_the_cluster_that_has_its_journal(
+    tmp_path: Path, rebuilds: bool, started_with: ClusterFingerprint, nodes_have_journal: bool, is_ours: bool
+) -> None:
+    context = Stage(tmp_path, World(3), restarts).process("one").site()
+    options, started = json.dumps({"rebuilds": rebuilds}), "2026-11-21T03:21:04Z"
+    header = Header(
+        FORMAT,
+        "20261121-032104-0001",
+        RUNBOOK,
+        context.cluster,
+        options,
+        "{}",
+        NODES,
+        "me",
+        started,
+        fingerprint=started_with,
+    )
+    Logbook(context, header, 1, [], set() if nodes_have_journal else set(NODES)).note("1", "intent")
+
+    known = journal_copies.read_runs(context)
+
+    (run,) = (*known.runs, *known.foreign_runs)
+    assert run.judgement.match is (ClusterMatch.OURS if is_ours else ClusterMatch.ANOTHER)
+
+
+def test_page_leaves_the_database_of_a_running_member_alone(tmp_path: Path) -> None:
+    (page,) = printable_runbook(fleet_of(inhabited()), "cluster-lost", settings=(), language="en").copies
+    lines = [command.line for step in page.steps for command in step.native if "config.db" in command.line]
+    shell = Shell(tmp_path)
+    shell.program("systemctl", 'echo "$@"')
+
+    results = [shell.run(line) for line in lines]
+
+    assert [(result.returncode, result.stdout) for result in results] == [(1, "-q is-active corosync\n")] * len(NODES)
