@@ -25,7 +25,7 @@ _TRANSLATED = {".fr.md": "fr"}
 MAX_BYTES = 100_000
 SHIPPED = frozenset(
     (
-        *("ceph-dead-disk", "ceph-dead-host", "ceph-full", "certificates"),
+        *("ceph-dead-disk", "ceph-dead-host", "ceph-full", "certificates", "cluster-lost"),
         *("ceph-inactive-pgs", "ceph-inconsistent-pgs", "ceph-no-quorum"),
         *("change-corosync-addresses", "corosync-will-not-start", "disk-full", "encrypted-datasets"),
         *("guest-from-backup", "guest-locked", "ha-failover-test", "join-failed"),

@@ -40,6 +40,7 @@ ON_THE_CONSOLE = ("no-network",)
 """Only the node itself can see the fault; tests/system/test_console_runbooks.py checks that it offers them."""
 WITH_CEPH = tuple(name for name in SHIPPED if name.startswith("ceph-"))
 """They need real Ceph, and have tests of their own."""
+OWN_TESTS = (*WITH_CEPH, "cluster-lost")
 VARIANTS = {
     # HA recovers the guests of the fenced node, and the disks of the sample's HA guests would stay behind.
     "nodes-rebooted": Variant({"ha": False}, (Guest(200, "pve03", storage=SHARED, ha=True),)),
@@ -72,7 +73,7 @@ def test_for_a_node(name: str, tmp_path_factory: pytest.TempPathFactory) -> None
 
 
 @pytest.mark.parametrize(
-    "name", [one for one in SHIPPED if one not in (*OF_THE_CLUSTER, *OF_A_NODE, *PLANNED, *WITH_CEPH)]
+    "name", [one for one in SHIPPED if one not in (*OF_THE_CLUSTER, *OF_A_NODE, *PLANNED, *OWN_TESTS)]
 )
 def test_for_guests_and_storage(name: str, tmp_path_factory: pytest.TempPathFactory) -> None:
     both_ways(name, tmp_path_factory)
