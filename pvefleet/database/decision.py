@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from pvefleet.cluster.membership import membership
@@ -54,6 +54,7 @@ class Decision:
     findings: tuple[Finding, ...] = ()
     peers: tuple[str, ...] = ()
     backup: DatabaseBackup | None = None
+    needs_memory: bool = False
 
 
 def decide(facts: ClusterFacts, node: NodeFacts, request: SourceRequest) -> Decision:
@@ -64,7 +65,8 @@ def decide(facts: ClusterFacts, node: NodeFacts, request: SourceRequest) -> Deci
         evidence = [seen.problem.message] if seen.problem else []
         return Decision(findings=(kinds.REPAIR_STATE_UNKNOWN.finding(node.name, message, evidence),))
     damaged = seen.value.copy
-    if not damaged.defects:
+    # A standalone node may have lost its /etc/pve without a trace, so the operator can insist on a backup.
+    if not damaged.defects and (sources.is_clustered(facts, node) or not (request.backup or request.file)):
         return Decision()
     if blockers := tuple(node_blockers(facts, node)):
         return Decision(findings=blockers)
@@ -75,7 +77,20 @@ def decide(facts: ClusterFacts, node: NodeFacts, request: SourceRequest) -> Deci
         return Decision(Method.PEERS, tuple(_peer_risks(facts, node, damaged, peers)), peers)
     findings = (*peer_blockers(facts, node), *_damaged_peer_risks(facts, node, damaged))
     decision = _own_source(facts, node, damaged, request)
-    return Decision(decision.method, (*findings, *decision.findings), backup=decision.backup)
+    if sources.is_clustered(facts, node):
+        findings += tuple(map(_with_effect_on_peers, decision.findings))
+        return replace(decision, findings=findings)
+    return decision
+
+
+def _with_effect_on_peers(finding: Finding) -> Finding:
+    if finding.code != kinds.REPAIR_LOSES_DATA:
+        return finding
+    effect = (
+        "a returning node with a lower version loses the same data, even if its database is intact: "
+        "copy its /var/lib/pve-cluster before you reconnect it"
+    )
+    return replace(finding, evidence=(*finding.evidence, effect))
 
 
 def node_blockers(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
@@ -162,7 +177,11 @@ def _peer_risks(facts: ClusterFacts, node: NodeFacts, damaged: DatabaseCopy, pee
 def _own_source(facts: ClusterFacts, node: NodeFacts, damaged: DatabaseCopy, request: SourceRequest) -> Decision:
     """Choose between a repaired copy and a backup. The copy is newer, and is preferred unless rows are lost."""
     rated = sources.rated_backups(facts, node)
-    newest = next((backup for backup in rated if backup.is_usable), None)
+    is_blank = sources.has_defect(damaged, "local-mode", "recreated") and damaged.is_complete
+    is_blank = is_blank and not guest_owners(damaged.files)
+    # A backup that was made after the loss is as blank as the database.
+    usable = [backup for backup in rated if backup.is_usable and (_has_guests(backup) or not is_blank)]
+    newest = next(iter(usable), None)
     if request.file:
         return _from_backup(node, damaged, sources.rate_backup(facts, node, request.file))
     if request.backup not in ("", NEWEST):
@@ -171,16 +190,20 @@ def _own_source(facts: ClusterFacts, node: NodeFacts, damaged: DatabaseCopy, req
         missing = f"{request.backup} is neither a file on this workstation nor a backup on {node.name}"
         return _from_backup(node, damaged, named) if named else _no_source(node, missing, rated)
     in_memory = _has_copy_in_memory(node, damaged)
-    is_whole = damaged.is_complete and all(defect.kind != "local-mode" for defect in damaged.defects)
-    can_repair = in_memory or node.pve_name in damaged.nodes
+    is_whole = damaged.is_complete and not sources.has_defect(damaged, "local-mode")
+    can_repair = (in_memory or node.pve_name in damaged.nodes) and not is_blank
     if not request.backup and can_repair and (request.salvage or is_whole or in_memory or newest is None):
-        return Decision(Method.COPY, tuple(_copy_risks(node, damaged)))
+        return Decision(Method.COPY, tuple(_copy_risks(node, damaged)), needs_memory=in_memory)
     if newest and not request.salvage:
         return _from_backup(node, damaged, newest)
-    unreadable = f"the directory of {node.name} is not readable in its database"
+    unreadable = f"too little is left of the database of {node.name} to repair it"
     no_backup = f"{node.name} has no usable backup"
     message = unreadable if request.salvage else no_backup if request.backup else f"{unreadable}, and {no_backup}"
     return _no_source(node, message, rated)
+
+
+def _has_guests(rated: RatedBackup) -> bool:
+    return bool(rated.backup.copy and guest_owners(rated.backup.copy.files))
 
 
 def _has_copy_in_memory(node: NodeFacts, damaged: DatabaseCopy) -> bool:
@@ -195,11 +218,13 @@ def _no_source(node: NodeFacts, message: str, rated: tuple[RatedBackup, ...]) ->
 
 def _copy_risks(node: NodeFacts, damaged: DatabaseCopy) -> Iterator[Finding]:
     # pmxcfs starts on a damaged WAL, so its memory may lack the same writes.
-    if _has_copy_in_memory(node, damaged) and all(defect.kind != "damaged-wal" for defect in damaged.defects):
+    if _has_copy_in_memory(node, damaged) and not sources.has_defect(damaged, "damaged-wal"):
         return
     evidence = [f"set aside: {listed(damaged.set_aside)}"] if damaged.set_aside else []
     if not damaged.is_complete:
         evidence.append("an unknown number of files or writes cannot be read")
+    elif sources.has_defect(damaged, "local-mode"):
+        evidence.append("pmxcfs has run in local mode, so the database may lack anything that the cluster has")
     if evidence:
         yield kinds.REPAIR_LOSES_DATA.finding(node.name, f"the repaired database of {node.name} lacks data", evidence)
     yield from _owner_risks(node, guest_owners(damaged.files))

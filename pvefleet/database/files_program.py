@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import sqlite3
-from contextlib import closing, suppress
+from contextlib import closing
 from itertools import count
 from pathlib import Path
 
@@ -32,11 +33,14 @@ def write_durably(path: Path, content: bytes | None) -> None:
         path.unlink(missing_ok=True)
     else:
         temporary = path.with_name(f".{path.name}.pvefleet")
-        with temporary.open("wb") as file:
-            file.write(content)
-            file.flush()
-            os.fsync(file.fileno())
-        temporary.replace(path)
+        try:
+            with temporary.open("wb") as file:
+                file.write(content)
+                file.flush()
+                os.fsync(file.fileno())
+            temporary.replace(path)
+        finally:
+            temporary.unlink(missing_ok=True)
     for directory in path.parents[:3]:
         descriptor = os.open(directory, os.O_RDONLY)
         os.fsync(descriptor)
@@ -65,10 +69,13 @@ def extract_files(tree: Tree, work: Path) -> None:
     """Write the readable files of the damaged database, and the rows that have no place in it, as plain files."""
     rows = [(f"files/{path}", row) for path, row in tree.entries.items() if row.type == FILE_TYPE]
     for name, row in (*rows, *((f"lost+found/{name[:60]}", row) for name, row in tree.set_aside)):
-        # A damaged name may be invalid here. The saved database still has the row.
-        with suppress(OSError):
+        try:
             (work / name).parent.mkdir(parents=True, exist_ok=True)
             (work / name).write_bytes(row.data)
+        except OSError as error:
+            # A damaged name may be too long for a file. The saved database still has the row.
+            if error.errno != errno.ENAMETOOLONG:
+                raise
 
 
 def read_directory(directory: Path, damaged: Tree) -> dict[str, Row]:

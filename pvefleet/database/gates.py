@@ -55,7 +55,8 @@ def _has_ended_in(facts: ClusterFacts, node: str, repair: str, states: tuple[str
         return unmet(f"{node}: {task.last_line or 'the repair has started'}")
     if check is None or node_facts[TASKS].value is None:
         return unmet(f"the state of the repair on {node} could not be read")
-    if check.repairs.get(repair, "") in states:
+    is_half_done = repair in check.repairs and sources.has_defect(check.copy, "interrupted")
+    if check.repairs.get(repair, "") in states and not is_half_done:
         return MET
     if task and task.failure:
         return failed_permanently(f"{node}: {task.failure}", undone=task.exit == EXIT_UNCHANGED)

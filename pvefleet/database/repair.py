@@ -55,6 +55,7 @@ class RepairPremise:
         changes: the lines that show the defects and what differs afterwards.
         peers: the nodes that supply the database, by their names in the cluster.
         backup: the path of the backup, on the node or on the workstation.
+        needs_memory: the running pmxcfs supplies the files that are lost on the disk.
     """
 
     method: Method
@@ -66,6 +67,7 @@ class RepairPremise:
     peers: tuple[str, ...] = ()
     backup: str = ""
     backup_version: int = 0
+    needs_memory: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -123,11 +125,13 @@ class RepairDatabase(Procedure[RepairPremise]):
     def premise(self, facts: ClusterFacts) -> RepairPremise:
         node, decision = gates.node_named(facts, self.node), self._decide(facts)
         check, backup = node[DATABASE_CHECK].value, decision.backup
-        if check and not check.copy.defects:
+        if decision == Decision():
             raise NothingToDo(f"the database of {self.node} is intact")
         if check is None or decision.method is None:
             raise Refused(f"no new database can be planned for {self.node}")
         changes = differences.defect_lines(check.copy, with_repairs=decision.method is Method.COPY)
+        if decision.needs_memory:
+            changes += ("+ the files that are lost on the disk are taken from the running pmxcfs",)
         if backup and backup.copy:
             changes += differences.backup_lines(check.copy, backup.copy)
         names = {peer.name: peer.pve_name for peer in facts.nodes}
@@ -141,6 +145,7 @@ class RepairDatabase(Procedure[RepairPremise]):
             tuple(names.get(peer, peer) for peer in decision.peers),
             backup.path if backup else "",
             backup.copy.version if backup and backup.copy else 0,
+            decision.needs_memory,
         )
 
     def diff(self, premise: RepairPremise) -> tuple[str, ...]:
@@ -153,7 +158,7 @@ class RepairDatabase(Procedure[RepairPremise]):
         if check and premise.method is not Method.PEERS:
             source, before = backup.copy if backup and backup.copy else check.copy, check.copy.version
             if after := replacement_version(source.version, source.entries, before):
-                lines.append(f"database version: {after} (before: {before or 'unreadable'})")
+                lines.append(f"database version: at most {after} (before: {before or 'unreadable'})")
         if premise.method is not Method.PEERS and (not premise.is_clustered or (quorum and quorum.quorate)):
             lines.append("HA and scheduled jobs act on the new database as soon as pmxcfs has started")
         return tuple(lines)
@@ -184,6 +189,7 @@ class RepairDatabase(Procedure[RepairPremise]):
             premise.backup_version,
             *premise.peers[:1],
         )
+        order = order._replace(needs_memory=premise.needs_memory)
         title, action = {
             Method.PEERS: (f"get a new database from {listed(premise.peers)}", "remove config.db"),
             Method.COPY: ("replace the database with a repaired copy", "repair, verify and install a copy"),

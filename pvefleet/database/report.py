@@ -103,7 +103,7 @@ def _row(facts: ClusterFacts, node: NodeFacts) -> DatabaseRow:
         copy.entries,
         check.wal_bytes,
         copy.defects,
-        tuple(map(_backup_row, sources.rated_backups(facts, node))),
+        tuple(map(_backup_row, sources.rated_backups(facts, node))) if copy.defects else (),
     )
 
 

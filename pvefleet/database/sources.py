@@ -10,6 +10,7 @@ from enum import StrEnum
 from pvefleet.cluster.membership import membership
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.database_check import DATABASE_CHECK, DatabaseBackup, DatabaseCopy
+from pvefleet.facts.database_tree_program import guest_owners
 from pvefleet.facts.observation import ProblemKind
 
 
@@ -35,6 +36,11 @@ class RatedBackup:
     def is_usable(self) -> bool:
         """Whether a repair may use the backup."""
         return self.fit in (BackupFit.USABLE, BackupFit.UNVERIFIED)
+
+
+def has_defect(copy: DatabaseCopy, *kinds: str) -> bool:
+    """Return whether *copy* has a defect of one of these kinds."""
+    return any(defect.kind in kinds for defect in copy.defects)
 
 
 def is_mounted(node: NodeFacts) -> bool:
@@ -113,7 +119,11 @@ def _identities(node: NodeFacts, backup: DatabaseBackup, copy: DatabaseCopy) -> 
     authorities = (*node.fingerprint.authorities, check.copy.authority if check else "")
     if backup.authkey and node.fingerprint.authkey:
         yield "corosync authkey", backup.authkey == node.fingerprint.authkey
-    if copy.authority and any(authorities):
+    # A node that has started on an empty database has no guests and a CA of its own.
+    may_be_new = bool(
+        check and not check.copy.cluster and check.copy.is_complete and not guest_owners(check.copy.files)
+    )
+    if copy.authority and any(authorities) and (copy.authority in authorities or not may_be_new):
         yield "CA certificate", copy.authority in authorities
     if conf and conf.conf.cluster_name != copy.cluster:
         yield "cluster name", False

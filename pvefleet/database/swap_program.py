@@ -10,13 +10,14 @@ from __future__ import annotations
 import fcntl
 import json
 import os
+import shutil
 import signal
 import sqlite3
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -49,11 +50,14 @@ SWAPPING, DONE, ROLLED_BACK = "swapping", "done", "rolled-back"
 """The states of a repair, in the file ``state`` of its directory."""
 UPLOADED_BACKUP = "backup.db"
 EXIT_UNCHANGED = 75
+TIMED_OUT = "timed out"
 HA_STOP_SECONDS, START_SECONDS = 150, 90
 
 _HA_UNITS = ("pve-ha-lrm", "pve-ha-crm")
 """In the order in which they stop: an LRM needs a CRM master to freeze its resources."""
 _DEPENDENT_UNITS = ("pvedaemon", "pveproxy", "pvestatd", "pvescheduler", "pve-firewall", *_HA_UNITS)
+_COPIES, _BLOCK_BYTES = 8, 4096
+"""A repair and its rollback write up to this many copies of the database; an extracted file needs a whole block."""
 _WATCHDOG_MARKER = "run/watchdog-mux.active"
 
 
@@ -67,6 +71,7 @@ class SwapOrder(NamedTuple):
         backup: the path of a backup on the node; empty for the one that was uploaded.
         backup_version: the version of that backup in the plan.
         peer: the name in the cluster of a node that supplies the database.
+        needs_memory: the plan relies on a running pmxcfs for the files that are lost on the disk.
     """
 
     name: str
@@ -76,6 +81,7 @@ class SwapOrder(NamedTuple):
     backup: str = ""
     backup_version: int = 0
     peer: str = ""
+    needs_memory: bool = False
 
 
 class Unchanged(Exception):
@@ -87,7 +93,7 @@ def run_native(*argv: str, seconds: float = 60) -> tuple[bool, str]:
     try:
         result = subprocess.run(argv, capture_output=True, text=True, errors="replace", timeout=seconds, check=False)
     except subprocess.TimeoutExpired:
-        return False, ""
+        return False, TIMED_OUT
     return result.returncode == 0, result.stdout.strip()
 
 
@@ -114,21 +120,19 @@ class Swap:
             # The old database is in place, and pmxcfs may have written to it since an earlier attempt.
             write_durably(self._work / "state", None)
         is_resumed = self._state() == SWAPPING
-        # Stopping pmxcfs writes its WAL into the file, which can change the defects.
-        has_begun = is_resumed or self._mounted_copy.exists()
-        if not has_begun and sorted(defect.kind for defect in live.defects) != sorted(self._order.defects):
-            raise Unchanged("the database has changed since the plan was made")
+        if not is_resumed:
+            self._require_preconditions(files, live, is_mounted=was_mounted)
         with self._ha_stopped():
             if was_mounted and not is_resumed:
                 self._save_running_pmxcfs(live)
             try:
-                if live.defects:
+                if live.defects or not is_resumed:
                     self._replace(is_resumed=is_resumed)
                 self._start_and_verify()
             except Exception as error:
-                is_swapped = self._state() == SWAPPING
+                is_swapped = self._state() == SWAPPING or self._has_own_placeholder()
                 if is_swapped:
-                    self._roll_back()
+                    self._roll_back(must_keep_new=False)
                 outcome = "the old database is back in place" if is_swapped else "the database was not changed"
                 if was_mounted and not self._start_pmxcfs():
                     raise RuntimeError(f"{error}; {outcome}, and pmxcfs is not running") from error
@@ -139,7 +143,7 @@ class Swap:
 
     def undo(self) -> None:
         """Put the old database back, unless that would discard configuration changes made since the repair."""
-        if self._state() not in (SWAPPING, DONE):
+        if self._state() not in (SWAPPING, DONE) and not self._has_own_placeholder():
             return
         live = check_files(read_files(self._database))
         installed = check_files(read_files(self._work / "new.db"))
@@ -147,14 +151,37 @@ class Swap:
         if changed and not live.defects:
             raise Unchanged(f"/etc/pve/{changed[0]} was changed after the repair, and the old database lacks that")
         with self._ha_stopped():
-            self._roll_back()
+            self._roll_back(must_keep_new=True)
 
     def _state(self) -> str:
         state = self._work / "state"
         return state.read_text() if state.exists() else ""
 
+    @property
+    def _placeholder(self) -> bytes:
+        return PLACEHOLDER + os.fsencode(self._original.parent) + b"\n"
+
+    def _has_own_placeholder(self) -> bool:
+        return self._database.exists() and self._database.read_bytes() == self._placeholder
+
     def _is_mounted(self) -> bool:
-        return self._run("test", "-e", str(self._root / "etc/pve/.version"), seconds=10)[0]
+        exists, output = self._run("test", "-e", str(self._root / "etc/pve/.version"), seconds=30)
+        if output == TIMED_OUT:
+            raise Unchanged("reading /etc/pve timed out, so it is unknown whether pmxcfs is running")
+        return exists
+
+    def _require_preconditions(self, files: DatabaseFiles, live: Tree, *, is_mounted: bool) -> None:
+        """Raise Unchanged unless the node is still as the plan has found it, and has space for all copies."""
+        # An earlier attempt has stopped pmxcfs, which writes its WAL into the file and can so change the defects.
+        has_begun = self._mounted_copy.exists() or files.is_interrupted
+        if not has_begun and sorted(defect.kind for defect in live.defects) != sorted(self._order.defects):
+            raise Unchanged("the database has changed since the plan was made")
+        if self._order.needs_memory and not (is_mounted or self._mounted_copy.exists()):
+            raise Unchanged("pmxcfs has stopped since the plan was made, so its copy of the lost files is gone")
+        needed = _COPIES * (len(files.database or b"") + len(files.wal)) + 2 * _BLOCK_BYTES * (len(live.entries) + 256)
+        for directory in (self._database.parent, self._root / "var/lib/pvefleet"):
+            if directory.exists() and shutil.disk_usage(directory).free < needed:
+                raise Unchanged(f"the repair needs {(needed >> 20) + 1} MiB of free space in {directory}")
 
     def _start_units(self, units: list[str]) -> None:
         # pveproxy needs more than a minute to start without quorum.
@@ -231,8 +258,7 @@ class Swap:
                 damaged = check_node(self._root, files)
                 extract_files(damaged, self._work)
                 new = self._new_database(damaged)
-                write_durably(self._work / "state", SWAPPING.encode())
-            self._install(new)
+            self._install(new, SWAPPING)
 
     def _new_database(self, damaged: Tree) -> DatabaseFiles:
         """Write and verify new.db. There is none if the other nodes are to fill a new database."""
@@ -248,7 +274,9 @@ class Swap:
         if f"nodes/{order.node}" not in entries:
             raise ValueError(f"the new database would have no directory for {order.node}")
         self._add_corosync_conf(entries, source)
-        version = replacement_version(source.version, len(entries), damaged.version)
+        # Versions that were counted up in local mode must not outrank those of the cluster.
+        is_local = any(defect.kind == "local-mode" for defect in source.defects) and source.is_complete
+        version = replacement_version(0 if is_local else source.version, len(entries), damaged.version)
         # Between equal versions the later write wins, so an intact copy on another node wins against this one.
         mtime = max(0, min(source.mtime, damaged.mtime or source.mtime) - 1)
         write_durably(target, database_content(numbered_rows(entries, version, mtime)))
@@ -274,10 +302,11 @@ class Swap:
             new = Row(0, 0, source.version, 0, source.mtime, FILE_TYPE, "corosync.conf", b"")
             entries["corosync.conf"] = entries.get("corosync.conf", new)._replace(data=host_conf.read_bytes())
 
-    def _install(self, files: DatabaseFiles) -> None:
+    def _install(self, files: DatabaseFiles, state: str) -> None:
         """Replace config.db and its WAL. SQLite would apply the WAL of one database to the other."""
         wal = self._database.with_name("config.db-wal")
-        write_durably(self._database, PLACEHOLDER + os.fsencode(self._original.parent) + b"\n")
+        write_durably(self._database, self._placeholder)
+        write_durably(self._work / "state", state.encode())
         self._database.with_name("config.db-shm").unlink(missing_ok=True)
         write_durably(wal, files.wal or None)
         write_durably(self._database, files.database)
@@ -293,12 +322,13 @@ class Swap:
         if not self._wait(lambda: self._run("test", "-d", directory, seconds=10)[0], START_SECONDS):
             raise RuntimeError(f"pmxcfs has started, but {directory} did not appear within {START_SECONDS} s")
 
-    def _roll_back(self) -> None:
+    def _roll_back(self, *, must_keep_new: bool) -> None:
         _report("putting the old database back")
         with self._pmxcfs_stopped():
-            save_files(read_files(self._database), unused_path(self._work / "rejected"))
-            self._install(read_files(self._original))
-            write_durably(self._work / "state", ROLLED_BACK.encode())
+            # A database that has never worked holds nothing that justifies failing on a full disk.
+            with suppress(*(() if must_keep_new else (OSError,))):
+                save_files(read_files(self._database), unused_path(self._work / "rejected"))
+            self._install(read_files(self._original), ROLLED_BACK)
 
 
 def _report(progress: str) -> None:

@@ -83,7 +83,7 @@ class DatabaseBackup:
 
 @dataclass(frozen=True, slots=True)
 class DatabaseCheck:
-    """A node's database. The files of *copy* and the *backups* are listed only if it has defects.
+    """A node's database. The files of *copy* and the *backups* are listed only if it is damaged or standalone.
 
     *repairs* has the state of each repair that has begun on the node, by its name.
     """

@@ -14,12 +14,12 @@ import sqlite3
 import sys
 import zlib
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from pvefleet.facts.database_rows_program import FILE_TYPE, SELECT_ROWS, Table, read_table, row_from
-from pvefleet.facts.database_tree_program import Defect, Tree, build_tree
+from pvefleet.facts.database_tree_program import Defect, Tree, build_tree, guest_owners
 
 DATABASE_FILE = "var/lib/pve-cluster/config.db"
 HOST_COROSYNC_CONF = "etc/corosync/corosync.conf"
@@ -80,7 +80,28 @@ def check_node(root: Path, files: DatabaseFiles) -> Tree:
     if tree.entries and "corosync.conf" not in tree.entries and (root / HOST_COROSYNC_CONF).exists():
         detail = "the file is missing, so pmxcfs runs in local mode although the node is in a cluster"
         tree.defects.append(Defect("local-mode", "corosync.conf", detail, False, "it is copied from /etc/corosync"))
+    if not tree.defects and _was_recreated(root, tree):
+        detail = "it has a new CA and no guests, unlike a backup: pmxcfs has started on an empty or missing file"
+        tree.defects.append(Defect("recreated", "", detail, False))
     return tree
+
+
+def _was_recreated(root: Path, tree: Tree) -> bool:
+    """Check that a standalone node has lost all guests and its CA since a backup. pveproxy creates a missing CA."""
+    if "corosync.conf" in tree.entries or "pve-root-ca.pem" not in tree.entries or guest_owners(tree.entries):
+        return False
+    authority = hashlib.sha256(tree.entries["pve-root-ca.pem"].data).hexdigest()
+    for manifest in (root / _BACKUPS).glob("*/manifest.json"):
+        with suppress(OSError, ValueError, KeyError):
+            digests = json.loads(manifest.read_bytes())["files"]
+            has_guests = guest_owners(path.removeprefix("etc/pve/") for path in digests)
+            if (
+                has_guests
+                and "etc/pve/corosync.conf" not in digests
+                and digests["etc/pve/pve-root-ca.pem"] != authority
+            ):
+                return True
+    return False
 
 
 def describe_tree(tree: Tree) -> dict[str, Any]:
@@ -132,14 +153,14 @@ def _describe_backup(path: Path) -> dict[str, Any]:
 
 
 def node_report(root: Path) -> dict[str, Any]:
-    """Return the result of the check. Files and backups are listed only for a damaged database."""
+    """Return the result of the check. Files and backups are listed only if a repair could replace the database."""
     files = read_files(root / DATABASE_FILE)
     tree = check_node(root, files)
-    copy = describe_tree(tree)
+    copy, is_replaceable = describe_tree(tree), bool(tree.defects) or "corosync.conf" not in tree.entries
     return {
-        "copy": copy if tree.defects else copy | {"files": {}},
+        "copy": copy if is_replaceable else copy | {"files": {}},
         "wal_bytes": len(files.wal),
-        "backups": [_describe_backup(path) for path in backup_paths(root)] if tree.defects else [],
+        "backups": [_describe_backup(path) for path in backup_paths(root)] if is_replaceable else [],
         "repairs": {path.parent.name: path.read_text().strip() for path in (root / REPAIRS).glob("*/state")},
     }
 

@@ -25,8 +25,10 @@ from tests.support.database_stage import (
     STANDALONE_FILES,
     DatabaseStage,
     files_in,
+    load,
     plain_files,
     staged,
+    write_database,
 )
 from tests.support.failover_stage import proof
 from tests.support.fixes import objection
@@ -209,6 +211,52 @@ def test_a_standalone_node_can_use_the_dump_of_a_join(tmp_path: Path) -> None:
     assert codes(plan(stage))[0] == "CDB-W-0011"
     assert run(stage, plan(stage, None, "CDB-W-0009", "CDB-W-0010", "CDB-W-0011")).state is RunState.DONE
     assert files_in(stage.host.database) == plain_files(STANDALONE_FILES)
+
+
+BLANK = {"nodes/pve02/qemu-server/": b"", "pve-root-ca.pem": b"new CA"}
+"""What Proxmox VE writes into an empty database when the node boots."""
+
+
+def test_a_standalone_node_that_has_started_on_an_empty_file_gets_its_backup(tmp_path: Path) -> None:
+    stage = staged(tmp_path, "empty", clustered=False)
+    write_database(stage.host.database, BLANK)
+    stage.world[NODE].authority = "e" * 64
+    stage.host.start_pmxcfs()
+    assert plan(stage).report.idle == "the database of pve02 is intact"
+
+    stage.host.back_up(BACKUP, STANDALONE_FILES, authkey="", at=1_790_000_000)
+    stage.host.back_up("20261120-000000-bbbb", BLANK, authkey="")
+    planned = plan(stage, None, "CDB-W-0009", "CDB-W-0010", "CDB-W-0011")
+
+    assert (planned.premise.defects, planned.premise.backup[-20:]) == (("recreated",), BACKUP)
+    assert run(stage, planned).state is RunState.DONE
+    assert files_in(stage.host.database) == plain_files(STANDALONE_FILES)
+
+
+def test_a_standalone_node_without_defects_takes_the_backup_that_the_operator_names(tmp_path: Path) -> None:
+    stage = staged(tmp_path, "empty", clustered=False)
+    write_database(stage.host.database, BLANK)
+    stage.world[NODE].authority = "e" * 64
+    dump = stage.host.dump(STANDALONE_FILES)
+
+    planned = plan(stage, SourceRequest(backup=dump.name), "CDB-W-0009", "CDB-W-0010", "CDB-W-0011")
+
+    assert run(stage, planned).state is RunState.DONE
+    assert files_in(stage.host.database) == plain_files(STANDALONE_FILES)
+
+
+def test_a_database_from_local_mode_is_a_risk_and_cannot_outrank_the_cluster(tmp_path: Path) -> None:
+    stage = alone(tmp_path, "empty")
+    write_database(stage.host.database, BLANK)
+    assert codes(plan(stage)) == ["CDB-E-0007"]
+
+    for _ in range(20):
+        write_database(stage.host.database, {"nodes/pve02/qemu-server/100.conf": b"name: new"})
+    (finding,) = plan(stage).report.findings
+    assert finding.code == "CDB-W-0009"
+    assert finding.evidence[-1].startswith("a returning node with a lower version loses the same data")
+    assert run(stage, plan(stage, None, "CDB-W-0009")).state is RunState.DONE
+    assert load(stage.host.database).version == 6
 
 
 def test_a_repair_that_was_rolled_back_closes_its_run(tmp_path: Path) -> None:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import ast
 import sqlite3
 from contextlib import closing, suppress
+from inspect import getsource
 from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -14,6 +17,7 @@ from lab.database_faults import FAULTS, damage
 from lab.pve.pmxcfs.load_check import CannotLoad
 from pvefleet.database import files_program, swap_program
 from pvefleet.database.swap_program import SwapOrder, Unchanged
+from pvefleet.facts.database_check import program_source
 from pvefleet.facts.database_check_program import check_node, read_backup, read_files
 from tests.support.database_stage import (
     CONF,
@@ -118,6 +122,30 @@ def test_the_copy_from_memory_survives_a_kill_after_pmxcfs_has_stopped(
     host.carry_out(order)
 
     assert files_in(host.database) == plain_files(FILES)
+
+
+def test_a_plan_that_relies_on_a_running_pmxcfs_is_refused_once_it_has_stopped(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "bad-page")
+
+    with pytest.raises(Unchanged, match="pmxcfs has stopped"):
+        host.carry_out(order_for(host)._replace(needs_memory=True))
+
+
+def test_nothing_is_stopped_if_reading_etc_pve_times_out(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "bad-page")
+
+    with pytest.raises(Unchanged, match="unknown whether pmxcfs is running"):
+        swap_program.Swap(order_for(host), tmp_path, lambda *_, **__: (False, swap_program.TIMED_OUT)).repair()
+
+
+def test_nothing_is_stopped_on_a_nearly_full_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    host = Host.install(tmp_path, "bad-page")
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=100_000))
+
+    with pytest.raises(Unchanged, match="MiB of free space"):
+        host.carry_out(order_for(host))
+
+    assert not [command for command in host.commands if " stop " in command]
 
 
 def test_pmxcfs_keeps_running_if_the_watchdog_stays_armed(tmp_path: Path) -> None:
@@ -228,3 +256,13 @@ def test_a_kill_at_any_write_leaves_no_mixture_and_can_be_resumed(
         assert (files_in(host.database), (host.work / "state").read_text()) == (expected, "done")
         assert read_files(host.work / "original/config.db") == original
     assert kill_at > 6
+
+
+def test_the_modules_of_the_program_define_no_name_twice() -> None:
+    """They share one namespace on the node."""
+    module = ast.parse(program_source(getsource(files_program), getsource(swap_program)))
+    names = [node.name for node in module.body if isinstance(node, ast.FunctionDef | ast.ClassDef)]
+    assignments = [node.targets[0] for node in module.body if isinstance(node, ast.Assign)]
+    names += [name.id for target in assignments for name in ast.walk(target) if isinstance(name, ast.Name)]
+
+    assert len(names) == len(set(names))

@@ -120,7 +120,8 @@ class Host:
         directory = self.root / "var/lib/pvefleet/backups" / name
         write_database(directory / "config.db", files, at)
         digest = hashlib.sha256((directory / "config.db").read_bytes()).hexdigest()
-        manifest = {"fingerprint": f"{authkey}:", "files": {"config.db": digest}}
+        digests = {f"etc/pve/{path}": hashlib.sha256(data).hexdigest() for path, data in files.items()}
+        manifest = {"fingerprint": f"{authkey}:", "files": {"config.db": digest, **digests}}
         (directory / "manifest.json").write_text(json.dumps(manifest))
         return directory
 

@@ -62,10 +62,8 @@ def test_a_node_that_refuses_logins_is_repaired_from_its_console(
 
     assert lab.exec(NODE, [*program, "node.check-db", NODE], timeout=60)[0] == 5
     repair = [*program, "node.repair-db", NODE, "--yes"]
-    status, *output = lab.exec(NODE, repair, timeout=CHANGE_SECONDS)
-    print(*(text.decode() for text in output))
-    if status == 3:
-        status, *output = lab.exec(NODE, [*repair, "--accept", "CDB-W-0009=test"], timeout=CHANGE_SECONDS)
+    # Without /etc/pve, the node cannot verify the host keys of its peers.
+    status, *output = lab.exec(NODE, [*repair, "--accept", "CDB-W-0009=test"], timeout=CHANGE_SECONDS)
 
     assert status == 0, output
     assert shell(lab, NODE, GUESTS) == before
@@ -92,9 +90,8 @@ def test_the_last_node_uses_a_repaired_copy_and_then_a_backup_file(
         plan = prepared.fab(*repair[:2], *options, "--plan", "--json")
         accepts = [word for code, _ in plan.findings for word in ("--accept", f"{code}=test")]
         ran = prepared.fab(*repair, *options, *accepts, seconds=CHANGE_SECONDS)
-        print(ran.out, ran.err)
 
         assert set(accepts) <= set(risks if options else ())
-        assert ran.exit == 0
+        assert ran.exit == 0, ran.out + ran.err
         assert shell(lab, NODE, GUESTS) == before
         assert prepared.fab("node.check-db", NODE).exit == 0
