@@ -64,7 +64,7 @@ from pvefleet.snapshots.retention import Keep
 from pvefleet.snapshots.rollback import RollbackGuest
 from pvefleet.snapshots.unlock import UnlockGuest
 from tests.released import clusters
-from tests.support import power_stage, restore_stage
+from tests.support import power_stage, restore_stage, trial_stage
 from tests.support.certificate_stage import fingerprint
 from tests.support.certificate_stage import staged as certified
 from tests.support.database_stage import REPAIR_ID
@@ -162,6 +162,7 @@ _TABLE = (
     Change(RebootGuests("100,102"), power_stage.guests, "reboot/"),
     Change(ResumeGuests("100"), power_stage.paused_vm, "resume/"),
     Change(restore_stage.damaged_world().restore("100,101"), restore_stage.staged, "aside/"),
+    Change(trial_stage.trial_of(trial_stage.backed_up_world(), "100"), trial_stage.staged, "test/"),
     Change(Salvage("pve02"), returned, "aside/"),
     Change(Drain("pve02"), inhabited, "move/"),
     Change(Undrain("pve02", ((110, "pve01"),)), inhabited, "move/"),
