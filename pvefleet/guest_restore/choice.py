@@ -26,7 +26,7 @@ from pvefleet.findings.guest_restore import (
     NO_BACKUP,
     NODE_BACKUPS_UNLISTED,
 )
-from pvefleet.guest_restore.options import NAME, RestoreOptions, format_time
+from pvefleet.guest_restore.options import RestoreOptions, format_time
 from pvefleet.guests import hold
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import selector_scope
@@ -111,7 +111,7 @@ def selected_vmids(facts: ClusterFacts, options: RestoreOptions) -> tuple[int, .
 
 def _awaits_restore(guest: HeldGuest | None) -> bool:
     """Return whether a guest is held because of its disks. A restore may keep part of the hold after its success."""
-    return guest is not None and (guest.complete or guest.by != NAME)
+    return guest is not None and not guest.released
 
 
 def newest_points(facts: ClusterFacts, vmids: Sequence[int], options: RestoreOptions) -> dict[int, RestorePoint]:

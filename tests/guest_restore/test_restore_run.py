@@ -108,6 +108,7 @@ def test_a_bad_archive_stops_no_other_guest_and_a_retry_restores_only_its_guest(
     assert (report.state, asked(stage, "qmrestore")[2:], stage.runs) == (RunState.DONE, [101], {})
     assert "state ignored" in stage.cluster.ha.resources
     assert any("HA still ignores guest 100" in line for line in report.next)
+    assert stage.restores.restore("@all", held=True).choice.backups == ()
 
 
 def test_a_held_guest_is_released_without_reading_its_archive_twice(tmp_path: Path) -> None:

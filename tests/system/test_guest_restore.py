@@ -85,15 +85,16 @@ def test_the_guest_of_a_dead_node_is_restored_once_the_node_is_confirmed_down(op
     archive = shell(lab, "pve03", "vzdump 105 --storage local >&2 && ls /var/lib/vz/dump/*-105-*.zst").strip()
     content = shell(lab, "pve03", f"base64 -w0 {archive}")
     shell(lab, "pve01", f"mkdir -p /var/lib/vz/dump && echo {content} | base64 -d >{archive}")
-    lab.kill("pve03")
+    lab.partition(["pve01", "pve02"], ["pve03"])
     wait_for_script(lab, "pve01", """grep '"pve03".*"online": 0' /etc/pve/.members""")
-    restore(operator, "105", *CONFIRM, exit=3)
+    restore(operator, "105", "--off", "pve03=a guess", "--confirm", "pve03 is off, reset to backup", exit=3)
+    lab.kill("pve03")
 
-    restore(operator, "105", "--off", "pve03=unplugged", "--confirm", "pve03 is off, reset to backup")
+    restore(operator, "105", *CONFIRM)
 
     assert_markers(lab, markers)
-    lab.start("pve03")
+    lab.restore()
     wait_for_script(lab, "pve03", "test -w /etc/pve/local/ && test ! -e /etc/pve/local/lxc/105.conf")
-    assert "subvol-105-disk-0" in shell(lab, "pve03", "zfs list -H -o name")
     assert re.search(r"^105-0 +No", shell(lab, "pve01", "pvesr status"), re.MULTILINE)
-    print(operator.fab("guest.salvage", "pve03", "--plan"))
+    salvage = operator.fab("guest.salvage", "pve03", "--plan", "--json")
+    assert "aside/105" in [step["id"] for step in salvage.document["steps"]], salvage.out
