@@ -54,7 +54,7 @@ def has_stage(facts: ClusterFacts, *, node: str, stages: Sequence[str], attempt:
     if state is None:
         return unmet(f"{node} could not be read")
     is_complete = attempt in ("", state.attempt) and not state.stages.isdisjoint(stages)
-    return MET if is_complete else unmet(f"the stage {stages[0]} is not complete on {node}")
+    return MET if is_complete else unmet(f"{node} has not completed this step")
 
 
 def is_staged(facts: ClusterFacts, *, node: str, attempt: str, wanted: bool = True) -> Verdict:

@@ -99,7 +99,10 @@ def test_a_cluster_is_rebuilt_from_one_file(site: Site, secrets: bool) -> None:
         site.sh(name, "systemctl stop pve-ha-crm")
     scenes.reinstall(site.lab, "pve01", "pool", "new-key")
     scenes.reinstall(site.lab, "pve02", "new-key")
-    site.lab.kill("pve03")
+    if secrets:
+        site.lab.kill("pve03")
+    else:
+        scenes.reinstall(site.lab, "pve03")
     accept = () if secrets else ("--accept", "NRS-W-0005=there is no other backup")
     site.fab("cluster.trust", "pve01", "--reinstalled", "--yes")
     assert "NRS-E-0003" in site.restore("pve01", backup, *accept, exit_=3).err
