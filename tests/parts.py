@@ -193,6 +193,16 @@ PARTS: tuple[Part, ...] = (
         "full disks, hung mounts, network faults and reboot causes",
         _system("host_storage", "console_runbooks", "node_why"),
     ),
+    Part(
+        "database repair, and restores of nodes and guests",
+        _system("database", "node_restore", "guest_backups", "guest_restore", "restore_test"),
+    ),
+    Part("a cluster rebuilt from one file, also with pvefleet killed", _system("cluster_lost"), BY_TEST),
+    Part(
+        "repairs and restores killed at every moment, in memory",
+        ("tests/database", "tests/node_restore", "tests/guest_restore"),
+        MOMENTS,
+    ),
 )
 
 

@@ -32,6 +32,7 @@ _EMERGENCY_COMMANDS = tuple(
         ("guest.failover pve02", "start a failed node's guests elsewhere"),
         ("cluster.expected 1", "lower expected votes to regain quorum"),
         ("guest.unlock 100", "remove a stale lock from a guest"),
+        ("guest.restore 100", "restore a guest from its backup"),
         ("cluster.restart-corosync", "restart corosync, one node at a time"),
         ("run.list", "list runs, including interrupted runs"),
         ("explain NOD-E-0001", "explain a finding code"),
