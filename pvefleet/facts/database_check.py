@@ -139,6 +139,11 @@ def _parse(answers: Answers) -> Seen[DatabaseCheck]:
     return answers.read("database-check", PATH, lambda text: from_json("database-check", text, _check))
 
 
-_SOURCE = Source("database-check", f"python3 -I -S -c {shlex.quote(program_source('print_node_report()'))}", 30)
+# The temporary copy has secrets. The facts script removes this directory even if the program is killed.
+_CHECK = f"""\
+export TMPDIR="${{_answers}}database"
+mkdir "$TMPDIR" && python3 -I -S -c {shlex.quote(program_source("print_node_report()"))}
+"""
+_SOURCE = Source("database-check", _CHECK, 30)
 DATABASE_CHECK = ParsedSection("database-check", (_SOURCE,), _parse)
 """The defects of the node's config.db, which is checked on a temporary copy together with its write-ahead log."""

@@ -8,7 +8,6 @@ from __future__ import annotations
 import gzip
 import hashlib
 import json
-import os
 import re
 import sqlite3
 import sys
@@ -66,9 +65,7 @@ def check_files(files: DatabaseFiles) -> Tree:
     if files.database is None:
         tree = Tree({}, [], [Defect("missing", "", "config.db does not exist", False)], 0, 0, False)
     else:
-        # The facts script removes everything with this prefix, even if this program is killed.
-        scratch = os.environ.get("_answers")  # noqa: SIM112, TID251
-        tree = build_tree(read_table(files.database, files.wal, scratch_prefix=scratch))
+        tree = build_tree(read_table(files.database, files.wal))
     if files.is_interrupted:
         tree.defects.insert(0, Defect("interrupted", "", "a repair was interrupted while it replaced the file", True))
     return tree

@@ -57,10 +57,10 @@ class Table(NamedTuple):
     lost_transactions: int = 0
 
 
-def read_table(database: bytes, wal: bytes = b"", *, scratch_prefix: str | None = None) -> Table:
-    """Return the rows of a database file with its WAL. The temporary copy's path begins with *scratch_prefix*."""
+def read_table(database: bytes, wal: bytes = b"") -> Table:
+    """Return the rows of a database file with its WAL."""
     pages, lost = _wal_pages(wal)
-    with tempfile.TemporaryDirectory(prefix=scratch_prefix) as directory:
+    with tempfile.TemporaryDirectory() as directory:
         copy = Path(directory, "config.db")
         copy.write_bytes(database)
         copy.with_name("config.db-wal").write_bytes(wal)

@@ -195,7 +195,7 @@ def test_a_running_guest_that_would_lose_its_configuration_is_a_risk(tmp_path: P
 def test_a_backup_of_another_cluster_is_refused(tmp_path: Path) -> None:
     stage = alone(tmp_path)
     other = stage.host.back_up(BACKUP, {**FILES, "pve-root-ca.pem": b"other CA"}, authkey="b" * 64)
-    without_authkey = DatabaseBackup("/home/pve02.tar.gz", check_database((other / "config.db").read_bytes()))
+    without_authkey = DatabaseBackup("/backups/pve02.tar.gz", check_database((other / "config.db").read_bytes()))
 
     assert codes(plan(stage, SourceRequest(backup=BACKUP))) == ["CDB-E-0008"]
     assert codes(plan(stage, SourceRequest(file=without_authkey))) == ["CDB-E-0008"]
