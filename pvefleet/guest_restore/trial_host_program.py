@@ -82,7 +82,7 @@ class Host:
 
     def now(self) -> float:
         """Return the node's time in seconds since the epoch."""
-        return time.time()  # noqa: TID251 - this program runs by itself on a node
+        return time.time()
 
     def monotonic(self) -> float:
         """Return a time for measuring durations."""
