@@ -368,7 +368,7 @@ def main(root: str, action: str, detail: str, *vmids: str) -> None:
             _take_cluster_lock(lock)
             locks.callback(lock.rmdir)
         if action == "hold":
-            hold(files, map(int, vmids), detail, int(time.time()))  # noqa: TID251
+            hold(files, map(int, vmids), detail, now=int(lock.stat().st_mtime))
         else:
             release(files, map(int, vmids), detail.split())
 

@@ -28,6 +28,7 @@ from pvefleet.node_restore.host_files import host_keys
 from pvefleet.node_restore.procedure import RestoreNode
 from pvefleet.node_restore.situation import Inputs, Mode, Situation, is_running_member
 from pvefleet.node_restore.steps import PING
+from pvefleet.trust.command import pin_additional_keys
 
 _TIMEOUT = 15.0
 _KEY_FILES = "cd / && tar -cf - etc/corosync/authkey $([ ! -d etc/corosync/qdevice ] || echo etc/corosync/qdevice)"
@@ -172,13 +173,8 @@ def _corosync_files(fleet: Fleet, name: str) -> Mapping[str, BackupFile]:
 
 
 def _pin_old_host_keys(fleet: Fleet, name: str, host: HostFiles | None) -> bool:
-    """Trust the host keys that the restore installs, of the types that are pinned. Return whether one was added."""
-    from pvefleet.fleet.ssh import known_hosts
-
+    """Trust the host keys that the restore installs. Return whether a key was added."""
     if fleet.inventory is None or host is None:
         return False
-    public = (file.data.decode("latin-1").split() for path, file in host_keys(host).items() if path.endswith(".pub"))
-    keys = [known_hosts.HostKey(name, fields[0], fields[1]) for fields in public if fields[1:]]
-    pinned = known_hosts.read(fleet.inventory.known_hosts).key_types(name)
-    wanted = [key for key in keys if key.type in pinned] or keys
-    return sum(known_hosts.append(fleet.inventory.known_hosts, key, additional=True) for key in wanted) > 0
+    lines = [file.data.decode("latin-1") for path, file in host_keys(host).items() if path.endswith(".pub")]
+    return pin_additional_keys(fleet.inventory, name, lines)

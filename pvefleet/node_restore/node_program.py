@@ -16,10 +16,9 @@ import socket
 import sqlite3
 import subprocess
 import sys
-import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, NoReturn
 
 DIRECTORY = "var/lib/pvefleet/restore"
 REVERT_SECONDS = 120
@@ -50,11 +49,15 @@ def run_program(*argv: str) -> tuple[int, str]:
     return result.returncode, (result.stdout + result.stderr).strip()
 
 
-def write_database(file: Path, entries: dict[str, bytes | None], version: int) -> None:
+def _refuse(reason: str) -> NoReturn:
+    os.write(2, f"{reason}\n".encode())
+    sys.exit(_REFUSED)
+
+
+def write_database(file: Path, entries: dict[str, bytes | None], version: int, now: int) -> None:
     """Write a pmxcfs database with these paths, of which those without content are directories."""
     parents = {str(parent) for path in entries for parent in Path(path).parents} - {"."}
     inodes = {path: number for number, path in enumerate(sorted({*entries, *parents}), 2)}
-    now = int(time.time())  # noqa: TID251
     # New inodes are numbered after the version, so it must not be lower than any inode.
     rows: list[tuple[object, ...]] = [(0, 0, max(version, len(inodes) + 1), 0, now, 8, "__version__", None)]
     for path, inode in inodes.items():
@@ -196,8 +199,7 @@ class Restore:
     def keep_network(self) -> None:
         """Confirm the trial, unless the timer or a reboot has reverted it."""
         if any(self._read(path) != base64.b64decode(data) for path, (data, _) in self.payload["network"].items()):
-            print("the network configuration has been reverted")  # noqa: T201
-            sys.exit(_REFUSED)
+            _refuse("the network configuration has been reverted")
         (self.root / f"{_INTERFACES}.new").unlink(missing_ok=True)
         self._record("network", without=("network-trial",))
         self.run("systemctl", "stop", f"{_REVERT_UNIT}.timer")
@@ -248,8 +250,7 @@ class Restore:
         """Take over the node's name and corosync files, and start pmxcfs with an empty or the rebuilt database."""
         guest = next(self.root.glob("etc/pve/nodes/*/*/[0-9]*.conf"), None)
         if guest and not ("joining" in self.state["stages"] and self._read(f"etc/pve/{self.payload['origin']}")):
-            print(f"{guest} was created after the plan was made")  # noqa: T201
-            sys.exit(_REFUSED)
+            _refuse(f"{guest} was created after the plan was made")
         if "joining" not in self.state["stages"]:
             self.state["login_keys"] = self._read("root/.ssh/authorized_keys").decode("latin-1").splitlines()
             for path in self.payload["keep_own"]:
@@ -299,7 +300,7 @@ class Restore:
             keys = (entries.get("priv/authorized_keys") or b"").decode("latin-1").splitlines()
             lines = dict.fromkeys((*keys, *self.state["login_keys"]))
             entries["priv/authorized_keys"] = "".join(f"{line}\n" for line in lines).encode("latin-1")
-            write_database(self.root / f"{_DATABASE}.new", entries, self.payload["version"])
+            write_database(self.root / f"{_DATABASE}.new", entries, self.payload["version"], self.payload["now"])
             (self.root / f"{_DATABASE}.new").rename(self.root / _DATABASE)
         self._record("joined", *(() if self.payload["corosync"] else ("standalone",)), without=("joining",))
 
@@ -347,7 +348,7 @@ def main(stage: str) -> None:
     directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     with (directory / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        arguments = [sys.stdin.buffer.read()] if stage == "stage" else []
+        arguments = [os.fdopen(0, "rb").read()] if stage == "stage" else []
         getattr(Restore(Path("/")), stage)(*arguments)
 
 

@@ -120,6 +120,7 @@ def payload(premise: RestorePremise, inputs: Inputs, *, attempt: str, now: int) 
         "qdevice": premise.starts_qdevice,
         "pve": {path: None if data is None else _encoded(data) for path, data in pve.items()},
         "origin": ORIGIN,
+        "now": now,
         "version": backup.database_version,
         "keep_own": cluster_files.files_from_installation(backup) if pve else (),
         "guests": {

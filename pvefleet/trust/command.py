@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -80,6 +81,16 @@ def verify_and_pin(
         return row(TrustState.DECLINED, note)
     known_hosts.append(inventory.known_hosts, key, additional=reinstalled)
     return row(TrustState.ADDED)
+
+
+def pin_additional_keys(inventory: Inventory, name: str, lines: Sequence[str]) -> bool:
+    """Pin those public keys in *lines* that have a type that is pinned for *name*. Return whether one was added."""
+    from pvefleet.fleet.ssh import known_hosts
+
+    keys = [known_hosts.HostKey(name, fields[0], fields[1]) for fields in map(str.split, lines) if fields[1:]]
+    pinned = known_hosts.read(inventory.known_hosts).key_types(name)
+    wanted = [key for key in keys if key.type in pinned] or keys
+    return sum(known_hosts.append(inventory.known_hosts, key, additional=True) for key in wanted) > 0
 
 
 def _trust_host(

@@ -157,6 +157,13 @@ def test_restore_node_warns_of_guest_disks_on_the_system_disk_before_the_install
     assert second.human.startswith("Install Proxmox VE")
 
 
+@pytest.mark.parametrize("settings", [(), ("backup=pve02.tar.gz.enc",)])
+def test_restore_node_uses_the_command_only_if_a_backup_file_is_given(settings: tuple[str, ...]) -> None:
+    shown = repr(steps(inhabited(), "restore-node", "node=pve02", *settings))
+
+    assert ("pve02.tar.gz.enc" in shown, "systemctl mask" in shown) == (bool(settings), not settings)
+
+
 def test_restore_node_restores_the_bridges_before_the_node_rejoins_and_then_its_ceph_daemons() -> None:
     lines = actions(with_ceph(), "restore-node", on_paper=True)
 

@@ -119,7 +119,7 @@ def test_a_cluster_is_rebuilt_from_one_file(site: Site, secrets: bool) -> None:
     assert {run["state"] for run in site.operator.runs()} == {"done"}
 
 
-@pytest.mark.parametrize("site", [{"nodes": 1, "blank": True}], indirect=True)
+@pytest.mark.parametrize("site", [{"nodes": 2, "blank": True}], indirect=True)
 def test_a_standalone_node_reverts_a_network_that_cuts_it_off(site: Site) -> None:
     good = "auto eth0\niface eth0 inet static\n\taddress 10.77.0.1/24\n"
     site.sh("pve01", "mkdir -p /etc/network; cat >/etc/network/interfaces", good + "\taddress 10.77.9.1/24\n")
