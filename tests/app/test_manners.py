@@ -38,7 +38,7 @@ WITHOUT_ARGUMENTS = {
         cluster.test-link cluster.wizard
         guest.failback guest.failover guest.migrate guest.salvage guest.start guest.switchover
         ha.what-if ha.wizard node.drain node.evidence node.prepare node.reboot node.shutdown node.ssh node.undrain
-        node.update node.why
+        node.repair-db node.update node.why
     """,
     3: """
         ha.arm ha.disarm cluster.qdevice-remove cluster.renew-certs cluster.restart-corosync cluster.set-totem
@@ -50,7 +50,7 @@ WITHOUT_ARGUMENTS = {
         cluster.list node.check-boot node.record node.test-alert guest.list ha.groups ha.rules ha.status
         guest.backups replication.list replication.log replication.status
         run.clean run.list run.report run.resume run.show run.undo runbook.drill runbook.list
-        snapshot.list snapshot.orphans
+        snapshot.list snapshot.orphans node.check-db
     """,
 }
 """With which exit code a task ends that is given nothing: 1 is Invoke's own, where it demands a word."""
