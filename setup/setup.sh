@@ -88,6 +88,7 @@ venv_is_sound() {
 make_venv() {
   local python
   if ! venv_is_sound; then
+    [[ ! -L $venv ]] || fail "$venv links to an environment that does not belong to this checkout; remove the link"
     [[ ! -e $venv || -e $venv/pyvenv.cfg ]] || fail "$venv exists but is not a virtual environment; move or remove it"
     python=$(find_python "$can_make_venvs") || fail "Python 3.11 or newer with venv was not found; install it, or give its path: PYTHON=/path/to/python3 make setup"
     say "creating $venv with $("$python" --version)"

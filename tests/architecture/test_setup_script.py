@@ -162,6 +162,18 @@ def test_an_environment_that_was_moved_is_made_anew(machine: Machine) -> None:
     assert "creating .venv" in machine.setup(root=False).stdout
 
 
+def test_setup_does_not_clear_a_linked_environment(machine: Machine, tmp_path: Path) -> None:
+    machine.has(*LAB_TOOLS)
+    machine.python("3.11.2")
+    other = tmp_path / "other-environment"
+    other.mkdir()
+    (other / "pyvenv.cfg").write_text("home = /usr/bin")
+    (machine.tree / ".venv").symlink_to(other)
+    refused = machine.setup(root=False)
+    assert (refused.returncode, "remove the link" in refused.stderr) == (1, True)
+    assert (other / "pyvenv.cfg").exists()
+
+
 def test_a_folder_that_is_no_environment_is_left_alone(machine: Machine) -> None:
     machine.has(*LAB_TOOLS)
     machine.python("3.11.2")
