@@ -179,17 +179,16 @@ class RepairDatabase(Procedure[RepairPremise]):
 
     def lanes(self, premise: RepairPremise) -> Iterator[Lane]:
         """Yield one step, because SSH logins may fail between stopping and starting pmxcfs."""
-        backup = "" if self.source.file else premise.backup
         order = SwapOrder(
-            self.repair_id,
-            premise.method.value,
-            premise.pve_name,
-            premise.defects,
-            backup,
-            premise.backup_version,
-            *premise.peers[:1],
+            name=self.repair_id,
+            method=premise.method.value,
+            node=premise.pve_name,
+            defects=premise.defects,
+            backup="" if self.source.file else premise.backup,
+            backup_version=premise.backup_version,
+            peer=next(iter(premise.peers), ""),
+            needs_memory=premise.needs_memory,
         )
-        order = order._replace(needs_memory=premise.needs_memory)
         title, action = {
             Method.PEERS: (f"get a new database from {listed(premise.peers)}", "remove config.db"),
             Method.COPY: ("replace the database with a repaired copy", "repair, verify and install a copy"),
