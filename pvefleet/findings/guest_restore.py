@@ -115,6 +115,16 @@ BACKUP_JOB_PAUSED = Kind(
     "After the restore, check that no guest is still held: `pvefleet cluster.status`",
 )
 
+HELD_GUEST_HAS_DISKS = Kind(
+    "GRS-W-0017",
+    "a held guest still has its disks",
+    "The guest is held because its disks could not be proven current, but they may be newer than the backup.",
+    "To reset the guest to its backup anyway, restore it without --held. To keep its disks, see what blocks its "
+    "release: `pvefleet node.restore {node} --plan`",
+    acceptable=True,
+    per_subject=True,
+)
+
 DELETED_GUESTS_SKIPPED = Kind(
     "GRS-I-0020",
     "deleted guests are not selected",

@@ -15,7 +15,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.guest_restore import TARGET_STORAGE_FULL, VMID_IN_USE
 from pvefleet.guest_restore import checks, originals
 from pvefleet.guest_restore.choice import Choice, ChosenBackup
-from pvefleet.guest_restore.options import RestoreOptions, Start
+from pvefleet.guest_restore.options import NAME, RestoreOptions, Start
 from pvefleet.guest_restore.placement import Placement, Placer, needs_after_restore, target_storage
 from pvefleet.guest_restore.premise import OldConfig, RestoredGuest
 from pvefleet.guests import hold
@@ -146,6 +146,8 @@ class _Planner:
     def _obstacles(self, backup: ChosenBackup, vmid: int) -> Iterator[Finding | None]:
         if vmid == backup.vmid:
             yield originals.running_finding(self._facts, vmid, self._guests.get(vmid))
+            if self._options.held and vmid in self._guests and vmid in self._held and self._held[vmid].by != NAME:
+                yield originals.surviving_disks_finding(self._facts, self._guests[vmid], self.storages)
         elif use := originals.use_of_vmid(self._facts, vmid):
             yield VMID_IN_USE.finding(str(vmid), f"cannot restore guest {backup.vmid} as {vmid}: {use}")
         yield originals.identity_finding(backup, self._guests.get(backup.vmid))

@@ -16,7 +16,13 @@ from pvefleet.core.formatting import listed, span
 from pvefleet.facts.archive_configs import DiskContent
 from pvefleet.facts.backup_jobs import BACKUP_JOBS
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.findings.guest_restore import BACKUP_JOB_PAUSED, BACKUP_OF_OTHER_GUEST, ORIGINAL_MAY_RUN, REPLICA_IS_NEWER
+from pvefleet.findings.guest_restore import (
+    BACKUP_JOB_PAUSED,
+    BACKUP_OF_OTHER_GUEST,
+    HELD_GUEST_HAS_DISKS,
+    ORIGINAL_MAY_RUN,
+    REPLICA_IS_NEWER,
+)
 from pvefleet.guest_restore import checks
 from pvefleet.guest_restore.choice import ChosenBackup
 from pvefleet.guest_restore.premise import OldVolume
@@ -24,6 +30,7 @@ from pvefleet.guests import hold
 from pvefleet.guests.gates import format_vmids
 from pvefleet.guests.guest_marks import TYPE_LABELS
 from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.replicas import latest_common_snapshot
 from pvefleet.guests.replication_coverage import REPLICABLE, first_volume, is_volume, split_properties
 from pvefleet.guests.snapshot_disks import cached_replication_view
@@ -173,6 +180,16 @@ def running_finding(facts: ClusterFacts, vmid: int, guest: Guest | None) -> Find
         return None
     message = f"cannot restore guest {vmid}: {cause}"
     return ORIGINAL_MAY_RUN.finding(str(vmid), message, fix=fix, node=guest.node if guest else "")
+
+
+def surviving_disks_finding(facts: ClusterFacts, guest: Guest, storages: Mapping[str, Storage]) -> Finding | None:
+    """Return a finding if all of a held guest's ZFS disks exist on its own node."""
+    disks = needs_from_config(guest.vmid, guest.type, guest.conf, storages).disks if guest.conf else ()
+    existing = zfs_volumes(facts).get(guest.vmid, ())
+    if not disks or any((guest.node, disk.dataset) not in existing for disk in disks):
+        return None
+    message = f"guest {guest.vmid} is held, but its disks exist on {guest.node} and may be newer than the backup"
+    return HELD_GUEST_HAS_DISKS.finding(str(guest.vmid), message, [disk.dataset for disk in disks], node=guest.node)
 
 
 def identity_finding(backup: ChosenBackup, guest: Guest | None) -> Finding | None:

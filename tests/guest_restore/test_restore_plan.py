@@ -71,6 +71,14 @@ def thin_storage_in_use(world: RestoreWorld) -> None:
     world.vm(110, "pve02", "scsi0: local-lvm:vm-110-disk-0,size=4G\n", status="running")
 
 
+def held_with_disks(world: RestoreWorld) -> None:
+    world.pools.volume("pve02", "vm-101-disk-0")
+    guest = {"by": "node.restore", "since": 0, "complete": True, "ha_state": "", "onboot": True}
+    record = {"format": 1, "guests": {"101": guest | {"replication_jobs": [], "backup_jobs": {}}}}
+    for node in world.nodes.values():
+        node.overrides["held-guests"] = (0, json.dumps(record), "")
+
+
 def unlisted_storage(world: RestoreWorld) -> None:
     world["pve01"].overrides["restore-points"] = (0, "storage usb dir 0\nerror not mounted\n", "")
 
@@ -103,6 +111,7 @@ BAD_INPUTS: dict[str, tuple[str, Callable[[RestoreWorld], object], dict[str, Any
     "thin storage in use": ("GRS-W-0015", thin_storage_in_use, {"storage": "local-lvm", "to": "pve02"}),
     "copy of another guest": ("GRS-W-0010", other_guest, {"as_id": 900}),
     "deleted, and another cluster": ("GRS-W-0010", deleted_with_foreign_backup, {}),
+    "held with disks": ("GRS-W-0017", held_with_disks, {"held": True}),
     "unlisted storage": ("GRS-W-0012", unlisted_storage, {}),
     "unreachable member": ("GRS-W-0013", unreachable_member, {}),
 }
