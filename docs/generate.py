@@ -35,7 +35,8 @@ from pvefleet.cluster.replication_report import (
     ReplicationReport,
     ScheduleReport,
 )
-from pvefleet.cluster.run import PlanReport, RunListReport, RunNoteReport, RunReport, ShownRun
+from pvefleet.cluster.run import PlanReport, RunNoteReport, RunReport, ShownRun
+from pvefleet.cluster.run_list import RunListReport
 from pvefleet.cluster.status_report import LinksReport, NodesReport, StatusReport
 from pvefleet.cluster.timeline import TimelineReport
 from pvefleet.cluster.totem import Applies

@@ -23,7 +23,8 @@ from pvefleet.app.library import call_task, find_task
 from pvefleet.app.on_node import empty_fleet
 from pvefleet.app.operator_task import OperatorTask, mount_tasks
 from pvefleet.app.scope import CLUSTER_VARIABLE, default_cluster, with_default_cluster
-from pvefleet.cluster.run import PlanReport, RunListReport, RunReport
+from pvefleet.cluster.run import PlanReport, RunReport
+from pvefleet.cluster.run_list import RunListReport
 from pvefleet.core.errors import ExitCode, PvefleetError, Refused, UsageError
 from pvefleet.execution.report import ExecReport
 from pvefleet.fleet.bundled import import_bundled

@@ -25,7 +25,8 @@ from pvefleet.app.run_leases import (
 from pvefleet.app.run_lookup import LIST_RUNS, find_run
 from pvefleet.app.run_retry import retry_run
 from pvefleet.app.stored_run import stored_lanes, stored_procedure, stored_summary
-from pvefleet.cluster.run import PASSED, RunListReport, RunNoteReport, RunReport, RunRow, RunState, ShownRun
+from pvefleet.cluster.run import PASSED, RunNoteReport, RunReport, RunState, ShownRun
+from pvefleet.cluster.run_list import RunListReport, RunRow
 from pvefleet.core.errors import NotUnderstood, Refused, UsageError
 from pvefleet.core.fingerprint import ClusterMatch
 from pvefleet.core.program import PROGRAM

@@ -14,16 +14,15 @@ from pvefleet.cluster.run import (
     PASSED,
     GuestMove,
     PlanReport,
-    RunListReport,
     RunNoteReport,
     RunReport,
-    RunRow,
     RunState,
     RunStep,
     ShownRun,
     TakenRisk,
     ends_with_command,
 )
+from pvefleet.cluster.run_list import RunListReport, RunRow
 from pvefleet.core.finding import Severity
 from pvefleet.core.formatting import count, duration, listed, span
 from pvefleet.core.program import PROGRAM

@@ -12,18 +12,8 @@ from pathlib import Path
 import jsonschema
 import pytest
 
-from pvefleet.cluster.run import (
-    PlannedStep,
-    PlanReport,
-    RunEvent,
-    RunListReport,
-    RunReport,
-    RunRow,
-    RunState,
-    RunStep,
-    ShownRun,
-    TakenRisk,
-)
+from pvefleet.cluster.run import PlannedStep, PlanReport, RunEvent, RunReport, RunState, RunStep, ShownRun, TakenRisk
+from pvefleet.cluster.run_list import RunListReport, RunRow
 from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.views.console import console
 from pvefleet.views.progress import Bar

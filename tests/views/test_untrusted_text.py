@@ -14,17 +14,8 @@ from typing import Any
 
 import pytest
 
-from pvefleet.cluster.run import (
-    PlannedStep,
-    PlanReport,
-    RunEvent,
-    RunListReport,
-    RunReport,
-    RunRow,
-    RunState,
-    RunStep,
-    TakenRisk,
-)
+from pvefleet.cluster.run import PlannedStep, PlanReport, RunEvent, RunReport, RunState, RunStep, TakenRisk
+from pvefleet.cluster.run_list import RunListReport, RunRow
 from pvefleet.core.errors import ExitCode
 from pvefleet.execution.report import ExecReport, Execution
 from pvefleet.findings.catalogue import kind_by_code
