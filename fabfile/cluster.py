@@ -317,7 +317,7 @@ def backup(c, to="", with_secrets=False, passphrase_file="", keep=""):
     failed on some nodes.
 
       pvefleet cluster.backup --to ~/pve-backups --with-secrets
-      pvefleet cluster.backup --to ~/pve-backups --passphrase-file ~/.pve-pass --keep 30
+      pvefleet cluster.backup --to ~/backups --passphrase-file ~/.pass --keep 30
     """
     from pvefleet.backup.command import backup as back_up
 

@@ -11,11 +11,11 @@ from pvefleet.app.task import fleet
     help={"guests": "Guests to list: 100,200-220,web*,@node-X,@tag-X,@pool-X. A leading - excludes."},
 )
 def backups(c, guests="@all"):
-    """List backups, including those of deleted guests.
+    """List guest backups on all storages.
 
-    Shows the restore points on all vzdump and Proxmox Backup Server storages,
+    Shows the restore points on vzdump and Proxmox Backup Server storages,
     newest first, with their verification state and whether their encryption key
-    is present. A deleted guest has the name and tags from its newest backup.
+    is present. Deleted guests are listed with the name from their newest backup.
     Needs no quorum. -H limits the list to the backups that the given nodes can
     read; -o name prints the volume IDs.
     Exit codes: 0 OK, 2 the selector is invalid or matches no guest, 4 warnings

@@ -32,7 +32,7 @@ NEED_NAMED_NODES = frozenset({"cluster.renew-certs", "guest.switchover", "node.u
 NEED_QUORUM = (
     NEED_ALL_NODES
     | NEED_NAMED_NODES
-    | {"cluster.acme-order", "guest.start", "snapshot.delete", "snapshot.unlock"}
+    | {"cluster.acme-order", "guest.restore", "guest.shutdown", "guest.start", "snapshot.delete", "snapshot.unlock"}
     | {"ha.add", "ha.add-rule", "ha.arm", "ha.disable", "ha.remove", "ha.set", "ha.set-rule"}
     | {"replication.delete", "replication.disable", "replication.enable", "replication.run", "replication.schedule"}
 )

@@ -122,7 +122,7 @@ WITHOUT_PREREQUISITES = {
     *("guest.migrate", "guest.salvage", "ha.disarm", "node.drain", "node.shutdown", "node.update"),
     *("snapshot.create", "snapshot.prune", "snapshot.rollback"),
     # These diagnose the state themselves, and wait for quorum or lead to it.
-    *("cluster.start", "guest.failover", "ha.recover"),
+    *("cluster.start", "guest.failover", "ha.recover", "node.restore"),
 }
 
 
