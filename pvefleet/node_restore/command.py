@@ -10,15 +10,14 @@ from typing import Any
 
 from pvefleet.app.change import ChangeOptions, RepeatedChange, run_change
 from pvefleet.app.polling import read_without_evidence
-from pvefleet.backup.contents import BackupFile, HostFiles
+from pvefleet.backup.contents import BackupFile
 from pvefleet.backup.open_command import open_backup, passphrase_source
 from pvefleet.core.bmc import Power
-from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.errors import OutcomeUnknown, Refused, UsageError
 from pvefleet.core.evidence import Level
 from pvefleet.core.finding import Severity
 from pvefleet.core.node import Node
 from pvefleet.core.remote_files import SINGLE_READ, run_script
-from pvefleet.engine.procedure import REFUSED
 from pvefleet.evidence.checks import signs_of_life
 from pvefleet.evidence.command import gather_evidence, parse_off_statements
 from pvefleet.failover.command import listed_node
@@ -28,7 +27,7 @@ from pvefleet.node_restore.host_files import host_keys
 from pvefleet.node_restore.procedure import RestoreNode
 from pvefleet.node_restore.situation import Inputs, Mode, Situation, is_running_member
 from pvefleet.node_restore.steps import PING
-from pvefleet.trust.command import pin_additional_keys
+from pvefleet.trust.command import additional_keys
 
 _TIMEOUT = 15.0
 _KEY_FILES = "cd / && tar -cf - etc/corosync/authkey $([ ! -d etc/corosync/qdevice ] || echo etc/corosync/qdevice)"
@@ -106,16 +105,22 @@ class _Restore(RepeatedChange):
         inputs = _read_inputs(fleet, situation)
         procedure = replace(self.procedure, inputs=inputs, confirmed_off=tuple(sorted(inputs.powered_off)))
         is_refused = any(finding.severity is Severity.CRITICAL for finding in procedure.findings(facts))
-        if options.plan or is_refused or not _pin_old_host_keys(fleet, procedure.node, situation.host):
+        if options.plan or is_refused or fleet.inventory is None or situation.host is None:
             return run_change(fleet, procedure, options)
-        # A connection keeps the pins that it was created with, and must be able to reconnect later.
-        entry = next(entry for entry in fleet.entries if entry.name == procedure.node)
-        renewed = fleet.connect_again(entry)
-        try:
-            nodes = tuple(renewed if node.name == entry.name else node for node in fleet.nodes)
-            return run_change(replace(fleet, nodes=nodes), procedure, options)
-        finally:
-            renewed.close()
+        keys = [
+            file.data.decode("latin-1") for path, file in host_keys(situation.host).items() if path.endswith(".pub")
+        ]
+        with additional_keys(fleet.inventory.known_hosts, procedure.node, keys) as is_added:
+            if not is_added:
+                return run_change(fleet, procedure, options)
+            # A connection keeps the pins that it was created with, and must be able to reconnect later.
+            entry = next(entry for entry in fleet.entries if entry.name == procedure.node)
+            renewed = fleet.connect_again(entry)
+            try:
+                nodes = tuple(renewed if node.name == entry.name else node for node in fleet.nodes)
+                return run_change(replace(fleet, nodes=nodes), procedure, options)
+            finally:
+                renewed.close()
 
 
 def _read_inputs(fleet: Fleet, situation: Situation) -> Inputs:
@@ -141,11 +146,17 @@ def _ping_old_addresses(fleet: Fleet, situation: Situation) -> dict[str, tuple[s
 
     def ping(node: Node) -> list[str]:
         result = run_script(node, PING, *addresses, timeout=_TIMEOUT)
-        return result.text.split() if result.exit == REFUSED else []
+        answered = [address for address in addresses if address in result.text.split()]
+        if result.exit and not answered:
+            raise OutcomeUnknown(node.name, (result.text or result.error_text).strip())
+        return answered
 
     responding = {node.name for node in situation.facts.responding_nodes}
     nodes = [node for node in fleet.nodes if node.name in responding]
     outcomes = fleet.fan_out(ping, nodes=nodes, seconds=_TIMEOUT) if addresses else ()
+    if outcomes and all(outcome.error for outcome in outcomes):
+        reasons = "; ".join(outcome.error.message for outcome in outcomes if outcome.error)
+        raise Refused(f"cannot check the old addresses for signs of life, because no node could ping them: {reasons}")
     return {
         name: tuple(
             f"{outcome.node}: {address} responds to ping"
@@ -170,11 +181,3 @@ def _corosync_files(fleet: Fleet, name: str) -> Mapping[str, BackupFile]:
             if member.isreg() and (stream := archive.extractfile(member)):
                 found[member.name] = BackupFile(stream.read(), member.mode & 0o777)
     return found
-
-
-def _pin_old_host_keys(fleet: Fleet, name: str, host: HostFiles | None) -> bool:
-    """Trust the host keys that the restore installs. Return whether a key was added."""
-    if fleet.inventory is None or host is None:
-        return False
-    lines = [file.data.decode("latin-1") for path, file in host_keys(host).items() if path.endswith(".pub")]
-    return pin_additional_keys(fleet.inventory, name, lines)

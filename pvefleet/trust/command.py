@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from pvefleet.core.errors import NodeError, UsageError
+from pvefleet.core.errors import NodeError, Refused, UsageError
 from pvefleet.core.inventory import GatewayEntry, Inventory, NodeEntry
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.trust.report import TrustReport, TrustRow, TrustState
@@ -83,14 +84,24 @@ def verify_and_pin(
     return row(TrustState.ADDED)
 
 
-def pin_additional_keys(inventory: Inventory, name: str, lines: Sequence[str]) -> bool:
-    """Pin those public keys in *lines* that have a type that is pinned for *name*. Return whether one was added."""
+@contextmanager
+def additional_keys(path: Path, name: str, lines: Sequence[str]) -> Iterator[bool]:
+    """Pin those public keys in *lines* that have a type that is pinned for *name*. Yield whether one was added.
+
+    The keys stay pinned, unless the change inside the block is refused or declined.
+    """
     from pvefleet.fleet.ssh import known_hosts
 
     keys = [known_hosts.HostKey(name, fields[0], fields[1]) for fields in map(str.split, lines) if fields[1:]]
-    pinned = known_hosts.read(inventory.known_hosts).key_types(name)
+    pinned = known_hosts.read(path).key_types(name)
     wanted = [key for key in keys if key.type in pinned] or keys
-    return sum(known_hosts.append(inventory.known_hosts, key, additional=True) for key in wanted) > 0
+    added = [key for key in wanted if known_hosts.append(path, key, additional=True)]
+    try:
+        yield bool(added)
+    except Refused:
+        for key in added:
+            known_hosts.remove(path, key)
+        raise
 
 
 def _trust_host(

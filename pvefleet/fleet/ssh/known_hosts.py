@@ -141,6 +141,24 @@ def append(path: Path, key: HostKey, *, additional: bool = False) -> bool:
     return True
 
 
+def remove(path: Path, key: HostKey) -> None:
+    """Remove the line that :func:`append` wrote for *key*, and keep all other lines.
+
+    Raises:
+        HostKeysError: the file cannot be written.
+    """
+    appended = f"{key.name} {key.type} {key.base64}\n".encode()
+    try:
+        with path.open("r+b") as file:
+            fcntl.flock(file, fcntl.LOCK_EX)
+            kept = b"".join(line for line in file if line != appended)
+            file.seek(0)
+            file.write(kept)
+            file.truncate()
+    except OSError as error:
+        raise HostKeysError(f"cannot write the SSH host keys to {path}: {error.strerror}") from error
+
+
 def _parse(path: Path, data: bytes) -> KnownHosts:
     lines: list[_Line] = []
     problems: list[str] = []
