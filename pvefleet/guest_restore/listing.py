@@ -14,6 +14,7 @@ from pvefleet.core.formatting import count, listed, named
 from pvefleet.facts.archive_configs import ArchiveConfig
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.restore_points import UNKNOWN_FINGERPRINT, Verification
+from pvefleet.findings.output import SOURCE_NOT_RECORDED
 from pvefleet.findings.restore_points import (
     BACKUP_KEY_UNAVAILABLE,
     BACKUPS_OMITTED,
@@ -67,10 +68,11 @@ def backup_list(
         elif backups:
             name = _deleted_name(everywhere, configs.get(vmid))
             guests.append(GuestBackups(vmid, backups[0].type, name, "", True if inventory.known else None, backups))
+    gaps = [gap for gap in found.gaps if gap.is_not_saved] or found.gaps
     findings = (
         *reading_findings(facts, membership(facts)),
         *uncertain_match_findings(facts, selection),
-        *(_gap_finding(facts, gap) for gap in found.gaps if facts.responding_nodes),
+        *(_gap_finding(facts, gap) for gap in gaps if facts.responding_nodes),
         *_key_findings([point for points in shown for point in points]),
         *_corrupt_findings([points[0] for points in shown if points]),
         *_omission_findings(facts, found, selection),
@@ -133,6 +135,8 @@ def _listed_backup(point: RestorePoint, now: int) -> ListedBackup:
 
 
 def _gap_finding(facts: ClusterFacts, gap: ListingGap) -> Finding:
+    if gap.is_not_saved:
+        return SOURCE_NOT_RECORDED.finding("file", "the saved file does not list the backups", ["restore-points"])
     is_reachable = any(node.name == gap.node for node in facts.responding_nodes)
     fix = _SET_PASSWORD if gap.lacks_password else "" if is_reachable else _REACH_NODE
     return BACKUPS_UNLISTED.finding(gap.storage or gap.node, gap.reason, fix=fix, node=gap.node, storage=gap.storage)

@@ -10,6 +10,7 @@ from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.outside_hosts import hosts_outside_cluster
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.observation import NOT_KEPT
 from pvefleet.facts.restore_points import (
     RESTORE_POINTS,
     UNKNOWN_FINGERPRINT,
@@ -72,12 +73,14 @@ class ListingGap:
     Attributes:
         storage: empty if none of the storages of *node* was listed.
         reason: a complete clause for the operator.
+        is_not_saved: the facts come from a black box or a backup, which has no listings.
     """
 
     node: str
     storage: str
     reason: str
     lacks_password: bool = False
+    is_not_saved: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,4 +180,6 @@ def _node_gaps(nodes: list[NodeFacts]) -> Iterator[ListingGap]:
 
 
 def _node_gap(node: str, cause: str) -> ListingGap:
-    return ListingGap(node, "", f"the backup storages of {node} could not be listed: {cause}")
+    return ListingGap(
+        node, "", f"the backup storages of {node} could not be listed: {cause}", is_not_saved=cause == NOT_KEPT
+    )
