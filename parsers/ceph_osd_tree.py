@@ -46,7 +46,7 @@ def parse(data: str, raw: bool = False, quiet: bool = False) -> list[dict[str, A
 
 def _host(document: Document, bucket: dict[str, Value]) -> CrushHost:
     children = document.sequence(document.required(bucket, "children", "a host"), "'children'")
-    if not all(type(child) is int for child in children):
+    if not all(type(child) is int and abs(child) < 1 << 63 for child in children):
         raise document.error("'children' must contain only numbers")
     # Buckets have negative IDs.
     return CrushHost(document.text(bucket, "name", "a host"), tuple(sorted(child for child in children if child >= 0)))
