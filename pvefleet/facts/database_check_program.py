@@ -8,6 +8,7 @@ from __future__ import annotations
 import gzip
 import hashlib
 import json
+import os
 import re
 import sqlite3
 import sys
@@ -165,6 +166,6 @@ def node_report(root: Path) -> dict[str, Any]:
 def print_node_report() -> None:
     """Print :func:`node_report` as JSON, or exit with the reason why the database could not be read."""
     try:
-        sys.stdout.write(json.dumps(node_report(Path("/"))))
+        os.write(1, json.dumps(node_report(Path("/"))).encode())
     except (OSError, sqlite3.Error) as error:
         sys.exit(str(error))

@@ -23,7 +23,7 @@ WITHOUT_ARGUMENTS = {
     0: "alert-rules emergency runbook.lint",
     1: """
         cluster.acme-plugin cluster.acme-register cluster.create cluster.discover cluster.qdevice-setup
-        completion explain node.power parse
+        completion explain node.power node.restore parse
         guest.console guest.reboot guest.restore guest.resume guest.shutdown guest.stop guest.unlock
         ha.add ha.add-group ha.add-rule ha.disable ha.enable ha.maintenance ha.migrate ha.recover ha.relocate
         ha.remove ha.remove-group ha.remove-rule ha.set ha.set-group ha.set-rule

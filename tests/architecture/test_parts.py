@@ -20,7 +20,7 @@ from tests.support.waiting import HANGS
 
 _COLLECT = """
 import json, sys, pytest
-for argv in json.loads(sys.argv[1]):
+for argv in json.load(sys.stdin):
     pytest.main(["--collect-only", "-q", "-p", "no:cacheprovider", "-p", "no:xdist", *argv])
     print(end="\\f")
 """
@@ -28,8 +28,10 @@ for argv in json.loads(sys.argv[1]):
 
 def collected(*asked: Sequence[str]) -> list[list[str]]:
     """Return the tests of each of these command lines, by one process that loads them once."""
-    argv = [sys.executable, "-c", _COLLECT, json.dumps(asked)]
-    said = subprocess.run(argv, cwd=ROOT, capture_output=True, text=True, timeout=HANGS, check=True).stdout
+    argv = [sys.executable, "-c", _COLLECT]
+    said = subprocess.run(
+        argv, input=json.dumps(asked), cwd=ROOT, capture_output=True, text=True, timeout=HANGS, check=True
+    ).stdout
     return [[line for line in one.splitlines() if "::" in line] for one in said.split("\f")[:-1]]
 
 

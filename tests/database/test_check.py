@@ -25,7 +25,7 @@ from tests.support.database_stage import FILES, NODE, STANDALONE_FILES, Host, lo
 from tests.support.fixes import objection
 from tests.support.world import NOW, World
 
-_CAPTURE = (Path(__file__).parents[1] / "fixtures/pmxcfs-9.1/damaged-databases.txt").read_text()
+_CAPTURE = (Path(__file__).parents[1] / "fixtures/pmxcfs-9.1/captures/damaged-databases.txt").read_text()
 GENUINE = {
     part.split()[0]: (part.splitlines()[0].endswith("exit 1"), part.splitlines()[1:])
     for part in _CAPTURE.split("\n== ")[1:]

@@ -77,12 +77,6 @@ class RebuildWorld(ReplicationWorld):
         local = [f"local-zfs:{name.rpartition('/')[2]}" for name in self.pools.volumes.get(node.name, ())]
         return 0, "storage nas\nstorage local-zfs\n" + "".join(f"volume {name}\n" for name in self.nas + local), ""
 
-    def _restore_state(self, node: WorldNode) -> tuple[int, str, str]:
-        return 0, f"{node.name}\n\n\n", ""
-
-    def _restore_origin(self, node: WorldNode) -> tuple[int, str, str]:
-        return 0, "", ""
-
     def _interfaces(self, node: WorldNode) -> tuple[int, str, str]:
         interfaces = json.loads(super()._interfaces(node)[1])
         for link in range(self.links):

@@ -50,6 +50,15 @@ class UsualAnswers:
     def _held_guests(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "", ""
 
+    def _held_volumes(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, "", ""
+
+    def _restore_state(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, f"{node.name}\n\n\n", ""
+
+    def _restore_origin(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, "", ""
+
     def _active_restore_test(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "", ""
 
