@@ -61,7 +61,7 @@ def test_a_setting_changes_everywhere_and_nothing_is_left_behind(changed: Lab, o
     assert "+  token: 1200" in said
     assert left_behind(changed) == []
     kept = "ls /var/lib/pvefleet/backups/*/"
-    assert all("config.db\netc\nmanifest.json" in text(changed, node, "sh", "-c", kept) for node in NODES)
+    assert all("config.db\netc\nlayout\nmanifest.json" in text(changed, node, "sh", "-c", kept) for node in NODES)
 
 
 def test_a_setting_that_waits_for_a_restart_says_so(changed: Lab, operator: Operator) -> None:
