@@ -90,15 +90,15 @@ def readable_archive(server: Storage, volume_name: str) -> Path:
     Raises:
         CommandError: the snapshot does not exist, or the storage lacks its key.
     """
-    ours, snapshot = key_fingerprint(server), volume_name.removeprefix("backup/")
+    provided, snapshot = key_fingerprint(server), volume_name.removeprefix("backup/")
     archive = _datastore(server) / snapshot / ARCHIVE
     if not archive.exists():
         raise CommandError(f"proxmox-backup-client failed: Error: snapshot {snapshot} does not exist.")
     needed = json.loads(archive.with_name(_MANIFEST).read_text()).get("encrypted", "")
-    if needed and needed != ours:
-        needed, ours = needed[:_SHORT_FINGERPRINT], ours[:_SHORT_FINGERPRINT]
-        wrong = f"wrong key - manifest's key {needed} does not match provided key {ours}"
-        reason = wrong if ours else f"missing key - manifest was created with key {needed}"
+    if needed and needed != provided:
+        needed, provided = needed[:_SHORT_FINGERPRINT], provided[:_SHORT_FINGERPRINT]
+        wrong = f"wrong key - manifest's key {needed} does not match provided key {provided}"
+        reason = wrong if provided else f"missing key - manifest was created with key {needed}"
         raise CommandError(f"proxmox-backup-client failed: Error: {reason}")
     return archive
 

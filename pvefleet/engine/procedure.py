@@ -389,5 +389,5 @@ class Procedure(ABC, Generic[P]):
 
     @property
     def secret_readers(self) -> Mapping[str, Callable[[bool], bytes]]:
-        """The function that produces each other secret, such as a part of a backup. It is told if it may prompt."""
+        """The function that produces each other secret, such as a part of a backup. Its argument allows a prompt."""
         return {}

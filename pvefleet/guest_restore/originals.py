@@ -204,11 +204,11 @@ def identity_finding(backup: ChosenBackup, guest: Guest | None) -> Finding | Non
     else:
         # The most reliable property that both have decides.
         pairs = zip(_identities(backup.config.conf), _identities(conf), strict=True)
-        comparable = ((label, ours, theirs) for (label, ours), (_, theirs) in pairs if ours and theirs)
-        label, ours, theirs = next(comparable, ("", frozenset[str](), frozenset[str]()))
-        if not label or ours & theirs:
+        comparable = ((label, actual, wanted) for (label, actual), (_, wanted) in pairs if actual and wanted)
+        label, actual, wanted = next(comparable, ("", frozenset[str](), frozenset[str]()))
+        if not label or actual & wanted:
             return None
-        difference = f"its {label} is {listed(sorted(ours))}, but that of {reference} is {listed(sorted(theirs))}"
+        difference = f"its {label} is {listed(sorted(actual))}, but that of {reference} is {listed(sorted(wanted))}"
     name = (conf.get("name") or conf.get("hostname") if conf else "") or "none"
     message = f"{backup.volid} may be from another cluster, or from another guest {backup.vmid}: {difference}"
     evidence = [f"name in the backup: {backup.config.name or 'none'}; name of {reference}: {name}"]

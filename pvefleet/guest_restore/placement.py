@@ -50,7 +50,7 @@ class Placement:
 
     Attributes:
         node: empty if no node can restore the guest.
-        finding: why no node can, or that the storage is too full; None if all is well.
+        finding: why no node can, or that the storage is too full; None if the guest fits.
         start_problem: why the guest cannot start on the node; empty if it can, or is not to be started.
         tight: the thin storages that have less free space than the full size of the disks placed so far.
     """

@@ -43,7 +43,7 @@ def _is_released_by_hand(facts: ClusterFacts, guest: HeldGuest) -> bool:
 
 
 def held_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield a finding for the held guests of each node, and another one for those that are only partly held."""
+    """Yield a finding for the held guests of each node, and another for its partly held guests."""
     if not (held := held_guests(facts)):
         return
     names = {node.pve_name: node.name for node in facts.nodes}

@@ -195,7 +195,7 @@ class Situation:
         return file.conf if file else None
 
     def link_addresses(self, pve_name: str) -> tuple[str, ...]:
-        """Return the corosync addresses of a node, except for those that are given as names."""
+        """Return the corosync addresses of a node, omitting host names."""
         entries = (entry for entry in (self.conf.nodes if self.conf else ()) if entry.name == pve_name)
         return ip_addresses(address for entry in entries for _, address in entry.addresses)
 
