@@ -7,7 +7,8 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 
-INDEX = "index.json"
+INDEX = ".index.json"
+"""Hidden, so that a script that globs the directory of a download finds only backups."""
 _FORMAT = 1
 
 

@@ -162,7 +162,7 @@ def test_backup_of_a_damaged_database_replaces_nothing(tmp_path: Path, damage: s
         == sorted(path.name for path in target.iterdir())
         == sorted((good.name, report.name))
     )
-    assert not (target / report.name / "index.json").exists()
+    assert not (target / report.name / ".index.json").exists()
 
 
 @pytest.mark.parametrize("keep", ["0", "-1", "ten", "1.5"])
