@@ -49,7 +49,7 @@ def writing_order(nodes: Sequence[str], writer: str) -> dict[str, int]:
 
 def node_summaries(facts: ClusterFacts) -> Iterator[LastSeen]:
     """Yield a summary of each node whose guests were all read. For other nodes, the black box keeps the old summary."""
-    # The guest of a restore test must not count as one that has to run again after a failure.
+    # A test guest must not be started again after a failure.
     test_guests = {guest.vmid for guest in guest_inventory(facts).guests if is_test_guest(guest)}
     for node in facts.responding_nodes:
         local_guests, machine = node.guests_here.value if node.guests_here else None, node.machine.value

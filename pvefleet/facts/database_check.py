@@ -85,7 +85,7 @@ class DatabaseBackup:
 class DatabaseCheck:
     """A node's database. The files of *copy* and the *backups* are listed only if it is damaged or standalone.
 
-    *repairs* has the state of each repair that has begun on the node, by its name.
+    *repairs* has the state of each repair that was started on the node, by its name.
     """
 
     copy: DatabaseCopy

@@ -65,7 +65,7 @@ def build_tree(table: Table) -> Tree:
 
 
 def replacement_version(source: int, entries: int, damaged: int) -> int:
-    """Return the version of a database with so many *entries* that replaces one with the version *damaged*.
+    """Return the new version, given the number of *entries* and the version of the *damaged* database.
 
     The highest version wins when nodes reconnect, so the result is never higher than *damaged*. The exception is a
     version that is too low to be a state of this cluster, as that of an empty file is: the *source* then keeps its own.

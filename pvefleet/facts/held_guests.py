@@ -29,7 +29,7 @@ class HeldGuest:
         replication_jobs: its replication jobs that were enabled.
         backup_jobs: the enabled backup jobs that included it.
         disabled_backup_jobs: those of *backup_jobs* that cannot omit one guest, and are disabled for all their guests.
-        released: a release has begun or was partial, so the guest's disks were verified or restored.
+        released: a release has started or was partial, so the guest's disks were verified or restored.
     """
 
     vmid: int

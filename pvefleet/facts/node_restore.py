@@ -27,7 +27,7 @@ class RestoreState:
         origin: the content of :data:`ORIGIN`; empty if there is no such file.
         programs: which of the optional programs that a restore may need are installed.
         has_payload: whether the files from the backup are staged.
-        attempt: identifies the run that staged them; empty if no restore has begun.
+        attempt: identifies the run that staged them; empty if no restore has started.
         stages: the stages that are complete.
         notes: what the stages could not restore.
     """
