@@ -338,7 +338,9 @@ class RemoveNode(Procedure[RemovePremise]):
             )
         if not self.dead:
             gate = (partial(removal.has_no_guests, node=node, pve_name=leaving.pve_name), *gate)
-        return delnode_step(leaving, gate=gate, timeout=premise.timeout, reads=_EVIDENCE_READS)
+        step = delnode_step(leaving, gate=gate, timeout=premise.timeout, reads=_EVIDENCE_READS)
+        # The remaining nodes may still be forming their new membership when the node's power-off is confirmed.
+        return replace(step, gate_timeout=premise.timeout) if premise.is_member else step
 
     def _cleanup_step(self, removed: tuple[LeavingNode, ...]) -> Step:
         staying, names = removed[0].staying, [leaving.pve_name for leaving in removed]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -39,6 +40,17 @@ def test_a_node_that_lives_is_shut_down_proven_off_and_removed(tmp_path: Path) -
     assert stage.keys.read_text().count("\n") == 4, "the other nodes' keys and the operator's stay"
     assert any("cluster.reset" in line for line in report.next)
     assert not any("lease" in line for line in report.notes), "the node that is gone keeps none"
+
+
+def test_the_removal_waits_until_the_remaining_nodes_have_formed_their_membership(tmp_path: Path) -> None:
+    stage = staged(tmp_path / "stage")
+    survivor = stage.world["pve02"]
+    stage.later(3.0, partial(setattr, survivor, "corosync", "stopped"))
+    stage.later(12.0, partial(setattr, survivor, "corosync", "running"))
+
+    report = start(stage.process("one"))
+
+    assert report.state is RunState.DONE, report.steps
 
 
 def test_the_plan_says_what_the_votes_come_to(tmp_path: Path) -> None:
