@@ -101,18 +101,20 @@ def needs_storage_query(facts: ClusterFacts, node: NodeFacts) -> bool:
     """Check that the cheap sources suggest a storage fault that only ``pvesm status`` can confirm.
 
     pvestatd mounts each enabled network storage and publishes its usage, unless that storage is offline or any storage
-    blocks. A hung mount needs no confirmation, and on an overloaded node a timeout would prove nothing.
+    blocks. A hung mount needs no confirmation, and overload explains missing statistics, but not a missing mount.
     """
     seen, mounts = node.get(STATISTICS), node.get(MOUNTS)
     if not (seen and seen.value and mounts) or mounts.value is None or seen.value.silent_seconds is None:
         return False
-    if _hung_mounts(node) or (node.load and node.load.is_overloaded):
+    if _hung_mounts(node):
         return False
-    mounted = {mount.directory for mount in mounts.value}
-    return seen.value.silent_seconds >= _MISSED_UPDATES_SECONDS or any(
-        storage.id not in seen.value.storages or (storage.type != "pbs" and storage_path(storage) not in mounted)
-        for storage in _remote_storages(facts, node)
-    )
+    storages, mounted = _remote_storages(facts, node), {mount.directory for mount in mounts.value}
+    if any(storage.type != "pbs" and storage_path(storage) not in mounted for storage in storages):
+        return True
+    if node.load and node.load.is_overloaded:
+        return False
+    is_silent = seen.value.silent_seconds >= _MISSED_UPDATES_SECONDS
+    return is_silent or any(storage.id not in seen.value.storages for storage in storages)
 
 
 def _storage_states(node: NodeFacts) -> Seen[tuple[StorageStatus, ...]] | None:

@@ -87,6 +87,16 @@ def test_old_statistics_of_an_overloaded_node_are_no_fault(world: World) -> None
     assert keys(world) == []
 
 
+@pytest.mark.parametrize(("answer", "expected"), [(OFFLINE, ("STO-W-0002", "nas")), (TIMEOUT, ("NOD-W-0015", "pve01"))])
+def test_an_unmounted_share_of_an_overloaded_node_is_offline_or_unknown(
+    world: World, answer: tuple[int, str, str], expected: tuple[str, str]
+) -> None:
+    del world["pve01"].overrides["mounts"]
+    world["pve01"].overrides["room-storages"] = answer
+    world["pve01"].load = "2 36.00 36 99.00 0.00"
+    assert keys(world) == [expected]
+
+
 def test_a_critical_report_does_not_wait_for_pvesm(world: World) -> None:
     del world["pve01"].overrides["mounts"]
     world.kill("pve03")
