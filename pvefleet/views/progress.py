@@ -202,7 +202,7 @@ class Bar:
         finished = self._before + self._outcomes.total()
         failed = sum(self._outcomes[phase] for phase in FAILED)
         remaining = self._time_left(finished)
-        parts = (f"{len(self._working)} running", f"{failed} failed" if failed else "", remaining)
+        parts = (f"{len(self._working)} running or queued", f"{failed} failed" if failed else "", remaining)
         detail = ", ".join(filter(None, parts))
         self._progress.update(self._task, completed=finished, detail=detail)
         next_tenth = finished * _PARTS // self._count > (finished - 1) * _PARTS // self._count

@@ -276,7 +276,7 @@ def test_about_how_long_the_rest_takes_is_said_once_a_part_is_through() -> None:
     for number in range(3):
         bar(RunEvent("step", "r", "now", step=str(number), phase="done"))
 
-    assert re.fullmatch(r"3 of 30 steps, 0 running, about \d+s left", out.getvalue().splitlines()[-1])
+    assert re.fullmatch(r"3 of 30 steps, 0 running or queued, about \d+s left", out.getvalue().splitlines()[-1])
 
 
 def test_a_run_that_goes_on_counts_what_had_ended_before() -> None:
