@@ -77,7 +77,10 @@ def measure(lab: Lab, _folder: Path, plan: Plan) -> Findings:
     what = f"native restores, {DEFAULT_PARALLEL} at a time on every node"
     native = Row(what, Sample(tuple(native_times)), f"xargs -P {DEFAULT_PARALLEL} with qmrestore or pct restore")
     own = Row("fab guest.restore", Sample(tuple(tool_times)), f"fab {' '.join(arguments)}")
-    remark = f"Each native restore takes {_TASK_SECONDS:g} s. The tool's time includes the search for the backups."
+    remark = (
+        f"Each native restore takes {_TASK_SECONDS:g} s. The tool's time includes the search for the backups and their "
+        "verification. The lab's archives are tiny; without --no-verify, each real archive is read twice."
+    )
     goal = f"restore of {len(_VMIDS)} guests on {len(lab.names)} nodes within {_GOAL:g} times the native commands"
     return Findings(
         (Table(f"Restore of {len(_VMIDS)} guests", (native, own), base=native.what, remark=remark),),

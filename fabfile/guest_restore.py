@@ -17,6 +17,7 @@ from pvefleet.app.task import fleet
         "start": "Guests to start: onboot (those that onboot or HA would start; never a copy), all or none.",
         "parallel": "Restores at the same time on each storage and on each node. Default: 2.",
         "held": "Restore only the guests that are held, as after node.restore.",
+        "no-verify": "Do not read each archive through first. This is faster, but finds a damaged archive later.",
         "off": "NODE=HOW: state that NODE is powered off and how you know. Not needed if its BMC confirms it.",
         "test": "Restore without network under a spare VMID, start the copy, record the time, and remove it.",
         "agent-timeout": "With --test: seconds to wait for the guest agent. Default: 300.",
@@ -34,6 +35,7 @@ def restore(
     start="onboot",
     parallel="2",
     held=False,
+    no_verify=False,
     test=False,
     agent_timeout=300,
 ):
@@ -63,6 +65,7 @@ def restore(
         start=start,
         parallel=parallel,
         held=held,
+        verify=not no_verify,
         off=tuple(off),
     )
     if test:

@@ -342,6 +342,10 @@ class Procedure(ABC, Generic[P]):
         """Poll once more with *observe* after a successful run, and return notes on the result."""
         return ()
 
+    def leftover_notes(self, premise: P, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:  # noqa: ARG002
+        """Poll once more after any attempt, undo or abort, and return notes on what failed commands have left."""
+        return ()
+
     def amend_report(self, report: RunReport, premise: P, observe: Callable[[Reads], ClusterFacts]) -> RunReport:  # noqa: ARG002
         """Return *report* with results that only a poll can show. This is also called for a run that has stopped."""
         return report

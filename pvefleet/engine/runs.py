@@ -272,6 +272,7 @@ def _execute(
     ]
     if current_state is RunState.DONE:
         all_notes += procedure.measure_result(premise_of(header, procedure), site.observe)
+    all_notes += procedure.leftover_notes(premise_of(header, procedure), site.observe)
     # The report of an undo or abort lists the run's original steps.
     shown = lanes if goal is RunState.DONE else lanes_of(header, procedure)
     report = build_run_report(header, (*past, *scheduler.entries), shown, procedure, notes=tuple(all_notes))

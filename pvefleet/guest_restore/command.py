@@ -35,6 +35,7 @@ def parse_options(
     start: str,
     parallel: str,
     held: bool,
+    verify: bool,
     off: Sequence[str],
 ) -> RestoreOptions:
     """Return the options as typed on the command line. Raise UsageError for an invalid one."""
@@ -61,6 +62,7 @@ def parse_options(
         off=parse_off_statements(fleet, off),
         on=fleet.selected_node_names,
         archive=archive,
+        verify=verify,
     )
 
 

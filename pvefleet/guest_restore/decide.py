@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field, replace
 
+from parsers.storage_cfg import Storage
 from pvefleet.cluster.run import GuestMove
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -68,6 +69,10 @@ def _start_order(guest: Needs) -> tuple[bool, int, int]:
     return guest.startup.order is None, guest.startup.order or 0, guest.vmid
 
 
+def _parent_dataset(storage: Storage) -> str:
+    return (storage.get("pool") or "") if storage.type == REPLICABLE else ""
+
+
 def restore_row(guest: RestoredGuest, backup: ChosenBackup) -> GuestMove:
     """Return the guest's row in a report."""
     source = guest.old.node if guest.old else ""
@@ -115,13 +120,15 @@ class _Planner:
             placement = self.placer.place(backup, home=self._home(backup.vmid), start=start, allow_full=allow_full)
         if self._blocks(backup, placement.finding):
             return
-        used = {target_storage(disk, self._options.storage) for disk in backup.disks if disk.is_allocated}
+        names = {target_storage(disk, self._options.storage) for disk in backup.disks if disk.is_allocated}
+        used = {name: self.storages[name] for name in sorted(names) if name in self.storages}
         guest = RestoredGuest(
             vmid=vmid,
             original=backup.vmid,
             type=backup.type,
             node=placement.node,
-            shared=tuple(sorted(name for name in used if name in self.storages and is_shared(self.storages[name]))),
+            targets=tuple((name, _parent_dataset(storage)) for name, storage in used.items()),
+            shared=tuple(name for name, storage in used.items() if is_shared(storage)),
             start=start and not placement.start_problem,
             order=needs.startup.order,
             pause=needs.startup.pause,

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 
+from pvefleet.cluster.detached_tasks import task_on
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.guest_restore.choice import ChosenBackup
 from pvefleet.guest_restore.decide import lacking_disk_note
 from pvefleet.guest_restore.premise import RestoredGuest
-from pvefleet.guest_restore.scripts import ASIDE
+from pvefleet.guest_restore.scripts import ASIDE, LEFTOVERS
 from pvefleet.guests.gates import format_vmids
 from pvefleet.guests.hold import KEEP_HA
 
@@ -62,6 +65,23 @@ def next_steps(guests: Sequence[RestoredGuest], backups: Mapping[int, ChosenBack
     templates = {vmid for vmid, backup in backups.items() if ("template", "1") in backup.options}
     if stopped := [guest.vmid for guest in guests if not guest.start and guest.original not in templates]:
         yield f"to start the guests that are stopped: {PROGRAM} guest.start {_selector(stopped)}"
+
+
+def leftover_notes(facts: ClusterFacts, guests: Sequence[RestoredGuest], key: str) -> Iterator[str]:
+    """Yield a note for each volume that a failed restore has left. *facts* must hold TASKS."""
+    for guest in guests:
+        record = task_on(facts, node=guest.node, task=f"{LEFTOVERS}-{guest.vmid}-{key}")
+        for volume in dict.fromkeys(filter(None, record.last_line.split(",") if record else ())):
+            yield f"a failed restore of {guest.label} on {guest.node} {_describe_leftover(guest, volume)}"
+
+
+def _describe_leftover(guest: RestoredGuest, volume: str) -> str:
+    if volume.endswith(":"):
+        return f"may have left incomplete volumes; list them: pvesm list {volume[:-1]} --vmid {guest.vmid}"
+    left = "has left a volume that may be incomplete"
+    if any(parent and volume.startswith(f"{parent}/") for _, parent in guest.targets):
+        return f"{left}; to delete the volume: zfs destroy -r {shlex.quote(volume)}"
+    return f"{left}; remove the volume as an unused disk of the guest, or else with: pvesm free {volume}"
 
 
 def held_notes(vmids: Sequence[int]) -> Iterator[str]:

@@ -37,6 +37,7 @@ class RestoreOptions:
         off: pairs of a node and the operator's reason for knowing that it is powered off.
         on: the nodes whose guests are selected; empty for the whole cluster.
         archive: the volume ID of the backup to use for the only guest; empty to choose by time.
+        verify: read each vzdump archive through before its guest is changed.
     """
 
     guests: str
@@ -50,6 +51,7 @@ class RestoreOptions:
     off: tuple[tuple[str, str], ...] = ()
     on: tuple[str, ...] = ()
     archive: str = ""
+    verify: bool = True
 
     def arguments_for(self, vmid: int, *, before: int) -> tuple[str, ...]:
         """Return the arguments that restore one guest with these options, from its last backup before a time."""

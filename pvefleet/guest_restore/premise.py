@@ -42,6 +42,7 @@ class RestoredGuest:
         old: None if the guest has no configuration.
         unsaved: the option and volume ID of each disk of the original whose data is not in the backup.
         other_storages: the storages other than ZFS that the old configuration uses.
+        targets: each storage that receives disks, with its parent dataset, which is empty unless it is a ZFS storage.
         shared: the shared storages that receive disks.
         needs_hold: the guest is not completely held yet, and has settings that a hold disables.
         was_held: the guest is held already, at least in part.
@@ -60,6 +61,7 @@ class RestoredGuest:
     volumes: tuple[OldVolume, ...] = ()
     unsaved: tuple[tuple[str, str], ...] = ()
     other_storages: tuple[str, ...] = ()
+    targets: tuple[tuple[str, str], ...] = ()
     shared: tuple[str, ...] = ()
     needs_hold: bool = False
     was_held: bool = False

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
@@ -146,6 +146,9 @@ class RestoreGuests(Procedure[Premise]):
 
     def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
         return (*notes.kept_notes(premise.guests, self.key), *notes.next_steps(premise.guests, self._backups))
+
+    def leftover_notes(self, premise: Premise, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:
+        return tuple(notes.leftover_notes(observe(frozenset({TASKS})), premise.guests, self.key))
 
     def recovery(self, premise: Premise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
         def guests_with(*actions: str) -> Sequence[RestoredGuest]:

@@ -11,16 +11,22 @@ from pvefleet.engine.procedure import REFUSED, Command, Queued
 from pvefleet.facts.archive_configs import DiskContent
 from pvefleet.facts.detached import FOLDER
 from pvefleet.failover.takeover_steps import CONFIG_DIRECTORIES
+from pvefleet.guest_restore.archive_check import DAMAGED, check_command
 from pvefleet.guest_restore.choice import ChosenBackup
+from pvefleet.guest_restore.native import native_commands
 from pvefleet.guest_restore.options import RestoreOptions
 from pvefleet.guest_restore.placement import target_storage
 from pvefleet.guest_restore.premise import OldVolume, RestoredGuest
-from pvefleet.guests.guest_lanes import BEGIN_SECONDS, PROGRAMS
+from pvefleet.guests.guest_lanes import BEGIN_SECONDS
 
 ASIDE = "/etc/pve/pvefleet-replaced"
 """Has a directory for each restore, with the configurations and firewall rules of the guests that it replaced."""
+LEFTOVERS = "leftovers"
+"""The kind of the receipt whose log lists what failed restores have left, each followed by a comma: a ZFS dataset, a
+volume ID, or ``STORAGE:`` for a storage that could not be listed."""
 TASK_SECONDS = 7 * 86400.0
 _COMMAND_SECONDS = 30.0
+_LIST_SECONDS = 25
 
 # Every script takes the VMID and the key of the restore first.
 _COMMON = f"""\
@@ -49,28 +55,68 @@ set_aside() {{
   while [ -e "$kept" ]; do number=$((number + 1)) kept=$aside/$2.$number; done
   {{ mkdir -p "$aside" || [ -d "$aside" ]; }} && mv "$1" "$kept"
 }}
-clear_failed_attempt() {{
-  # The marker exists from the start of a native restore until its result is handled.
-  [ -e "$marker" ] || return 0
-  require_stopped
-  [ ! -e "$1" ] || set_aside "$1" "$id.failed" || exit {REFUSED}
-  rm "$marker"
+"""
+
+# The marker exists from the start of a native restore until its result is handled. It lists the target storages and
+# the volumes that the VMID had on them before, so any further volume was created by that restore. Such a volume is
+# never freed, because the restore may have completed just before a crash, and the guest may have run since.
+_ATTEMPTS = f"""\
+has_leftovers=
+volumes_on() {{
+  listing=$(timeout -k 1 "$2" pvesm list "$1" --vmid "$id" </dev/null) || return
+  printf '%s\\n' "$listing" | awk '($3 == "images" || $3 == "rootdir") && $1 !~ /-cloudinit/ {{print $1}}'
+}}
+list_targets() {{
+  printf '%s\\n' "$1" | while read -r storage pool; do
+    [ -z "$storage" ] || {{ echo "storage $storage $pool" && volumes_on "$storage" 0; }} || exit
+  done
+}}
+write_marker() {{
+  new={FOLDER}/.new-restore-$id
+  printf '%s\\n' "$1" >"$new" && sync "$new" && mv "$new" "$marker" && sync {FOLDER}
+}}
+is_leftover() {{
+  grep -qxF "$2" "$1" && return 1
+  # After another run's attempt, the operator may have restored the guest by other means.
+  [ "$1" = "$marker" ] || ! grep -qsF "$2" "$aside/$id.conf" /etc/pve/nodes/*/*/"$id.conf"
+}}
+report_leftover() {{
+  has_leftovers=yes record={FOLDER}/{LEFTOVERS}-$id-$key
+  {{ [ -s "$record/exit" ] || receipt {LEFTOVERS}; }} && printf '%s,' "$1" >>"$record/log"
+}}
+rename_leftover() {{
+  kept=$1/failed-$key-$2 number=1
+  while zfs list -H -o name "$kept" >/dev/null 2>&1; do number=$((number + 1)) kept=$1/failed-$key.$number-$2; done
+  report_leftover "$kept" && zfs rename "$1/$2" "$kept"
+}}
+keep_leftovers() {{
+  while read -r kind storage pool; do
+    [ "$kind" = storage ] || continue
+    # An offline storage must not keep the original guest from being put back.
+    volumes=$(volumes_on "$storage" {_LIST_SECONDS} 2>/dev/null) || report_leftover "$storage:" || return
+    for volume in $volumes; do
+      is_leftover "$1" "$volume" || continue
+      if [ -n "$pool" ]; then rename_leftover "$pool" "${{volume#*:}}"; else report_leftover "$volume"; fi || return
+    done
+  done <"$1"
+}}
+clear_failed_attempts() {{
+  for attempt in {FOLDER}/.restore-"$id"-*; do
+    [ -e "$attempt" ] || continue
+    require_stopped
+    [ "$attempt" != "$marker" ] || [ ! -e "$1" ] || set_aside "$1" "$id.failed" || exit {REFUSED}
+    keep_leftovers "$attempt" || exit {REFUSED}
+    rm "$attempt"
+  done
 }}
 """
 
-# A decompressor detects a truncated or altered file without writing anything.
 _VERIFY = f"""\
 {_COMMON}\
 path=$(pvesm path "$1") || exit {REFUSED}
+shift
 echo "reading $path"
-case $path in
-*.zst) output=$(zstd -q -t "$path" 2>&1) ;;
-*.gz | *.tgz) output=$(gzip -t "$path" 2>&1) ;;
-*.lzo) output=$(lzop -t "$path" 2>&1) ;;
-*.bz2) output=$(bzip2 -t "$path" 2>&1) ;;
-*.vma) output=$(vma verify "$path" 2>&1) ;;
-*) output=$(tar -tf "$path" 2>&1 >/dev/null) ;;
-esac || refuse "the archive is damaged or unreadable: $(printf '%s\\n' "$output" | sed -n '/./ {{s/ *$//; p; q}}')"
+output=$("$@" "$path" 2>&1) || refuse "{DAMAGED}: $(printf '%s\\n' "$output" | sed -n '/./ {{s/ *$//; p; q}}')"
 receipt verified
 """
 
@@ -85,20 +131,27 @@ require_stopped
 set_aside "$config" "$id.conf"
 """
 
-# Without a configuration, no volume of this VMID is in use, and none is a restored one.
+# Without a configuration, no volume of this VMID is in use, and none is a restored one. A new run also finds
+# the volumes of an interrupted restore here, which must not pass for the original's.
 _RENAME = f"""\
 {_COMMON}\
+{_ATTEMPTS}\
 require_stopped
 require_no_config
 while [ $# -ge 2 ]; do
   zfs list -H -o name "$2" >/dev/null 2>&1 || zfs rename "$1" "$2" || exit {REFUSED}
+  for attempt in {FOLDER}/.restore-"$id"-*; do
+    storage=$(awk -v pool="${{1%/*}}" '$1 == "storage" && $3 == pool {{print $2; exit}}' "$attempt" 2>/dev/null)
+    [ -z "$storage" ] || ! is_leftover "$attempt" "$storage:${{1##*/}}" || report_leftover "$2" || exit
+  done
   shift 2
 done
 """
 
 _CLEAR = f"""\
 {_COMMON}\
-clear_failed_attempt "$1"
+{_ATTEMPTS}\
+clear_failed_attempts "$1"
 """
 
 # An interrupted restore may have left a partial volume under the original's name.
@@ -131,17 +184,19 @@ receipt returned
 # A cloud-init volume has a fixed name, and no data: Proxmox VE generates its content at each start.
 _RESTORE = f"""\
 {_COMMON}\
-config=$1 old=$2 cloudinit=$3 settings=$4 firewall=/etc/pve/firewall/$id.fw
-shift 4
+{_ATTEMPTS}\
+config=$1 old=$2 targets=$3 cloudinit=$4 settings=$5 firewall=/etc/pve/firewall/$id.fw
+shift 5
 require_stopped
-clear_failed_attempt "$config"
+clear_failed_attempts "$config"
+before=$(list_targets "$targets") || exit {REFUSED}
 if [ -n "$old" ] && [ -e "$old" ]; then set_aside "$old" "$id.conf" || exit {REFUSED}; fi
 require_no_config
 if [ -e "$firewall" ] && [ ! -e "$aside/$id.fw" ]; then
   {{ mkdir -p "$aside" || [ -d "$aside" ]; }} && cp "$firewall" "$aside/$id.fw" || exit
 fi
 rm -rf {FOLDER}/restored-"$id"-* {FOLDER}/returned-"$id"-*
-: >"$marker" || exit
+write_marker "$before" || exit
 if [ -n "$cloudinit" ]; then
   for volume in $(pvesm list "$cloudinit" --vmid "$id" | grep -oE "^[^ ]*[:/]vm-$id-cloudinit(\\.[a-z0-9]+)? "); do
     pvesm free "$volume"
@@ -153,52 +208,13 @@ if "$@" && eval "$settings"; then
 fi
 grep -qsvxE '(memory: 128)?' "$config"
 [ $? != 1 ] || rm "$config"
-[ ! -e "$config" ] || exit 1
+[ ! -e "$config" ] && keep_leftovers "$marker" || exit 1
 rm "$marker"
 if [ -e "$aside/$id.fw" ]; then cp "$aside/$id.fw" "$firewall"; else rm -f "$firewall"; fi || exit 1
-[ -z "$old" ] || mv "$aside/$id.conf" "$old" || exit 1
+[ -z "$old" ] || [ ! -e "$aside/$id.conf" ] || mv "$aside/$id.conf" "$old" || exit 1
+[ -z "$has_leftovers" ] || exit 1
 exit {REFUSED}
 """
-
-
-def native_commands(backup: ChosenBackup, vmid: int, storage: str) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return the native restore as *vmid*, and the command that completes its configuration, which may be empty.
-
-    A copy gets new MAC addresses and does not start at boot, because it has the IP addresses of the original.
-    """
-    is_copy, values = vmid != backup.vmid, dict(backup.options)
-    unique = ("--unique", "1") if is_copy else ()
-    settings = ["--onboot", "0"] if is_copy and "onboot" in values else []
-    if backup.type == "qemu":
-        restore = ("qmrestore", backup.volid, str(vmid), *(("--storage", storage) if storage else ()), *unique)
-    else:
-        volumes = [disk for disk in backup.disks if disk.is_allocated]
-        targets = list(dict.fromkeys(target_storage(disk, storage) for disk in volumes))
-        layout = ["--storage", *targets] if targets else []
-        if len(targets) > 1:
-            # With explicit mount points, pct ignores all those in the backup.
-            layout = []
-            for disk in backup.disks:
-                if disk.is_allocated:
-                    new = f"{target_storage(disk, storage)}:{_gibibytes(disk.size or 0)}"
-                    layout += [f"--{disk.key}", ",".join((new, *_mount_options(values[disk.key])))]
-                else:
-                    settings += [f"--{disk.key}", values[disk.key]]
-            if len(volumes) < len(backup.disks) and "protection" in values:
-                # Protection would block the bind mounts from being added.
-                layout += ["--protection", "0"]
-                settings += ["--protection", values["protection"]]
-        restore = ("pct", "restore", str(vmid), backup.volid, *layout, *unique)
-    return restore, (PROGRAMS[backup.type], "set", str(vmid), *settings) if settings else ()
-
-
-def _gibibytes(size: int) -> str:
-    return f"{size / 2**30:.10f}".rstrip("0").rstrip(".")
-
-
-def _mount_options(value: str) -> Iterator[str]:
-    """Yield the options of a mount point, except its volume and size."""
-    return (part for part in value.split(",") if "=" in part and not part.startswith(("volume=", "size=")))
 
 
 @dataclass(frozen=True, slots=True)
@@ -217,7 +233,8 @@ class GuestCommands:
 
     def verify(self) -> Command:
         """Return the command that reads the archive through."""
-        return self._queued(_VERIFY, (self.backup.volid,), f"read {self.backup.volid} through, and check it")
+        volid, check = self.backup.volid, check_command(self.backup.volid)
+        return self._queued(_VERIFY, (volid, *check), f"{shlex.join(check)} $(pvesm path {volid})")
 
     def set_aside(self) -> Iterator[Command]:
         """Yield the commands that move the old configuration out of the cluster, and then rename the ZFS volumes."""
@@ -230,8 +247,9 @@ class GuestCommands:
     def put_back(self) -> Iterator[Command]:
         """Yield the commands that revert :meth:`set_aside`. The configuration returns only if all volumes have."""
         node, old = self.guest.node, self._old_config
-        note = "set aside the configuration of a failed restore, if any"
-        yield self._script(node, _CLEAR, (self._new_config,), note, may_refuse=True)
+        note = "set aside the configuration and volumes of a failed restore, if any"
+        seconds = _COMMAND_SECONDS * (1 + len(self.guest.targets))
+        yield self._script(node, _CLEAR, (self._new_config,), note, may_refuse=True, seconds=seconds)
         yield from self._rename(back=True)
         note = f"mv {ASIDE}/{self.key}/{self.guest.vmid}.conf {old}" if old else "put back the firewall rules, if any"
         yield self._script(node, _FINISH_UNDO, (old,), note, may_refuse=False)
@@ -249,7 +267,8 @@ class GuestCommands:
             shlex.join(restore),
             shlex.join(settings),
         )
-        arguments = (self._new_config, old, cloud_init, shlex.join(settings), *restore)
+        targets = "\n".join(map(" ".join, guest.targets))
+        arguments = (self._new_config, old, targets, cloud_init, shlex.join(settings), *restore)
         return self._queued(_RESTORE, arguments, "; ".join(filter(None, shown)))
 
     @property

@@ -98,15 +98,12 @@ class _GuestSteps:
         return self.commands.guest
 
     def replace_guest(self) -> Iterator[Step]:
-        """Yield the steps up to the restore.
-
-        The archive is read through first, unless a failed restore leaves everything as it was anyway.
-        """
+        """Yield the steps up to the restore."""
         guest = self.guest
         if guest.is_restored:
             return
         put_back = self._put_back()
-        if self.commands.backup.is_file and (guest.needs_hold or guest.has_aside_step):
+        if self.commands.backup.is_file and self.commands.options.verify:
             yield self._verify()
         if guest.needs_hold:
             yield self._hold()

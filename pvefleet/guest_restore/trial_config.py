@@ -43,6 +43,7 @@ class TrialPlan:
         disks: the configuration keys of the disks in the backup.
         memory: the bytes of free memory without which the test guest is not started.
         network_devices: the configuration keys of the network devices in the backup.
+        verify: read the archive through before the restore.
     """
 
     token: str
@@ -58,6 +59,7 @@ class TrialPlan:
     memory: int
     agent_timeout: int
     network_devices: tuple[str, ...] = ()
+    verify: bool = False
 
     @property
     def label(self) -> str:

@@ -95,6 +95,7 @@ def decide_tests(facts: ClusterFacts, request: TrialRequest, accepted: Collectio
             memory=needs.memory + _memory_reserve(facts, node),
             agent_timeout=request.agent_timeout,
             network_devices=tuple(key for key, _ in backup.options if key.startswith("net")),
+            verify=backup.is_file and request.options.verify,
         )
         decision.tests.append(plan)
     if templates:

@@ -12,6 +12,7 @@ import json
 import os
 from contextlib import suppress
 
+from pvefleet.guest_restore.archive_check import DAMAGED, check_command
 from pvefleet.guest_restore.trial_config import (
     CREATE_LOCK,
     has_guest_agent,
@@ -75,10 +76,13 @@ def _run_test(host: Host, state: TrialState) -> None:
 
 def _restore_and_start(host: Host, state: TrialState) -> None:
     plan, test_id = state.plan, str(state.plan.test_id)
+    # The measured time includes the verification, as a real restore does.
+    began = host.monotonic()
+    if plan.verify:
+        _verify_archive(host, state)
     _require_unused_id(host, state)
     state.restore_started, state.alive_at, state.progress = True, host.now(), f"restoring {plan.archive}"
     host.save(state)
-    began = host.monotonic()
     host.run(plan.restore_argv, RESTORE_SECONDS, state, follow=True)
     config = _isolate(host, state)
     if missing := [disk for disk in plan.disks if not option(config, disk)]:
@@ -99,6 +103,19 @@ def _restore_and_start(host: Host, state: TrialState) -> None:
     else:
         host.pause(_STABLE_SECONDS)
         _require_running(host, state)
+
+
+def _verify_archive(host: Host, state: TrialState) -> None:
+    archive = state.plan.archive
+    state.progress = f"verifying {archive}"
+    try:
+        path = host.run(("pvesm", "path", archive), COMMAND_SECONDS, state).rpartition("\n")[2]
+    except StepFailed as error:
+        raise _Aborted(str(error)) from error
+    try:
+        host.run((*check_command(archive), path), RESTORE_SECONDS, state)
+    except StepFailed as error:
+        raise StepFailed(f"{DAMAGED}: {error}") from error
 
 
 def _require_unused_id(host: Host, state: TrialState) -> None:

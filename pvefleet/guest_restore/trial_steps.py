@@ -29,7 +29,7 @@ from pvefleet.facts.restore_tests import (
     TrialResult,
 )
 from pvefleet.guest_power.checks import can_start_guests
-from pvefleet.guest_restore import trial_config, trial_host_program, trial_program
+from pvefleet.guest_restore import archive_check, trial_config, trial_host_program, trial_program
 from pvefleet.guest_restore.checks import is_online, is_owned_by
 from pvefleet.guest_restore.trial_config import TrialPlan
 from pvefleet.guest_restore.trial_host_program import TrialState
@@ -101,7 +101,7 @@ _REMOVE = f"systemctl stop {TASK_UNIT}{TASK} 2>/dev/null\nexec {' '.join(_PROGRA
 def program_archive() -> bytes:
     """Return the test program as a zip file that python3 can run."""
     files = {"__main__.py": _MAIN}
-    for module in (failure_reason, trial_config, trial_host_program, trial_program):
+    for module in (failure_reason, archive_check, trial_config, trial_host_program, trial_program):
         path = module.__name__.replace(".", "/")
         files |= {"pvefleet/__init__.py": "", f"{path.rpartition('/')[0]}/__init__.py": ""}
         files[f"{path}.py"] = getsource(module)
@@ -114,7 +114,7 @@ def program_archive() -> bytes:
 
 def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
     """Return the steps of one test. They are atomic, because the node cleans up by itself after any failure."""
-    node, seconds = plan.node, RESTORE_SECONDS + plan.agent_timeout + 6 * COMMAND_SECONDS
+    node, seconds = plan.node, 2 * RESTORE_SECONDS + plan.agent_timeout + 6 * COMMAND_SECONDS
     has_quorum = partial(can_start_guests, node=node)
     remove = Step(
         id=f"remove/{plan.vmid}",
@@ -143,7 +143,8 @@ def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
         undo=remove,
     )
     restore = shlex.join(plan.restore_argv[:-2])
-    note = f"{restore} --description MARKER; isolate, start, stop and destroy guest {plan.test_id}"
+    verification = "verify the archive; " if plan.verify else ""
+    note = f"{verification}{restore} --description MARKER; isolate, start, stop and destroy guest {plan.test_id}"
     test = Step(
         id=f"test/{plan.vmid}",
         title=f"restore {plan.label} as test guest {plan.test_id}, start it without a network, and remove it",

@@ -20,9 +20,9 @@ from pvefleet.facts.section import Section
 from pvefleet.findings import guest_restore
 from pvefleet.findings.catalogue import kinds_in
 from pvefleet.guest_restore.command import parse_time
+from pvefleet.guest_restore.native import native_commands
 from pvefleet.guest_restore.options import Start, format_time
 from pvefleet.guest_restore.procedure import RestoreGuests
-from pvefleet.guest_restore.scripts import native_commands
 from tests.support.failover_stage import proof
 from tests.support.fixes import objection
 from tests.support.restore_stage import HOUR, KEY, RestoreWorld, damaged_world, vm_config
@@ -278,7 +278,7 @@ def test_a_copy_gets_new_mac_addresses_and_is_started_only_on_request() -> None:
 
     planned = plan(world, "101", as_id=900)
 
-    assert [step.id for step in planned.report.steps] == ["restore/900"]
+    assert [step.id for step in planned.report.steps] == ["verify/900", "restore/900"]
     assert commands(planned).endswith("900 --unique 1; qm set 900 --onboot 0")
     assert rows(plan(world, "101", as_id=900, start=Start.ALL))[900].starts
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +17,7 @@ from pvefleet.guests import hold_program
 from tests.support.cut_short import cut_short
 from tests.support.failover_stage import proof
 from tests.support.kill_points import KillPoints
+from tests.support.pools import DATA
 from tests.support.restore_stage import KEY, RestoreStage, damaged_world, staged
 from tests.support.stage import Killed, Process
 from tests.support.swept import moments
@@ -52,6 +54,17 @@ def hold_as_node_restore(stage: RestoreStage, vmid: int) -> None:
     stage.read_cluster()
 
 
+def interrupt_next_restore(stage: RestoreStage, failure: str = "kill -9 $PPID; exit") -> None:
+    """Run *failure* in the next native restore, after it has created its volume."""
+    native = stage.root / "shims" / "qmrestore"
+    native.write_text(native.read_text().replace('sed "', f'if mkdir failed 2>/dev/null; then {failure}; fi; sed "'))
+
+
+def leftovers(report: RunReport) -> list[str]:
+    """Return the command in each note on a failed restore."""
+    return [note.rpartition(": ")[2] for note in report.notes if note.startswith("a failed restore")]
+
+
 def assert_vm_100_is_restored(stage: RestoreStage) -> None:
     world = stage.cluster
     assert stage.runs[100] == "pve01"
@@ -72,13 +85,17 @@ def test_guests_are_restored_and_start_in_their_order(tmp_path: Path) -> None:
     assert_vm_100_is_restored(stage)
     assert asked(stage, "qm start") == [102, 100, 101]
     assert "onboot: 1" in stage.cluster.shared.confs["pve02", "qemu", 101]
-    assert [step.id for step in report.steps if step.id.startswith("verify/")] == ["verify/100", "verify/101"]
+    assert report.notes == ()
     assert f"pvefleet-replaced/{KEY}" in report.next[0]
     assert f"/old-{KEY}" in report.next[1]
 
 
-@pytest.mark.parametrize("vmid", [100, 101, 102], ids=["with volumes", "held", "deleted"])
-def test_a_truncated_archive_changes_nothing(tmp_path: Path, vmid: int) -> None:
+@pytest.mark.parametrize(
+    ("vmid", "verify"),
+    [(100, True), (101, True), (102, True), (102, False)],
+    ids=["with volumes", "held", "deleted", "deleted and not verified"],
+)
+def test_a_truncated_archive_changes_nothing(tmp_path: Path, vmid: int, verify: bool) -> None:
     world = damaged_world()
     newest = world.backup(vmid, age=60)
     stage = staged(tmp_path, world)
@@ -87,10 +104,12 @@ def test_a_truncated_archive_changes_nothing(tmp_path: Path, vmid: int) -> None:
     (firewall := stage.pve / "firewall" / f"{vmid}.fw").write_text("current\n")
     before = state(stage)
 
-    report = restore(stage, str(vmid))
+    report = restore(stage, str(vmid), verify=verify)
 
+    assert asked(stage, "qmrestore") == ([] if verify else [vmid])
     assert (report.state, state(stage), firewall.read_text()) == (RunState.REFUSED, before, "current\n")
     (failure,) = [step.why for step in report.steps if step.why]
+    assert ("the archive is damaged or unreadable" if verify else "short vma extent") in failure
     assert f"guest.restore {vmid} --before " in failure
 
 
@@ -111,13 +130,13 @@ def test_a_bad_archive_stops_no_other_guest_and_a_retry_restores_only_its_guest(
     assert stage.restores.restore("@all", held=True).choice.backups == ()
 
 
-def test_a_held_guest_is_released_without_reading_its_archive_twice(tmp_path: Path) -> None:
+def test_a_held_guest_is_restored_and_released(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     hold_as_node_restore(stage, 101)
 
     report = restore(stage, "@all", held=True)
 
-    assert [step.id for step in report.steps] == ["restore/101", "start/101", "release/101", "health"]
+    assert [step.id for step in report.steps] == ["verify/101", "restore/101", "start/101", "release/101", "health"]
     assert (report.state, stage.runs) == (RunState.DONE, {101: "pve02"})
     assert not (stage.pve / hold_program.RECORD).exists()
 
@@ -163,8 +182,7 @@ def test_a_guest_whose_start_fails_stays_held(tmp_path: Path) -> None:
 def test_undo_returns_the_original_after_a_restore_was_killed_on_the_node(tmp_path: Path, vmid: int) -> None:
     stage = staged(tmp_path)
     configs, _, resources, *_ = state(stage)
-    native = stage.root / "shims" / "qmrestore"
-    native.write_text(native.read_text().replace('sed "', 'kill -9 $PPID; exit; sed "'))
+    interrupt_next_restore(stage)
     assert restore(stage, str(vmid)).state is RunState.PARTLY
     assert "memory: 128\n" in stage.cluster.shared.confs.values()
     site = stage.process("two").site()
@@ -178,6 +196,43 @@ def test_undo_returns_the_original_after_a_restore_was_killed_on_the_node(tmp_pa
         resources,
     )
     assert stage.data("pve01")["vm-100-disk-0"] == "vm-100-disk-0 of pve01"
+    assert leftovers(report) == [f"zfs destroy -r {DATA}/failed-{KEY}-vm-{vmid}-disk-0"]
+
+
+@pytest.mark.parametrize("key", [KEY, "20261122000000"], ids=["retry", "new run"])
+def test_a_later_run_tells_the_volume_of_an_interrupted_restore_from_the_original(tmp_path: Path, key: str) -> None:
+    stage = staged(tmp_path)
+    procedure = stage.restores.restore("100")
+    interrupt_next_restore(stage)
+    assert run(stage.process("one"), procedure).state is RunState.PARTLY
+
+    report = run(stage.process("two"), replace(procedure, key=key))
+
+    assert report.state is RunState.DONE, report.steps
+    (partial,) = [command.rpartition("/")[2] for command in leftovers(report)]
+    assert stage.data("pve01")[partial].startswith("vzdump-qemu-100-")
+    assert stage.data("pve01")[OLD] == "vm-100-disk-0 of pve01"
+
+
+@pytest.mark.parametrize(
+    ("failure", "command"),
+    [
+        ("exit 137", "pvesm free nas:vm-102-disk-0"),
+        (': >"$STAGE_NODE/offline"; exit 255', "pvesm list nas --vmid 102"),
+    ],
+    ids=["volume left", "storage offline"],
+)
+def test_a_failed_native_restore_reports_only_the_volumes_that_it_has_created(
+    tmp_path: Path, failure: str, command: str
+) -> None:
+    stage = staged(tmp_path)
+    (stage.root / "nodes" / "pve03" / "other-volumes").write_text("vm-102-disk-7\n")
+    interrupt_next_restore(stage, failure)
+
+    report = restore(stage, "102", storage="nas")
+
+    assert (report.state, leftovers(report)) == (RunState.PARTLY, [command])
+    assert 102 not in stage.places
 
 
 @pytest.mark.sweep

@@ -25,7 +25,7 @@ from tests.support.waiting import HANGS
 
 MARKER = marker(1000101, "abc123")
 PLAN = TrialPlan(
-    "abc123", 101, "qemu", 1000101, "pve01", "nas:backup/a", "tank", MARKER, ("uuid=1",), ("scsi0",), 2**30, 30
+    "abc123", 101, "qemu", 1000101, "pve01", "nas:backup/a.zst", "tank", MARKER, ("uuid=1",), ("scsi0",), 2**30, 30
 )
 OWN, ORIGINAL = "tank:vm-1000101-disk-0", "tank:vm-101-disk-1"
 VM = f"""\
@@ -71,6 +71,7 @@ class Proxmox:
     volumes: set[str] = field(default_factory=lambda: {ORIGINAL})
     running: bool = False
     agent_answers: bool = True
+    archive_is_truncated: bool = False
     archive_is_damaged: bool = False
     free_memory: int = 2**32
     kill_at: int | None = None
@@ -107,7 +108,7 @@ class FakeHost(Host):
 
     def arm(self) -> None:
         self.folder.mkdir(parents=True)
-        self.save(TrialState(PLAN))
+        self.save(TrialState(replace(PLAN, verify=True)))
         os.utime(self.state_file, (self.now(), self.now()))
 
     def write_config(self, text: str) -> None:
@@ -133,6 +134,10 @@ class FakeHost(Host):
         match argv:
             case ["pvesm", "list", "tank", "--vmid", vmid]:
                 return "".join(f"{name} raw images 1 {vmid}\n" for name in pve.volumes if f"-{vmid}-" in name)
+            case ["pvesm", "path", "nas:backup/a.zst"]:
+                return "perl: warning: Setting locale failed.\n/nas/a.zst"
+            case ["zstd", "-q", "-t", "/nas/a.zst"] if pve.archive_is_truncated:
+                raise StepFailed("premature end")
             case ["pvesm", "free", volume]:
                 pve.volumes.remove(volume)
             case ["qm", "create", _, *options]:
@@ -242,6 +247,16 @@ def test_a_test_that_does_not_pass_is_recorded_and_its_guest_is_removed(
 
     assert (host.tests[-1]["outcome"], len(host.pve.started_with)) == (outcome, starts)
     assert reason in host.tests[-1]["reason"]
+    assert is_clean(host)
+
+
+def test_a_truncated_archive_fails_the_test_before_a_guest_is_created(tmp_path: Path) -> None:
+    host = armed_host(tmp_path, archive_is_truncated=True)
+
+    main(host, "test", PLAN.token)
+
+    (test,) = host.tests
+    assert (test["outcome"], test["reason"]) == ("failed", "the archive is damaged or unreadable: premature end")
     assert is_clean(host)
 
 

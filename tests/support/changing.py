@@ -120,7 +120,7 @@ def once_each(lab: Lab, before: dict[str, int]) -> bool:
     return restarted(lab, before) == dict.fromkeys(lab.names, 1)
 
 
-def resume(hosts: Path, state: Path, run: str) -> tuple[int, dict[str, Any], str]:
+def resume(hosts: Path, state: Path, run: str, *options: str) -> tuple[int, dict[str, Any], str]:
     """Resume a run on a machine; exit status, report, standard error."""
-    code, lines, err = Changing(hosts, state, "run.resume", run, "--yes").end()
+    code, lines, err = Changing(hosts, state, "run.resume", run, *(options or ["--yes"])).end()
     return code, lines[-1] if lines else {}, err

@@ -39,7 +39,16 @@ rename) test ! -e "${3##*/}" && mv "${2##*/}" "${3##*/}" ;;
 esac
 """
 _ZSTD = '#!/bin/sh\n[ ! -e "$3.damaged" ] || { echo "$3 : Read error (39) : premature end " >&2; exit 1; }\n'
-_PVESM = '#!/bin/sh\n[ "$1" != path ] || echo "$STAGE_NODE/../../archives/${2##*/}"\n'
+_PVESM = """\
+#!/bin/sh
+case $1 in
+path) echo "$STAGE_NODE/../../archives/${2##*/}" ;;
+list)
+  [ ! -e "$STAGE_NODE/offline" ] || { echo "storage '$2' is not online" >&2; exit 255; }
+  { ls "$STAGE_NODE/zfs"; cat "$STAGE_NODE/other-volumes" 2>/dev/null; } |
+    sed -n "s/^vm-$4-.*/$2:& raw images 1 $4/p" ;;
+esac
+"""
 # Like the real command, it replaces the firewall rules first, and leaves a placeholder after a failure.
 _QMRESTORE = """\
 #!/bin/sh

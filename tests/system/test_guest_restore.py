@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import re
 import shlex
+from pathlib import Path
 
 import pytest
 
 from lab.client import Lab
 from lab.scenes import shell
+from tests.support.changing import Changing, resume
 from tests.support.disk_markers import assert_markers, write_markers
 from tests.support.labs import replace_later
 from tests.support.waiting import wait_for_script
@@ -98,3 +100,31 @@ def test_the_guest_of_a_dead_node_is_restored_once_the_node_is_confirmed_down(op
     assert re.search(r"^105-0 +No", shell(lab, "pve01", "pvesr status"), re.MULTILINE)
     salvage = operator.fab("guest.salvage", "pve03", "--plan", "--json")
     assert "aside/105" in [step["id"] for step in salvage.document["steps"]], salvage.out
+
+
+@pytest.mark.parametrize("is_killed", [False, True], ids=["pvefleet sees the crash", "pvefleet is killed first"])
+def test_a_resume_after_a_node_crash_reports_the_incomplete_volume(
+    operator: Operator, lab: Lab, tmp_path: Path, is_killed: bool
+) -> None:
+    replace_later()
+    shell(lab, "pve02", f"echo good >{disk(101)} && vzdump 101 --storage local && echo damaged >{disk(101)}")
+    shell(lab, "pve02", """echo '{"qmrestore": 300}' >/etc/pvelab/durations.json""")
+    run = Changing(operator.hosts, tmp_path / "first", "guest.restore", "101", *CONFIRM)
+    run_id = run.until_waiting("restore/101")["run"]
+    wait_for_script(lab, "pve02", "qm config 101 | grep -x 'memory: 128' && zfs list rpool/data/vm-101-disk-0")
+    shell(lab, "pve02", "rm /etc/pvelab/durations.json")
+    if is_killed:
+        run.kill()
+    lab.kill("pve02")
+    if not is_killed:
+        run.end()
+    lab.start("pve02")
+    wait_for_script(lab, "pve02", "test -w /etc/pve/local/")
+
+    code, report, error = resume(operator.hosts, tmp_path / "second", run_id, *(() if is_killed else CONFIRM))
+
+    assert code == 0, (report, error)
+    assert shell(lab, "pve02", f"head -n 1 {disk(101)}").strip() == "good"
+    (note,) = [note for note in report["notes"] if "may be incomplete" in note]
+    shell(lab, "pve02", note.rpartition(": ")[2])
+    assert shell(lab, "pve02", "head -n 1 /dev/zvol/rpool/data/*-vm-101-disk-0").strip() == "damaged"
