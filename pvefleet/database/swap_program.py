@@ -123,7 +123,9 @@ class Swap:
         if not is_resumed:
             self._require_preconditions(files, live, is_mounted=was_mounted)
         with self._ha_stopped():
-            if was_mounted and not is_resumed:
+            # After a reboot, pmxcfs may run on a blank database, which must not replace the saved memory.
+            has_restarted = self._order.needs_memory and self._mounted_copy.exists() and live.is_complete
+            if was_mounted and not (is_resumed or has_restarted):
                 self._save_running_pmxcfs(live)
             try:
                 if live.defects or not is_resumed:
@@ -269,7 +271,11 @@ class Swap:
             return DatabaseFiles(None)
         source = self._backup() if order.method == FROM_BACKUP else damaged
         entries = dict(source.entries)
-        if order.method == FROM_COPY and self._mounted_copy.exists() and not damaged.is_complete:
+        if (
+            order.method == FROM_COPY
+            and self._mounted_copy.exists()
+            and (order.needs_memory or not damaged.is_complete)
+        ):
             entries = read_directory(self._mounted_copy, damaged)
         if f"nodes/{order.node}" not in entries:
             raise ValueError(f"the new database would have no directory for {order.node}")

@@ -124,6 +124,30 @@ def test_the_copy_from_memory_survives_a_kill_after_pmxcfs_has_stopped(
     assert files_in(host.database) == plain_files(FILES)
 
 
+def test_the_copy_from_memory_wins_against_the_blank_database_of_a_reboot(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host = Host.install(tmp_path)
+    host.start_pmxcfs()
+    damage("empty", host.database)
+    order = order_for(host)._replace(needs_memory=True)
+
+    def die(*_arguments: object) -> None:
+        raise Killed
+
+    with monkeypatch.context() as patch:
+        patch.setattr(swap_program, "extract_files", die)
+        with pytest.raises(Killed):
+            host.carry_out(order)
+    host.database.unlink()
+    write_database(host.database, {f"nodes/{NODE}/config": b""})
+    host.start_pmxcfs()
+
+    host.carry_out(order)
+
+    assert files_in(host.database) == plain_files(FILES)
+
+
 def test_a_plan_that_relies_on_a_running_pmxcfs_is_refused_once_it_has_stopped(tmp_path: Path) -> None:
     host = Host.install(tmp_path, "bad-page")
 
