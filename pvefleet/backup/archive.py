@@ -87,6 +87,7 @@ def verify(entries: Entries, source: str) -> Backup:
             {path.removeprefix(PVE): file.data for path, file in own.files.items() if path.startswith(PVE)},
             hosts,
             tuple(path for path in own.missing_secrets if _is_cluster_file(path)),
+            tuple(map(str, manifest.get("problems", ()))),
         )
     except (KeyError, ValueError, TypeError, AttributeError) as error:
         raise DamagedBackup(source, f"{MANIFEST} is not valid") from error

@@ -144,6 +144,11 @@ def _download(fleet: Fleet, report: BackupReport, directory: Path, passphrase: b
     keys, notes = _key_records(stored), []
     if keys and (fleet.here or fleet.origin_node) and not store_command.is_on_network_share(directory):
         keys, notes = [], ["The encryption keys of the backup storages are still only on this cluster's disks."]
+    notes += [
+        f"The file of {backup.node} has an outdated /etc/pve. Keep the file of {newer[0]} instead."
+        for backup in stored
+        if (newer := sorted(backup.nodes_with_newer_database, key=lambda name: -backup.hosts[name].database_version))
+    ]
     for node, warning in _record_exported_keys(fleet, nodes, keys).items():
         rows[node] = replace(rows[node], warnings=(*rows[node].warnings, warning))
     report = replace(report, nodes=tuple(rows.values()))

@@ -157,6 +157,7 @@ class Backup:
         pve_files: the files in /etc/pve, by path relative to it.
         hosts: the host files by node name. An older backup has only those of :attr:`node`.
         missing_secrets: config.db and the files in ``etc/pve/`` that the download omitted.
+        problems: the inconsistencies that :attr:`node` found in its database when it made the backup.
     """
 
     name: str
@@ -169,6 +170,7 @@ class Backup:
     pve_files: Mapping[str, bytes] = field(repr=False)
     hosts: Mapping[str, HostFiles] = field(repr=False)
     missing_secrets: tuple[str, ...]
+    problems: tuple[str, ...] = ()
 
     @property
     def made_at(self) -> str:

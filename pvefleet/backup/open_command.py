@@ -61,7 +61,7 @@ def _read_passphrase_file(file: Path) -> bytes:
 def open_backup(location: str, passphrase: Passphrase, *, node: str = "") -> Backup:
     """Open, decrypt and verify the backup at *location*. Raise UsageError if it cannot be used.
 
-    From the directory of a run, the result has the newest /etc/pve of the cluster that *node* belongs to.
+    From the directory of a run, the result has the newest intact /etc/pve of the cluster that *node* belongs to.
     """
     path = expand_path(location)
     try:
@@ -105,7 +105,7 @@ def _open_run(directory: Path, passphrase: Passphrase, node: str) -> Backup:
         raise UsageError(f"{directory} contains the files of several backups", hint="name one file in it")
     anchor = max(backups, key=lambda backup: (backup.node == node, node in backup.hosts, len(backup.hosts)))
     members = [backup for backup in backups if backup is anchor or are_same_cluster(backup, anchor)]
-    newest = max(members, key=lambda backup: (backup.database_version, backup.database is not None))
+    newest = max(members, key=lambda backup: (not backup.problems, backup.database_version, bool(backup.database)))
     hosts = {name: host for backup in (*members, newest) for name, host in backup.hosts.items()}
     return replace(newest, hosts=hosts)
 

@@ -56,7 +56,8 @@ class BackupReport:
         encrypted: the command that decrypts the downloaded files; empty if they are not encrypted.
         exit_code: 0 on success, 4 if a node has warnings, 11 if no node has a backup, 20 if some nodes failed.
         removed: the older downloads that ``--keep`` deleted.
-        notes: why ``--keep`` did not delete older downloads, or why the encryption keys do not count as exported.
+        notes: why ``--keep`` did not delete older downloads, why the encryption keys do not count as exported, or
+            which files have an outdated /etc/pve.
     """
 
     cluster: str

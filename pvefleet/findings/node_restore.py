@@ -106,3 +106,13 @@ BACKUP_INCOMPLETE = Kind(
     "the new installation's version of these files.",
     "After the restore, make a complete backup: `pvefleet cluster.backup --with-secrets --to backups`",
 )
+
+BACKUP_SUSPECT = Kind(
+    "NRS-W-0013",
+    "the /etc/pve in the backup is damaged or outdated",
+    "The node that made this file had an inconsistent database, or was out of sync with the other nodes. The rebuilt "
+    "cluster may lack recent changes, or its cluster configuration.",
+    "Use another node's file or an earlier backup. If there is none, accept this finding, and check the guests after "
+    "the restore: `pvefleet guest.list`",
+    acceptable=True,
+)

@@ -53,8 +53,19 @@ def restore_findings(situation: Situation, *, stated_off: Collection[str], added
         yield from _installation_findings(situation)
         yield from _network_findings(situation)
         yield from _completeness_findings(situation, backup)
-    if situation.mode is not Mode.REBUILD:
+    if situation.mode is Mode.REBUILD:
+        yield from _database_findings(name, backup)
+    else:
         yield from _guest_findings(situation, added)
+
+
+def _database_findings(name: str, backup: Backup) -> Iterator[Finding]:
+    reasons = list(backup.problems)
+    if newer := backup.nodes_with_newer_database:
+        reasons.append(f"the file of {listed(newer)} from the same backup has a newer /etc/pve")
+    if reasons:
+        message = f"the backup's /etc/pve, from {backup.node}, is damaged or outdated: {reasons[0]}"
+        yield kinds.BACKUP_SUSPECT.finding(name, message, reasons[1:])
 
 
 def _why_foreign(situation: Situation, backup: Backup) -> str:

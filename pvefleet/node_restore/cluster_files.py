@@ -59,6 +59,9 @@ def rebuilt_files(backup: Backup, *, by: str, now: int) -> dict[str, bytes | Non
         for path, data in backup.pve_files.items()
         if not any(fnmatchcase(path, pattern) for pattern in dropped)
     }
+    # pmxcfs does not start if two nodes have the same guest.
+    for path in {*filter(_GUEST_CONFIG.fullmatch, files)} - {*guest_configs(files).values()}:
+        files[f"{path}.duplicate"] = files.pop(path)
     hold_program.hold(_InMemory(files), guest_configs(files), by, now)
     files[ORIGIN] = f"{backup.fingerprint.text}\n".encode()
     nodes = {path.split("/")[1] for path in backup.pve_files if fnmatchcase(path, "nodes/*/*")} | {backup.node}

@@ -76,13 +76,17 @@ def _replica_problem(facts: ClusterFacts, node: NodeFacts, dataset: str, targets
         return ""
     members = {member.name: member for member in quorate_nodes(facts)}
     aliases = {other.pve_name: other.name for other in facts.nodes}
-    required = [aliases.get(name, name) for name in targets] or [peer.name for peer in membership(facts).peers]
+    receivers, pool_name = [aliases.get(name, name) for name in targets], dataset.partition("/")[0]
+    required = receivers or [peer.name for peer in membership(facts).peers]
     has_copy = False
     for name in sorted({*required, *members} - {node.name}):
         pool = pool_of(facts, name) if name in members else None
         if pool is None:
-            if name in required and not (name in members and members[name][ZFS].datasets.kind is ProblemKind.ABSENT):
+            has_no_zfs = name in members and members[name][ZFS].datasets.kind is ProblemKind.ABSENT
+            if name in receivers or (name in required and not has_no_zfs):
                 return f"the copy on {name} cannot be compared yet"
+        elif name in receivers and all(other.partition("/")[0] != pool_name for other in pool.datasets):
+            return f"the copy on {name} cannot be compared, because the pool {pool_name} is not imported there"
         elif dataset in pool.datasets:
             if _has_other_data(pool, own, dataset):
                 return f"{name} has data that it lacks"

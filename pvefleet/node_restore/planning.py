@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 from parsers import storage_cfg
 from parsers.errors import ParseError
@@ -75,7 +75,8 @@ def build_premise(situation: Situation, named: Collection[int], accepted: Collec
     }
     # Guests that are held already keep their holder, so that a failed guest.restore is not mistaken for complete.
     restored = {member.pve_name for member in finishing}
-    hold = [vmid for vmid, (owner, _) in owners.items() if (owner in restored or vmid in added) and vmid not in held]
+    kept = {vmid for vmid, guest in held.items() if not guest.released}
+    hold = [vmid for vmid, (owner, _) in owners.items() if (owner in restored or vmid in added) and vmid not in kept]
     candidates = {*hold, *(vmid for vmid, guest in held.items() if is_releasable(guest)), *accepted}
     guests = [
         PlacedGuest(vmid, kind, members[owner].name)
@@ -108,7 +109,7 @@ def build_premise(situation: Situation, named: Collection[int], accepted: Collec
         pools=_pools(situation) if is_fresh else (),
         mounts=_mounts(situation) if is_fresh else (),
         starts_qdevice=is_fresh and _has_qdevice(situation) and not _why_no_qdevice(situation),
-        jobs=_jobs_to_disable(situation),
+        jobs=_jobs_to_disable(situation, finishing),
         added=added,
         hold=() if mode is Mode.REBUILD else tuple(sorted(hold)),
         finishing=tuple(member.name for member in finishing),
@@ -117,23 +118,32 @@ def build_premise(situation: Situation, named: Collection[int], accepted: Collec
     )
 
 
-def _jobs_to_disable(situation: Situation) -> tuple[str, ...]:
-    """Return the enabled jobs that replicate a former guest back to the node, if its old disks may have survived."""
-    node, source = situation.node, situation.source
-    if situation.mode is not Mode.JOIN or source is None or not situation.will_have_quorum:
+def _jobs_to_disable(situation: Situation, restored: Sequence[NodeFacts]) -> tuple[str, ...]:
+    """Return the enabled jobs that replicate to a *restored* node on which the guest's old disks may have survived.
+
+    Any of these guests may have moved to that node after the backup was made, and been recovered elsewhere later.
+    """
+    source, targets = situation.source, {node.pve_name: node for node in restored}
+    if source is None or not targets:
         return ()
-    jobs, pool = source[REPLICATION_CONFIG].jobs.value, pool_of(situation.facts, node.name)
+    jobs = source[REPLICATION_CONFIG].jobs.value
     if jobs is None:
         raise Refused(f"the replication jobs could not be read on {source.name}", hint=f"{PROGRAM} cluster.check")
     return tuple(
         job.id
         for job in jobs.jobs
         if not job.disabled
-        and job.target == node.pve_name
-        and job.guest in situation.guests_in_backup
-        and situation.owners.get(job.guest, (node.pve_name,))[0] != node.pve_name
-        and (_pools(situation) or pool is None or any(f"-{job.guest}-" in name for name in pool.datasets))
+        and job.target in targets
+        and situation.owners.get(job.guest, (job.target,))[0] != job.target
+        and _may_have_disks(situation, targets[job.target], job.guest)
     )
+
+
+def _may_have_disks(situation: Situation, node: NodeFacts, vmid: int) -> bool:
+    if node is situation.node and situation.is_fresh and _pools(situation):
+        return True
+    pool = pool_of(situation.facts, node.name)
+    return pool is None or any(f"-{vmid}-" in name for name in pool.datasets)
 
 
 def _does_hosts_file_fit(situation: Situation) -> bool:

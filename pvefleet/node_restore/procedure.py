@@ -170,9 +170,10 @@ class RestoreNode(Procedure[RestorePremise]):
         if premise.mode is not Mode.FINISH:
             notes.append(f"The replaced files are in {DIRECTORY}/replaced on {self.node}.")
         if premise.jobs:
+            target = premise.finishing[0] if len(premise.finishing) == 1 else "NODE"
             notes.append(
-                f"Replication to {self.node} stays disabled for {listed(premise.jobs)}, because the old disks may have "
-                f"unreplicated data. Save it before you enable these jobs: {PROGRAM} guest.salvage {self.node}"
+                f"Replication stays disabled for {listed(premise.jobs)}, because the old disks on the target may have "
+                f"unreplicated data. Save it before you enable these jobs: {PROGRAM} guest.salvage {target}"
             )
         if premise.mode is Mode.HOST_ONLY:
             notes.append(f"{self.node} is standalone. To join it: {PROGRAM} cluster.join {self.node}")

@@ -9,7 +9,7 @@ from functools import partial
 from pvefleet.cluster import detached_tasks
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
+from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached, expected_findings
@@ -211,7 +211,7 @@ class RestoreSteps:
         if early:
             yield hold.hold_step(premise.source, early, id="hold", by=disks.HOLDER, gate=(self._absent,))
         if premise.jobs and premise.has_quorum:
-            yield _disable_jobs(premise.source, premise.jobs)
+            yield _disable_jobs(premise.source or node, premise.jobs)
         if premise.mode in (Mode.JOIN, Mode.REBUILD):
             yield self._join()
         if premise.jobs and not premise.has_quorum:
@@ -301,8 +301,15 @@ class RestoreSteps:
             note = "set config.db aside; write the new config.db and /etc/corosync; restart pve-cluster"
         step = _stage_step(node, "join", title, note, self._has("joined"), gate=gate)
         running = partial(is_running_with_cluster, node=node, source=premise.source, is_clustered=premise.is_clustered)
-        step = replace(step, act=(*_probe(node, premise.peer_addresses), *step.act))
+        succeeded = partial(_has_succeeded_or_was_completed, task=step.settled[0], result=(*step.done, running))
+        step = replace(step, act=(*_probe(node, premise.peer_addresses), *step.act), settled=(succeeded,))
         return replace(_with_login(step, node, running), expects=expected_findings.nodelist_change(node))
+
+
+def _has_succeeded_or_was_completed(facts: ClusterFacts, *, task: Check, result: tuple[Check, ...]) -> Verdict:
+    """Check *task*, but ignore its failure once the operator has brought about the *result*."""
+    verdict = task(facts)
+    return MET if verdict.final and first_unmet(result, facts).met else verdict
 
 
 def are_jobs_disabled(facts: ClusterFacts, *, node: str, jobs: Sequence[str]) -> Verdict:

@@ -110,6 +110,7 @@ def test_directory_of_a_run_gives_the_newest_database_of_the_nodes_cluster(plain
     file = Path(plain.nodes[0].fetched)
 
     assert open_backup(str(file), passphrase).nodes_with_newer_database == ("pve02",)
+    assert plain.notes == ("The file of pve01 has an outdated /etc/pve. Keep the file of pve02 instead.",)
     assert open_backup(str(file.parent), passphrase, node="pve01").node == "pve02"
     assert list(open_backup(str(file.parent), passphrase, node="pve09").hosts) == ["pve09"]
     with pytest.raises(UsageError, match="is not a backup") as raised:

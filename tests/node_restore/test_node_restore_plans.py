@@ -11,6 +11,7 @@ from pvefleet.core.errors import Refused, UnreachableReason, UsageError
 from pvefleet.core.fingerprint import ClusterFingerprint
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.planning import Planned, plan
+from pvefleet.node_restore.cluster_files import rebuilt_files
 from pvefleet.node_restore.procedure import RestoreNode
 from pvefleet.node_restore.situation import Mode
 from tests.support.fixes import objection
@@ -67,6 +68,63 @@ def test_replication_of_a_recovered_guest_is_disabled_before_it_can_overwrite_th
 
     world.pools.volume(NODE, "vm-101-disk-0")
     assert step_ids(planned(world, restoring(backup)))[6:8] == ["disable-jobs", "join"]
+
+
+def test_replication_is_also_disabled_for_a_guest_that_came_to_the_node_after_the_backup(world: RebuildWorld) -> None:
+    backup = backup_of(world)
+    world.vm(102, "pve01", "scsi0: local-zfs:vm-102-disk-0,size=4G\n")
+    world.job("102-0", NODE, on="pve01", exists=False)
+    world.pools.volume(NODE, "vm-102-disk-0")
+
+    assert planned(world, restoring(backup)).premise.jobs == ("102-0",)
+
+
+def test_replication_to_a_node_that_joined_without_quorum_is_disabled_when_quorum_returns() -> None:
+    world = RebuildWorld()
+    world.vm(102, "pve01", "scsi0: local-zfs:vm-102-disk-0,size=4G\n")
+    world.job("102-0", NODE, on="pve01", exists=False)
+    world.pools.volume(NODE, "vm-102-disk-0")
+    world[NODE].overrides["restore-state"] = (
+        0,
+        f'{NODE}\n\n\n{{"attempt": "a", "stages": ["joined"], "notes": []}}',
+        "",
+    )
+
+    assert step_ids(planned(world, RestoreNode(NODE)))[:3] == ["disable-jobs", "hold-joined", "finish"]
+
+
+def test_a_partly_released_guest_is_held_again(world: RebuildWorld) -> None:
+    world.hold(100, by="guest.restore", complete=False, released=True)
+
+    assert planned(world, restoring(backup_of(world))).premise.hold == (100, 101)
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"problems": ("config.db has guest 100 twice",)},
+        {"hosts": {NODE: host_files({}), "pve01": replace(host_files({}), database_version=6000)}},
+    ],
+    ids=["damaged", "outdated"],
+)
+def test_a_suspect_backup_rebuilds_the_cluster_only_if_it_is_accepted(
+    world: RebuildWorld, changes: dict[str, object]
+) -> None:
+    procedure = restoring(backup_of(world, **changes))
+    assert refusals(world, procedure) == []
+
+    world.reinstall(*OTHERS)
+    assert refusals(world, procedure) == [f"NRS-W-0013:{NODE}"]
+    assert refusals(world, procedure, "NRS-W-0013") == []
+
+
+def test_a_rebuilt_database_has_each_guest_once(world: RebuildWorld) -> None:
+    files = rebuilt_files(backup_of(world, {"nodes/pve03/qemu-server/100.conf": "memory: 1\n"}), by="", now=1)
+
+    assert sorted(path.rpartition("/")[2] for path in files if "/100.conf" in path) == [
+        "100.conf",
+        "100.conf.duplicate",
+    ]
 
 
 def test_a_node_that_joined_after_the_backup_must_be_off_too(world: RebuildWorld) -> None:
@@ -222,6 +280,11 @@ def target_down(world: RebuildWorld) -> None:
     world.kill("pve03")
 
 
+def target_pool_not_imported(world: RebuildWorld) -> None:
+    replicated(world, NODE, written=NODE)
+    world["pve03"].overrides |= {"zfs-datasets": (0, "", ""), "zfs-snapshots": (0, "", "")}
+
+
 def half_restored(world: RebuildWorld) -> None:
     world.pools.volume(NODE, "vm-101-disk-0")
     world.hold(101, by="guest.restore")
@@ -238,6 +301,7 @@ def half_restored(world: RebuildWorld) -> None:
         (lambda world: replicated(world, NODE, "pve03", written="pve03"), "pve03 has data that it lacks"),
         (moved_on, "pve03 has data that it lacks"),
         (target_down, "cannot be compared"),
+        (target_pool_not_imported, "the pool rpool is not imported there"),
         (half_restored, "may be incomplete"),
     ],
 )

@@ -91,6 +91,18 @@ def test_a_rebuilt_database_has_all_guests_held_and_no_secret_reaches_a_journal(
     assert not any(secret in journals for secret in ("swordfish", "c3dvcmRmaXNo", "old key"))
 
 
+def test_a_failed_join_is_resumed_once_the_operator_has_started_corosync(tmp_path: Path) -> None:
+    stage = reinstalled(tmp_path)
+    stage.failing = "join"
+    stage.world.rejoin, start_corosync = lambda _name: None, stage.world.rejoin
+    assert restore(stage.process("one")).state is RunState.STUCK
+
+    start_corosync(NODE)
+
+    assert take_up(stage.process("two"), RestoreNode).state is RunState.DONE
+    assert_rejoined(stage)
+
+
 @pytest.mark.parametrize("returning", ["old node", "old peer"])
 def test_the_database_is_kept_if_an_old_node_returns_during_the_run(tmp_path: Path, returning: str) -> None:
     stage = reinstalled(tmp_path, *(("pve01", "pve03") if returning == "old peer" else ()))

@@ -127,6 +127,7 @@ class RebuildStage(Stage):
         self.host, self.pve = self.root / "host", self.root / "pve"
         self.programs: list[str] = []
         self.ended: list[str] = []
+        self.failing = ""
         files = {"host/etc/network/interfaces": "auto lo\n", "host/root/.ssh/authorized_keys": "ssh-ed25519 AAAA me\n"}
         files |= {"host/var/lib/pve-cluster/config.db": "fresh", f"pve/{hold_program.RECORD}": self.world.record}
         files |= {f"pve/nodes/{n}/qemu-server/{vmid}.conf": t for (n, _, vmid), t in self.world.shared.confs.items()}
@@ -148,7 +149,8 @@ class RebuildStage(Stage):
         if state.exists():
             staged = "staged" if state.with_name("payload.json").exists() else ""
             answers["restore-state"] = (0, f"{NODE}\n\n{staged}\n{state.read_text()}", "")
-            tasks = "".join(f"task restore-{stage}\nunit inactive\nexit 0\n" for stage in dict.fromkeys(self.ended))
+            exits = {stage: int(stage == self.failing) for stage in self.ended}
+            tasks = "".join(f"task restore-{stage}\nunit inactive\nexit {code}\n" for stage, code in exits.items())
             answers["detached-tasks"] = (0, tasks, "")
         return result
 
