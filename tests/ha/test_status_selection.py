@@ -21,6 +21,7 @@ def test_selector_limits_resources_rules_and_their_findings() -> None:
 
     assert ([row.sid for row in healthy.services], [rule.name for rule in healthy.rules]) == (["vm:100"], ["first"])
     assert not [finding for finding in healthy.findings if "101" in finding.message]
+    assert healthy.exit_code == ExitCode.OK
     assert ([row.sid for row in failed.services], failed.exit_code) == (["vm:101"], ExitCode.CRITICAL)
     with pytest.raises(UsageError):
         ha_status(fleet_of(world), "999")

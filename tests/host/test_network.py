@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import subprocess
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -65,9 +64,8 @@ def on_console(world: World) -> World:
 
 
 def status_of(world: World) -> StatusReport:
-    """Return ``cluster.status`` with its follow-up polls, and without the finding about the world's fixed clock."""
-    report = cluster_status(fleet_of(world))
-    return replace(report, findings=tuple(finding for finding in report.findings if finding.code != "CLK-W-0001"))
+    """Return ``cluster.status`` with its follow-up polls."""
+    return cluster_status(fleet_of(world))
 
 
 @pytest.mark.parametrize("code", FAULTS)

@@ -11,7 +11,6 @@ import pytest
 from pvefleet.core.errors import ExitCode, NodeError, UsageError
 from pvefleet.core.inventory import Inventory, NodeEntry
 from pvefleet.core.node import CommandResult
-from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.joining.trust_qnetd_command import trust_qnetd
 from pvefleet.trust.report import TrustReport
@@ -72,7 +71,7 @@ def trusted(site: Site, folder: Path, *, address: str = SERVER, yes: bool = True
 
     known = folder / "known_hosts"
     inventory = Inventory(path=folder / "hosts.toml", clusters=(), groups=(), gateways=(), known_hosts=known)
-    fleet: Fleet = replace(fleet_of(World(2)), inventory=inventory, environment=Environment({}, False), _open=opened)
+    fleet: Fleet = replace(fleet_of(World(2)), inventory=inventory, _open=opened)
     return trust_qnetd(fleet, address, fingerprint="", yes=yes)
 
 

@@ -15,11 +15,10 @@ from pvefleet.app.change import ChangeOptions
 from pvefleet.app.child_commands import ChildCommands
 from pvefleet.core.errors import ExitCode, PvefleetError, Refused, UsageError
 from pvefleet.core.node import CommandResult
-from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks import library_command, run_command
 from pvefleet.runbooks.list_show_print_command import list_runbooks, show_runbook
-from tests.support.fleets import Wired, fleet_of
+from tests.support.fleets import Wired, WorldEnvironment, fleet_of
 from tests.support.presented import present
 from tests.support.runbooks import FRONT, with_a_dead_node
 
@@ -61,7 +60,7 @@ def site(tmp_path: Path) -> Site:
     world, tests = with_a_dead_node(), list[str]()
     variables = {"PVEFLEET_HOSTS": str(tmp_path / "hosts.toml"), "PVEFLEET_STATE": str(tmp_path / "state")}
     nodes = tuple(WatchedNode(world, name, tests=tests) for name in world.listed)
-    return Site(file, replace(fleet_of(world), environment=Environment(variables, False), nodes=nodes), tests)
+    return Site(file, replace(fleet_of(world), environment=WorldEnvironment(variables, False), nodes=nodes), tests)
 
 
 def assert_shows_everything(text: str, site: Site) -> None:

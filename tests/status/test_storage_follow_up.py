@@ -23,9 +23,7 @@ OFFLINE = (0, "Name Type Status Total Used Available %\nnas nfs inactive 0 0 0 0
 
 
 def status(world: World, record: Path | None = None) -> list[Finding]:
-    """Return the findings, except the one about the world's fixed clock."""
-    findings = cluster_status(replace(fleet_of(world), record=record)).findings
-    return [finding for finding in findings if finding.code != "CLK-W-0001"]
+    return list(cluster_status(replace(fleet_of(world), record=record)).findings)
 
 
 def keys(world: World) -> list[tuple[str, str]]:
@@ -55,7 +53,7 @@ def test_a_share_that_blocks_pvestatd_is_named_with_the_backup_that_waits(world:
     assert keys(world) == [("STO-W-0006", "nas"), ("TSK-W-0001", "pve01")]
     live = status(world, tmp_path / "recording")
     replayed = cluster_status(replace(fleet_of(World(3)), replay=tmp_path / "recording")).findings
-    assert [finding for finding in replayed if finding.code != "CLK-W-0001"] == live
+    assert list(replayed) == live
 
 
 def test_a_hung_mount_is_reported_with_the_backup_that_waits(world: World) -> None:

@@ -12,7 +12,14 @@ from pvefleet.core.node import CommandResult
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from tests.support.network import Network
-from tests.support.world import World, _Scripted
+from tests.support.world import NOW, World, _Scripted
+
+
+class WorldEnvironment(Environment):
+    """A workstation whose clock agrees with the fixed clock of the nodes, so that no result depends on the date."""
+
+    def clock(self) -> float:
+        return NOW
 
 
 @dataclass
@@ -50,5 +57,5 @@ def fleet_of(world: World, *targets: str, network: Network | None = None) -> Fle
     def opened(some: Sequence[NodeEntry]) -> tuple[Wired, ...]:
         return tuple(Wired(world, one.name, network=network or Network()) for one in some)
 
-    environment, policy = Environment({}, False), Policy()
+    environment, policy = WorldEnvironment({}, False), Policy()
     return Fleet(environment, world.name, chosen, entries, opened(entries), policy, named=bool(targets), _open=opened)

@@ -20,7 +20,7 @@ from pvefleet.runbooks import list_show_print_command as runbook_command
 from pvefleet.runbooks.runbook import ParameterKind
 from pvefleet.views.json_output import document
 from tests.support.drain_stage import with_ceph
-from tests.support.fleets import fleet_of
+from tests.support.fleets import WorldEnvironment, fleet_of
 from tests.support.timeouts import Timeout, Timeouts, names_an_unread_source
 from tests.support.world import NOW
 
@@ -65,7 +65,7 @@ def cluster(state: Path, *, dead_node: bool) -> Fleet:
     world.vm(130, "pve01", "memory: 128\nparent: before\n\n[before]\nmemory: 64\nsnaptime: 1700000000\n")
     if dead_node:
         world.kill("pve02")
-    return replace(fleet_of(world), environment=Environment({"PVEFLEET_STATE": str(state)}, False))
+    return replace(fleet_of(world), environment=WorldEnvironment({"PVEFLEET_STATE": str(state)}, False))
 
 
 def reported(task: str, fleet: Fleet, **options: Any) -> Result:

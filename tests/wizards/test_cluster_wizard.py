@@ -13,14 +13,13 @@ from rich.console import Console
 from pvefleet.app.change import ChangeOptions
 from pvefleet.cluster.run import PlanReport
 from pvefleet.core.errors import ExitCode, Interrupted, PvefleetError, UsageError
-from pvefleet.fleet.environment import Environment
 from pvefleet.wizards.cluster_command import wizard
 from pvefleet.wizards.cluster_report import Stage, WizardReport
 from pvefleet.wizards.cluster_view import print_wizard
 from pvefleet.wizards.command import confirm_and_run
 from pvefleet.wizards.questions_view import Prompter
 from pvefleet.wizards.report import StageOutcome
-from tests.support.fleets import fleet_of
+from tests.support.fleets import WorldEnvironment, fleet_of
 from tests.support.network import Network
 from tests.support.world import World
 
@@ -123,7 +122,7 @@ def asked(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Callable[..., list
         world = World(0, links=links)
         world.newcomer("pve01")
         world.newcomer("pve02")
-        fleet = replace(fleet_of(world), environment=Environment({"PVEFLEET_STATE": str(tmp_path)}, True))
+        fleet = replace(fleet_of(world), environment=WorldEnvironment({"PVEFLEET_STATE": str(tmp_path)}, True))
         monkeypatch.setattr("sys.stdin", io.StringIO("".join(f"{line}\n" for line in lines)))
         report = wizard(fleet, answers="", language="en", options=ChangeOptions(plan=True))
         return [one.stage.command for one in report.stages]

@@ -12,12 +12,11 @@ import pytest
 
 from pvefleet.app.change import ChangeOptions
 from pvefleet.core.errors import ExitCode, Refused, UsageError
-from pvefleet.fleet.environment import Environment
 from pvefleet.wizards.ha_command import wizard
 from pvefleet.wizards.ha_report import HaWizardReport
 from pvefleet.wizards.report import StageOutcome
 from tests.support import ha_stage
-from tests.support.fleets import fleet_of
+from tests.support.fleets import WorldEnvironment, fleet_of
 from tests.support.ha_stage import HaCluster, asked
 from tests.support.ha_world import HaWorld
 from tests.support.presented import present
@@ -180,7 +179,7 @@ def typed(monkeypatch: pytest.MonkeyPatch) -> Callable[..., HaWizardReport]:
     """Somebody at a terminal."""
 
     def run(*lines: str, language: str = "en") -> HaWizardReport:
-        fleet = replace(fleet_of(cluster()), environment=Environment({}, True))
+        fleet = replace(fleet_of(cluster()), environment=WorldEnvironment({}, True))
         monkeypatch.setattr("sys.stdin", io.StringIO("".join(f"{line}\n" for line in lines)))
         return wizard(fleet, answers="", language=language, options=ChangeOptions(plan=True))
 

@@ -10,11 +10,10 @@ import pytest
 
 from pvefleet.app.change import ChangeOptions
 from pvefleet.core.errors import ExitCode
-from pvefleet.fleet.environment import Environment
 from pvefleet.wizards.ha_command import wizard
 from pvefleet.wizards.ha_plan import stage_procedure
 from pvefleet.wizards.ha_report import HaWizardReport, Practice
-from tests.support.fleets import fleet_of
+from tests.support.fleets import WorldEnvironment, fleet_of
 from tests.support.ha_world import HaWorld
 from tests.support.presented import present
 from tests.support.replication_world import ReplicationWorld
@@ -49,7 +48,7 @@ def planned(world: Cluster, directory: Path, answers: str) -> HaWizardReport:
 
 def answered(world: Cluster, monkeypatch: pytest.MonkeyPatch, *lines: str) -> HaWizardReport:
     monkeypatch.setattr("sys.stdin", io.StringIO("".join(f"{line}\n" for line in lines)))
-    fleet = replace(fleet_of(world), environment=Environment({}, True))
+    fleet = replace(fleet_of(world), environment=WorldEnvironment({}, True))
     return wizard(fleet, answers="", language="en", options=ChangeOptions(plan=True))
 
 
