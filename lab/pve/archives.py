@@ -177,12 +177,12 @@ def _item(storage_name: str, file: Path, archive_format: str) -> Item:
 
 
 def table(items: list[Item]) -> str:
-    """Return what `pvesm list` prints of backups."""
+    """Return what `pvesm list` prints of backups or disk volumes."""
     width = max((len(item["volid"]) for item in items), default=0)
     digits = max((len(str(item["size"])) for item in items), default=1)
     rows = [("Volid", "Format", "Type", "Size", "VMID")]
     rows += [
-        (item["volid"], item["format"], "backup", str(item["size"]), str(item.get("vmid", "")))
+        (item["volid"], item["format"], item["content"], str(item["size"]), str(item.get("vmid", "")))
         for item in sorted(items, key=lambda item: "vmid" not in item)
     ]
     lines = (f"{row[0]:<{width}} {row[1]:<7} {row[2]:<9} {row[3]:>{digits}} {row[4]}" for row in rows)

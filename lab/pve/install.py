@@ -16,6 +16,7 @@ from . import quick
 from .ceph_config import ALWAYS_ON_MODULES
 from .ceph_config import MODULES as MGR_MODULES
 from .layout import DOMAIN
+from .perl_modules import PERL_MODULES
 from .pveversion import PVECFG, dpkg_entry, kvm, pvecfg
 from .unit_texts import CEPH_UNITS, ENABLED, UNITS
 
@@ -137,6 +138,8 @@ def install(root: Path, *, node: dict[str, Any], root_password: str) -> None:
         _write(root / "usr/lib/systemd/system" / name, text)
     _enable(root, ENABLED)
     _install_ceph(root)
+    for name, text in PERL_MODULES.items():
+        _write(root / name, text)
     _write(root / PVECFG, pvecfg(node["pve"]))
     _write(root / "usr/bin/kvm", kvm(node["pve"]), 0o755)
     _list_package(root, node["pve"], "libpve-storage-perl")

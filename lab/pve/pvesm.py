@@ -84,28 +84,36 @@ def volumes_on(one: Storage, store: Store) -> list[tuple[Volume, int]]:
 
 
 def _list(words: list[str], options: Options) -> int:
-    usage = "pvesm list <storage> [OPTIONS]"
-    arguments.count(words, usage, least=1)
-    storages = storage.read()
-    if words[0] not in storages:
+    from . import archives
+
+    arguments.count(words, "pvesm list <storage> [OPTIONS]", least=1)
+    target = storage.read().get(words[0])
+    if target is None:
         raise CommandError(f"storage '{words[0]}' does not exist")
     if options.get("content") == "backup":
-        from . import archives
-
-        print(archives.table(archives.listing(words[0], options.get("vmid", ""))), end="")
+        print(archives.table(archives.listing(target.name, options.get("vmid", ""))), end="")
         return 0
-    found = [
-        (one, number)
-        for one, number in volumes_on(storages[words[0]], Store())
-        if options.get("vmid", str(one.owner)) == str(one.owner)
-    ]
-    width = max([5, *(len(one.id) for one, _ in found)])
-    print(f"{'Volid':<{width}} {'Format':<7} {'Type':<9} {'Size':>12} VMID")
-    for one, number in found:
-        form = "subvol" if one.is_file_system else one.name.rpartition(".")[2] if "." in one.name else "raw"
-        print(
-            f"{one.id:<{width}} {form:<7} {'rootdir' if one.is_file_system else 'images':<9} {number:>12} {one.owner}"
-        )
+    containers = {file.stem for file in ETC_PVE.glob("nodes/*/lxc/*.conf")}
+    items: list[archives.Item] = []
+    for volume, number in volumes_on(target, Store()):
+        # The owner's configuration decides the content type, and only the storage's own content types are listed.
+        vmid, name = str(volume.owner), volume.name
+        content = "rootdir" if vmid in containers else "images"
+        if options.get("vmid", vmid) == vmid and archives.has_content(target, content):
+            form = "subvol" if volume.is_file_system else name.rpartition(".")[2] if "." in name else "raw"
+            items.append({"volid": volume.id, "format": form, "content": content, "size": number, "vmid": vmid})
+    print(archives.table(items), end="")
+    return 0
+
+
+def _list_for_perl(words: list[str], _options: Options) -> int:
+    """Print the volumes of a VMID for the stand-in of ``PVE::Storage::vdisk_list``, whatever their content type."""
+    from . import archives
+
+    name, vmid = words
+    for volume, _ in volumes_on(archives.active_storage(name), Store()):
+        if volume.owner == int(vmid):
+            print(volume.id)
     return 0
 
 
@@ -200,6 +208,7 @@ _COMMANDS: dict[str, Callable[[list[str], Options], int]] = {
     "import": _import,
     "add": _add,
     "set": _set,
+    "x-lab-volumes": _list_for_perl,
 }
 
 

@@ -134,6 +134,16 @@ def test_the_listings_have_the_genuine_columns_and_keys(nodes: Shell) -> None:
     assert items(nodes.out("pve01", here(content.command))) == items(content.out)
 
 
+def test_a_storage_for_containers_hides_the_volumes_of_a_vmid_without_a_configuration(nodes: Shell) -> None:
+    nodes.out("pve01", "pvesm add dir containers --path /srv/containers --content rootdir")
+    nodes.out("pve01", "rm -f /etc/pve/nodes/*/*/220.conf; mkdir -p /srv/containers/images/220")
+    nodes.out("pve01", "truncate -s 1M /srv/containers/images/220/vm-220-disk-0.raw")
+    compare(nodes, "pve01", "pvesm-list-rootdir-without-config")
+    nodes.out("pve01", "echo 'lock: create' >/etc/pve/local/lxc/220.conf")
+    compare(nodes, "pve01", "pvesm-list-rootdir-with-config")
+    nodes.out("pve01", "rm -r /srv/containers /etc/pve/local/lxc/220.conf")
+
+
 def test_a_damaged_container_archive_fails_and_leaves_nothing(nodes: Shell) -> None:
     nodes.out(
         "pve02",
