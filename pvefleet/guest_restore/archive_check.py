@@ -15,7 +15,12 @@ _COMMANDS = {
     "bz2": ("bzip2", "-t"),
     "vma": ("vma", "verify"),
 }
-_TAR = ("tar", "--index-file=/dev/null", "-tf")
+# tar accepts an archive that ends between two files, even during a restore. A complete archive ends with zero blocks.
+_TAR_SCRIPT = (
+    'tar -tf "$0" >/dev/null || exit; '
+    'tail -c 1024 "$0" | cmp -s -n 1024 - /dev/zero || { echo "unexpected end of file"; exit 1; }'
+)
+_TAR = ("sh", "-c", _TAR_SCRIPT)
 
 
 def check_command(volid: str) -> tuple[str, ...]:
