@@ -17,6 +17,7 @@ from pvefleet.guest_restore.native import native_commands
 from pvefleet.guest_restore.options import RestoreOptions
 from pvefleet.guest_restore.placement import target_storage
 from pvefleet.guest_restore.premise import OldVolume, RestoredGuest
+from pvefleet.guest_restore.volume_listing import LIST_VOLUMES
 from pvefleet.guests.guest_lanes import BEGIN_SECONDS
 
 ASIDE = "/etc/pve/pvefleet-replaced"
@@ -63,8 +64,8 @@ set_aside() {{
 _ATTEMPTS = f"""\
 has_leftovers=
 volumes_on() {{
-  listing=$(timeout -k 1 "$2" pvesm list "$1" --vmid "$id" </dev/null) || return
-  printf '%s\\n' "$listing" | awk '($3 == "images" || $3 == "rootdir") && $1 !~ /-cloudinit/ {{print $1}}'
+  listing=$(timeout -k 1 "$2" {shlex.join(LIST_VOLUMES)} "$1" "$id" </dev/null) || return
+  printf '%s\\n' "$listing" | awk -v prefix="$1:" 'index($0, prefix) == 1 && !/vm-[0-9]+-cloudinit/'
 }}
 list_targets() {{
   printf '%s\\n' "$1" | while read -r storage pool; do

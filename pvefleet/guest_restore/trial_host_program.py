@@ -162,12 +162,20 @@ class Host:
             arc = {row[0]: int(row[2]) for row in rows if row[:1] in (["size"], ["c_min"])}
         return int(memory["MemAvailable:"]) * 1024 + max(0, arc.get("size", 0) - arc.get("c_min", 0))
 
-    def run(self, argv: Sequence[str], timeout: float, state: TrialState | None = None, *, follow: bool = False) -> str:
-        """Run a native command and return its output. Raise StepFailed if it fails.
+    def run(
+        self,
+        argv: Sequence[str],
+        timeout: float,
+        state: TrialState | None = None,
+        *,
+        follow: bool = False,
+        name: str = "",
+    ) -> str:
+        """Run a native command and return its output. Raise StepFailed if it fails; *name* labels it there.
 
         Meanwhile, *state* gets a heartbeat and, with *follow*, the command's last line as its progress.
         """
-        name, end = " ".join(argv[:3]), self.monotonic() + timeout
+        name, end = name or " ".join(argv[:3]), self.monotonic() + timeout
         # The output goes to a file, because a started guest would keep a pipe open.
         with tempfile.TemporaryFile("ab+", dir=self.root / "run") as output:
 

@@ -22,6 +22,7 @@ from pvefleet.guest_restore.trial_config import (
     option,
 )
 from pvefleet.guest_restore.trial_host_program import Host, StepFailed, TrialState
+from pvefleet.guest_restore.volume_listing import LIST_VOLUMES
 
 LOCK = "run/pvefleet-restore-test.lock"
 RESTORE_SECONDS = 86400.0
@@ -113,7 +114,7 @@ def _verify_archive(host: Host, state: TrialState) -> None:
     except StepFailed as error:
         raise _Aborted(str(error)) from error
     try:
-        host.run((*check_command(archive), path), RESTORE_SECONDS, state)
+        host.run((*check_command(archive), path), RESTORE_SECONDS, state, name="the check")
     except StepFailed as error:
         raise StepFailed(f"{DAMAGED}: {error}") from error
 
@@ -135,9 +136,8 @@ def _require_unused_id(host: Host, state: TrialState) -> None:
 def _volumes(host: Host, state: TrialState) -> list[str]:
     """Return the disk volumes of the test guest on the target storage."""
     plan = state.plan
-    listing = host.run(("pvesm", "list", plan.storage, "--vmid", str(plan.test_id)), COMMAND_SECONDS)
-    rows = (line.split() for line in listing.splitlines() if line.startswith(f"{plan.storage}:"))
-    return [row[0] for row in rows if row[2:3] in (["images"], ["rootdir"]) and row[-1] == str(plan.test_id)]
+    listing = host.run((*LIST_VOLUMES, plan.storage, str(plan.test_id)), COMMAND_SECONDS, name="listing the volumes")
+    return [line for line in listing.splitlines() if line.startswith(f"{plan.storage}:")]
 
 
 def _isolate(host: Host, state: TrialState) -> str:

@@ -29,7 +29,7 @@ from pvefleet.facts.restore_tests import (
     TrialResult,
 )
 from pvefleet.guest_power.checks import can_start_guests
-from pvefleet.guest_restore import archive_check, trial_config, trial_host_program, trial_program
+from pvefleet.guest_restore import archive_check, trial_config, trial_host_program, trial_program, volume_listing
 from pvefleet.guest_restore.checks import is_online, is_owned_by
 from pvefleet.guest_restore.trial_config import TrialPlan
 from pvefleet.guest_restore.trial_host_program import TrialState
@@ -101,7 +101,7 @@ _REMOVE = f"systemctl stop {TASK_UNIT}{TASK} 2>/dev/null\nexec {' '.join(_PROGRA
 def program_archive() -> bytes:
     """Return the test program as a zip file that python3 can run."""
     files = {"__main__.py": _MAIN}
-    for module in (failure_reason, archive_check, trial_config, trial_host_program, trial_program):
+    for module in (failure_reason, archive_check, volume_listing, trial_config, trial_host_program, trial_program):
         path = module.__name__.replace(".", "/")
         files |= {"pvefleet/__init__.py": "", f"{path.rpartition('/')[0]}/__init__.py": ""}
         files[f"{path}.py"] = getsource(module)

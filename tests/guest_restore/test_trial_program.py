@@ -120,7 +120,15 @@ class FakeHost(Host):
         if self.pve.points - 1 == self.pve.kill_at:
             raise Killed
 
-    def run(self, argv: Sequence[str], timeout: float, state: TrialState | None = None, *, follow: bool = False) -> str:
+    def run(
+        self,
+        argv: Sequence[str],
+        timeout: float,
+        state: TrialState | None = None,
+        *,
+        follow: bool = False,
+        name: str = "",
+    ) -> str:
         self.point()
         if state is not None:
             state.alive_at = self.now()
@@ -132,8 +140,8 @@ class FakeHost(Host):
     def native(self, argv: list[str]) -> str:
         pve = self.pve
         match argv:
-            case ["pvesm", "list", "tank", "--vmid", vmid]:
-                return "".join(f"{name} raw images 1 {vmid}\n" for name in pve.volumes if f"-{vmid}-" in name)
+            case ["perl", *_, "tank", vmid]:
+                return "".join(f"{name}\n" for name in pve.volumes if f"-{vmid}-" in name)
             case ["pvesm", "path", "nas:backup/a.zst"]:
                 return "perl: warning: Setting locale failed.\n/nas/a.zst"
             case ["zstd", "-q", "-t", "/nas/a.zst"] if pve.archive_is_truncated:

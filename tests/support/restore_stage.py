@@ -41,13 +41,13 @@ esac
 _ZSTD = '#!/bin/sh\n[ ! -e "$3.damaged" ] || { echo "$3 : Read error (39) : premature end " >&2; exit 1; }\n'
 _PVESM = """\
 #!/bin/sh
-case $1 in
-path) echo "$STAGE_NODE/../../archives/${2##*/}" ;;
-list)
-  [ ! -e "$STAGE_NODE/offline" ] || { echo "storage '$2' is not online" >&2; exit 255; }
-  { ls "$STAGE_NODE/zfs"; cat "$STAGE_NODE/other-volumes" 2>/dev/null; } |
-    sed -n "s/^vm-$4-.*/$2:& raw images 1 $4/p" ;;
-esac
+[ "$1" != path ] || echo "$STAGE_NODE/../../archives/${2##*/}"
+"""
+_LIST_VOLUMES = """\
+#!/bin/sh
+case $* in *vdisk_list*) shift 3 ;; *) exec /usr/bin/perl "$@" ;; esac
+[ ! -e "$STAGE_NODE/offline" ] || { echo "storage '$1' is not online" >&2; exit 255; }
+{ ls "$STAGE_NODE/zfs"; cat "$STAGE_NODE/other-volumes" 2>/dev/null; } | sed -n "s/^vm-$2-.*/$1:&/p"
 """
 # Like the real command, it replaces the firewall rules first, and leaves a placeholder after a failure.
 _QMRESTORE = """\
@@ -136,7 +136,7 @@ class RestoreStage(DrainStage):
         DrainStage.__post_init__(self)
         queue = self.root / "shims" / "queue"
         python = f'#!/bin/sh\n[ "$3" != -c ] || exec {sys.executable} "$@"\nexec {queue} "$@"\n'
-        shims = {"zfs": _ZFS, "zstd": _ZSTD, "pvesm": _PVESM, "qmrestore": _QMRESTORE}
+        shims = {"zfs": _ZFS, "zstd": _ZSTD, "pvesm": _PVESM, "perl": _LIST_VOLUMES, "qmrestore": _QMRESTORE}
         for name, text in (shims | {"python3": python, "queue": python3()}).items():
             (self.root / "shims" / name).write_text(text)
             (self.root / "shims" / name).chmod(0o755)

@@ -128,3 +128,25 @@ def test_a_resume_after_a_node_crash_reports_the_incomplete_volume(
     (note,) = [note for note in report["notes"] if "may be incomplete" in note]
     shell(lab, "pve02", note.rpartition(": ")[2])
     assert shell(lab, "pve02", "head -n 1 /dev/zvol/rpool/data/*-vm-101-disk-0").strip() == "damaged"
+
+
+def test_old_and_incomplete_volumes_are_told_apart_on_a_storage_for_containers(
+    operator: Operator, lab: Lab, tmp_path: Path
+) -> None:
+    replace_later()
+    shell(lab, "pve02", "pvesm add dir containers --path /srv/containers --content rootdir")
+    shell(lab, "pve02", "pct create 220 local:vztmpl/debian.tar.zst --memory 128 --rootfs containers:1")
+    shell(lab, "pve02", "vzdump 220 --storage local && rm /etc/pve/local/lxc/220.conf")
+    shell(lab, "pve02", """echo '{"vzrestore": 300}' >/etc/pvelab/durations.json""")
+    run = Changing(operator.hosts, tmp_path / "first", "guest.restore", "220", "--yes")
+    run_id = run.until_waiting("restore/220")["run"]
+    wait_for_script(lab, "pve02", "ls /srv/containers/images/220 | grep disk-1")
+    run.kill()
+    lab.kill("pve02")
+    lab.start("pve02")
+    wait_for_script(lab, "pve02", "test -w /etc/pve/local/ && rm /etc/pvelab/durations.json")
+
+    code, report, error = resume(operator.hosts, tmp_path / "second", run_id)
+
+    assert code == 0, (report, error)
+    assert re.findall(r"pvesm free containers:\S+-(disk-\d)", " ".join(report["notes"])) == ["disk-1"]
