@@ -50,13 +50,12 @@ def change_unattended(
 def close_stale_run(fleet: Fleet, name: str, options: ChangeOptions, *, skip: Collection[str] = ()) -> str:
     """Close one abandoned run that blocks the cluster needlessly. Return its ID, or an empty string if there is none.
 
-    A run of this cluster is stale in three cases:
+    A run of this cluster is stale in two cases:
 
     * It is a run of the procedure *name* whose process on this workstation was killed. No operator is present to close
       it, so one reboot would block all later timer runs. Its started steps have ended on the nodes, and the new run
       performs the remaining steps.
     * It was killed, has stopped or is stuck, and has left nothing behind.
-    * It is closed, but a node that missed its end has come back with its lease.
 
     The runs in *skip* were tried before and are ignored.
     """
@@ -69,13 +68,8 @@ def close_stale_run(fleet: Fleet, name: str, options: ChangeOptions, *, skip: Co
         killed = run_state is RunState.RUNNING and journal_copies.was_killed_locally(context.runs_dir, run_id)
         same_procedure = killed and candidate.header.procedure == name
         ended = killed or run_state in (RunState.STUCK, RunState.STOPPED)
-        stale_lease = candidate.closed and any(lease.run == run_id for lease in known.leases)
-        if same_procedure or stale_lease or (ended and left_nothing_behind(candidate)):
+        if same_procedure or (ended and left_nothing_behind(candidate)):
             clean_run(fleet, run_id, replace(options, yes=True), ended=True)
-            present_note(
-                f"released the stale lease of finished run {run_id}"
-                if stale_lease
-                else f"closed interrupted run {run_id}"
-            )
+            present_note(f"closed interrupted run {run_id}")
             return run_id
     return ""

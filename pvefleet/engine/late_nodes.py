@@ -10,7 +10,7 @@ from pvefleet.cluster.identity import identity_findings
 from pvefleet.core.errors import Refused
 from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.remote_files import run_script
-from pvefleet.engine import guard, journal_copies, lease
+from pvefleet.engine import guard, journal_copies, stale_leases
 from pvefleet.engine.journal import Entry, Header
 from pvefleet.engine.lease import Lease
 from pvefleet.engine.run_context import RunContext
@@ -29,7 +29,7 @@ def take_lease(name: str, run_lease: Lease, facts: ClusterFacts, context: RunCon
     judgement = compare_with_cluster(run_lease.cluster, {name: node.fingerprint}, (name,))
     if judgement.match is ClusterMatch.ANOTHER:
         raise Refused(f"{name} is not in the cluster of this run: {judgement.reason}")
-    lease.take(run_lease, [context.nodes[name]], context.on_nodes, quorate=())
+    stale_leases.take_lease(run_lease, [context.nodes[name]], context, quorate=())
 
 
 def add_to_journal(

@@ -53,6 +53,18 @@ class AcquiredLease:
     has_alerts: bool = False
 
 
+class LeaseHeld(NotNow):
+    """Another run of this cluster holds the lease or the lock in /etc/pve."""
+
+    def __init__(self, node: str, run: str, owner: str) -> None:
+        super().__init__(
+            f"another change has locked the cluster: run {run}{f' of {owner}' if owner else ''} (reported by {node})",
+            hint="wait for that run, or end it with run.resume, run.undo or run.clean. "
+            f"Show its state: {PROGRAM} run.show {run}",
+        )
+        self.run = run
+
+
 def take(lease: Lease, nodes: Sequence[Node], on_nodes: OnNodes, *, quorate: Sequence[str]) -> AcquiredLease:
     """Take the lease on *nodes*, and the lock in /etc/pve through the first *quorate* node. Raise Refused if not."""
     attempted: list[Node] = []
@@ -123,11 +135,7 @@ def _take_cluster_lock(lease: Lease, node: Node) -> None:
 def _held_error(node: Node, run: str, owner: str) -> NotNow:
     if not run:
         return NotNow(f"another change is locking the cluster right now (reported by {node.name})", hint="try again")
-    return NotNow(
-        f"another change has locked the cluster: run {run}{f' of {owner}' if owner else ''} (reported by {node.name})",
-        hint="wait for that run, or end it with run.resume, run.undo or run.clean. "
-        f"Show its state: {PROGRAM} run.show {run}",
-    )
+    return LeaseHeld(node.name, run, owner)
 
 
 def _foreign_lease_error(node: Node, run: str, owner: str, judgement: ClusterComparison) -> NodeUnfit:

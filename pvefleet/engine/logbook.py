@@ -18,6 +18,7 @@ from pvefleet.engine.guard import BASE, SET_ENVIRONMENT, GuardStatus
 from pvefleet.engine.journal import Entry, Header
 from pvefleet.engine.lease import LOCK_TIMEOUT
 from pvefleet.engine.run_context import RunContext
+from pvefleet.engine.stale_leases import release_if_closed
 from pvefleet.engine.step_execution import superseded_error
 
 _WRITE_TIMEOUT = 10.0
@@ -51,7 +52,7 @@ flock -w {LOCK_TIMEOUT} 9 || \
 {{ echo "another pvefleet command is still running on this node"; exit {GuardStatus.BUSY}; }}
 if [ -s {BASE}/lease ]; then
   read -r run _ <{BASE}/lease
-  echo "another change has locked the cluster: run $run"
+  echo "$run"
   exit {GuardStatus.HELD}
 fi
 [ "$(cat "$kept.exit" 2>/dev/null)" = 0 ] ||
@@ -136,13 +137,15 @@ class Logbook:
             NodeError: the node was not reached, or the outcome is unknown.
         """
         text = f"line={shlex.quote(line)}\n{_RUN}"
-        target = self.context.nodes[node]
-        result = run_script(
-            target, text, f"{self.header.id}/{name}", f"{seconds:g}", timeout=seconds + LOCK_TIMEOUT + _WRITE_TIMEOUT
-        )
+        arguments, timeout = (f"{self.header.id}/{name}", f"{seconds:g}"), seconds + LOCK_TIMEOUT + _WRITE_TIMEOUT
+        result = run_script(self.context.nodes[node], text, *arguments, timeout=timeout)
+        if result.exit == GuardStatus.HELD and release_if_closed(result.text.strip(), self.context):
+            result = run_script(self.context.nodes[node], text, *arguments, timeout=timeout)
         self.unresponsive.discard(node)
         status, *output = result.text.splitlines() or [""]
-        if result.exit in (GuardStatus.BUSY, GuardStatus.HELD, GuardStatus.DISK):
+        if result.exit == GuardStatus.HELD:
+            raise Refused(f"{node}: another change has locked the cluster: run {status}")
+        if result.exit in (GuardStatus.BUSY, GuardStatus.DISK):
             raise Refused(f"{node}: {status or 'cannot write to /run'}")
         if not status.isdecimal():
             raise NodeError(node, f"{node} did not report the exit status of the command")

@@ -29,6 +29,7 @@ from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.engine.run_context import RunContext
 from pvefleet.engine.run_report import build_run_report, first_titles, leaves_nothing, premise_of, unreverted_settings
 from pvefleet.engine.scheduler import Scheduler
+from pvefleet.engine.stale_leases import take_lease
 from pvefleet.engine.state_machine import History, Phase, Stopped
 from pvefleet.facts.cluster_facts import ClusterFacts
 
@@ -56,7 +57,7 @@ def start(
     # A node that leaves before the run ends gets no lease, because that lease would outlive the run.
     departing = procedure.special_hosts.departing
     holders = tuple(context.nodes[node.name] for node in planned.facts.responding_nodes if node.name not in departing)
-    taken = lease.take(run_lease, holders, context.on_nodes, quorate=_writable_members(planned.facts))
+    taken = take_lease(run_lease, holders, context, quorate=_writable_members(planned.facts))
     poller = poller or Poller(context)
     try:
         # Reuse the plan if its poll is still fresh (there was no prompt) and no other run has held the lease since.
@@ -208,7 +209,7 @@ def _take_over(
     if risks:
         claimed = replace(claimed, options=json.dumps(encode(procedure)), accepted=(*header.accepted, *risks))
     run_lease = Lease(header.id, epoch, context.owner, claimed.fingerprint)
-    taken = lease.take(run_lease, holders, context.on_nodes, quorate=_writable_members(facts))
+    taken = take_lease(run_lease, holders, context, quorate=_writable_members(facts))
     if claimed != header:
         _rewrite_header(claimed, context, run_lease, holders)
     announcer = Announcer(context, run_lease) if taken.has_alerts else None

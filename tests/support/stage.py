@@ -161,6 +161,7 @@ class Stage:
             said = self.world.answer(name, source)[1]
             (mine / f"{file}.sum").write_text(said if isinstance(said, str) else "")
         text = text.replace("/var/lib/pvefleet", str(mine / "pvefleet"))
+        text = text.replace("kept=/run/", f"kept={mine}/run/")
         text = text.replace("/etc/pve/priv/lock", str(self.root / "locks"))
         text = text.replace("PATH=/usr/local/sbin:", f"PATH={self.root / 'shims'}:/usr/local/sbin:")
         text = text.replace("\nunwritable() {", f"\n{_WITHOUT_PROCESSES}unwritable() {{")
