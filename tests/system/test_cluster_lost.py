@@ -19,7 +19,7 @@ from pvefleet.runbooks.rehearse_command import new_fault_filter, remaining_fault
 from pvefleet.runbooks.run_report import journaled_runbook
 from tests.support import lost_cluster
 from tests.support.rehearsing import WAYS, Rehearsal, rehearsal
-from tests.support.waiting import last_of
+from tests.support.waiting import last_of, wait_for_script
 from tests.system.conftest import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(1200)]
@@ -40,7 +40,7 @@ def assert_rebuilt(site: Rehearsal, before: set[str]) -> None:
     after = last_of(lambda: lost_cluster.settings(site.lab), before.__eq__, 60)
     assert after == before, f"lost: {sorted(before - after)}; new: {sorted(after - before)}"
     site.assert_markers()
-    assert "service vm:200 (pve01, started)" in shell(site.lab, "pve01", "ha-manager status")
+    wait_for_script(site.lab, "pve01", "ha-manager status | grep -F 'service vm:200 (pve01, started)'")
     for guest in (guest for guest in lost_cluster.GUESTS if guest.replica):
         shell(site.lab, guest.node, f"timeout 60 sh -c 'until pvesr run --id {guest.vmid}-0; do sleep 1; done'")
         assert f"-{guest.vmid}-disk-" in shell(site.lab, guest.replica, "zfs list -H -o name")
