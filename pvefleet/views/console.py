@@ -112,7 +112,13 @@ def print_hidden_columns(console: Console) -> bool:
 
 
 def print_labeled(lead: str, style: str, text: Text, console: Console) -> None:
-    """Print *text* after the label *lead*, with continuation lines indented to the start of the text."""
+    """Print *text* after the label *lead*, with continuation lines indented to the start of the text.
+
+    A label that leaves too little space, such as a long path, gets a line of its own.
+    """
+    if len(lead) > console.width * 3 // 4 and len(lead) + text.cell_len > console.width:
+        console.print(Text(lead.rstrip(), style), soft_wrap=True)
+        lead = "  "
     width = max(1, console.width - len(lead))
     if text.cell_len <= width and text.plain.isprintable() and not text.plain.endswith(" "):
         # Fast path: almost no line needs wrapping, which is the slowest part of printing.
