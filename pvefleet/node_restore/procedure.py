@@ -21,10 +21,11 @@ from pvefleet.facts.ha import HA
 from pvefleet.facts.held_guests import HELD_GUESTS
 from pvefleet.facts.network import NETWORK
 from pvefleet.facts.node_restore import DIRECTORY, RESTORE_STATE
+from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.facts.section import Reads
 from pvefleet.findings.node_restore import DISKS_NOT_VERIFIED
 from pvefleet.guests.gates import format_vmids
-from pvefleet.node_restore import disks
+from pvefleet.node_restore import disks, replication_jobs
 from pvefleet.node_restore.checks import restore_findings
 from pvefleet.node_restore.planning import build_premise, guests_to_add, unverified_guests
 from pvefleet.node_restore.premise import RestorePremise, payload
@@ -152,6 +153,8 @@ class RestoreNode(Procedure[RestorePremise]):
             yield Lane(steps)
         for guest in premise.guests:
             yield guest_lane(guest, is_accepted=guest.vmid in self._accepted_guests)
+        for job in premise.jobs:
+            yield replication_jobs.enable_lane(self.node, job)
 
     def impact(self, premise: RestorePremise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         lines = []
@@ -169,12 +172,6 @@ class RestoreNode(Procedure[RestorePremise]):
         notes, again = list(premise.notes), f"{PROGRAM} node.restore {self.node}"
         if premise.mode is not Mode.FINISH:
             notes.append(f"The replaced files are in {DIRECTORY}/replaced on {self.node}.")
-        if premise.jobs:
-            target = premise.finishing[0] if len(premise.finishing) == 1 else "NODE"
-            notes.append(
-                f"Replication stays disabled for {listed(premise.jobs)}, because the old disks on the target may have "
-                f"unreplicated data. Save it before you enable these jobs: {PROGRAM} guest.salvage {target}"
-            )
         if premise.mode is Mode.HOST_ONLY:
             notes.append(f"{self.node} is standalone. To join it: {PROGRAM} cluster.join {self.node}")
         elif not premise.will_have_quorum:
@@ -185,9 +182,19 @@ class RestoreNode(Procedure[RestorePremise]):
         return tuple(notes)
 
     def measure_result(self, premise: RestorePremise, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:
-        node = next(node for node in observe(frozenset({RESTORE_STATE, HELD_GUESTS})).nodes if node.name == self.node)
+        facts = observe(frozenset({RESTORE_STATE, HELD_GUESTS, REPLICATION_CONFIG}))
+        node = next(node for node in facts.nodes if node.name == self.node)
         state, held = state_of(node), node[HELD_GUESTS].value
         notes = list(state.notes if state and state.attempt == self.attempt else ())
+        config = node[REPLICATION_CONFIG].jobs.value
+        enabled = {job.id for job in config.jobs if not job.disabled} if config else set()
+        if disabled := [job for job in premise.jobs if job not in enabled]:
+            target = premise.finishing[0] if len(premise.finishing) == 1 else "NODE"
+            notes.append(
+                f"Replication {'stays' if config else 'may still be'} disabled for {listed(disabled)}, because the old "
+                "disks on the target may have unreplicated data. Save it before you enable these jobs: "
+                f"{PROGRAM} guest.salvage {target}"
+            )
         if held is None or not premise.guests:
             return tuple(notes)
         if released := [guest.vmid for guest in premise.guests if guest.vmid not in held]:

@@ -19,13 +19,12 @@ from pvefleet.facts.detached import TASKS
 from pvefleet.facts.held_guests import HELD_GUESTS
 from pvefleet.facts.network import NETWORK
 from pvefleet.facts.node_restore import DIRECTORY, RESTORE_STATE
-from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.facts.section import Login
 from pvefleet.guests import hold
 from pvefleet.guests.gates import format_vmids
 from pvefleet.guests.guest_lanes import PlacedGuest
 from pvefleet.joining.join_checks import login_works
-from pvefleet.node_restore import disks
+from pvefleet.node_restore import disks, replication_jobs
 from pvefleet.node_restore.checks import has_ssh_responded, membership_signs
 from pvefleet.node_restore.node_program import REVERT_SECONDS
 from pvefleet.node_restore.planning import identity_of
@@ -211,11 +210,11 @@ class RestoreSteps:
         if early:
             yield hold.hold_step(premise.source, early, id="hold", by=disks.HOLDER, gate=(self._absent,))
         if premise.jobs and premise.has_quorum:
-            yield _disable_jobs(premise.source or node, premise.jobs)
+            yield replication_jobs.disable_step(premise.source or node, premise.jobs)
         if premise.mode in (Mode.JOIN, Mode.REBUILD):
             yield self._join()
         if premise.jobs and not premise.has_quorum:
-            yield _disable_jobs(premise.source, premise.jobs)
+            yield replication_jobs.disable_step(premise.source, premise.jobs)
         if premise.added:
             title = f"restore the configuration of {format_vmids(premise.added)}"
             done = partial(has_guests, node=node, vmids=premise.added)
@@ -310,28 +309,6 @@ def _has_succeeded_or_was_completed(facts: ClusterFacts, *, task: Check, result:
     """Check *task*, but ignore its failure once the operator has brought about the *result*."""
     verdict = task(facts)
     return MET if verdict.final and first_unmet(result, facts).met else verdict
-
-
-def are_jobs_disabled(facts: ClusterFacts, *, node: str, jobs: Sequence[str]) -> Verdict:
-    """Check that none of these replication jobs is enabled."""
-    config = _node(facts, node)[REPLICATION_CONFIG].jobs.value
-    if config is None:
-        return unmet(f"the replication jobs could not be read on {node}")
-    enabled = [job.id for job in config.jobs if job.id in jobs and not job.disabled]
-    return unmet(f"replication job {listed(enabled)} is still enabled") if enabled else MET
-
-
-def _disable_jobs(node: str, jobs: Sequence[str]) -> Step:
-    return Step(
-        id="disable-jobs",
-        title=f"disable the replication that would overwrite old disks: {listed(jobs)}",
-        reads=frozenset({REPLICATION_CONFIG}),
-        gate=(partial(is_pmxcfs_writable, node=node),),
-        gate_timeout=_SHORT_TIMEOUT,
-        act=tuple(Command(node, ("pvesr", "disable", job), _SHORT_TIMEOUT) for job in jobs),
-        done=(partial(are_jobs_disabled, node=node, jobs=jobs),),
-        timeout=_SHORT_TIMEOUT,
-    )
 
 
 def _finish(node: str) -> Step:

@@ -1,0 +1,102 @@
+"""Disable the replication to a restored node, and enable each job again if it cannot overwrite any data there."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+from pvefleet.cluster.cluster_health import is_pmxcfs_writable
+from pvefleet.cluster.verdict import MET, Verdict, unmet
+from pvefleet.core.formatting import listed
+from pvefleet.engine.procedure import Command, Lane, Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.facts.zfs import ZFS
+from pvefleet.guests import hold
+from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.guests.unreplicated_data import pool_of, replicated_datasets, target_only_data
+
+COMPARISON_READS = hold.READS | {REPLICATION, REPLICATION_CONFIG, GUEST_CONFIGS, ZFS}
+_TIMEOUT = 30.0
+
+
+def have_state(facts: ClusterFacts, *, node: str, jobs: Sequence[str], disabled: bool) -> Verdict:
+    """Check that *node* shows all these jobs as disabled, or all as enabled."""
+    config = next(member for member in facts.nodes if member.name == node)[REPLICATION_CONFIG].jobs.value
+    if config is None:
+        return unmet(f"the replication jobs could not be read on {node}")
+    others = [job.id for job in config.jobs if job.id in jobs and job.disabled != disabled]
+    state = "enabled" if disabled else "disabled"
+    return unmet(f"replication job {listed(others)} is still {state}") if others else MET
+
+
+def is_safe_to_enable(facts: ClusterFacts, *, job: str) -> Verdict:
+    """Check that a run of *job* would destroy nothing on its target. *facts* must hold COMPARISON_READS."""
+    view, held = cached_replication_view(facts), hold.held_guests(facts)
+    entry = next((candidate for candidate in view.jobs if candidate.id == job), None)
+    if entry is None or held is None:
+        return unmet("the job or the held guests could not be read")
+    vmid, source, target = entry.guest, view.node_of(entry.guest), entry.target
+    if vmid in held or source == target:
+        return unmet(f"guest {vmid} is held, or has moved to {target}")
+    unreplicated, pool = target_only_data(facts, job, source=source, target=target), pool_of(facts, target)
+    if unreplicated is None or pool is None or view.storages is None:
+        return unmet(f"the volumes of guest {vmid} could not be compared")
+    datasets = set(replicated_datasets(vmid, view.configs[vmid], view.storages).values())
+    if missing := {name.partition("/")[0] for name in datasets} - {name.partition("/")[0] for name in pool.datasets}:
+        return unmet(f"the pool {listed(sorted(missing))} is not imported on {target}")
+    # A run also deletes those volumes of the guest that it does not replicate.
+    prefixes = (f"vm-{vmid}-disk-", f"subvol-{vmid}-disk-")
+    stale = {name for name in pool.datasets if name.rpartition("/")[2].startswith(prefixes)} - datasets
+    return unmet(f"{target} has data of guest {vmid} that {source} lacks") if unreplicated or stale else MET
+
+
+def _stays_disabled(facts: ClusterFacts, *, job: str) -> Verdict:
+    verdict = is_safe_to_enable(facts, job=job)
+    return Verdict(not verdict.met, verdict.why)
+
+
+def disable_step(node: str, jobs: Sequence[str]) -> Step:
+    """Return the step that disables *jobs* through *node*."""
+    return Step(
+        id="disable-jobs",
+        title=f"disable the replication that could overwrite old disks: {listed(jobs)}",
+        reads=frozenset({REPLICATION_CONFIG}),
+        gate=(partial(is_pmxcfs_writable, node=node),),
+        gate_timeout=_TIMEOUT,
+        act=tuple(Command(node, ("pvesr", "disable", job), _TIMEOUT) for job in jobs),
+        done=(partial(have_state, node=node, jobs=jobs, disabled=True),),
+        timeout=_TIMEOUT,
+    )
+
+
+def enable_lane(node: str, job: str) -> Lane:
+    """Return the lane that enables *job* through *node*, unless its target has data that the source lacks."""
+    writable, safe = partial(is_pmxcfs_writable, node=node), partial(is_safe_to_enable, job=job)
+    compare = Step(
+        id=f"compare/{job}",
+        title=f"check that replication job {job} overwrites no data",
+        reads=COMPARISON_READS,
+        gate=(writable,),
+        gate_timeout=_TIMEOUT,
+        act=(),
+        done=(safe,),
+        timeout=_TIMEOUT,
+        trust_journal=True,
+        skip_if=partial(_stays_disabled, job=job),
+    )
+    enable = Step(
+        id=f"enable/{job}",
+        title=f"enable replication job {job}",
+        reads=frozenset({REPLICATION_CONFIG}),
+        gate_reads=COMPARISON_READS,
+        allow_cached_facts=True,
+        gate=(writable, safe),
+        gate_timeout=_TIMEOUT,
+        act=(Command(node, ("pvesr", "enable", job), _TIMEOUT),),
+        done=(partial(have_state, node=node, jobs=(job,), disabled=False),),
+        timeout=_TIMEOUT,
+        skipped_with=compare.id,
+    )
+    return Lane((compare, enable), final=True)
