@@ -14,8 +14,8 @@ use PVE::Storage;
 my ($storage, $vmid) = @ARGV;
 PVE::RPCEnvironment->setup_default_cli_env();
 my $volumes = PVE::Storage::vdisk_list(PVE::Storage::config(), $storage, $vmid)->{$storage};
-print $_->{volid} for grep { $_->{vmid} == $vmid } @$volumes;
+CORE::say $_->{volid} for grep { $_->{vmid} == $vmid } @$volumes;
 """
 
-LIST_VOLUMES = ("perl", "-l", "-e", _PROGRAM)
+LIST_VOLUMES = ("perl", "-e", _PROGRAM)
 """Prints one volume ID per line. The storage and the VMID must be appended."""

@@ -45,7 +45,7 @@ _PVESM = """\
 """
 _LIST_VOLUMES = """\
 #!/bin/sh
-case $* in *vdisk_list*) shift 3 ;; *) exec /usr/bin/perl "$@" ;; esac
+case $* in *vdisk_list*) shift 2 ;; *) exec /usr/bin/perl "$@" ;; esac
 [ ! -e "$STAGE_NODE/offline" ] || { echo "storage '$1' is not online" >&2; exit 255; }
 { ls "$STAGE_NODE/zfs"; cat "$STAGE_NODE/other-volumes" 2>/dev/null; } | sed -n "s/^vm-$2-.*/$1:&/p"
 """
