@@ -9,6 +9,7 @@ from pvefleet.cluster.detached_tasks import task_on
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.detached import TASKS
 from pvefleet.guest_restore.choice import ChosenBackup
 from pvefleet.guest_restore.decide import lacking_disk_note
 from pvefleet.guest_restore.premise import RestoredGuest
@@ -69,6 +70,12 @@ def next_steps(guests: Sequence[RestoredGuest], backups: Mapping[int, ChosenBack
 
 def leftover_notes(facts: ClusterFacts, guests: Sequence[RestoredGuest], key: str) -> Iterator[str]:
     """Yield a note for each volume that a failed restore has left. *facts* must hold TASKS."""
+    read = {node.name for node in facts.responding_nodes if node[TASKS].value is not None}
+    if unread := sorted({guest.node for guest in guests} - read):
+        yield (
+            f"the tasks on {listed(unread)} could not be read, so it is unknown whether a failed restore has left "
+            "incomplete volumes; list them: pvesm list STORAGE --vmid VMID"
+        )
     for guest in guests:
         record = task_on(facts, node=guest.node, task=f"{LEFTOVERS}-{guest.vmid}-{key}")
         for volume in dict.fromkeys(filter(None, record.last_line.split(",") if record else ())):

@@ -235,6 +235,18 @@ def test_a_failed_native_restore_reports_only_the_volumes_that_it_has_created(
     assert 102 not in stage.places
 
 
+def test_incomplete_volumes_are_reported_as_unknown_if_the_last_poll_times_out() -> None:
+    world = damaged_world()
+    procedure = world.restore("100")
+    premise = procedure.premise(world.facts(*procedure.reads))
+    assert procedure.leftover_notes(premise, lambda reads: world.facts(*reads)) == ()
+
+    world["pve01"].overrides["detached-tasks"] = (124, "", "")
+
+    (note,) = procedure.leftover_notes(premise, lambda reads: world.facts(*reads))
+    assert "pve01 could not be read, so it is unknown" in note
+
+
 @pytest.mark.sweep
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("undo", [False, True], ids=["resume", "undo"])
