@@ -39,6 +39,9 @@ from lab.errors import LabError, TimedOut
 from lab.forward import Forwarder, Route
 from lab.launch import BMC
 from lab.machine import Machine
+from lab.node import INIT
+from lab.pve.layout import STORAGE_VM_IMAGE
+from lab.pve.storage_vm.service import BOOT_TIMEOUT
 from lab.site import Site
 from lab.spec import LINKS, SMALL, LabSpec
 from lab.state import StateDir
@@ -118,6 +121,8 @@ def _build(config: dict[str, Any], folder: StateDir, spec: LabSpec, ended: threa
     site.add_bmcs({node: listener for node, link, listener in opened if link == BMC}, folder)
     public = formation.make_identity(next(iter(site.machines.values())), folder)
     formation.install(site, install_node, public, folder)
+    if spec.zfs:
+        site.on_all(partial(_add_storage_vm, image=config["image"]))
     if not spec.blank:
         formation.configure(site)
     held = staging.hold_back(site) if spec.nodes > SMALL and not spec.blank else ()
@@ -136,6 +141,9 @@ def _build(config: dict[str, Any], folder: StateDir, spec: LabSpec, ended: threa
     forwarder.start()
     say(progress=f"{spec.nodes} nodes are booting")
     try:
+        if spec.zfs:
+            versions = site.on_all(_wait_for_pool)
+            say(progress=f"the storage VMs run OpenZFS {versions[0]}")
         _form(site, held, say, limit=60.0 + 3 * spec.nodes)
     except LabError as error:
         raise LabError(f"{error}; {diagnosis.written(site, folder.diagnosis)}") from None
@@ -155,6 +163,23 @@ def _build(config: dict[str, Any], folder: StateDir, spec: LabSpec, ended: threa
         say(progress="setting up Ceph")
         ceph_cluster.create(site, folder.diagnosis)
         say(progress=f"Ceph is healthy, with {spec.nodes * spec.ceph} OSDs")
+
+
+def _add_storage_vm(machine: Machine, image: str) -> None:
+    from lab.pve.install import install_storage_vm
+
+    install_storage_vm(machine.root)
+    target = machine.root / STORAGE_VM_IMAGE.relative_to("/")
+    target.mkdir()
+    mounts.bind(image, target)
+
+
+def _wait_for_pool(machine: Machine) -> str:
+    """Wait until the node's storage VM has booted, and return its OpenZFS version."""
+    result = machine.run([*INIT[:2], "storage_vm.service", "wait"], timeout=BOOT_TIMEOUT + 30)
+    if result.returncode:
+        raise LabError(f"{machine.spec.name}: {result.stderr.decode(errors='replace').strip()}")
+    return (machine.root / STORAGE_VM_IMAGE.relative_to("/") / "zfs-version").read_text().strip()
 
 
 def _form(site: Site, held: tuple[str, ...], say: Any, *, limit: float) -> None:

@@ -49,7 +49,8 @@ _HELP = {
     "ha": "Add sample guests to HA (the default). With --no-ha, no node is fenced.",
     "ceph": "Run real Ceph on the nodes. The first start downloads about 100 MB.",
     "osds": "The number of OSDs on each node with --ceph: 1 (the default) or 2.",
-    "token": "The corosync token timeout in ms; default: 1000, or more with Ceph or 9 or more nodes.",
+    "zfs": "Run real OpenZFS in a small VM on each node. The first start compiles it, which takes 5 to 15 minutes.",
+    "token": "The corosync token timeout in ms; default: 1000, or more with Ceph, real ZFS, or 9 or more nodes.",
     "block": "The address block: node N is at 127.BLOCK.1.N:2222 on link 0, and in the next block on link 1.",
     "state": "The lab's directory.",
     "node": "The node name.",
@@ -103,6 +104,7 @@ def up(
     state: str = DEFAULT_STATE,
     ceph: bool = False,
     osds: str = "",
+    zfs: bool = False,
 ) -> None:
     """Start a lab cluster on this workstation.
 
@@ -126,6 +128,7 @@ def up(
         block=_number(block, "--block"),
         ha=ha,
         ceph=int(osds or ceph),
+        zfs=zfs,
         report=report,
     )
     report(f"ready: {lab.names[0]} to {lab.names[-1]}, inventory {state}/hosts.toml")
@@ -146,6 +149,7 @@ def status(_c: Context, state: str = DEFAULT_STATE) -> None:
     now = lab.status()
     spec = lab.spec
     shape = "no cluster" if spec.blank else "one cluster with Ceph" if spec.ceph else "one cluster"
+    shape += ", real ZFS" if spec.zfs else ""
     print(f"{spec.nodes} nodes, {shape}, Proxmox VE {spec.pve} emulated, pid {now['pid']}")
     print(f"inventory {state}/hosts.toml")
     width = max(map(len, lab.names))

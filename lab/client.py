@@ -22,6 +22,7 @@ from lab.launch import Bubble, Listeners, launch, open_listeners
 from lab.program import LAB_PROGRAM
 from lab.spec import LINKS, LabSpec
 from lab.state import StateDir
+from lab.zfs_image import build as zfs_image
 
 _DOWN_SECONDS = 15.0
 
@@ -68,6 +69,7 @@ class Lab:
         ha: bool = True,
         haste: float = 1.0,
         ceph: int = 0,
+        zfs: bool = False,
         tied: bool = False,
         report: Callable[[str], None] = lambda _line: None,
     ) -> Lab:
@@ -86,13 +88,14 @@ class Lab:
             ha: put sample guests under HA, where the lab has no more than 8 nodes.
             haste: HA's rounds and the scheduler's passes come so many times as often as that says.
             ceph: the number of OSDs on each node; 0 for a lab without Ceph.
+            zfs: run real OpenZFS in a storage VM on each node.
             tied: end the lab when this process ends, however it ends.
             report: is told each step in a line.
 
         Raises:
             LabError: something is missing on this machine, a lab is running there, or it did not come up.
         """
-        spec = LabSpec(nodes, pve, blank, guests, token, block, prefix, scale, ha, haste, ceph=ceph)
+        spec = LabSpec(nodes, pve, blank, guests, token, block, prefix, scale, ha, haste, ceph=ceph, zfs=zfs)
         return cls.of(spec, state_dir, tied=tied, report=report)
 
     @classmethod
@@ -101,13 +104,14 @@ class Lab:
     ) -> Lab:
         """The same as :meth:`up`, for a lab that looks like *spec*."""
         host.check()
-        base = rootfs.ensure(spec.suite, rootfs.cache_dir(), report, ceph=bool(spec.ceph))
+        image = zfs_image.ensure(rootfs.cache_dir(), report) if spec.zfs else None
+        base = rootfs.ensure(spec.suite, rootfs.cache_dir(), report, ceph=bool(spec.ceph), zfs=spec.zfs)
         folder = StateDir(Path(state_dir).absolute())
         lock = folder.claim()
         listeners: Listeners = []
         try:
             listeners = open_listeners(spec)
-            bubble = launch(folder, spec, base, lock, listeners, report)
+            bubble = launch(folder, spec, base, lock, listeners, report, image=image)
         finally:
             os.close(lock)
             for _, _, listener in listeners:

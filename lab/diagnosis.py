@@ -11,7 +11,7 @@ from lab.pve.layout import LOG_DIR
 from lab.site import Site
 
 _LINES = 12
-_UNITS = ("corosync", "pve-cluster")
+_UNITS = ("corosync", "pve-cluster", "storage-vm")
 
 
 def written(site: Site, file: Path) -> str:

@@ -108,13 +108,16 @@ def launch(
     lock: int,
     listeners: Listeners,
     report: Callable[[str], None],
+    *,
+    image: Path | None = None,
 ) -> Bubble:
-    """Start the bubble and follow it until it is ready."""
+    """Start the bubble and follow it until it is ready. *image* is the boot image of the storage VMs."""
     read_end, report_end = os.pipe()
     owner_end, owner = os.pipe()
     config = {
         "spec": asdict(spec),
         "rootfs": str(base),
+        "image": image and str(image),
         "state": str(folder.path),
         "report": report_end,
         "owner": owner_end,

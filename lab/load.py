@@ -16,8 +16,9 @@ from lab.errors import LabError
 _DIRECTORY = "etc/pvelab/load"
 _MAX_DELAY = 3600.0
 _RUNNABLE_PER_CPU = 18
-_RUNNABLE_PER_CPU_WITH_CEPH = 3
-"""A node with Ceph reports that it is busy: each poll starts a dozen `ceph` clients on this one machine."""
+_RUNNABLE_PER_CPU_WHEN_BUSY = 3
+"""A node with Ceph or real ZFS reports that it is busy, because each `ceph` or `zfs` call takes much processor time."""
+_BUSY_WITH = ("usr/bin/ceph-mon", "usr/sbin/storage-vm")
 _DELAYED = {
     "corosync-quorumtool": "*",
     "corosync-cfgtool": "*",
@@ -71,7 +72,7 @@ def set_delay(root: Path, seconds: float) -> None:
 
 
 def _write_load(root: Path, *, overloaded: bool) -> None:
-    usual = _RUNNABLE_PER_CPU_WITH_CEPH if (root / "usr/bin/ceph-mon").exists() else 0
+    usual = _RUNNABLE_PER_CPU_WHEN_BUSY if any((root / program).exists() for program in _BUSY_WITH) else 0
     runnable = (_RUNNABLE_PER_CPU if overloaded else usual) * (os.cpu_count() or 1)
     directory = root / _DIRECTORY
     (directory / "pressure").mkdir(parents=True, exist_ok=True)

@@ -19,6 +19,8 @@ from lab.spec import NodeSpec
 from lab.switch import Switch
 
 DISK_SIZE = "1g"
+DISK_SIZE_WITH_POOL = "6g"
+"""The disk of a node with real ZFS also holds the image of its pool."""
 REBOOT_STATUS = 133
 """What a node's PID 1 ends with when the node is to start again: see lab.pve.layout."""
 _WATCHDOG = "run/pvelab/watchdog0"
@@ -81,14 +83,14 @@ class Machine:
         """Is its cluster file system stopped by ``hang``?"""
         return bool(self._hung) and self.state != "off"
 
-    def insert_disk(self, rootfs: Path) -> None:
+    def insert_disk(self, rootfs: Path, size: str = DISK_SIZE) -> None:
         """Lay an empty disk over the root file system, and mount both together at ``root``.
 
         Relative paths, because a comma or colon in a path would be read as part of the overlay's options.
         """
         disk = Path(self.spec.name)
         disk.mkdir()
-        mounts.mount("tmpfs", disk, 0, f"mode=755,size={DISK_SIZE}")
+        mounts.mount("tmpfs", disk, 0, f"mode=755,size={size}")
         for folder in ("upper", "work", "root"):
             (disk / folder).mkdir()
         options = f"lowerdir={rootfs},upperdir={disk / 'upper'},workdir={disk / 'work'}"

@@ -34,6 +34,8 @@ PACKAGES = (
 FUSE_LIBRARY = {"trixie": "libfuse3-4", "bookworm": "libfuse3-3"}
 CEPH_PACKAGES = ("ceph-mon", "ceph-mgr", "ceph-osd")
 """Only a lab with Ceph has these, in a root file system of its own. Other labs never download them."""
+ZFS_PACKAGES = ("qemu-system-x86",)
+"""The packages that a node needs to run its storage VM."""
 OPTIONS = (
     "--variant=minbase",
     "--format=tar",
@@ -53,36 +55,60 @@ def cache_dir() -> Path:
     return Path(chosen) if chosen else Path.home() / ".cache" / "pvefleet-lab"
 
 
-def packages(suite: str, *, ceph: bool = False) -> tuple[str, ...]:
+def packages(suite: str, *, ceph: bool = False, zfs: bool = False) -> tuple[str, ...]:
     """What is installed beside Debian's minimal base."""
-    return (*PACKAGES, FUSE_LIBRARY[suite], *(CEPH_PACKAGES if ceph else ()))
+    return (*PACKAGES, FUSE_LIBRARY[suite], *(CEPH_PACKAGES if ceph else ()), *(ZFS_PACKAGES if zfs else ()))
 
 
-def location(suite: str, cache: Path, *, ceph: bool = False) -> Path:
+def location(suite: str, cache: Path, *, ceph: bool = False, zfs: bool = False) -> Path:
     """The folder of one root file system; another package list or another owner makes it another folder."""
-    recipe = "\n".join([*packages(suite, ceph=ceph), *OPTIONS, *LEFT_OUT, platform.machine()])
+    recipe = "\n".join([*packages(suite, ceph=ceph, zfs=zfs), *OPTIONS, *LEFT_OUT, platform.machine()])
     owner = "root" if host.is_root() else f"user{os.geteuid()}"
     return cache / f"{suite}-{hashlib.sha256(recipe.encode()).hexdigest()[:12]}-{owner}"
 
 
-def ensure(suite: str, cache: Path, report: Callable[[str], None] = lambda _line: None, *, ceph: bool = False) -> Path:
-    """Return the root file system's folder, making it first if it is not in the cache.
-
-    It is built beside its place and renamed when it is whole, so a killed build is never taken for a finished one;
-    two builders wait for each other, and what a killed build left is removed.
+def ensure(
+    suite: str,
+    cache: Path,
+    report: Callable[[str], None] = lambda _line: None,
+    *,
+    ceph: bool = False,
+    zfs: bool = False,
+) -> Path:
+    """Return the directory of the root file system, and build it first if it is not in the cache.
 
     Args:
         suite: the Debian release.
-        cache: the cache's folder, made if needed.
-        report: is told, in a line, that a build begins.
+        cache: the cache directory, which is created if necessary.
+        report: receives a line when a build begins.
         ceph: include Ceph's daemons.
+        zfs: include QEMU for the storage VM.
 
     Raises:
         LabError: mmdebstrap is missing or failed.
     """
-    place = location(suite, cache, ceph=ceph)
+    place = location(suite, cache, ceph=ceph, zfs=zfs)
+
+    def build(target: Path, scratch: Path, lock: int) -> None:
+        mmdebstrap = host.tool("mmdebstrap", "mmdebstrap")
+        extra, seconds = (" with Ceph", 120) if ceph else (" with QEMU", 60) if zfs else ("", 30)
+        report(f"building the root file system (Debian {suite}{extra}); first start only, about {seconds} s")
+        _build(
+            mmdebstrap, suite, packages(suite, ceph=ceph, zfs=zfs), target, scratch, lock, cache / f"{place.name}.log"
+        )
+
+    return cached(place, build)
+
+
+def cached(place: Path, build: Callable[[Path, Path, int], None]) -> Path:
+    """Return the cache entry *place*, and call *build* first if the entry does not exist.
+
+    *build* receives the directory to fill, a scratch directory, and the descriptor of the entry's lock. The directory
+    is renamed when it is complete, so a killed build is never used. The next build removes its remains.
+    """
     if place.is_dir():
         return place
+    cache = place.parent
     cache.mkdir(parents=True, exist_ok=True)
     with _locked(cache / f"{place.name}.lock") as lock:
         for folder in (cache, Path(tempfile.gettempdir())):
@@ -90,22 +116,32 @@ def ensure(suite: str, cache: Path, report: Callable[[str], None] = lambda _line
                 remove(left)
         if place.is_dir():
             return place
-        mmdebstrap = host.tool("mmdebstrap", "mmdebstrap")
-        contents, seconds = (f"Debian {suite} with Ceph", 120) if ceph else (f"Debian {suite}", 30)
-        report(f"building the root file system ({contents}); first start only, about {seconds} s")
         building = Path(tempfile.mkdtemp(prefix=f"{place.name}.build-", dir=cache))
-        # mmdebstrap's own files stand in the system's folder: its user may not enter our home.
+        # mmdebstrap's unprivileged user may not be able to enter the home directory.
         scratch = Path(tempfile.mkdtemp(prefix=f"{place.name}.build-"))
         try:
             for folder in (building, scratch):
                 folder.chmod(0o755)
-            _build(mmdebstrap, suite, packages(suite, ceph=ceph), building, scratch, lock, cache / f"{place.name}.log")
+            build(building, scratch, lock)
             building.rename(place)
         finally:
             for left in (building, scratch):
                 if left.exists():
                     remove(left)
     return place
+
+
+def build_environment(scratch: Path) -> dict[str, str]:
+    """Return the environment in which mmdebstrap runs."""
+    path = f"{os.environ.get('PATH', '')}:{host.SEARCH_PATH}"
+    return {**os.environ, "PATH": path, "LC_ALL": "C.UTF-8", "TMPDIR": str(scratch)}
+
+
+def build_error(log: Path) -> LabError:
+    """Return the error for a failed mmdebstrap run, with the first error line of its log."""
+    lines = [line for line in log.read_text(errors="replace").splitlines() if line.strip()]
+    errors = [line for line in lines if line.startswith(("E:", "Err:", "Error!"))] or lines[-1:] or ["no message"]
+    return LabError(f"mmdebstrap failed: {errors[0].strip()} (full log: {log})")
 
 
 def remove(folder: Path) -> None:
@@ -138,15 +174,13 @@ def _build(
     ]
     left_out = [f"--exclude={pattern}" for pattern in LEFT_OUT]
     unpack = [host.tool("tar", "tar"), "--extract", "--numeric-owner", "--directory", str(target), *left_out]
-    path = f"{os.environ.get('PATH', '')}:{host.SEARCH_PATH}"
-    environment = {**os.environ, "PATH": path, "LC_ALL": "C.UTF-8", "TMPDIR": str(scratch)}
     with log.open("wb") as messages:
         maker = subprocess.Popen(
             make,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=messages,
-            env=environment,
+            env=build_environment(scratch),
             pass_fds=[lock],
         )
         unpacker = subprocess.Popen(
@@ -164,9 +198,7 @@ def _build(
             maker.wait()
             raise
     if codes != (0, 0):
-        said = [line for line in log.read_text(errors="replace").splitlines() if line.strip()]
-        errors = [line for line in said if line.startswith(("E:", "Err:"))] or said[-1:] or ["no message"]
-        raise LabError(f"mmdebstrap failed: {errors[0].strip()} (full log: {log})")
+        raise build_error(log)
 
 
 @contextmanager

@@ -14,7 +14,7 @@ from typing import Any
 from lab import bmc, lies, load, packages
 from lab.errors import LabError
 from lab.forward import Forwarder
-from lab.machine import Machine
+from lab.machine import DISK_SIZE, DISK_SIZE_WITH_POOL, Machine
 from lab.spec import LINKS, LabSpec
 from lab.state import StateDir
 from lab.switch import Switch
@@ -49,7 +49,8 @@ class Site:
     def build(self) -> None:
         """Make the switch and every node's disk."""
         self._switch.build(self.spec.members)
-        self.on_all(lambda machine: machine.insert_disk(self._rootfs))
+        size = DISK_SIZE_WITH_POOL if self.spec.zfs else DISK_SIZE
+        self.on_all(lambda machine: machine.insert_disk(self._rootfs, size))
 
     def add_qnetd(self) -> Machine:
         """Put in the host of the QNetd server, with a disk as the nodes had it at first; it is off."""

@@ -76,6 +76,7 @@ class LabSpec:
         cluster: the cluster's name.
         links: on how many of the two networks corosync talks.
         ceph: the number of OSDs on each node; 0 for a lab without Ceph.
+        zfs: each node runs real OpenZFS in a storage VM.
     """
 
     nodes: int = 3
@@ -92,6 +93,7 @@ class LabSpec:
     cluster: str = "lab"
     links: int = len(LINKS)
     ceph: int = 0
+    zfs: bool = False
 
     def __post_init__(self) -> None:
         """Refuse what cannot work before anything is touched.
@@ -126,11 +128,13 @@ class LabSpec:
             raise LabError(f"a lab has at most {MAX_OSDS} OSDs on each node, not {self.ceph}")
         if self.ceph and self.blank:
             raise LabError("Ceph needs a cluster, so a blank lab cannot have it")
+        if self.zfs and self.nodes > SMALL:
+            raise LabError(f"a lab with real ZFS has at most {SMALL} nodes, not {self.nodes}")
 
     @property
     def token_ms(self) -> int:
-        """The token timeout that corosync.conf gets. Starting Ceph's daemons can starve corosync for a second."""
-        return max(3000 if self.ceph else 1000, 125 * self.nodes) if self.token is None else self.token
+        """The token timeout that corosync.conf gets. Ceph and storage VMs can starve corosync for a second."""
+        return max(3000 if self.ceph or self.zfs else 1000, 125 * self.nodes) if self.token is None else self.token
 
     @property
     def protects(self) -> bool:

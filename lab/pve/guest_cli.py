@@ -18,8 +18,7 @@ from .guests import QEMU, Kind
 from .layout import ETC_PVE, NodeSettings, node_name
 from .replication import config as replication_config
 from .tasks import Task
-from .zfs import keys
-from .zfs.store import Store
+from .zfs_plugin import ZfsPlugin
 
 Options = dict[str, str]
 Command = Callable[[list[str], Options], int]
@@ -75,15 +74,15 @@ def refuse_locked(kind: Kind, options: Options) -> None:
 
 def allocate(value: str, number: int, options: Options, *, container: bool) -> str:
     """Make the volume that an option wishes for; one that names a volume is returned as it is."""
-    storages, store = storage.read(), Store()
+    storages, zfs = storage.read(), ZfsPlugin()
     taken = {entry.split(",")[0] for entry in options.values()}
     for index in range(256):
         text = volumes.allocate(value, number, index, container=container)
         if text == value:
             return value
         volume = storage.volume(text.split(",")[0], storages)
-        if volume.id not in taken and not (storage.exists(volume, store) and _can_exist(volume)):
-            storage.allocate(volume, volumes.size(value), store)
+        if volume.id not in taken and not (storage.exists(volume, zfs) and _can_exist(volume)):
+            storage.allocate(volume, volumes.size(value), zfs)
             return text
     raise CommandError("unable to find free volume name")
 
@@ -105,7 +104,7 @@ def activate(kind: Kind, options: Options) -> None:
     Raises:
         CommandError: a volume is not there. For a machine's volume on ZFS that takes its time.
     """
-    storages, store = storage.read(), Store()
+    storages, zfs = storage.read(), ZfsPlugin()
     wanted = dict(guest_config.volumes(kind, options))
     wanted |= {key: value.split(",")[0] for key, value in options.items() if kind is QEMU and "media=cdrom" in value}
     for volid in wanted.values():
@@ -114,18 +113,27 @@ def activate(kind: Kind, options: Options) -> None:
         volume = storage.volume(volid, storages)
         if not volume.storage.is_on(node_name()):
             raise CommandError(f"storage '{volume.storage.name}' is not available on node '{node_name()}'")
-        if storage.exists(volume, store):
-            if volume.storage.is_zfs and keys.status(store, volume.dataset) == keys.LOCKED:
-                raise CommandError(f"zfs error: cannot mount '{volume.dataset}': encryption key not loaded")
+        if storage.exists(volume, zfs):
+            if volume.storage.is_zfs:
+                _activate_dataset(volume, zfs)
             continue
         if volume.name.rpartition("/")[2].startswith("vm-") and "cloudinit" in volume.name:
-            storage.allocate(volume, 4 << 20, store)
+            storage.allocate(volume, 4 << 20, zfs)
         elif not volume.storage.is_zfs:
             raise CommandError(f"volume '{volid}' does not exist")
         elif volume.is_file_system:
             raise CommandError(f"zfs error: cannot open '{volume.dataset}': dataset does not exist")
         else:
             _wait_link(volume)
+
+
+def _activate_dataset(volume: storage.Volume, zfs: ZfsPlugin) -> None:
+    if zfs.get("keystatus", volume.dataset) == ["unavailable"]:
+        raise CommandError(f"zfs error: cannot mount '{volume.dataset}': encryption key not loaded")
+    if volume.is_file_system:
+        zfs.mount(volume.dataset)
+    else:
+        _wait_link(volume)
 
 
 def _wait_link(volume: storage.Volume) -> None:
@@ -274,11 +282,11 @@ def destroy(kind: Kind) -> Command:
 
         def body(task: Task) -> None:
             task.work()
-            storages, store = storage.read(), Store()
+            storages, zfs = storage.read(), ZfsPlugin()
             for volid in guest_config.all_volumes(kind, guest_config.load(kind, number)):
                 volume = storage.volume(volid, storages)
-                if volume.owner == number and storage.exists(volume, store):
-                    storage.free(volume, store)
+                if volume.owner == number and storage.exists(volume, zfs):
+                    storage.free(volume, zfs)
             (ETC_PVE / guests.path(kind, number)).unlink()
 
         return task(kind, "destroy", number, body)

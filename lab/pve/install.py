@@ -18,7 +18,7 @@ from .ceph_config import MODULES as MGR_MODULES
 from .layout import DOMAIN
 from .perl_modules import PERL_MODULES
 from .pveversion import PVECFG, dpkg_entry, kvm, pvecfg
-from .unit_texts import CEPH_UNITS, ENABLED, UNITS
+from .unit_texts import CEPH_UNITS, ENABLED, STORAGE_VM_UNITS, UNITS
 
 LIB = "usr/lib/pvelab"
 SYSTEM_COMMANDS = ("systemctl", "journalctl", "systemd-run", "timedatectl", "hostnamectl")
@@ -149,6 +149,17 @@ def install(root: Path, *, node: dict[str, Any], root_password: str) -> None:
     debian_conf = root / "etc/corosync/corosync.conf"
     if debian_conf.exists() and "cluster_name: debian" in debian_conf.read_text():
         debian_conf.rename(debian_conf.with_name("corosync.conf.debian-example"))
+
+
+def install_storage_vm(root: Path) -> None:
+    """Replace the emulated ZFS of an installed node by a storage VM."""
+    shim = _SHIM.format(lib=LIB, module="storage_vm.client", arguments="sys.argv[1:]")
+    for name in ("zfs", "zpool", "storage-vm"):
+        _write(root / "usr/sbin" / name, shim, 0o755)
+    for name, text in STORAGE_VM_UNITS.items():
+        _write(root / "usr/lib/systemd/system" / name, text)
+    for name in set(ENABLED) - {"zfs-mount.service"}:
+        _write(root / f"usr/lib/systemd/system/{name}.d/storage-vm.conf", "[Unit]\nAfter=zfs-mount.service\n")
 
 
 def install_qnetd(root: Path, *, node: dict[str, Any], root_password: str) -> None:

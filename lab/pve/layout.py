@@ -18,6 +18,8 @@ INVOCATIONS = Path("/run/systemd/units")
 """As systemd does, PID 1 keeps a link here for each unit from its start until it has stopped or failed."""
 LOG_DIR = Path("/var/log/pvelab")
 ZFS_DIR = Path("/var/lib/pvelab/zfs")
+STORAGE_VM_IMAGE = Path("/usr/lib/pvelab/storage-vm-image")
+"""The kernel and initramfs of the node's storage VM. The directory exists only in a lab with real ZFS."""
 ETC_PVE = Path("/etc/pve")
 COROSYNC_CONF = Path("/etc/corosync/corosync.conf")
 PMXCFS_DIR = Path("/var/lib/pve-cluster")

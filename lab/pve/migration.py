@@ -25,7 +25,7 @@ from .replication.remote import Remote, address
 from .replication.state import Due
 from .storage import Volume
 from .tasks import Task
-from .zfs.store import Store
+from .zfs_plugin import ZfsPlugin
 
 _TASKS = {"qemu": "qmigrate", "lxc": "vzmigrate"}
 _SHUTDOWN_TIMEOUT = 180
@@ -162,7 +162,7 @@ class _Migration:
         job = next((one for one in config.of_guest(self._vmid) if one.target == self._target), None)
         mine = self._scan(whole, job=job is not None)
         if self._start:
-            mine = [one for one in mine if storage.exists(one.volume, Store())]
+            mine = [one for one in mine if storage.exists(one.volume, ZfsPlugin())]
         replicated = [one.volume for one in mine if one.replicated]
         rest = [one for one in mine if not one.replicated]
         if replicated:
@@ -177,7 +177,7 @@ class _Migration:
             self._copy(rest)
         self._hand_over()
         for one in rest:
-            storage.free(one.volume, Store())
+            storage.free(one.volume, ZfsPlugin())
 
     def _scan(self, whole: GuestConfig, *, job: bool) -> list[Found]:
         """Say what goes along, and what does not.
@@ -226,14 +226,14 @@ class _Migration:
     def _send(self, volume: Volume, *, live: bool) -> None:
         """Send a dataset by a job that is in no file."""
         job = config.Job(f"{self._vmid}-0", {"target": self._target, "source": node_name()})
-        store, name = Store(), "__migration__"
+        zfs, name = ZfsPlugin(), "__migration__"
         with open(os.devnull, "w") as log:  # noqa: PTH123
             sender = run.Run(Due(job, state.entry({}, job), 0, self._kind.name), log, verbose=_say)
-            storage.take_snapshot(volume, name, store)
+            storage.take_snapshot(volume, name, zfs)
             try:
                 sender.send(volume, name, "", self._remote, None, live=live)
             finally:
-                volumes.drop(volume, name, store, _say)
+                volumes.drop(volume, name, zfs, _say)
             self._remote.run(["zfs", "destroy", f"{volume.dataset}@{name}"], _say)
 
     def _hand_over(self) -> None:

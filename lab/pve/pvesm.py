@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import sys
 from collections.abc import Callable
 
@@ -9,8 +10,8 @@ from . import arguments, cfs, copies, storage
 from .cfs import CommandError
 from .layout import ETC_PVE, node_name
 from .storage import Storage, Volume
-from .zfs.store import POOL_BYTES, VOLUME, Store, ZfsError
-from .zfs.values import Values, size
+from .zfs.values import size
+from .zfs_plugin import ZfsPlugin
 
 Options = dict[str, str]
 
@@ -20,25 +21,28 @@ _UNREACHABLE = ".invalid"
 _DIRECTORY_BYTES = (98497780 * _KIB, 5046152 * _KIB)
 
 
-def _sizes(one: Storage, store: Store) -> tuple[int, int]:
+def _sizes(one: Storage, zfs: ZfsPlugin) -> tuple[int, int]:
     """Total and used bytes."""
-    return (POOL_BYTES, Values(store).pool_used()) if one.is_zfs else _DIRECTORY_BYTES
+    if not one.is_zfs:
+        return _DIRECTORY_BYTES
+    available, used = map(int, zfs.get("available,used", one.options["pool"]))
+    return available + used, used
 
 
 def active_sizes(storages: dict[str, Storage]) -> dict[str, tuple[int, int]]:
     """Return the total and used bytes of the storages that are active on this node."""
-    store = Store()
-    return {
-        name: _sizes(storage, store)
-        for name, storage in storages.items()
-        if storage.is_on(node_name()) and not storage.options.get("server", "").endswith(_UNREACHABLE)
-    }
+    sizes = {}
+    for name, entry in storages.items():
+        if entry.is_on(node_name()) and not entry.options.get("server", "").endswith(_UNREACHABLE):
+            with contextlib.suppress(CommandError):
+                sizes[name] = _sizes(entry, ZfsPlugin())
+    return sizes
 
 
 def _status(_words: list[str], options: Options) -> int:
     from .archives import activation_error, has_content
 
-    store = Store()
+    zfs = ZfsPlugin()
     rows: list[tuple[str, ...]] = []
     for one in storage.read().values():
         if options.get("storage", one.name) != one.name:
@@ -48,11 +52,14 @@ def _status(_words: list[str], options: Options) -> int:
         if not one.is_on(node_name()):
             rows.append((one.name, one.type, "disabled", "0", "0", "0", "N/A"))
             continue
-        if error := activation_error(one):
+        try:
+            if problem := activation_error(one):
+                raise CommandError(problem)
+            total, used = _sizes(one, zfs)
+        except CommandError as error:
             print(error, file=sys.stderr)
             rows.append((one.name, one.type, "inactive", "0", "0", "0", "0.00%"))
             continue
-        total, used = _sizes(one, store)
         numbers = (str(number // _KIB) for number in (total, used, total - used))
         rows.append((one.name, one.type, "active", *numbers, f"{used / total * 100:.2f}%"))
     width = max([4, *(len(row[0]) for row in rows)])
@@ -62,16 +69,10 @@ def _status(_words: list[str], options: Options) -> int:
     return 0
 
 
-def volumes_on(one: Storage, store: Store) -> list[tuple[Volume, int]]:
+def volumes_on(one: Storage, zfs: ZfsPlugin) -> list[tuple[Volume, int]]:
     """The volumes of a storage with their sizes in bytes."""
     if one.is_zfs:
-        pool = one.options["pool"]
-        return [
-            (Volume(one, dataset.name.rpartition("/")[2]), int(dataset.properties.get(key, 0)))
-            for dataset in store.all()
-            for key in ("volsize" if dataset.kind == VOLUME else "refquota",)
-            if dataset.name.rpartition("/")[0] == pool
-        ]
+        return [(Volume(one, name), number) for name, number in zfs.volume_sizes(one.options["pool"]).items()]
     if one.type in copies.PLACES:
         there = copies.folder(one.type, one.options).glob("*")
         found = [(Volume(one, path.name), path.stat().st_size) for path in sorted(there)]
@@ -95,7 +96,7 @@ def _list(words: list[str], options: Options) -> int:
         return 0
     containers = {file.stem for file in ETC_PVE.glob("nodes/*/lxc/*.conf")}
     items: list[archives.Item] = []
-    for volume, number in volumes_on(target, Store()):
+    for volume, number in volumes_on(target, ZfsPlugin()):
         # The owner's configuration decides the content type, and only the storage's own content types are listed.
         vmid, name = str(volume.owner), volume.name
         content = "rootdir" if vmid in containers else "images"
@@ -111,7 +112,7 @@ def _list_for_perl(words: list[str], _options: Options) -> int:
     from . import archives
 
     name, vmid = words
-    for volume, _ in volumes_on(archives.active_storage(name), Store()):
+    for volume, _ in volumes_on(archives.active_storage(name), ZfsPlugin()):
         if volume.owner == int(vmid):
             print(volume.id)
     return 0
@@ -135,41 +136,30 @@ def _alloc(words: list[str], _options: Options) -> int:
     arguments.count(words, "pvesm alloc <storage> <vmid> <filename> <size> [OPTIONS]", least=4)
     one = storage.volume(f"{words[0]}:{words[2]}")
     text = words[3] if not words[3].isdigit() else f"{words[3]}K"
-    storage.allocate(one, size(text), Store())
+    storage.allocate(one, size(text), ZfsPlugin())
     print(f"successfully created '{one.id}'")
     return 0
 
 
 def _free(words: list[str], _options: Options) -> int:
     arguments.count(words, "pvesm free <volume> [OPTIONS]", least=1)
-    one, store = storage.volume(words[0]), Store()
-    if not storage.exists(one, store):
+    one, zfs = storage.volume(words[0]), ZfsPlugin()
+    if not storage.exists(one, zfs):
         raise CommandError(f"zfs error: cannot open '{one.dataset}': dataset does not exist", 2)
-    storage.free(one, store)
+    storage.free(one, zfs)
     print(f"Removed volume '{one.id}'")
     return 0
 
 
 def _import(words: list[str], options: Options) -> int:
     from . import parcel
-    from .zfs import stream
 
     arguments.count(words, "pvesm import <volume> <format> <filename> [OPTIONS]", least=3)
-    one, store = storage.volume(words[0]), Store()
+    one, zfs = storage.volume(words[0]), ZfsPlugin()
     if not one.storage.is_zfs:
         parcel.unpack(one, sys.stdin.buffer)
         return 0
-    dataset = store.find(one.dataset)
-    base = options.get("base")
-    if base is None and dataset is not None:
-        raise CommandError(f"volume '{one.dataset}' already exists")
-    if base is not None and (dataset is None or dataset.snapshot(base) is None):
-        raise CommandError(f"base snapshot '{one.dataset}@{base}' doesn't exist")
-    stream.clean(store)
-    try:
-        stream.receive(store, one.dataset, sys.stdin.buffer, force=True)
-    except ZfsError as error:
-        raise CommandError(str(error), 1) from None
+    zfs.receive(one.dataset, options.get("base"))
     print(f"successfully imported '{one.id}'")
     return 0
 

@@ -17,7 +17,7 @@ from .guests import LXC, QEMU, Kind
 from .layout import ETC_PVE, node_name
 from .replication import state as replication_state
 from .tasks import Task
-from .zfs.store import Store
+from .zfs_plugin import ZfsPlugin
 
 OWN_OPTIONS = frozenset({"storage", "force", "unique", "pool", "bwlimit", "live-restore", "start", "ha-managed"})
 """The options of the restore itself. Any other option overrides the configuration in the archive."""
@@ -84,7 +84,7 @@ class _Restore:
 
     def free_allocated(self) -> None:
         for volid in self.allocated:
-            storage.free(storage.volume(volid), Store())
+            storage.free(storage.volume(volid), ZfsPlugin())
 
     def finish(self, config: Options, task: Task) -> None:
         self.write_config(GuestConfig(config).to_text())
@@ -191,7 +191,7 @@ class _VmRestore(_Restore):
     def _refuse_existing_cloud_init(self, wish: str) -> None:
         if wish.endswith(":cloudinit"):
             volume = storage.volume(volumes.allocate(wish, self.number, 0, container=False).partition(",")[0])
-            if volume.storage.is_zfs and storage.exists(volume, Store()):
+            if volume.storage.is_zfs and storage.exists(volume, ZfsPlugin()):
                 raise CommandError(f"zfs error: cannot create '{volume.dataset}': dataset already exists")
             if volume.storage.has_files and volume.path.exists():
                 raise CommandError(f"disk image '{volume.path}' already exists")
@@ -210,11 +210,11 @@ class _VmRestore(_Restore):
         return config
 
     def _add_unreferenced(self, config: Options) -> None:
-        referenced, store = {value.partition(",")[0] for value in config.values()}, Store()
+        referenced, zfs = {value.partition(",")[0] for value in config.values()}, ZfsPlugin()
         for target in storage.read().values():
             if not target.is_on(node_name()) or not archives.has_content(target, "images"):
                 continue
-            for volume, _ in pvesm.volumes_on(target, store):
+            for volume, _ in pvesm.volumes_on(target, zfs):
                 if volume.owner == self.number and volume.id not in referenced and "-state-" not in volume.name:
                     key = next(f"unused{index}" for index in range(256) if f"unused{index}" not in config)
                     print(f"VM {self.number} add unreferenced volume '{volume.id}' as '{key}' to config")

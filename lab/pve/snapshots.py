@@ -7,14 +7,14 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-from . import guest_config, guests, locking, storage
+from . import guest_cli, guest_config, guests, locking, storage
 from .cfs import CommandError
 from .guest_config import OWN_KEYS, GuestConfig, Options
 from .guests import QEMU, Kind
 from .replication import config as replication_config
 from .storage import Volume
 from .tasks import Task
-from .zfs.store import Store
+from .zfs_plugin import ZfsPlugin
 
 _VMSTATE_MIB = 500
 _STOP_SECONDS = 5.0
@@ -38,9 +38,9 @@ def check_lock(kind: Kind, config: GuestConfig) -> None:
 class Snapshots:
     """The snapshots of one guest of this node, as one task sees them."""
 
-    def __init__(self, kind: Kind, vmid: int, task: Task, store: Store | None = None) -> None:
+    def __init__(self, kind: Kind, vmid: int, task: Task, zfs: ZfsPlugin | None = None) -> None:
         self._kind, self._vmid, self._task = kind, vmid, task
-        self._store = store or Store()
+        self._zfs = zfs or ZfsPlugin()
 
     def _load(self) -> GuestConfig:
         return guest_config.load(self._kind, self._vmid)
@@ -76,7 +76,7 @@ class Snapshots:
             for key, disk in disks.items():
                 if self._kind is QEMU:
                     print(f"snapshotting 'drive-{key}' ({disk.id})", flush=True)
-                storage.take_snapshot(disk, name, self._store)
+                storage.take_snapshot(disk, name, self._zfs)
                 done.append(disk)
         except CommandError as error:
             # a reader that went away ends the task at its next line: then nothing of this happens either
@@ -94,9 +94,8 @@ class Snapshots:
         volume = Volume(where, file)
         print(f"saving VM state and RAM using storage '{target}'", flush=True)
         size = (2 * int(config.options.get("memory", "512")) + _VMSTATE_MIB) << 20
-        storage.allocate(volume, size, self._store)
-        top = self._store.live(volume.dataset) / "disk" if where.is_zfs else volume.path
-        top.write_bytes(f"memory of guest {self._vmid}, process {guests.pid(QEMU, self._vmid)}\n".encode())
+        storage.allocate(volume, size, self._zfs)
+        volume.path.write_bytes(f"memory of guest {self._vmid}, process {guests.pid(QEMU, self._vmid)}\n".encode())
         section = config.snapshots[name]
         section |= {"vmstate": volume.id, "runningmachine": "pc-i440fx-10.0+pve0", "runningcpu": "kvm64,enforce"}
         # Without a VirtIO network there is none to list, and the line is written all the same.
@@ -115,11 +114,11 @@ class Snapshots:
 
     def _undo(self, name: str, done: list[Volume]) -> None:
         for disk in done:
-            storage.drop_snapshot(disk, name, self._store)
+            storage.drop_snapshot(disk, name, self._zfs)
         config = self._load()
         section = config.snapshots.pop(name, {})
         if "vmstate" in section:
-            storage.free(storage.volume(section["vmstate"]), self._store)
+            storage.free(storage.volume(section["vmstate"]), self._zfs)
         config.options.pop("lock", None)
         self._save(config)
 
@@ -153,7 +152,7 @@ class Snapshots:
         for job in replication_config.of_guest(self._vmid):
             prefix = f"{storage.REPLICATION}{job.id}_"
             for volume in replicated(self._kind, config):
-                made = storage.replication_snapshots(volume, self._store)
+                made = storage.replication_snapshots(volume, self._zfs)
                 if not any(snapshot.startswith(prefix) for snapshot in made):
                     raise CommandError(
                         f"snapshot '{name}' needed by replication job '{job.id}' - run replication first"
@@ -171,9 +170,9 @@ class Snapshots:
         self._task.work()
         if "vmstate" in section:
             memory = storage.volume(section["vmstate"])
-            self._try(force, partial(storage.free, memory, self._store))
+            self._try(force, partial(storage.free, memory, self._zfs))
         for key, disk in _volumes(self._kind, section).items():
-            self._try(force, partial(storage.drop_snapshot, disk, name, self._store))
+            self._try(force, partial(storage.drop_snapshot, disk, name, self._zfs))
             del section[key]
             self._save(config)
         config = self._load()
@@ -204,7 +203,7 @@ class Snapshots:
             disks = _volumes(self._kind, section)
             self._clear_replication(name, disks)
             for disk in disks.values():
-                if storage.newer_snapshots(disk, name, self._store):
+                if storage.newer_snapshots(disk, name, self._zfs):
                     text = f"can't rollback, '{name}' is not most recent snapshot on '{disk.id}'"
                     raise CommandError(text)
             if "snapstate" in section:
@@ -215,19 +214,20 @@ class Snapshots:
             self._save(config)
             self._task.work()
             for disk in disks.values():
-                storage.rollback(disk, name, self._store)
+                storage.rollback(disk, name, self._zfs)
             self._restore(config, name)
         if start or "vmstate" in section:
+            guest_cli.activate(self._kind, guests.read(self._kind, self._vmid))
             guests.start(self._kind, self._vmid, guests.read(self._kind, self._vmid))
 
     def _clear_replication(self, name: str, disks: dict[str, Volume]) -> None:
         removed = False
         for disk in disks.values():
-            newer = storage.newer_snapshots(disk, name, self._store)
+            newer = storage.newer_snapshots(disk, name, self._zfs)
             if all(one.startswith(storage.REPLICATION) for one in newer):
                 for one in newer:
                     self._task.warn(f"removing replication snapshot '{disk.id}@{one}'")
-                    storage.drop_snapshot(disk, one, self._store)
+                    storage.drop_snapshot(disk, one, self._zfs)
                     removed = True
         if removed:
             self._task.warn(f"you shouldn't remove '{name}' before running the next replication!")

@@ -9,18 +9,13 @@ from __future__ import annotations
 
 import re
 import shutil
-from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import ParamSpec, TypeVar
 
 from . import copies
 from .cfs import CommandError
 from .layout import ETC_PVE
-from .zfs.store import FILESYSTEM, VOLUME, Store, ZfsError
-
-P = ParamSpec("P")
-R = TypeVar("R")
+from .zfs_plugin import ZfsPlugin
 
 OF_FILES = ("dir", "nfs", "cifs", "cephfs", "btrfs")
 SHARED = ("nfs", "cifs", "cephfs", "rbd", "iscsi", "pbs")
@@ -171,38 +166,34 @@ def volume(volid: str, storages: dict[str, Storage] | None = None) -> Volume:
     return Volume(known[name], rest)
 
 
-def exists(one: Volume, store: Store) -> bool:
+def exists(one: Volume, zfs: ZfsPlugin) -> bool:
     """Whether a volume is there."""
     if one.storage.is_zfs:
-        return store.find(one.dataset) is not None
+        return zfs.exists(one.dataset)
     return not one.storage.has_files or one.path.exists()
 
 
-def allocate(one: Volume, size: int, store: Store) -> None:
+def allocate(one: Volume, size: int, zfs: ZfsPlugin) -> None:
     """Make an empty volume.
 
     Args:
         one: the volume; it is not there yet.
         size: in bytes.
-        store: the node's pool.
+        zfs: the node's pool.
     """
-    if one.storage.is_zfs:
-        thin = one.storage.options.get("sparse") == "1"
-        if one.is_file_system:
-            properties = {"refquota": str(size)} if size else {}
-            _zfs(store.create, one.dataset, FILESYSTEM, properties)
-        else:
-            reserved = {} if thin else {"refreservation": str(size)}
-            _zfs(store.create, one.dataset, VOLUME, {"volsize": str(size)} | reserved)
+    if one.storage.is_zfs and one.is_file_system:
+        zfs.create_subvol(one.dataset, size)
+    elif one.storage.is_zfs:
+        zfs.create_zvol(one.dataset, size, sparse=one.storage.options.get("sparse") == "1")
     elif one.storage.has_files:
         one.path.parent.mkdir(parents=True, exist_ok=True)
         one.path.mkdir(exist_ok=True) if one.name.endswith(".subvol") else one.path.touch()
 
 
-def free(one: Volume, store: Store) -> None:
+def free(one: Volume, zfs: ZfsPlugin) -> None:
     """Remove a volume with its snapshots; one that is not there is no error on a storage of files."""
     if one.storage.is_zfs:
-        _zfs(store.destroy, one.dataset)
+        zfs.destroy(one.dataset)
     elif one.storage.has_files:
         for path in files(one):
             shutil.rmtree(path) if path.is_dir() else path.unlink(missing_ok=True)
@@ -225,28 +216,25 @@ def files(one: Volume) -> list[Path]:
     return [one.path, *_all_kept(one)]
 
 
-def take_snapshot(one: Volume, snapshot: str, store: Store) -> None:
+def take_snapshot(one: Volume, snapshot: str, zfs: ZfsPlugin) -> None:
     """Snapshot a volume."""
     if one.storage.is_zfs:
-        _zfs(store.take_snapshot, one.dataset, snapshot)
+        zfs.take_snapshot(one.dataset, snapshot, subvol=one.is_file_system)
     else:
         copies.copy(one.path, _kept(one, snapshot))
 
 
-def drop_snapshot(one: Volume, snapshot: str, store: Store) -> None:
+def drop_snapshot(one: Volume, snapshot: str, zfs: ZfsPlugin) -> None:
     """Delete a snapshot of a volume; one that is not there is an error, but for those that files keep inside."""
     if one.storage.is_zfs:
-        dataset = _zfs(store.get, one.dataset)
-        if dataset.snapshot(snapshot) is None:
-            raise CommandError("zfs error: could not find any snapshots to destroy; check snapshot names.")
-        _zfs(store.drop_snapshot, one.dataset, snapshot)
+        zfs.request("destroy", f"{one.dataset}@{snapshot}")
     elif one.has_copies:
         copies.drop(one.storage.type, one.path, _kept(one, snapshot))
     else:
         _kept(one, snapshot).unlink(missing_ok=True)
 
 
-def newer_snapshots(one: Volume, snapshot: str, store: Store) -> list[str]:
+def newer_snapshots(one: Volume, snapshot: str, zfs: ZfsPlugin) -> list[str]:
     """What stands in the way of a rollback: on ZFS, and in a chain of volumes, the snapshots taken later.
 
     Raises:
@@ -260,31 +248,22 @@ def newer_snapshots(one: Volume, snapshot: str, store: Store) -> list[str]:
         if mine not in kept:
             raise missing
         return [path.name for path in kept[kept.index(mine) + 1 :]] if one.is_chain else []
-    names = [found.name for found in _zfs(store.get, one.dataset).snapshots]
+    names = list(zfs.snapshots(one.dataset))
     if snapshot not in names:
         raise missing
     return names[names.index(snapshot) + 1 :]
 
 
-def rollback(one: Volume, snapshot: str, store: Store) -> None:
+def rollback(one: Volume, snapshot: str, zfs: ZfsPlugin) -> None:
     """Have a volume hold what it held at a snapshot."""
     if one.storage.is_zfs:
-        _zfs(store.rollback, one.dataset, snapshot, recursive=False)
+        zfs.roll_back(one.dataset, snapshot, subvol=one.is_file_system)
     elif one.has_copies:
         copies.go_back(one.storage.type, one.path, _kept(one, snapshot))
     else:
         shutil.copyfile(_kept(one, snapshot), one.path)
 
 
-def replication_snapshots(one: Volume, store: Store) -> list[str]:
+def replication_snapshots(one: Volume, zfs: ZfsPlugin) -> list[str]:
     """The snapshots that replication made of a volume."""
-    dataset = store.find(one.dataset)
-    return [found.name for found in dataset.snapshots if found.name.startswith(REPLICATION)] if dataset else []
-
-
-def _zfs(action: Callable[P, R], *arguments: P.args, **named: P.kwargs) -> R:
-    """Do something to the pool; its error becomes the storage layer's."""
-    try:
-        return action(*arguments, **named)
-    except ZfsError as error:
-        raise CommandError(f"zfs error: {error}") from None
+    return [name for name in zfs.snapshots(one.dataset) if name.startswith(REPLICATION)]

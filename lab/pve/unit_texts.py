@@ -175,6 +175,25 @@ RestartSec=1
 """
 CEPH_UNITS = {f"ceph-{daemon}@.service.d/pve.conf": _CEPH_DROP_IN for daemon in ("mon", "mgr", "osd")}
 
+# As on a real node, the pool is imported before the node joins the cluster or accepts a login.
+STORAGE_VM_UNITS = {
+    "storage-vm.service": """\
+[Unit]
+Description=VM with the node's ZFS pool
+
+[Service]
+ExecStart=/usr/bin/python3 -ISB /usr/lib/pvelab/main.py storage_vm.service run
+""",
+    "zfs-mount.service.d/storage-vm.conf": """\
+[Unit]
+Requires=storage-vm.service
+
+[Service]
+TimeoutStartSec=infinity
+ExecStartPre=/usr/bin/python3 -ISB /usr/lib/pvelab/main.py storage_vm.service wait
+""",
+}
+
 ENABLED = (
     "zfs-mount.service",
     "ssh.service",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import syslog
 import time
@@ -28,6 +29,10 @@ def _start(kind: Kind, vmid: int) -> int:
     if "lock" in options:
         raise CommandError(f"{kind.word} is locked ({options['lock']})")
     guest_cli.require_hookscript(options)
+    if kind is LXC:
+        # A rollback leaves the volumes unmounted. The lab's HA also starts a guest whose volumes are missing.
+        with contextlib.suppress(CommandError):
+            guest_cli.activate(kind, options)
     guests.start(kind, vmid, options)
     return SUCCESS
 

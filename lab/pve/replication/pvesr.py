@@ -12,7 +12,7 @@ from lab.pve import arguments, cfs, guest_config, locking, storage
 from lab.pve.cfs import CommandError
 from lab.pve.guests import DIRECTORIES, LXC, QEMU
 from lab.pve.layout import ETC_PVE, node_name
-from lab.pve.zfs.store import Store
+from lab.pve.zfs_plugin import ZfsPlugin
 
 from . import calendar, config, run, state, volumes
 from .config import Job
@@ -270,7 +270,7 @@ def iterate(*, verbose: Callable[[str], None] | None = None, fail: Callable[[str
 def _prepare(words: list[str], options: Options) -> int:
     """On the target: delete stale snapshots and replicas that are not asked for any more, and tell what is there."""
     job, last = config.job_id(words[0]), int(options.get("last_sync", "0"))
-    vmid, store = int(job.partition("-")[0]), Store()
+    vmid, zfs = int(job.partition("-")[0]), ZfsPlugin()
     entry = json.loads(cfs.read_once(ETC_PVE / ".vmlist")).get("ids", {}).get(str(vmid))
     if entry and entry["node"] == node_name():
         raise CommandError(f"guest '{vmid}' is on local node")
@@ -280,12 +280,13 @@ def _prepare(words: list[str], options: Options) -> int:
             raise CommandError(f"storage '{one.storage.name}' is not available on node '{node_name()}'")
     names = sorted({one.storage.name for one in wanted} | set(filter(None, options.get("scan", "").split(","))))
     ids = {one.id for one in wanted}
-    for one in volumes.of_guest_on_storages(vmid, names, store):
-        ours = any(volumes.is_of(job, name) for name in volumes.known([one], store).get(one.id, {}))
-        if one.id not in ids and ours:
+    existing = volumes.of_guest_on_storages(vmid, names, zfs)
+    for one in existing:
+        if one.id not in ids and any(volumes.is_of(job, name) for name in zfs.snapshots(one.dataset)):
             print(f"delete stale volume '{one.id}'", file=sys.stderr)
-            storage.free(one, store)
-    present = volumes.prepare(wanted, job, last, store, lambda line: print(line, file=sys.stderr))
+            storage.free(one, zfs)
+    replicas = [volume for volume in existing if volume.id in ids]
+    present = volumes.prepare(replicas, job, last, zfs, lambda line: print(line, file=sys.stderr))
     print(json.dumps(present))
     return 0
 
@@ -293,7 +294,7 @@ def _prepare(words: list[str], options: Options) -> int:
 def _finalize(words: list[str], options: Options) -> int:
     job, last = config.job_id(words[0]), int(options.get("last_sync", "0"))
     wanted = [storage.volume(volid) for volid in words[1:]]
-    volumes.prepare(wanted, job, last, Store(), lambda line: print(line, file=sys.stderr))
+    volumes.prepare(wanted, job, last, ZfsPlugin(), lambda line: print(line, file=sys.stderr))
     return 0
 
 

@@ -11,13 +11,12 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TextIO
 
-from lab.pve import durations, guest_config, guests, locking, pveversion, storage, tasks
+from lab.pve import guest_config, guests, locking, pveversion, storage, tasks
 from lab.pve.cfs import CommandError
 from lab.pve.guests import LXC, QEMU
 from lab.pve.layout import NodeSettings, node_name
 from lab.pve.storage import Volume
-from lab.pve.zfs import stream
-from lab.pve.zfs.store import Store, ZfsError
+from lab.pve.zfs_plugin import ZfsPlugin, send_argv
 
 from . import config, state, volumes
 from .remote import Remote
@@ -33,7 +32,7 @@ class Run:
     def __init__(self, due: Due, log: TextIO, *, verbose: Callable[[str], None] | None = None) -> None:
         self._due, self._job, self._log, self._verbose = due, due.job, log, verbose
         self._kind = QEMU if due.kind == "qemu" else LXC
-        self._store = Store()
+        self._zfs = ZfsPlugin()
 
     def say(self, text: str) -> None:
         """A line of the log."""
@@ -67,13 +66,14 @@ class Run:
         if start <= last:
             raise CommandError(f"start time before last sync ({start} <= {last}) - abort sync")
         remote = Remote(self._job.target)
-        local = volumes.prepare(mine, job, last, self._store, self.say)
+        local = volumes.prepare(mine, job, last, self._zfs, self.say)
         argv = ["pvesr", "prepare-local-job", job, *(one.id for one in mine), "--last_sync", str(last)]
         if "parent" in here.options:
             argv += ["--parent_snapname", here.options["parent"]]
         answer = remote.run(argv, self._remotely("remote_prepare_local_job"))
         base = volumes.bases(local, _decoded(answer), job, last, here)
         self._transfer(mine, base, remote, start)
+        state.update(self._job, last_sync=start)
         for one in mine:
             for name in local.get(one.id, {}):
                 if volumes.is_of(job, name) and name == volumes.snapshot_name(job, last):
@@ -89,7 +89,7 @@ class Run:
         try:
             for one in mine:
                 self.say(f"create snapshot '{new}' on {one.id}")
-                storage.take_snapshot(one, new, self._store)
+                storage.take_snapshot(one, new, self._zfs)
                 made.append(one)
             rate = self._job.options.get("rate")
             self.say(f"using secure transmission, rate limit: {f'{rate} MByte/s' if rate else 'none'}")
@@ -102,7 +102,7 @@ class Run:
 
     def _drop(self, one: Volume, name: str) -> None:
         self.say(f"delete previous replication snapshot '{name}' on {one.id}")
-        volumes.drop(one, name, self._store, self.say)
+        volumes.drop(one, name, self._zfs, self.say)
 
     def send(self, one: Volume, new: str, base: str, remote: Remote, rate: str | None, *, live: bool = False) -> None:
         """Send a volume's snapshot to the other node, from a base that both have, or whole.
@@ -121,34 +121,28 @@ class Run:
         options = ["-with-snapshots", "1", "-snapshot", new]
         command = ["pvesm", "import", one.id, "zfs", "-", *options, "-allow-rename", "0"]
         command += ["-base", base] if base else []
-        importing = subprocess.Popen(
-            remote.argv(command), stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.STDOUT
-        )
-        assert importing.stdin is not None
-        assert importing.stdout is not None
-        what = stream.Sending(
-            f"{one.dataset}@{new}", base, between=True, replicate=True, verbose=True, plain=live or _sends_plainly()
-        )
-        problem = ""
-        try:
-            stream.send(self._store, what, importing.stdin, seconds=durations.seconds("zfs-send"), say=self.say)
-        except ZfsError as error:
-            problem = str(error)
-            self.say(problem)
-        except OSError:
-            problem = "broken pipe"
-        with contextlib.suppress(OSError):
-            importing.stdin.close()
-        for line in importing.stdout.read().decode(errors="replace").splitlines():
-            self.say(line)
-        code = importing.wait()
-        if code or problem:
+        export = send_argv(one.dataset, new, base, unencrypted=live or _sends_plainly())
+        if code := self._pipe(export, remote.argv(command)):
             exporting = f"pvesm export {one.id} zfs - -with-snapshots 1 -snapshot {new}" + (
                 f" -base {base}" if base else ""
             )
             raise CommandError(
-                f"command 'set -o pipefail && {exporting} | {remote.shown(command)}' failed: exit code {code or 1}"
+                f"command 'set -o pipefail && {exporting} | {remote.shown(command)}' failed: exit code {code}"
             )
+
+    def _pipe(self, sender: list[str], receiver: list[str]) -> int:
+        """Run ``sender | receiver`` with pipefail, log the messages of both, and return the exit status."""
+        reader, writer = os.pipe()
+        sending = subprocess.Popen(sender, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=writer)
+        assert sending.stdout is not None
+        with sending.stdout:
+            receiving = subprocess.Popen(receiver, stdin=sending.stdout, stdout=writer, stderr=writer)
+        os.close(writer)
+        with os.fdopen(reader, errors="replace") as messages:
+            for line in messages:
+                self.say(line.rstrip("\n"))
+        sent, received = sending.wait(), receiving.wait()
+        return received or sent
 
     def _remove(self, mine: list[Volume]) -> None:
         """Take the job's snapshots away, and with `full` the replicas; then the job is no more."""
@@ -157,7 +151,7 @@ class Run:
         if job.removal == "full" and job.target != node_name():
             argv = ["pvesr", "prepare-local-job", job.id, "--last_sync", "1", "--force", "1", "--scan", ",".join(names)]
             Remote(job.target).run(argv, self._remotely("remote_prepare_local_job"))
-        volumes.prepare(mine, job.id, 1, self._store, self.say)
+        volumes.prepare(mine, job.id, 1, self._zfs, self.say)
         with config.changed() as jobs:
             jobs.pop(job.id, None)
         self.say("job removed")

@@ -13,7 +13,7 @@ from lab.pve.guest_config import GuestConfig
 from lab.pve.guests import QEMU, Kind
 from lab.pve.layout import ETC_PVE
 from lab.pve.storage import Volume
-from lab.pve.zfs.store import Store
+from lab.pve.zfs_plugin import ZfsPlugin
 
 Say = Callable[[str], None]
 Known = dict[str, dict[str, dict[str, Any]]]
@@ -64,45 +64,47 @@ def _refuse_binds(kind: Kind, options: dict[str, str]) -> None:
             raise CommandError("unable to replicate mountpoint type 'bind'")
 
 
-def known(volumes: list[Volume], store: Store) -> Known:
-    """The snapshots of each volume that is there: guid and time by name, oldest first."""
-    found: Known = {}
-    for volume in volumes:
-        dataset = store.find(volume.dataset)
-        if dataset is not None:
-            found[volume.id] = {one.name: {"id": str(one.guid), "timestamp": one.creation} for one in dataset.snapshots}
-    return found
+def known(volumes: list[Volume], zfs: ZfsPlugin) -> Known:
+    """The snapshots of each volume: guid and time by name, oldest first."""
+    return {
+        volume.id: {
+            name: {"id": guid, "timestamp": time} for name, (guid, time) in zfs.snapshots(volume.dataset).items()
+        }
+        for volume in volumes
+    }
 
 
-def prepare(volumes: list[Volume], job: str, last_sync: int, store: Store, say: Say) -> Known:
+def prepare(volumes: list[Volume], job: str, last_sync: int, zfs: ZfsPlugin, say: Say) -> Known:
     """Delete what a job's failed runs left; where its last good snapshot is missing nothing is touched.
 
     Args:
         volumes: that are looked at.
         job: the job's id.
         last_sync: the time of its last good run; 1 deletes all its snapshots.
-        store: the node's pool.
+        zfs: the node's pool.
         say: takes a line for the log.
 
     Returns:
         what is there then.
     """
     last = snapshot_name(job, last_sync)
+    found = known(volumes, zfs)
     for volume in volumes:
-        names = list(known([volume], store).get(volume.id, {}))
-        if last not in names and last_sync != 1:
+        snapshots = found[volume.id]
+        if last not in snapshots and last_sync != 1:
             continue
-        for name in names:
+        for name in list(snapshots):
             if is_of(job, name) and name != last:
                 say(f"delete stale replication snapshot '{name}' on {volume.id}")
-                drop(volume, name, store, say)
-    return known(volumes, store)
+                drop(volume, name, zfs, say)
+                del snapshots[name]
+    return found
 
 
-def drop(volume: Volume, name: str, store: Store, say: Say) -> None:
+def drop(volume: Volume, name: str, zfs: ZfsPlugin, say: Say) -> None:
     """Delete a snapshot; that it cannot be is said, and no error."""
     try:
-        storage.drop_snapshot(volume, name, store)
+        storage.drop_snapshot(volume, name, zfs)
     except CommandError as error:
         say(str(error))
 
@@ -135,15 +137,9 @@ def bases(local: Known, remote: Known, job: str, last_sync: int, config: GuestCo
     return chosen
 
 
-def of_guest_on_storages(vmid: int, names: list[str], store: Store) -> list[Volume]:
+def of_guest_on_storages(vmid: int, names: list[str], zfs: ZfsPlugin) -> list[Volume]:
     """The volumes that a guest has on ZFS storages of this node."""
     storages = storage.read()
     chosen = [storages[name] for name in names if name in storages and storages[name].is_zfs]
-    found = []
-    for one in chosen:
-        pool = one.options["pool"]
-        for dataset in store.all():
-            if dataset.name.rpartition("/")[0] == pool:
-                volume = Volume(one, dataset.name.rpartition("/")[2])
-                found += [volume] if volume.owner == vmid else []
-    return found
+    listed = (Volume(entry, name) for entry in chosen for name in zfs.volume_sizes(entry.options["pool"]))
+    return [volume for volume in listed if volume.owner == vmid]

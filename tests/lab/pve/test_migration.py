@@ -13,7 +13,7 @@ from lab.pve import guest_config, migration_scan, parcel, storage
 from lab.pve.cfs import CommandError
 from lab.pve.guests import LXC, QEMU
 from lab.pve.storage import Storage
-from lab.pve.zfs.store import Store
+from lab.pve.zfs_plugin import ZfsPlugin
 
 CFG = """\
 dir: local
@@ -149,19 +149,19 @@ def test_a_folder_keeps_a_container(tmp_path: Path) -> None:
 def test_a_volume_on_files_arrives_with_its_snapshots_and_over_no_other(
     storages: dict[str, Storage], tmp_path: Path
 ) -> None:
-    one, store = storage.volume("local:110/vm-110-disk-0.qcow2", storages), Store(tmp_path / "node")
-    storage.allocate(one, 1 << 30, store)
+    one, zfs = storage.volume("local:110/vm-110-disk-0.qcow2", storages), ZfsPlugin(tmp_path / "node")
+    storage.allocate(one, 1 << 30, zfs)
     one.path.write_text("early")
-    storage.take_snapshot(one, "old", store)
+    storage.take_snapshot(one, "old", zfs)
     one.path.write_text("late")
     with parcel.packed(one) as stream:
         sent = stream.read()
     with pytest.raises(CommandError, match="already exists"):
         parcel.unpack(one, io.BytesIO(sent))
 
-    storage.free(one, store)
+    storage.free(one, zfs)
     parcel.unpack(one, io.BytesIO(sent))
 
     assert one.path.read_text() == "late"
-    storage.rollback(one, "old", store)
+    storage.rollback(one, "old", zfs)
     assert one.path.read_text() == "early"

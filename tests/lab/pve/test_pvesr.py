@@ -15,7 +15,7 @@ from lab.pve.guests import LXC, QEMU
 from lab.pve.replication import calendar, config, state, volumes
 from lab.pve.replication.config import Job
 from lab.pve.storage import Storage, Volume
-from lab.pve.zfs.store import Store
+from lab.pve.zfs_plugin import ZfsPlugin
 from pvefleet.replication import schedule_parser
 from tests.lab.pve.holding import Capture
 
@@ -139,18 +139,18 @@ class TestBases:
 
 
 def test_stale_snapshots_go_only_where_the_last_good_one_is(tmp_path: Path) -> None:
-    store = Store(tmp_path)
+    zfs = ZfsPlugin(tmp_path)
     volume = Volume(Storage("zfs", "zfspool", {"pool": "rpool/data"}), "vm-100-disk-0")
-    store.create(volume.dataset, "volume", {})
+    zfs.create_zvol(volume.dataset, 1 << 20, sparse=True)
     for name in ("__replicate_100-0_5__", "__replicate_100-0_7__", "__replicate_100-1_6__"):
-        store.take_snapshot(volume.dataset, name)
+        zfs.take_snapshot(volume.dataset, name, subvol=False)
     said: list[str] = []
-    volumes.prepare([volume], "100-0", 3, store, said.append)
+    volumes.prepare([volume], "100-0", 3, zfs, said.append)
     assert said == []
-    left = volumes.prepare([volume], "100-0", 5, store, said.append)
+    left = volumes.prepare([volume], "100-0", 5, zfs, said.append)
     assert list(left[volume.id]) == ["__replicate_100-0_5__", "__replicate_100-1_6__"]
     assert said == [f"delete stale replication snapshot '__replicate_100-0_7__' on {volume.id}"]
-    assert list(volumes.prepare([volume], "100-0", 1, store, said.append)[volume.id]) == ["__replicate_100-1_6__"]
+    assert list(volumes.prepare([volume], "100-0", 1, zfs, said.append)[volume.id]) == ["__replicate_100-1_6__"]
 
 
 @pytest.mark.parametrize(

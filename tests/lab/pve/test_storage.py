@@ -10,7 +10,7 @@ import pytest
 from lab.pve import copies, storage
 from lab.pve.cfs import CommandError
 from lab.pve.storage import Storage, Volume
-from lab.pve.zfs.store import Store
+from lab.pve.zfs_plugin import ZfsPlugin
 
 CFG = """\
 dir: local
@@ -35,8 +35,8 @@ def storages(tmp_path: Path) -> dict[str, Storage]:
 
 
 @pytest.fixture
-def store(tmp_path: Path) -> Store:
-    return Store(tmp_path / "node")
+def zfs(tmp_path: Path) -> ZfsPlugin:
+    return ZfsPlugin(tmp_path / "node")
 
 
 @pytest.mark.parametrize(
@@ -64,29 +64,29 @@ def test_what_is_no_volume(storages: dict[str, Storage], volid: str, said: str) 
         storage.volume(volid, storages)
 
 
-def test_zfs_goes_back_to_the_newest_snapshot_only(storages: dict[str, Storage], store: Store) -> None:
+def test_zfs_goes_back_to_the_newest_snapshot_only(storages: dict[str, Storage], zfs: ZfsPlugin) -> None:
     disk = storage.volume("local-zfs:vm-100-disk-0", storages)
-    storage.allocate(disk, 1 << 30, store)
+    storage.allocate(disk, 1 << 30, zfs)
     for name in ("one", "two"):
-        storage.take_snapshot(disk, name, store)
-    assert storage.newer_snapshots(disk, "one", store) == ["two"]
-    assert storage.newer_snapshots(disk, "two", store) == []
+        storage.take_snapshot(disk, name, zfs)
+    assert storage.newer_snapshots(disk, "one", zfs) == ["two"]
+    assert storage.newer_snapshots(disk, "two", zfs) == []
     with pytest.raises(CommandError, match="snapshot 'none' does not exist on 'local-zfs:vm-100-disk-0'"):
-        storage.newer_snapshots(disk, "none", store)
+        storage.newer_snapshots(disk, "none", zfs)
     with pytest.raises(CommandError, match="zfs error: could not find any snapshots to destroy"):
-        storage.drop_snapshot(disk, "none", store)
+        storage.drop_snapshot(disk, "none", zfs)
 
 
-def test_qcow2_goes_back_to_any(storages: dict[str, Storage], store: Store) -> None:
+def test_qcow2_goes_back_to_any(storages: dict[str, Storage], zfs: ZfsPlugin) -> None:
     disk = storage.volume("local:100/vm-100-disk-0.qcow2", storages)
-    storage.allocate(disk, 1 << 30, store)
+    storage.allocate(disk, 1 << 30, zfs)
     for text in ("one", "two"):
         disk.path.write_text(text)
-        storage.take_snapshot(disk, text, store)
-    assert storage.newer_snapshots(disk, "one", store) == []
-    storage.rollback(disk, "one", store)
+        storage.take_snapshot(disk, text, zfs)
+    assert storage.newer_snapshots(disk, "one", zfs) == []
+    storage.rollback(disk, "one", zfs)
     assert disk.path.read_text() == "one"
-    storage.free(disk, store)
+    storage.free(disk, zfs)
     assert list(disk.path.parent.iterdir()) == []
 
 
@@ -120,36 +120,36 @@ def others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, Storage
     ],
 )
 def test_lvm_thin_rbd_and_btrfs_go_back_to_any_and_keep_the_others(
-    others: dict[str, Storage], store: Store, volid: str, beside: str
+    others: dict[str, Storage], zfs: ZfsPlugin, volid: str, beside: str
 ) -> None:
     disk = storage.volume(volid, others)
-    storage.allocate(disk, 1 << 30, store)
+    storage.allocate(disk, 1 << 30, zfs)
     held = disk.path / "file" if disk.path.is_dir() else disk.path
     for text in ("one", "two"):
         held.write_text(text)
-        storage.take_snapshot(disk, text, store)
+        storage.take_snapshot(disk, text, zfs)
     assert (disk.can_snapshot, disk.path.with_name(beside).exists()) == (True, True)
-    assert storage.newer_snapshots(disk, "one", store) == []
+    assert storage.newer_snapshots(disk, "one", zfs) == []
 
     for name in ("one", "two"):
-        storage.rollback(disk, name, store)
+        storage.rollback(disk, name, zfs)
         assert held.read_text() == name
-    storage.drop_snapshot(disk, "one", store)
+    storage.drop_snapshot(disk, "one", zfs)
     with pytest.raises(CommandError, match="not found"):
-        storage.drop_snapshot(disk, "one", store)
-    storage.free(disk, store)
+        storage.drop_snapshot(disk, "one", zfs)
+    storage.free(disk, zfs)
     assert list(disk.path.parent.iterdir()) == []
 
 
 def test_lvm_thin_removes_a_volume_before_it_finds_that_there_is_no_such_snapshot(
-    others: dict[str, Storage], store: Store
+    others: dict[str, Storage], zfs: ZfsPlugin
 ) -> None:
     disk = storage.volume("thin:vm-100-disk-0", others)
-    storage.allocate(disk, 1 << 30, store)
-    assert storage.newer_snapshots(disk, "none", store) == []
+    storage.allocate(disk, 1 << 30, zfs)
+    assert storage.newer_snapshots(disk, "none", zfs) == []
     with pytest.raises(CommandError, match="lvm rollback 'pve/snap_vm-100-disk-0_none' error"):
-        storage.rollback(disk, "none", store)
-    assert not storage.exists(disk, store)
+        storage.rollback(disk, "none", zfs)
+    assert not storage.exists(disk, zfs)
 
 
 @pytest.mark.parametrize(
@@ -171,7 +171,7 @@ def test_lvm_thin_removes_a_volume_before_it_finds_that_there_is_no_such_snapsho
 )
 def test_lvs_and_rbd_list_them(
     others: dict[str, Storage],
-    store: Store,
+    zfs: ZfsPlugin,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
     program: str,
@@ -182,8 +182,8 @@ def test_lvs_and_rbd_list_them(
     monkeypatch.setattr("sys.argv", [f"/usr/bin/{program}"])
     assert copies.main(argv) > 0
     disk = storage.volume(volid, others)
-    storage.allocate(disk, 1 << 30, store)
-    storage.take_snapshot(disk, "one", store)
+    storage.allocate(disk, 1 << 30, zfs)
+    storage.take_snapshot(disk, "one", zfs)
 
     assert copies.main(argv) == 0
     assert [line.split()[0] for line in capsys.readouterr().out.splitlines()] == names
@@ -201,13 +201,13 @@ def test_what_can_be_snapshotted(storages: dict[str, Storage], volid: str, can: 
     assert storage.volume(volid, storages).can_snapshot is can
 
 
-def test_a_volume_of_a_sparse_pool_reserves_nothing(storages: dict[str, Storage], store: Store) -> None:
+def test_a_volume_of_a_sparse_pool_reserves_nothing(storages: dict[str, Storage], zfs: ZfsPlugin) -> None:
     thick = Volume(Storage("thick", "zfspool", {"pool": "rpool/data"}), "vm-100-disk-1")
     thin = storage.volume("local-zfs:vm-100-disk-0", storages)
     for disk in (thick, thin):
-        storage.allocate(disk, 1 << 30, store)
-    assert "refreservation" in store.get(thick.dataset).properties
-    assert "refreservation" not in store.get(thin.dataset).properties
+        storage.allocate(disk, 1 << 30, zfs)
+    assert int(zfs.get("refreservation", thick.dataset)[0]) >= 1 << 30
+    assert zfs.get("refreservation", thin.dataset) == ["0"]
 
 
 @pytest.mark.parametrize(
@@ -219,15 +219,15 @@ def test_a_volume_of_a_sparse_pool_reserves_nothing(storages: dict[str, Storage]
     ids=["inside the file", "a chain of volumes"],
 )
 def test_files_go_back_to_any_snapshot_and_chains_to_the_newest(
-    tmp_path: Path, store: Store, option: str, newer: list[str], beside: str
+    tmp_path: Path, zfs: ZfsPlugin, option: str, newer: list[str], beside: str
 ) -> None:
     (tmp_path / "cfg").write_text(f"dir: files\n\tpath {tmp_path}/files\n{option}")
     disk = storage.volume("files:1/vm-1-disk-0.qcow2", storage.read(tmp_path / "cfg"))
-    storage.allocate(disk, 1 << 20, store)
-    storage.take_snapshot(disk, "one", store)
+    storage.allocate(disk, 1 << 20, zfs)
+    storage.take_snapshot(disk, "one", zfs)
     os.utime(disk.path.with_name(beside), (1, 1))
-    storage.take_snapshot(disk, "two", store)
+    storage.take_snapshot(disk, "two", zfs)
 
-    assert storage.newer_snapshots(disk, "one", store) == newer
-    storage.free(disk, store)
+    assert storage.newer_snapshots(disk, "one", zfs) == newer
+    storage.free(disk, zfs)
     assert list(disk.path.parent.iterdir()) == []
