@@ -53,28 +53,49 @@ def _names(top: str) -> Iterator[str]:
 
 
 def copy(source: Path, target: Path) -> None:
-    """Copy a tree; the target must not exist."""
+    """Copy a tree that a guest may be writing to. The target must not exist."""
     target.mkdir()
-    for path in tree(source):
-        place = target / path.relative_to(source)
-        if path.is_symlink():
-            place.symlink_to(path.readlink())
-        elif path.is_dir():
-            place.mkdir()
-        elif path.is_file():
-            _copy_file(path, place)
-    for path in [source, *tree(source)]:
-        if not path.is_symlink():
-            shutil.copystat(path, target / path.relative_to(source))
+    restore(source, target)
 
 
-def _copy_file(source: Path, target: Path) -> None:
-    with source.open("rb") as reader, target.open("wb") as writer:
-        for start, length in extents(reader.fileno()):
-            reader.seek(start)
-            writer.seek(start)
-            _pipe(reader, writer, length)
-        writer.truncate(os.fstat(reader.fileno()).st_size)
+def restore(source: Path, target: Path) -> None:
+    """Make *target* equal to *source* in place, so that open descriptors and working directories stay valid."""
+    wanted = {entry.name: entry for entry in source.iterdir()}
+    for path in target.iterdir():
+        kind = stat.S_IFMT(path.lstat().st_mode)
+        if path.name not in wanted or kind == stat.S_IFLNK or kind != stat.S_IFMT(wanted[path.name].lstat().st_mode):
+            if kind == stat.S_IFDIR:
+                shutil.rmtree(path)
+            else:
+                path.unlink()
+    for name, path in wanted.items():
+        with suppress(FileNotFoundError):
+            if path.is_symlink():
+                (target / name).symlink_to(path.readlink())
+            elif path.is_dir():
+                (target / name).mkdir(exist_ok=True)
+                restore(path, target / name)
+            elif path.is_file():
+                _restore_file(path, target / name)
+    shutil.copystat(source, target)
+
+
+def _restore_file(source: Path, target: Path) -> None:
+    with source.open("rb") as reader, os.fdopen(os.open(target, os.O_WRONLY | os.O_CREAT), "wb") as writer:
+        # Data that is appended from now on is not part of the copy.
+        size = os.fstat(reader.fileno()).st_size
+        ranges = [(start, min(length, size - start)) for start, length in extents(reader.fileno()) if start < size]
+        if ranges != [(0, size)]:
+            writer.truncate(0)
+        writer.truncate(size)
+        try:
+            for start, length in ranges:
+                reader.seek(start)
+                writer.seek(start)
+                _pipe(reader, writer, length)
+        except EOFError:
+            writer.truncate()
+    shutil.copystat(source, target)
 
 
 def _pipe(reader: IO[bytes], writer: IO[bytes], length: int) -> None:

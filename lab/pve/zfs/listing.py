@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import sys
+from dataclasses import replace
 
-from .store import Store, ZfsError
+from .arguments import parse
+from .store import POOL, Store, ZfsError
 from .values import ALIASES, ORDER, SIZED, Row, Values
 
 _COLUMNS = ("name", "used", "available", "referenced", "mountpoint")
@@ -36,9 +38,19 @@ def _kinds(options: Options, default: set[str]) -> set[str]:
     return {_TYPES[word] for word in words}
 
 
-def _rows(all_values: Values, options: Options, names: list[str], *, recursive_by_default: bool) -> list[Row]:
+def _candidates(store: Store, name: str, *, recursive: bool) -> list[Row]:
+    dataset = store.find(name.partition("@")[0].removesuffix("/%recv"))
+    if dataset is None:
+        return []
+    if name.endswith("/%recv"):
+        pending = store.receiving(dataset).exists() and not dataset.inconsistent
+        return [Row(replace(dataset, name=name, snapshots=[]))] if pending else []
+    datasets = [dataset, *(store.descendants(name) if recursive else [])]
+    return [Row(dataset, snapshot) for dataset in datasets for snapshot in (None, *dataset.snapshots)]
+
+
+def _rows(store: Store, options: Options, names: list[str], *, recursive_by_default: bool) -> list[Row]:
     """What was asked for: everything, or the named ones, with what is below them as far as `-r` and `-d` go."""
-    everything = all_values.rows()
     asked_snapshot = any("@" in name for name in names)
     default = {"snapshot"} if asked_snapshot else {"filesystem", "volume"}
     if asked_snapshot and not all("@" in name for name in names):
@@ -47,10 +59,11 @@ def _rows(all_values: Values, options: Options, names: list[str], *, recursive_b
     depth = int(options["d"][0]) if "d" in options else None
     recursive = "r" in options or depth is not None or (recursive_by_default and not names)
     if not names:
-        return [row for row in everything if row.kind in kinds]
+        return [row for row in _candidates(store, POOL, recursive=True) if row.kind in kinds]
     chosen: list[Row] = []
     missing = 0
     for name in names:
+        everything = _candidates(store, name, recursive=recursive)
         found = [row for row in everything if row.name == name]
         if not found:
             print(f"cannot open '{name}': dataset does not exist", file=sys.stderr)
@@ -107,14 +120,21 @@ def _print(head: list[str], table: list[list[str]], right: set[int], *, scripted
         print(text if len(head) - 1 in right else "  ".join([*cells[:-1], line[-1]]))
 
 
-def list_(store: Store, options: Options, names: list[str]) -> str:
+def list_(store: Store, argv: list[str]) -> None:
+    """`zfs list`."""
+    with store.lock():
+        if text := _list(store, *parse(argv, "Hprd:t:o:s:S:")):
+            store.cache_list(" ".join(argv), text)
+
+
+def _list(store: Store, options: Options, names: list[str]) -> str:
     """`zfs list`.
 
     Returns:
         what was printed, where that stays true until a dataset or snapshot comes or goes.
     """
     all_values = Values(store)
-    rows = _sorted(all_values, _rows(all_values, options, names, recursive_by_default=True), options)
+    rows = _sorted(all_values, _rows(store, options, names, recursive_by_default=True), options)
     wanted = options["o"][0].split(",") if "o" in options else list(_COLUMNS)
     keys = [ALIASES.get(key, key) for key in wanted]
     exact, scripted = "p" in options, "H" in options
@@ -125,7 +145,7 @@ def list_(store: Store, options: Options, names: list[str]) -> str:
     right = {column for column, key in enumerate(keys) if key in SIZED or key in ("guid", "createtxg")}
     _print([_HEADS.get(key, key.upper()) for key in keys], table, right, scripted=scripted)
     lasting = scripted and not names and _LASTING.issuperset([*keys, *options.get("s", []), *options.get("S", [])])
-    return _lines(table) if lasting else ""
+    return _lines(table) if lasting and not any(row.dataset.inconsistent for row in rows) else ""
 
 
 def get(store: Store, options: Options, words: list[str]) -> None:
@@ -133,7 +153,7 @@ def get(store: Store, options: Options, words: list[str]) -> None:
     if not words:
         raise ZfsError("missing property argument")
     all_values = Values(store)
-    rows = _rows(all_values, {"t": ["all"]} | options, words[1:], recursive_by_default=True)
+    rows = _rows(store, {"t": ["all"]} | options, words[1:], recursive_by_default=True)
     table: list[list[str]] = []
     for row in rows:
         keys = list(ORDER[row.kind]) if words[0] == "all" else [ALIASES.get(key, key) for key in words[0].split(",")]

@@ -2,46 +2,25 @@
 
 from __future__ import annotations
 
-import getopt
+import contextlib
 import os
 import sys
 from collections.abc import Callable
 
 from lab.pve import durations
 
-from . import keys, listing, stream, values
-from .store import DATA, FILESYSTEM, POOL, VOLUME, Store, ZfsError
+from . import destroy, keys, listing, mounts, receive, stream, values
+from .arguments import UsageError, assignments, parse, require
+from .store import FILESYSTEM, POOL, VOLUME, Store, ZfsError
 
 USAGE = 2
 _NOT_OF_SNAPSHOTS = "this property can not be modified for snapshots"
 
 
-class UsageError(Exception):
-    """The command line is wrong; `zfs` exits with 2."""
-
-
-def _options(argv: list[str], short: str) -> tuple[dict[str, list[str]], list[str]]:
-    """Options with every value they were given, and what follows them."""
-    try:
-        pairs, words = getopt.getopt(argv, short)
-    except getopt.GetoptError as error:
-        raise UsageError(f"invalid option '{error.opt}'") from None
-    found: dict[str, list[str]] = {}
-    for key, value in pairs:
-        found.setdefault(key[1:], []).append(value)
-    return found, words
-
-
-def _one(words: list[str], what: str) -> str:
-    if len(words) != 1:
-        raise UsageError(f"missing {what} argument" if not words else "too many arguments")
-    return words[0]
-
-
 def _create(store: Store, argv: list[str]) -> None:
-    options, words = _options(argv, "psuo:V:b:")
-    name = _one(words, "filesystem" if "V" not in options else "size")
-    properties = dict(_pair(text) for text in options.get("o", []))
+    options, words = parse(argv, "psuo:V:b:")
+    name = require(words, "filesystem" if "V" not in options else "size")[0]
+    properties = assignments(options.get("o", []))
     for key in properties:
         if key in values.SIZED:
             properties[key] = str(values.size(properties[key]))
@@ -60,9 +39,9 @@ def _create(store: Store, argv: list[str]) -> None:
 
 def _load_key(store: Store, argv: list[str]) -> None:
     """Each passphrase is a line of standard input."""
-    options, words = _options(argv, "a")
+    options, words = parse(argv, "a")
     locked = [one.name for one in store.all() if keys.DIGEST in one.properties and not keys.is_loaded(one.name)]
-    names = locked if "a" in options else [_one(words, "dataset")]
+    names = locked if "a" in options else [require(words, "dataset")[0]]
     for name in names:
         if store.get(name).properties.get(keys.DIGEST) != keys.digest(sys.stdin.readline()):
             raise ZfsError(f"Key load error: Incorrect key provided for '{name}'.")
@@ -71,59 +50,11 @@ def _load_key(store: Store, argv: list[str]) -> None:
         print(f"{len(names)} / {len(names)} key(s) successfully loaded")
 
 
-def _pair(text: str) -> tuple[str, str]:
-    key, separator, value = text.partition("=")
-    if not separator:
-        raise UsageError("missing '=' for property=value argument")
-    return key, value
-
-
-def _destroy(store: Store, argv: list[str]) -> None:
-    options, words = _options(argv, "rRfdnpv")
-    name = _one(words, "dataset")
-    if "@" in name:
-        _destroy_snapshots(store, name)
-        return
-    dataset = store.get(name)
-    below = [one.name for one in store.all() if one.name.startswith(f"{name}/")]
-    if (dataset.snapshots or below) and not {"r", "R"} & options.keys():
-        names = "\n".join([*below, *dataset.full_names])
-        raise ZfsError(
-            f"cannot destroy '{name}': {dataset.kind} has children\n"
-            f"use '-r' to destroy the following datasets:\n{names}"
-        )
-    if name in (POOL, DATA):
-        raise ZfsError(f"cannot destroy '{name}': dataset is busy")
-    for one in [*reversed(below), name]:
-        store.destroy(one)
-
-
-def _destroy_snapshots(store: Store, full: str) -> None:
-    """`a@x`, `a@x,y` and the range `a@x%y`, either end of which may be left out."""
-    name, _, wanted = full.partition("@")
-    with store.lock():
-        dataset = store.get(name)
-        present = [one.name for one in dataset.snapshots]
-        chosen: list[str] = []
-        for part in wanted.split(","):
-            first, percent, last = part.partition("%")
-            if not percent:
-                chosen += [part] if part in present else []
-                continue
-            start = present.index(first) if first in present else 0
-            end = present.index(last) if last in present else len(present) - 1
-            chosen += present[start : end + 1]
-        if not chosen:
-            raise ZfsError("could not find any snapshots to destroy; check snapshot names.")
-        for one in chosen:
-            store.drop_snapshot(name, one)
-
-
 def _snapshot(store: Store, argv: list[str]) -> None:
-    options, words = _options(argv, "ro:")
+    options, words = parse(argv, "ro:")
     if not words:
         raise UsageError("missing snapshot argument")
-    properties = dict(_pair(text) for text in options.get("o", []))
+    properties = assignments(options.get("o", []))
     if any(":" not in key for key in properties):
         raise ZfsError(f"cannot create snapshots : {_NOT_OF_SNAPSHOTS}")
     for full in words:
@@ -133,23 +64,29 @@ def _snapshot(store: Store, argv: list[str]) -> None:
             store.take_snapshot(one, short, properties)
 
 
-def _rollback(store: Store, argv: list[str]) -> None:
-    options, words = _options(argv, "rRf")
-    name, _, short = _one(words, "dataset").partition("@")
-    store.rollback(name, short, recursive=bool({"r", "R"} & options.keys()))
+def _clone(store: Store, argv: list[str]) -> None:
+    options, operands = parse(argv, "o:")
+    origin, name = require(operands, "source dataset", "target dataset")
+    source, _ = store.get_snapshot(origin)
+    given = assignments(options.get("o", []))
+    properties = {key: str(values.size(value)) if key in values.SIZED else value for key, value in given.items()}
+    size = {key: value for key, value in source.properties.items() if key == "volsize"}
+    store.create(name, source.kind, size | properties, origin=origin)
 
 
 def _rename(store: Store, argv: list[str]) -> None:
-    _, words = _options(argv, "fpu")
-    if len(words) != 2:
-        raise UsageError("missing target dataset argument" if len(words) < 2 else "too many arguments")
-    store.rename(*words)
+    old, new = require(parse(argv, "fpu")[1], "source dataset", "target dataset")
+    mounts.check_unmountable(store, store.get(old))
+    if store.find(new):
+        raise ZfsError(f"cannot rename '{old}': dataset already exists")
+    store.get(new.rpartition("/")[0])
+    store.rename(old, new)
 
 
 def _set(store: Store, argv: list[str]) -> None:
     if len(argv) < 2:
         raise UsageError("missing dataset name(s)" if argv else "missing property=value argument(s)")
-    key, value = _pair(argv[0])
+    ((key, value),) = assignments(argv[:1]).items()
     for name in argv[1:]:
         if "@" in name and ":" not in key:
             raise ZfsError(f"cannot set property for '{name}': {_NOT_OF_SNAPSHOTS}")
@@ -161,12 +98,12 @@ def _set(store: Store, argv: list[str]) -> None:
 
 
 def _send(store: Store, argv: list[str]) -> None:
-    options, words = _options(argv, "RpvUwLcei:I:")
+    options, words = parse(argv, "RpvUwLcei:I:")
     if os.isatty(1):
         raise ZfsError("Error: Stream can not be written to a terminal.\nYou must redirect standard output.")
     base = (options.get("I") or options.get("i") or [""])[0]
     what = stream.Sending(
-        full=_one(words, "snapshot"),
+        full=require(words, "snapshot")[0],
         base=base,
         between="I" in options,
         replicate="R" in options,
@@ -178,42 +115,29 @@ def _send(store: Store, argv: list[str]) -> None:
 
 
 def _receive(store: Store, argv: list[str]) -> None:
-    options, words = _options(argv, "Fuvsx:o:")
-    stream.clean(store)
-    stream.receive(store, _one(words, "snapshot"), sys.stdin.buffer, force="F" in options)
-
-
-def _list(store: Store, argv: list[str]) -> None:
-    state = store.state()
-    if text := listing.list_(store, *_options(argv, "Hprd:t:o:s:S:")):
-        store.keep_list(state, " ".join(argv), text)
-
-
-def _mount(store: Store, argv: list[str]) -> None:
-    """`mount -a`, at the node's start: /dev is new then."""
-    if argv != ["-a"]:
-        raise UsageError("missing dataset argument")
-    stream.clean(store)
-    for dataset in store.all():
-        store.expose(dataset)
+    options, words = parse(argv, "Fuvsx:o:")
+    name = require(words, "snapshot")[0]
+    receive.receive(store, name, sys.stdin.buffer, force="F" in options, mount="u" not in options)
 
 
 _COMMANDS: dict[str, Callable[[Store, list[str]], None]] = {
     "create": _create,
-    "destroy": _destroy,
+    "destroy": destroy.destroy,
+    "clone": _clone,
     "snapshot": _snapshot,
     "snap": _snapshot,
-    "rollback": _rollback,
+    "rollback": destroy.rollback,
     "rename": _rename,
     "set": _set,
     "send": _send,
     "receive": _receive,
     "recv": _receive,
-    "mount": _mount,
+    "mount": mounts.mount,
+    "unmount": mounts.unmount,
     "load-key": _load_key,
-    "unload-key": lambda store, argv: keys.unload(store.get(_one(argv, "dataset")).name),
-    "list": _list,
-    "get": lambda store, argv: listing.get(store, *_options(argv, "Hprd:t:o:s:")),
+    "unload-key": lambda store, argv: keys.unload(store.get(require(argv, "dataset")[0]).name),
+    "list": lambda store, argv: listing.list_(store, argv),
+    "get": lambda store, argv: listing.get(store, *parse(argv, "Hprd:t:o:s:")),
 }
 
 
@@ -224,7 +148,9 @@ def run(store: Store, argv: list[str]) -> int:
         print(f"unrecognized command '{argv[0]}'" if argv else "missing command", file=sys.stderr)
         return USAGE
     try:
-        command(store, argv[1:])
+        unlocked = argv[0] in ("send", "recv", "receive", "list", "get", "load-key")
+        with contextlib.nullcontext() if unlocked else store.lock():
+            command(store, argv[1:])
         sys.stdout.flush()
     except UsageError as error:
         print(f"{error}\nusage:\n\t{argv[0]}", file=sys.stderr)

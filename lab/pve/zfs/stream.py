@@ -1,23 +1,19 @@
-"""`zfs send` and `zfs recv`: snapshots with their guids, times and content, and what `-F` does to the receiving side.
+"""`zfs send`.
 
-A stream is a line of JSON that says what it is, then per snapshot a line and its content, then a last line. Each
-snapshot takes effect when it has arrived whole; what a cut stream began leaves no trace.
+A stream consists of a magic line, a JSON header, a JSON line and the complete data of each snapshot, and a final line.
 """
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
-import shutil
 import sys
 import time
 from collections.abc import Callable
 from dataclasses import asdict, dataclass, replace
-from pathlib import Path
 from typing import IO, Any
 
-from . import content, values
+from . import busy, content, values
 from .store import Dataset, Snapshot, Store, ZfsError
 
 Say = Callable[[str], None]
@@ -67,7 +63,7 @@ def send(store: Store, what: Sending, out: IO[bytes], *, seconds: float = 0.0, s
         problem = f"encrypted dataset {dataset.name} may not be sent with properties without the raw flag"
         raise ZfsError(f"cannot send {what.full}: {problem}")
     chosen, base = _chosen(dataset, last, what)
-    held = [hold(store, dataset, one) for one in ([base] if base else []) + chosen]
+    held = [busy.pin(store.kept(dataset.name, snapshot.name)) for snapshot in ([base] if base else []) + chosen]
     try:
         if what.verbose:
             _announce(store, dataset, chosen, base, say or _to_stderr)
@@ -79,7 +75,7 @@ def send(store: Store, what: Sending, out: IO[bytes], *, seconds: float = 0.0, s
         }
         out.write(MAGIC + _line(head))
         for snapshot in chosen:
-            sent = snapshot if what.properties or what.replicate else replace(snapshot, properties={})
+            sent = replace(snapshot, properties=snapshot.properties if with_properties else {}, holds={}, clones=[])
             out.write(_line({"snapshot": asdict(sent)}))
             out.flush()
             time.sleep(seconds)
@@ -102,7 +98,7 @@ def _chosen(dataset: Dataset, last: Snapshot, what: Sending) -> tuple[list[Snaps
     start = dataset.snapshots.index(base)
     if start >= end:
         raise ZfsError(f"cannot send '{what.full}': not an earlier snapshot from the same fs")
-    return (dataset.snapshots[start + 1 : end + 1] if what.between or what.replicate else [last]), base
+    return (dataset.snapshots[start + 1 : end + 1] if what.between else [last]), base
 
 
 def _is_encrypted(store: Store, name: str) -> bool:
@@ -128,13 +124,6 @@ def _to_stderr(line: str) -> None:
     print(line, file=sys.stderr, flush=True)
 
 
-def hold(store: Store, dataset: Dataset, snapshot: Snapshot) -> int:
-    """Keep a snapshot from being destroyed; for as long as the descriptor is open."""
-    descriptor = os.open(store.kept(dataset.name, snapshot.name), os.O_RDONLY)
-    fcntl.flock(descriptor, fcntl.LOCK_SH)
-    return descriptor
-
-
 def _line(data: dict[str, Any]) -> bytes:
     return json.dumps(data).encode() + b"\n"
 
@@ -151,92 +140,3 @@ def _announce(store: Store, dataset: Dataset, chosen: list[Snapshot], base: Snap
     say(f"total estimated size is {values.nice(total)}")
     for snapshot in chosen:
         say(f"TIME        SENT   SNAPSHOT {dataset.name}@{snapshot.name}")
-
-
-def receive(store: Store, name: str, stream: IO[bytes], *, force: bool) -> None:
-    """Take a stream into a dataset.
-
-    Args:
-        store: the pool.
-        name: the dataset.
-        stream: what `send` wrote.
-        force: `-F`: roll back to the stream's base and destroy what is newer, and with a stream of `-R` whatever
-            snapshot the sender does not have.
-
-    Raises:
-        ZfsError: it does not fit what is there, or it is cut short.
-    """
-    try:
-        if stream.readline(64) != MAGIC:
-            raise EOFError
-        head = content.read_line(stream)
-        if head["from"] is None:
-            _prepare_full(store, name, force=force)
-        else:
-            _prepare_incremental(store, name, head, force=force)
-        while "end" not in (record := content.read_line(stream)):
-            _take(store, name, head, Snapshot(**record["snapshot"]), stream)
-    except EOFError:
-        raise ZfsError("cannot receive: failed to read from stream") from None
-
-
-def _prepare_full(store: Store, name: str, *, force: bool) -> None:
-    dataset = store.find(name)
-    if dataset is None:
-        parent = name.rpartition("/")[0]
-        if store.find(parent) is None:
-            raise ZfsError(f"cannot open '{parent}': dataset does not exist")
-        return
-    if not force:
-        text = f"cannot receive new filesystem stream: destination '{name}' exists\nmust specify -F to overwrite it"
-        raise ZfsError(text)
-    if dataset.snapshots:
-        raise ZfsError(
-            f"cannot receive new filesystem stream: destination has snapshots (eg. {dataset.full_names[0]})\n"
-            "must destroy them to overwrite it"
-        )
-
-
-def _prepare_incremental(store: Store, name: str, head: dict[str, Any], *, force: bool) -> None:
-    with store.lock():
-        dataset = store.find(name)
-        if dataset is None:
-            raise ZfsError(f"cannot receive incremental stream: destination '{name}' does not exist")
-        base = next((one for one in dataset.snapshots if one.guid == head["from"]), None)
-        if base is None or (not force and base is not dataset.snapshots[-1]):
-            raise ZfsError(
-                f"cannot receive incremental stream: most recent snapshot of {name} does not\nmatch incremental source"
-            )
-        if not force and store.is_modified(dataset):
-            raise ZfsError(
-                f"cannot receive incremental stream: destination {name} has been modified\nsince most recent snapshot"
-            )
-        if force:
-            store.rollback(name, base.name, recursive=True)
-            for one in store.get(name).snapshots:
-                if head["all"] is not None and one.guid not in head["all"]:
-                    store.drop_snapshot(name, one.name)
-
-
-def _take(store: Store, name: str, head: dict[str, Any], snapshot: Snapshot, stream: IO[bytes]) -> None:
-    """Receive one snapshot aside, and then have the dataset hold it."""
-    arrived = store.base / f"receiving.{os.getpid()}"
-    shutil.rmtree(arrived, ignore_errors=True)
-    try:
-        content.unpack(stream, arrived)
-        with store.lock():
-            dataset = store.find(name) or store.create(name, head["kind"], head["properties"])
-            dataset.properties = dict(head["properties"]) or dataset.properties
-            if dataset.snapshot(snapshot.name):
-                raise ZfsError(f"cannot receive incremental stream: destination {name}@{snapshot.name} already exists")
-            store.restore(dataset, arrived)
-            store.keep(dataset, snapshot, arrived)
-    finally:
-        shutil.rmtree(arrived, ignore_errors=True)
-
-
-def clean(store: Store) -> None:
-    """Remove what receivers left that died with their node."""
-    for path in store.base.glob("receiving.*"):
-        if not Path("/proc", path.suffix[1:]).exists():
-            shutil.rmtree(path, ignore_errors=True)

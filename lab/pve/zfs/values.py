@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import time
 from dataclasses import dataclass
+from functools import cache
 
 from . import content, keys
 from .store import FILESYSTEM, POOL, POOL_BYTES, VOLUME, Dataset, Snapshot, Store, ZfsError
@@ -96,22 +97,18 @@ class Values:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._datasets = store.all()
-        self._by_name = {dataset.name: dataset for dataset in self._datasets}
+        self._find = cache(store.find)
         self._measured: dict[str, int] = {}
         self._alike: dict[tuple[str, str, str], bool] = {}
-        self._below: dict[str, list[Dataset]] = {}
-        for dataset in self._datasets:
-            self._below.setdefault(dataset.name.rpartition("/")[0], []).append(dataset)
         self._pool_used: int | None = None
 
-    def rows(self, *, snapshots: bool = True) -> list[Row]:
-        """Everything there is, each dataset before its snapshots."""
-        found: list[Row] = []
-        for dataset in self._datasets:
-            found.append(Row(dataset))
-            found += [Row(dataset, one) for one in dataset.snapshots] if snapshots else []
-        return found
+    def _lineage(self, name: str) -> list[Dataset]:
+        names = [name.rsplit("/", steps)[0] for steps in range(name.count("/") + 1)]
+        return [dataset for dataset in map(self._find, names) if dataset]
+
+    def _children(self, dataset: Dataset) -> list[Dataset]:
+        below = self._store.descendants(dataset.name) if dataset.kind == FILESYSTEM else []
+        return [child for child in below if child.name.rpartition("/")[0] == dataset.name]
 
     def referenced(self, row: Row) -> int:
         """Bytes a dataset or snapshot leads to."""
@@ -159,13 +156,13 @@ class Values:
             return self._own(row)
         properties = row.dataset.properties
         own = max(self.referenced(row), int(properties.get("refreservation", 0)))
-        below = (self.used(Row(one)) for one in self._below.get(row.dataset.name, ()))
+        below = (self.used(Row(one)) for one in self._children(row.dataset))
         return max(own + self._of_snapshots(row.dataset) + sum(below), int(properties.get("reservation", 0)))
 
     def pool_used(self) -> int:
         """Bytes the whole pool has given out; what is left for each dataset follows from it."""
         if self._pool_used is None:
-            self._pool_used = next(self.used(Row(one)) for one in self._datasets if one.name == POOL)
+            self._pool_used = self.used(Row(self._store.get(POOL)))
         return self._pool_used
 
     def of_user(self, row: Row, key: str) -> tuple[str, str]:
@@ -174,7 +171,7 @@ class Values:
             return row.snapshot.properties[key], "local"
         name = row.dataset.name
         while name:
-            properties = self._by_name[name].properties if name in self._by_name else {}
+            properties = dataset.properties if (dataset := self._find(name)) else {}
             if key in properties:
                 return properties[key], "local" if name == row.name else f"inherited from {name}"
             name = name.rpartition("/")[0]
@@ -182,7 +179,7 @@ class Values:
 
     def user_keys(self, row: Row) -> list[str]:
         """The names of these properties."""
-        above = (one for one in self._datasets if f"{row.dataset.name}/".startswith(f"{one.name}/"))
+        above = self._lineage(row.dataset.name)
         own = row.snapshot.properties if row.snapshot else {}
         return sorted(
             {key for properties in (own, *(one.properties for one in above)) for key in properties if ":" in key}
@@ -218,7 +215,9 @@ class Values:
         if key == "mountpoint":
             return "-" if is_volume else dataset.properties.get(key, f"/{dataset.name}")
         if key == "mounted":
-            return "-" if is_volume else "yes"
+            return "-" if is_volume else "yes" if self._store.is_exposed(dataset) else "no"
+        if key == "origin":
+            return dataset.origin or "-"
         if is_volume and key in ("quota", "refquota", "recordsize"):
             return "-"
         if not is_volume and key == "volblocksize":
@@ -233,8 +232,8 @@ class Values:
 
     def _encryption(self, name: str) -> str:
         """What is below an encrypted dataset is encrypted as well."""
-        while name in self._by_name:
-            if key := self._by_name[name].properties.get("encryption"):
+        while dataset := self._find(name):
+            if key := dataset.properties.get("encryption"):
                 return "aes-256-gcm" if key == "on" else key
             name = name.rpartition("/")[0]
         return "off"

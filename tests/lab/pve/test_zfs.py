@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from lab.pve.zfs import content, keys, main, stream, values, zpool
+from lab.pve.zfs import busy, content, keys, main, receive, stream, values, zpool
 from lab.pve.zfs.store import Store, ZfsError
 
 DISK = "rpool/data/vm-100-disk-0"
@@ -91,7 +91,7 @@ def test_a_snapshots_properties_are_sent_with_those_of_its_dataset(zfs: Zfs, sto
     zfs("snapshot", "-o", "org.example:why=upgrade", f"{DISK}@a")
     other = Store(tmp_path / "other")
 
-    stream.receive(other, DISK, io.BytesIO(send(store, f"{DISK}@a")), force=True)
+    receive.receive(other, DISK, io.BytesIO(send(store, f"{DISK}@a")), force=True)
 
     assert other.get_snapshot(f"{DISK}@a")[1].properties == {"org.example:why": "upgrade"}
 
@@ -183,7 +183,7 @@ def test_a_full_stream_makes_the_dataset_with_every_snapshot(zfs: Zfs, store: St
     disk(store).write_bytes(b"second")
     zfs("snapshot", f"{DISK}@b")
 
-    stream.receive(other, DISK, io.BytesIO(send(store, f"{DISK}@b")), force=True)
+    receive.receive(other, DISK, io.BytesIO(send(store, f"{DISK}@b")), force=True)
 
     mine, theirs = store.get(DISK), other.get(DISK)
     assert [(one.name, one.guid, one.creation) for one in theirs.snapshots] == [
@@ -198,17 +198,17 @@ def test_an_incremental_stream_with_force_eats_what_the_target_wrote(zfs: Zfs, s
     other = Store(tmp_path / "other")
     zfs("create", "-s", "-V", "1G", DISK)
     zfs("snapshot", f"{DISK}@a")
-    stream.receive(other, DISK, io.BytesIO(send(store, f"{DISK}@a")), force=True)
+    receive.receive(other, DISK, io.BytesIO(send(store, f"{DISK}@a")), force=True)
     disk(other).write_bytes(b"written after the last sync")
     other.take_snapshot(DISK, "mine")
     disk(store).write_bytes(b"the survivor's")
     zfs("snapshot", f"{DISK}@b")
     data = send(store, f"{DISK}@b", "a")
 
-    with pytest.raises(ZfsError, match="does not\nmatch incremental source"):
-        stream.receive(other, DISK, io.BytesIO(data), force=False)
+    with pytest.raises(ZfsError, match="has been modified"):
+        receive.receive(other, DISK, io.BytesIO(data), force=False)
     assert disk(other).read_bytes() == b"written after the last sync"
-    stream.receive(other, DISK, io.BytesIO(data), force=True)
+    receive.receive(other, DISK, io.BytesIO(data), force=True)
 
     assert disk(other).read_bytes() == b"the survivor's"
     assert [one.name for one in other.get(DISK).snapshots] == ["a", "b"]
@@ -222,7 +222,7 @@ def test_without_a_common_snapshot_nothing_is_touched(zfs: Zfs, store: Store, tm
     other.create(DISK, "volume", {})
     disk(other).write_bytes(b"another history")
     with pytest.raises(ZfsError, match="most recent snapshot"):
-        stream.receive(other, DISK, io.BytesIO(send(store, f"{DISK}@b", "a")), force=True)
+        receive.receive(other, DISK, io.BytesIO(send(store, f"{DISK}@b", "a")), force=True)
     assert disk(other).read_bytes() == b"another history"
 
 
@@ -234,20 +234,20 @@ def test_a_stream_cut_anywhere_leaves_whole_snapshots_only(zfs: Zfs, store: Stor
     whole = send(store, f"{DISK}@b")
     for number, length in enumerate(range(0, len(whole) - 1, 97)):
         other = Store(tmp_path / f"cut{number}")
-        with pytest.raises(ZfsError, match="failed to read from stream"):
-            stream.receive(other, DISK, io.BytesIO(whole[:length]), force=True)
+        with pytest.raises(ZfsError, match="failed to read from stream|incomplete stream"):
+            receive.receive(other, DISK, io.BytesIO(whole[:length]), force=True)
         found = other.find(DISK)
         kept = [one.name for one in found.snapshots] if found else []
         assert kept in ([], ["a"], ["a", "b"])
         if kept:
             assert disk(other).read_bytes() == kept[-1].encode() * 300
-        assert not list(other.base.glob("receiving.*"))
+        assert not list(other.base.glob("receiving/*"))
 
 
 def test_a_snapshot_that_is_being_sent_is_busy(zfs: Zfs, store: Store) -> None:
     zfs("create", "-s", "-V", "1G", DISK)
     zfs("snapshot", f"{DISK}@a")
-    held = stream.hold(store, store.get(DISK), store.get(DISK).snapshots[0])
+    held = busy.pin(store.kept(DISK, "a"))
     assert zfs("destroy", f"{DISK}@a") == (1, "", f"cannot destroy snapshot {DISK}@a: dataset is busy")
     os.close(held)
     assert zfs("destroy", f"{DISK}@a")[0] == 0
@@ -263,7 +263,7 @@ def test_file_systems_hold_trees(zfs: Zfs, store: Store, tmp_path: Path) -> None
     zfs("snapshot", f"{name}@a")
     (top / "etc/hostname").unlink()
     other = Store(tmp_path / "other")
-    stream.receive(other, name, io.BytesIO(send(store, f"{name}@a")), force=True)
+    receive.receive(other, name, io.BytesIO(send(store, f"{name}@a")), force=True)
     assert (tmp_path / "other" / name / "etc/hostname").read_text() == "ct\n"
     assert (tmp_path / "other" / name / "bin").readlink() == Path("usr/bin")
     zfs("rollback", f"{name}@a")
@@ -315,7 +315,7 @@ def test_an_encrypted_dataset_is_not_sent_with_its_properties(zfs: Zfs, store: S
     )
     out = io.BytesIO()
     stream.send(store, stream.Sending(f"{disk_}@a", replicate=True, plain=True), out)
-    stream.receive(store, DISK, io.BytesIO(out.getvalue()), force=True)
+    receive.receive(store, DISK, io.BytesIO(out.getvalue()), force=True)
     assert zfs("get", "-H", "-o", "value", "encryption", DISK)[1] == "off\n"
 
 
