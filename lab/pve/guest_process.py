@@ -126,11 +126,22 @@ def serve(path: Path) -> None:
             server.step()
 
 
+def _start_writer(vmid: str, disks: list[str]) -> None:
+    import threading
+
+    sys.path.insert(0, str(Path(__file__).parents[2]))
+    from lab.pve.guest_writer import write_records
+
+    threading.Thread(target=write_records, args=(vmid, disks), daemon=True).start()
+
+
 def main() -> None:
     """Stand for guest `VMID` of kind `qemu` or `lxc` until told to end."""
     kind, vmid = sys.argv[1:3]
     show(os.environ["PVELAB_SHOWN"].split("\n"))
     signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
+    if disks := os.environ.get("PVELAB_DISKS"):
+        _start_writer(vmid, disks.split("\n"))
     run = Path("/run/qemu-server")
     if kind != "qemu":
         # What a genuine lxc-start listens on, and how everything else knows that the container runs.

@@ -10,7 +10,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from . import client, durations
+from . import client, durations, guest_writer
 from .cfs import CommandError, read_once
 from .layout import ETC_PVE, LIB, node_name
 from .process import PATH
@@ -106,11 +106,21 @@ def start(kind: Kind, vmid: int, options: dict[str, str]) -> None:
     room = sum(len(word.encode()) + 1 for word in shown) - sum(len(word) + 1 for word in argv) - 1
     argv.append("x" * max(room, 0))
     (pid_file.parent / f"{vmid}.qmp").unlink(missing_ok=True)
-    number = _detached(argv, "\n".join(shown))
+    number = _detached(argv, {"PVELAB_SHOWN": "\n".join(shown), "PVELAB_DISKS": "\n".join(_written_disks(options))})
     _wait_shown(kind, vmid, number, shown[0])
     pid_file.write_text(f"{number}\n")
     name = f"{vmid}.scope" if kind is QEMU else f"pve-container@{vmid}.service"
     client.ask({"op": "adopt", "name": name, "pid": number})
+
+
+def _written_disks(options: dict[str, str]) -> list[str]:
+    """Return the paths of the disks to which the guest writes records. Only a guest with the tag has any."""
+    if guest_writer.TAG not in options.get("tags", "").split(";"):
+        return []
+    from . import storage
+
+    disks = (value for key, value in options.items() if re.fullmatch(r"scsi\d+|mp\d+|rootfs", key))
+    return [str(storage.volume(value.partition(",")[0]).path) for value in disks]
 
 
 def _wait_shown(kind: Kind, vmid: int, number: int, program: str) -> None:
@@ -128,14 +138,14 @@ def _wait_shown(kind: Kind, vmid: int, number: int, program: str) -> None:
     raise CommandError(f"start failed: the process of guest {vmid} did not come up")
 
 
-def _detached(argv: list[str], shown: str) -> int:
+def _detached(argv: list[str], variables: dict[str, str]) -> int:
     """Start it as a child of PID 1's, in a session of its own, without our standard streams."""
     reader, writer = os.pipe()
     child = os.fork()
     if child == 0:
         null = os.open(os.devnull, os.O_RDWR)
         actions = [(os.POSIX_SPAWN_DUP2, null, fd) for fd in (0, 1, 2)]
-        env = {"PATH": PATH, "PVELAB_SHOWN": shown}
+        env = {"PATH": PATH, **variables}
         number = os.posix_spawn("/usr/bin/python3", argv, env, file_actions=actions, setsid=True)
         os.write(writer, str(number).encode())
         os._exit(0)

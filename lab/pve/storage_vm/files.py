@@ -15,7 +15,7 @@ from mfusepy import FUSE, FuseOSError, Operations
 
 from . import client, protocol
 
-_OPEN_FLAGS = os.O_ACCMODE | os.O_APPEND | os.O_TRUNC | os.O_SYNC
+_OPEN_FLAGS = os.O_ACCMODE | os.O_APPEND | os.O_TRUNC | os.O_SYNC | os.O_NOATIME
 
 
 class VmFiles(Operations):

@@ -34,10 +34,15 @@ def _read(descriptor: int, size: int, offset: int) -> str:
     return os.pread(descriptor, size, offset).hex()
 
 
+def _write(descriptor: int, data: str, offset: int) -> int:
+    os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+    return os.pwrite(descriptor, bytes.fromhex(data), offset)
+
+
 _OPERATIONS: dict[str, Callable[..., object]] = {
     "attributes": _attributes,
     "read": _read,
-    "write": lambda descriptor, data, offset: os.pwrite(descriptor, bytes.fromhex(data), offset),
+    "write": _write,
     "truncate": lambda path, length: None if Path(path).is_block_device() else os.truncate(path, length),
     **{
         name: getattr(os, name)
