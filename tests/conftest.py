@@ -63,6 +63,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--every-moment", action="store_true", help="kill procedures at each of their moments")
     parser.addoption("--sample", action="store_true", help=f"run one of {_SAMPLED} tests that are marked as sweeps")
     parser.addoption("--again", action="store_true", help="run those tests alone that have failed last time")
+    parser.addoption("--seed", action="append", type=int, help="run this history of the crash campaign; repeatable")
 
 
 @pytest.hookimpl(wrapper=True)

@@ -72,7 +72,7 @@ def _print_error(data: bytes) -> None:
 
 def _send(argv: list[str]) -> int:
     """Run ``zfs send``, and hold back the end of the stream for the node's ``zfs-send`` duration."""
-    held = bytearray()
+    held, seconds = bytearray(), durations.seconds("zfs-send")
 
     def print_all_but_trailer(data: bytes) -> None:
         held.extend(data)
@@ -81,7 +81,7 @@ def _send(argv: list[str]) -> int:
 
     # Only Proxmox's build of OpenZFS has -U.
     status = run(["-Rpv" if word == "-RpvU" else word for word in argv], print_all_but_trailer, _print_error)
-    time.sleep(durations.seconds("zfs-send"))
+    time.sleep(seconds)
     _print(bytes(held))
     return status
 

@@ -18,7 +18,7 @@ from . import client, protocol
 _OPEN_FLAGS = os.O_ACCMODE | os.O_APPEND | os.O_TRUNC | os.O_SYNC | os.O_NOATIME
 
 
-class VmFiles(Operations):
+class VmFiles(Operations):  # type: ignore[misc]
     """Forwards each file operation to the VM."""
 
     use_ns = False
