@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import shutil
+from collections import Counter
 from dataclasses import asdict
 from pathlib import Path
 
@@ -13,7 +14,8 @@ import pytest
 from pvefleet.cluster.run import RunState
 from pvefleet.engine import journal_copies, runs
 from pvefleet.engine.backup_on_node import keep
-from tests.released.changes import CHAIN, CHANGES
+from pvefleet.engine.codec import encode
+from tests.released.changes import CHAIN, CHANGES, Change
 from tests.released.files import KEPT
 from tests.released.journals import RUN, Left, begin, commands, killed, put, world
 from tests.released.offered import PROCEDURES
@@ -23,7 +25,8 @@ from tests.support.disk import fill
 from tests.support.stage import Stage
 from tests.support.takeover import take_up
 
-LEFT = [path for release in KEPT for path in sorted((release / "runs").iterdir())]
+LEFT = sorted((path for release in KEPT for path in (release / "runs").iterdir()), key=lambda path: path.name)
+_UNINTERRUPTED: dict[tuple[str, str], tuple[str, Counter[str]]] = {}
 of_each_release = pytest.mark.parametrize("release", KEPT, ids=lambda path: path.name)
 
 
@@ -35,6 +38,17 @@ def as_left(folder: Path, left: Left) -> Stage:
     return stage
 
 
+def uninterrupted_result(directory: Path, change: Change) -> tuple[str, Counter[str]]:
+    """Return the final state and the commands of a complete run. Releases with the same options share one run."""
+    key = (change.procedure.name, json.dumps(encode(change.procedure)))
+    if key not in _UNINTERRUPTED:
+        stage = change.stage(directory)
+        begin(stage.process("one"), change)
+        stage.process("idle").pause(60)
+        _UNINTERRUPTED[key] = world(stage), commands(stage)
+    return _UNINTERRUPTED[key]
+
+
 def test_every_procedure_is_in_the_table() -> None:
     # The nodes carry out an emergency shutdown, so there is no process of the engine to kill.
     assert {*CHANGES, "cluster.shutdown --emergency"} == set(PROCEDURES)
@@ -43,8 +57,8 @@ def test_every_procedure_is_in_the_table() -> None:
 @pytest.mark.parametrize("path", LEFT, ids=lambda path: f"{path.parent.parent.name} {path.stem}")
 def test_gone_on_with_it_ends_as_an_undisturbed_one(path: Path, tmp_path: Path) -> None:
     left = Left.read(path)
-    calm, stage = left.change.stage(tmp_path / "calm"), as_left(tmp_path / "killed", left)
-    begin(calm.process("one"), left.change)
+    expected_world, expected_commands = uninterrupted_result(tmp_path / "calm", left.change)
+    stage = as_left(tmp_path / "killed", left)
 
     report = take_up(stage.process("two"), type(left.change.procedure))
 
@@ -52,10 +66,9 @@ def test_gone_on_with_it_ends_as_an_undisturbed_one(path: Path, tmp_path: Path) 
     assert (report.id, report.procedure, report.state) == (RUN, path.stem, RunState.DONE), report.steps
     assert [asdict(one) for one in report.accepted] == json.loads(left.header)["accepted"]
     # An older run has no step that waits for the guests that HA moves.
-    for cluster in (stage, calm):
-        cluster.process("idle").pause(60)
-    assert world(stage) == world(calm)
-    assert commands(stage) <= commands(calm), "nothing is done twice"
+    stage.process("idle").pause(60)
+    assert world(stage) == expected_world
+    assert commands(stage) <= expected_commands, "nothing is done twice"
     assert not journal_copies.read_runs(stage.process("three").site()).leases
 
 
