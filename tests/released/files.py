@@ -2,18 +2,28 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
+import shutil
 import subprocess
 import sys
+import tempfile
 from collections.abc import Callable
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
+from pvefleet.alerts.settings_file import read_settings_file
 from pvefleet.app.change import ChangeOptions
+from pvefleet.backup.open_command import open_backup, passphrase_source
+from pvefleet.backup.retention import INDEX, read_index
 from pvefleet.core.fingerprint import ClusterFingerprint
+from pvefleet.fleet.environment import current_environment
 from pvefleet.fleet.inventory import load_inventory
+from pvefleet.ha.suspended_rules import split_comment
 from pvefleet.replication.jobs_command import apply
 from pvefleet.runbooks.recovery_history_command import last_rehearsals
 from pvefleet.status.waivers_command import load_waivers
@@ -29,6 +39,12 @@ RELEASES = ROOT / "tests/fixtures/released"
 KEPT = sorted(RELEASES.iterdir())
 """What is kept of each release."""
 REHEARSED_CLUSTER = ClusterFingerprint(authkey="a" * 64)
+
+
+def releases_with(name: str) -> pytest.MarkDecorator:
+    releases = [release for release in KEPT if (release / name).exists()]
+    assert releases
+    return pytest.mark.parametrize("release", releases, ids=lambda release: release.name)
 
 
 def _hosts(path: Path) -> Any:
@@ -59,6 +75,34 @@ def _rehearsals(path: Path) -> Any:
     return {vmid: asdict(proof) for vmid, proof in proofs.items()}
 
 
+def _alerts(path: Path) -> Any:
+    environment = current_environment()
+    variables = {**environment.variables, "WEBHOOK_URL": "https://chat.example.net/hook"}
+    environment, clusters = replace(environment, variables=variables), ("prod", "lab")
+    # The file must have mode 0600, which git does not store.
+    with tempfile.TemporaryDirectory() as directory:
+        for file in path.parent.glob("alert*"):
+            Path(shutil.copy(file, directory)).chmod(0o600)
+        copy = Path(directory, path.name)
+        return {cluster: asdict(read_settings_file(copy, cluster, clusters, environment)) for cluster in clusters}
+
+
+def _download(path: Path) -> Any:
+    (directory,) = path.iterdir()
+    passphrase = passphrase_source(interactive=False, file=str(path.with_name("passphrase")))
+    backup = open_backup(str(directory / "pve01.tar.gz"), passphrase)
+    assert open_backup(str(path.with_name("pve01.tar.gz.enc")), passphrase) == backup
+    return {
+        "index": asdict(read_index((directory / INDEX).read_bytes())),
+        "backup": json.loads(json.dumps(asdict(backup), default=lambda data: hashlib.sha256(data).hexdigest())),
+        "nics": {node: [asdict(nic) for nic in host.nics] for node, host in backup.hosts.items()},
+    }
+
+
+def _suspended_rules(path: Path) -> Any:
+    return [split_comment(comment) for comment in path.read_text().splitlines()]
+
+
 def state_in(directory: Path) -> Any:
     """Return an environment whose state directory is *directory*."""
     return SimpleNamespace(state_directory=lambda: directory, timestamp=lambda: "2026-11-21T03:21:04Z")
@@ -82,6 +126,9 @@ READERS: dict[str, Callable[[Path], Any]] = {
     "jobs.toml": _jobs,
     "answers.toml": _answers,
     "ha-answers.toml": _ha_answers,
+    "alerts.toml": _alerts,
+    "downloads": _download,
+    "suspended-rules": _suspended_rules,
     "rehearsals": _rehearsals,
     "recording": _replayed("cluster.status"),
     "recorded-logs": _replayed("cluster.logs", "--since", "1h"),

@@ -17,6 +17,8 @@ from pvefleet.engine.state_machine import Phase
 from pvefleet.facts.section import all_sections
 from pvefleet.findings.catalogue import CATALOGUE
 from tests.parsers.cases import understood
+from tests.released.monitoring import alert_fields, metrics
+from tests.released.python_api import python_names
 
 Schema = dict[str, Any]
 
@@ -102,5 +104,12 @@ def document_keys(document: Schema) -> Iterator[str]:
     return look(document, "", ())
 
 
-LINES = {"names": names, "tasks": tasks, "parsers": parser_keys}
+LINES = {
+    "names": names,
+    "tasks": tasks,
+    "parsers": parser_keys,
+    "python": python_names,
+    "metrics": metrics,
+    "webhook": alert_fields,
+}
 """By the file that keeps them."""

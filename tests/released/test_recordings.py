@@ -14,7 +14,7 @@ from pvefleet.engine.journal import read_entries, read_header
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.runbooks.execution import RunbookExecutor
 from pvefleet.runbooks.run_report import awaited_confirmation, journaled_runbook, run_report
-from tests.released.files import KEPT
+from tests.released.files import KEPT, releases_with
 from tests.released.reports import OWN_RUNBOOK, Result, recorded_reports, replay, unpack
 from tests.support.scenarios.released_files import lost
 from tests.support.scenarios.runbooks_following import Room
@@ -23,12 +23,6 @@ RECORDED = [(release, name) for release in KEPT for name in recorded_reports(rel
 SHIPPED_RUNBOOKS = ("runbook.list", "runbook.print", "runbook.show")
 """These reports contain the shipped runbooks, whose steps may change."""
 VERDICT_KEYS = ("findings", "exit_code", "status")
-
-
-def releases_with(name: str) -> pytest.MarkDecorator:
-    releases = [release for release in KEPT if (release / name).exists()]
-    assert releases
-    return pytest.mark.parametrize("release", releases, ids=lambda release: release.name)
 
 
 def without_prose(value: Any) -> Any:

@@ -21,12 +21,14 @@ from lab.pve.pmxcfs.store import Store
 from pvefleet.engine.backups import backup_program
 from pvefleet.facts import recording
 from pvefleet.facts.guests import GUESTS
+from pvefleet.ha.suspended_rules import SuspendedRule
 from pvefleet.logs import command as logs
 from pvefleet.runbooks import recovery_history_command
 from pvefleet.runbooks.drill import PastRecovery
 from tests.released import offered
 from tests.released.changes import CHANGES
 from tests.released.clusters import certificate
+from tests.released.database_swap import write_swap
 from tests.released.files import READERS, REHEARSED_CLUSTER, RELEASES, ROOT, meaning, state_in
 from tests.released.journals import RUN, killed
 from tests.support.scenarios import logs as journals_of_nodes
@@ -45,12 +47,16 @@ def write(folder: Path) -> None:
     recovery_history_command.record_rehearsal(
         state_in(folder), REHEARSED_CLUSTER, "lost-node", {105: PastRecovery("", 42)}
     )
-    for name in READERS:
+    rules = (SuspendedRule("spread", "resource-affinity", "keep [these] apart"), SuspendedRule("web", "group"))
+    _write(folder / "suspended-rules", "".join(f"{rule.marked_comment('pve02')}\n" for rule in rules))
+    # The download is written on the lab.
+    for name in READERS.keys() - {"downloads"}:
         _write(folder / f"{name}.json", json.dumps(meaning(folder / name), indent=1) + "\n")
     with tempfile.TemporaryDirectory() as place:
         _back_up(Path(place) / "node", folder / "backup")
+        write_swap(folder, Path(place) / "swap")
         for name, change in CHANGES.items():
-            stage = change.stage(Path(place) / name)
+            stage = change.stage(Path(place) / name.replace(" ", ""))
             _write(folder / f"runs/{name}.json", killed(stage, change).text)
             if name == LOCAL:
                 shutil.copytree(stage.root / "machine-one", folder / "machine")

@@ -1,4 +1,4 @@
-"""Stores what a release writes on a cluster: a recording of every report, a black box and the run of a runbook.
+"""Stores what a release writes on a cluster: every report's recording, a black box, a runbook run and node files.
 
 ``python -m tests.released.write_on_lab NAME CHECKOUT`` starts a lab, runs the tasks of CHECKOUT on it, and adds the
 results to tests/fixtures/released/NAME. Run ``tests.released.write`` first: its list of tasks decides what is recorded.
@@ -15,8 +15,10 @@ from dataclasses import asdict
 from pathlib import Path
 
 from lab.client import Lab
-from tests.released.files import RELEASES
+from tests.released.files import RELEASES, meaning
+from tests.released.node_files import NODE_READERS, node_meaning
 from tests.released.reports import ARCHIVE, OWN_RUNBOOK, replay, run_fab
+from tests.released.write_node_files import SCENARIOS, Writer, run_restore_test
 
 _ARGUMENTS = {
     "cluster.logs": ["--since", "1h", "--lines", "50"],
@@ -38,13 +40,28 @@ def write(release: Path, checkout: Path) -> None:
         try:
             assert lab.exec("pve02", ("sh", "-c", _AWAIT_HA_GUEST), timeout=120)[0] == 0
             env = {"PVEFLEET_HOSTS": str(lab.hosts_toml), "PVEFLEET_STATE": str(work / "state")}
+            writer = Writer(release, checkout, env, lab)
+            # This comes first, so that the recordings contain a backup and a restore test.
+            run_restore_test(writer)
             _record_reports(release, checkout, env, [line.split()[0] for line in tasks if " --record:" in line])
             if "fab runbook.run NAME" in tasks:
                 _pause_runbook(release, checkout, env)
             if "fab node.install" in tasks:
                 _copy_black_box(release, checkout, env, lab)
+            for scenario in SCENARIOS:
+                scenario(writer)
         finally:
             lab.down()
+    _write_meanings(release)
+
+
+def _write_meanings(release: Path) -> None:
+    (release / "downloads.json").write_text(json.dumps(meaning(release / "downloads"), indent=1) + "\n")
+    (release / "node-meanings").mkdir(exist_ok=True)
+    for name in NODE_READERS:
+        with tempfile.TemporaryDirectory() as directory:
+            text = json.dumps(node_meaning(release, name, Path(directory)), indent=1)
+        (release / f"node-meanings/{name}.json").write_text(f"{text}\n")
 
 
 def _record_reports(release: Path, checkout: Path, env: dict[str, str], tasks: list[str]) -> None:
@@ -70,7 +87,7 @@ def _pause_runbook(release: Path, checkout: Path, env: dict[str, str]) -> None:
     """Follow the user's runbook up to its first manual step."""
     ran = run_fab(checkout, "runbook.run", release / f"{OWN_RUNBOOK}.md", "--yes", env=env)
     assert "Inspect the rack" in ran.stdout + ran.stderr, ran
-    (header,) = Path(env["PVEFLEET_STATE"]).rglob("header")
+    (header,) = (path for path in Path(env["PVEFLEET_STATE"]).rglob("header") if "runbook.run" in path.read_text())
     (release / "runbook-run").mkdir()
     for name in ("header", "journal"):
         shutil.copy(header.with_name(name), release / "runbook-run")

@@ -1,0 +1,71 @@
+"""What monitoring systems depend on, one line each: metrics, alert rules, the webhook body and the alert command."""
+
+from __future__ import annotations
+
+import json
+import re
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from pvefleet.alerts.event import AlertEvent, EventState, event_document
+from pvefleet.alerts.senders import run_hook
+from pvefleet.alerts.settings import Hook
+from pvefleet.findings.links import LINK_DOWN
+from pvefleet.findings.node import NODE_DOWN
+from pvefleet.status.check import check_report, checked_sections
+from pvefleet.status.check_report import Waiver
+from pvefleet.status.metrics import METRICS, metrics_text
+from pvefleet.status.metrics_command import alert_rules
+from tests.support.backup_world import backed_up
+from tests.support.device import Device
+from tests.support.scenarios.status_replay import Cluster
+from tests.support.waiting import HANGS
+from tests.support.world import NOW, World
+
+_PROSE = ("title", "message", "text", "content", "fix")
+
+
+def metrics() -> Iterator[str]:
+    """Yield each metric with its type and its exact label names, and the name of each alert rule."""
+    cluster = Cluster(3)
+    cluster.add("vm:100", "pve01")
+    cluster.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0\n", status="running")
+    cluster.job("100-0", "pve02", synced=60)
+    cluster.kill("pve03")
+    two_nodes = World(2)
+    two_nodes.device = Device()
+    waivers = (Waiver("NOD-E-0001", "pve03", "ops", "repair", "2099-01-01"),)
+    polls = (world.facts(*checked_sections()) for world in (cluster, backed_up(2), two_nodes))
+    text = "".join(metrics_text(facts, check_report(facts, waivers=waivers)) for facts in polls)
+    types = dict(re.findall(r"^# TYPE (\w+) (\w+)$", text, re.MULTILINE))
+    assert set(types) == {f"pvefleet_{name}" for name in METRICS}, "these clusters must export every metric"
+    for name, labels in re.findall(r"^(\w+)\{(.*)\}", text, re.MULTILINE):
+        yield f"{types[name]} {name}: " + ", ".join(sorted(re.findall(r'(\w+)="', labels)))
+    yield from re.findall(r"alert: \w+", "\n".join(alert_rules().lines))
+
+
+def alert_fields() -> Iterator[str]:
+    """Yield the values of the webhook body and of the command's environment. Of a sentence, only the type is stable."""
+    finding = NODE_DOWN.finding("pve02", "pve02 is down", ("no route to host",))
+    related = (LINK_DOWN.finding("pve02", "link 0 is down"),)
+    for state in EventState:
+        document = event_document(AlertEvent(state, "prod", "pve01", NOW, finding, NOW - 60, related))
+        yield from _values(document, f"{state} body")
+        with tempfile.TemporaryDirectory() as directory:
+            hook = Hook(("/bin/sh", "-c", 'env -0 >"$0/env" && cat >"$0/stdin"', directory), HANGS)
+            assert not run_hook(hook, document).error
+            assert json.loads(Path(directory, "stdin").read_text()) == document
+            variables = re.findall(r"(PVEFLEET_\w+)=([^\0]*)", Path(directory, "env").read_text())
+        yield from _values(dict(variables), f"{state} environment")
+
+
+def _values(value: Any, path: str) -> Iterator[str]:
+    if isinstance(value, dict | list) and value:
+        for key, item in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from _values(item, f"{path}.{key}")
+    elif path.lower().endswith(_PROSE):
+        yield f"{path}: {type(value).__name__}"
+    else:
+        yield f"{path} = {json.dumps(value)}"

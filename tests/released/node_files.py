@@ -1,0 +1,111 @@
+"""Read the files that a release stored on its nodes. *root* is a directory that represents a node's root directory."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Callable
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import Any
+
+from pvefleet.alerts.settings import load_settings
+from pvefleet.alerts.state import parse_state
+from pvefleet.alerts.state_on_node import serve
+from pvefleet.core.inventory import Policy
+from pvefleet.drain.emergency.record import RECORDS, read_records
+from pvefleet.drain.emergency.restore import as_shutdown_premise
+from pvefleet.engine.announcement import read_announcement
+from pvefleet.engine.codec import encode
+from pvefleet.engine.journal import read_entries, read_header
+from pvefleet.facts import alerts, restore_tests
+from pvefleet.facts.backup_keys import BACKUP_KEYS
+from pvefleet.facts.held_guests import HELD_GUESTS
+from pvefleet.facts.held_run import FOLDER
+from pvefleet.facts.last_shutdown import LAST_SHUTDOWN
+from pvefleet.facts.node_restore import RESTORE_STATE
+from pvefleet.facts.section import ParsedSection, PollAnswers
+from pvefleet.facts.sources import ParseCache
+from pvefleet.fleet.objectives import objectives_of, with_installed_objectives
+from pvefleet.guest_restore.trial_host_program import Host
+from pvefleet.guests import hold_program
+from pvefleet.status.waivers_command import load_waivers
+from tests.support import sources
+from tests.support.waiting import HANGS
+
+_DIRECTORIES = ("/var/lib/pvefleet", "/etc/pve", "/run/pvefleet")
+
+
+def below(root: Path, path: str) -> Path:
+    return root / path.lstrip("/")
+
+
+def _poll(root: Path, section: ParsedSection[Any], *omitted: str) -> Any:
+    """Run the section's own shell code, which also proves the files' locations. *omitted* fields are not stored."""
+    rebased = []
+    for source in section.sources:
+        shell = source.shell.replace("systemctl is-active", "echo active; :")
+        for directory in _DIRECTORIES:
+            shell = shell.replace(directory, f"{root}{directory}")
+        rebased.append(replace(source, shell=shell, seconds=HANGS))
+    seen = section.parse(PollAnswers.from_answers(sources.run(*rebased), frozenset({section}), ParseCache()))
+    assert seen.value, seen
+    return {key: value for key, value in encode(seen.value).items() if key not in omitted}
+
+
+def _alert_state(root: Path) -> Any:
+    response = serve(below(root, alerts.ALERTS_DIRECTORY), root / "runtime", {})
+    return {
+        "states": tuple(parse_state(line) for line in response["states"] if line),
+        "expected": {run: read_announcement(text) for run, _age, text in response["announcements"]},
+    }
+
+
+def _emergency_shutdown(root: Path) -> Any:
+    (directory,) = below(root, FOLDER).glob(f"runs/*/{RECORDS}")
+    records = read_records(path.read_text() for path in directory.glob("*.json"))
+    return {
+        "header": read_header(directory.with_name("header").read_text()),
+        "journal": tuple(read_entries(directory.with_name("journal").read_text())),
+        "records": records,
+        "premise of cluster.start": as_shutdown_premise("lab", records),
+    }
+
+
+def _settings_after_release(root: Path) -> Any:
+    """Release all held guests, and return the files that this changes."""
+    pve = root / "etc/pve"
+    files = hold_program.Mounted(pve)
+    before = {str(path.relative_to(pve)): path.read_text() for path in sorted(pve.rglob("*")) if path.is_file()}
+    hold_program.release(files, files.guest_configs())
+    return {name: files.read(name) for name, text in before.items() if files.read(name) != text}
+
+
+NODE_READERS: dict[str, Callable[[Path], Any]] = {
+    "alert-settings": lambda root: load_settings(below(root, alerts.SETTINGS_FILE)),
+    "alert-status": lambda root: _poll(root, alerts.ALERT_STATUS, "read_at"),
+    "alert-state": _alert_state,
+    "waivers": lambda root: load_waivers(below(root, alerts.WAIVERS_FILE), required=True),
+    "objectives": lambda root: objectives_of(with_installed_objectives(Policy(), below(root, alerts.OBJECTIVES_FILE))),
+    "shutdown-marker": lambda root: _poll(root, LAST_SHUTDOWN),
+    "emergency-shutdown": _emergency_shutdown,
+    "exported-keys": lambda root: _poll(root, BACKUP_KEYS),
+    "held-guests": lambda root: _poll(root, HELD_GUESTS),
+    "released-guests": _settings_after_release,
+    "node-restore": lambda root: _poll(root, RESTORE_STATE, "hostname", "programs"),
+    "restore-tests": lambda root: _poll(root, restore_tests.RESTORE_TESTS),
+    "active-restore-test": lambda root: _poll(root, restore_tests.ACTIVE_RESTORE_TEST),
+    "restore-test-cleanup": lambda root: asdict(
+        Host(below(root, restore_tests.FOLDER), root, restore_tests.UNIT).load()
+    ),
+}
+
+
+def copy_node(release: Path, directory: Path) -> Path:
+    """Return a writable copy of the release's node files. The copy has new file times, so no file counts as expired."""
+    return Path(shutil.copytree(release / "node", directory / "node", copy_function=shutil.copyfile))
+
+
+def node_meaning(release: Path, name: str, directory: Path) -> Any:
+    """Return the result of one reader as JSON data. *directory* is a scratch directory."""
+    return json.loads(json.dumps(NODE_READERS[name](copy_node(release, directory)), default=encode))

@@ -1,0 +1,76 @@
+"""The files that a release stored on nodes keep their locations and meanings, and its unfinished work continues."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import time
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from pvefleet.alerts.outbox import Outbox
+from pvefleet.alerts.senders import Attempt
+from pvefleet.alerts.settings import load_settings
+from pvefleet.backup.retention import INDEX, read_index
+from pvefleet.backup.store_command import remove_expired
+from pvefleet.facts.alerts import ALERTS_DIRECTORY, SETTINGS_FILE
+from pvefleet.facts.database_check_program import node_report, read_files
+from tests.released.database_swap import SWAP, load_swap, repair
+from tests.released.files import KEPT, releases_with
+from tests.released.node_files import NODE_READERS, below, copy_node, node_meaning
+from tests.support.database_stage import FILES, REPAIR_ID, files_in, plain_files
+from tests.support.scenarios.released_files import lost
+
+STORED = [(release, path.stem) for release in KEPT for path in sorted(release.glob("node-meanings/*.json"))]
+
+
+def test_every_reader_has_a_released_file() -> None:
+    assert {name for _, name in STORED} == set(NODE_READERS)
+
+
+@pytest.mark.parametrize(("release", "name"), STORED, ids=lambda value: getattr(value, "name", value))
+def test_a_node_file_keeps_its_meaning(release: Path, name: str, tmp_path: Path) -> None:
+    before = json.loads((release / f"node-meanings/{name}.json").read_text())
+
+    assert before
+    assert list(lost(before, node_meaning(release, name, tmp_path))) == []
+
+
+@releases_with("node")
+def test_queued_alerts_are_delivered_unchanged(release: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    root, sent = copy_node(release, tmp_path), []
+    queued = [json.loads(path.read_text()) for path in sorted(root.glob("var/lib/pvefleet/alerts/webhook/*.json"))]
+    outbox = Outbox(load_settings(below(root, SETTINGS_FILE)), time.time, below(root, ALERTS_DIRECTORY))
+    monkeypatch.setattr(outbox, "send", lambda _channel, document: sent.append(document) or Attempt())
+
+    outbox.flush(ignore_backoff=True)
+
+    assert sent == queued != []
+    assert not outbox.has_pending()
+
+
+@releases_with("downloads")
+def test_a_download_counts_toward_keep(release: Path, tmp_path: Path) -> None:
+    (old,) = shutil.copytree(release / "downloads", tmp_path / "downloads").iterdir()
+    new = replace(read_index((old / INDEX).read_bytes()), name="20990101-000000-0001")
+
+    assert remove_expired(old.parent, new, keep=2) == ([], [])
+    assert remove_expired(old.parent, replace(new, fingerprints={}), keep=1) == ([], [])
+    assert remove_expired(old.parent, new, keep=1) == ([str(old)], [])
+
+
+@releases_with(SWAP)
+def test_an_interrupted_database_swap_resumes(release: Path, tmp_path: Path) -> None:
+    host = load_swap(release, tmp_path / "node")
+    original = (host.work / "original/config.db").read_bytes()
+    (finished_state,) = release.glob("node/var/lib/pvefleet/database-repairs/*/state")
+    assert read_files(host.database).is_interrupted
+
+    repair(host)
+
+    assert files_in(host.database) == plain_files(FILES)
+    assert (host.work / "original/config.db").read_bytes() == original
+    assert node_report(host.root)["repairs"] == {REPAIR_ID: finished_state.read_text().strip()}
+    assert host.active == {"pve-cluster", "pve-ha-lrm", "pve-ha-crm"}

@@ -1,0 +1,148 @@
+"""Run the commands that store files on the nodes of a lab, and copy those files into a release's fixtures.
+
+The scenarios run in order on one lab, and leave it unusable. Each file is copied to its path below ``node/``.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+from dataclasses import dataclass
+from inspect import getsource
+from pathlib import Path
+
+from lab import database_faults, scenes
+from lab.client import Lab
+from pvefleet.backup.encryption import encrypt
+from tests.released.reports import run_fab
+from tests.support.waiting import wait_for_script, wait_until
+
+_BASE = "/var/lib/pvefleet"
+_ALERTS = """\
+heartbeat.url = "http://127.0.0.1:9/heartbeat"
+webhook = { url = "http://127.0.0.1:9/webhook", headers.Authorization = "Bearer example", timeout_seconds = 2 }
+command.run = ["/bin/true", "ops"]
+prometheus.file = "/var/tmp/pvefleet.prom"
+"""
+"""Nothing listens on that port of a lab node, so alerts stay in the outbox."""
+_OBJECTIVES = """\
+rpo_seconds = 3600.0
+rto_seconds = 900.0
+backup_rpo_seconds = 93600.0
+backup_exempt = "101-105"
+max_snapshots = 20
+max_snapshots_exempt = "100"
+"""
+_COPY_TEST_STATE = f"until grep -s 'starting test' {_BASE}/restore-test/state.json >/root/state; do sleep 0.2; done"
+_STORAGE_KEY = r"""
+mkdir -p /etc/pve/priv/storage && echo example >/etc/pve/priv/storage/vault.enc
+printf '\npbs: vault\n\tdisable\n\tdatastore main\n\tserver 127.0.0.1\n\tencryption-key 1\n' >>/etc/pve/storage.cfg
+"""
+_INTERFACES = "".join(f"auto eth{n}\niface eth{n} inet static\n\taddress 10.{77 + n}.0.2/24\n\n" for n in (0, 1))
+
+
+@dataclass(frozen=True)
+class Writer:
+    """The code of a release in *checkout*, its lab, and its fixture directory *release*."""
+
+    release: Path
+    checkout: Path
+    env: dict[str, str]
+    lab: Lab
+
+    def fab(self, *argv: str | Path) -> str:
+        ran = run_fab(self.checkout, *argv, env=self.env)
+        assert ran.returncode in (0, 4), ran.stdout + ran.stderr
+        return ran.stdout
+
+    def change(self, *argv: str | Path) -> str:
+        """Run a change, and return the ID of its run."""
+        confirmation = json.loads(self.fab(*argv, "--plan", "--json"))["confirmation"]
+        output = self.fab(*argv, "--yes", "--json", *(("--confirm", confirmation) if confirmation else ()))
+        return str(json.loads(output.splitlines()[-1])["id"])
+
+    def shell(self, node: str, script: str, stdin: str = "") -> str:
+        return scenes.shell(self.lab, node, script, stdin=stdin)
+
+    def copy(self, node: str, patterns: str) -> None:
+        """Copy the files and directories that the shell *patterns* match on *node*."""
+        for path in self.shell(node, f"find {patterns} -type f").splitlines():
+            code, content, error = self.lab.exec(node, ("cat", path))
+            assert code == 0, error
+            self.store(path, content)
+
+    def store(self, path: str, content: bytes) -> None:
+        target = self.release / "node" / path.lstrip("/")
+        target.parent.mkdir(parents=True, exist_ok=True)
+        target.write_bytes(content)
+
+
+def run_restore_test(writer: Writer) -> None:
+    writer.shell("pve01", "qm create 150 --name app --memory 64 --scsi0 local-zfs:1 && vzdump 150 --storage local")
+    writer.shell("pve01", f'systemd-run sh -c "{_COPY_TEST_STATE}"')
+    writer.change("guest.restore", "150", "--test")
+    writer.store(f"{_BASE}/restore-test/state.json", writer.shell("pve01", "grep . /root/state").encode())
+    writer.copy("pve01", "/etc/pve/pvefleet-restore-tests")
+
+
+def download_backup(writer: Writer) -> None:
+    writer.shell("pve01", _STORAGE_KEY)
+    writer.shell("pve02", "mkdir -p /etc/network; cat >/etc/network/interfaces; qm set 101 --onboot 1", _INTERFACES)
+    passphrase, downloads = writer.release / "passphrase", Path(writer.env["PVEFLEET_STATE"], "downloads")
+    passphrase.write_text("example passphrase\n")
+    writer.fab("cluster.backup", "--to", downloads, "--passphrase-file", passphrase, "--keep", "30")
+    writer.copy("pve01", f"{_BASE}/exported-keys /etc/pve/priv/storage")
+
+
+def download_without_secrets(writer: Writer) -> None:
+    """Store a download and an encrypted copy of one file. Private keys, even the lab's, stay out of the repository."""
+    downloads = Path(writer.env["PVEFLEET_STATE"], "without-secrets")
+    writer.fab("cluster.backup", "--to", downloads)
+    (file,) = shutil.copytree(downloads, writer.release / "downloads").glob("*/pve01.tar.gz")
+    passphrase = (writer.release / "passphrase").read_bytes().strip()
+    (writer.release / "pve01.tar.gz.enc").write_bytes(encrypt(file.read_bytes(), passphrase))
+
+
+def alert_and_repair_database(writer: Writer) -> None:
+    hosts = writer.lab.hosts_toml
+    settings = re.sub(r"(?m)^policy\b.*\n", "", hosts.read_text())
+    hosts.write_text(f"{settings}\n[clusters.lab.policy]\n{_OBJECTIVES}")
+    hosts.with_name("alerts.toml").touch(0o600)
+    hosts.with_name("alerts.toml").write_text(_ALERTS)
+    shutil.copy(writer.release / "waivers.toml", hosts.parent)
+    writer.fab("node.install", "--yes")
+    writer.fab("node.prepare", "pve03", "--yes")
+    damage = "systemctl stop pve-cluster && python3 - bad-page /var/lib/pve-cluster/config.db"
+    writer.shell("pve03", f"{damage} && ! systemctl start pve-cluster", getsource(database_faults))
+    wait_for_script(writer.lab, "pve01", f"pvefleet node.record --alerts; sleep 5; ls {_BASE}/alerts/*/*.json", 120)
+    writer.copy(
+        "pve01", f"{_BASE}/alerts {_BASE}/agent/version {_BASE}/agent/waivers.toml {_BASE}/agent/objectives.json"
+    )
+    run = writer.change("node.repair-db", "pve03")
+    writer.copy("pve03", f"{_BASE}/database-repairs/*/state")
+    writer.copy("pve03", f"{_BASE}/runs/{run}/expected")
+
+
+def shut_down_cluster(writer: Writer) -> None:
+    lab = writer.lab
+    writer.shell("pve01", "systemd-run pvefleet cluster.shutdown --emergency --deadline 120 --auto-start --confirm lab")
+    assert wait_until(lambda: {node["state"] for node in lab.status()["nodes"]} == {"off"}, 200)
+    lab.start("pve02")
+    run = wait_for_script(lab, "pve02", f"cat {_BASE}/last-shutdown").split()[0]
+    writer.copy("pve02", f"{_BASE}/last-shutdown {_BASE}/runs/{run}")
+
+
+def restore_node(writer: Writer) -> None:
+    """Restore pve02 without its guests' disks, while the other nodes are off."""
+    scenes.reinstall(writer.lab, "pve02")
+    (backup,) = Path(writer.env["PVEFLEET_STATE"], "downloads").iterdir()
+    off = ("--off", "pve01=unplugged", "--off", "pve03=unplugged")
+    writer.change("node.restore", "pve02", backup, "--passphrase-file", writer.release / "passphrase", *off)
+    writer.copy(
+        "pve02", f"{_BASE}/restore/state.json /etc/pve/pvefleet-restored-from /etc/pve/pvefleet-held-guests.json"
+    )
+    writer.copy("pve02", "/etc/pve/nodes/*/*/*.conf /etc/pve/ha/resources.cfg /etc/pve/replication.cfg")
+
+
+SCENARIOS = (download_backup, download_without_secrets, alert_and_repair_database, shut_down_cluster, restore_node)
