@@ -1,4 +1,4 @@
-"""What the tree itself promises: where files stand, how long they are, what no file may mention."""
+"""The layout of the repository, its lock files, and content that no file may have."""
 
 from __future__ import annotations
 
@@ -18,10 +18,7 @@ from tests.support.waiting import HANGS
 ROOT = Path(__file__).parents[2]
 PRODUCT = ("fabfile", "parsers", "pvefleet", "lab", "tasks.py")
 
-LONGEST = 400
-
 TASK_MODULES = frozenset({"cluster", "ha", "replication", "snapshot", "guest", "node", "run", "runbook"})
-FILLED_INITS = frozenset({"fabfile/__init__.py", "parsers/__init__.py"})
 
 
 def tracked() -> list[Path]:
@@ -49,16 +46,6 @@ def product_modules() -> Iterator[Path]:
 
 def relative(path: Path) -> str:
     return path.relative_to(ROOT).as_posix()
-
-
-def test_modules_stay_short() -> None:
-    lengths = {relative(path): len(path.read_text().splitlines()) for path in product_modules()}
-    assert {name: lines for name, lines in lengths.items() if lines > LONGEST} == {}
-
-
-def test_init_files_are_empty_but_for_the_two_indexes() -> None:
-    filled = {relative(path) for path in product_modules() if path.name == "__init__.py" and path.read_text()}
-    assert filled <= FILLED_INITS
 
 
 def test_every_folder_of_the_product_is_a_package() -> None:

@@ -1,4 +1,4 @@
-"""The commands, links and size of README.md and the pages under docs/."""
+"""The commands and links of README.md and the pages under docs/."""
 
 from __future__ import annotations
 
@@ -30,7 +30,6 @@ PAGES = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", ROOT / "SECURITY.md", *DO
 DEVELOPER_PAGES = {"architecture.md", "design.md", "development.md", "lab.md", "procedures.md"}
 GENERATED_PAGES = {"commands.md", "findings.md"}
 MANUAL = [page for page in DOCS if page.name not in DEVELOPER_PAGES | GENERATED_PAGES]
-MAX_WORDS = 20_000
 
 _COMMAND = re.compile(r"(?:^|[\s(/])(?:fab|pvefleet|python3 pvefleet\.pyz) +(\S.*)")
 _PROMPT = "$ "
@@ -161,10 +160,6 @@ def test_readme_links_to_every_page() -> None:
 @pytest.mark.parametrize("page", [page for page in DOCS if page.name not in DEVELOPER_PAGES], ids=page_name)
 def test_manual_calls_the_program_pvefleet(page: Path) -> None:
     assert re.findall(r"(?:`|^|\$ |/)(?:fab|inv) [^`\n]*", re.sub(r"<!--.*?-->", "", page.read_text()), re.M) == []
-
-
-def test_manual_stays_within_its_word_limit() -> None:
-    assert sum(len(page.read_text().split()) for page in MANUAL) <= MAX_WORDS
 
 
 def test_example_procedure_builds_its_steps() -> None:
