@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
+from dataclasses import replace
 
-from pvefleet.core.formatting import listed
+from pvefleet.core.formatting import listed, span
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.kernel_messages import Fault, KernelFault, classify
 from pvefleet.reboot_cause.outage import Outage, matching
@@ -78,6 +79,24 @@ def storage_failure(outage: Outage) -> Verdict | None:
     return _storage_verdict(outage, faults, "the log ends there", None) if faults else None
 
 
+def with_suspended_pools(verdict: Verdict, outage: Outage) -> Verdict:
+    """Add the suspended ZFS pools to *verdict*. The cause is unchanged, because a node can outlive a suspension."""
+    pools = {fault.name: event for event, fault in kernel_faults(outage.journal or (), Fault.POOL_SUSPENDED)}
+    if not pools:
+        return verdict
+    details = (
+        f"ZFS pool {pool} was suspended after I/O failures, "
+        f"{span(max(0.0, (outage.last_entry or 0.0) - event.when))} before the journal ends"
+        for pool, event in pools.items()
+    )
+    return replace(
+        verdict,
+        evidence=tuple(sorted(dict.fromkeys((*verdict.evidence, *pools.values())), key=lambda event: event.when)),
+        details=(*verdict.details, *details),
+        advice=tuple(dict.fromkeys((_storage_advice(outage), *verdict.advice))),
+    )
+
+
 def hardware_fault(outage: Outage) -> Verdict | None:
     """Return the verdict for a fatal hardware error that the BMC, the firmware or the kernel reported."""
     advice = _hardware_advice(outage)
@@ -146,8 +165,12 @@ def _storage_verdict(
     first = {fault.name: event for event, fault in reversed(faults)}
     summary = f"the kernel reported storage errors on {listed(sorted(first))}, and {consequence}"
     evidence = (*sorted(first.values(), key=lambda event: event.when)[:3], *([panic] if panic else []))
-    advice = Advice(f"Check the disks and pools of {outage.node}", f"{PROGRAM} cluster.check")
+    advice = _storage_advice(outage)
     return Verdict(Cause.STORAGE_FAILURE, summary, evidence, confirmed=panic is not None, advice=(advice,))
+
+
+def _storage_advice(outage: Outage) -> Advice:
+    return Advice(f"Check the disks and pools of {outage.node}", f"{PROGRAM} cluster.check")
 
 
 def _kernel_advice(outage: Outage) -> tuple[Advice, ...]:

@@ -15,12 +15,15 @@ from pvefleet.facts.kernel_messages import Fault
 from pvefleet.reboot_cause.crash import STORAGE_FAULTS, kernel_faults
 from pvefleet.reboot_cause.outage import Outage, matching
 from pvefleet.reboot_cause.report import Advice, Cause, Event, Verdict
+from pvefleet.reboot_cause.shutdown import shutdown_start
 
 _MUX_STATES = "watchdog (is about to expire|expired|was updated)|did not stop watchdog|exit watchdog-mux with active"
 _RESET_SECONDS = 40
 """The reset follows watchdog-mux's warning by 20 s. A journal that continues much longer was not ended by it."""
 _EXPIRY_SECONDS = 80
 """The reset follows the loss of an HA lock by 60 to 70 s."""
+_UNATTENDED_SECONDS = 70
+"""A closed watchdog expires after 10 s if watchdog-mux configured it, and after 60 s with softdog's default."""
 _LINK = re.compile(r"host: (\d+) link: (\d+) is (down|up)")
 _GUEST_INTERFACE = re.compile(r"\b(tap|veth|fwbr|fwpr|fwln)\d|\bata\d|SATA")
 
@@ -50,6 +53,28 @@ def fence(outage: Outage) -> Verdict | None:
     advice = Advice("Disarm HA while you fix the cause", f"{PROGRAM} runbook.run nodes-rebooted")
     events = tuple(sorted({*causes, *loss, *evidence}, key=lambda event: event.when))
     return Verdict(Cause.FENCE, summary, events, confirmed=bool(proof), details=tuple(details), advice=(advice,))
+
+
+def unattended_watchdog(outage: Outage) -> Verdict | None:
+    """Return the verdict for a boot that ended soon after a process closed the watchdog device without disarming it."""
+    journal = outage.last_lines(_UNATTENDED_SECONDS)
+    closings = matching(journal, "watchdog did not stop!", "kernel")
+    if not closings or (outage.ended or 0.0) - closings[-1].when > _UNATTENDED_SECONDS:
+        return None
+    closed = closings[-1]
+    # systemd leaves the watchdog armed in every reboot, and the kernel then logs the same message.
+    if shutdown_start(outage) or any(event.program == "systemd-shutdown" for event in journal):
+        return None
+    if any(opened.when >= closed.when for opened in matching(journal, "^Watchdog driver ", "watchdog-mux")):
+        return None
+    exits = matching(journal, r"^watchdog-mux.service: Main process exited", "systemd")[-1:]
+    process = "watchdog-mux exited" if exits else "a process closed the watchdog device"
+    summary = f"the watchdog probably reset {outage.node}: {process} and left the timer running"
+    detail = "HA logged no watchdog expiry; such a reset can also happen on a node without HA resources"
+    command = f"journalctl -b {outage.boot.id} -g 'watchdog|softdog'" if outage.boot else ""
+    advice = Advice(f"Find out why the watchdog device was closed, on {outage.node}", command)
+    evidence = tuple(sorted((closed, *exits), key=lambda event: event.when))
+    return Verdict(Cause.FENCE, summary, evidence, confirmed=False, details=(detail,), advice=(advice,))
 
 
 def _lost_lock(outage: Outage) -> list[Event]:

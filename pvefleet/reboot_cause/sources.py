@@ -23,6 +23,7 @@ SIGNIFICANT = (
     "|status change .*lost_|primary component|link: [0-9]+ is (down|up)|Token has not|processor failed|new membership"
     "|Retransmit List|was not scheduled for|Engine exiting|loop take too long|Link is Down|[Ll]ink [Dd]own"
     "|(corosync|pve-cluster|pve-ha-lrm|pve-ha-crm|watchdog-mux).service: Main process exited"
+    "|watchdog did not stop|^Watchdog driver "
 )
 """Messages that can explain the end of a boot, apart from the kernel's faults."""
 RESET_REASONS = "Previous system reset reason|BERT: Error records|Hardware Error"

@@ -24,6 +24,7 @@ _RULES = (
     crash.storage_failure,
     shutdown.shutdown_seen_by_peers,
     crash.power_loss,
+    fence.unattended_watchdog,
 )
 """The first confirmed verdict wins, or else the first probable one."""
 
@@ -41,7 +42,7 @@ def judge(outage: Outage, recorders: Recorders) -> Verdict:
     """Return the verdict for *outage*."""
     verdicts = [verdict for rule in _RULES if (verdict := rule(outage))]
     verdict = next((verdict for verdict in verdicts if verdict.confirmed), verdicts[0] if verdicts else None)
-    verdict = verdict or _unknown(outage, recorders)
+    verdict = crash.with_suspended_pools(verdict or _unknown(outage, recorders), outage)
     if outage.peers_down and verdict.cause is not Cause.SHUTDOWN:
         shared = f"{listed(outage.peers_down)} went down at about the same time"
         if verdict.cause is Cause.UNKNOWN:
