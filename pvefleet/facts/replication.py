@@ -11,7 +11,7 @@ import binascii
 import hashlib
 import io
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, tzinfo
 from functools import lru_cache
@@ -28,6 +28,7 @@ from pvefleet.facts.observation import Seen
 from pvefleet.facts.probes import exec_unless_stuck
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import CAN_LIST, Answers, Source, read_once
+from pvefleet.facts.zfs_pools import STATES_SOURCE, imported_pools
 
 T = TypeVar("T")
 
@@ -92,6 +93,7 @@ class ReplicationFacts:
         logs: the output of the last sync of each of its jobs, including jobs that have since moved to another node.
         held: the replication snapshots in its pools. If the source is dead, only these show the age of a replica.
         disks: the names of its pools, and of the guest disks in them.
+        pool_states: the state of each imported pool, which explains a pool that *disks* lacks; None if not read.
     """
 
     clock: float
@@ -103,6 +105,7 @@ class ReplicationFacts:
     storages: Seen[tuple[Storage, ...]]
     held: Seen[tuple[HeldSnapshot, ...]]
     disks: Seen[frozenset[str]]
+    pool_states: Mapping[str, str] | None = None
 
 
 CONFIG = "/etc/pve/replication.cfg"
@@ -201,6 +204,7 @@ SOURCES = (
     Source("replication-state", _if_exists(STATE, _STATE), 3, quick=True, inline=True),
     Source("replication-running", _RUNNING, 3, quick=True, inline=True),
     Source("replication-logs", _if_exists(LOGS, _TAILS, leave="exit"), 4),
+    STATES_SOURCE,
     Source("replication-held", _HELD, 4),
     Source(
         "replication-disks", exec_unless_stuck("replication-disks", 4, "zfs list -H -t filesystem,volume -o name"), 4
@@ -229,6 +233,7 @@ def parse_replication(answers: Answers) -> ReplicationFacts:
         storages=storages(answers),
         held=held_snapshots(answers),
         disks=answers.read("replication-disks", "zfs list", _disks, absent=zfs.ABSENT),
+        pool_states=imported_pools(answers).value,
     )
 
 

@@ -87,7 +87,7 @@ case $state in
   {DEGRADED}) {_STATUS} ;;
   *) dmesg | grep -F "zio pool=$pool vdev=" | tail -n 50 ;;
   esac"""
-_STATES = Source("pool-states", _for_each_pool('echo "$state $pool"'), 2, quick=True, inline=True)
+STATES_SOURCE = Source("pool-states", _for_each_pool('echo "$state $pool"'), 2, quick=True, inline=True)
 _UNHEALTHY = Source("pool-faults", with_probes("pool-faults", 3, _for_each_pool(_FAULTS)), 4)
 _ONLINE = Source(
     "pool-errors", with_probes("pool-errors", 15, _for_each_pool(f'[ "$state" != {ONLINE} ] || {_STATUS}')), 20
@@ -97,10 +97,15 @@ _GROUP = re.compile(r"(?:mirror|raidz\d?|draid\d?(?::\w+)*|replacing|spare)-\d+"
 _IO_ERROR = re.compile(r"zio pool=(.+) vdev=(.+) error=\d+ ")
 
 
+def imported_pools(answers: Answers) -> Seen[Mapping[str, str]]:
+    """Return the state of each imported pool, by name."""
+    return answers.read(STATES_SOURCE.name, "/proc/spl/kstat/zfs", _states)
+
+
 def parse_pool_states(answers: Answers) -> tuple[Seen[Mapping[str, str]], Seen[PoolDetails]]:
     """Return the state of each pool by name, and the details of the pools that are not ONLINE."""
     return (
-        answers.read(_STATES.name, "/proc/spl/kstat/zfs", _states),
+        imported_pools(answers),
         answers.read(_UNHEALTHY.name, "the devices of unhealthy ZFS pools", _details),
     )
 
@@ -156,7 +161,7 @@ def _device(row: Mapping[str, Any], role: str, *, is_root: bool) -> PoolDevice:
     return PoolDevice(row["name"], row["state"], is_disk, role, read, write, checksum, note)
 
 
-POOL_STATES = ParsedSection("pool-states", (_STATES, _UNHEALTHY), parse_pool_states, notes_only=True)
+POOL_STATES = ParsedSection("pool-states", (STATES_SOURCE, _UNHEALTHY), parse_pool_states, notes_only=True)
 """The state of each ZFS pool, and the devices of unhealthy pools. A healthy node runs no program for it."""
 POOL_ERRORS = ParsedSection("pool-errors", (_ONLINE,), parse_pool_errors, notes_only=True)
 """The error counters of the ZFS pools that are ONLINE."""
