@@ -359,6 +359,11 @@ class Procedure(ABC, Generic[P]):
         """Return what else to try if the step with id *step* is stuck, once ``run.clean`` has closed the run."""
         return ()
 
+    @property
+    def retry_command(self) -> str:
+        """The command to suggest instead of :attr:`status_command` after a run that closed without success, if any."""
+        return ""
+
     def recovery(self, premise: P, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:  # noqa: ARG002
         """Return notes on what an unfinished run has left behind, and the command that restores it, if there is one.
 

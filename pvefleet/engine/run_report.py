@@ -87,7 +87,7 @@ def build_run_report(
     guests: tuple[GuestMove, ...] = ()
     premise, left = premise_of(header, procedure), unreverted_settings(entries, lanes)
     advice: tuple[str, ...] = ()
-    next_command = procedure.status_command
+    next_command = (procedure.retry_command if current_state in CLOSED else "") or procedure.status_command
     past = step_history(entries)
     recovery_notes, recovery_command = procedure.recovery(premise, past.acted) if past.acted else ((), "")
     stuck = [name for name, entry in last.items() if entry.phase == Phase.STUCK]
