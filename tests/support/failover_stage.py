@@ -76,6 +76,8 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
         volume.written = 0
     elif program == "zfs" and verb == "destroy":
         del world.pools.volumes[name][argv[2]]
+    elif program == "zfs" and verb == "set":
+        world.pools.volumes[name][argv[3]].reservation = int(argv[2].partition("=")[2].replace("none", "0"))
     elif program == "zfs" and verb == "rename":
         volumes = world.pools.volumes[name]
         volumes[argv[3]] = volumes.pop(argv[2])

@@ -33,7 +33,8 @@ _ZFS = """\
 #!/bin/sh
 cd "$STAGE_NODE/zfs" || exit
 case $1 in
-list) test -e "${5##*/}" ;;
+list) test "$5" = rpool/data || test -e "${5##*/}" ;;
+set) test -e "${3##*/}" && echo "$2 ${3##*/}" >>../properties ;;
 rename) test ! -e "${3##*/}" && mv "${2##*/}" "${3##*/}" ;;
 *) exit 2 ;;
 esac

@@ -182,6 +182,7 @@ class UsualAnswers:
     def _nothing(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "", ""
 
+    _replica_files = _nothing
     _pool_states = _pool_faults = _pool_errors = _disk_health = _mdstat = _dm_status = _iscsi_sessions = _nothing
     _lvs_thin_pools = _nothing
     _replication_running = _replication_logs = _guest_pools = _guest_ha = _nothing
