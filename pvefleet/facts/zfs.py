@@ -15,6 +15,7 @@ from pvefleet.facts.observation import Seen
 from pvefleet.facts.probes import exec_unless_stuck
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
+from pvefleet.facts.zfs_pools import STATES_SOURCE, imported_pools
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +30,8 @@ class Dataset:
         referenced: the amount of data that the dataset currently refers to.
         written: the amount of data written since the last snapshot.
         volsize: the size of the block device; None for a file system.
+        locked: the dataset is encrypted, and its key is not loaded.
+        reservation: its ``refreservation``; 0 for a thin volume.
     """
 
     name: str
@@ -39,6 +42,8 @@ class Dataset:
     written: int
     volsize: int | None
     encrypted: bool = False
+    locked: bool = False
+    reservation: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,18 +68,21 @@ class ZfsFacts:
     """A node's ZFS pools. On a node without ZFS, the observations have problems of kind ``ABSENT``.
 
     *snapshots* has the snapshots of guest volumes in the order of creation. *version* is that of
-    ``libpve-storage-perl``, which sends and receives volumes.
+    ``libpve-storage-perl``, which sends and receives volumes. *pool_states* has the state of each imported pool, or
+    is None if that was not read. It only explains why a pool is not among the *datasets*.
     """
 
     datasets: Seen[tuple[Dataset, ...]]
     snapshots: Seen[tuple[VolumeSnapshot, ...]]
     version: Seen[str]
+    pool_states: Mapping[str, str] | None = None
 
 
 _SECONDS = 8
 ABSENT = ("ZFS modules", "/dev/zfs")
 """Parts of the error that ``zfs`` prints on a node without ZFS."""
-_DATASETS = ("name", "type", "used", "available", "referenced", "written", "volsize", "encryption")
+_REQUIRED_COLUMNS = ("name", "type", "used", "available", "referenced", "written", "volsize")
+_DATASETS = (*_REQUIRED_COLUMNS, "encryption", "keystatus", "refreservation")
 _SNAPSHOTS = ("name", "guid", "creation", "createtxg")
 _LIST_DATASETS = f"zfs list -Hp -t filesystem,volume -o {','.join(_DATASETS)}"
 _LIST_SNAPSHOTS = f"zfs list -Hp -t snapshot -s createtxg -o {','.join(_SNAPSHOTS)}"
@@ -97,6 +105,7 @@ SOURCES = (
     Source("zfs-datasets", exec_unless_stuck("zfs-datasets", _SECONDS, _LIST_DATASETS), _SECONDS),
     Source("zfs-snapshots", _GUEST_SNAPSHOTS, _SECONDS),
     Source("storage-version", "dpkg-query -W -f '${Version}' libpve-storage-perl", 3, quick=True),
+    STATES_SOURCE,
 )
 
 
@@ -106,6 +115,7 @@ def parse_zfs(answers: Answers) -> ZfsFacts:
         datasets=answers.read("zfs-datasets", "zfs list", _datasets, absent=ABSENT),
         snapshots=answers.read("zfs-snapshots", "zfs list -t snapshot", _snapshots, absent=ABSENT),
         version=answers.read("storage-version", "dpkg-query", _version),
+        pool_states=imported_pools(answers).value,
     )
 
 
@@ -119,9 +129,9 @@ def parse_snapshot_sizes(answers: Answers) -> Seen[Mapping[str, int]]:
 
 
 def _datasets(text: str) -> tuple[Dataset, ...]:
-    # An older recording has no column for the encryption.
-    has_all_columns = text.partition("\n")[0].count("\t") == len(_DATASETS) - 1
-    return tuple(_dataset(entry) for entry in zfs_list.read(text, _DATASETS if has_all_columns else _DATASETS[:-1]))
+    # Older recordings lack the last columns.
+    columns = max(len(_REQUIRED_COLUMNS), text.partition("\n")[0].count("\t") + 1)
+    return tuple(_dataset(entry) for entry in zfs_list.read(text, _DATASETS[:columns]))
 
 
 def _dataset(entry: ZfsEntry) -> Dataset:
@@ -134,6 +144,8 @@ def _dataset(entry: ZfsEntry) -> Dataset:
         written=entry.int("written") or 0,
         volsize=entry.int("volsize"),
         encrypted=(entry.get("encryption") or "off") != "off",
+        locked=entry.get("keystatus") == "unavailable",
+        reservation=entry.int("refreservation") or 0,
     )
 
 

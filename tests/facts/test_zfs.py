@@ -95,7 +95,7 @@ def test_an_encrypted_dataset_is_known_and_an_older_recording_does_without(machi
     assert {one.name for one in found if one.encrypted} == {f"{DATA}/vm-100-disk-0"}
 
     lines = answers.by_name["zfs-datasets"].stdout.decode().splitlines()
-    older = "".join(line.rpartition("\t")[0] + "\n" for line in lines).encode()
+    older = "".join("\t".join(line.split("\t")[:7]) + "\n" for line in lines).encode()
     found = zfs.parse_zfs(Answers({"zfs-datasets": Answer(0, older, b"")}, 0.0, 0.0)).datasets.value
     assert found is not None
     assert [one.encrypted for one in found] == [False] * 3

@@ -10,6 +10,7 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.facts.mentions import MENTIONS
+from pvefleet.facts.replica_files import REPLICA_FILES
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.room import ROOM
 from pvefleet.facts.zfs import ZFS
@@ -24,6 +25,7 @@ SECTIONS = frozenset(
         REPLICATION,
         HA,
         ZFS,
+        REPLICA_FILES,
         ROOM,
         MENTIONS,
         EVIDENCE,

@@ -129,6 +129,12 @@ class ReplicationWorld(GuestWorld):
             return ABSENT, "", ""
         return 0, f"{int(NOW + node.clock - self.cfg_age)}\n{text}", ""
 
+    def _pool_states(self, node: WorldNode) -> tuple[int, str, str]:
+        return self.pools.states(node.name)
+
+    def _replica_files(self, node: WorldNode) -> tuple[int, str, str]:
+        return self.pools.scans(node.name)
+
     def _replication_storages(self, _node: WorldNode) -> tuple[int, str, str]:
         return 0, STORAGES, ""
 
