@@ -31,6 +31,7 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.facts.mentions import MENTIONS
+from pvefleet.facts.replica_files import REPLICA_FILES
 from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.room import ROOM
 from pvefleet.facts.section import Section
@@ -103,6 +104,7 @@ class Failover(Procedure[Premise]):
             REPLICATION_CONFIG,
             HA,
             ZFS,
+            REPLICA_FILES,
             ROOM,
             TASKS,
             MENTIONS,
