@@ -44,6 +44,7 @@ class Relocated:
         media: each drive that holds an ISO image, with the image. An image that the new node lacks is ejected.
         lost_at_most: the seconds of writes that are lost if its node was only isolated and has kept running until now;
             None if that is ruled out or unknown.
+        kept_writes: one line for each file system that is used as it is, although it may have been modified.
     """
 
     vmid: int
@@ -65,6 +66,7 @@ class Relocated:
     stale: tuple[str, ...] = ()
     media: tuple[tuple[str, str], ...] = ()
     lost_at_most: int | None = None
+    kept_writes: tuple[str, ...] = field(default=(), compare=False)
 
 
 @dataclass(frozen=True, slots=True)

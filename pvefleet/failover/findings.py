@@ -24,6 +24,7 @@ from pvefleet.findings.failover import (
     FAILED_NODE_STILL_RUNNING,
     FILE_MISSING_ON_TARGET,
     HA_NOT_RECOVERING,
+    KEY_NOT_LOADED,
     MEMBER_UNREACHABLE,
     NO_CAPACITY_AT_NEWEST_REPLICA,
     NO_CAPACITY_FOR_GUEST,
@@ -31,6 +32,7 @@ from pvefleet.findings.failover import (
     NODE_MAY_HAVE_KEPT_RUNNING,
     NODES_DISAGREE,
     REPLICA_DATED_AFTER_FAILURE,
+    REPLICA_IN_UNAVAILABLE_POOL,
     REPLICA_MODIFIED,
     REPLICA_TIMES_DIFFER,
 )
@@ -55,6 +57,8 @@ PER_GUEST_CODES = frozenset(
         REPLICA_DATED_AFTER_FAILURE,
         NO_CAPACITY_AT_NEWEST_REPLICA,
         DISK_TIMES_DIFFER,
+        KEY_NOT_LOADED,
+        REPLICA_IN_UNAVAILABLE_POOL,
     }
 )
 
@@ -181,7 +185,7 @@ def failover_row(guest: Relocated, lost: str, now: float = 0.0) -> GuestMove:
         notes.append("the guest is not started")
     if guest.unlock:
         notes.append(f"the stale lock ({guest.unlock}) is removed")
-    notes += [*guest.stale, *(f"accepted: {risk.why}" for risk in guest.risks)]
+    notes += [*guest.stale, *guest.kept_writes, *(f"accepted: {risk.why}" for risk in guest.risks)]
     if all(risk.code != NO_CAPACITY_AT_NEWEST_REPLICA for risk in guest.risks):
         notes += [
             f"{other.node} has a replica that is {other.newer} s newer but is not used: {other.why}"

@@ -17,9 +17,11 @@ from pvefleet.findings.failover import (
     DEVICE_OF_FAILED_NODE,
     DISK_TIMES_DIFFER,
     FILE_MISSING_ON_TARGET,
+    KEY_NOT_LOADED,
     NO_CAPACITY_AT_NEWEST_REPLICA,
     NO_CAPACITY_FOR_GUEST,
     REPLICA_DATED_AFTER_FAILURE,
+    REPLICA_IN_UNAVAILABLE_POOL,
     REPLICA_MODIFIED,
 )
 from pvefleet.guests.fit import Doubt, Fit, Need
@@ -27,6 +29,7 @@ from pvefleet.guests.needs import LOCKS_OF_DEAD_TASKS, Needs
 from pvefleet.guests.node_fit import can_start
 from pvefleet.guests.replicas import NO_REPLICA, Replica, outdated_config_notes, replica_of
 from pvefleet.guests.target_node import TargetNode
+from pvefleet.guests.unreplicated_data import describe_writes
 
 _MAX_REPLICA_LAG = 900
 """The default interval of a replication job, in seconds. A greater difference between replicas is no accident."""
@@ -62,7 +65,7 @@ class _Offer:
     copy: Replica
     capacity_problem: str
     fit: Fit
-    """The devices and files without which the guest stays off on the node, and what could not be checked there."""
+    """The devices, files and keys without which the guest stays off on the node, and what could not be checked."""
 
     @property
     def rank(self) -> tuple[bool, int, bool, bool, int]:
@@ -96,7 +99,7 @@ def _place(
         return NotMoved(guest.vmid, guest.type, guest.name, "no other node can run the guest", tuple(rejected))
     best = min(offers, key=lambda offer: offer.rank)
     rejected += [_passed_over(offer, best) for offer in found if offer is not best]
-    risks = (*_risks(guest, best, terms), *_newer_replica_risks(best, offers))
+    risks = (*_risks(guest, best, terms), *_newer_replica_risks(best, offers), *_hidden_replica_risks(guest, places))
     unaccepted = tuple(risk for risk in risks if f"{risk.code}:{guest.vmid}" not in terms.accepted)
     if unaccepted:
         return NotMoved(guest.vmid, guest.type, guest.name, unaccepted[0].why, tuple(rejected), unaccepted)
@@ -124,7 +127,21 @@ def _place(
         ),
         media=guest.media,
         lost_at_most=_max_data_loss(best.copy, terms.end),
+        kept_writes=tuple(f"not rolled back: {line}" for line in _writes(best.place, best.copy.unverified_datasets)),
     )
+
+
+def _writes(node: TargetNode, datasets: Sequence[str]) -> Iterator[str]:
+    for name in datasets:
+        if node.pool and (written := node.pool.datasets[name].written):
+            yield f"{name} has {describe_writes(written, may_be_harmless=not node.pool.has_changed(name))}"
+
+
+def _hidden_replica_risks(guest: Needs, places: Sequence[TargetNode]) -> Iterator[Risk]:
+    pools = (place.pool for place in places if place.pool and guest.vmid in place.replicas)
+    for pool in pools:
+        if unavailable := pool.unavailable(disk.dataset for disk in guest.disks):
+            yield Risk(REPLICA_IN_UNAVAILABLE_POOL, f"{pool.node} may have a newer replica: {unavailable.explanation}")
 
 
 def _why_unmovable(guest: Needs) -> str:
@@ -149,7 +166,8 @@ def _offers(guest: Needs, places: Sequence[TargetNode], *, start: bool) -> tuple
     wanted = [disk.dataset for disk in guest.disks]
     for place in places:
         # Most nodes have no replica of most guests, which is cheap to detect.
-        if wanted and place.pool is not None and place.pool.datasets.keys().isdisjoint(wanted):
+        is_job_target = guest.vmid in place.replicas
+        if wanted and not is_job_target and place.pool is not None and place.pool.datasets.keys().isdisjoint(wanted):
             if place.allowed:
                 rejected.append(_without_replica(place.name))
             continue
@@ -161,7 +179,7 @@ def _offers(guest: Needs, places: Sequence[TargetNode], *, start: bool) -> tuple
             copy = replica_of(guest.disks, place.pool, replication_disabled=guest.vmid in place.replication_disabled)
         # The start step ejects an ISO image that the node does not have.
         fit = can_start(guest, place).without(Need.MEDIUM)
-        required = fit.without(Need.DEVICE, Need.FILE)
+        required = fit.without(Need.DEVICE, Need.FILE, Need.KEY)
         why = copy.problem or (required.why if required.obstacles else "")
         if why and place.allowed:
             rejected.append(Rejected(place.name, why))
@@ -230,10 +248,15 @@ def _risks(guest: Needs, best: _Offer, terms: PlacementTerms) -> Iterator[Risk]:
             f"({_names(guest.shared_disks)}) are current",
         )
     if best.copy.modified_datasets:
-        yield Risk(REPLICA_MODIFIED, f"the replica on {best.place.name} was modified after the last replication")
+        why = f"the replica on {best.place.name} was modified after the last replication"
+        yield Risk(REPLICA_MODIFIED, "; ".join((why, *_writes(best.place, best.copy.modified_datasets))))
     if best.capacity_problem:
         yield Risk(NO_CAPACITY_FOR_GUEST, f"not enough capacity on {best.place.name}: {best.capacity_problem}")
-    for need, code in ((Need.DEVICE, DEVICE_OF_FAILED_NODE), (Need.FILE, FILE_MISSING_ON_TARGET)):
+    for need, code in (
+        (Need.DEVICE, DEVICE_OF_FAILED_NODE),
+        (Need.FILE, FILE_MISSING_ON_TARGET),
+        (Need.KEY, KEY_NOT_LOADED),
+    ):
         if why := next((obstacle.why for obstacle in best.fit.obstacles if obstacle.need is need), ""):
             yield Risk(code, why)
 

@@ -6,13 +6,14 @@ snapshot or clone would not be enough, because the received stream replaces the 
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
+from shlex import quote
 from typing import ClassVar
 
 from pvefleet.cluster.unreplicated import displaced_guests
-from pvefleet.cluster.verdict import MET, Verdict, unmet
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
@@ -28,31 +29,63 @@ from pvefleet.guests.last_copy import disks_missing_on_owner
 from pvefleet.guests.listing import selector_scope
 from pvefleet.guests.replicas import replication_time_of
 from pvefleet.guests.replication_jobs import effective_target, quorate_view, require_quorate_view
-from pvefleet.guests.selector import parse, select
-from pvefleet.guests.unreplicated_data import Pool, pool_of, replicated_datasets, target_only_data_in_pools
+from pvefleet.guests.replication_view import has_no_zfs
+from pvefleet.guests.selector import ALL_GUESTS, parse, select
+from pvefleet.guests.unreplicated_data import (
+    Pool,
+    describe_writes,
+    pool_of,
+    replicated_datasets,
+    target_only_data_in_pools,
+    unavailable_for_guest,
+)
 from pvefleet.replication.steps import REPLICA_READS
 
 _SECONDS = 30.0
 _TIMEOUT = 20.0
 
-# A guest that is owned by this node, or running on it, is using its disks.
+# A guest that is owned by this node, or running on it, is using its disks. The arguments after the VMID are the old
+# name, the new name and the new reservation ("-" to keep it) of each volume. A guest's volumes belong together, so the
+# renames are reverted if one fails.
 _RENAME = f"""\
 set -u
 id=$1
 shift
 if ls /etc/pve/local/*/"$id.conf" >/dev/null 2>&1; then echo "guest $id is owned by this node"; exit {REFUSED}; fi
-while [ $# -ge 2 ]; do zfs rename "$1" "$2" || failed=1; shift 2; done
-exit "${{failed:-0}}"
+exists() {{ zfs list -H -o name "$1" >/dev/null 2>&1; }}
+status={REFUSED}
+rename_all() {{
+  [ $# -ge 3 ] || return 0
+  local old="$1" new="$2" reservation="$3"
+  shift 3
+  if error=$(zfs rename "$old" "$new" 2>&1); then
+    rename_all "$@" || {{ zfs rename "$new" "$old" || status=1; return 1; }}
+  else
+    # An interrupted attempt may have renamed the volume.
+    ! exists "$old" && exists "$new" && status=1 && rename_all "$@" || return 1
+  fi
+  [ "$reservation" = - ] || zfs set "refreservation=$reservation" "$new" || :
+}}
+rename_all "$@" && exit
+case $error in
+*busy*) echo "$error; end the processes that use the volume (fuser -vm PATH), and run the command again" ;;
+*) echo "$error" ;;
+esac
+exit "$status"
 """
 
 
 @dataclass(frozen=True, slots=True)
 class SalvagedVolume:
-    """A volume to save: its present name, which the next replica would also use, and its new name *aside*."""
+    """A volume to save: its present name, which the next replica would also use, and its new name *aside*.
+
+    *reservation* is the ``refreservation`` of a thick volume, in bytes. It is released to make room for the replica.
+    """
 
     vmid: int
     dataset: str
     aside: str
+    reservation: int = 0
 
 
 def volumes_to_salvage(facts: ClusterFacts, node: str, selector: str) -> tuple[SalvagedVolume, ...]:
@@ -74,8 +107,9 @@ def volumes_to_salvage(facts: ClusterFacts, node: str, selector: str) -> tuple[S
         # If the owner lacks the disks, these volumes are the guest's last copy and must keep their names.
         if vmid not in chosen or owner == node or owner_pool is None or disks_missing_on_owner(facts, vmid):
             continue
-        if target_only_data_in_pools(strict, leading.get(vmid, f"{vmid}-0"), (owner, owner_pool), (node, pool)):
-            volumes = replicated_datasets(vmid, view.configs[vmid], view.storages).values()
+        if data := target_only_data_in_pools(strict, leading.get(vmid, f"{vmid}-0"), (owner, owner_pool), (node, pool)):
+            volumes = [*replicated_datasets(vmid, view.configs[vmid], view.storages).values()]
+            volumes += [volume.dataset for volume in data if volume.unreferenced]
             found += [_salvaged_volume(vmid, dataset, pool) for dataset in volumes if dataset in pool.datasets]
     return tuple(found)
 
@@ -84,7 +118,7 @@ def _salvaged_volume(vmid: int, dataset: str, pool: Pool) -> SalvagedVolume:
     """Return a volume with its new name, which belongs to no guest and differs for each outage of the node."""
     parent, _, name = dataset.rpartition("/")
     last = max((replication_time_of(snapshot.name) or 0 for snapshot in pool.snapshots.get(dataset, ())), default=0)
-    return SalvagedVolume(vmid, dataset, f"{parent}/salvage-{last}-{name}")
+    return SalvagedVolume(vmid, dataset, f"{parent}/salvage-{last}-{name}", pool.datasets[dataset].reservation)
 
 
 def _unread(facts: ClusterFacts) -> str:
@@ -114,10 +148,51 @@ def _require_sources(facts: ClusterFacts, node: str, selector: str) -> None:
             missing = "its configuration" if owner in readable else owner
             raise Refused(
                 f"cannot check guest {job.guest} for unreplicated data on {node}: {missing} could not be read",
-                hint=(
-                    f"try again, or exclude the guest: {PROGRAM} guest.salvage {node} --guests {selector},-{job.guest}"
-                ),
+                hint=_retry_hint(node, selector, chosen, job.guest),
             )
+
+
+def _command(node: str, selector: str) -> str:
+    return f"{PROGRAM} guest.salvage {node}" + ("" if selector == ALL_GUESTS else f" --guests {quote(selector)}")
+
+
+def _retry_hint(node: str, selector: str, chosen: Collection[int], vmid: int) -> str:
+    if len(chosen) == 1:
+        return f"try again: {_command(node, selector)}"
+    terms = selector.split(",")
+    others = [term for term in terms if term != str(vmid)] if all(map(str.isdecimal, terms)) else [*terms, f"-{vmid}"]
+    return f"try again, or exclude the guest: {_command(node, ','.join(others))}"
+
+
+def _blocked_guests(facts: ClusterFacts, node: str, selector: str) -> Iterator[tuple[int, str]]:
+    """Yield the selected guests that may have unreplicated data on *node* but cannot be salvaged, with the reason."""
+    view, pool = require_quorate_view(facts), pool_of(facts, node)
+    replicated = {job.guest for job in view.jobs if effective_target(view, job) == node}
+    if any(other.name == node and has_no_zfs(other[ZFS].datasets) for other in facts.responding_nodes):
+        pool = Pool({}, {}, node=node, states={})
+    for vmid in sorted(select(parse(selector), selector_scope(facts, guest_inventory(facts))).vmids):
+        owner, conf = view.node_of(vmid), view.configs.get(vmid)
+        if pool is None or conf is None or owner == node:
+            continue
+        datasets = replicated_datasets(vmid, conf, view.storages or {}).values()
+        present, owner_pool = [name for name in datasets if name in pool.datasets], pool_of(facts, owner)
+        is_expected = present or vmid in replicated
+        unavailable = pool.unavailable(datasets) if is_expected else unavailable_for_guest(facts, node, vmid)
+        if present and owner_pool and not unavailable:
+            unavailable = owner_pool.unavailable(datasets)
+        if unavailable:
+            yield vmid, f"cannot check guest {vmid} for unreplicated data on {node}: {unavailable.explanation}"
+        elif (missing := disks_missing_on_owner(facts, vmid)) and (
+            set(present) - set(missing) or any(pool.has_changed(name) is not False for name in present)
+        ):
+            cause = f"{owner} does not have {', '.join(missing)}, so {node} may have the last copy"
+            advice = f"remove that disk from the guest's configuration, or see {PROGRAM} replication.status"
+            yield vmid, f"cannot rename the disks of guest {vmid}: {cause}; {advice}"
+
+
+def is_not_salvaged(_facts: ClusterFacts, *, reason: str) -> Verdict:
+    """Fail permanently, so that a run that had to skip a guest does not report success."""
+    return failed_permanently(reason)
 
 
 def volumes_are_renamed(facts: ClusterFacts, *, node: str, volumes: Sequence[SalvagedVolume]) -> Verdict:
@@ -125,6 +200,11 @@ def volumes_are_renamed(facts: ClusterFacts, *, node: str, volumes: Sequence[Sal
     pool = pool_of(facts, node)
     if pool is None:
         return unmet(f"the ZFS pools of {node} could not be read")
+    if unavailable := pool.unavailable(volume.aside for volume in volumes):
+        return unmet(unavailable.explanation)
+    for volume in volumes:
+        if volume.reservation and volume.aside in pool.datasets and pool.datasets[volume.aside].reservation:
+            return unmet(f"the reservation on {node} was not released: zfs set refreservation=none {volume.aside}")
     missing = [volume.aside for volume in volumes if volume.aside not in pool.datasets]
     return unmet(f"ZFS volume {missing[0]} does not exist on {node}") if missing else MET
 
@@ -145,15 +225,18 @@ def datasets_are_absent(facts: ClusterFacts, *, node: str, datasets: Sequence[st
     pool = pool_of(facts, node)
     if pool is None:
         return unmet(f"the ZFS pools of {node} could not be read")
+    if unavailable := pool.unavailable(datasets):
+        return unmet(unavailable.explanation)
     existing = [name for name in datasets if name in pool.datasets]
     return unmet(f"ZFS volume {existing[0]} exists on {node}") if existing else MET
 
 
 @dataclass(frozen=True, slots=True)
 class Premise:
-    """The volumes that the plan renames."""
+    """The volumes that the plan renames, and the guests that it must skip, each with the reason."""
 
     volumes: tuple[SalvagedVolume, ...]
+    blocked: tuple[tuple[int, str], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,7 +266,21 @@ class Salvage(Procedure[Premise]):
             f"list the saved disks on {self.node}: zfs list | grep salvage-",
             "a saved VM disk is available as /dev/zvol/NAME; delete it when it is no longer needed: zfs destroy -r "
             "NAME",
+            f"if /dev/zvol/NAME-part1 is missing, {self.node} may have activated LVM inside the disk, and the old "
+            "partition links still point to it; find the volume group with pvs, and release it: vgchange -an GROUP",
         )
+
+    @property
+    def retry_command(self) -> str:
+        return _command(self.node, self.guests)
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+        """Name the guests that are skipped, and the volumes that may only have been read."""
+        lines, pool = [reason for _, reason in premise.blocked], pool_of(facts, self.node)
+        for name in (volume.dataset for volume in premise.volumes):
+            if pool and (written := pool.datasets[name].written) and not pool.has_changed(name):
+                lines.append(f"{name}: {describe_writes(written, may_be_harmless=True)}")
+        return (*lines[:3], f"and {len(lines) - 3} more") if len(lines) > 4 else tuple(lines)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
         """Yield nothing, because saving data has no blockers."""
@@ -192,17 +289,35 @@ class Salvage(Procedure[Premise]):
     def premise(self, facts: ClusterFacts) -> Premise:
         _require_sources(facts, self.node, self.guests)
         volumes = volumes_to_salvage(facts, self.node, self.guests)
+        blocked = tuple(_blocked_guests(facts, self.node, self.guests))
         if not volumes:
+            if blocked:
+                raise Refused(
+                    blocked[0][1],
+                    hint=f"unless the data is permanently lost, try again: {_command(self.node, self.guests)}",
+                )
             if unread := _unread(facts):
                 raise Refused(
                     f"cannot check {self.node} for unreplicated data: the ZFS volumes on {unread} could not be read"
                 )
             raise NothingToDo(f"{self.node} has no unreplicated data that replication would overwrite")
-        return Premise(volumes)
+        return Premise(volumes, blocked)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         for vmid in dict.fromkeys(volume.vmid for volume in premise.volumes):
             yield Lane((self._rename_step(vmid, tuple(volume for volume in premise.volumes if volume.vmid == vmid)),))
+        for vmid, reason in premise.blocked:
+            step = Step(
+                id=f"skip/{vmid}",
+                title=f"report that guest {vmid} cannot be salvaged",
+                reads=frozenset(),
+                gate=(),
+                act=(),
+                done=(partial(is_not_salvaged, reason=reason),),
+                timeout=_TIMEOUT,
+                atomic=True,
+            )
+            yield Lane((step,))
 
     def _rename_step(self, vmid: int, volumes: tuple[SalvagedVolume, ...]) -> Step:
         back = Step(
@@ -210,7 +325,7 @@ class Salvage(Procedure[Premise]):
             title=f"restore the names of the old disks of guest {vmid} on {self.node}",
             reads=frozenset({ZFS}),
             gate=(partial(datasets_are_absent, node=self.node, datasets=tuple(volume.dataset for volume in volumes)),),
-            act=(self._rename(vmid, [(volume.aside, volume.dataset) for volume in volumes]),),
+            act=(self._rename(vmid, volumes, back=True),),
             done=(partial(volumes_are_restored, node=self.node, volumes=volumes),),
             timeout=_TIMEOUT,
         )
@@ -223,18 +338,26 @@ class Salvage(Procedure[Premise]):
                 partial(gates.no_longer_owns, node=self.node, vmids=(vmid,)),
                 partial(gates.does_not_run, node=self.node, vmid=vmid),
             ),
-            act=(self._rename(vmid, [(volume.dataset, volume.aside) for volume in volumes]),),
+            act=(self._rename(vmid, volumes, back=False),),
             done=(partial(volumes_are_renamed, node=self.node, volumes=volumes),),
             timeout=_TIMEOUT,
             undo=back,
         )
 
-    def _rename(self, vmid: int, pairs: list[tuple[str, str]]) -> Command:
-        arguments = [name for pair in pairs for name in pair]
+    def _rename(self, vmid: int, volumes: Sequence[SalvagedVolume], *, back: bool) -> Command:
+        arguments: list[str] = []
+        shown = []
+        for volume in volumes:
+            old, new = (volume.aside, volume.dataset) if back else (volume.dataset, volume.aside)
+            reservation = str(volume.reservation) if back else "none"
+            arguments += (old, new, reservation if volume.reservation else "-")
+            shown.append(f"zfs rename {old} {new}")
+            if volume.reservation:
+                shown.append(f"zfs set refreservation={reservation} {new}")
         return Command(
             self.node,
             ("/bin/sh", "-c", _RENAME, "pvefleet-rename", str(vmid), *arguments),
-            _SECONDS * len(pairs),
-            note="; ".join(f"zfs rename {old} {new}" for old, new in pairs),
+            _SECONDS * len(volumes),
+            note="; ".join(shown),
             may_refuse=True,
         )

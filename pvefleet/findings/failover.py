@@ -50,7 +50,7 @@ DATA_LOSS_EXCEEDS_RPO = Kind(
 REPLICA_MODIFIED = Kind(
     "FOV-W-0011",
     "a guest's replica was modified",
-    "The guest was started from this replica, or the replica was mounted. The failover rolls the disks back to the "
+    "The guest was started from this replica, or its files were changed. The failover rolls the disks back to the "
     "replication snapshot, which discards these changes.",
     "Inspect the replica's volumes first. To discard the changes: "
     "`pvefleet guest.failover {lost} --accept FOV-W-0011:{subject}='why'`",
@@ -192,5 +192,24 @@ FILE_MISSING_ON_TARGET = Kind(
     "lines. Replication does not copy them.",
     "Put the file on the target and run the command again. To move the guest and leave it stopped: "
     "`pvefleet guest.failover {lost} --accept FOV-W-0028:{subject}='why'`",
+    acceptable=True,
+)
+
+KEY_NOT_LOADED = Kind(
+    "FOV-W-0029",
+    "the encryption key of a guest's replica is not loaded",
+    "The replica is in an encrypted ZFS dataset. The guest cannot start until the key is loaded on the target node.",
+    "Load the key on the target with zfs load-key -a, and run the command again. To move the guest and leave it "
+    "stopped: `pvefleet guest.failover {lost} --accept FOV-W-0029:{subject}='why'`",
+    acceptable=True,
+)
+
+REPLICA_IN_UNAVAILABLE_POOL = Kind(
+    "FOV-W-0030",
+    "an unavailable ZFS pool may have a newer replica",
+    "The guest is also replicated to a node whose pool is suspended or not imported. The age of that replica is "
+    "unknown.",
+    "Make the pool available, and run the command again. To use the other replica: "
+    "`pvefleet guest.failover {lost} --accept FOV-W-0030:{subject}='why'`",
     acceptable=True,
 )

@@ -40,7 +40,8 @@ REPLICATION_OVERWRITES_DATA = Kind(
     "next replication would overwrite data on the target",
     "The target has data or snapshots that the source does not have, because the guest ran on the target or that "
     "replica was newer. A run rolls the target back to the last common snapshot, and the rest is lost permanently. "
-    "For a container, a difference of a few kilobytes can result from merely mounting the file system.",
+    "For a container, reading files or mounting an encrypted dataset also counts as written. The evidence names these "
+    "causes if they cannot be ruled out.",
     "To discard the data, add --accept JOB-E-0005:{subject}='why'. To keep it, salvage it first: "
     "`pvefleet guest.salvage --node {node} --guests {guest}`",
     acceptable=True,
@@ -111,4 +112,12 @@ ENCRYPTED_DISK_NOT_REPLICABLE = Kind(
     "With libpve-storage-perl older than 9.1.3, a source node cannot send a disk from an encrypted ZFS dataset, so "
     "every run fails. A target node with such a version may store the disk unencrypted.",
     "Upgrade both {source} and {target}. Run on each node, starting on {target}: `apt update && apt full-upgrade`",
+)
+
+SNAPSHOT_DELETIONS_PENDING = Kind(
+    "JOB-I-0014",
+    "next replication removes deleted snapshots from the target",
+    "These snapshots are older than the last replication, and the guest no longer has them. Replication applies "
+    "their deletion to the replica.",
+    "List the snapshots that the guest keeps: `pvefleet snapshot.list {guest}`",
 )

@@ -225,9 +225,10 @@ REPLICA_OLDER_THAN_TWICE_RPO = Kind(
 
 ONLY_REPLICAS_REMAIN = Kind(
     "REP-E-0026",
-    "guest's disks are missing, and only replicas remain",
+    "guest's disks are missing or unavailable, and only replicas remain",
     "The guest's node does not have the disks in the guest's configuration: the node was reinstalled, or its pool "
-    "has failed or was not imported. The replicas on other nodes are all that is left of the guest's data.",
+    "is suspended or not imported. Unless that pool can be brought back, the replicas on other nodes are all that is "
+    "left of the guest's data.",
     "If the disks are permanently lost, start the guest from a replica: "
     "`pvefleet guest.switchover --guests {subject} --to {node}`",
 )

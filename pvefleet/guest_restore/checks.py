@@ -122,6 +122,8 @@ def volumes_are_renamed(facts: ClusterFacts, *, volumes: Sequence[OldVolume], ba
         pool = pool_of(facts, volume.node)
         if pool is None:
             return unmet(f"the ZFS pools of {volume.node} could not be read")
+        if unavailable := pool.unavailable((volume.aside,)):
+            return unmet(unavailable.explanation)
         if (volume.aside in pool.datasets) == back:
             current, wanted = (volume.aside, volume.dataset) if back else (volume.dataset, volume.aside)
             return unmet(f"ZFS volume {current} on {volume.node} has not been renamed to {wanted}")

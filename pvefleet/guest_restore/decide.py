@@ -136,7 +136,7 @@ class _Planner:
             is_restored=is_restored,
         )
         if not is_copy:
-            guest = self._with_hold(guest if is_restored else self._with_original(guest, backup, existing))
+            guest = self._with_hold(guest if is_restored else self._with_original(guest, backup, existing), backup)
         if not (is_copy or is_restored) and (newer := originals.newer_replica_finding(facts, backup, existing)):
             self.decision.findings.append(newer)
         age = max(0, int(self._view.clock) - backup.taken)
@@ -201,18 +201,19 @@ class _Planner:
         others = sorted(name for name in used if name in self.storages and self.storages[name].type != REPLICABLE)
         return replace(guest, old=old, other_storages=tuple(others))
 
-    def _with_hold(self, guest: RestoredGuest) -> RestoredGuest:
+    def _with_hold(self, guest: RestoredGuest, backup: ChosenBackup) -> RestoredGuest:
         held, state = self._held.get(guest.vmid), self._ha_state(guest.vmid)
         jobs = [job for job in self._view.jobs if job.guest == guest.vmid]
         # The operator may have enabled something since the hold was recorded.
         is_active = originals.ha_states(self._facts).get(guest.vmid, "ignored") != "ignored"
         is_active |= any(not job.disabled for job in jobs)
         needs_hold = not guest.is_restored and (is_active or (not held.complete if held else guest.old is not None))
-        # A node that was not read may have old volumes, which a replication run or an HA migration would delete.
+        # An unread node or pool may have old volumes, which a replication run or an HA migration would delete.
         unread = [
             job
             for job in jobs
-            if (peer := job.source if job.target == guest.node else job.target) and pool_of(self._facts, peer) is None
+            if (peer := job.source if job.target == guest.node else job.target)
+            and (pool_of(self._facts, peer) is None or originals.pool_hiding_volumes(self._facts, backup, peer))
         ]
         keep = [job.id for job in unread if not job.disabled or (held and job.id in held.replication_jobs)]
         has_stale_copy = bool(unread or (jobs and guest.old and guest.old.offline))
@@ -235,12 +236,17 @@ class _Planner:
         known = {disk.key for disk in backup.disks}
         if added := [key for key, _ in guest.unsaved if key not in known]:
             yield f"the backup does not have {listed(added)}, so the restored guest lacks that data"
+        if guest.vmid == guest.original:
+            peers = (node for job in self._view.jobs if job.guest == guest.vmid for node in (job.source, job.target))
+            for node in dict.fromkeys((self._home(guest.vmid), *peers)):
+                if node and (unavailable := originals.pool_hiding_volumes(self._facts, backup, node)):
+                    yield f"{unavailable.why}, and may have volumes that are newer than the backup"
         if placement.tight:
             yield f"at their full size, the disks exceed the free space on storage {listed(placement.tight)}"
         if placement.start_problem:
             yield f"not started: {placement.start_problem}"
         if jobs := [job for job in guest.keep_held if job != hold.KEEP_HA]:
-            yield f"replication job {listed(jobs)} stays disabled, to protect old volumes on an unreachable node"
+            yield f"replication job {listed(jobs)} stays disabled, to protect old volumes that could not be read"
         if hold.KEEP_HA in guest.keep_held:
             yield "the HA resource stays ignored"
         if guest.enables_ha:

@@ -34,7 +34,8 @@ from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.replicas import latest_common_snapshot
 from pvefleet.guests.replication_coverage import REPLICABLE, first_volume, is_volume, split_properties
 from pvefleet.guests.snapshot_disks import cached_replication_view
-from pvefleet.guests.unreplicated_data import pool_of
+from pvefleet.guests.unavailable_pools import UnavailablePool
+from pvefleet.guests.unreplicated_data import pool_of, unavailable_for_guest
 
 _VOLUME_NAME = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]+)-[^/,]+")
 _MAC = re.compile(r"=((?:[0-9a-f]{2}:){5}[0-9a-f]{2})")
@@ -90,10 +91,21 @@ def volumes_to_rename(
         if disk.content in (DiskContent.DROPPED, DiskContent.REFERENCED) and disk.storage in storages
     }
     return tuple(
-        OldVolume(node, dataset, _free_name(facts, node, dataset, key))
+        OldVolume(node, dataset, _free_name(facts, node, dataset, key), _reservation(facts, node, dataset))
         for node, dataset in zfs_volumes(facts).get(backup.vmid, ())
         if dataset.rpartition("/")[2] not in _borrowed_volumes(facts) and not (node == target and dataset in dropped)
     )
+
+
+def _reservation(facts: ClusterFacts, node: str, dataset: str) -> int:
+    pool = pool_of(facts, node)
+    return pool.datasets[dataset].reservation if pool else 0
+
+
+def pool_hiding_volumes(facts: ClusterFacts, backup: ChosenBackup, node: str) -> UnavailablePool | None:
+    """Return the unavailable pool in which *node* may have old volumes of the guest, which cannot be renamed."""
+    configs = (cached_replication_view(facts).configs.get(backup.vmid), backup.config.conf)
+    return next(filter(None, (unavailable_for_guest(facts, node, backup.vmid, conf) for conf in configs if conf)), None)
 
 
 def _free_name(facts: ClusterFacts, node: str, dataset: str, key: str) -> str:
@@ -183,7 +195,11 @@ def running_finding(facts: ClusterFacts, vmid: int, guest: Guest | None) -> Find
 
 
 def surviving_disks_finding(facts: ClusterFacts, guest: Guest, storages: Mapping[str, Storage]) -> Finding | None:
-    """Return a finding if all of a held guest's ZFS disks exist on its own node."""
+    """Return a finding if all of a held guest's ZFS disks exist on its own node, or may exist there."""
+    if guest.conf and (unavailable := unavailable_for_guest(facts, guest.node, guest.vmid)):
+        message = f"guest {guest.vmid} is held, and may have disks that are newer than the backup: {unavailable.why}"
+        fix = f"If the pool is permanently lost, restore the guest without --held. {unavailable.fix}"
+        return HELD_GUEST_HAS_DISKS.finding(str(guest.vmid), message, fix=fix)
     disks = needs_from_config(guest.vmid, guest.type, guest.conf, storages).disks if guest.conf else ()
     existing = zfs_volumes(facts).get(guest.vmid, ())
     if not disks or any((guest.node, disk.dataset) not in existing for disk in disks):

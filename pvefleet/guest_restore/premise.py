@@ -15,6 +15,8 @@ class OldVolume:
     node: str
     dataset: str
     aside: str
+    reservation: int = 0
+    """The ``refreservation`` of a thick volume, in bytes. It is released while the volume is set aside."""
 
 
 @dataclass(frozen=True, slots=True)

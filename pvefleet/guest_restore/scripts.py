@@ -88,7 +88,8 @@ report_leftover() {{
 rename_leftover() {{
   kept=$1/failed-$key-$2 number=1
   while zfs list -H -o name "$kept" >/dev/null 2>&1; do number=$((number + 1)) kept=$1/failed-$key.$number-$2; done
-  report_leftover "$kept" && zfs rename "$1/$2" "$kept"
+  report_leftover "$kept" && zfs rename "$1/$2" "$kept" || return
+  zfs set refreservation=none "$kept" || :
 }}
 keep_leftovers() {{
   while read -r kind storage pool; do
@@ -139,13 +140,14 @@ _RENAME = f"""\
 {_ATTEMPTS}\
 require_stopped
 require_no_config
-while [ $# -ge 2 ]; do
+while [ $# -ge 3 ]; do
   zfs list -H -o name "$2" >/dev/null 2>&1 || zfs rename "$1" "$2" || exit {REFUSED}
+  [ "$3" = 0 ] || zfs set refreservation=none "$2"
   for attempt in {FOLDER}/.restore-"$id"-*; do
     storage=$(awk -v pool="${{1%/*}}" '$1 == "storage" && $3 == pool {{print $2; exit}}' "$attempt" 2>/dev/null)
     [ -z "$storage" ] || ! is_leftover "$attempt" "$storage:${{1##*/}}" || report_leftover "$2" || exit
   done
-  shift 2
+  shift 3
 done
 """
 
@@ -155,17 +157,25 @@ _CLEAR = f"""\
 clear_failed_attempts "$1"
 """
 
-# An interrupted restore may have left a partial volume under the original's name.
+# An interrupted restore may have left a partial volume under the original's name. If the pool has no space for
+# the original's reservation, the volume returns as a thin one.
 _RENAME_BACK = f"""\
 {_COMMON}\
 exists() {{ zfs list -H -o name "$1" >/dev/null 2>&1; }}
-while [ $# -ge 2 ]; do
+while [ $# -ge 3 ]; do
   if exists "$2"; then
     require_no_config
-    ! exists "$1" || zfs rename "$1" "${{2%/*}}/failed-${{2##*/old-}}" || exit {REFUSED}
+    if exists "$1"; then
+      failed=${{2%/*}}/failed-${{2##*/old-}}
+      zfs rename "$1" "$failed" || exit {REFUSED}
+      zfs set refreservation=none "$failed"
+    fi
+    [ "$3" = 0 ] || zfs set "refreservation=$3" "$2"
     zfs rename "$2" "$1" || exit {REFUSED}
+  elif ! exists "$1" && ! exists "${{2%/*}}"; then
+    refuse "cannot rename $2 back: its ZFS pool is suspended or not imported"
   fi
-  shift 2
+  shift 3
 done
 """
 
@@ -288,7 +298,10 @@ class GuestCommands:
         for node, volumes in by_node.items():
             pairs = [(volume.dataset, volume.aside) for volume in volumes]
             note = "; ".join(f"zfs rename {' '.join(pair[::-1] if back else pair)}" for pair in pairs)
-            names = [name for pair in pairs for name in pair]
+            for volume in (volume for volume in volumes if volume.reservation):
+                value = f"{volume.reservation} {volume.dataset}" if back else f"none {volume.aside}"
+                note += f"; zfs set refreservation={value}"
+            names = [name for volume in volumes for name in (volume.dataset, volume.aside, str(volume.reservation))]
             script, seconds = _RENAME_BACK if back else _RENAME, _COMMAND_SECONDS * len(pairs)
             yield self._script(node, script, names, note, may_refuse=back, seconds=seconds)
 

@@ -9,6 +9,7 @@ from enum import Enum, auto
 
 from pvefleet.core.finding import Finding
 from pvefleet.findings.failover import TARGET_NOT_VERIFIED
+from pvefleet.guests.unavailable_pools import UnavailablePool
 
 _MAX_NAMED = 10
 
@@ -22,6 +23,8 @@ class Need(Enum):
     """A hookscript, a cloud-init snippet or the source of a raw mount entry."""
     MEDIUM = auto()
     """An ISO image in a drive."""
+    KEY = auto()
+    """The encryption key of a ZFS dataset."""
     MEMORY = auto()
     POOL_SPACE = auto()
     BRIDGE = auto()
@@ -57,12 +60,14 @@ class Doubt:
 
     Attributes:
         essential: no safe plan can be made without the source, so the operator cannot accept the doubt.
+        pool: the unavailable pool that is the cause, if any.
     """
 
     node: str
     source: str
     need: Need = Need.OTHER
     essential: bool = False
+    pool: UnavailablePool | None = None
 
     @property
     def why(self) -> str:
@@ -117,10 +122,13 @@ def doubt_findings(doubts: Mapping[int, Iterable[Doubt]], *, report: bool = Fals
     """
     guests: dict[str, set[int]] = defaultdict(set)
     sources: dict[str, set[str]] = defaultdict(set)
+    pools: dict[str, UnavailablePool] = {}
     for vmid, guest_doubts in doubts.items():
         for doubt in guest_doubts:
             guests[doubt.node].add(vmid)
             sources[doubt.node].add(doubt.source)
+            if doubt.pool:
+                pools[doubt.node] = doubt.pool
     fix = "Run the command again. If the node is still slow, check it: `pvefleet cluster.check`" if report else ""
     for node, vmids in sorted(guests.items()):
         named = ", ".join(map(str, sorted(vmids)[:_MAX_NAMED]))
@@ -129,4 +137,8 @@ def doubt_findings(doubts: Mapping[int, Iterable[Doubt]], *, report: bool = Fals
             f"could not read {', '.join(sorted(sources[node]))} on {node}, so it is unknown where "
             f"{'guests' if len(vmids) > 1 else 'guest'} {named}{more} can run"
         )
-        yield TARGET_NOT_VERIFIED.finding(node, message, fix=fix)
+        if pool := pools.get(node):
+            accept = "" if report else "If the pool is permanently lost, add --accept FOV-W-0026:{subject}='why'. "
+            yield TARGET_NOT_VERIFIED.finding(node, message, (pool.why,), fix=accept + pool.fix)
+        else:
+            yield TARGET_NOT_VERIFIED.finding(node, message, fix=fix)

@@ -21,11 +21,14 @@ from pvefleet.guests.replicas import latest_common_snapshot
 from pvefleet.guests.replication_jobs import effective_target
 from pvefleet.guests.replication_view import ReplicationView, has_no_zfs
 from pvefleet.guests.snapshot_disks import REPLICATION_PREFIX, cached_replication_view, pools_by_node
-from pvefleet.guests.unreplicated_data import Pool
+from pvefleet.guests.unavailable_pools import UnavailablePool
+from pvefleet.guests.unreplicated_data import Pool, unavailable_for_guest
 
 MAX_LAG_SECONDS = 86400
 """Seconds. If a node's disks are this much older than a replica, the node no longer has the guest's current data."""
-_EMPTY = Pool({}, {})
+_LOST_POOL_FIX = (
+    "If the pool is permanently lost, create an empty one, or remove the guest's job with replication.delete --forget. "
+)
 
 
 def findings(
@@ -44,9 +47,26 @@ def findings(
     state = _replica_state(facts)
     for vmid, losing in nodes.items():
         for node in losing:
-            if found := state.loss(vmid, node, losing, overwritten=overwritten):
+            hidden = _pool_hiding_replica(facts, vmid, node)
+            if found := state.loss(vmid, node, losing, hidden, overwritten=overwritten):
                 yield found
                 break
+
+
+def _pool_hiding_replica(facts: ClusterFacts, vmid: int, node: str) -> UnavailablePool | None:
+    """Return the unavailable pool in which *node* may have a copy that the guest depends on.
+
+    Many nodes never had the pool. Without a job to the node, it matters only if the owner lacks the guest's disks.
+    """
+    state = _replica_state(facts)
+    pool, disks = state.pools.get(node), state.disks(vmid)
+    if pool is None or (disks is not None and not pool.unavailable(disks)):
+        return None
+    if (vmid, node) in state.targets:
+        return pool.unavailable(disks) if disks else unavailable_for_guest(facts, node, vmid)
+    owner_pool = state.pools.get(state.view.node_of(vmid))
+    is_lacking = owner_pool is not None and any(name not in owner_pool.datasets for name in disks or ())
+    return unavailable_for_guest(facts, node, vmid) if is_lacking else None
 
 
 def no_last_copy_lost(facts: ClusterFacts, *, removed: Iterable[tuple[int, str]], overwritten: bool = False) -> Verdict:
@@ -64,9 +84,10 @@ def replicas_of_jobs(view: ReplicationView, jobs: Collection[str]) -> tuple[tupl
 def replicas_on_nodes(facts: ClusterFacts, nodes: Collection[str]) -> tuple[tuple[int, str], ...]:
     """Return the replicas, as VMID and node, that *nodes* may hold for the guests of other nodes."""
     state = _replica_state(facts)
-    copied = {(job.guest, effective_target(state.view, job)) for job in state.view.jobs}
     guests = (vmid for vmid, (owner, _) in (state.view.guests or {}).items() if owner not in nodes)
-    return tuple((vmid, node) for vmid in guests for node in nodes if node in state.pools or (vmid, node) in copied)
+    return tuple(
+        (vmid, node) for vmid in guests for node in nodes if node in state.pools or (vmid, node) in state.targets
+    )
 
 
 def data_survives_node_removal(facts: ClusterFacts, *, nodes: Collection[str]) -> Verdict:
@@ -87,7 +108,9 @@ def disks_missing_on_owner(facts: ClusterFacts, vmid: int) -> tuple[str, ...]:
     state = _replica_state(facts)
     pool = state.pools.get(state.view.node_of(vmid))
     disks = state.disks(vmid) or frozenset()
-    return () if pool is None else tuple(name for name in sorted(disks) if name not in pool.datasets)
+    if pool is None:
+        return ()
+    return tuple(name for name in sorted(disks) if name not in pool.datasets and not pool.unavailable((name,)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,13 +142,17 @@ class _ReplicaState:
 
     view: ReplicationView
     pools: Mapping[str, Pool]
+    targets: frozenset[tuple[int, str]]
+    """The guest and target of each replication job."""
 
     def disks(self, vmid: int) -> frozenset[str] | None:
         """Return the guest's disks, or None if its configuration or storage.cfg was not read."""
         conf, storages = self.view.configs.get(vmid), self.view.storages
         return disks_of(vmid, conf, storages) if conf is not None and storages is not None else None
 
-    def loss(self, vmid: int, node: str, losing_nodes: Collection[str], *, overwritten: bool) -> Finding | None:
+    def loss(
+        self, vmid: int, node: str, losing_nodes: Collection[str], hidden: UnavailablePool | None, *, overwritten: bool
+    ) -> Finding | None:
         """Return why *node* must keep its volumes of a guest if all nodes in *losing_nodes* lose theirs, or None."""
         if self.view.guests is None:
             message = (
@@ -134,7 +161,7 @@ class _ReplicaState:
             )
             return LAST_COPY_WOULD_BE_DELETED.finding(str(vmid), message)
         owner = self.view.node_of(vmid)
-        pool, disks = self.pools.get(node), self.disks(vmid)
+        pool, disks = None if hidden else self.pools.get(node), self.disks(vmid)
         stake = _VolumesAtRisk(vmid, disks, _present_disks(vmid, disks, pool), pool)
         # A guest without replicable disks has no replicas.
         if owner in ("", node) or disks == frozenset() or stake.present == frozenset():
@@ -146,6 +173,9 @@ class _ReplicaState:
             other_pool = self.pools.get(other)
             if other_pool is None:
                 lacks = "could not be read"
+            elif unavailable := other_pool.unavailable(stake.present or disks or ()):
+                lacks = f"cannot be checked, because {unavailable.why}"
+                hidden = hidden or (unavailable if other == owner else None)
             elif other == owner:
                 lacks = self._lacks_own(stake, other_pool, overwritten)
             else:
@@ -154,6 +184,9 @@ class _ReplicaState:
                 return None
             why[other] = lacks
         evidence = [f"{name} {lacks}" for name, lacks in why.items()]
+        if hidden:
+            message = f"{node} may have the last copy of the data of guest {vmid}: {hidden.why}"
+            return LAST_COPY_WOULD_BE_DELETED.finding(str(vmid), message, evidence, fix=_LOST_POOL_FIX + hidden.fix)
         if unread := [name for name in (node, *why) if name not in self.pools]:
             message = (
                 f"{node} may have the last copy of the data of guest {vmid}: {', '.join(unread)} could not be read"
@@ -208,9 +241,13 @@ class _ReplicaState:
 @cached_per_facts
 def _replica_state(facts: ClusterFacts) -> _ReplicaState:
     without = {
-        node.name: _EMPTY for node in facts.responding_nodes if (zfs := node.get(ZFS)) and has_no_zfs(zfs.datasets)
+        node.name: Pool({}, {}, node=node.name, states={})
+        for node in facts.responding_nodes
+        if (zfs := node.get(ZFS)) and has_no_zfs(zfs.datasets)
     }
-    return _ReplicaState(cached_replication_view(facts), {**without, **pools_by_node(facts)})
+    view = cached_replication_view(facts)
+    targets = frozenset((job.guest, effective_target(view, job)) for job in view.jobs)
+    return _ReplicaState(view, {**without, **pools_by_node(facts)}, targets)
 
 
 def _lacks_copy(stake: _VolumesAtRisk, other_pool: Pool) -> str:

@@ -1,7 +1,7 @@
 """Find guests whose disks are missing on their own node while replicas remain on other nodes.
 
-This happens if the node was reinstalled, or if its pool has failed or was not imported. A disk on a node that was not
-read does not count as missing.
+This happens if the node was reinstalled. If its pool is suspended or not imported, the disks may still exist, but the
+replicas need the same protection. A disk on a node that was not read does not count as missing.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from pvefleet.guests.replicas import latest_common_snapshot
 from pvefleet.guests.replication_coverage import local_disks
 from pvefleet.guests.replication_view import ReplicationView
 from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.guests.unavailable_pools import UnavailablePool, unavailable_pool
 from pvefleet.guests.unreplicated_data import replicated_datasets
 
 _GUEST_DATASET = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-disk-[^/]*$")
@@ -52,14 +53,14 @@ class WithoutDisks:
 
     Attributes:
         missing: the missing datasets.
-        missing_pools: the pools that are missing entirely, because a disk has failed or the pool was not imported.
+        unavailable: the pool that hides the datasets; None if they are known not to exist.
         replicas: the replicas on other nodes, newest first.
     """
 
     vmid: int
     node: str
     missing: tuple[str, ...]
-    missing_pools: tuple[str, ...]
+    unavailable: UnavailablePool | None
     replicas: tuple[RemainingReplica, ...]
 
     def age(self, view: ReplicationView) -> float | None:
@@ -81,8 +82,9 @@ def without_disks(view: ReplicationView) -> Mapping[int, WithoutDisks]:
         disks = disks_of(vmid, conf, view.storages)
         missing = disks - owner.disks
         if missing and (copies := tuple(_remaining_replicas(view, node, disks, missing))):
-            pools = {name.partition("/")[0] for name in missing} - owner.disks
-            found[vmid] = WithoutDisks(vmid, node, tuple(sorted(missing)), tuple(sorted(pools)), copies)
+            pools = {name.partition("/")[0] for name in missing}
+            unavailable = unavailable_pool(node, pools, owner.disks, owner.pool_states)
+            found[vmid] = WithoutDisks(vmid, node, tuple(sorted(missing)), unavailable, copies)
     return found
 
 
@@ -138,11 +140,7 @@ def lost_disk_findings(
     """
     for guest in lost:
         age, best = guest.age(view), guest.replicas[0]
-        evidence = [f"missing on {guest.node}: {', '.join(guest.missing)}"]
-        evidence += [
-            f"{guest.node} has no ZFS pool {pool}; check with zpool import whether it can be imported"
-            for pool in guest.missing_pools
-        ]
+        evidence = [f"{'unavailable' if guest.unavailable else 'missing'} on {guest.node}: {', '.join(guest.missing)}"]
         for copy in guest.replicas:
             old = "incomplete, or its disks have no replication snapshot in common"
             if copy.synced_at is not None:
@@ -156,5 +154,8 @@ def lost_disk_findings(
                 f"the {'newest' if len(guest.replicas) > 1 else 'only'} replica is on {best.node} and "
                 f"is {span(age)} old"
             )
-        message = f"the disks of guest {guest.vmid} are missing on {guest.node}: {left}"
-        yield ONLY_REPLICAS_REMAIN.finding(str(guest.vmid), message, evidence, node=best.node)
+        message, fix = f"the disks of guest {guest.vmid} are missing on {guest.node}: {left}", ""
+        if guest.unavailable:
+            message = f"the disks of guest {guest.vmid} are unavailable, because {guest.unavailable.why}: {left}"
+            fix = f"{ONLY_REPLICAS_REMAIN.fix}. Otherwise keep the guest on its node. {guest.unavailable.fix}"
+        yield ONLY_REPLICAS_REMAIN.finding(str(guest.vmid), message, evidence, fix=fix, node=best.node)

@@ -42,7 +42,7 @@ def can_start(guest: Needs, node: TargetNode) -> Fit:
     # Thousands of guests have the same few requirements.
     key = (
         *(guest.storages, guest.bridges, guest.cpus, guest.cpu_flags, guest.machine),
-        *(guest.devices, guest.mapped, guest.files, guest.host_paths),
+        *(guest.devices, guest.mapped, guest.files, guest.host_paths, _locked_disk(guest, node)),
     )
     if key not in node.fits:
         node.fits[key] = Fit.of(_start_reasons(guest, node))
@@ -167,8 +167,14 @@ def _start_reasons(guest: Needs, node: TargetNode) -> _Reasons:
             yield Obstacle(f"lxc.mount.entry needs {path}, which does not exist on {node.name}", Need.FILE, (path,))
 
 
+def _locked_disk(guest: Needs, node: TargetNode) -> str:
+    return next((disk.dataset for disk in guest.disks if node.pool and node.pool.is_locked(disk.dataset)), "")
+
+
 def _node_reasons(guest: Needs, node: TargetNode) -> _Reasons:
-    """Check storages, bridges and CPUs."""
+    """Check encryption keys, storages, bridges and CPUs."""
+    if locked := _locked_disk(guest, node):
+        yield Obstacle(f"the encryption key of {locked} is not loaded on {node.name} (zfs load-key -a)", Need.KEY)
     if node.storages is None and guest.storages:
         yield Doubt(node.name, "pvesm status")
     elif node.storages is not None and (inactive := guest.storages - node.storages):

@@ -22,6 +22,7 @@ from pvefleet.findings.jobs import (
     NOTHING_TO_REPLICATE,
     REPLICATION_CHECKS_INCOMPLETE,
     REPLICATION_OVERWRITES_DATA,
+    SNAPSHOT_DELETIONS_PENDING,
     TARGET_HAS_OTHER_VOLUME,
     TARGET_WITHOUT_STORAGE,
 )
@@ -29,12 +30,15 @@ from pvefleet.guests import last_copy
 from pvefleet.guests.replication_coverage import config_command, replicated_volumes, volume_findings
 from pvefleet.guests.replication_view import JobPlace
 from pvefleet.guests.snapshot_disks import cached_replication_view, pools_by_node
+from pvefleet.guests.unavailable_pools import UnavailablePool
 from pvefleet.guests.unreplicated_data import (
     Pool,
     TargetOnlyData,
+    pending_deletions,
     replicated_datasets,
     target_only_data,
     target_only_data_in_pools,
+    unavailable_for_guest,
 )
 
 _ENCRYPTED_SEND_SINCE = (9, 1, 3)
@@ -64,11 +68,18 @@ PlannedReplica = JobPlace
 """A replica that is to be created or updated, identified by its job and nodes."""
 
 
-def replica_fit_findings(facts: ClusterFacts, wanted: Iterable[JobPlace]) -> Iterator[Finding]:
-    """Yield what blocks these replicas, singly or together. *facts* must hold REPLICATION, GUEST_CONFIGS and ZFS."""
+def replica_fit_findings(
+    facts: ClusterFacts, wanted: Iterable[JobPlace], *, enabled: Iterable[JobPlace] = ()
+) -> Iterator[Finding]:
+    """Yield what blocks these replicas, singly or together. *facts* must hold REPLICATION, GUEST_CONFIGS and ZFS.
+
+    The existing jobs that are to be *enabled* are checked only for space. After a salvage, they send a full replica.
+    """
     checker = _ReplicaChecker(facts)
     for copy in wanted:
         yield from checker.check(copy)
+    for copy in enabled:
+        checker.reserve_space(copy)
     yield from checker.capacity_findings()
 
 
@@ -81,10 +92,32 @@ def overwrite_findings(facts: ClusterFacts, copy: JobPlace) -> Iterator[Finding]
     found = target_only_data(facts, copy.job, source=copy.owner, target=copy.target)
     if last:
         yield from last
+    elif found is None and (unavailable := _unavailable(facts, copy)):
+        fix = f"If the pool is permanently lost, add --accept JOB-W-0006:{{subject}}='why'. {unavailable.fix}"
+        yield _unknown(copy, unavailable.why, fix)
     elif found is None:
         yield _unknown(copy, "the guest's configuration or a ZFS pool could not be read")
     else:
         yield from _losses(copy, found)
+
+
+def deletion_notes(facts: ClusterFacts, copy: JobPlace) -> Iterator[Finding]:
+    """Yield a note if the next run removes snapshots from its target that were already deleted on its source."""
+    source, target = pools_by_node(facts).get(copy.owner), pools_by_node(facts).get(copy.target)
+    if source and target and (snapshots := tuple(pending_deletions(_datasets(facts, copy), source, target))):
+        message = f"replication job {copy.job} removes snapshots from {copy.target} that {copy.owner} no longer has"
+        yield SNAPSHOT_DELETIONS_PENDING.finding(copy.job, message, snapshots, guest=copy.guest)
+
+
+def _datasets(facts: ClusterFacts, copy: JobPlace) -> Collection[str]:
+    view = cached_replication_view(facts)
+    conf = view.configs.get(copy.guest)
+    return replicated_datasets(copy.guest, conf, view.storages).values() if conf and view.storages else ()
+
+
+def _unavailable(facts: ClusterFacts, copy: JobPlace) -> UnavailablePool | None:
+    pools = (pools_by_node(facts).get(node) for node in (copy.target, copy.owner))
+    return next(filter(None, (pool.unavailable(_datasets(facts, copy)) for pool in pools if pool)), None)
 
 
 def run_loses_no_data(facts: ClusterFacts, *, copy: JobPlace, accepted: Collection[str] = ()) -> Verdict:
@@ -142,6 +175,8 @@ class _ReplicaChecker:
         missing = [why for storage in used if (why := self._missing(copy.target, storages[storage]))]
         if missing:
             message = f"job {copy.job} cannot replicate to {copy.target}: {missing[0]}"
+            if unavailable := unavailable_for_guest(self._facts, copy.target, copy.guest):
+                missing.append(unavailable.explanation)
             yield TARGET_WITHOUT_STORAGE.finding(copy.target, message, missing)
             return
         last = tuple(last_copy.findings(self._facts, ((copy.guest, copy.target),), overwritten=True))
@@ -152,14 +187,22 @@ class _ReplicaChecker:
             return
         if why := why_unsendable(volumes.values(), (copy.owner, source_pool), (copy.target, target_pool)):
             yield ENCRYPTED_DISK_NOT_REPLICABLE.finding(copy.job, why, source=copy.owner, target=copy.target)
-        found = (
-            target_only_data_in_pools(self._view, copy.job, (copy.owner, source_pool), (copy.target, target_pool)) or ()
-        )
-        yield from last or (*_unrelated_volume_findings(copy, found), *_losses(copy, found))
-        for name, dataset in volumes.items():
-            if dataset not in target_pool.datasets and dataset in source_pool.datasets:
-                root = storages[name.partition(":")[0]].get("pool") or ""
-                self._needed[copy.target, root].append((copy.job, source_pool.datasets[dataset].used))
+        found = target_only_data_in_pools(self._view, copy.job, (copy.owner, source_pool), (copy.target, target_pool))
+        if found is None:
+            yield from overwrite_findings(self._facts, copy)
+        else:
+            yield from last or (*_unrelated_volume_findings(copy, found), *_losses(copy, found))
+        self.reserve_space(copy)
+
+    def reserve_space(self, copy: JobPlace) -> None:
+        """Record the space for the volumes that the target does not have yet, including their reservations."""
+        source, target = self._pools.get(copy.owner), self._pools.get(copy.target)
+        if source is None or target is None:
+            return
+        for dataset in _datasets(self._facts, copy):
+            root = dataset.rpartition("/")[0]
+            if root in target.datasets and dataset not in target.datasets and dataset in source.datasets:
+                self._needed[copy.target, root].append((copy.job, source.datasets[dataset].used))
 
     def _missing(self, target: str, storage: Storage) -> str:
         """Return why *target* cannot store volumes of *storage*; empty if it can or was not read."""
@@ -201,16 +244,10 @@ def _losses(copy: JobPlace, found: Iterable[TargetOnlyData]) -> Iterator[Finding
     lost = [tail for tail in found if not tail.unrelated]
     if lost:
         message = f"the next run of replication job {copy.job} would overwrite data that exists only on {copy.target}"
-        evidence = [_loss(tail) for tail in lost]
+        evidence = [tail.description for tail in lost]
         yield REPLICATION_OVERWRITES_DATA.finding(copy.job, message, evidence, node=copy.target, guest=copy.guest)
 
 
-def _loss(tail: TargetOnlyData) -> str:
-    parts = [f"{size(tail.written)} written since its last snapshot"] if tail.written else []
-    parts += [f"snapshots {', '.join(tail.snapshots)}"] if tail.snapshots else []
-    return f"{tail.dataset}: {'; '.join(parts)}"
-
-
-def _unknown(copy: JobPlace, why: str) -> Finding:
+def _unknown(copy: JobPlace, why: str, fix: str = "") -> Finding:
     message = f"cannot check whether job {copy.job} can replicate to {copy.target}: {why}"
-    return REPLICATION_CHECKS_INCOMPLETE.finding(copy.job, message)
+    return REPLICATION_CHECKS_INCOMPLETE.finding(copy.job, message, fix=fix)

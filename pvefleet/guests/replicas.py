@@ -14,7 +14,7 @@ from functools import lru_cache
 
 from pvefleet.facts.zfs import Dataset
 from pvefleet.guests.needs import LocalDisk, Needs
-from pvefleet.guests.unreplicated_data import MOUNT_WRITE_BYTES, Pool
+from pvefleet.guests.unreplicated_data import Pool
 
 _REPLICATION = re.compile(r"__replicate_[1-9][0-9]{2,8}-[0-9]{1,9}_([0-9]{1,12})__")
 
@@ -41,7 +41,8 @@ class Replica:
         taken_at: when the last snapshot of that run was actually taken, if that was later than *synced_at*.
         newer_datasets: the datasets with data newer than *synced_at*, which a rollback discards.
         modified_datasets: the datasets that were modified since. Replication never does that, so the guest ran on this
-            node.
+            node, or an operator changed them.
+        unverified_datasets: the file systems that may have been modified, or only read or mounted.
     """
 
     problem: str = ""
@@ -50,6 +51,7 @@ class Replica:
     taken_at: int | None = None
     newer_datasets: tuple[str, ...] = ()
     modified_datasets: tuple[str, ...] = ()
+    unverified_datasets: tuple[str, ...] = ()
 
 
 NO_REPLICA = Replica("no replica of the guest's disks")
@@ -58,14 +60,16 @@ NO_REPLICA = Replica("no replica of the guest's disks")
 def replica_of(disks: Sequence[LocalDisk], pool: Pool, *, replication_disabled: bool = False) -> Replica:
     """Return the replica of a guest's *disks* in a node's *pool*.
 
-    *replication_disabled* means that replication to the node is disabled, so the guest may have run there. Then every
-    written byte counts as a modification, and so does a newest snapshot that replication did not create.
+    *replication_disabled* means that replication to the node is disabled, so the guest may have run there. Then writes
+    of unknown cause count as a modification, and so does a newest snapshot that replication did not create.
     """
     if not disks:
         return Replica()
     datasets = pool.datasets
     missing = [disk.key for disk in disks if disk.dataset not in datasets]
     if missing:
+        if unavailable := pool.unavailable(disk.dataset for disk in disks):
+            return Replica(unavailable.explanation)
         return (
             NO_REPLICA if len(missing) == len(disks) else Replica(f"the replica is missing disk {', '.join(missing)}")
         )
@@ -75,21 +79,25 @@ def replica_of(disks: Sequence[LocalDisk], pool: Pool, *, replication_disabled: 
         return Replica("the replica's disks have no replication snapshot in common")
     moment, snapshot = latest
     behind, written = [], []
+    unverified: list[str] = []
     for disk, snapshots in zip(disks, disk_snapshots, strict=True):
-        found, newest = datasets[disk.dataset], snapshots[-1].name
-        if (found.written and (was_modified(found) or replication_disabled)) or (
-            replication_disabled and replication_time_of(newest) is None
-        ):
+        changed, newest = pool.has_changed(disk.dataset), snapshots[-1].name
+        if changed or (replication_disabled and (changed is None or replication_time_of(newest) is None)):
             written.append(disk.dataset)
+        elif changed is None:
+            # A rollback would discard the writes, which needs the operator's consent.
+            (unverified if newest == snapshot else written).append(disk.dataset)
         if newest != snapshot:
             behind.append(disk.dataset)
     taken = max(entry.created for snapshots in disk_snapshots for entry in snapshots if entry.name == snapshot)
-    return Replica("", moment, snapshot, taken if taken > moment else None, tuple(behind), tuple(written))
+    return Replica(
+        "", moment, snapshot, taken if taken > moment else None, tuple(behind), tuple(written), tuple(unverified)
+    )
 
 
 def was_modified(dataset: Dataset) -> bool:
-    """Return whether the dataset was modified since its last snapshot, beyond what mounting a file system writes."""
-    return dataset.written > (0 if dataset.volume else MOUNT_WRITE_BYTES)
+    """Return whether a rollback to the dataset's last snapshot would discard anything, even access times."""
+    return dataset.written > 0
 
 
 def outdated_config_notes(guest: Needs, pool: Pool) -> Iterator[str]:

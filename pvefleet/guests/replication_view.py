@@ -55,6 +55,7 @@ class Owner:
         members: the nodes in its corosync membership.
         replication_snapshots: the replication snapshots in its pools, by dataset.
         disks: the names of its pools and of the guest disks in them.
+        pool_states: the state of each imported pool.
     """
 
     name: str
@@ -67,6 +68,7 @@ class Owner:
     members: frozenset[str] | None
     replication_snapshots: Mapping[str, frozenset[str]] | None
     disks: frozenset[str] | None = None
+    pool_states: Mapping[str, str] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -194,6 +196,7 @@ def _owner(node: NodeFacts, members: Membership, aliases: Mapping[str, str]) -> 
         members=frozenset(members.name_of(member.nodeid) for member in quorum.members) if quorum else None,
         replication_snapshots=_by_dataset(own.held.value) if own.held.value is not None else None,
         disks=frozenset() if has_no_zfs(own.disks) else own.disks.value,
+        pool_states=own.pool_states,
     )
 
 

@@ -10,6 +10,7 @@ from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_prerequisites import LocalFiles, Qemu
 from pvefleet.facts.room import HostResources
+from pvefleet.facts.zfs import Dataset
 from pvefleet.guests.fit import Fit
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.unreplicated_data import Pool, pool_of
@@ -73,9 +74,10 @@ class TargetNode:
             return f"the guest needs {needed:.1f} GiB of memory, but only {free:.1f} GiB is available"
         for pool, bytes_ in self._space_needed(guest, source).items():
             remaining = self.space.get(pool, 0.0)
-            if self.pool is not None and bytes_ > remaining:
+            if self.pool is not None and bytes_ > max(0.0, remaining):
                 free, needed = max(0.0, remaining) / _GIB, bytes_ / _GIB
-                return f"the guest needs {needed:.1f} GiB in ZFS pool {pool}, but only {free:.1f} GiB is available"
+                why = f"the guest needs {needed:.1f} GiB in ZFS pool {pool}, but only {free:.1f} GiB is available"
+                return why + _reservation_advice(self.pool, pool)
         return ""
 
     def reserve(self, guest: Needs, *, start: bool, source: Pool | None = None) -> None:
@@ -98,8 +100,24 @@ class TargetNode:
                 copied_bytes = found.used
             if found is not None:
                 pool = disk.dataset.partition("/")[0]
-                taken[pool] = taken.get(pool, 0.0) + copied_bytes + _GROWTH * (found.volsize or found.referenced)
+                reserved = _unused_reservation(source if copied_bytes else self.pool, found)
+                growth = max(0.0, _GROWTH * (found.volsize or found.referenced) - reserved)
+                taken[pool] = taken.get(pool, 0.0) + copied_bytes + growth
         return taken
+
+
+def _unused_reservation(pool: Pool | None, volume: Dataset) -> int:
+    """Return the space that is available to a thick volume, but not to the other datasets of its storage."""
+    parent = pool.datasets.get(volume.name.rpartition("/")[0]) if pool else None
+    return max(0, volume.available - parent.available) if parent else 0
+
+
+def _reservation_advice(pool: Pool, pool_name: str) -> str:
+    """Return how to free the space that a volume still reserves if it was salvaged manually or by an older release."""
+    for name, dataset in pool.datasets.items():
+        if dataset.reservation and name.startswith(f"{pool_name}/") and "/salvage-" in name:
+            return f"; release the space that a salvaged disk reserves: zfs set refreservation=none {name}"
+    return ""
 
 
 def target_node(facts: ClusterFacts, name: str) -> TargetNode:

@@ -23,7 +23,7 @@ from pvefleet.facts.room import ROOM
 from pvefleet.failover.decide import cluster_storages, ha_sid, why_left_to_ha
 from pvefleet.failover.from_replica import ReplicaRecovery, plan_replica_recovery
 from pvefleet.findings.failover import UNREPLICATED_DATA
-from pvefleet.findings.jobs import LAST_COPY_WOULD_BE_DELETED
+from pvefleet.findings.jobs import REPLICATION_OVERWRITES_DATA
 from pvefleet.guests import guest_lanes, startup
 from pvefleet.guests.fit import Doubt, Fit, Need, Obstacle
 from pvefleet.guests.inventory import Guest
@@ -36,7 +36,8 @@ from pvefleet.guests.replication_coverage import dataset_of
 from pvefleet.guests.replication_jobs import effective_target, quorate_view
 from pvefleet.guests.replication_view import JobPlace, ReplicationView
 from pvefleet.guests.target_node import TargetNode, target_node
-from pvefleet.guests.unreplicated_data import Pool, pool_of
+from pvefleet.guests.unavailable_pools import UnavailablePool
+from pvefleet.guests.unreplicated_data import Pool, pool_of, unavailable_for_guest
 from pvefleet.migration.storage_capacity import free_space, reserve_disk_space
 from pvefleet.replication import run_checks
 from pvefleet.replication.steps import REPLICA_READS
@@ -144,9 +145,8 @@ class Destination:
     def continues_from_replica(self, guest: Guest) -> ReplicaRecovery | str | None:
         """Return how a guest whose node has lost its disks runs on here, or why not; None if it has its disks."""
         if self.view and self.place and _missing_disks(self, guest):
-            return plan_replica_recovery(
-                self.facts, self.view, (_needs(self, guest), guest.node), self.place, self.pools
-            )
+            pools = {name: None if _unavailable(self, guest, name) else pool for name, pool in self.pools.items()}
+            return plan_replica_recovery(self.facts, self.view, (_needs(self, guest), guest.node), self.place, pools)
         return None
 
     def migration(self, guest: Guest, *, unverified: bool = False) -> Migration:
@@ -227,7 +227,13 @@ def _reasons(
         yield wanted
     elif node.view is None or node.storages is None:
         yield Doubt(node.to, "replication.cfg" if node.view is None else "storage.cfg", essential=True)
+    elif _unavailable(node, guest, node.to) and (unavailable := unavailable_for_guest(node.facts, node.to, guest.vmid)):
+        storages = _storages_in_unavailable_pools(node, guest)
+        yield from can_migrate(node.facts, guest, target.name, live=live, by_ha=by_ha).without(Need.STORAGE).reasons
+        yield Obstacle(unavailable.explanation, Need.STORAGE, storages)
     elif missing := _missing_disks(node, guest):
+        if unavailable := _unavailable(node, guest, guest.node):
+            yield Doubt(guest.node, "the ZFS volumes", pool=unavailable)
         yield from map(Obstacle, _recovery_obstacles(node, guest, target, missing))
         yield from can_start(wanted, target).reasons
     elif guest.state is GuestState.UNKNOWN:
@@ -268,8 +274,8 @@ def _overwritten(node: Destination, guest: Guest, job: ReplicationJob) -> Iterat
     found = next(overwrite_findings(node.facts, PlannedReplica(job.id, guest.node, node.to)), None)
     if found is None:
         return
-    if found.code == LAST_COPY_WOULD_BE_DELETED:
-        # This may be the last copy of the guest's data, so the risk cannot be accepted.
+    if found.code != REPLICATION_OVERWRITES_DATA:
+        # This may be the last copy of the guest's data, or the loss is unknown, so the risk cannot be accepted.
         yield found.message
         return
     message, evidence = f"{node.to} has unreplicated data of guest {guest.vmid}", found.evidence
@@ -285,8 +291,20 @@ def _needs(node: Destination, guest: Guest) -> Needs:
     return wanted
 
 
+def _unavailable(node: Destination, guest: Guest, name: str) -> UnavailablePool | None:
+    """Return the pool of the guest's disks that is unavailable on the node *name*, if any."""
+    pool = node.pools.get(name)
+    return pool.unavailable(disk.dataset for disk in _needs(node, guest).disks) if pool else None
+
+
+def _storages_in_unavailable_pools(node: Destination, guest: Guest) -> tuple[str, ...]:
+    pool, disks = node.pools.get(node.to), _needs(node, guest).disks
+    roots = {disk.dataset.rpartition("/")[0] for disk in disks if pool and pool.unavailable((disk.dataset,))}
+    return tuple(name for name, storage in (node.storages or {}).items() if storage.get("pool") in roots)
+
+
 def _missing_disks(node: Destination, guest: Guest) -> tuple[str, ...]:
-    """Return the guest's disks that are known to be missing on its own node."""
+    """Return the guest's disks that its own node does not list: they are missing, or their pool is unavailable."""
     pool = node.pools.get(guest.node)
     if pool is None or guest.conf is None or node.storages is None:
         return ()
@@ -297,17 +315,21 @@ def _recovery_obstacles(
     planned: Destination, guest: Guest, target: TargetNode, missing: tuple[str, ...]
 ) -> Iterator[str]:
     """Yield why a guest whose node has lost its disks cannot be recovered from its replica on the target."""
-    wanted = _needs(planned, guest)
+    wanted, unavailable = _needs(planned, guest), _unavailable(planned, guest, guest.node)
+    cause = unavailable.explanation if unavailable else f"{guest.node} is missing volume {', '.join(missing)}"
     if planned.mode is not MigrationMode.SWITCHOVER:
         copies = ((replica_of(wanted.disks, pool).synced_at or 0, name) for name, pool in planned.pools.items() if pool)
         moment, node = max(copies, default=(0, ""))
         run = f"start the guest from its replica: {PROGRAM} guest.switchover --guests {guest.vmid} --to {node}"
-        yield f"{guest.node} is missing volume {', '.join(missing)}; {run if moment else 'no replica was found'}"
+        condition = "if the pool is permanently lost, " if unavailable else ""
+        yield f"{cause}; {condition + run if moment else 'no replica was found'}"
     if why_left_to_ha(guest, planned.ha)[0]:
         yield (
             "the guest is an HA resource; remove it from HA first and add it again afterwards: ha-manager remove "
             f"{ha_sid(guest)}"
         )
+    if guest.state is GuestState.RUNNING:
+        yield f"the guest is still running on {guest.node}; stop it before you start its replica; {cause}"
     if wanted.lock:
         yield f"the guest is locked ({wanted.lock})"
     yield from wanted.node_bound

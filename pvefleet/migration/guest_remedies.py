@@ -38,6 +38,7 @@ _BY_NEED = {
     Need.MEMORY: "Free memory on {target} for {guests}, by shutting down guests that you can spare. List them: "
     "`pvefleet guest.list @node-{target}`.",
     Need.POOL_SPACE: "Free space in the ZFS pool of {target} for {guests}. On {target}: `zfs list -o space`.",
+    Need.KEY: "Load the ZFS encryption keys for {guests}. On {target}: `zfs load-key -a`.",
     Need.BRIDGE: "Create bridge {name} on {target} for {guests}. Add it to /etc/network/interfaces, and apply that on "
     "{target}: `ifreload -a`.",
     Need.STORAGE: "Make storage {name} available on {target} for {guests}. Check it on {target}: "

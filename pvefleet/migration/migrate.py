@@ -38,7 +38,7 @@ from pvefleet.guests.downtime import impact_line, migration_impact
 from pvefleet.guests.guest_lanes import TASK_SECONDS, Limits, PlacedGuest
 from pvefleet.guests.guest_marks import TYPE_LABELS
 from pvefleet.guests.guest_state import GuestPromise
-from pvefleet.guests.replica_fit import PlannedReplica, run_loses_no_data
+from pvefleet.guests.replica_fit import PlannedReplica, deletion_notes, run_loses_no_data
 from pvefleet.guests.replication_view import JobPlace, replication_view
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
 from pvefleet.ha import move_request
@@ -140,6 +140,9 @@ class _MigrationProcedure(Procedure[Premise]):
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         plan = self._plan(facts)
         yield from plan.findings
+        for guest in plan.migrations:
+            if guest.job:
+                yield from deletion_notes(facts, JobPlace(guest.job, guest.source, guest.target))
         yield from ssh_trust.target_host_key_findings(facts, {guest.target for guest in plan.migrations})
         yield from dict.fromkeys(finding for order in _orders(plan) for finding in order.findings(facts))
 

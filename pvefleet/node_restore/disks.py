@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from parsers.guest_conf import GuestConf
 from pvefleet.cluster.membership import membership
@@ -11,14 +11,15 @@ from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.held_guests import HELD_GUESTS, HeldGuest
 from pvefleet.facts.node_restore import HELD_VOLUMES
 from pvefleet.facts.observation import ProblemKind
+from pvefleet.facts.replica_files import REPLICA_FILES
 from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.facts.zfs import ZFS
 from pvefleet.guests.gates import quorate_nodes
 from pvefleet.guests.replication_coverage import dataset_of, first_volume, is_volume
-from pvefleet.guests.unreplicated_data import MOUNT_WRITE_BYTES, Pool, pool_of
+from pvefleet.guests.unreplicated_data import Pool, describe_writes, pool_of
 
 HOLDER = "node.restore"
-READS = frozenset({HELD_GUESTS, HELD_VOLUMES, GUEST_CONFIGS, REPLICATION_CONFIG, ZFS})
+READS = frozenset({HELD_GUESTS, HELD_VOLUMES, GUEST_CONFIGS, REPLICATION_CONFIG, ZFS, REPLICA_FILES})
 
 
 def is_releasable(held: HeldGuest) -> bool:
@@ -61,11 +62,13 @@ def _volume_problem(facts: ClusterFacts, node: NodeFacts, vmid: int, volume: str
     if storages[name].type != "zfspool":
         return ""
     targets = [job.target for job in config.jobs.value.jobs if job.guest == vmid and job.target != node.pve_name]
-    problem = _replica_problem(facts, node, dataset_of(volume, storages), targets)
+    problem = _replica_problem(facts, node, dataset_of(volume, storages), targets, storages[name].nodes or ())
     return f"{volume} may be an outdated replica: {problem}" if problem else ""
 
 
-def _replica_problem(facts: ClusterFacts, node: NodeFacts, dataset: str, targets: Sequence[str]) -> str:
+def _replica_problem(
+    facts: ClusterFacts, node: NodeFacts, dataset: str, targets: Sequence[str], storage_nodes: Collection[str]
+) -> str:
     """Compare a ZFS volume with its copies. The guest may have moved to another node after the backup was made."""
     own = pool_of(facts, node.name)
     if own is None or dataset not in own.datasets:
@@ -76,7 +79,7 @@ def _replica_problem(facts: ClusterFacts, node: NodeFacts, dataset: str, targets
         return ""
     members = {member.name: member for member in quorate_nodes(facts)}
     aliases = {other.pve_name: other.name for other in facts.nodes}
-    receivers, pool_name = [aliases.get(name, name) for name in targets], dataset.partition("/")[0]
+    receivers = [aliases.get(name, name) for name in targets]
     required = receivers or [peer.name for peer in membership(facts).peers]
     has_copy = False
     for name in sorted({*required, *members} - {node.name}):
@@ -85,22 +88,27 @@ def _replica_problem(facts: ClusterFacts, node: NodeFacts, dataset: str, targets
             has_no_zfs = name in members and members[name][ZFS].datasets.kind is ProblemKind.ABSENT
             if name in receivers or (name in required and not has_no_zfs):
                 return f"the copy on {name} cannot be compared yet"
-        elif name in receivers and all(other.partition("/")[0] != pool_name for other in pool.datasets):
-            return f"the copy on {name} cannot be compared, because the pool {pool_name} is not imported there"
+        elif unavailable := pool.unavailable((dataset,)):
+            has_storage = not storage_nodes or members[name].pve_name in storage_nodes
+            if name in receivers or (name in required and has_storage):
+                return f"the copy on {name} cannot be compared, because {unavailable.explanation}"
         elif dataset in pool.datasets:
+            if pool.has_changed(dataset) is None:
+                return f"the copy on {name} has {describe_writes(pool.datasets[dataset].written, may_be_harmless=True)}"
             if _has_other_data(pool, own, dataset):
                 return f"{name} has data that it lacks"
             has_copy = True
-    if has_copy or not was_replicated or _was_written(own, dataset):
+    if has_copy or not was_replicated or own.has_changed(dataset):
         return ""
+    if own.has_changed(dataset) is None:
+        writes = describe_writes(own.datasets[dataset].written, may_be_harmless=True)
+        return f"it has {writes}, and no other copy is left"
     return "it is unchanged since its last replication, and no other copy is left"
 
 
 def _has_other_data(pool: Pool, own: Pool, dataset: str) -> bool:
     latest = {snapshot.guid for snapshot in pool.snapshots.get(dataset, ())[-1:]}
-    return _was_written(pool, dataset) or latest.isdisjoint(
-        snapshot.guid for snapshot in own.snapshots.get(dataset, ())
-    )
+    return pool.has_changed(dataset) or latest.isdisjoint(snapshot.guid for snapshot in own.snapshots.get(dataset, ()))
 
 
 def node_with_other_data(facts: ClusterFacts, node: NodeFacts, vmid: int) -> NodeFacts | None:
@@ -112,8 +120,3 @@ def node_with_other_data(facts: ClusterFacts, node: NodeFacts, vmid: int) -> Nod
         if own and pool and any(name in pool.datasets and _has_other_data(pool, own, name) for name in datasets):
             return member
     return None
-
-
-def _was_written(pool: Pool, name: str) -> bool:
-    dataset = pool.datasets[name]
-    return dataset.written > (0 if dataset.volume else MOUNT_WRITE_BYTES)

@@ -14,7 +14,7 @@ from pvefleet.facts.held_guests import HELD_GUESTS, HeldGuest
 from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.guests.gates import format_vmids
 from pvefleet.guests.guest_lanes import PlacedGuest
-from pvefleet.guests.unreplicated_data import pool_of
+from pvefleet.guests.unreplicated_data import pool_of, unavailable_for_guest
 from pvefleet.node_restore import host_files
 from pvefleet.node_restore.disks import disk_problem, is_releasable
 from pvefleet.node_restore.premise import RestorePremise, corosync_files
@@ -143,7 +143,9 @@ def _may_have_disks(situation: Situation, node: NodeFacts, vmid: int) -> bool:
     if node is situation.node and situation.is_fresh and _pools(situation):
         return True
     pool = pool_of(situation.facts, node.name)
-    return pool is None or any(f"-{vmid}-" in name for name in pool.datasets)
+    if pool is None or unavailable_for_guest(situation.facts, node.name, vmid):
+        return True
+    return any(f"-{vmid}-" in name for name in pool.datasets)
 
 
 def _does_hosts_file_fit(situation: Situation) -> bool:

@@ -15,7 +15,7 @@ from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.zfs import ZFS
 from pvefleet.guests import hold
 from pvefleet.guests.snapshot_disks import cached_replication_view
-from pvefleet.guests.unreplicated_data import pool_of, replicated_datasets, target_only_data
+from pvefleet.guests.unreplicated_data import pool_of, replicated_datasets, target_only_data, unavailable_for_guest
 
 COMPARISON_READS = hold.READS | {REPLICATION, REPLICATION_CONFIG, GUEST_CONFIGS, ZFS}
 _TIMEOUT = 30.0
@@ -40,12 +40,12 @@ def is_safe_to_enable(facts: ClusterFacts, *, job: str) -> Verdict:
     vmid, source, target = entry.guest, view.node_of(entry.guest), entry.target
     if vmid in held or source == target:
         return unmet(f"guest {vmid} is held, or has moved to {target}")
+    if unavailable := unavailable_for_guest(facts, target, vmid):
+        return unmet(unavailable.explanation)
     unreplicated, pool = target_only_data(facts, job, source=source, target=target), pool_of(facts, target)
     if unreplicated is None or pool is None or view.storages is None:
         return unmet(f"the volumes of guest {vmid} could not be compared")
     datasets = set(replicated_datasets(vmid, view.configs[vmid], view.storages).values())
-    if missing := {name.partition("/")[0] for name in datasets} - {name.partition("/")[0] for name in pool.datasets}:
-        return unmet(f"the pool {listed(sorted(missing))} is not imported on {target}")
     # A run also deletes those volumes of the guest that it does not replicate.
     prefixes = (f"vm-{vmid}-disk-", f"subvol-{vmid}-disk-")
     stale = {name for name in pool.datasets if name.rpartition("/")[2].startswith(prefixes)} - datasets

@@ -102,7 +102,9 @@ class ApplyJobs(Procedure[ApplyPremise]):
         if view is None:
             return
         to_create, changed, undeclared = diff_declared_jobs(facts, view, self.entries)
-        yield from replica_fit_findings(facts, to_create)
+        yield from replica_fit_findings(
+            facts, to_create, enabled=(change.place for change in changed if change.enables)
+        )
         yield from target_host_key_findings(facts, {place.target for place in to_create})
         for place, settings in to_create.items():
             yield from schedule_findings(view, place.job, place.owner, settings.schedule)

@@ -132,6 +132,8 @@ def _replica_outcome_finding(
     volumes = replicated_datasets(job.guest, conf, view.storages) if conf and view.storages else {}
     if pool is None or not volumes:
         evidence = [f"the guest's volumes on {target} could not be read"]
+    elif unavailable := pool.unavailable(volumes.values()):
+        evidence = [unavailable.why]
     else:
         datasets = [pool.datasets[name] for name in volumes.values() if name in pool.datasets]
         evidence = [f"{dataset.name}: {size(dataset.used)}" for dataset in datasets] or [f"{target} has no replica"]

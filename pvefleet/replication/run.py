@@ -18,7 +18,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.health import HOST_KEY
 from pvefleet.facts.section import Section
 from pvefleet.guests import replication_jobs
-from pvefleet.guests.replica_fit import overwrite_findings
+from pvefleet.guests.replica_fit import deletion_notes, overwrite_findings
 from pvefleet.guests.replication_view import JobPlace, ReplicationView
 from pvefleet.replication import run_checks
 from pvefleet.replication.steps import COMMAND_TIMEOUT, READS, REPLICA_READS
@@ -70,6 +70,7 @@ class RunJob(Procedure[RunJobPremise]):
         yield from blockers
         if not blockers:
             yield from overwrite_findings(facts, place)
+            yield from deletion_notes(facts, place)
             yield from target_host_key_findings(facts, {place.target})
 
     def premise(self, facts: ClusterFacts) -> RunJobPremise:

@@ -15,7 +15,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
 from pvefleet.guests import replication_jobs
-from pvefleet.guests.replica_fit import overwrite_findings, run_loses_no_data
+from pvefleet.guests.replica_fit import deletion_notes, overwrite_findings, replica_fit_findings, run_loses_no_data
 from pvefleet.guests.replication_jobs import JobSettings, settings_of
 from pvefleet.guests.replication_view import JobPlace
 from pvefleet.replication.job_schedule import schedule_findings
@@ -147,14 +147,15 @@ class EnableJob(_ChangeJob):
         return f"replication job {self.job} is already enabled"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield a finding if the next run would overwrite data on the target, or if that cannot be determined."""
+        """Yield what the next run would or might overwrite on the target, and whether the replica fits there."""
         view = replication_jobs.quorate_view(facts)
         if view is not None:
             job = replication_jobs.require_job(view, self.job)
             if job.disabled and (source := view.node_of(job.guest)):
-                yield from overwrite_findings(
-                    facts, JobPlace(job.id, source, replication_jobs.effective_target(view, job))
-                )
+                place = JobPlace(job.id, source, replication_jobs.effective_target(view, job))
+                yield from overwrite_findings(facts, place)
+                yield from replica_fit_findings(facts, (), enabled=(place,))
+                yield from deletion_notes(facts, place)
 
     def lanes(self, premise: ChangeJobPremise) -> Iterator[Lane]:
         """Yield the enable step, unless the job is already enabled."""

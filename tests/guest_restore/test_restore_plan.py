@@ -322,3 +322,13 @@ def test_before_reads_local_times() -> None:
 def test_before_rejects_other_text(text: str) -> None:
     with pytest.raises(UsageError, match="not a valid time"):
         parse_time(text, now=NOW)
+
+
+def test_replication_to_an_unavailable_pool_stays_disabled() -> None:
+    world = damaged_world()
+    world.pools.unavailable["pve02", "rpool"] = "SUSPENDED"
+
+    notes = rows(plan(world, "100"))[100].why
+
+    assert "ZFS pool rpool on pve02 is SUSPENDED, and may have volumes that are newer than the backup" in notes
+    assert "replication job 100-0 stays disabled" in notes

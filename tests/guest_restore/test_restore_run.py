@@ -282,3 +282,34 @@ def test_scripts_that_are_cut_short_lose_no_data_and_a_new_run_succeeds(tmp_path
         if run(stage.process("one"), procedure).state is not RunState.DONE:
             assert run(stage.process("two"), procedure).state is RunState.DONE, at
         assert_vm_100_is_restored(stage)
+
+
+def test_a_thick_original_releases_its_reservation_until_it_is_put_back(tmp_path: Path) -> None:
+    world = damaged_world()
+    world.pools.volume("pve02", "vm-100-disk-0", reservation=4096)
+    stage = staged(tmp_path, world)
+    interrupt_next_restore(stage)
+    restore(stage, "100")
+    site = stage.process("two").site()
+    (known,) = journal_copies.read_runs(site).runs
+
+    runs.undo(known, runs.procedure_of(known.header, RestoreGuests), site, 2, list(site.nodes.values()))
+
+    changes = (stage.root / "nodes/pve02/properties").read_text().splitlines()
+    assert changes == [f"refreservation=none {OLD}", f"refreservation=4096 {OLD}"]
+
+
+def test_undo_does_not_return_the_configuration_while_the_pool_is_unavailable(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    interrupt_next_restore(stage)
+    restore(stage, "100")
+    zfs = stage.root / "shims" / "zfs"
+    zfs.write_text(zfs.read_text().replace("case $1", '[ "$STAGE_NAME" != pve02 ] || exit 1\ncase $1'))
+    stage.cluster.pools.unavailable["pve02", "rpool"] = "SUSPENDED"
+    site = stage.process("two").site()
+    (known,) = journal_copies.read_runs(site).runs
+
+    report = runs.undo(known, runs.procedure_of(known.header, RestoreGuests), site, 2, list(site.nodes.values()))
+
+    assert report.state is not RunState.UNDONE
+    assert ("pve01", "qemu", 100) not in stage.cluster.shared.confs

@@ -19,7 +19,7 @@ OTHER = "__replicate_100-1_1500__"
 def pool(written: int = 0, **snapshots: tuple[str, ...]) -> Pool:
     names = {f"rpool/data/{name}": found for name, found in snapshots.items()}
     return Pool(
-        {name: Dataset(name, True, 1, 1, 1, written, 4) for name in names},
+        {name: Dataset(name, True, 1, 1, 1, written, 4) for name in ("rpool/data", *names)},
         {
             name: tuple(VolumeSnapshot(name, one, 1, 1, at) for at, one in enumerate(found))
             for name, found in names.items()
@@ -54,13 +54,13 @@ def test_a_guest_without_local_disks_needs_no_copy() -> None:
     assert replica_of((), pool()) == Replica()
 
 
-@pytest.mark.parametrize(("written", "counts"), [(100 * 1024, False), (200 * 1024, True)])
-def test_a_container_s_disk_is_written_to_by_more_than_being_mounted(written: int, counts: bool) -> None:
+@pytest.mark.parametrize("disabled", [False, True])
+def test_writes_of_unknown_cause_count_if_the_container_may_have_run_on_the_node(disabled: bool) -> None:
     """As on a node that was away: it has what the guest wrote there last, and the guest must not go on from that."""
-    there = pool(written, a=(NEW,), b=(NEW,))
+    there = pool(4096, a=(NEW,), b=(NEW,))
     there = replace(there, datasets={name: replace(one, volume=False) for name, one in there.datasets.items()})
 
-    assert bool(replica_of(DISKS, there).modified_datasets) is counts
+    assert bool(replica_of(DISKS, there, replication_disabled=disabled).modified_datasets) is disabled
 
 
 @pytest.mark.parametrize("name", ["__replicate_100-0_x__", "replicate_100-0_1000__", "__replicate_100_1000__", "daily"])

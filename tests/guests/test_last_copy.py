@@ -158,7 +158,8 @@ def test_a_pool_that_is_not_there_may_only_have_to_be_imported(world: Replicatio
 
     (found,) = [one for one in report_of(world).findings if one.code == "REP-E-0026"]
 
-    assert "pve01 has no ZFS pool rpool; check with zpool import whether it can be imported" in found.evidence
+    assert "are unavailable, because ZFS pool rpool on pve01 is not imported" in found.message
+    assert found.fix.endswith("zpool import rpool")
 
 
 def test_the_status_looks_at_configurations_only_where_a_disk_may_be_missing(world: ReplicationWorld) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from pvefleet.facts.replica_files import REPLICA_FILES
 from pvefleet.facts.zfs import ZFS
 from pvefleet.guests.unreplicated_data import TargetOnlyData, target_only_data
 from tests.support.replication_world import ReplicationWorld
@@ -29,7 +30,7 @@ def world() -> ReplicationWorld:
 def found(
     world: ReplicationWorld, *, source: str = "pve01", target: str = "pve02"
 ) -> tuple[TargetOnlyData, ...] | None:
-    return target_only_data(world.replication(ZFS), "100-0", source=source, target=target)
+    return target_only_data(world.replication(ZFS, REPLICA_FILES), "100-0", source=source, target=target)
 
 
 def test_a_plain_copy_loses_nothing(world: ReplicationWorld) -> None:
@@ -66,9 +67,12 @@ def test_what_a_failed_run_has_left_on_the_target_is_no_loss(world: ReplicationW
     assert found(world) == ()
 
 
-def test_an_old_snapshot_of_replication_is_no_loss_and_an_operators_is(world: ReplicationWorld) -> None:
+def test_an_old_snapshot_is_a_loss_only_while_the_configuration_has_it(world: ReplicationWorld) -> None:
     copy = world.pools.volume("pve02", DISK)
     copy.snapshots[:0] = [("kept", 1, 900), (synced(800), 2, 800)]
+    assert found(world) == ()
+
+    world.shared.confs["pve01", "qemu", 100] += "\n[kept]\nsnaptime: 1\n"
 
     assert found(world) == (TargetOnlyData(VOLUME, DATASET, 0, ("kept",), unrelated=False),)
 
@@ -79,25 +83,43 @@ def test_a_volume_of_another_origin_is_a_stranger(world: ReplicationWorld) -> No
     assert found(world, target="pve03") == (TargetOnlyData(VOLUME, DATASET, 0, ("base",), unrelated=True),)
 
 
-@pytest.mark.parametrize(("size", "written", "lost"), [(None, 65536, False), (None, 2**20, True), (4, 1, True)])
-def test_being_mounted_writes_a_little_to_a_file_system(
-    world: ReplicationWorld, size: int | None, written: int, lost: bool
+@pytest.mark.parametrize("written", [65536, 442368])
+@pytest.mark.parametrize(("files", "may_be_harmless"), [("changed", [False]), ("unchanged", []), ("", [True])])
+def test_the_files_of_a_container_decide_and_not_the_size(
+    world: ReplicationWorld, written: int, files: str, may_be_harmless: list[bool]
 ) -> None:
-    copy = world.pools.volume("pve02", DISK, written=written)
-    copy.size = size
+    replica = world.pools.volume("pve02", DISK, written=written)
+    replica.size, replica.files = None, files
 
-    assert bool(found(world)) is lost
+    assert [data.may_be_harmless for data in found(world) or ()] == may_be_harmless
+
+
+def test_a_scan_of_an_earlier_state_proves_nothing(world: ReplicationWorld) -> None:
+    replica = world.pools.volume("pve02", DISK, written=57344)
+    replica.size, replica.files = None, "unchanged"
+    world["pve02"].overrides["replica-files"] = world.pools.scans("pve02")
+    replica.written = 65536
+
+    assert found(world)
+
+
+def test_every_write_counts_after_ha_has_recovered_the_guest(world: ReplicationWorld) -> None:
+    replica = world.pools.volume("pve02", DISK, written=57344)
+    replica.size, replica.files = None, "unchanged"
+    world.states = {}
+
+    assert found(world)
 
 
 def test_where_the_job_was_off_a_containers_smallest_write_counts(world: ReplicationWorld) -> None:
     """The container ran on pve02, which died and is back: its last order may be no more than a block."""
     copy = world.pools.volume("pve02", DISK, written=4096)
-    copy.size = None
+    copy.size, copy.files = None, "unchanged"
     assert found(world) == ()
 
     world.cfg = (world.cfg or "").replace("\ttarget pve02\n", "\ttarget pve02\n\tdisable\n")
 
-    assert found(world) == (TargetOnlyData(VOLUME, DATASET, 4096, (), unrelated=False),)
+    assert found(world) == (TargetOnlyData(VOLUME, DATASET, 4096, (), unrelated=False, may_be_harmless=True),)
 
 
 def test_a_pool_that_was_not_read_is_no_proof(world: ReplicationWorld) -> None:

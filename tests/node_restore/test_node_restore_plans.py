@@ -301,7 +301,7 @@ def half_restored(world: RebuildWorld) -> None:
         (lambda world: replicated(world, NODE, "pve03", written="pve03"), "pve03 has data that it lacks"),
         (moved_on, "pve03 has data that it lacks"),
         (target_down, "cannot be compared"),
-        (target_pool_not_imported, "the pool rpool is not imported there"),
+        (target_pool_not_imported, "ZFS pool rpool on pve03 is not imported"),
         (half_restored, "may be incomplete"),
     ],
 )
