@@ -1,4 +1,7 @@
-"""What a dataset holds: a tree of small files, copied sparsely, compared, and put into a stream and out of it again."""
+"""The data of a dataset: a tree of small, sparse files that can be copied, compared and serialized.
+
+Nothing here updates an access time, because that counts as a write to a file system.
+"""
 
 from __future__ import annotations
 
@@ -12,201 +15,199 @@ from contextlib import suppress
 from pathlib import Path
 from typing import IO, Any
 
-CHUNK = 1 << 20
+_CHUNK = 1 << 20
+_BLOCK = 4096
 _HEADER_LIMIT = 1 << 24
 
+Tree = dict[str, os.stat_result]
+"""The entries of a tree by relative path, parents first. The path of the top directory is empty."""
 
-def extents(descriptor: int) -> list[tuple[int, int]]:
-    """Where a file has data, as offset and length; holes are left out."""
-    found: list[tuple[int, int]] = []
-    end = os.fstat(descriptor).st_size
-    at = 0
-    while at < end:
-        try:
-            start = os.lseek(descriptor, at, os.SEEK_DATA)
-        except OSError as error:
-            if error.errno == errno.ENXIO:
-                break
+
+def scan(top: Path) -> Tree:
+    """List a tree that a guest may be changing."""
+    return dict(_walk(str(top), ""))
+
+
+def _walk(top: str, name: str) -> Iterator[tuple[str, os.stat_result]]:
+    with suppress(FileNotFoundError):
+        status = os.lstat(f"{top}/{name}")
+        yield name, status
+        if stat.S_ISDIR(status.st_mode):
+            descriptor = os.open(f"{top}/{name}", os.O_RDONLY | os.O_NOATIME)
+            try:
+                children = sorted(os.listdir(descriptor))
+            finally:
+                os.close(descriptor)
+            for child in children:
+                yield from _walk(top, f"{name}/{child}" if name else child)
+
+
+def _open(path: Path) -> IO[bytes]:
+    return os.fdopen(os.open(path, os.O_RDONLY | os.O_NOATIME), "rb", buffering=0)
+
+
+def _extents(file: IO[bytes], size: int) -> list[tuple[int, int]]:
+    """Return the offset and length of each range with data in the first *size* bytes."""
+    extents, end = [], 0
+    try:
+        while (start := file.seek(end, os.SEEK_DATA)) < size:
+            end = min(file.seek(start, os.SEEK_HOLE), size)
+            extents.append((start, end - start))
+    except OSError as error:
+        if error.errno != errno.ENXIO:
             raise
-        at = os.lseek(descriptor, start, os.SEEK_HOLE)
-        found.append((start, at - start))
-    return found
+    return extents
 
 
-def tree(top: Path) -> list[Path]:
-    """Every path below, parents first."""
-    return [Path(path) for path in _sorted(top)]
-
-
-def _sorted(top: Path) -> list[str]:
-    # Most are a single file: pathlib takes ten times as long to find it.
-    return sorted(_names(str(top)))
-
-
-def _names(top: str) -> Iterator[str]:
-    # Somebody may be destroying it.
-    with suppress(FileNotFoundError), os.scandir(top) as entries:
-        for entry in entries:
-            yield entry.path
-            if entry.is_dir(follow_symlinks=False):
-                yield from _names(entry.path)
-
-
-def copy(source: Path, target: Path) -> None:
-    """Copy a tree that a guest may be writing to. The target must not exist."""
-    target.mkdir()
-    restore(source, target)
-
-
-def restore(source: Path, target: Path) -> None:
-    """Make *target* equal to *source* in place, so that open descriptors and working directories stay valid."""
-    wanted = {entry.name: entry for entry in source.iterdir()}
-    for path in target.iterdir():
-        kind = stat.S_IFMT(path.lstat().st_mode)
-        if path.name not in wanted or kind == stat.S_IFLNK or kind != stat.S_IFMT(wanted[path.name].lstat().st_mode):
-            if kind == stat.S_IFDIR:
-                shutil.rmtree(path)
-            else:
-                path.unlink()
-    for name, path in wanted.items():
-        with suppress(FileNotFoundError):
-            if path.is_symlink():
-                (target / name).symlink_to(path.readlink())
-            elif path.is_dir():
-                (target / name).mkdir(exist_ok=True)
-                restore(path, target / name)
-            elif path.is_file():
-                _restore_file(path, target / name)
-    shutil.copystat(source, target)
-
-
-def _restore_file(source: Path, target: Path) -> None:
-    with source.open("rb") as reader, os.fdopen(os.open(target, os.O_WRONLY | os.O_CREAT), "wb") as writer:
-        # Data that is appended from now on is not part of the copy.
-        size = os.fstat(reader.fileno()).st_size
-        ranges = [(start, min(length, size - start)) for start, length in extents(reader.fileno()) if start < size]
-        if ranges != [(0, size)]:
-            writer.truncate(0)
-        writer.truncate(size)
-        try:
-            for start, length in ranges:
-                reader.seek(start)
-                writer.seek(start)
-                _pipe(reader, writer, length)
-        except EOFError:
-            writer.truncate()
-    shutil.copystat(source, target)
-
-
-def _pipe(reader: IO[bytes], writer: IO[bytes], length: int) -> None:
-    """Move so many bytes.
-
-    Raises:
-        EOFError: there are fewer.
-    """
+def _transfer(reader: IO[bytes], writer: IO[bytes], length: int) -> None:
     while length:
-        data = reader.read(min(length, CHUNK))
+        data = reader.read(min(length, _CHUNK))
         if not data:
             raise EOFError
         writer.write(data)
         length -= len(data)
 
 
-def equal(one: Path, other: Path) -> bool:
-    """Whether two trees hold the same."""
-    mine, theirs = _sorted(one), _sorted(other)
-    if [path[len(str(one)) :] for path in mine] != [path[len(str(other)) :] for path in theirs]:
-        return False
-    return all(map(_same, mine, theirs))
+def copy(source: Path, target: Path) -> None:
+    """Copy a tree that a guest may be changing. Data that is appended during the copy is left out."""
+    target.mkdir()
+    restore(source, target)
 
 
-def _same(one: str, other: str) -> bool:
-    left, right = os.lstat(one), os.lstat(other)
-    if left.st_mode != right.st_mode:
-        return False
-    if stat.S_ISLNK(left.st_mode):
-        return Path(one).readlink() == Path(other).readlink()
-    if not stat.S_ISREG(left.st_mode):
-        return True
-    # Without blocks both are one hole.
-    if left.st_size != right.st_size or not (left.st_blocks or right.st_blocks):
-        return left.st_size == right.st_size
-    return Path(one).read_bytes() == Path(other).read_bytes()
+def restore(source: Path, target: Path) -> None:
+    """Make *target* equal to *source* in place, so that open descriptors and working directories stay valid."""
+    wanted = scan(source)
+    for name, status in reversed(scan(target).items()):
+        kind = stat.S_IFMT(status.st_mode)
+        if name not in wanted or kind == stat.S_IFLNK or kind != stat.S_IFMT(wanted[name].st_mode):
+            if kind == stat.S_IFDIR:
+                shutil.rmtree(target / name, ignore_errors=True)
+            else:
+                (target / name).unlink(missing_ok=True)
+    for name, status in wanted.items():
+        with suppress(FileNotFoundError):
+            if stat.S_ISLNK(status.st_mode):
+                (target / name).symlink_to((source / name).readlink())
+            elif stat.S_ISDIR(status.st_mode):
+                (target / name).mkdir(exist_ok=True)
+            elif stat.S_ISREG(status.st_mode):
+                _restore_file(source / name, target / name, status.st_size)
+    for name, status in wanted.items():
+        with suppress(FileNotFoundError):
+            _set_attributes(target / name, status.st_mode, status.st_atime_ns, status.st_mtime_ns)
+
+
+def _restore_file(source: Path, target: Path, size: int) -> None:
+    with _open(source) as reader, os.fdopen(os.open(target, os.O_WRONLY | os.O_CREAT), "wb") as writer:
+        extents = _extents(reader, size)
+        if extents != [(0, size)]:
+            writer.truncate(0)
+        writer.truncate(size)
+        # The source ends early if a guest has just truncated it.
+        with suppress(EOFError):
+            for start, length in extents:
+                reader.seek(start)
+                writer.seek(start)
+                _transfer(reader, writer, length)
+
+
+def _set_attributes(path: Path, mode: int, atime: int, mtime: int) -> None:
+    if not stat.S_ISLNK(mode):
+        path.chmod(stat.S_IMODE(mode))
+    os.utime(path, ns=(atime, mtime), follow_symlinks=False)
+
+
+def changes(old: Path, new: Path, *, reads: bool) -> dict[str, int]:
+    """Return the bytes of new data for each entry that was created, removed or modified.
+
+    With *reads*, the first read after a modification counts as a change, as it does with `relatime`.
+    """
+    before, after = scan(old), scan(new)
+    changed = dict.fromkeys(before.keys() - after.keys(), 0)
+    for name, status in after.items():
+        previous = before.get(name)
+        data = 0
+        if stat.S_ISREG(status.st_mode) and status.st_blocks:
+            data = _new_bytes(old / name if previous and stat.S_ISREG(previous.st_mode) else None, new / name)
+        if data or not previous or _is_modified(previous, status) or (reads and _was_read(previous, status)):
+            changed[name] = data
+    return changed
+
+
+def _is_modified(old: os.stat_result, new: os.stat_result) -> bool:
+    resized = old.st_size != new.st_size and not stat.S_ISDIR(new.st_mode)
+    return resized or old.st_mode != new.st_mode or old.st_mtime_ns != new.st_mtime_ns
+
+
+def _was_read(old: os.stat_result, new: os.stat_result) -> bool:
+    return not stat.S_ISLNK(new.st_mode) and old.st_atime_ns <= old.st_mtime_ns < new.st_atime_ns
+
+
+def _new_bytes(old: Path | None, new: Path) -> int:
+    """Return the size of the blocks of the file *new* that differ from the file *old*."""
+    with suppress(FileNotFoundError), _open(new) as file:
+        extents = _extents(file, os.fstat(file.fileno()).st_size)
+        blocks = [offset for start, length in extents for offset in range(start, start + length, _BLOCK)]
+        if old is None:
+            return _BLOCK * len(blocks)
+        with _open(old) as other:
+            first, second = file.fileno(), other.fileno()
+            return _BLOCK * sum(os.pread(first, _BLOCK, at) != os.pread(second, _BLOCK, at) for at in blocks)
+    return 0
 
 
 def is_hole(top: Path) -> bool:
-    """Whether a volume holds no data at all."""
-    try:
-        return (top / "disk").stat().st_blocks == 0
-    except FileNotFoundError:
-        return True
+    """Check whether a zvol has no data."""
+    return (top / "disk").stat().st_blocks == 0
 
 
 def measure(top: Path) -> int:
-    """Bytes of data in a tree, holes left out."""
-    total = 0
-    for path in _sorted(top):
-        found = os.lstat(path)
-        if stat.S_ISREG(found.st_mode) and found.st_blocks:
-            with open(path, "rb") as file:  # noqa: PTH123 - see _sorted
-                total += sum(length for _, length in extents(file.fileno()))
-    return total
+    """Return the size of the data blocks in a tree."""
+    files = (name for name, status in scan(top).items() if stat.S_ISREG(status.st_mode) and status.st_blocks)
+    return sum(_new_bytes(None, top / name) for name in files)
 
 
 def pack(top: Path, out: IO[bytes]) -> None:
-    """Write a tree: one line that tells what follows, then the data of its files."""
+    """Serialize a tree as a JSON line that lists the entries, followed by the data of the files."""
     entries: list[dict[str, Any]] = []
-    for path in tree(top):
-        found = path.lstat()
-        entry: dict[str, Any] = {"path": str(path.relative_to(top)), "mode": found.st_mode, "mtime": found.st_mtime_ns}
-        if path.is_symlink():
-            entry["link"] = str(path.readlink())
-        elif path.is_file():
-            with path.open("rb") as file:
-                entry |= {"size": found.st_size, "extents": extents(file.fileno())}
-        elif not path.is_dir():
-            continue
+    for name, status in scan(top).items():
+        entry: dict[str, Any] = {"path": name, "attributes": (status.st_mode, status.st_atime_ns, status.st_mtime_ns)}
+        if stat.S_ISLNK(status.st_mode):
+            entry["link"] = str((top / name).readlink())
+        elif stat.S_ISREG(status.st_mode):
+            with _open(top / name) as file:
+                entry |= {"size": status.st_size, "extents": _extents(file, status.st_size)}
         entries.append(entry)
     out.write(json.dumps(entries).encode() + b"\n")
     for entry in entries:
         if "extents" in entry:
-            with (top / entry["path"]).open("rb") as file:
+            with _open(top / entry["path"]) as file:
                 for start, length in entry["extents"]:
                     file.seek(start)
-                    _pipe(file, out, length)
+                    _transfer(file, out, length)
 
 
 def unpack(stream: IO[bytes], top: Path) -> None:
-    """Make the tree that `pack` wrote; the target must not exist.
-
-    Raises:
-        EOFError: the stream ends before.
-    """
+    """Create the tree that `pack` serialized. Raise `EOFError` if the stream is incomplete."""
     entries = read_line(stream)
-    top.mkdir()
     for entry in entries:
-        place = top / entry["path"]
+        path = top / entry["path"]
         if "link" in entry:
-            place.symlink_to(entry["link"])
-            continue
-        if "extents" in entry:
-            with place.open("wb") as file:
+            path.symlink_to(entry["link"])
+        elif "extents" in entry:
+            with path.open("wb") as file:
                 for start, length in entry["extents"]:
                     file.seek(start)
-                    _pipe(stream, file, length)
+                    _transfer(stream, file, length)
                 file.truncate(entry["size"])
         else:
-            place.mkdir()
-        place.chmod(stat.S_IMODE(entry["mode"]))
-        os.utime(place, ns=(entry["mtime"], entry["mtime"]))
+            path.mkdir()
+    for entry in entries:
+        _set_attributes(top / entry["path"], *entry["attributes"])
 
 
 def read_line(stream: IO[bytes]) -> Any:
-    """One line of JSON.
-
-    Raises:
-        EOFError: there is none, or not all of it.
-    """
+    """Read one line of JSON. Raise `EOFError` if the line is incomplete."""
     line = stream.readline(_HEADER_LIMIT)
     if not line.endswith(b"\n"):
         raise EOFError

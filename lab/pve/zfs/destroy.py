@@ -7,17 +7,11 @@ from .arguments import parse, require
 from .store import DATA, POOL, VOLUME, Dataset, Snapshot, Store, ZfsError
 
 
-def clones_of(store: Store, dataset: Dataset, snapshot: Snapshot) -> list[str]:
-    """Return the clones of a snapshot. A pending incremental receive is a clone of its base."""
-    is_base = (store.receiving(dataset) / f"base-{snapshot.guid}").exists()
-    return [*snapshot.clones, *([f"{dataset.name}/%recv"] if is_base else [])]
-
-
 def blocker(store: Store, dataset: Dataset, snapshot: Snapshot) -> str:
     """Return why a snapshot cannot be destroyed, or an empty string."""
     if snapshot.holds or busy.is_pinned(store.kept(dataset.name, snapshot.name)):
         return "dataset is busy"
-    return "snapshot is cloned" if clones_of(store, dataset, snapshot) else ""
+    return "snapshot is cloned" if store.clones(dataset, snapshot) else ""
 
 
 def destroy(store: Store, argv: list[str]) -> None:

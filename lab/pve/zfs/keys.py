@@ -1,48 +1,52 @@
-"""Passphrases of encrypted datasets. Nothing is encrypted: a key is loaded or not, and no boot keeps it."""
+"""The key status of encrypted datasets. No data is encrypted, and a reboot unloads all keys."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
-from .store import Store
+from .store import Dataset, Store
 
-DIGEST = "pvelab:passphrase"
-"""The property by which a dataset knows its passphrase."""
+DIGEST = "passphrase-digest"
+"""The hidden property of an encryption root that has a key."""
 LOCKED = "unavailable"
-_LOADED = Path("/run/pvelab/zfs-keys")
 
 
 def digest(line: str) -> str:
-    """What is kept of a passphrase."""
+    """Return the digest of a passphrase."""
     import hashlib
 
     return hashlib.sha256(line.rstrip("\n").encode()).hexdigest()
 
 
-def _mark(name: str) -> Path:
-    return _LOADED / name.replace("/", "%")
+def _marker(store: Store, root: Dataset) -> Path:
+    return store.root / "run/pvelab/zfs-keys" / str(root.guid)
 
 
-def is_loaded(name: str) -> bool:
-    """Whether the key of a dataset that has a passphrase is loaded."""
-    return _mark(name).exists()
+def is_locked(store: Store, root: Dataset) -> bool:
+    """Check whether a dataset is an encryption root whose key is not loaded."""
+    return DIGEST in root.properties and not _marker(store, root).exists()
 
 
-def load(name: str) -> None:
-    """Have it loaded."""
-    _LOADED.mkdir(parents=True, exist_ok=True)
-    _mark(name).touch()
+def load(store: Store, root: Dataset) -> None:
+    """Load the key of an encryption root."""
+    _marker(store, root).parent.mkdir(parents=True, exist_ok=True)
+    _marker(store, root).touch()
 
 
-def unload(name: str) -> None:
-    """Forget it."""
-    _mark(name).unlink(missing_ok=True)
+def unload(store: Store, root: Dataset) -> None:
+    """Unload the key of an encryption root."""
+    _marker(store, root).unlink(missing_ok=True)
+
+
+def encryption_root(store: Store, name: str) -> Dataset | None:
+    """Return the dataset from which *name* inherits its key, if it is encrypted."""
+    root = store.property_source(name, "encryption")
+    return root if root and root.properties["encryption"] != "off" else None
 
 
 def status(store: Store, name: str) -> str:
-    """The property `keystatus`, by the nearest dataset above that has a passphrase."""
-    while name:
-        if (dataset := store.find(name)) is not None and DIGEST in dataset.properties:
-            return "available" if is_loaded(name) else LOCKED
-        name = name.rpartition("/")[0]
-    return "-"
+    """Return the property `keystatus`."""
+    root = encryption_root(store, name)
+    if root is None:
+        return "-"
+    return LOCKED if is_locked(store, root) else "available"

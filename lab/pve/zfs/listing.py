@@ -1,178 +1,154 @@
-"""The tables of `zfs list` and `zfs get`."""
+"""`zfs list` and `zfs get`."""
 
 from __future__ import annotations
 
 import sys
+from collections.abc import Collection, Iterator
 from dataclasses import replace
 
-from .arguments import parse
-from .store import POOL, Store, ZfsError
-from .values import ALIASES, ORDER, SIZED, Row, Values
+from . import values
+from .arguments import Options, UsageError, parse, require
+from .store import FILESYSTEM, POOL, VOLUME, Dataset, Store, ZfsError
+from .values import BOOKMARK, SNAPSHOT, Row, Values
 
-_COLUMNS = ("name", "used", "available", "referenced", "mountpoint")
-_HEADS = {"available": "AVAIL", "referenced": "REFER"}
-_GET = ("name", "property", "value", "source")
-_LASTING = frozenset({"name", "type", "guid", "creation", "createtxg"})
-"""What writing to a dataset leaves as it is."""
-_TYPES = {
-    "filesystem": "filesystem",
-    "fs": "filesystem",
-    "volume": "volume",
-    "vol": "volume",
-    "snapshot": "snapshot",
-    "snap": "snapshot",
-}
-
-Options = dict[str, list[str]]
+_SPACE_COLUMNS = "name,avail,used,usedsnap,usedds,usedrefreserv,usedchild"
+_GET_COLUMNS = ("name", "property", "value", "source")
+_HEADINGS = {key: alias for alias, key in values.ALIASES.items()}
+_CACHEABLE = frozenset({"name", "type", "guid", "creation", "createtxg", "userrefs", "clones", "origin"})
+"""The properties that change only through a `zfs` command."""
+_KINDS = frozenset({FILESYSTEM, VOLUME, SNAPSHOT, BOOKMARK})
+_KIND_ALIASES = {"fs": FILESYSTEM, "vol": VOLUME, "snap": SNAPSHOT}
 
 
-def _kinds(options: Options, default: set[str]) -> set[str]:
-    if "t" not in options:
-        return default
-    words = options["t"][0].split(",")
-    if "all" in words:
-        return {"filesystem", "volume", "snapshot"}
-    for word in words:
-        if word not in _TYPES:
-            raise ZfsError(f"invalid type '{word}'")
-    return {_TYPES[word] for word in words}
+def _kinds(options: Options, default: Collection[str]) -> set[str]:
+    kinds = {_KIND_ALIASES.get(kind, kind) for kind in (options["t"][-1].split(",") if "t" in options else default)}
+    if invalid := kinds - _KINDS - {"all"}:
+        raise UsageError(f"invalid type '{min(invalid)}'")
+    return set(_KINDS) if "all" in kinds else kinds
 
 
-def _candidates(store: Store, name: str, *, recursive: bool) -> list[Row]:
-    dataset = store.find(name.partition("@")[0].removesuffix("/%recv"))
-    if dataset is None:
-        return []
-    if name.endswith("/%recv"):
-        pending = store.receiving(dataset).exists() and not dataset.inconsistent
-        return [Row(replace(dataset, name=name, snapshots=[]))] if pending else []
-    datasets = [dataset, *(store.descendants(name) if recursive else [])]
-    return [Row(dataset, snapshot) for dataset in datasets for snapshot in (None, *dataset.snapshots)]
+def _keys(text: str) -> list[str]:
+    keys = [values.ALIASES.get(key, key) for key in text.split(",")]
+    for key in keys:
+        if not values.is_property(key):
+            raise UsageError(f"bad property list: invalid property '{key}'")
+    return keys
 
 
-def _rows(store: Store, options: Options, names: list[str], *, recursive_by_default: bool) -> list[Row]:
-    """What was asked for: everything, or the named ones, with what is below them as far as `-r` and `-d` go."""
-    asked_snapshot = any("@" in name for name in names)
-    default = {"snapshot"} if asked_snapshot else {"filesystem", "volume"}
-    if asked_snapshot and not all("@" in name for name in names):
-        default |= {"filesystem", "volume"}
-    kinds = _kinds(options, default)
-    depth = int(options["d"][0]) if "d" in options else None
-    recursive = "r" in options or depth is not None or (recursive_by_default and not names)
-    if not names:
-        return [row for row in _candidates(store, POOL, recursive=True) if row.kind in kinds]
-    chosen: list[Row] = []
-    missing = 0
-    for name in names:
-        everything = _candidates(store, name, recursive=recursive)
-        found = [row for row in everything if row.name == name]
-        if not found:
-            print(f"cannot open '{name}': dataset does not exist", file=sys.stderr)
-            missing += 1
+def _members(dataset: Dataset) -> list[Row]:
+    snapshots = [Row(dataset, snapshot) for snapshot in dataset.snapshots]
+    return snapshots + [Row(dataset, bookmark, is_bookmark=True) for bookmark in dataset.bookmarks]
+
+
+def _open(store: Store, name: str) -> Row:
+    if dataset := store.find(name.replace("#", "@").partition("@")[0].removesuffix("/%recv")):
+        if name.endswith("/%recv") and store.receiving(dataset).exists() and not dataset.inconsistent:
+            return Row(replace(dataset, snapshots=[], bookmarks=[]), is_receive=True)
+        for row in (Row(dataset), *_members(dataset)):
+            if row.name == name:
+                return row
+    raise store.cannot_open(name)
+
+
+def _below(store: Store, top: Dataset, depth: int) -> Iterator[Row]:
+    for dataset in (top, *(store.descendants(top.name) if top.kind == FILESYSTEM else ())):
+        level = dataset.name.count("/") - top.name.count("/")
+        if 0 < level <= depth:
+            yield Row(dataset)
+        if level < depth:
+            yield from _members(dataset)
+
+
+def _select(store: Store, options: Options, names: list[str], kinds: set[str]) -> tuple[list[Row], list[str]]:
+    """Return the requested rows in the default order, and an error for each name that cannot be opened."""
+    if "d" in options:
+        depth = int(options["d"][-1])
+    elif "r" in options or not names:
+        depth = sys.maxsize
+    else:
+        depth = int(kinds in ({SNAPSHOT}, {BOOKMARK}))
+    rows, errors = {}, []
+    for name in names or ([POOL] if store.is_available else []):
+        try:
+            top = _open(store, name)
+        except ZfsError as error:
+            errors.append(str(error))
             continue
-        # asking a dataset for its snapshots is asking for those right below it
-        snapshots_only = kinds == {"snapshot"} and "@" not in name
-        reach = depth if depth is not None else (1 if snapshots_only and not recursive else None)
-        below = [row for row in everything if _is_below(row, name, reach)] if recursive or snapshots_only else []
-        chosen += [row for row in [*found, *below] if row.kind in kinds and row not in chosen]
-    if missing and not chosen:
-        raise ZfsError("")
-    return chosen
+        if top.kind in kinds or "t" not in options:
+            rows[name] = top
+        elif not depth:
+            errors.append(f"cannot open '{name}': operation not applicable to datasets of this type")
+        if depth and not top.snapshot:
+            rows |= {row.name: row for row in _below(store, top.dataset, depth) if row.kind in kinds}
+    return sorted(rows.values(), key=_default_order), errors
 
 
-def _is_below(row: Row, name: str, depth: int | None) -> bool:
-    if not row.name.startswith((f"{name}/", f"{name}@")):
-        return False
-    steps = row.dataset.name[len(name) :].count("/") + (1 if row.snapshot else 0)
-    return depth is None or steps <= depth
+def _default_order(row: Row) -> tuple[str, int]:
+    return row.name.partition("@")[0], row.snapshot.createtxg if row.snapshot else 0
 
 
-def _sorted(all_values: Values, rows: list[Row], options: Options) -> list[Row]:
-    for letter in ("s", "S"):
-        for key in options.get(letter, []):
-            name = ALIASES.get(key, key)
-            numeric = name in SIZED or name in ("creation", "createtxg", "guid")
+def _sort(rows: list[Row], pool: Values, key: str, *, reverse: bool) -> None:
+    def order(row: Row) -> tuple[int, str]:
+        value = pool.raw(row, key)
+        return (int(value), "") if value.isdigit() else (0, value)
 
-            def value(row: Row, name: str = name, numeric: bool = numeric) -> tuple[int, str]:
-                raw = all_values.raw(row, name)
-                return (int(raw), "") if numeric and raw.isdigit() else (0, raw)
-
-            rows = sorted(rows, key=value, reverse=letter == "S")
-    return rows
+    rows.sort(key=order, reverse=reverse)
 
 
-def _lines(table: list[list[str]]) -> str:
-    return "".join("\t".join(line) + "\n" for line in table)
+def format_table(headings: list[str], table: list[list[str]], right: Collection[int] = (), *, scripted: bool) -> str:
+    """Format a table. *right* has the indexes of the right-aligned columns."""
+    if scripted or not table:
+        return "".join("\t".join(line) + "\n" for line in table)
+    lines = [headings, *table]
+    widths = [max(map(len, column)) for column in zip(*lines, strict=True)]
+    template = "  ".join(f"{{:{'>' if index in right else '<'}{width}}}" for index, width in enumerate(widths))
+    return "".join(template.format(*line).rstrip() + "\n" for line in lines)
 
 
-def _print(head: list[str], table: list[list[str]], right: set[int], *, scripted: bool) -> None:
-    if scripted:
-        sys.stdout.write(_lines(table))
-        return
-    if not table:
-        return
-    widths = [max(len(line[column]) for line in [head, *table]) for column in range(len(head))]
-    for line in [head, *table]:
-        cells = [
-            cell.rjust(width) if column in right else cell.ljust(width)
-            for column, (cell, width) in enumerate(zip(line, widths, strict=True))
-        ]
-        text = "  ".join(cells)
-        print(text if len(head) - 1 in right else "  ".join([*cells[:-1], line[-1]]))
+def _report(text: str, errors: list[str]) -> None:
+    """Print the result. The pool must not be locked, because the reader of a full pipe may be waiting for it."""
+    sys.stdout.write(text)
+    if errors:
+        raise ZfsError("\n".join(errors))
 
 
 def list_(store: Store, argv: list[str]) -> None:
     """`zfs list`."""
+    options, names = parse(argv, "Hprd:t:o:s:S:")
+    columns = options.get("o", ["name,used,avail,refer,mountpoint"])[-1]
+    keys = _keys(_SPACE_COLUMNS if columns == "space" else columns)
+    order = {_keys(key)[0]: letter == "S" for letter in options if letter in "sS" for key in options[letter]}
     with store.lock():
-        if text := _list(store, *parse(argv, "Hprd:t:o:s:S:")):
+        pool = Values(store)
+        rows, errors = _select(store, options, names, _kinds(options, (FILESYSTEM, VOLUME)))
+        for key, descending in reversed(order.items()):
+            _sort(rows, pool, key, reverse=descending)
+        table = [[pool.shown(row, key, exact="p" in options) for key in keys] for row in rows]
+        right = [index for index, key in enumerate(keys) if key in values.SIZED or key in ("guid", "createtxg")]
+        text = format_table([_HEADINGS.get(key, key).upper() for key in keys], table, right, scripted="H" in options)
+        if "H" in options and not names and _CACHEABLE.issuperset([*keys, *order]):
             store.cache_list(" ".join(argv), text)
-
-
-def _list(store: Store, options: Options, names: list[str]) -> str:
-    """`zfs list`.
-
-    Returns:
-        what was printed, where that stays true until a dataset or snapshot comes or goes.
-    """
-    all_values = Values(store)
-    rows = _sorted(all_values, _rows(store, options, names, recursive_by_default=True), options)
-    wanted = options["o"][0].split(",") if "o" in options else list(_COLUMNS)
-    keys = [ALIASES.get(key, key) for key in wanted]
-    exact, scripted = "p" in options, "H" in options
-    table = [[all_values.shown(row, key, exact=exact) for key in keys] for row in rows]
-    if not rows and not scripted:
+    if not rows and not errors and "H" not in options:
         print("no datasets available", file=sys.stderr)
-        return ""
-    right = {column for column, key in enumerate(keys) if key in SIZED or key in ("guid", "createtxg")}
-    _print([_HEADS.get(key, key.upper()) for key in keys], table, right, scripted=scripted)
-    lasting = scripted and not names and _LASTING.issuperset([*keys, *options.get("s", []), *options.get("S", [])])
-    return _lines(table) if lasting and not any(row.dataset.inconsistent for row in rows) else ""
+    _report(text, errors)
 
 
-def get(store: Store, options: Options, words: list[str]) -> None:
+def get(store: Store, argv: list[str]) -> None:
     """`zfs get`."""
-    if not words:
-        raise ZfsError("missing property argument")
-    all_values = Values(store)
-    rows = _rows(store, {"t": ["all"]} | options, words[1:], recursive_by_default=True)
-    table: list[list[str]] = []
-    for row in rows:
-        keys = list(ORDER[row.kind]) if words[0] == "all" else [ALIASES.get(key, key) for key in words[0].split(",")]
-        if words[0] == "all":
-            keys += all_values.user_keys(row)
-        for key in keys:
-            value = all_values.shown(row, key, exact="p" in options)
-            source = all_values.of_user(row, key)[1] if ":" in key else _source(row, key, value)
-            table.append([row.name, key, value, source])
-    wanted = options["o"][0].split(",") if "o" in options and options["o"][0] != "all" else list(_GET)
-    picked = [[line[_GET.index(key)] for key in wanted] for line in table]
-    _print([key.upper() for key in wanted], picked, set(), scripted="H" in options)
-
-
-def _source(row: Row, key: str, value: str) -> str:
-    if not row.snapshot and key in row.dataset.properties and key != "volsize":
-        return "local"
-    if key == "volsize" and not row.snapshot:
-        return "local"
-    defaulted = ("quota", "refquota", "reservation", "refreservation", "recordsize", "mountpoint", "compression",
-                 "readonly", "volblocksize")  # fmt: skip
-    return "default" if key in defaulted and value != "-" and not row.snapshot else "-"
+    options, operands = parse(argv, "Hprd:t:o:s:")
+    (requested,) = require(operands[:1], "property")
+    keys = [] if requested == "all" else _keys(requested)
+    columns = options["o"][-1].split(",") if options.get("o", ["all"]) != ["all"] else _GET_COLUMNS
+    if invalid := set(columns).difference(_GET_COLUMNS):
+        raise UsageError(f"invalid column name '{min(invalid)}'")
+    table = []
+    with store.lock():
+        pool = Values(store)
+        rows, errors = _select(store, options, operands[1:], _kinds(options, _KINDS))
+        for row in rows:
+            for key in keys or pool.all_keys(row):
+                source = pool.source(row, key)
+                if "s" not in options or source.split()[0] in options["s"][-1].split(","):
+                    cells = row.name, key, pool.shown(row, key, exact="p" in options), source
+                    table.append([cells[_GET_COLUMNS.index(column)] for column in columns])
+    _report(format_table([column.upper() for column in columns], table, scripted="H" in options), errors)

@@ -16,11 +16,8 @@ def _file_system(store: Store, operands: list[str]) -> Dataset:
 
 def expose_all(store: Store, *, file_systems: bool = True) -> None:
     """Create the device nodes and mounts. Remove those of locked datasets, because links survive a reboot."""
-    locked: tuple[str, ...] = ()
     for dataset in store.all():
-        if keys.DIGEST in dataset.properties and keys.status(store, dataset.name) == keys.LOCKED:
-            locked += (f"{dataset.name}/",)
-        if f"{dataset.name}/".startswith(locked):
+        if keys.status(store, dataset.name) == keys.LOCKED:
             store.hide(dataset)
         elif not dataset.inconsistent and (file_systems or dataset.kind != FILESYSTEM):
             store.expose(dataset)

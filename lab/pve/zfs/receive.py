@@ -4,15 +4,24 @@ from __future__ import annotations
 
 import os
 import shutil
-import tempfile
+import sys
 import time
 from pathlib import Path
 from typing import IO, Any
 
-from . import busy, content, keys
+from . import busy, content, keys, values
+from .arguments import parse, require
 from .destroy import blocker
+from .space import Space
 from .store import VOLUME, Dataset, Snapshot, Store, ZfsError, new_guid
 from .stream import MAGIC
+
+
+def command(store: Store, argv: list[str]) -> None:
+    """`zfs receive`. Streams carry no encryption properties, so `-x encryption` has no effect."""
+    options, operands = parse(argv, "Fuvx:")
+    (name,) = require(operands, "snapshot")
+    receive(store, name, sys.stdin.buffer, force="F" in options, mount="u" not in options)
 
 
 def receive(store: Store, name: str, stream: IO[bytes], *, force: bool, mount: bool = True) -> None:
@@ -73,6 +82,8 @@ class _Receiver:
             existing = dataset.snapshot(self._snapshot.name)
             descriptor = None if existing and existing.guid == self._snapshot.guid else self._begin(dataset)
         if descriptor is None:
+            import tempfile
+
             with tempfile.TemporaryDirectory() as discarded:
                 content.unpack(stream, Path(discarded, "data"))
             return
@@ -90,7 +101,7 @@ class _Receiver:
         dataset = self._store.find(name)
         if dataset is None:
             self._store.get(name.rpartition("/")[0])
-            size = {key: value for key, value in self._head["properties"].items() if key == "volsize"}
+            size = values.geometry(self._head["properties"])
             return Dataset(name, self._head["kind"], new_guid(), 0, int(time.time()), size, inconsistent=True)
         if not self._force:
             raise self._error(f"destination '{name}' exists\nmust specify -F to overwrite it")
@@ -112,6 +123,7 @@ class _Receiver:
         if keys.status(self._store, dataset.name) == keys.LOCKED:
             raise self._error("inherited key must be loaded")
         self._check_history(dataset)
+        self._store.invalidate_lists()
         directory.mkdir()
         (directory / f"base-{self._base}").touch()
         if dataset.inconsistent:
@@ -128,7 +140,7 @@ class _Receiver:
         if self._base not in guids:
             raise self._error(f"most recent snapshot of {dataset.name} does not\nmatch incremental source")
         newer = dataset.snapshots[guids.index(self._base) + 1 :]
-        if not self._force and (newer or self._store.is_modified(dataset)):
+        if not self._force and (newer or Space(self._store).written(dataset)):
             raise self._error(f"destination {dataset.name} has been modified\nsince most recent snapshot")
         return newer
 

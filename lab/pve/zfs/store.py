@@ -5,6 +5,8 @@ The data of a zvol is one sparse file, `disk`. Device nodes and mount points are
 
 A pending receive pins `receiving/GUID`, named after its dataset. The next command cleans up after a killed receiver.
 
+The flag files `exported` and `suspended` hide all datasets. Tests create `suspended`, and `zpool clear` removes it.
+
 Every poll requests the same lists, so they are cached in `listed/STATE`. The file `state` names the valid cache, and is
 missing during a change.
 """
@@ -102,6 +104,29 @@ class Store:
         self.base = root / ZFS_DIR.relative_to("/")
         self._locked = False
         self._changed = False
+        self._loaded: dict[str, Dataset] = {}
+        self._visible = True
+
+    @property
+    def is_exported(self) -> bool:
+        """Whether the pool is exported."""
+        return (self.base / "exported").exists()
+
+    @property
+    def is_suspended(self) -> bool:
+        """Whether the pool is imported and its I/O is suspended."""
+        return (self.base / "suspended").exists() and not self.is_exported
+
+    @property
+    def is_available(self) -> bool:
+        """Whether datasets can be opened."""
+        return not self.is_exported and not self.is_suspended
+
+    def cannot_open(self, name: str) -> ZfsError:
+        """Return the error for a name that was not found."""
+        suspended = self.is_suspended and name.startswith(POOL)
+        reason = "pool I/O is currently suspended" if suspended else "dataset does not exist"
+        return ZfsError(f"cannot open '{name}': {reason}")
 
     @contextlib.contextmanager
     def lock(self) -> Iterator[None]:
@@ -112,14 +137,16 @@ class Store:
         self.base.mkdir(parents=True, exist_ok=True)
         with (self.base / "lock").open("w") as file:
             fcntl.flock(file, fcntl.LOCK_EX)
-            self._locked = True
+            self._locked = self._visible = True
             try:
                 self._recover()
+                self._visible = self.is_available
                 yield
                 if self._changed:
                     transaction.write(self.base / "state", f"{new_guid()}\n")
             finally:
                 self._locked = self._changed = False
+                self._loaded.clear()
 
     def _recover(self) -> None:
         if (self.base / "intent").exists():
@@ -152,7 +179,8 @@ class Store:
 
     def cache_list(self, arguments: str, text: str) -> None:
         """Cache the output of `zfs list` until the next change. The caller must hold the lock."""
-        if self._changed or "/" in arguments:
+        # A killed receiver cannot invalidate the cache.
+        if self._changed or "/" in arguments or not self._visible or any((self.base / "receiving").iterdir()):
             return
         state = self.base / "state"
         if not state.exists():
@@ -166,6 +194,7 @@ class Store:
 
     def _commit(self, *operations: Operation) -> None:
         self.invalidate_lists()
+        self._loaded.clear()
         transaction.commit(self.base / "intent", operations)
 
     def _saving(self, dataset: Dataset) -> Operation:
@@ -183,25 +212,44 @@ class Store:
 
     def all(self) -> list[Dataset]:
         """Return all datasets, sorted by name."""
-        return [self.get(POOL), *self.descendants(POOL)]
+        return [root, *self.descendants(POOL)] if (root := self.find(POOL)) else []
+
+    def names_below(self, name: str) -> list[str]:
+        """Return the sorted names of a dataset's descendants, without loading them."""
+        prefix = f"{name}/".replace("/", "%")
+        with self.lock(), os.scandir(self.base / "datasets") as entries:
+            return sorted(entry.name.replace("%", "/") for entry in entries if entry.name.startswith(prefix))
 
     def descendants(self, name: str) -> list[Dataset]:
         """Return the datasets below *name*, sorted by name."""
-        prefix = f"{name}/".replace("/", "%")
-        with self.lock(), os.scandir(self.base / "datasets") as entries:
-            paths = sorted(entry.name.split("%") for entry in entries if entry.name.startswith(prefix))
-            return [dataset for path in paths if (dataset := self.find("/".join(path)))]
+        with self.lock():
+            return [dataset for dataset in map(self.find, self.names_below(name)) if dataset]
+
+    def lineage(self, name: str) -> Iterator[Dataset]:
+        """Yield a dataset and its ancestors, as far as they exist."""
+        while name:
+            if dataset := self.find(name):
+                yield dataset
+            name = name.rpartition("/")[0]
+
+    def property_source(self, name: str, key: str) -> Dataset | None:
+        """Return the dataset, or its nearest ancestor, on which a property is set."""
+        return next((dataset for dataset in self.lineage(name) if key in dataset.properties), None)
 
     def find(self, name: str) -> Dataset | None:
-        """Return the dataset with this name, if it exists."""
+        """Return the dataset with this name, if it can be opened. It is cached until the next change or unlock."""
+        if name in self._loaded and self._visible:
+            return self._loaded[name]
         with self.lock():
+            if not self._visible or "%" in name:
+                return None
             try:
-                data = json.loads((self._directory(name) / "dataset.json").read_text())
+                data = json.loads((self._directory(name) / "dataset.json").read_bytes())
             except FileNotFoundError:
                 return None
-        for key in ("snapshots", "bookmarks"):
-            data[key] = [Snapshot(**fields) for fields in data.get(key, ())]
-        return Dataset(**data)
+            for key in ("snapshots", "bookmarks"):
+                data[key] = [Snapshot(**fields) for fields in data.get(key, ())]
+            return self._loaded.setdefault(name, Dataset(**data))
 
     def find_by_guid(self, guid: int, last_name: str = POOL) -> Dataset | None:
         """Return a dataset that may have been renamed."""
@@ -213,7 +261,7 @@ class Store:
         """Return the dataset with this name, or raise `ZfsError`."""
         dataset = self.find(name)
         if dataset is None:
-            raise ZfsError(f"cannot open '{name}': dataset does not exist")
+            raise self.cannot_open(name)
         return dataset
 
     def get_snapshot(self, full: str) -> tuple[Dataset, Snapshot]:
@@ -222,7 +270,7 @@ class Store:
         dataset = self.find(name)
         snapshot = dataset.snapshot(short) if dataset else None
         if dataset is None or snapshot is None:
-            raise ZfsError(f"cannot open '{full}': dataset does not exist")
+            raise self.cannot_open(full)
         return dataset, snapshot
 
     def live(self, name: str) -> Path:
@@ -232,6 +280,15 @@ class Store:
     def kept(self, name: str, snapshot: str) -> Path:
         """Return the directory with a snapshot's data."""
         return self._directory(name) / f"@{snapshot}"
+
+    def data(self, dataset: Dataset, snapshot: Snapshot | None) -> Path:
+        """Return the directory with a snapshot's data, or with the current data."""
+        return self.kept(dataset.name, snapshot.name) if snapshot else self.live(dataset.name)
+
+    def clones(self, dataset: Dataset, snapshot: Snapshot) -> list[str]:
+        """Return the clones of a snapshot. A pending incremental receive is a clone of its base."""
+        is_base = (self.receiving(dataset) / f"base-{snapshot.guid}").exists()
+        return [*snapshot.clones, *([f"{dataset.name}/%recv"] if is_base else [])]
 
     def receiving(self, dataset: Dataset) -> Path:
         """Return the directory that exists while a receive into the dataset is pending."""
@@ -276,12 +333,13 @@ class Store:
             raise ZfsError(f"cannot create '{name}': dataset already exists")
         if parent and self.find(parent) is None:
             raise ZfsError(f"cannot create '{name}': parent does not exist")
-        shutil.rmtree(self._directory(name), ignore_errors=True)
-        self.live(name).mkdir(parents=True)
+        staged = self.base / "staged"
+        shutil.rmtree(staged, ignore_errors=True)
+        (staged / "live").mkdir(parents=True)
         if dataset.kind == VOLUME:
-            (self.live(name) / "disk").touch()
+            (staged / "live/disk").touch()
         dataset.createtxg = self.next_txg()
-        operations = [self._saving(dataset)]
+        operations: list[Operation] = [("move", self._directory(name), staged), self._saving(dataset)]
         if dataset.origin:
             source, snapshot = self.get_snapshot(dataset.origin)
             snapshot.clones.append(name)
@@ -373,6 +431,9 @@ class Store:
         """Reset the live data to a snapshot. The caller must hold the lock."""
         self._commit(("restore", self.live(name), self.kept(name, short)))
 
-    def is_modified(self, dataset: Dataset) -> bool:
-        """Check whether the live data differs from the newest snapshot."""
-        return not content.equal(self.live(dataset.name), self.kept(dataset.name, dataset.snapshots[-1].name))
+    def records_reads(self, dataset: Dataset) -> bool:
+        """Check whether reading from the dataset updates access times."""
+        if dataset.kind == VOLUME:
+            return False
+        source = self.property_source(dataset.name, "atime")
+        return source is None or source.properties["atime"] == "on"

@@ -9,30 +9,32 @@ import json
 import os
 import sys
 import time
-from collections.abc import Callable
-from dataclasses import asdict, dataclass, replace
-from typing import IO, Any
+from collections.abc import Iterator
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import IO, Any, NamedTuple
 
-from . import busy, content, values
+from lab.pve import durations
+
+from . import busy, content, keys, values
+from .arguments import parse, require
 from .store import Dataset, Snapshot, Store, ZfsError
 
-Say = Callable[[str], None]
-
 MAGIC = b"pvelab zfs stream\n"
+_NOT_SENT = ("encryption", "keyformat", "keylocation", keys.DIGEST)
 
 
-@dataclass(frozen=True, slots=True)
-class Sending:
-    """What is sent.
+class Sending(NamedTuple):
+    """The arguments of `zfs send`.
 
     Attributes:
-        full: dataset@snapshot.
-        base: the snapshot it starts from, short or full; empty for a full stream.
-        between: whether the snapshots in between go too (`-I`).
-        replicate: `-R`: the dataset with its snapshots, so that `recv -F` destroys those the sender does not have.
+        full: the full name of the last snapshot.
+        base: the short or full name of the incremental source; empty for a full stream.
+        between: `-I`, which includes the intermediate snapshots.
+        replicate: `-R`, which lets `recv -F` destroy the snapshots that the sender does not have.
         properties: `-p`, implied by `-R`.
         verbose: `-v`.
-        plain: `-U`: what is encrypted is sent without that; `-w` sends it as it lies there, which is no matter here.
+        plain: `-U` or `-w`, which allow sending an encrypted dataset with its properties.
     """
 
     full: str
@@ -44,34 +46,44 @@ class Sending:
     plain: bool = False
 
 
-def send(store: Store, what: Sending, out: IO[bytes], *, seconds: float = 0.0, say: Say | None = None) -> None:
-    """Write a stream.
+def command(store: Store, argv: list[str]) -> None:
+    """`zfs send`."""
+    options, operands = parse(argv, "RpvUwLcei:I:")
+    if os.isatty(1):
+        raise ZfsError("Error: Stream can not be written to a terminal.\nYou must redirect standard output.")
+    what = Sending(
+        full=require(operands, "snapshot")[0],
+        base=(options.get("I") or options.get("i") or [""])[0],
+        between="I" in options,
+        replicate="R" in options,
+        properties="p" in options,
+        verbose="v" in options,
+        plain=bool({"U", "w"} & options.keys()),
+    )
+    send(store, what, sys.stdout.buffer, seconds=durations.seconds("zfs-send"))
 
-    Args:
-        store: the pool.
-        what: to be sent.
-        out: takes it.
-        seconds: that each snapshot takes at least.
-        say: takes what `-v` tells; standard error without it.
 
-    Raises:
-        ZfsError: a snapshot does not exist, or the dataset is encrypted and would be sent with its properties.
-    """
-    dataset, last = store.get_snapshot(what.full)
+def send(store: Store, what: Sending, out: IO[bytes], *, seconds: float = 0.0) -> None:
+    """Write a stream. It pauses for *seconds* before the data of each snapshot, while the receive is pending."""
     with_properties = what.properties or what.replicate
-    if with_properties and not what.plain and _is_encrypted(store, dataset.name):
-        problem = f"encrypted dataset {dataset.name} may not be sent with properties without the raw flag"
-        raise ZfsError(f"cannot send {what.full}: {problem}")
-    chosen, base = _chosen(dataset, last, what)
-    held = [busy.pin(store.kept(dataset.name, snapshot.name)) for snapshot in ([base] if base else []) + chosen]
+    with store.lock():
+        dataset, last = store.get_snapshot(what.full)
+        if with_properties and not what.plain and keys.encryption_root(store, dataset.name):
+            problem = f"encrypted dataset {dataset.name} may not be sent with properties without the raw flag"
+            raise ZfsError(f"cannot send {what.full}: {problem}")
+        if keys.status(store, dataset.name) == keys.LOCKED:
+            raise ZfsError(f"warning: cannot send '{what.full}': dataset key must be loaded")
+        chosen, base = _chosen(dataset, last, what)
+        pinned = {snapshot.name: busy.pin(store.data(dataset, snapshot)) for snapshot in (base, *chosen) if snapshot}
     try:
         if what.verbose:
-            _announce(store, dataset, chosen, base, say or _to_stderr)
+            print(*_estimates(store, dataset, chosen, base), sep="\n", file=sys.stderr, flush=True)
+        properties = {key: value for key, value in dataset.properties.items() if key not in _NOT_SENT}
         head = {
             "kind": dataset.kind,
-            "properties": _lasting(dataset) if with_properties else _size_only(dataset),
+            "properties": properties if with_properties else values.geometry(properties),
             "from": base.guid if base else None,
-            "all": [one.guid for one in dataset.snapshots] if what.replicate else None,
+            "all": [snapshot.guid for snapshot in dataset.snapshots] if what.replicate else None,
         }
         out.write(MAGIC + _line(head))
         for snapshot in chosen:
@@ -79,11 +91,12 @@ def send(store: Store, what: Sending, out: IO[bytes], *, seconds: float = 0.0, s
             out.write(_line({"snapshot": asdict(sent)}))
             out.flush()
             time.sleep(seconds)
-            content.pack(store.kept(dataset.name, snapshot.name), out)
+            # The descriptor still leads to the data if the dataset has been renamed.
+            content.pack(Path(f"/proc/self/fd/{pinned[snapshot.name]}"), out)
         out.write(_line({"end": True}))
         out.flush()
     finally:
-        for descriptor in held:
+        for descriptor in pinned.values():
             os.close(descriptor)
 
 
@@ -101,42 +114,19 @@ def _chosen(dataset: Dataset, last: Snapshot, what: Sending) -> tuple[list[Snaps
     return (dataset.snapshots[start + 1 : end + 1] if what.between else [last]), base
 
 
-def _is_encrypted(store: Store, name: str) -> bool:
-    """Whether a dataset is, or the nearest one above it that says anything of that."""
-    while name:
-        dataset = store.find(name)
-        if dataset is not None and "encryption" in dataset.properties:
-            return dataset.properties["encryption"] != "off"
-        name = name.rpartition("/")[0]
-    return False
-
-
-def _lasting(dataset: Dataset) -> dict[str, str]:
-    """What a stream takes along: encryption is a matter of where it arrives."""
-    return {key: value for key, value in dataset.properties.items() if key != "encryption"}
-
-
-def _size_only(dataset: Dataset) -> dict[str, str]:
-    return {key: value for key, value in dataset.properties.items() if key == "volsize"}
-
-
-def _to_stderr(line: str) -> None:
-    print(line, file=sys.stderr, flush=True)
-
-
 def _line(data: dict[str, Any]) -> bytes:
     return json.dumps(data).encode() + b"\n"
 
 
-def _announce(store: Store, dataset: Dataset, chosen: list[Snapshot], base: Snapshot | None, say: Say) -> None:
+def _estimates(store: Store, dataset: Dataset, chosen: list[Snapshot], base: Snapshot | None) -> Iterator[str]:
     total, before = 0, base
     for snapshot in chosen:
         estimate = 624 + content.measure(store.kept(dataset.name, snapshot.name))
         total += estimate + 12288
         start = f"send from @{before.name} to" if before else "full send of"
         shown = values.nice(estimate)
-        say(f"{start} {dataset.name}@{snapshot.name} estimated size is {shown}")
+        yield f"{start} {dataset.name}@{snapshot.name} estimated size is {shown}"
         before = snapshot
-    say(f"total estimated size is {values.nice(total)}")
+    yield f"total estimated size is {values.nice(total)}"
     for snapshot in chosen:
-        say(f"TIME        SENT   SNAPSHOT {dataset.name}@{snapshot.name}")
+        yield f"TIME        SENT   SNAPSHOT {dataset.name}@{snapshot.name}"

@@ -1,75 +1,116 @@
-"""What `zfs list` and `zfs get` tell of a dataset or a snapshot, exact or as people read it."""
+"""The properties of datasets, snapshots and bookmarks."""
 
 from __future__ import annotations
 
 import re
 import time
-from dataclasses import dataclass
-from functools import cache
+from collections.abc import Callable
+from typing import NamedTuple
 
-from . import content, keys
-from .store import FILESYSTEM, POOL, POOL_BYTES, VOLUME, Dataset, Snapshot, Store, ZfsError
+from . import keys
+from .space import Space
+from .store import FILESYSTEM, VOLUME, Dataset, Snapshot, Store, ZfsError
 
-EMPTY = {FILESYSTEM: 98304, VOLUME: 57344}
-_BLOCK = 4096
+SNAPSHOT, BOOKMARK = "snapshot", "bookmark"
+NOT_FOR_SNAPSHOTS = "this property can not be modified for snapshots"
+ALIASES = {
+    "avail": "available", "refer": "referenced", "refreserv": "refreservation", "reserv": "reservation",
+    "usedsnap": "usedbysnapshots", "usedds": "usedbydataset", "usedchild": "usedbychildren",
+    "usedrefreserv": "usedbyrefreservation",
+}  # fmt: skip
+INHERITED = {
+    "compression": "on", "readonly": "off", "recordsize": "131072", "sync": "standard", "atime": "on", "xattr": "sa",
+    "acltype": "off", "snapdir": "hidden",
+}  # fmt: skip
+"""The inheritable properties and their defaults."""
+
 _SIZES = {"": 1, "K": 1 << 10, "M": 1 << 20, "G": 1 << 30, "T": 1 << 40}
-SIZED = frozenset(
-    {
-        "used", "available", "referenced", "volsize", "quota", "refquota", "reservation", "refreservation", "written",
-        "usedbysnapshots", "usedbydataset", "usedbychildren", "usedbyrefreservation", "logicalused",
-        "logicalreferenced", "volblocksize", "recordsize",
-    }
+_LIMITS = ("quota", "refquota", "reservation", "refreservation")
+_DEFAULTS = INHERITED | dict.fromkeys(_LIMITS, "0") | {
+    "compressratio": "1.00", "volblocksize": "16384", "canmount": "on", "keyformat": "none",
+}  # fmt: skip
+_MEASURED: dict[str, Callable[[Space, Dataset], int]] = {
+    "used": Space.used,
+    "available": Space.available,
+    "referenced": Space.referenced,
+    "written": Space.written,
+    "usedbysnapshots": Space.used_by_snapshots,
+    "usedbydataset": Space.referenced,
+    "usedbychildren": Space.used_by_children,
+    "usedbyrefreservation": Space.used_by_refreservation,
+    "logicalused": Space.referenced,
+    "logicalreferenced": Space.referenced,
+}
+_MEASURED_OF_SNAPSHOTS: dict[str, Callable[[Space, Dataset, Snapshot], int]] = {
+    "used": Space.used_by_snapshot,
+    "referenced": Space.referenced,
+    "written": Space.written,
+}
+SIZED = frozenset({*_MEASURED, *_LIMITS, "volsize", "volblocksize", "recordsize"})
+SETTABLE = frozenset({*_LIMITS, *INHERITED, "volsize", "mountpoint", "canmount", "keylocation"})
+
+_IDENTITY = ("type", "creation", "createtxg", "guid")
+_ENCRYPTION = ("encryption", "encryptionroot", "keystatus")
+_OF_DATASETS = (
+    *_IDENTITY, *_MEASURED, *_ENCRYPTION, "keylocation", "keyformat", "compressratio", "origin", "reservation",
+    "refreservation", "compression", "readonly", "sync", "receive_resume_token", "inconsistent",
 )  # fmt: skip
-ALIASES = {"avail": "available", "refer": "referenced", "mountpt": "mountpoint"}
-SETTABLE = frozenset(
-    {
-        "quota", "refquota", "reservation", "refreservation", "volsize", "compression", "mountpoint", "readonly",
-        "recordsize", "sync", "atime", "xattr", "acltype", "canmount", "snapdir", "volblocksize",
-    }
-)  # fmt: skip
-_COMMON = ("type", "creation", "used", "available", "referenced", "compressratio")
-ORDER = {
+_PROPERTIES = {
     FILESYSTEM: (
-        *_COMMON, "mounted", "quota", "reservation", "recordsize", "mountpoint", "compression", "readonly",
-        "createtxg", "refquota", "refreservation", "guid", "usedbysnapshots", "usedbydataset", "written",
+        *_OF_DATASETS, "mounted", "mountpoint", "canmount", "quota", "refquota", "recordsize", "atime", "xattr",
+        "acltype", "snapdir",
     ),
-    VOLUME: (
-        *_COMMON, "reservation", "volsize", "volblocksize", "compression", "readonly", "createtxg",
-        "refreservation", "guid", "usedbysnapshots", "usedbydataset", "written",
-    ),
-    "snapshot": ("type", "creation", "used", "referenced", "compressratio", "createtxg", "guid", "written"),
-}  # fmt: skip
-_DEFAULTS = {
-    "compressratio": "1.00", "compression": "on", "readonly": "off", "recordsize": "131072", "volblocksize": "16384",
-    "quota": "0", "refquota": "0", "reservation": "0", "refreservation": "0", "sync": "standard", "atime": "on",
-    "xattr": "sa", "acltype": "off", "canmount": "on", "snapdir": "hidden", "encryption": "off", "origin": "-",
+    VOLUME: (*_OF_DATASETS, "volsize", "volblocksize"),
+    SNAPSHOT: (*_IDENTITY, *_MEASURED_OF_SNAPSHOTS, *_ENCRYPTION, "compressratio", "volsize", "userrefs", "clones"),
+    BOOKMARK: _IDENTITY,
 }  # fmt: skip
 
 
-@dataclass(frozen=True, slots=True)
-class Row:
-    """A dataset, or one of its snapshots."""
+class Row(NamedTuple):
+    """A dataset, one of its snapshots or bookmarks, or the hidden clone of its pending receive."""
 
     dataset: Dataset
     snapshot: Snapshot | None = None
+    is_bookmark: bool = False
+    is_receive: bool = False
 
     @property
     def name(self) -> str:
-        """Its full name."""
-        return f"{self.dataset.name}@{self.snapshot.name}" if self.snapshot else self.dataset.name
+        """The full name."""
+        if self.snapshot:
+            return f"{self.dataset.name}{'#' if self.is_bookmark else '@'}{self.snapshot.name}"
+        return f"{self.dataset.name}/%recv" if self.is_receive else self.dataset.name
 
     @property
     def kind(self) -> str:
-        """`filesystem`, `volume` or `snapshot`."""
-        return "snapshot" if self.snapshot else self.dataset.kind
+        """The property `type`."""
+        if self.snapshot:
+            return BOOKMARK if self.is_bookmark else SNAPSHOT
+        return self.dataset.kind
+
+
+def applies(key: str, kind: str) -> bool:
+    """Check whether a type of dataset has a native property."""
+    return key in _PROPERTIES[kind]
+
+
+def is_property(key: str) -> bool:
+    """Check whether *key* is a user property or an emulated native one."""
+    return key == "name" or ":" in key or key.startswith("written@") or any(applies(key, kind) for kind in _PROPERTIES)
+
+
+def geometry(properties: dict[str, str]) -> dict[str, str]:
+    """Return the properties that belong to a zvol's data, and so to every clone and stream."""
+    return {key: value for key, value in properties.items() if key in ("volsize", "volblocksize")}
+
+
+def date(seconds: int) -> str:
+    """Format a time as `zfs` does."""
+    return time.strftime("%a %b %e %H:%M %Y", time.localtime(seconds))
 
 
 def size(text: str) -> int:
-    """Bytes of a size such as `32G`, `1048576` or `none`.
-
-    Raises:
-        ZfsError: it is none.
-    """
+    """Parse a size such as `32G`, `1048576` or `none`."""
     if text == "none":
         return 0
     match = re.fullmatch(r"(\d+(?:\.\d+)?)([KMGT]?)i?B?", text, re.IGNORECASE)
@@ -79,7 +120,7 @@ def size(text: str) -> int:
 
 
 def nice(number: int) -> str:
-    """A size as people read it: `96K`, `1.21G`."""
+    """Format a size: `96K`, `1.21G`."""
     if number < 1024:
         return f"{number}B"
     unit, value = 0, number
@@ -93,159 +134,89 @@ def nice(number: int) -> str:
 
 
 class Values:
-    """The values of everything in a pool, at one instant."""
+    """The property values of a locked pool."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._find = cache(store.find)
-        self._measured: dict[str, int] = {}
-        self._alike: dict[tuple[str, str, str], bool] = {}
-        self._pool_used: int | None = None
+        self._space = Space(store)
 
-    def _lineage(self, name: str) -> list[Dataset]:
-        names = [name.rsplit("/", steps)[0] for steps in range(name.count("/") + 1)]
-        return [dataset for dataset in map(self._find, names) if dataset]
+    def all_keys(self, row: Row) -> list[str]:
+        """Return the properties that `zfs get all` prints."""
+        owners: list[Dataset | Snapshot] = [row.snapshot or row.dataset, *self._store.lineage(row.dataset.name)]
+        return [*_PROPERTIES[row.kind], *sorted({key for owner in owners for key in owner.properties if ":" in key})]
 
-    def _children(self, dataset: Dataset) -> list[Dataset]:
-        below = self._store.descendants(dataset.name) if dataset.kind == FILESYSTEM else []
-        return [child for child in below if child.name.rpartition("/")[0] == dataset.name]
+    def _stored(self, row: Row, key: str) -> tuple[str, str]:
+        """Return the value and source of a property that is not computed."""
+        local = (row.snapshot or row.dataset).properties
+        if key in local:
+            return local[key], "local"
+        if (":" in key or key in INHERITED) and (source := self._store.property_source(row.dataset.name, key)):
+            return source.properties[key], f"inherited from {source.name}"
+        return _DEFAULTS.get(key, "-"), "default" if key in SETTABLE and not row.snapshot else "-"
 
-    def referenced(self, row: Row) -> int:
-        """Bytes a dataset or snapshot leads to."""
-        if row.name not in self._measured:
-            name = row.dataset.name
-            top = self._store.kept(name, row.snapshot.name) if row.snapshot else self._store.live(name)
-            self._measured[row.name] = EMPTY[row.dataset.kind] + -(-content.measure(top) // _BLOCK) * _BLOCK
-        return self._measured[row.name]
-
-    def _of_snapshots(self, dataset: Dataset) -> int:
-        # Most volumes of a test are empty: looking at thousands of holes is what this would take longest for.
-        return sum(self._own(Row(dataset, one)) for one in dataset.snapshots if not one.is_hole)
-
-    def _own(self, row: Row) -> int:
-        """Bytes that only this snapshot holds: all its data, where what came next is not the same."""
-        assert row.snapshot is not None
-        if row.snapshot.is_hole:
-            return 0
-        snapshots = row.dataset.snapshots
-        following = snapshots[snapshots.index(row.snapshot) + 1 :]
-        same = self._equal(row.dataset.name, row.snapshot.name, following[0].name if following else "")
-        return 0 if same else self.referenced(row) - EMPTY[row.dataset.kind]
-
-    def _equal(self, name: str, earlier: str, later: str) -> bool:
-        """Did the dataset hold the same at two snapshots? An empty name stands for now."""
-        key = (name, earlier, later)
-        if key not in self._alike:
-            now = self._store.kept(name, later) if later else self._store.live(name)
-            self._alike[key] = content.equal(self._store.kept(name, earlier), now)
-        return self._alike[key]
-
-    def written(self, row: Row) -> int:
-        """Bytes that differ from the snapshot before; all there are without one."""
-        snapshots = row.dataset.snapshots
-        before = snapshots[: snapshots.index(row.snapshot)] if row.snapshot else snapshots
-        if not before:
-            return self.referenced(row)
-        if self._equal(row.dataset.name, before[-1].name, row.snapshot.name if row.snapshot else ""):
-            return 0
-        return max(self.referenced(row) - EMPTY[row.dataset.kind], _BLOCK)
-
-    def used(self, row: Row) -> int:
-        """Bytes it takes, with what is below it."""
-        if row.snapshot:
-            return self._own(row)
-        properties = row.dataset.properties
-        own = max(self.referenced(row), int(properties.get("refreservation", 0)))
-        below = (self.used(Row(one)) for one in self._children(row.dataset))
-        return max(own + self._of_snapshots(row.dataset) + sum(below), int(properties.get("reservation", 0)))
-
-    def pool_used(self) -> int:
-        """Bytes the whole pool has given out; what is left for each dataset follows from it."""
-        if self._pool_used is None:
-            self._pool_used = self.used(Row(self._store.get(POOL)))
-        return self._pool_used
-
-    def of_user(self, row: Row, key: str) -> tuple[str, str]:
-        """A property that users make up, with where it is from: a dataset or snapshot has those of what it is below."""
-        if row.snapshot and key in row.snapshot.properties:
-            return row.snapshot.properties[key], "local"
-        name = row.dataset.name
-        while name:
-            properties = dataset.properties if (dataset := self._find(name)) else {}
-            if key in properties:
-                return properties[key], "local" if name == row.name else f"inherited from {name}"
-            name = name.rpartition("/")[0]
-        return "-", "-"
-
-    def user_keys(self, row: Row) -> list[str]:
-        """The names of these properties."""
-        above = self._lineage(row.dataset.name)
-        own = row.snapshot.properties if row.snapshot else {}
-        return sorted(
-            {key for properties in (own, *(one.properties for one in above)) for key in properties if ":" in key}
-        )
+    def source(self, row: Row, key: str) -> str:
+        """Return the column SOURCE of `zfs get`."""
+        return self._stored(row, key)[1] if ":" in key or applies(key, row.kind) else "-"
 
     def raw(self, row: Row, key: str) -> str:
-        """An exact value, `-` where there is none."""
-        if ":" in key:
-            return self.of_user(row, key)[0]
-        data = row.snapshot or row.dataset
-        computed = {"used": self.used, "referenced": self.referenced, "written": self.written}
-        if key in computed:
-            return str(computed[key](row))
-        if key in ("name", "type", "guid", "createtxg", "creation"):
-            return str({"name": row.name, "type": row.kind}.get(key) or getattr(data, key))
-        if row.snapshot:
-            known = {"volsize": row.dataset.properties.get("volsize", "-"), "compressratio": "1.00"}
-            return known.get(key, "-")
-        return self._of_dataset(row, key)
+        """Return an exact value, or `-` if the property does not apply."""
+        if key == "name":
+            return row.name
+        if key in _IDENTITY:
+            return row.kind if key == "type" else str(getattr(row.snapshot or row.dataset, key))
+        if key.startswith("written@") and not row.is_bookmark:
+            since = row.dataset.snapshot(key.rpartition("@")[2])
+            return str(self._space.written(row.dataset, row.snapshot, since)) if since else "-"
+        if ":" not in key and not applies(key, row.kind):
+            return "-"
+        if key in _ENCRYPTION:
+            return self._of_encryption(row.dataset, key)
+        return self._of_snapshot(row, row.snapshot, key) if row.snapshot else self._of_dataset(row, key)
+
+    def _of_encryption(self, dataset: Dataset, key: str) -> str:
+        root = keys.encryption_root(self._store, dataset.name)
+        if root is None:
+            return "off" if key == "encryption" else "-"
+        if key == "encryption":
+            return "aes-256-gcm" if root.properties[key] == "on" else root.properties[key]
+        return root.name if key == "encryptionroot" else keys.status(self._store, root.name)
+
+    def _of_snapshot(self, row: Row, snapshot: Snapshot, key: str) -> str:
+        if key in _MEASURED_OF_SNAPSHOTS:
+            return str(_MEASURED_OF_SNAPSHOTS[key](self._space, row.dataset, snapshot))
+        match key:
+            case "userrefs":
+                return str(len(snapshot.holds))
+            case "clones":
+                return ",".join(self._store.clones(row.dataset, snapshot)) or "-"
+            case "volsize":
+                return row.dataset.properties.get(key, "-")
+        return self._stored(row, key)[0]
 
     def _of_dataset(self, row: Row, key: str) -> str:
         dataset = row.dataset
-        is_volume = dataset.kind == VOLUME
-        if key == "available":
-            free = POOL_BYTES - self.pool_used()
-            quota = int(dataset.properties.get("refquota", 0))
-            left = min(free, quota - self.referenced(row)) if quota else free
-            return str(max(left, 0) + (int(dataset.properties.get("refreservation", 0)) if is_volume else 0))
-        if key == "usedbysnapshots":
-            return str(self._of_snapshots(dataset))
-        if key in ("usedbydataset", "logicalused", "logicalreferenced"):
-            return str(self.referenced(row))
-        if key == "mountpoint":
-            return "-" if is_volume else dataset.properties.get(key, f"/{dataset.name}")
-        if key == "mounted":
-            return "-" if is_volume else "yes" if self._store.is_exposed(dataset) else "no"
-        if key == "origin":
-            return dataset.origin or "-"
-        if is_volume and key in ("quota", "refquota", "recordsize"):
-            return "-"
-        if not is_volume and key == "volblocksize":
-            return "-"
-        if key == "keystatus":
-            return keys.status(self._store, dataset.name)
-        if key == "keylocation":
-            return "prompt" if keys.DIGEST in dataset.properties else "none"
-        if key == "encryption":
-            return self._encryption(dataset.name)
-        return dataset.properties.get(key, _DEFAULTS.get(key, "-"))
-
-    def _encryption(self, name: str) -> str:
-        """What is below an encrypted dataset is encrypted as well."""
-        while dataset := self._find(name):
-            if key := dataset.properties.get("encryption"):
-                return "aes-256-gcm" if key == "on" else key
-            name = name.rpartition("/")[0]
-        return "off"
+        if key in _MEASURED:
+            return str(_MEASURED[key](self._space, dataset))
+        match key:
+            case "mountpoint":
+                return dataset.properties.get(key, f"/{row.name}")
+            case "mounted":
+                return "yes" if self._store.is_exposed(dataset) and not row.is_receive else "no"
+            case "origin":
+                return dataset.origin or "-"
+            case "inconsistent":
+                return str(int(dataset.inconsistent or row.is_receive))
+            case "keylocation":
+                return dataset.properties.get(key, "prompt" if keys.DIGEST in dataset.properties else "none")
+        return self._stored(row, key)[0]
 
     def shown(self, row: Row, key: str, *, exact: bool) -> str:
-        """A value as `zfs` prints it."""
+        """Return a value as `zfs` prints it."""
         value = self.raw(row, key)
         if exact or value == "-":
             return value
-        if key in SIZED:
-            unset = value == "0" and key in ("quota", "refquota", "reservation", "refreservation")
-            return "none" if unset else nice(int(value))
+        if key in SIZED or key.startswith("written@"):
+            return "none" if value == "0" and key in _LIMITS else nice(int(value))
         if key == "creation":
-            return time.strftime("%a %b %e %H:%M %Y", time.localtime(int(value)))
+            return date(int(value))
         return f"{value}x" if key == "compressratio" else value

@@ -1,12 +1,14 @@
-"""`zpool`: list, status, get of the node's one pool."""
+"""The emulated `zpool` command."""
 
 from __future__ import annotations
 
-import getopt
-import sys
-
-from .store import POOL, POOL_BYTES, Store
-from .values import Values, nice
+from . import busy, keys, mounts
+from .arguments import parse, require
+from .listing import format_table
+from .main import dispatch, locked
+from .space import Space
+from .store import POOL, POOL_BYTES, VOLUME, Store, ZfsError
+from .values import nice
 
 _COLUMNS = (
     "name", "size", "allocated", "free", "checkpoint", "expandsize", "fragmentation", "capacity", "dedupratio",
@@ -19,10 +21,13 @@ _HEADS = {
 _ALIASES = {
     "alloc": "allocated", "cap": "capacity", "frag": "fragmentation", "ckpoint": "checkpoint", "dedup": "dedupratio",
 }  # fmt: skip
-_WIDTHS = {"name": 6}
+_SIZE_COLUMNS = frozenset({"allocated", "free", "capacity"})
+_SUSPENDED = """SUSPENDED
+status: One or more devices are faulted in response to IO failures.
+action: Make sure the affected devices are connected, then run 'zpool clear'."""
 _STATUS = """\
   pool: rpool
- state: ONLINE
+ state: {state}
 config:
 
 \tNAME        STATE     READ WRITE CKSUM
@@ -33,12 +38,25 @@ errors: No known data errors
 """
 
 
-def _values(store: Store, *, exact: bool) -> dict[str, str]:
-    used = Values(store).pool_used()
+def _is_imported(store: Store, names: list[str]) -> bool:
+    """Check whether the pool is imported. Raise `ZfsError` if one of *names* is not an imported pool."""
+    for name in names:
+        if name != POOL or store.is_exported:
+            raise ZfsError(f"cannot open '{name}': no such pool")
+    return not store.is_exported
+
+
+def _columns(text: str) -> list[str]:
+    return list(_COLUMNS) if text == "all" else [_ALIASES.get(key, key) for key in text.split(",")]
+
+
+def _values(store: Store, columns: list[str], *, exact: bool) -> dict[str, str]:
+    used = Space(store).allocated() if _SIZE_COLUMNS.intersection(columns) else 0
     sizes = {"size": POOL_BYTES, "allocated": used, "free": POOL_BYTES - used}
     capacity = used * 100 // POOL_BYTES
     return {
-        "name": POOL, "health": "ONLINE", "altroot": "-", "checkpoint": "-", "expandsize": "-", "ashift": "12",
+        "name": POOL, "health": "SUSPENDED" if store.is_suspended else "ONLINE",
+        "altroot": "-", "checkpoint": "-", "expandsize": "-", "ashift": "12",
         "fragmentation": "0" if exact else "0%",
         "capacity": str(capacity) if exact else f"{capacity}%",
         "dedupratio": "1.00" if exact else "1.00x",
@@ -46,58 +64,97 @@ def _values(store: Store, *, exact: bool) -> dict[str, str]:
     } | {key: str(value) if exact else nice(value) for key, value in sizes.items()}  # fmt: skip
 
 
-def _list(store: Store, options: dict[str, str]) -> None:
-    known = _values(store, exact="-p" in options)
-    keys = [_ALIASES.get(key, key) for key in options.get("-o", ",".join(_COLUMNS)).split(",")]
-    cells = [known.get(key, "-") for key in keys]
-    if "-H" in options:
-        print("\t".join(cells))
+def _list(store: Store, argv: list[str]) -> None:
+    options, names = parse(argv, "Hpo:vP")
+    if not _is_imported(store, names):
+        print("" if "H" in options else "no pools available\n", end="")
         return
-    heads = [_HEADS.get(key, key.upper()) for key in keys]
-    left = ("name", "health", "altroot")
-    for line in (heads, cells):
-        shown = []
-        for key, head, cell, text in zip(keys, heads, cells, line, strict=True):
-            width = max(len(head), len(cell), _WIDTHS.get(key, 0))
-            shown.append(text.ljust(width) if key in left else text.rjust(width))
-        print("  ".join(shown))
+    columns = _columns(options.get("o", ["all"])[-1])
+    known = _values(store, columns, exact="p" in options)
+    headings = [_HEADS.get(key, key.upper()) for key in columns]
+    right = [index for index, key in enumerate(columns) if key not in ("name", "altroot")]
+    print(format_table(headings, [[known.get(key, "-") for key in columns]], right, scripted="H" in options), end="")
 
 
-def _get(store: Store, options: dict[str, str], words: list[str]) -> None:
-    known = _values(store, exact="-p" in options)
-    keys = list(_COLUMNS) if words[0] == "all" else [_ALIASES.get(key, key) for key in words[0].split(",")]
-    if "-H" not in options:
-        print("NAME   PROPERTY       VALUE          SOURCE")
-    for key in keys:
-        line = [POOL, key, known.get(key, "-"), "-"]
-        print("\t".join(line) if "-H" in options else f"{line[0]:<6} {line[1]:<14} {line[2]:<14} {line[3]}")
+def _get(store: Store, argv: list[str]) -> None:
+    options, operands = parse(argv, "Hpo:")
+    properties = _columns(require(operands[:1], "property")[0])
+    if _is_imported(store, operands[1:]):
+        known = _values(store, properties, exact="p" in options)
+        fields = options.get("o", ["name,property,value,source"])[-1].split(",")
+        rows = [{"name": POOL, "property": key, "value": known.get(key, "-")} for key in properties]
+        table = [[row.get(field, "-") for field in fields] for row in rows]
+        print(format_table([field.upper() for field in fields], table, scripted="H" in options), end="")
+
+
+def _status(store: Store, argv: list[str]) -> None:
+    options, names = parse(argv, "pvPx")
+    if not _is_imported(store, names):
+        print("no pools available")
+    elif "x" in options and not store.is_suspended:
+        print(f"pool '{POOL}' is healthy" if names else "all pools are healthy")
+    else:
+        print(_STATUS.format(state=_SUSPENDED if store.is_suspended else "ONLINE"), end="")
+
+
+def _sync(store: Store, argv: list[str]) -> None:
+    _is_imported(store, argv)
+
+
+def _clear(store: Store, argv: list[str]) -> None:
+    _is_imported(store, require(argv[:1], "pool name"))
+    (store.base / "suspended").unlink(missing_ok=True)
+
+
+def _export(store: Store, argv: list[str]) -> None:
+    _is_imported(store, require(parse(argv, "f")[1], "pool"))
+    datasets = [store.get(POOL), *store.descendants(POOL)][::-1]
+    in_use = busy.is_open(store.base / "datasets") or busy.is_open(store.base / "receiving")
+    # The file systems stay unmounted even if the export fails.
+    for dataset in datasets:
+        if dataset.kind != VOLUME:
+            if in_use:
+                mounts.check_unmountable(store, dataset)
+            store.hide(dataset)
+    if in_use:
+        raise ZfsError(f"cannot export '{POOL}': pool is busy")
+    store.invalidate_lists()
+    for dataset in datasets:
+        store.hide(dataset)
+        keys.unload(store, dataset)
+    (store.base / "exported").touch()
+
+
+def _import(store: Store, argv: list[str]) -> None:
+    options, names = parse(argv, "afNd:o:")
+    if not names and "a" not in options:
+        print(f"  pool: {POOL}\n state: ONLINE" if store.is_exported else "no pools available to import")
+        return
+    if names and names[0] != POOL:
+        raise ZfsError(f"cannot import '{names[0]}': no such pool available")
+    if names and not store.is_exported:
+        raise ZfsError(f"cannot import '{POOL}': a pool with that name already exists")
+    (store.base / "exported").unlink(missing_ok=True)
+    with store.lock():
+        mounts.expose_all(store, file_systems="N" not in options)
+
+
+_COMMANDS = {
+    "clear": _clear,
+    "export": locked(_export),
+    "get": locked(_get),
+    "import": _import,
+    "list": locked(_list),
+    "status": _status,
+    "sync": _sync,
+}
 
 
 def run(store: Store, argv: list[str]) -> int:
-    """Run one `zpool` command on a pool; print what it says, and return its exit code."""
-    command = argv[0] if argv else ""
-    try:
-        pairs, words = getopt.getopt(argv[1:], "Hpo:vPx")
-    except getopt.GetoptError as error:
-        print(f"invalid option '{error.opt}'\nusage:\n\t{command}", file=sys.stderr)
-        return 2
-    options = dict(pairs)
-    unknown = [name for name in (words[1:] if command == "get" else words) if name != POOL]
-    if command not in ("list", "status", "get") or (command == "get" and not words):
-        print(f"unrecognized command '{command}'" if command else "missing command", file=sys.stderr)
-        return 2
-    if unknown:
-        print(f"cannot open '{unknown[0]}': no such pool", file=sys.stderr)
-        return 1
-    if command == "list":
-        _list(store, options)
-    elif command == "get":
-        _get(store, options, words)
-    else:
-        print("all pools are healthy" if "-x" in options else _STATUS, end="\n" if "-x" in options else "")
-    return 0
+    """Run `zpool` on a pool, and return the exit code."""
+    return dispatch(_COMMANDS, store, argv)
 
 
 def main(argv: list[str]) -> int:
-    """Run one `zpool` command on this node's pool."""
+    """Run `zpool` on this node's pool."""
     return run(Store(), argv)
