@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from pvefleet.facts.next_boot import NextBoot
     from pvefleet.facts.observation import Seen
     from pvefleet.facts.packages import PackageState
+    from pvefleet.facts.pending_imports import PendingImport
     from pvefleet.facts.pmxcfs import Pmxcfs
     from pvefleet.facts.preflight import PreflightFacts
     from pvefleet.facts.qnetd import QnetdFacts
@@ -171,6 +172,7 @@ class NodeFacts(Composite):
 
     guests_here: ClassVar[_Shorthand[Seen[LocalGuests]]] = _Shorthand("guests", index=0)
     guest_processes: ClassVar[_Shorthand[Seen[GuestProcesses]]] = _Shorthand("guests", index=1)
+    pending_imports: ClassVar[_Shorthand[Seen[tuple[PendingImport, ...]]]] = _Shorthand("guests", index=2)
     corosync: ClassVar[_Shorthand[CorosyncFacts]] = _Shorthand("corosync")
     corosync_start: ClassVar[_Shorthand[CorosyncStart]] = _Shorthand("corosync-start")
     fallback: ClassVar[_Shorthand[Seen[FallbackFacts]]] = _Shorthand("fallback")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 
 from parsers.errors import ParseError
-from pvefleet.facts import guest_configs
+from pvefleet.facts import guest_configs, pending_imports
 from pvefleet.facts.cluster_facts import GuestProcesses, LocalGuest, LocalGuests
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
@@ -50,6 +50,7 @@ grep -HEs '{_NAMED}' -- $found || :
 SOURCES = (
     Source("guest-processes", _PROCESSES, 3),
     Source(NAMES, _READ_NAMES, 6, needs_pmxcfs=True),
+    pending_imports.SOURCE,
 )
 
 _PID_FILE = re.compile(r"/run/qemu-server/([1-9][0-9]*)\.pid:([1-9][0-9]*)")
@@ -110,5 +111,9 @@ def _processes(text: str) -> GuestProcesses:
     return GuestProcesses(running, frozenset(containers))
 
 
-GUESTS = ParsedSection("guests", SOURCES, lambda answers: (guests_here(answers), processes(answers)))
-"""The guests that the node owns with their states, and all guest processes on the node."""
+GUESTS = ParsedSection(
+    "guests",
+    SOURCES,
+    lambda answers: (guests_here(answers), processes(answers), pending_imports.parse_pending_imports(answers)),
+)
+"""The guests that the node owns with their states, all guest processes on the node, and its pending imports."""

@@ -210,6 +210,9 @@ class UsualAnswers:
     def _recent_boot_tasks(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "complete\n", ""
 
+    def _pending_imports(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, "".join(f"{pid} {command} \n" for pid, (_, command) in node.processes.items()), ""
+
     def _guest_instances(self, node: WorldNode) -> tuple[int, str, str]:
         running = (vmid for vmid, status in node.vms.items() if status == "running")
         return 0, "".join(f"/run/qemu-server/{vmid}.pid:{4000 + vmid}\n" for vmid in running), ""

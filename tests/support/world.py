@@ -58,6 +58,8 @@ class WorldNode:
     containers: dict[int, str] = field(default_factory=dict)
     ghosts: set[int] = field(default_factory=set)
     """Virtual machines that run here without a configuration."""
+    processes: dict[int, tuple[int, str]] = field(default_factory=dict)
+    """The parent PID and the command line of each pvesm and zfs process, by PID."""
     wrote: list[tuple[str, int, int]] = field(default_factory=list)
     """What its own copy of /etc/pve holds: path, version, seconds since the epoch."""
     breaks_off: bool = False
