@@ -19,12 +19,14 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.zfs import ZFS
 from pvefleet.failover import takeover_checks
 from pvefleet.failover.decision import Relocated
+from pvefleet.failover.import_steps import end_imports_step, verify_replicas_step, with_rollback_after_import
 from pvefleet.failover.jobs import jobs_to_disable
 from pvefleet.failover.takeover_steps import CONFIG_DIRECTORIES, toggle_jobs_step
 from pvefleet.guests import gates, guest_lanes, guest_state, start_stop
 from pvefleet.guests.guest_lanes import TASK_SECONDS, PlacedGuest
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.needs import Needs
+from pvefleet.guests.pending_imports import imports_into
 from pvefleet.guests.replicas import replica_of
 from pvefleet.guests.replication_view import ReplicationView
 from pvefleet.guests.target_node import TargetNode
@@ -56,12 +58,14 @@ class ReplicaRecovery:
         stopped: the replication jobs that stay disabled, because their target is the node that lost the disks or has a
             newer replica.
         held: the jobs that are disabled until the guest has moved.
+        importing: the guest's other replica nodes on which an import is pending.
     """
 
     guest: Relocated
     source: str
     stopped: tuple[str, ...]
     held: tuple[str, ...]
+    importing: tuple[str, ...] = ()
 
 
 def promise_of(guest: Relocated) -> GuestPromise:
@@ -108,7 +112,8 @@ def plan_replica_recovery(
         risks=(),
     )
     jobs = jobs_to_disable(facts, (going,))
-    return ReplicaRecovery(going, source, jobs.stopped, jobs.held)
+    importing = tuple(name for name in sorted(copies) if imports_into(facts, name, (wanted.vmid,)))
+    return ReplicaRecovery(with_rollback_after_import(facts, going), source, jobs.stopped, jobs.held, importing)
 
 
 def disks_are_missing(facts: ClusterFacts, *, node: str, disks: tuple[str, ...]) -> Verdict:
@@ -138,7 +143,7 @@ def replica_is_intact(facts: ClusterFacts, *, guest: Relocated) -> Verdict:
 
 
 def recovery_steps(recovery: ReplicaRecovery, names: tuple[str, str], *, max_parallel: int) -> Iterator[Step]:
-    """Yield the steps: disable jobs, roll back disks, move the configuration, enable held jobs, start the guest.
+    """Yield the steps: disable jobs, end imports, roll back disks, move the configuration, start the guest.
 
     *names* are the cluster's names of the source node and the target node. *max_parallel* is the number of tasks that
     may run on a node at the same time.
@@ -149,8 +154,11 @@ def recovery_steps(recovery: ReplicaRecovery, names: tuple[str, str], *, max_par
     if recovery.held:
         resume = f"resume/{guest.vmid}"
         yield toggle_jobs_step(f"hold/{guest.vmid}", recovery.held, on=False, through=through, restored_by=resume)
+    for node in (guest.target, *recovery.importing):
+        yield end_imports_step(node, (guest,), id=f"imports/{guest.vmid}/{node}", source=recovery.source)
     if guest.back:
         yield _rollback_step(recovery)
+    yield verify_replicas_step((guest,), id=f"replicas/{guest.vmid}", lost=recovery.source, since=guest.moment or 0)
     yield _move_config_step(recovery, names)
     if recovery.held:
         yield toggle_jobs_step(f"resume/{guest.vmid}", recovery.held, on=True, through=through)

@@ -41,6 +41,7 @@ from pvefleet.failover import findings as failover_findings
 from pvefleet.failover import jobs as failover_jobs
 from pvefleet.failover.decide import FailoverOptions, StartPolicy, cluster_time, decide_failover, last_possible_write
 from pvefleet.failover.decision import Decision, Relocated
+from pvefleet.failover.import_steps import end_imports_step, verify_replicas_step, with_rollback_after_import
 from pvefleet.failover.start_steps import health_step, start_steps
 from pvefleet.failover.takeover_steps import (
     Takeover,
@@ -54,6 +55,7 @@ from pvefleet.findings.failover import MEMBER_UNREACHABLE
 from pvefleet.guests import gates
 from pvefleet.guests.downtime import impact_line
 from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.pending_imports import unread_import_findings
 from pvefleet.ha import release_guests
 from pvefleet.ha.release_guests import ResourceInError
 
@@ -181,6 +183,8 @@ class Failover(Procedure[Premise]):
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         yield from failover_findings.failover_findings(facts, self.wish)
+        if any(unread_import_findings(facts, {node.name for node in facts.nodes})):
+            yield from unread_import_findings(facts, {guest.target for guest in self._decide(facts).going})
         yield from last_seen_findings(facts)
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
@@ -195,6 +199,7 @@ class Failover(Procedure[Premise]):
             raise Refused(f"no guest of {self.wish.lost} can be failed over")
         # Drop the details that only the plan shows. Free memory and the time change with every poll.
         going = tuple(replace(guest, rejected=(), risks=(), lost_at_most=None) for guest in decision.going)
+        going = tuple(with_rollback_after_import(facts, guest) for guest in going)
         jobs = failover_jobs.jobs_to_disable(facts, going)
         return Premise(
             through=members[0].name,
@@ -212,7 +217,7 @@ class Failover(Procedure[Premise]):
         )
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
-        """Yield one lane: disable jobs, roll back disks, move configurations, enable held jobs, start guests."""
+        """Yield one lane: end imports, disable jobs, roll back disks, move configurations, start guests."""
         yield Lane(tuple(self._steps(premise)))
 
     def moved(self, premise: Premise) -> tuple[GuestMove, ...]:
@@ -254,6 +259,9 @@ class Failover(Procedure[Premise]):
         risks = [key.partition(":") for key in self.accepted]
         unreachable = tuple(name for code, _, name in risks if code == MEMBER_UNREACHABLE)
         handover = Takeover(lost, through, premise.pve_names, premise.since, self.begun, unreachable)
+        # This comes first because HA does not wait, and disabling a job may wait two minutes for a lock.
+        for node in sorted(premise.pve_names.keys() - {lost}):
+            yield end_imports_step(node, going, id=f"imports/{node}", staying=premise.staying, since=premise.since)
         if premise.stopped:
             # The undo enables the jobs only if their guests are back on the failed node.
             home = partial(gates.still_owns, node=lost, vmids=tuple(guest.vmid for guest in going))
@@ -265,6 +273,8 @@ class Failover(Procedure[Premise]):
             yield release_from_ha_step(premise.released, handover, premise.given_up)
         for target in dict.fromkeys(guest.target for guest in going if guest.back):
             yield rollback_step(target, [guest for guest in going if guest.back and guest.target == target], handover)
+        if any(guest.disks for guest in going):
+            yield verify_replicas_step(going, id="replicas", lost=lost, key=handover.key, since=premise.since)
         yield move_configs_step(going, handover)
         if premise.held:
             yield toggle_jobs_step("jobs/resume", premise.held, on=True, through=through)

@@ -191,6 +191,43 @@ def disks_rolled_back(facts: ClusterFacts, *, node: str, guests: Sequence[Reloca
     return MET
 
 
+def replicas_match_plan(
+    facts: ClusterFacts, *, guests: Sequence[Relocated], lost: str, key: str, since: int
+) -> Verdict:
+    """Check that all disks of each guest that has yet to start end with the planned snapshot.
+
+    After the plan was made, an import may have completed a snapshot, or its error handler may have removed one. A guest
+    that has moved may have snapshots of its own, which are those from after the Unix time *since*.
+    """
+    known = guest_owners(facts)
+    if known is None:
+        return OWNERS_DISAGREE
+    pools = {name: pool_of(facts, name) for name in {guest.target for guest in guests}}
+    for guest in guests:
+        owner, pool = known.get(guest.vmid), pools[guest.target]
+        if not guest.disks or owner not in (lost, guest.target) or is_running_on_target(facts, guest):
+            continue
+        if _failure(facts, task_name("back", guest, key)):
+            continue
+        if pool is None:
+            return unmet(f"the ZFS pools of {guest.target} could not be read")
+        changed = [name for name in guest.disks if not _is_newest(pool, name, guest.snapshot)]
+        created = (snapshot.created for name in changed for snapshot in pool.snapshots.get(name, ()))
+        if not changed or (owner != lost and max(created, default=0) > since):
+            continue
+        advice = (
+            f"abort this run with {PROGRAM} run.clean, and repeat the command to get a new plan"
+            if owner == lost
+            else f"abort this run with {PROGRAM} run.clean, return all disks of the guest to their newest common "
+            f"snapshot with zfs rollback -r, and start the guests with {PROGRAM} guest.start"
+        )
+        return given_up(
+            f"the replica of guest {guest.vmid} on {guest.target} has changed since the plan was made: "
+            f"{changed[0]} does not end with snapshot {guest.snapshot}; {advice}"
+        )
+    return MET
+
+
 def unlocked_or_failed(facts: ClusterFacts, *, guest: Relocated, lost: str, key: str) -> Verdict:
     """Check that the guest is unlocked on its target, or that it was not moved or the unlock has failed."""
     if (guest_owners(facts) or {}).get(guest.vmid) == lost or _failure(facts, task_name("unlock", guest, key)):

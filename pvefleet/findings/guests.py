@@ -199,6 +199,17 @@ HA_GUEST_NOT_RUNNING = Kind(
     "`journalctl -u pve-ha-lrm -n 50`",
 )
 
+END_IMPORT_ADVICE = "Kill pvesm import first and zfs recv second; any other order or signal can trigger the rollback."
+
+IMPORT_PENDING = Kind(
+    "GST-E-0048",
+    "a pending import can roll back or destroy a guest's volume",
+    "The sender of a replication or migration has failed, and pvesm import is still waiting for its data. When the "
+    "connection expires, usually after about two hours, Proxmox VE rolls the volume back or destroys "
+    "it, even if the guest is running. Everything that the guest has written to the volume is then lost.",
+    f"{END_IMPORT_ADVICE} The finding has the exact command: `pvefleet cluster.status`",
+)
+
 SNAPSHOT_INCOMPLETE = Kind(
     "SNP-W-0001",
     "a snapshot is incomplete",

@@ -21,6 +21,7 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.section import Section
 from pvefleet.guests import gates
 from pvefleet.guests.guest_lanes import BEGIN_SECONDS, PROGRAMS, TASK_SECONDS, PlacedGuest
+from pvefleet.guests.pending_imports import no_import_pending
 
 READS = frozenset({GUESTS, TASKS})
 MAX_PARALLEL = 4
@@ -91,6 +92,8 @@ def start_step(
 ) -> Step:
     """Return the step that starts guests and verifies that they are running and that their tasks have succeeded.
 
+    Its gate always checks that no import into a volume of the guests is pending on their nodes.
+
     Args:
         gate: the caller's own gates, which are checked first. Usually :func:`pvefleet.guests.gates.still_owns`.
         reads: the sections that the caller's checks need.
@@ -101,11 +104,17 @@ def start_step(
     """
     tasks = [(start.target, start.task) for start in starts]
     nowhere_else = partial(gates.runs_nowhere_else, guests=tuple(starts), previous_owner=previous_owner)
+    no_import = partial(no_import_pending, places=tuple((start.target, start.vmid) for start in starts))
     return Step(
         id=id,
         title=title,
         reads=READS | reads,
-        gate=(*gate, *((nowhere_else,) if check_other_nodes else ()), *(_idle(tasks) if check_earlier_tasks else ())),
+        gate=(
+            *gate,
+            *((nowhere_else,) if check_other_nodes else ()),
+            *(_idle(tasks) if check_earlier_tasks else ()),
+            no_import,
+        ),
         act=tuple(start.command for start in starts),
         done=tuple(done) or tuple(partial(gates.runs_on, node=start.target, vmid=start.vmid) for start in starts),
         settled=() if done else _succeeded(tasks),

@@ -31,7 +31,7 @@ AREAS: Mapping[str, tuple[str, ...]] = {
     "CLU": _CONFIG,
     "COR": ("quorum",),
     "CRT": ("certificates", "machine"),
-    "GST": (*_GUESTS, "machine_states"),
+    "GST": (*_GUESTS, "machine_states", "pending_imports"),
     "HAV": ("ha", "quorum", "room", *_GUESTS, *_REPLICATION_CONFIG),
     "LNK": (*_CONFIG, "quorum", "links", "reach", "health.knet", "health.trouble"),
     "NAM": ("health.names",),

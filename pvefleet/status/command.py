@@ -12,9 +12,11 @@ from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.room import STORAGE_STATES
 from pvefleet.facts.section import Section
 from pvefleet.facts.silent_tasks import SILENT_TASKS
+from pvefleet.findings.guests import IMPORT_PENDING
 from pvefleet.fleet.fanout import start_in_background
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.lost_disks import may_have_lost_disks
+from pvefleet.guests.pending_imports import endangered_guest_findings
 from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.host.hung_mounts import has_blocked_storage, needs_storage_query
 from pvefleet.host.services import is_status_daemon_running
@@ -28,8 +30,10 @@ def cluster_status(fleet: Fleet) -> StatusReport:
     for_storage = _storage_sections(facts)
     # There may be thousands of configurations, so they are read only if a finding depends on them.
     configs = [GUEST_CONFIGS] if for_storage or may_have_lost_disks(cached_replication_view(facts)) else []
+    # A poll is not atomic: it can see a migration's last import together with the guest's arrival.
+    confirm_import = any(finding.code == IMPORT_PENDING for finding in endangered_guest_findings(facts))
     # A recording holds a single poll, so it is made once the sections are known.
-    if configs or fleet.record:
+    if configs or confirm_import or fleet.record:
         facts = fleet.facts(*STATUS_SECTIONS, *configs, *for_storage)
     if not for_storage:
         return status_report(facts, rpo_seconds=fleet.policy.rpo_seconds)

@@ -58,6 +58,7 @@ from pvefleet.findings.node import NODE_DOWN
 from pvefleet.findings.quorum import COROSYNC_NOT_RUNNING, COROSYNC_UNRESPONSIVE, EXPECTED_VOTES_SET_MANUALLY
 from pvefleet.findings.replication import JOB_DISABLED
 from pvefleet.guests.hold_findings import held_guest_findings
+from pvefleet.guests.pending_imports import endangered_guest_findings
 from pvefleet.guests.real_state import displayed_state
 from pvefleet.guests.real_state_findings import real_state_findings, stopped_ha_guest_findings
 from pvefleet.guests.restore_tests import leftover_test_findings
@@ -144,6 +145,7 @@ def status_findings(
     if any(node.replication for node in facts.responding_nodes):
         found += replication_findings(facts, members, rpo_seconds=rpo_seconds)
     found += (with_thin_pool_as_cause(facts, finding) for finding in real_state_findings(facts))
+    found += endangered_guest_findings(facts)
     found += held_guest_findings(facts)
     found += leftover_test_findings(facts)
     found += (*kernel_findings(facts), *agent_findings(facts), *last_seen_findings(facts))

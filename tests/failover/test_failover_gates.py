@@ -17,20 +17,21 @@ from pvefleet.findings.failover import HA_NOT_RECOVERING
 from tests.support import takeover
 from tests.support.failover_stage import FailoverStage, proof
 from tests.support.gates import name_of
+from tests.support.pending_imports import add_import
 from tests.support.scenarios.failover import FAILOVER, RUN, planned, staged, start
 from tests.support.stage import Process
 
 
 @dataclass(frozen=True, slots=True)
 class Without(Failover):
-    """The procedure with one gate of one step left out."""
+    """The procedure with one gate of one step left out, and without the cleanup steps, which could stop it earlier."""
 
     step: str = ""
     dropped: str = ""
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         for lane in Failover.lanes(self, premise):
-            yield Lane(tuple(map(self._spared, lane.steps)))
+            yield Lane(tuple(self._spared(step) for step in lane.steps if not step.is_cleanup))
 
     def _spared(self, step: Step) -> Step:
         step = replace(step, undo=step.undo and self._spared(step.undo))
@@ -69,6 +70,7 @@ BREAKS: dict[tuple[str, str], Callable[[FailoverStage], object]] = {
     ("start/1", "is_down_or_rejoined"): alive,
     ("start/1", "moved_or_failed"): apart,
     ("start/1", "runs_nowhere_else"): lambda stage: stage.world["pve01"].ghosts.add(101),
+    ("start/1", "no_import_pending"): lambda stage: add_import(stage.world["pve03"], 101),
     ("start/1", "is_not_running"): lambda stage: stage.world["pve03"].overrides.update(
         {"detached-tasks": (124, "", "")}
     ),

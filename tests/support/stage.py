@@ -24,6 +24,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.facts.qnetd import QNETD, QnetdFacts
 from pvefleet.facts.section import Login, Reads, Section
+from tests.support.pending_imports import with_fake_proc
 from tests.support.waiting import HANGS
 from tests.support.world import NOW, World, _Scripted
 
@@ -165,6 +166,7 @@ class Stage:
         text = text.replace("/etc/pve/priv/lock", str(self.root / "locks"))
         text = text.replace("PATH=/usr/local/sbin:", f"PATH={self.root / 'shims'}:/usr/local/sbin:")
         text = text.replace("\nunwritable() {", f"\n{_WITHOUT_PROCESSES}unwritable() {{")
+        text = with_fake_proc(text, self.world[name], mine / "proc")
         # What steps run stands quoted in the script that is piped in.
         text = text.replace("/bin/sh -c ", f"{self.shell} -c ")
         argv = [self.shell if word == "/bin/sh" else word for word in argv]
@@ -177,6 +179,8 @@ class Stage:
             asked.unlink()
             for line in lines:
                 self.asked.append((name, line))
+                if line.startswith("kill -9 "):
+                    del self.world[name].processes[int(line.split()[-1])]
                 self.effects(self, name, shlex.split(line))
         return CommandResult(done.returncode, done.stdout, done.stderr)
 

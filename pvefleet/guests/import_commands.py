@@ -1,0 +1,80 @@
+"""Shell commands that find and end pending imports: the script that a step runs, and the lines that operators paste.
+
+The order is essential. If ``zfs recv`` ends first, or ``pvesm import`` gets a signal that it can catch, the import's
+error handler rolls back or destroys the volume. So the import gets SIGKILL first.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterable, Sequence
+
+from pvefleet.engine.procedure import Command
+from pvefleet.facts.pending_imports import LIST_PROCESSES, PROGRAM_PREFIX
+
+_WAIT_SECONDS = 60
+
+# Arguments: the pattern of the imports, then datasets. The datasets of the imports' children are added, because an
+# import may have chosen another name. A rollback or destroy that has already begun is left to finish.
+_END_IMPORTS = rf"""{LIST_PROCESSES}
+pattern=$1
+shift
+datasets=" $* " waited=0
+matching() {{ printf '%s\n' "$processes" | grep -E "^[0-9]+ $1"; }}
+while :; do
+  processes=$(list_processes) || {{ echo "could not list the processes"; exit 1; }}
+  imports=$(matching "$pattern" | cut -d ' ' -f 1 | tr '\n' ' ')
+  receives= pending=${{imports:+pvesm import}}
+  while read -r pid command; do
+    [ -n "$pid" ] && read -r _ _ _ parent _ 2>/dev/null <"$proc/$pid/stat" || continue
+    dataset=${{command##* }}
+    dataset=${{dataset%@*}}
+    case " $imports" in *" $parent "*) datasets="$datasets$dataset " ;; esac
+    case $datasets in *" $dataset "*) pending=$command ;; *) continue ;; esac
+    case $command in *"zfs rec"*) receives="$receives $pid" ;; esac
+  done <<END
+$(matching '{PROGRAM_PREFIX}zfs (recv|receive|(rollback|destroy) -r --) ')
+END
+  for pid in $imports $receives; do kill -9 "$pid" 2>/dev/null && echo "ended process $pid"; done
+  if [ -z "$pending" ] && [ -n "${{datasets#  }}" ]; then
+    pending=$(zfs list -H -o name $(printf '%s/%%recv ' $datasets) 2>/dev/null)
+  fi
+  [ -n "$pending" ] || exit 0
+  [ "$waited" -lt {_WAIT_SECONDS} ] || {{ echo "still present after $waited s: $pending"; exit 1; }}
+  waited=$((waited + 1))
+  sleep 1
+done
+"""
+
+
+def end_imports_command(node: str, vmids: Sequence[int], datasets: Sequence[str]) -> Command:
+    """Return the command that ends the imports of these guests and the receives into *datasets*, and waits for that."""
+    argv = ("/bin/sh", "-c", _END_IMPORTS, "pvefleet-end-imports", _import_pattern(vmids), *datasets)
+    return Command(node, argv, 2.0 * _WAIT_SECONDS, note="kill -9 each pvesm import, and then its zfs recv")
+
+
+def end_imports_lines(vmids: Iterable[int], datasets: Iterable[str]) -> tuple[str, ...]:
+    """Return the commands with which an operator does the same, in order. Each exits with 1 if nothing matches."""
+    patterns = [_import_pattern(vmids)]
+    if names := [re.sub(r"[^\w/:-]", r"[\g<0>]", dataset) for dataset in datasets]:
+        patterns.append(f"{PROGRAM_PREFIX}zfs rec.* {_any_of(names)}(@|$)")
+    return tuple(f"pkill -9 -f {shlex.quote(f'^{pattern}')}" for pattern in patterns)
+
+
+def any_process_pattern(vmids: Iterable[int]) -> str:
+    """Return the ``pgrep -f`` pattern for every process of an import of these guests, including its error handler."""
+    return f"^{PROGRAM_PREFIX}(pvesm import|zfs (re|ro|de).* --) {_volume_pattern(vmids)}( |$)"
+
+
+def _import_pattern(vmids: Iterable[int]) -> str:
+    return f"{PROGRAM_PREFIX}pvesm import {_volume_pattern(vmids)} "
+
+
+def _volume_pattern(vmids: Iterable[int]) -> str:
+    return rf"\S*[:/][a-z]+-{_any_of(map(str, vmids))}-[^/ ]*"
+
+
+def _any_of(patterns: Iterable[str]) -> str:
+    unique = tuple(dict.fromkeys(patterns))
+    return unique[0] if len(unique) == 1 else f"({'|'.join(unique)})"

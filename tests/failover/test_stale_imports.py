@@ -1,0 +1,175 @@
+"""A failover ends the imports of the failed node, and starts guests only from the planned snapshots."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import pytest
+
+from pvefleet.cluster.run import RunState
+from pvefleet.engine.procedure import Lane
+from pvefleet.failover.procedure import Failover, Premise
+from tests.support.failover_stage import FailoverStage, does
+from tests.support.failover_world import FailoverWorld
+from tests.support.pending_imports import add_import
+from tests.support.scenarios.failover import FAILOVER, planned, said, start, take_up
+from tests.support.stage import Killed, Stage
+
+DISKS = ("rpool/data/vm-100-disk-0", "rpool/data/vm-100-disk-1")
+RECOVERED = {100: "pve03", 101: "pve03"}
+
+
+@pytest.fixture
+def stage(tmp_path: Path) -> FailoverStage:
+    world = FailoverWorld()
+    world.guest(100, {"pve03": 60, "pve01": 400}, disks=2)
+    world.guest(101, {"pve03": 60})
+    world.guest(102, {})
+    return FailoverStage(tmp_path / "stage", world, does)
+
+
+def on_kill(stage: FailoverStage, pid: int, event: Callable[[], object]) -> None:
+    def effects(stage: Stage, node: str, argv: list[str]) -> None:
+        if argv == ["kill", "-9", str(pid)]:
+            event()
+        does(stage, node, argv)
+
+    stage.effects = effects
+
+
+def newest_snapshots(stage: FailoverStage) -> set[str]:
+    return {stage.cluster.pools.volumes["pve03"][disk].snapshots[-1][0] for disk in DISKS}
+
+
+def remove_newest_snapshot(stage: FailoverStage) -> None:
+    stage.cluster.pools.volumes["pve03"][DISKS[0]].snapshots.pop()
+    stage.refuses("zfs rollback.*vm-100-disk-0")
+
+
+def complete_snapshot(stage: FailoverStage) -> None:
+    stage.cluster.replicated(100, 0, 5, "pve03")
+
+
+def test_import_is_killed_before_its_receive_and_before_any_other_command(stage: FailoverStage) -> None:
+    pids = add_import(stage.world["pve03"], 100)
+
+    report = start(stage.process("one"))
+
+    assert (report.state, stage.runs) == (RunState.DONE, RECOVERED)
+    assert stage.asked[:2] == [("pve03", f"kill -9 {pid}") for pid in pids]
+
+
+def test_plan_shows_the_step_only_for_nodes_with_an_import(stage: FailoverStage) -> None:
+    add_import(stage.world["pve01"], 100)
+
+    steps = [step.id for step in planned(stage.process("one")).report.steps]
+
+    assert [step for step in steps if step.startswith(("imports", "replicas"))] == ["imports/pve01"]
+
+
+def test_all_imports_of_the_failed_node_end_and_other_transfers_continue(stage: FailoverStage) -> None:
+    node = stage.world["pve01"]
+    add_import(node, 1000)
+    node.processes[5_100_000] = (1, "zfs receive -s -F backup/vm-100-disk-0")
+    unrelated = dict(node.processes)
+    add_import(node, 100)
+    add_import(node, 102)
+
+    assert start(stage.process("one")).state is RunState.DONE
+    assert node.processes == unrelated
+
+
+def test_snapshot_that_completes_after_the_plan_is_rolled_back(stage: FailoverStage) -> None:
+    as_planned = newest_snapshots(stage)
+    on_kill(stage, add_import(stage.world["pve03"], 100)[0], lambda: complete_snapshot(stage))
+
+    assert start(stage.process("one")).state is RunState.DONE
+    assert newest_snapshots(stage) == as_planned
+
+
+def test_guest_whose_planned_snapshot_is_gone_stays_and_blocks_no_other(stage: FailoverStage) -> None:
+    on_kill(stage, add_import(stage.world["pve03"], 100)[0], lambda: remove_newest_snapshot(stage))
+
+    report = start(stage.process("one"))
+
+    assert stage.runs == {101: "pve03"}
+    assert "guest 100 was not moved" in said(report)
+
+
+def test_rollback_of_the_error_handler_is_awaited_and_never_killed(stage: FailoverStage) -> None:
+    stage.world["pve03"].processes[5_000_000] = (1, f"zfs rollback -r -- {DISKS[0]}@base")
+
+    assert start(stage.process("one")).state is RunState.STUCK
+    assert stage.asked == []
+
+
+@pytest.mark.parametrize(("node", "running"), [("pve03", {}), ("pve01", RECOVERED)])
+def test_unread_imports_block_only_on_a_target(stage: FailoverStage, node: str, running: dict[int, str]) -> None:
+    stage.world[node].overrides["pending-imports"] = (124, "", "")
+
+    if not planned(stage.process("plan")).report.refusals:
+        assert start(stage.process("one")).state is RunState.DONE
+
+    assert stage.runs == running
+
+
+@dataclass(frozen=True, slots=True)
+class OlderFailover(Failover):
+    """The steps of release 0.3.0."""
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        for lane in Failover.lanes(self, premise):
+            yield replace(lane, steps=tuple(step for step in lane.steps if not step.is_cleanup))
+
+
+def interrupt_older_run(stage: FailoverStage, *, after: str) -> None:
+    process = stage.process("one")
+
+    def die_after_step(_moment: int) -> None:
+        if any((event.step, event.phase) == (after, "done") for event in process.events):
+            process.die()
+
+    process.at_moment = die_after_step
+    with pytest.raises(Killed):
+        start(process, OlderFailover(FAILOVER.wish, FAILOVER.off))
+
+
+@pytest.mark.parametrize("after", ["jobs/stop", "take", "start/last"])
+def test_resumed_older_run_ends_the_imports(stage: FailoverStage, after: str) -> None:
+    interrupt_older_run(stage, after=after)
+    add_import(stage.world["pve01"], 100)
+    add_import(stage.world["pve03"], 100)
+
+    report = take_up(stage.process("two"))
+
+    assert report is not None
+    assert (report.state, stage.runs) == (RunState.DONE, RECOVERED)
+    assert stage.world["pve01"].processes == stage.world["pve03"].processes == {}
+
+
+@pytest.mark.parametrize("after", ["jobs/stop", "take"])
+@pytest.mark.parametrize("change", [complete_snapshot, remove_newest_snapshot])
+def test_resumed_older_run_refuses_a_changed_replica(
+    stage: FailoverStage, after: str, change: Callable[[FailoverStage], None]
+) -> None:
+    interrupt_older_run(stage, after=after)
+    change(stage)
+
+    report = take_up(stage.process("two"))
+
+    assert report is not None
+    assert stage.runs == {}
+    assert "has changed since the plan was made" in said(report)
+
+
+def test_resumed_run_leaves_the_replication_of_the_new_owner_alone(stage: FailoverStage) -> None:
+    interrupt_older_run(stage, after="jobs/resume")
+    stage.cluster.replicated(100, 0, -599, "pve03", job=1)
+    pids = add_import(stage.world["pve01"], 100, age=1)
+
+    take_up(stage.process("two"))
+
+    assert stage.runs == RECOVERED
+    assert stage.world["pve01"].processes.keys() == set(pids)
