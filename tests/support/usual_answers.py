@@ -176,6 +176,12 @@ class UsualAnswers:
 
     _zfs_datasets = _zfs_snapshots = _replication_held = _replication_disks = _without_zfs
 
+    def _zfs_references(self, node: WorldNode) -> tuple[int, str, str]:
+        """The pools that the node lists have no holds, clones or bookmarks."""
+        status, datasets, error = self._zfs_datasets(node)
+        pools = re.findall(r"^([^/\t]+)\t", datasets, re.MULTILINE)
+        return status, "\n".join(f"{pool}\t1\t-\t-" for pool in pools) + "\n@holds\n", error
+
     def _storage_version(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "9.1.7", ""
 
