@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
+from itertools import filterfalse
 
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.core.errors import ExitCode, worst_exit
@@ -23,11 +25,14 @@ from pvefleet.guests.snapshot_disks import (
     cached_replication_view,
     datasets_without_snapshot,
     pools_by_node,
+    zfs_datasets,
 )
 from pvefleet.guests.storages import ram_state_volumes
 from pvefleet.guests.volume_snapshots import RAM_STATE_NAME
 from pvefleet.snapshots import volume_orphans
-from pvefleet.snapshots.report import Orphan, OrphanKind, OrphansReport
+from pvefleet.snapshots.external_tools import tool_of_snapshot, tools_of_snapshots
+from pvefleet.snapshots.report import ExternalSnapshots, Orphan, OrphanKind, OrphansReport
+from pvefleet.snapshots.unread_storages import unread_storage_findings, unread_zfs_storages
 
 _VOLUME = re.compile(r"/(?:vm|base|subvol|basevol)-([0-9]+)-[^/]*$")
 _JOB = re.compile(rf"{REPLICATION_PREFIX}([0-9]+-[0-9]+)_[0-9]+__")
@@ -62,7 +67,7 @@ def find_orphans(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()
     found += _ram_orphans(facts, chosen.guests, all_vmids if everywhere else None, on)
     found += volume_orphans.guest_orphans(facts, chosen.guests)
     found += volume_orphans.missing_guest_orphans(facts, chosen.inventory.guests, on) if everywhere else ()
-    unread = volume_orphans.unread_storage_findings(facts, chosen.guests, on, everywhere=everywhere)
+    unread = unread_storage_findings(facts, chosen.guests, on, everywhere=everywhere)
     read = {
         *pools_by_node(facts),
         *(node.name for node in facts.responding_nodes if node.volumes and node.volumes.value is not None),
@@ -76,6 +81,7 @@ def find_orphans(facts: ClusterFacts, selector: Selector, on: Sequence[str] = ()
     return OrphansReport(
         **shared,
         orphans=tuple(sorted(found, key=lambda orphan: (orphan.vmid, orphan.node, orphan.dataset, orphan.snapshot))),
+        external=tuple(_external_snapshots(disks, chosen.guests, everywhere=everywhere)),
     )
 
 
@@ -90,16 +96,40 @@ def _disks(facts: ClusterFacts, on: Sequence[str]) -> Mapping[GuestLocation, Dis
     return found
 
 
+def _external_snapshots(
+    disks: Mapping[GuestLocation, Disks], guests: Sequence[Guest], *, everywhere: bool
+) -> Iterator[ExternalSnapshots]:
+    """Yield the snapshots that other tools keep of the volumes of *guests*, or with *everywhere* of any guest."""
+    configs = {guest.vmid: guest.conf for guest in guests}
+    for vmid, node in sorted((vmid, node) for node, vmid in disks if everywhere or vmid in configs):
+        conf = configs.get(vmid)
+        configured = {snapshot.name for snapshot in conf.snapshots} if conf else set()
+        for dataset, names in sorted(disks[node, vmid].items()):
+            by_tool: dict[str, list[str]] = {}
+            for name in names:
+                if name not in configured and (tool := tool_of_snapshot(name)):
+                    by_tool.setdefault(tool, []).append(name)
+            yield from (ExternalSnapshots(tool, node, vmid, dataset, tuple(by_tool[tool])) for tool in sorted(by_tool))
+
+
+def _keep_for(tools: tuple[str, ...], orphan: Orphan) -> Orphan:
+    """Remove the orphan's command if any *tools* keep snapshots of its volume."""
+    return replace(orphan, command="", kept_for=tools) if tools else orphan
+
+
 def _guest_orphans(facts: ClusterFacts, guest: Guest, disks: Disks) -> Iterator[Orphan]:
     """Yield the differences between a guest's disks and its configuration. Replicas on other nodes are not checked."""
     if guest.conf is None:
         return
     known = {snapshot.name for snapshot in guest.conf.snapshots} | RESERVED_NAMES
+    own_disks = zfs_datasets(guest.conf, cached_replication_view(facts).storages or {})
     for dataset, names in disks.items():
+        # Any other volume with this VMID may be a tool's backup, in which every snapshot is a restore point.
+        tools = () if dataset in own_disks else tools_of_snapshots(names)
         for name in names:
-            kind = None if name in known else _kind(name, cached_replication_view(facts))
+            kind = None if name in known or tool_of_snapshot(name) else _kind(name, cached_replication_view(facts))
             if kind is not None:
-                yield _orphan(facts, kind, (guest.node, guest.vmid), dataset, name)
+                yield _keep_for(tools, _orphan(facts, kind, (guest.node, guest.vmid), dataset, name))
     for snapshot in guest.conf.snapshots:
         for dataset in datasets_without_snapshot(facts, guest, snapshot):
             command = f"{PROGRAMS[guest.type]} delsnapshot {guest.vmid} {snapshot.name} --force 1"
@@ -110,13 +140,17 @@ def _missing_guest_orphans(facts: ClusterFacts, place: GuestLocation, disks: Dis
     """Yield the snapshots on the disks of a guest that does not exist.
 
     The guest may only have lost its configuration. No removal command is given for the newest snapshot that all its
-    disks share, because without it the disks are no longer a usable replica.
+    disks share, because without it the disks are no longer a usable replica. If a pool was not listed, it may have
+    further disks, and any replication snapshot may be the shared one.
     """
     latest = latest_common_snapshot([frozenset(names) for names in disks.values()])
+    incomplete = cached_replication_view(facts).storages is None or bool(unread_zfs_storages(facts, place[0]))
     for dataset, names in disks.items():
-        for name in names:
-            orphan = _orphan(facts, OrphanKind.NO_GUEST, place, dataset, name)
-            yield replace(orphan, command="") if latest and name == latest[1] else orphan
+        tools = tools_of_snapshots(names)
+        for name in filterfalse(tool_of_snapshot, names):
+            orphan = _keep_for(tools, _orphan(facts, OrphanKind.NO_GUEST, place, dataset, name))
+            needed = (latest and name == latest[1]) or (incomplete and name.startswith(REPLICATION_PREFIX))
+            yield replace(orphan, command="") if needed else orphan
 
 
 def _ram_orphans(
@@ -149,7 +183,8 @@ def _ram_orphans(
                 if volume.partition(":")[0] in storages
             }:
                 continue
-            yield Orphan(kind, node, vmid, dataset, name, _size(facts, node, dataset), f"zfs destroy {dataset}")
+            orphan = Orphan(kind, node, vmid, dataset, name, _size(facts, node, dataset), f"zfs destroy {dataset}")
+            yield _keep_for(tools_of_snapshots(snapshot.name for snapshot in pool.snapshots.get(dataset, ())), orphan)
 
 
 def _kind(name: str, replication: ReplicationView) -> OrphanKind | None:
@@ -164,7 +199,7 @@ def _kind(name: str, replication: ReplicationView) -> OrphanKind | None:
 def _orphan(facts: ClusterFacts, kind: OrphanKind, place: GuestLocation, dataset: str, name: str) -> Orphan:
     node, vmid = place
     full = f"{dataset}@{name}"
-    return Orphan(kind, node, vmid, dataset, name, _size(facts, node, full), f"zfs destroy {full}")
+    return Orphan(kind, node, vmid, dataset, name, _size(facts, node, full), f"zfs destroy {shlex.quote(full)}")
 
 
 def _size(facts: ClusterFacts, node: str, name: str) -> int | None:

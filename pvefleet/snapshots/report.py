@@ -64,6 +64,7 @@ class Orphan:
         snapshot: the snapshot's name.
         bytes: the space that deleting it would free; null if the size was not read or nothing is on the disk.
         command: the command that removes it, to be run on its node; empty if other data may depend on the snapshot.
+        kept_for: the tools, such as ``syncoid``, whose snapshots on the same volume are why no command is given.
     """
 
     kind: OrphanKind
@@ -73,6 +74,26 @@ class Orphan:
     snapshot: str
     bytes: int | None
     command: str
+    kept_for: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class ExternalSnapshots:
+    """The snapshots that another tool keeps of one ZFS volume. They are not orphans.
+
+    Attributes:
+        owner: ``sanoid``, ``syncoid``, ``pve-zsync``, ``zrepl`` or ``zfs-auto-snapshot``, as inferred from the names.
+        node: the node that has the volume.
+        vmid: the VMID in the volume's name. On a standby, the guest may belong to another cluster.
+        dataset: the volume.
+        snapshots: the names of the snapshots, oldest first.
+    """
+
+    owner: str
+    node: str
+    vmid: int
+    dataset: str
+    snapshots: tuple[str, ...]
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,11 +104,13 @@ class OrphansReport(ClusterReport):
 
     Attributes:
         orphans: the orphans, ordered by guest.
+        external: the snapshots of other tools, ordered by guest. They do not affect the exit code.
     """
 
     scope = "snapshots"
 
     orphans: tuple[Orphan, ...]
+    external: tuple[ExternalSnapshots, ...] = ()
 
     @property
     def other_problem(self) -> str:

@@ -37,6 +37,13 @@ _ORPHAN_COLUMNS = (
     Column("MISSING"),
     Column("COMMAND TO REMOVE", shrink_order=2, below=True),
 )
+_EXTERNAL_COLUMNS = (
+    Column("GUEST", right=True),
+    Column("NODE"),
+    Column("VOLUME"),
+    Column("OWNER"),
+    Column("SNAPSHOTS", right=True),
+)
 _MISSING_LABELS = {
     OrphanKind.NO_ENTRY: "in config",
     OrphanKind.NO_GUEST: "guest",
@@ -79,7 +86,15 @@ def print_snapshot_config(report: SnapshotConfigReport, console: Console) -> Non
 
 
 def print_orphans(report: OrphansReport, console: Console) -> None:
-    """Print each orphan with what is missing and the command that removes it."""
+    """Print each orphan with what is missing and the command that removes it, after the snapshots of other tools."""
+    if report.external:
+        console.print(Text("Snapshots of other tools (not orphans; they may be the only restore points)", "title"))
+        groups = [
+            (str(group.vmid), group.node, group.dataset, group.owner, str(len(group.snapshots)))
+            for group in report.external
+        ]
+        print_rows(_EXTERNAL_COLUMNS, groups, console)
+        console.print()
     if report.orphans:
         rows = [
             (
@@ -91,7 +106,9 @@ def print_orphans(report: OrphansReport, console: Console) -> None:
                 else f"{orphan.dataset}@{orphan.snapshot}",
                 "" if orphan.bytes is None else compact_size(orphan.bytes),
                 _MISSING_LABELS[orphan.kind],
-                orphan.command,
+                f"(none: the volume has snapshots of {', '.join(orphan.kept_for)})"
+                if orphan.kept_for
+                else orphan.command,
             )
             for orphan in report.orphans
         ]

@@ -1,4 +1,4 @@
-"""Find orphaned snapshots on storages other than ZFS, and the storages whose snapshots could not be read."""
+"""Find orphaned snapshots on storages other than ZFS."""
 
 from __future__ import annotations
 
@@ -6,27 +6,22 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from parsers.guest_conf import GuestConf, GuestSnapshot
 from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.volumes import StorageVolumes
-from pvefleet.findings.guests import STORAGE_SNAPSHOTS_UNREAD
 from pvefleet.guests.guest_lanes import PROGRAMS
 from pvefleet.guests.inventory import Guest
-from pvefleet.guests.replication_coverage import REPLICABLE, is_shared
+from pvefleet.guests.replication_coverage import is_shared
 from pvefleet.guests.snapshot_disks import RESERVED_NAMES, cached_replication_view
-from pvefleet.guests.storages import ram_state_volumes, storages_of, uses_volume_chain, volumes_of
+from pvefleet.guests.storages import ram_state_volumes, uses_volume_chain, volumes_of
 from pvefleet.guests.volume_snapshots import DiskSnapshot, disk_name, owner_of, ram_states, snapshots_by_disk
 from pvefleet.snapshots.report import Orphan, OrphanKind
-
-_SKIPPED_TYPES = frozenset({REPLICABLE, "iscsi", "iscsidirect", "pbs", "esxi"})
-"""Storage types whose snapshots are checked elsewhere, or that have no snapshots."""
 
 
 def guest_orphans(facts: ClusterFacts, guests: Iterable[Guest]) -> Iterator[Orphan]:
     """Yield the differences between the disks and the configuration of each guest, as its own node reports them."""
     for guest in guests:
         if guest.conf is not None:
-            for listing in _storage_listings(facts, guest.node):
+            for listing in storage_listings(facts, guest.node):
                 yield from _on_disk(facts, guest, guest.conf, listing)
             for snapshot in guest.conf.snapshots:
                 yield from _in_configuration(facts, guest, snapshot)
@@ -48,7 +43,7 @@ def missing_guest_orphans(facts: ClusterFacts, guests: Iterable[Guest], on: Sequ
     """Yield the snapshots of guests that do not exist. *facts* need VOLUMES and REPLICATION."""
     all_vmids, shared_reported = {guest.vmid for guest in guests}, set[str]()
     for node in facts.responding_nodes:
-        for listing in _storage_listings(facts, node.name) if not on or node.name in on else ():
+        for listing in storage_listings(facts, node.name) if not on or node.name in on else ():
             storage = (cached_replication_view(facts).storages or {}).get(listing.storage)
             # All nodes report the same contents for a shared storage.
             if listing.storage in shared_reported:
@@ -64,44 +59,8 @@ def missing_guest_orphans(facts: ClusterFacts, guests: Iterable[Guest], on: Sequ
                     yield _ram_orphan(OrphanKind.NO_GUEST, (node.name, vmid), listing, name, volume)
 
 
-def unread_storage_findings(
-    facts: ClusterFacts, guests: Iterable[Guest], on: Sequence[str], *, everywhere: bool
-) -> Iterator[Finding]:
-    """Yield a finding for each unread storage on which *guests* have disks, or with *everywhere* for any storage.
-
-    A node that was not read at all is reported elsewhere.
-    """
-    storages = cached_replication_view(facts).storages or {}
-    fully_read = {
-        node.name: {listing.storage for listing in _storage_listings(facts, node.name) if listing.complete}
-        for node in facts.responding_nodes
-    }
-    used = {
-        (guest.node, storage)
-        for guest in guests
-        for storage in (_storages(guest) if guest.node in fully_read else ())
-        if storage not in storages or storages[storage].type not in _SKIPPED_TYPES
-    }
-    if everywhere:
-        names = (node.name for node in facts.responding_nodes if not on or node.name in on)
-        used |= {(name, listing.storage) for name in names for listing in _storage_listings(facts, name)}
-    missing: dict[str, list[str]] = {}
-    for node, storage in sorted(used):
-        if storage not in fully_read[node]:
-            missing.setdefault(storage, []).append(node)
-    for storage, nodes in missing.items():
-        message = f"the snapshots on storage {storage} could not be read on {', '.join(nodes)}"
-        yield STORAGE_SNAPSHOTS_UNREAD.finding(storage, message, node=nodes[0])
-
-
-def _storages(guest: Guest) -> Iterator[str]:
-    if guest.conf is not None:
-        yield from storages_of(guest.conf)
-        for snapshot in guest.conf.snapshots:
-            yield from (storage for storage, _ in volumes_of(snapshot))
-
-
-def _storage_listings(facts: ClusterFacts, node: str) -> tuple[StorageVolumes, ...]:
+def storage_listings(facts: ClusterFacts, node: str) -> tuple[StorageVolumes, ...]:
+    """Return the listings of a node's storages, or none if they were not read."""
     volumes = next((node_facts.volumes for node_facts in facts.responding_nodes if node_facts.name == node), None)
     return (volumes.value if volumes else None) or ()
 
@@ -112,7 +71,7 @@ def _disks(facts: ClusterFacts) -> Mapping[str, Mapping[str, frozenset[str]]]:
     found: dict[str, dict[str, frozenset[str]]] = {}
     for node in facts.responding_nodes:
         node_disks = found.setdefault(node.name, {})
-        for listing in _storage_listings(facts, node.name):
+        for listing in storage_listings(facts, node.name):
             existing = {disk_name(name) for name in listing.names} if listing.complete else set()
             for disk, snapshots in snapshots_by_disk(listing).items():
                 if disk in existing:

@@ -46,7 +46,7 @@ def test_what_fits_together_is_none() -> None:
 
 def test_on_the_disk_alone() -> None:
     made = world()
-    made.pools.snapshot("vm-100-disk-0", "autosnap_hourly", 7, "pve01")
+    made.pools.snapshot("vm-100-disk-0", "left-behind", 7, "pve01")
     made.pools.snapshot("vm-100-disk-0", "__replicate_100-7_1794990000__", 9, "pve01")
     made.pools.snapshot("vm-555-disk-0", "old", 11, "pve03")
 
@@ -54,11 +54,11 @@ def test_on_the_disk_alone() -> None:
 
     assert rows(report) == [
         ("no-job", "pve01", f"{DISK}@__replicate_100-7_1794990000__"),
-        ("no-entry", "pve01", f"{DISK}@autosnap_hourly"),
+        ("no-entry", "pve01", f"{DISK}@left-behind"),
         ("no-guest", "pve03", "rpool/data/vm-555-disk-0@old"),
     ]
     assert [one.bytes for one in report.orphans] == [9 << 20, 7 << 20, 11 << 20]
-    assert report.orphans[1].command == f"zfs destroy {DISK}@autosnap_hourly"
+    assert report.orphans[1].command == f"zfs destroy {DISK}@left-behind"
     assert report.exit_code is ExitCode.WARNING
     assert len(found(made, "100").orphans) == 2
 
@@ -174,3 +174,39 @@ def test_a_guests_storage_that_was_not_read_never_passes_for_clean(holdings: Any
     assert (report.orphans, report.exit_code) == ((), ExitCode.WARNING)
     # Those of others are their own matter.
     assert found(made, "100").exit_code is ExitCode.OK
+
+
+@pytest.mark.parametrize("status", [0, 1], ids=["omitted", "failed"])
+@pytest.mark.parametrize(("node", "selector"), [("pve01", "100"), ("pve03", "@all")])
+def test_an_unlisted_zfs_pool_is_reported_as_unread(node: str, selector: str, status: int) -> None:
+    made = world()
+    made[node].overrides |= dict.fromkeys(("zfs-datasets", "zfs-snapshots"), (status, "", ""))
+
+    report = found(made, selector)
+
+    assert ("SNP-W-0006", "local-zfs") in [(finding.code, finding.subject) for finding in report.findings]
+    assert (report.orphans, report.exit_code) == ((), ExitCode.WARNING)
+
+
+def test_a_directory_that_lacks_the_guests_disk_is_reported_as_unread() -> None:
+    made = ReplicationWorld()
+    made.vm(300, "pve02", "scsi0: files:300/vm-300-disk-0.qcow2\n")
+    made.holdings["pve02"] = {("files", "dir"): ()}
+
+    assert [(finding.code, finding.subject) for finding in found(made).findings] == [("SNP-W-0006", "files")]
+
+
+def test_replication_snapshots_are_kept_if_an_unlisted_pool_may_have_another_disk() -> None:
+    made = ReplicationWorld()
+    for age in (600, 300):
+        made.pools.snapshot("vm-555-disk-0", f"__replicate_555-0_{1795000000 - age}__", age, "pve03")
+    assert [bool(orphan.command) for orphan in found(made).orphans] == [True, False]
+
+    for node in made.nodes.values():
+        node.overrides["replication-storages"] = (
+            0,
+            "zfspool: one\n\tpool rpool/data\n\nzfspool: two\n\tpool tank\n",
+            "",
+        )
+
+    assert [orphan.command for orphan in found(made).orphans] == ["", ""]
