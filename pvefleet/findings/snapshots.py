@@ -229,8 +229,8 @@ SNAPSHOTS_UNKNOWN = Kind(
 ROLLBACK_BLOCKERS_UNKNOWN = Kind(
     "SNT-E-0028",
     "unknown whether newer snapshots block the rollback",
-    "The snapshots on the guest's disks could not be read. ZFS can only roll back to the most recent snapshot, and "
-    "newer ones may exist.",
+    "The snapshots, holds, clones or bookmarks of the guest's disks could not be read, or their pool is unavailable. "
+    "ZFS can only roll back to the most recent snapshot, and newer ones may exist.",
     "Check the ZFS pools on {node}: `zpool status`",
 )
 
@@ -274,7 +274,7 @@ SNAPSHOT_NAME_TAKEN_ON_DISK = Kind(
     "snapshot name is already in use on a disk",
     "The existing snapshot is not in the guest's configuration: it was left behind, or another tool created it. The "
     "new snapshot fails for these guests. Other guests are not affected.",
-    "Choose another name, or use auto to generate one. Or show the command that deletes the existing snapshot: "
+    "Choose another name, or use auto to generate one. Or check whether the existing snapshot can be deleted: "
     "`pvefleet snapshot.orphans --guests {guests}`",
 )
 
@@ -292,4 +292,50 @@ GUESTS_SKIPPED_STATUS_UNKNOWN = Kind(
     "--only-running selects only guests that are known to be running.",
     "Select the guests by VMID without --only-running, or restore access to their nodes. Check the nodes: "
     "`pvefleet cluster.nodes`",
+)
+
+SNAPSHOT_IN_USE = Kind(
+    "SNT-E-0035",
+    "snapshot has a ZFS hold or clone",
+    "ZFS does not destroy such a snapshot, and Proxmox VE would leave it partly deleted. Backup tools hold the base of "
+    "their next incremental transfer. Pruning skips a snapshot if a line of its description starts with 'keep'.",
+    "Keep the snapshot if a backup tool needs the hold, or if the clone's data is needed. Otherwise remove each "
+    "listed hold and clone on {node}: `zfs {arguments}`",
+)
+
+BOOKMARKS_BLOCK_ROLLBACK = Kind(
+    "SNT-E-0036",
+    "newer ZFS bookmarks block the rollback",
+    "Proxmox VE would stop the guest, fail, and leave it locked. A bookmark contains no data, but tools such as "
+    "syncoid and zrepl use it as the base of their next incremental transfer.",
+    "The tool that created the bookmarks may need a full transfer after the rollback. Delete them on {node}: "
+    "`zfs destroy {name}`",
+)
+
+REPLICA_SNAPSHOT_IN_USE = Kind(
+    "SNT-W-0037",
+    "snapshot has a ZFS hold or clone on a replica",
+    "Replication deletes the snapshot on the replica too. If it cannot, ZFS renames the snapshot to recv-PID-N, and "
+    "every run of the job fails until the hold or clone is removed.",
+    "To let replication fail, add --accept SNT-W-0037:{subject}='why'. Keep the snapshot if a backup tool needs the "
+    "hold, or if the clone's data is needed. Otherwise remove each listed hold and clone on {node}: `zfs {arguments}`",
+    acceptable=True,
+)
+
+DELETION_BLOCKERS_UNKNOWN = Kind(
+    "SNT-W-0038",
+    "unknown whether snapshots can be deleted",
+    "The ZFS snapshots or their holds and clones could not be read, or the pool is unavailable. A deletion could fail "
+    "midway, or remove the last snapshot that all disks have.",
+    "Add --accept SNT-W-0038:{subject}='why', exclude the guests with -@node-{subject} in the selector, or check the "
+    "ZFS pools on {subject}: `zpool status`",
+    acceptable=True,
+)
+
+REPLICA_HOLDS_UNKNOWN = Kind(
+    "SNT-W-0039",
+    "replicas were not checked for ZFS holds and clones",
+    "The replication target or its pool could not be read. This does not block the change, but replication will fail "
+    "if a deleted snapshot has a hold or clone on the replica.",
+    "Check the jobs when {subject} and its pools are available: `pvefleet replication.status`",
 )

@@ -14,9 +14,12 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.findings.config import MEMBER_NOT_IN_INVENTORY
 from pvefleet.findings.snapshots import (
+    DELETION_BLOCKERS_UNKNOWN,
     DISKS_LACK_SNAPSHOT,
     FREE_SPACE_UNKNOWN,
+    REPLICA_SNAPSHOT_IN_USE,
     SAVED_RAM_BREAKS_REPLICATION,
+    SNAPSHOT_IN_USE,
     STORAGE_NEARLY_FULL,
 )
 from pvefleet.guests.storages import guests_on_full_storage
@@ -60,6 +63,9 @@ class ApplySnapshots(Procedure[Premise]):
             STORAGE_NEARLY_FULL,
             FREE_SPACE_UNKNOWN,
             DISKS_LACK_SNAPSHOT,
+            SNAPSHOT_IN_USE,
+            REPLICA_SNAPSHOT_IN_USE,
+            DELETION_BLOCKERS_UNKNOWN,
             SAVED_RAM_BREAKS_REPLICATION,
             MEMBER_NOT_IN_INVENTORY,
         }

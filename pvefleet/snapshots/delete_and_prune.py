@@ -25,7 +25,8 @@ from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
 from pvefleet.facts.volumes import VOLUMES
 from pvefleet.facts.zfs import ZFS
-from pvefleet.findings.snapshots import GUESTS_WITHOUT_DISKS, SNAPSHOTS_UNKNOWN
+from pvefleet.facts.zfs_references import ZFS_REFERENCES
+from pvefleet.findings.snapshots import DELETION_BLOCKERS_UNKNOWN, GUESTS_WITHOUT_DISKS, SNAPSHOTS_UNKNOWN
 from pvefleet.guests import guest_marks, lost_disks, snapshot_disks
 from pvefleet.guests.guest_lanes import READS, TASK_SECONDS, Limits, PlacedGuest, place_of
 from pvefleet.guests.inventory import Guest
@@ -36,7 +37,7 @@ from pvefleet.guests.selection import SelectedGuests, select_guests
 from pvefleet.guests.snapshot_disks import jobs_of, jobs_to_run_first
 from pvefleet.replication import run_checks
 from pvefleet.replication.run import run_job_step
-from pvefleet.snapshots import delete_checks, snapshot_guests
+from pvefleet.snapshots import delete_checks, references, snapshot_guests
 from pvefleet.snapshots.delete_checks import Series
 from pvefleet.snapshots.node_tasks import queue_deletion
 from pvefleet.snapshots.retention import Keep
@@ -67,9 +68,13 @@ class GuestDeletions:
     Attributes:
         names: the snapshots, in the order in which they are deleted.
         forced: those of *names* that need a forced deletion, which the operator has accepted.
-        held: snapshots that need a forced deletion that was not accepted, each with the reason. Their steps come last.
+        held: snapshots that a finding keeps from being deleted, each with the reason. Their steps come last.
         jobs: the replication jobs that must run first.
         ready: the IDs of the guest's runnable replication jobs, in case Proxmox VE requires a run during a deletion.
+        recheck: pairs of a name and a ZFS snapshot whose holds the deletion waits for. The other deletions skip this
+            gate, because it lists all snapshots on every node.
+        unchecked: why nothing is deleted, if the disks could not be checked. It is excluded from comparisons, so that
+            one timeout does not cancel the run for all guests.
     """
 
     place: PlacedGuest
@@ -78,6 +83,8 @@ class GuestDeletions:
     held: tuple[tuple[str, str], ...] = ()
     jobs: tuple[JobToRun, ...] = ()
     ready: tuple[str, ...] = field(default=(), compare=False)
+    recheck: tuple[tuple[str, str], ...] = field(default=(), compare=False)
+    unchecked: str = field(default="", compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +125,9 @@ class _Deletion(Procedure[Premise]):
         accepted: the accepted risks, as ``CODE:SUBJECT``.
     """
 
-    reads: ClassVar[frozenset[Section]] = frozenset({QUORUM, GUEST_CONFIGS, GUESTS, REPLICATION, ZFS, *READS})
+    reads: ClassVar[frozenset[Section]] = frozenset(
+        {QUORUM, GUEST_CONFIGS, GUESTS, REPLICATION, ZFS, ZFS_REFERENCES, *READS}
+    )
     stops_all: ClassVar[bool] = False
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} guest.list"
@@ -265,23 +274,31 @@ def plan_deletions(
     facts: ClusterFacts, guest: Guest, names: Sequence[str], accepted: Collection[str]
 ) -> GuestDeletions:
     """Plan the deletion of the snapshots *names* in that order. *accepted* holds ``CODE:SUBJECT`` entries."""
+    needs_force = delete_checks.snapshots_needing_force(facts, guest, names)
+    blockers = references.deletion_blockers(facts, guest, names)
+    risks = [(name, f"{code}:{guest.vmid}/{name}", reason) for name, (code, reason) in needs_force.items()]
+    risks += [
+        (name, f"{finding.code}:{finding.subject}", finding.message)
+        for name, findings in blockers.findings.items()
+        for finding in findings
+    ]
+    blocked = {name: f"{reason} ({key})" for name, key, reason in risks if key not in accepted}
+    unknown_key = f"{DELETION_BLOCKERS_UNKNOWN}:{guest.node}"
     # Do not wait for a job that cannot run: the deletion then reports the problem immediately.
     runnable_jobs = (
         [job for job in jobs_of(facts, guest) if not delete_checks.why_job_cannot_run(facts, job)] if names else []
     )
-    required_jobs = jobs_to_run_first(facts, guest) if runnable_jobs else ()
-    needs_force = delete_checks.snapshots_needing_force(facts, guest, names)
-    accept_keys = {name: f"{code}:{guest.vmid}/{name}" for name, (code, _) in needs_force.items()}
-    blocked = {name for name in needs_force if accept_keys[name] not in accepted}
+    # An unavailable pool lists no replication snapshots, which does not mean that a job has to run.
+    required_jobs = jobs_to_run_first(facts, guest) if runnable_jobs and not blockers.unknown else ()
     return GuestDeletions(
         place_of(facts, guest),
         tuple(name for name in names if name not in blocked),
         tuple(name for name in needs_force if name not in blocked),
-        tuple(
-            (name, f"{reason} ({accept_keys[name]})") for name, (_, reason) in needs_force.items() if name in blocked
-        ),
+        tuple(blocked.items()),
         tuple(job_to_run(facts, job) for job in runnable_jobs if job in required_jobs),
         tuple(job.job for job in runnable_jobs),
+        blockers.recheck,
+        f"{blockers.unknown} ({unknown_key})" if blockers.unknown and unknown_key not in accepted else "",
     )
 
 
@@ -292,9 +309,15 @@ def deletion_steps(planned: GuestDeletions, *, wait: float, max_parallel: int) -
     """
     yield from map(replication_step, planned.jobs)
     for name in planned.names:
-        yield deletion_step(
+        step = deletion_step(
             planned.place, name, force=name in planned.forced, jobs=planned.ready, wait=wait, max_parallel=max_parallel
         )
+        if planned.unchecked:
+            step = replace(step, gate=(partial(snapshot_guests.blocked_by_risk, why=planned.unchecked),))
+        elif snapshots := tuple(snapshot for deleted, snapshot in planned.recheck if deleted == name):
+            released = partial(references.snapshots_are_unreferenced, node=planned.place.node, snapshots=snapshots)
+            step = replace(step, gate=(*step.gate, released), gate_reads=frozenset({ZFS_REFERENCES}))
+        yield step
     for name, reason in planned.held:
         step = deletion_step(planned.place, name, wait=0.0, max_parallel=max_parallel)
         yield replace(step, gate=(partial(snapshot_guests.blocked_by_risk, why=reason),))

@@ -10,11 +10,14 @@ from fnmatch import fnmatchcase
 from parsers.guest_conf import GuestSnapshot
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.snapshots import (
+    DELETION_BLOCKERS_UNKNOWN,
     DISKS_LACK_SNAPSHOT,
     GUEST_WITHOUT_DISKS,
+    REPLICA_HOLDS_UNKNOWN,
     REPLICATION_BLOCKS_DELETION,
     REPLICATION_RUNS_FIRST,
     SNAPSHOT_NEEDS_FORCE,
@@ -34,6 +37,7 @@ from pvefleet.replication.run_checks import run_blocker_findings
 from pvefleet.snapshots import volume_orphans
 from pvefleet.snapshots.listing import snapshot_origin, walk_snapshot_tree
 from pvefleet.snapshots.naming import label_of
+from pvefleet.snapshots.references import deletion_blockers
 from pvefleet.snapshots.report import SnapshotOrigin
 from pvefleet.snapshots.retention import DatedSnapshot, Keep, expired_snapshots
 from pvefleet.snapshots.saved_ram import can_save_ram
@@ -164,13 +168,17 @@ def removal_findings(facts: ClusterFacts, deletions: Sequence[tuple[Guest, Seque
     if pausing:
         message = f"these VMs may pause while their qcow2 snapshots are deleted: {', '.join(pausing)}"
         yield VMS_PAUSE_DURING_DELETION.finding(facts.cluster or "cluster", message, guests=",".join(pausing))
+    yield from _unchecked_findings(facts, deletions)
     for guest, names in deletions:
+        blockers = deletion_blockers(facts, guest, names)
+        for findings in blockers.findings.values():
+            yield from findings
         if lost := guests_without_disks(facts).get(guest.vmid):
             message = f"disks of guest {guest.vmid} are missing on {guest.node}: {', '.join(lost.missing)}"
             yield GUEST_WITHOUT_DISKS.finding(str(guest.vmid), message)
         for name, (kind, reason) in snapshots_needing_force(facts, guest, names).items():
             yield kind.finding(f"{guest.vmid}/{name}", reason)
-        for place in jobs_to_run_first(facts, guest) if names else ():
+        for place in jobs_to_run_first(facts, guest) if names and not blockers.unknown else ():
             stuck = why_job_cannot_run(facts, place)
             if stuck:
                 message = f"snapshots of guest {guest.vmid} can be deleted only after replication, but {stuck.message}"
@@ -179,6 +187,26 @@ def removal_findings(facts: ClusterFacts, deletions: Sequence[tuple[Guest, Seque
                 yield REPLICATION_RUNS_FIRST.finding(
                     place.job, f"replication job {place.job} will be run before the snapshots are deleted"
                 )
+
+
+def _unchecked_findings(facts: ClusterFacts, deletions: Sequence[tuple[Guest, Sequence[str]]]) -> Iterator[Finding]:
+    """Yield one finding for each node on which disks or replicas could not be checked."""
+    owners: dict[str, dict[int, str]] = {}
+    targets: set[str] = set()
+    for guest, names in deletions:
+        blockers = deletion_blockers(facts, guest, names)
+        targets.update(blockers.unread_replicas)
+        if blockers.unknown:
+            owners.setdefault(guest.node, {})[guest.vmid] = blockers.unknown
+    for node, reasons in owners.items():
+        message = f"the snapshots of these guests could not be checked on their disks: {listed(list(reasons))}"
+        yield DELETION_BLOCKERS_UNKNOWN.finding(node, message, sorted(set(reasons.values())))
+    yield from map(unread_replica_finding, sorted(targets))
+
+
+def unread_replica_finding(node: str) -> Finding:
+    """Return the finding for a replication target whose holds and clones are unknown."""
+    return REPLICA_HOLDS_UNKNOWN.finding(node, f"the replicas on {node} could not be checked for ZFS holds and clones")
 
 
 def why_job_cannot_run(facts: ClusterFacts, place: JobPlace) -> Finding | None:

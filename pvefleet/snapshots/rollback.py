@@ -6,8 +6,8 @@ the rollback therefore first checks for quorum with a real write.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import partial
 from math import inf
 from typing import ClassVar
@@ -32,6 +32,7 @@ from pvefleet.facts.replication import REPLICATION as REPLICATION_SECTION
 from pvefleet.facts.section import Section
 from pvefleet.facts.volumes import VOLUMES
 from pvefleet.facts.zfs import ZFS
+from pvefleet.facts.zfs_references import ZFS_REFERENCES
 from pvefleet.findings.snapshots import (
     HA_RESOURCES_UNKNOWN,
     REPLICA_NOT_ROLLED_BACK,
@@ -52,7 +53,6 @@ from pvefleet.guests.selection import select_single_guest
 from pvefleet.guests.snapshot_disks import (
     REPLICATION_PREFIX,
     cached_replication_view,
-    datasets_without_snapshot,
     jobs_of,
     pools_by_node,
     zfs_datasets,
@@ -60,7 +60,7 @@ from pvefleet.guests.snapshot_disks import (
 from pvefleet.guests.storages import uses_volume_chain, volumes_of
 from pvefleet.ha import crm_commands, release_guests
 from pvefleet.ha.release_guests import ResourceInError
-from pvefleet.snapshots import volume_orphans
+from pvefleet.snapshots import references, volume_orphans
 from pvefleet.snapshots.delete_and_prune import (
     GuestDeletions,
     JobToRun,
@@ -69,8 +69,10 @@ from pvefleet.snapshots.delete_and_prune import (
     plan_deletions,
     replication_step,
 )
-from pvefleet.snapshots.delete_checks import removal_findings, why_job_cannot_run
+from pvefleet.snapshots.delete_checks import removal_findings, unread_replica_finding, why_job_cannot_run
+from pvefleet.snapshots.external_tools import tools_of_snapshots
 from pvefleet.snapshots.listing import taken_at
+from pvefleet.snapshots.unread_storages import unread_volume_findings
 
 _SIDS = {"qemu": "vm", "lxc": "ct"}
 _PROBE_SECONDS = 15.0
@@ -93,6 +95,7 @@ class Premise:
         jobs: the replication jobs to run afterwards.
         given_up: the guest's HA resource, if it is in the error state.
         promises: the guest's state at the end; empty if it cannot be predicted, and in an older release's journal.
+        points: each ZFS disk with the transaction group of the snapshot; empty in an older release's journal.
     """
 
     place: PlacedGuest
@@ -101,6 +104,7 @@ class Premise:
     jobs: tuple[JobToRun, ...]
     given_up: tuple[ResourceInError, ...] = ()
     promises: tuple[GuestPromise, ...] = ()
+    points: tuple[tuple[str, int], ...] = field(default=(), compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +122,7 @@ class RollbackGuest(Procedure[Premise]):
     name: ClassVar[str] = "snapshot.rollback"
     depends_on: ClassVar[tuple[str, ...]] = ("guest_processes",)
     reads: ClassVar[frozenset[Section]] = frozenset(
-        {GUEST_CONFIGS, GUESTS, HA, REPLICATION_SECTION, ZFS, VOLUMES, *READS}
+        {GUEST_CONFIGS, GUESTS, HA, REPLICATION_SECTION, ZFS, ZFS_REFERENCES, VOLUMES, *READS}
     )
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} guest.list"
@@ -162,11 +166,15 @@ class RollbackGuest(Procedure[Premise]):
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         guest = select_single_guest(facts, self.guest)
         snapshot = require_snapshot(guest, self.snapshot)
-        yield from rollback_findings(facts, guest, snapshot)
+        findings = tuple(rollback_findings(facts, guest, snapshot))
+        yield from findings
         if _requested_ha_state(facts, guest) is None:
             message = f"could not read whether guest {guest.vmid} is an HA resource"
             yield HA_RESOURCES_UNKNOWN.finding(str(guest.vmid), message)
-        yield from removal_findings(facts, [(guest, blocking_snapshots(facts, guest, snapshot).configured)])
+        # Unread disks refuse the rollback, so the operator is not asked to accept them for the deletions.
+        unread = _why_disks_unread(facts, guest, snapshot)
+        newer = () if unread else blocking_snapshots(facts, guest, snapshot).configured
+        yield from (finding for finding in removal_findings(facts, [(guest, newer)]) if finding not in findings)
 
     def premise(self, facts: ClusterFacts) -> Premise:
         guest = select_single_guest(facts, self.guest)
@@ -179,7 +187,8 @@ class RollbackGuest(Procedure[Premise]):
         given_up = release_guests.resources_in_error(facts, sids=(_sid(guest),))
         place = PlacedGuest(guest.vmid, guest.type, guest.node)
         promise = GuestPromise(guest.vmid, guest.type, self.start or snapshot.vmstate, guest.node)
-        return Premise(place, newer_deletions, wanted, tuple(jobs), given_up, _promises(facts, promise, wanted))
+        points = references.rollback_points(facts, guest.node, _datasets(facts, snapshot), self.snapshot)
+        return Premise(place, newer_deletions, wanted, tuple(jobs), given_up, _promises(facts, promise, wanted), points)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane: delete newer snapshots, roll back, then replicate. HA ignores the guest meanwhile."""
@@ -187,13 +196,18 @@ class RollbackGuest(Procedure[Premise]):
         steps = list(deletion_steps(premise.newer, wait=self.wait, max_parallel=1))
         # The same job may run both before and after the rollback, and step IDs must be unique.
         steps = [replace(step, id=f"before/{step.id}") if step.id.startswith("run/") else step for step in steps]
-        steps += [self._roll_back(place), *(replication_step(job) for job in premise.jobs)]
+        steps += [
+            _with_reference_gate(self._roll_back(place), premise),
+            *(replication_step(job) for job in premise.jobs),
+        ]
         first, *others = release_guests.with_resource_ignored(
             steps, sid=_sid(place), state=premise.wanted, through=place.node, errored_resources=premise.given_up
         )
         # Wait for the guest before HA starts to ignore it, not afterwards.
         free = partial(guest_marks.is_free_to_change, node=place.node, vmid=place.vmid)
         first = replace(first, gate=(*first.gate, free), gate_reads=first.gate_reads | READS, gate_timeout=self.wait)
+        if not first.id.startswith("rollback/"):
+            first = _with_reference_gate(first, premise)
         yield Lane((first, *others, *guest_state.verification_step(premise.promises)))
 
     def _roll_back(self, place: PlacedGuest) -> Step:
@@ -223,6 +237,14 @@ class RollbackGuest(Procedure[Premise]):
             ),
             timeout=TASK_SECONDS,
         )
+
+
+def _with_reference_gate(step: Step, premise: Premise) -> Step:
+    """Make *step* wait for a running ``zfs send``, and refuse bookmarks, holds and clones made since the plan."""
+    if not premise.points:
+        return step
+    check = partial(references.has_no_newer_references, node=premise.place.node, points=premise.points)
+    return replace(step, gate=(*step.gate, check), gate_reads=step.gate_reads | {ZFS_REFERENCES})
 
 
 def _promises(facts: ClusterFacts, after_rollback: GuestPromise, requested_state: str) -> tuple[GuestPromise, ...]:
@@ -255,7 +277,8 @@ class BlockingSnapshots:
 
     Attributes:
         configured: the snapshots that are in the guest's configuration, newest first.
-        foreign: the others, as ``DATASET@NAME``. Replication snapshots are excluded, because Proxmox VE removes them.
+        foreign: the others, as ``DATASET@NAME``. Replication snapshots are excluded if the guest has a replication
+            job, because Proxmox VE then removes them.
     """
 
     configured: tuple[str, ...]
@@ -279,12 +302,14 @@ def blocking_snapshots(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapsho
     snaptimes = {configured.name: configured.snaptime or 0 for configured in guest.conf.snapshots} if guest.conf else {}
     newer = dict.fromkeys(_newer_in_chain(guest, snapshot, storages), 0)
     foreign = []
+    replication = cached_replication_view(facts)
+    may_have_job = replication.file is None or any(job.guest == guest.vmid for job in replication.jobs)
     for dataset in zfs_datasets(snapshot, storages):
         on_disk = pool.snapshots.get(dataset, ()) if pool else ()
         # If the target snapshot is missing on this dataset, no snapshot counts as newer.
         target_txg = next((disk_snapshot.txg for disk_snapshot in on_disk if disk_snapshot.name == snapshot.name), inf)
         for disk_snapshot in on_disk:
-            if disk_snapshot.txg <= target_txg or disk_snapshot.name.startswith(REPLICATION_PREFIX):
+            if disk_snapshot.txg <= target_txg or (may_have_job and disk_snapshot.name.startswith(REPLICATION_PREFIX)):
                 continue
             if disk_snapshot.name in snaptimes:
                 newer[disk_snapshot.name] = max(disk_snapshot.txg, newer.get(disk_snapshot.name, 0))
@@ -294,10 +319,15 @@ def blocking_snapshots(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapsho
     return BlockingSnapshots(tuple(newest_first), tuple(foreign))
 
 
-def _disks_unread(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> bool:
-    """Check whether the ZFS disks to roll back were not read, in which case blocking snapshots would go unnoticed."""
-    storages = cached_replication_view(facts).storages
-    return storages is None or (guest.node not in pools_by_node(facts) and bool(zfs_datasets(snapshot, storages)))
+def _datasets(facts: ClusterFacts, snapshot: GuestSnapshot) -> tuple[str, ...]:
+    return zfs_datasets(snapshot, cached_replication_view(facts).storages or {})
+
+
+def _why_disks_unread(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> str:
+    """Return why blockers on the ZFS disks to roll back would go unnoticed, or an empty string."""
+    if cached_replication_view(facts).storages is None:
+        return "storage.cfg could not be read"
+    return references.why_unread(facts, guest.node, _datasets(facts, snapshot))
 
 
 def _newer_in_chain(guest: Guest, snapshot: GuestSnapshot, storages: Mapping[str, Storage]) -> Iterator[str]:
@@ -322,12 +352,15 @@ def rollback_findings(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot
     if snapshot.snapstate:
         yield ROLLBACK_IMPOSSIBLE.finding(subject, f"cannot roll back {name}: snapshot {snapshot.name} is incomplete")
         return
-    if _disks_unread(facts, guest, snapshot):
+    if reason := _why_disks_unread(facts, guest, snapshot):
         message = f"the snapshots on the disks of {name} could not be read on {guest.node}"
-        yield ROLLBACK_BLOCKERS_UNKNOWN.finding(subject, message, node=guest.node)
+        yield ROLLBACK_BLOCKERS_UNKNOWN.finding(subject, message, [reason], node=guest.node)
         return
+    yield from unread_volume_findings(facts, guest, snapshot)
+    datasets = _datasets(facts, snapshot)
+    with_snapshot = dict(references.rollback_points(facts, guest.node, datasets, snapshot.name))
     missing_on = (
-        *datasets_without_snapshot(facts, guest, snapshot),
+        *(dataset for dataset in datasets if dataset not in with_snapshot),
         *volume_orphans.volumes_missing_snapshot(facts, guest, snapshot),
     )
     if missing_on:
@@ -343,15 +376,34 @@ def rollback_findings(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot
         message = f"rolling back to {snapshot.name} deletes the newer snapshots of {name}"
         yield ROLLBACK_DELETES_SNAPSHOTS.finding(subject, message, newer.configured, snapshot=newer.configured[0])
     if newer.foreign:
-        yield UNMANAGED_SNAPSHOTS_BLOCK.finding(
-            subject, f"cannot roll back {name}: its disks have newer snapshots unknown to Proxmox VE", newer.foreign
-        )
+        yield _unmanaged_finding(guest, newer.foreign)
+    yield from references.rollback_blocker_findings(
+        facts, guest, datasets, snapshot.name, deleted_first=newer.configured
+    )
+    yield from map(unread_replica_finding, references.unread_replicas(facts, guest, datasets))
     for place in jobs_of(facts, guest):
         stuck = why_job_cannot_run(facts, place)
         if stuck:
             yield REPLICA_NOT_ROLLED_BACK.finding(place.job, stuck.message)
         else:
             yield REPLICAS_ROLLED_BACK.finding(place.job, f"the replica of {name} on {place.target} is rolled back too")
+
+
+def _unmanaged_finding(guest: Guest, snapshots: Sequence[str]) -> Finding:
+    """Return the finding for newer *snapshots*, given as ``DATASET@NAME``, that are not in the configuration."""
+    name = f"{TYPE_LABELS[guest.type]} {guest.vmid}"
+    message, fix = f"cannot roll back {name}: its disks have newer snapshots unknown to Proxmox VE", ""
+    if tools := tools_of_snapshots(snapshot.partition("@")[2] for snapshot in snapshots):
+        message += f", including those of {listed(tools)}"
+        fix = (
+            "These snapshots may be the only restore points, or the base of the next transfer to a standby. To keep "
+            "them, restore the guest from a backup instead. Otherwise pause the tool and delete the listed snapshots "
+            "manually. Review them on {node}: `zfs list -t snapshot -o name,creation,used {datasets}`"
+        )
+    datasets = sorted({snapshot.partition("@")[0] for snapshot in snapshots})
+    return UNMANAGED_SNAPSHOTS_BLOCK.finding(
+        str(guest.vmid), message, snapshots, fix=fix, node=guest.node, datasets=datasets
+    )
 
 
 def rollback_succeeded(facts: ClusterFacts, *, node: str, vmid: int, task: str) -> Verdict:

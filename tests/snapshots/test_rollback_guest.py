@@ -17,6 +17,7 @@ from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
 from tests.support.stage import Killed
 from tests.support.takeover import take_up
 
+QCOW2 = "100/vm-100-disk-0.qcow2"
 NEWER = Accept("SNT-W-0016", "100", "they are of no use")
 
 
@@ -55,6 +56,7 @@ def test_newer_ones_go_first_once_that_is_accepted(tmp_path: Path) -> None:
 def test_newer_ones_are_in_the_way_on_a_chain_of_volumes_and_not_within_one_file(tmp_path: Path) -> None:
     made = SnapshotWorld()
     made.vm(100, "pve01", "scsi0: nas:100/vm-100-disk-0.qcow2,size=4G\n")
+    made.holdings["pve01"] = {("nas", "nfs"): (QCOW2, *(f"{QCOW2}:{name}" for name in ("one", "two", "three")))}
     conf = made.conf(100)
     disk = {"scsi0": conf.options["scsi0"]}
     conf.snapshots |= {name: disk | {"snaptime": str(1000 + at)} for at, name in enumerate(("one", "two", "three"))}
@@ -73,6 +75,7 @@ def test_newer_ones_are_in_the_way_on_a_chain_of_volumes_and_not_within_one_file
 def test_a_chain_that_is_switched_off_is_none(tmp_path: Path) -> None:
     made = SnapshotWorld()
     made.vm(100, "pve01", "scsi0: nas:100/vm-100-disk-0.qcow2\n")
+    made.holdings["pve01"] = {("nas", "nfs"): (QCOW2, f"{QCOW2}:one", f"{QCOW2}:two")}
     conf = made.conf(100)
     disk = {"scsi0": conf.options["scsi0"]}
     conf.snapshots |= {name: disk | {"snaptime": str(1000 + at)} for at, name in enumerate(("one", "two"))}

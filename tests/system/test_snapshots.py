@@ -148,7 +148,7 @@ def test_nothing_is_stopped_for_a_rollback_that_cannot_be(operator: Operator, la
         assert re.search(rf"blocked by .*{code}", back.err), back.err
         assert lab.exec("pve01", ["qm", "status", "100"])[1] == b"status: running\n"
 
-    strange = "rpool/data/vm-100-disk-0@autosnap_hourly"
+    strange = "rpool/data/vm-100-disk-0@left-behind"
     assert lab.exec("pve01", ["zfs", "snapshot", strange])[0] == 0
     refused("SNT-E-0017")
     assert strange in operator.fab("snapshot.orphans").out
@@ -158,6 +158,21 @@ def test_nothing_is_stopped_for_a_rollback_that_cannot_be(operator: Operator, la
     shut = 'until [ "$(stat -c %A /etc/pve/local)" = lr-xr-xr-x ]; do sleep 0.1; done'
     assert lab.exec("pve01", ["sh", "-c", shut])[0] == 0
     refused("SNT-E-0022")
+
+
+def test_the_printed_commands_remove_a_bookmark_and_a_hold(operator: Operator, lab: Lab) -> None:
+    disk = "rpool/data/vm-100-disk-0"
+    setup = f"""set -e
+qm snapshot 100 pinned; zfs hold offsite {disk}@pinned
+zfs snapshot {disk}@later; zfs bookmark {disk}@later {disk}#later; zfs destroy {disk}@later
+"""
+    assert lab.exec("pve01", ["sh", "-c", setup])[0] == 0
+
+    for task, code in (("snapshot.rollback", "SNT-E-0036"), ("snapshot.delete", "SNT-E-0035")):
+        plan = operator.fab(task, "100", "pinned", "--plan", "--json")
+        (finding,) = (finding for finding in plan.document["findings"] if finding["code"] == code)
+        assert lab.exec("pve01", ["sh", "-c", finding["commands"][-1]])[0] == 0
+        assert operator.fab(task, "100", "pinned", "--plan", "--json").document["refusals"] == []
 
 
 def test_a_run_of_replication_is_waited_for(operator: Operator, lab: Lab, tmp_path: Path) -> None:

@@ -1,0 +1,235 @@
+"""Decide whether ZFS holds, clones or bookmarks block the deletion of a snapshot or a rollback.
+
+Proxmox VE checks none of them. It fails only after it has marked the snapshot as being deleted, or stopped the guest.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from parsers.guest_conf import GuestConf, GuestSnapshot
+from parsers.storage_cfg import Storage
+from pvefleet.cluster.cached_per_facts import cached_per_facts
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.zfs_references import ZFS_REFERENCES, Reference, ZfsReferences
+from pvefleet.findings.snapshots import BOOKMARKS_BLOCK_ROLLBACK, REPLICA_SNAPSHOT_IN_USE, SNAPSHOT_IN_USE
+from pvefleet.guests.inventory import Guest
+from pvefleet.guests.replication_coverage import REPLICABLE, dataset_of
+from pvefleet.guests.replication_jobs import effective_target
+from pvefleet.guests.snapshot_disks import cached_replication_view, pools_by_node, zfs_datasets
+from pvefleet.guests.storages import volumes_of
+from pvefleet.guests.unreplicated_data import replicated_datasets
+
+RollbackPoints = tuple[tuple[str, int], ...]
+"""Each dataset of a rollback, with the transaction group of the snapshot that it is rolled back to."""
+
+
+@dataclass(frozen=True, slots=True)
+class DeletionBlockers:
+    """What blocks the deletion of some snapshots of one guest.
+
+    Attributes:
+        findings: the permanent holds and clones, by snapshot name.
+        recheck: pairs of a snapshot name and a ZFS snapshot that must be checked again before the deletion, because
+            ``zfs send`` holds it or the node did not respond.
+        unknown: why the guest's disks could not be checked, although its node responded; otherwise empty.
+        unread_replicas: the nodes whose replicas could not be checked.
+    """
+
+    findings: Mapping[str, Sequence[Finding]] = field(default_factory=dict)
+    recheck: tuple[tuple[str, str], ...] = ()
+    unknown: str = ""
+    unread_replicas: tuple[str, ...] = ()
+
+
+def deletion_blockers(facts: ClusterFacts, guest: Guest, names: Iterable[str]) -> DeletionBlockers:
+    """Return what blocks the deletion of the snapshots *names*. *facts* need REPLICATION, ZFS and ZFS_REFERENCES."""
+    cache, key = _blocker_cache(facts), (guest.vmid, frozenset(names))
+    if key not in cache:
+        snapshots = [snapshot for snapshot in guest.conf.snapshots if snapshot.name in key[1]] if guest.conf else []
+        cache[key] = _deletion_blockers(facts, guest, snapshots)
+    return cache[key]
+
+
+@cached_per_facts
+def _blocker_cache(_facts: ClusterFacts) -> dict[tuple[int, frozenset[str]], DeletionBlockers]:
+    """Return the initially empty cache that the findings and the premise share."""
+    return {}
+
+
+def _deletion_blockers(facts: ClusterFacts, guest: Guest, snapshots: Sequence[GuestSnapshot]) -> DeletionBlockers:
+    storages = cached_replication_view(facts).storages
+    # A guest's snapshots mostly refer to the same few disks, so each distinct option is evaluated only once.
+    merged = GuestConf("", tuple({option for snapshot in snapshots for option in snapshot.options}), (), ())
+    if storages is None:
+        return DeletionBlockers(unknown="storage.cfg could not be read" if any(volumes_of(merged)) else "")
+    disks, saved_ram = sorted(set(zfs_datasets(merged, storages))), _saved_ram(snapshots, storages)
+    names, datasets = {snapshot.name for snapshot in snapshots}, (*disks, *saved_ram)
+    findings: dict[str, list[Finding]] = {}
+    recheck: list[tuple[str, str]] = []
+    for node, on_node in _copies(facts, guest, datasets).items():
+        found: dict[str, list[Reference]] = {}
+        for dataset in on_node:
+            for reference in _references_of(facts, node, dataset):
+                # The volume with a snapshot's RAM is destroyed together with all of its own snapshots.
+                name = saved_ram.get(dataset, reference.snapshot) if reference.snapshot else ""
+                if name in names and reference.is_permanent:
+                    found.setdefault(name, []).append(reference)
+                elif name in names and node == guest.node:
+                    recheck.append((name, reference.name))
+        for name, references in found.items():
+            findings.setdefault(name, []).append(_in_use_finding(guest, name, node, references))
+    responded = guest.node in _references_by_node(facts)
+    if not responded:
+        recheck = [(snapshot.name, f"{disk}@{snapshot.name}") for snapshot in snapshots for disk in disks]
+    unknown = why_unread(facts, guest.node, datasets) if responded else ""
+    return DeletionBlockers(findings, tuple(recheck), unknown, unread_replicas(facts, guest, datasets))
+
+
+def _saved_ram(snapshots: Iterable[GuestSnapshot], storages: Mapping[str, Storage]) -> Mapping[str, str]:
+    """Map each ZFS volume with saved RAM to the name of its snapshot."""
+    volumes = {snapshot.get("vmstate") or "": snapshot.name for snapshot in snapshots if snapshot.vmstate}
+    return {
+        dataset_of(volume, storages): name
+        for volume, name in volumes.items()
+        if (storage := storages.get(volume.partition(":")[0])) and storage.type == REPLICABLE
+    }
+
+
+def rollback_points(facts: ClusterFacts, node: str, datasets: Iterable[str], name: str) -> RollbackPoints:
+    """Return the position of snapshot *name* on each of the node's *datasets* that has it."""
+    pool = pools_by_node(facts).get(node)
+    on_disk = (snapshot for dataset in datasets for snapshot in (pool.snapshots.get(dataset, ()) if pool else ()))
+    return tuple((snapshot.dataset, snapshot.txg) for snapshot in on_disk if snapshot.name == name)
+
+
+def rollback_blocker_findings(
+    facts: ClusterFacts, guest: Guest, datasets: Sequence[str], name: str, *, deleted_first: Collection[str]
+) -> Iterator[Finding]:
+    """Yield the permanent references that are newer than snapshot *name*, such as holds on replication snapshots.
+
+    The snapshots in *deleted_first* are left to :func:`deletion_blockers`.
+    """
+    for node, on_node in _copies(facts, guest, datasets).items():
+        found: dict[str, list[Reference]] = {}
+        for reference in _newer_than(facts, node, rollback_points(facts, node, on_node, name)):
+            if reference.is_permanent and reference.snapshot not in deleted_first:
+                found.setdefault(reference.snapshot, []).append(reference)
+        bookmarks = [bookmark.name for bookmark in found.pop("", ())]
+        # zfs recv ignores the bookmarks of a replica.
+        if bookmarks and node == guest.node:
+            yield _bookmark_finding(guest, name, bookmarks)
+        for newer, references in found.items():
+            yield _in_use_finding(guest, newer, node, references)
+
+
+def why_unread(facts: ClusterFacts, node: str, datasets: Collection[str]) -> str:
+    """Return why the snapshots or references of the node's *datasets* are unknown, or an empty string."""
+    if not datasets:
+        return ""
+    pool = pools_by_node(facts).get(node)
+    if pool is None:
+        return f"the ZFS snapshots on {node} could not be read"
+    return _why_unlisted(node, datasets, pool.datasets) or _why_references_unread(facts, node, datasets)
+
+
+def unread_replicas(facts: ClusterFacts, guest: Guest, datasets: Sequence[str]) -> tuple[str, ...]:
+    """Return the replication targets on which the guest's *datasets* could not be checked."""
+    copies = _copies(facts, guest, datasets)
+    return tuple(node for node in copies if node != guest.node and why_unread(facts, node, copies[node]))
+
+
+def snapshots_are_unreferenced(facts: ClusterFacts, *, node: str, snapshots: Collection[str]) -> Verdict:
+    """Check that the *snapshots*, given as ``DATASET@NAME``, have neither holds nor clones."""
+    datasets = sorted({snapshot.partition("@")[0] for snapshot in snapshots})
+    found = (reference for dataset in datasets for reference in _references_of(facts, node, dataset))
+    return _verdict(facts, node, datasets, [reference for reference in found if reference.name in snapshots])
+
+
+def has_no_newer_references(facts: ClusterFacts, *, node: str, points: RollbackPoints) -> Verdict:
+    """Check that no bookmark, held snapshot or cloned snapshot is newer than the target of a rollback."""
+    return _verdict(facts, node, [dataset for dataset, _ in points], list(_newer_than(facts, node, points)))
+
+
+def _verdict(facts: ClusterFacts, node: str, datasets: Collection[str], blocking: Sequence[Reference]) -> Verdict:
+    if reason := _why_references_unread(facts, node, datasets):
+        return unmet(reason)
+    if permanent := [line for reference in blocking for line in _describe(reference)]:
+        return failed_permanently(f"{node}: {listed(permanent)}")
+    return unmet(f"{node}: {blocking[0].name} is held, probably by a running zfs send") if blocking else MET
+
+
+def _why_references_unread(facts: ClusterFacts, node: str, datasets: Collection[str]) -> str:
+    references = _references_by_node(facts).get(node)
+    if references is None:
+        return f"the ZFS holds, clones and bookmarks on {node} could not be read"
+    return _why_unlisted(node, datasets, references.pools)
+
+
+def _why_unlisted(node: str, datasets: Iterable[str], listing: Collection[str]) -> str:
+    pools = sorted({dataset.partition("/")[0] for dataset in datasets})
+    missing = next((pool for pool in pools if pool not in listing), None)
+    return "" if missing is None else f"ZFS pool {missing} is suspended or not imported on {node}"
+
+
+@cached_per_facts
+def _references_by_node(facts: ClusterFacts) -> Mapping[str, ZfsReferences | None]:
+    """Return the references of each responding node, or None if they could not be read."""
+    return {node.name: node[ZFS_REFERENCES].value for node in facts.responding_nodes}
+
+
+def _references_of(facts: ClusterFacts, node: str, dataset: str) -> tuple[Reference, ...]:
+    references = _references_by_node(facts).get(node)
+    return references.by_dataset.get(dataset, ()) if references else ()
+
+
+def _newer_than(facts: ClusterFacts, node: str, points: RollbackPoints) -> Iterator[Reference]:
+    for dataset, txg in points:
+        yield from (reference for reference in _references_of(facts, node, dataset) if reference.txg > txg)
+
+
+def _copies(facts: ClusterFacts, guest: Guest, datasets: Sequence[str]) -> Mapping[str, Sequence[str]]:
+    """Map the guest's node to *datasets*, and each replication target to the datasets that are replicated."""
+    view = cached_replication_view(facts)
+    targets = [effective_target(view, job) for job in view.jobs if job.guest == guest.vmid and not job.remove_job]
+    if not targets or guest.conf is None:
+        return {guest.node: datasets}
+    replicated = set(replicated_datasets(guest.vmid, guest.conf, view.storages or {}).values())
+    on_targets = [dataset for dataset in datasets if dataset in replicated]
+    return {guest.node: datasets} | {target: on_targets for target in targets if target != guest.node}
+
+
+def _describe(reference: Reference) -> Iterator[str]:
+    if not reference.snapshot:
+        yield f"bookmark {reference.name} is newer than the snapshot"
+    yield from (f"{reference.name} has the hold {tag}" for tag in reference.holds)
+    yield from (f"{reference.name} has the clone {clone}" for clone in reference.clones)
+
+
+def _bookmark_finding(guest: Guest, name: str, bookmarks: Sequence[str]) -> Finding:
+    message = f"cannot roll back guest {guest.vmid}: its disks have ZFS bookmarks newer than snapshot {name}"
+    # zfs destroy takes one bookmark at a time.
+    fix = BOOKMARKS_BLOCK_ROLLBACK.fix.replace("{name}", " && zfs destroy ".join(map(shlex.quote, bookmarks)))
+    return BOOKMARKS_BLOCK_ROLLBACK.finding(str(guest.vmid), message, bookmarks, fix=fix, node=guest.node)
+
+
+def _in_use_finding(guest: Guest, name: str, node: str, references: Sequence[Reference]) -> Finding:
+    """Return the finding for one snapshot on one node, with a command for its holds, or else for its clones."""
+    tag = next((tag for reference in references for tag in reference.holds), "")
+    cause = f"a ZFS {'hold' if tag else 'clone'} on {node}"
+    if node == guest.node:
+        kind, message = SNAPSHOT_IN_USE, f"cannot delete snapshot {name} of guest {guest.vmid}: it has {cause}"
+    else:
+        kind = REPLICA_SNAPSHOT_IN_USE
+        message = f"deleting snapshot {name} would break the replication of guest {guest.vmid}: it has {cause}"
+    if tag:
+        arguments = ["release", tag, *(reference.name for reference in references if tag in reference.holds)]
+    else:
+        arguments = ["destroy", references[0].clones[0]]
+    evidence = [line for reference in references for line in _describe(reference)]
+    return kind.finding(f"{guest.vmid}/{name}", message, evidence, node=node, arguments=arguments)
