@@ -14,8 +14,9 @@ from pvefleet.core.subject import same_subject
 from pvefleet.findings.catalogue import requires_subject_to_accept
 from pvefleet.findings.failover import TARGET_NOT_VERIFIED
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD
+from pvefleet.findings.snapshots import DELETION_BLOCKERS_UNKNOWN
 
-SLOW_SOURCE_CODES = (TARGET_NOT_VERIFIED, REQUIRED_SOURCE_UNREAD)
+SLOW_SOURCE_CODES = (TARGET_NOT_VERIFIED, REQUIRED_SOURCE_UNREAD, DELETION_BLOCKERS_UNKNOWN)
 """The acceptable findings about a source that timed out. Accepting one is no mistake if the source answers."""
 
 
