@@ -264,8 +264,8 @@ class Salvage(Procedure[Premise]):
         """How to find the saved disks, and how to delete them when they are no longer needed."""
         return (
             f"list the saved disks on {self.node}: zfs list | grep salvage-",
-            "a saved VM disk is available as /dev/zvol/NAME; delete it when it is no longer needed: zfs destroy -r "
-            "NAME",
+            "a saved VM disk is available as /dev/zvol/NAME; delete it when neither its data nor its snapshots, such "
+            "as sanoid's, are needed: zfs destroy -r NAME",
             f"if /dev/zvol/NAME-part1 is missing, {self.node} may have activated LVM inside the disk, and the old "
             "partition links still point to it; find the volume group with pvs, and release it: vgchange -an GROUP",
         )
