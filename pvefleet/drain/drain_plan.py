@@ -22,9 +22,10 @@ from pvefleet.drain.options import DrainOptions
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.drain import HA_NOT_PROCESSING_COMMANDS
 from pvefleet.guests.downtime import impact_line, migration_impact
-from pvefleet.guests.gates import has_quorum
+from pvefleet.guests.gates import guest_owners, has_quorum
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.pending_imports import stale_import_findings
 from pvefleet.guests.startup import shutdown_timeout
 from pvefleet.ha import resource_steps
 from pvefleet.ha.crm_commands import crm_accepts_commands
@@ -197,6 +198,9 @@ def findings_in_turn(
     for node, verdicts in verdicts_in_turn(facts, nodes, options):
         yield from verdicts.unknown_findings(node)
         yield from ssh_trust.target_host_key_findings(facts, {migration.target for migration in verdicts.migrations})
+    # HA chooses the targets of its guests, so every node counts.
+    leaving = [vmid for vmid, owner in (guest_owners(facts) or {}).items() if owner in nodes]
+    yield from stale_import_findings(facts, ((node.name, vmid) for node in facts.responding_nodes for vmid in leaving))
     yield from blocked_guests_findings(facts, partial(_verdicts_by_node, facts, nodes, idle), options, command)
 
 

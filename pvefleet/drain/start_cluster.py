@@ -34,7 +34,7 @@ from pvefleet.facts.last_shutdown import LAST_SHUTDOWN, StartState
 from pvefleet.facts.section import Section
 from pvefleet.failover.decide import ha_sid
 from pvefleet.findings.site import SITE_NODE_UNREACHABLE, SITE_SHUTDOWN_NOT_RECORDED
-from pvefleet.guests import guest_marks, guest_state, start_stop
+from pvefleet.guests import gates, guest_marks, guest_state, pending_imports, start_stop
 from pvefleet.guests.guest_lanes import PlacedGuest
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.inventory import guest_inventory
@@ -148,12 +148,14 @@ class StartCluster(Procedure[Premise]):
         )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield the unreachable nodes, and a finding if no shutdown is recorded."""
+        """Yield the unreachable nodes, the pending imports, and a finding if no shutdown is recorded."""
         if self.discard:
             return
         for node in facts.nodes:
             if not node.responded:
                 yield SITE_NODE_UNREACHABLE.finding(node.name, f"{node.name} is unreachable")
+        owners = gates.guest_owners(facts) or {}
+        yield from pending_imports.blocking_import_findings(facts, ((node, vmid) for vmid, node in owners.items()))
         if self.ran is None:
             message = "no cluster.shutdown run is recorded, so only guests with onboot enabled are started"
             yield SITE_SHUTDOWN_NOT_RECORDED.finding(facts.cluster or "cluster", message)

@@ -24,6 +24,7 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.guests import gates, guest_lanes, start_stop
 from pvefleet.guests.guest_lanes import PlacedGuest
 from pvefleet.guests.guest_marks import TYPE_LABELS
+from pvefleet.guests.pending_imports import no_import_where_ha_starts
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
 from pvefleet.ha import crm_commands, resource_steps
 from pvefleet.ha.resource_steps import IGNORED, STARTED, STOPPED, ResourceChange, settings_of
@@ -103,7 +104,11 @@ def start_step(guest: StoppedGuest, node: str, through: str) -> Step:
     if guest.ha is not None:
         title = f"start {_sid(guest)} {guest.name}".rstrip() + " again"
         step = _set_state(guest, STARTED, through, f"start/{guest.vmid}", title)
-        gate: tuple[Check, ...] = (*step.gate, partial(_runs_only_on_its_owner, guest=guest))
+        gate: tuple[Check, ...] = (
+            *step.gate,
+            partial(_runs_only_on_its_owner, guest=guest),
+            partial(no_import_where_ha_starts, vmids=(guest.vmid,)),
+        )
         return replace(step, gate=gate, gate_reads=step.gate_reads | {GUESTS})
     place = PlacedGuest(guest.vmid, guest.type, node)
     return start_stop.start_step(

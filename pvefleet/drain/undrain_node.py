@@ -26,7 +26,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
 from pvefleet.failover.decide import ha_sid
 from pvefleet.findings.drain import HA_NOT_PROCESSING_COMMANDS
-from pvefleet.guests import gates, guest_state
+from pvefleet.guests import gates, guest_state, pending_imports
 from pvefleet.guests.downtime import impact_line, migration_impact
 from pvefleet.guests.fit import doubt_findings
 from pvefleet.guests.guest_state import GuestPromise
@@ -114,12 +114,16 @@ class Undrain(Procedure[UndrainPlan]):
         return f"return {self.node} to service and bring back its guests"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield the blockers: HA takes no orders, or a source that a migration depends on was not read."""
+        """Yield the blockers: HA takes no orders, a required source was not read, or an import is stale."""
         orders = crm_accepts_commands(facts)
         if not orders.met:
             yield HA_NOT_PROCESSING_COMMANDS.finding(facts.cluster or "cluster", orders.why)
         yield from ssh_trust.target_host_key_findings(facts, {self.node})
-        yield from doubt_findings(self._outlook(facts).plan.doubts)
+        outlook = self._outlook(facts)
+        yield from doubt_findings(outlook.plan.doubts)
+        vmids = [guest.vmid for guest in outlook.plan.migrations] + [guest.vmid for guest in outlook.by_ha]
+        vmids += (vmid for vmid, owner in (gates.guest_owners(facts) or {}).items() if owner == self.node)
+        yield from pending_imports.stale_import_findings(facts, ((self.node, vmid) for vmid in vmids))
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         """Return which guests come back, and why the others do not."""

@@ -24,10 +24,11 @@ from pvefleet.findings.guest_power import (
     GUEST_STATE_UNKNOWN,
     HA_REJECTS_REQUEST,
 )
+from pvefleet.findings.guests import IMPORT_PENDING
 from pvefleet.findings.kind import Kind
 from pvefleet.guest_power import checks
 from pvefleet.guest_power.premise import Action, PowerGuest
-from pvefleet.guests import gates
+from pvefleet.guests import gates, pending_imports
 from pvefleet.guests.guest_lanes import PROGRAMS
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.lock_kinds import unlock_advice
@@ -221,10 +222,21 @@ class _Judge:
                 or self._quorum(planned, action)
                 or self._lock(guest, action)
                 or self._ha_rejection(planned, action)
+                or (None if action.powers_off else self._pending_import(planned))
             )
         if found:
             return (found,)
         return tuple(self._unread_nodes(planned)) if action is Action.START else ()
+
+    def _pending_import(self, planned: PowerGuest) -> Obstacle | None:
+        node = planned.node
+        processes = pending_imports.imports_into(self._facts, node, (planned.vmid,))
+        if processes is None:
+            return Obstacle(GUEST_STATE_UNKNOWN, node, pending_imports.describe_unread(node))
+        if not processes:
+            return None
+        reason = f"{pending_imports.describe_imports(node, processes)}, and can roll back or destroy the volume"
+        return Obstacle(IMPORT_PENDING, str(planned.vmid), reason, pending_imports.end_import_fix(node, processes))
 
     def _halted(self, planned: PowerGuest) -> Obstacle | None:
         state = checks.qemu_state(self._facts, planned)

@@ -22,6 +22,7 @@ from pvefleet.facts.section import Reads
 from pvefleet.findings import guest_power
 from pvefleet.findings.catalogue import kinds_in
 from pvefleet.findings.guest_power import GUEST_MAY_RUN_ELSEWHERE, GUESTS_NOT_APPLICABLE
+from pvefleet.findings.guests import IMPORT_PENDING
 from pvefleet.guest_power import checks, steps
 from pvefleet.guest_power.impact import impact_lines, labels
 from pvefleet.guest_power.obstacles import Assessment, assess, obstacle_findings
@@ -54,7 +55,9 @@ class ChangePower(Procedure[Premise]):
     reads: ClassVar[Reads] = _READS | checks.QEMU_READS
     premise_type: ClassVar[type[Premise]] = Premise
     stops_all: ClassVar[bool] = False
-    per_guest_codes: ClassVar[frozenset[str]] = frozenset(kind.code for kind in kinds_in(guest_power))
+    per_guest_codes: ClassVar[frozenset[str]] = frozenset(
+        kind.code for kind in (*kinds_in(guest_power), IMPORT_PENDING)
+    )
     status_command: ClassVar[str] = f"{PROGRAM} guest.list"
 
     guests: str

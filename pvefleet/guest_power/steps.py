@@ -22,7 +22,7 @@ from pvefleet.facts.ha import HA
 from pvefleet.guest_power import checks
 from pvefleet.guest_power.order import start_waves, stop_waves
 from pvefleet.guest_power.premise import Action, BlockedGuest, PowerGuest, Premise
-from pvefleet.guests import gates, guest_state, start_stop
+from pvefleet.guests import gates, guest_state, pending_imports, start_stop
 from pvefleet.guests.start_stop import MAX_PARALLEL
 from pvefleet.ha import crm_commands
 from pvefleet.ha.resource_steps import STARTED
@@ -137,7 +137,8 @@ class _StepBuilder:
         title = f"{'resume hibernated' if guest.hibernated else 'start'} {guest.label}"
         timeout = _START_TIMEOUT * self.rounds
         if guest.ha_state:
-            return self._through_ha(Action.START, title, ("set", guest.sid, "--state", STARTED), gate, timeout)
+            step = self._through_ha(Action.START, title, ("set", guest.sid, "--state", STARTED), gate, timeout)
+            return pending_imports.with_import_gate(step, (guest.node, guest.vmid))
         step = start_stop.start_step(
             [start_stop.plain_start(guest.place)],
             id=f"{Action.START}/{guest.vmid}",
@@ -184,6 +185,7 @@ class _StepBuilder:
             gate=(
                 partial(checks.can_start_guests, node=guest.node),
                 partial(gates.runs_on, node=guest.node, vmid=guest.vmid),
+                partial(pending_imports.no_import_pending, places=((guest.node, guest.vmid),)),
                 *step.gate,
             ),
             done=(partial(checks.runs_after_reboot, guest=guest),),

@@ -29,6 +29,7 @@ def timeout_findings(facts: ClusterFacts, guests: Sequence[Guest], action: Actio
 def _required_sources(node: NodeFacts, guests: Sequence[Guest], action: Action) -> Iterator[Seen[Any] | None]:
     yield from (node.guest_processes, node.pmxcfs, node.get(GUEST_INSTANCES))
     yield node.guests.files if node.guests and any(guest.conf is None for guest in guests) else None
+    yield None if action.powers_off else node.pending_imports
     if not action.powers_off or any(guest.ha_managed for guest in guests):
         yield node.quorum
     if any(guest.type == "qemu" and guest.state is GuestState.RUNNING for guest in guests):

@@ -28,7 +28,7 @@ from pvefleet.guest_restore.choice import ChosenBackup
 from pvefleet.guest_restore.options import NAME, RestoreOptions, format_time
 from pvefleet.guest_restore.premise import Premise, RestoredGuest
 from pvefleet.guest_restore.scripts import TASK_SECONDS, GuestCommands
-from pvefleet.guests import gates, guest_lanes, guest_state, hold, start_stop
+from pvefleet.guests import gates, guest_lanes, guest_state, hold, pending_imports, start_stop
 
 _QUEUE_AHEAD = 100
 _SMALL_BACKUP = 256 * 2**20
@@ -79,6 +79,11 @@ def restore_lanes(
         yield Lane(verification, final=True)
 
 
+def volume_places(guest: RestoredGuest) -> Iterator[pending_imports.Place]:
+    """Yield the nodes on which the restore creates or renames volumes of *guest*."""
+    return ((node, guest.vmid) for node in dict.fromkeys((guest.node, *(volume.node for volume in guest.volumes))))
+
+
 def _is_restored_or(facts: ClusterFacts, *, restored: Check, otherwise: Sequence[Check]) -> Verdict:
     return MET if restored(facts).met else first_unmet(tuple(otherwise), facts)
 
@@ -108,8 +113,8 @@ class _GuestSteps:
         if guest.needs_hold:
             yield self._hold()
         if guest.has_aside_step:
-            yield replace(self._set_aside(), undo=put_back)
-        yield replace(self._restore(), undo=put_back)
+            yield replace(pending_imports.with_import_gate(self._set_aside(), *volume_places(guest)), undo=put_back)
+        yield replace(pending_imports.with_import_gate(self._restore(), (guest.node, guest.vmid)), undo=put_back)
 
     def finish(self, *, pause: int, queues: bool) -> Iterator[Step]:
         """Yield the start and the release. The release comes last, because HA ignores the startup order."""
@@ -238,7 +243,8 @@ class _GuestSteps:
             ),
             timeout=_STEP_TIMEOUT,
         )
-        return self._unless_restored(step)
+        renamed = ((volume.node, guest.vmid) for volume in guest.volumes)
+        return self._unless_restored(pending_imports.with_import_gate(step, *renamed))
 
     def _unless_restored(self, step: Step) -> Step:
         """Return an undo step that skips a restored guest, which may already have new data."""

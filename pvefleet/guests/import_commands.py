@@ -50,28 +50,39 @@ done
 
 def end_imports_command(node: str, vmids: Sequence[int], datasets: Sequence[str]) -> Command:
     """Return the command that ends the imports of these guests and the receives into *datasets*, and waits for that."""
-    argv = ("/bin/sh", "-c", _END_IMPORTS, "pvefleet-end-imports", _import_pattern(vmids), *datasets)
+    argv = ("/bin/sh", "-c", _END_IMPORTS, "pvefleet-end-imports", import_pattern(vmids), *datasets)
     return Command(node, argv, 2.0 * _WAIT_SECONDS, note="kill -9 each pvesm import, and then its zfs recv")
 
 
 def end_imports_lines(vmids: Iterable[int], datasets: Iterable[str]) -> tuple[str, ...]:
     """Return the commands with which an operator does the same, in order. Each exits with 1 if nothing matches."""
-    patterns = [_import_pattern(vmids)]
+    patterns = [import_pattern(vmids)]
     if names := [re.sub(r"[^\w/:-]", r"[\g<0>]", dataset) for dataset in datasets]:
         patterns.append(f"{PROGRAM_PREFIX}zfs rec.* {_any_of(names)}(@|$)")
-    return tuple(f"pkill -9 -f {shlex.quote(f'^{pattern}')}" for pattern in patterns)
+    return tuple(shlex.join(kill_command(pattern)) for pattern in patterns)
 
 
-def any_process_pattern(vmids: Iterable[int]) -> str:
-    """Return the ``pgrep -f`` pattern for every process of an import of these guests, including its error handler."""
-    return f"^{PROGRAM_PREFIX}(pvesm import|zfs (re|ro|de).* --) {_volume_pattern(vmids)}( |$)"
+def kill_command(pattern: str) -> tuple[str, ...]:
+    """Return the command that sends SIGKILL to each process whose command line begins with *pattern*."""
+    return "pkill", "-9", "-f", f"^{pattern}"
 
 
-def _import_pattern(vmids: Iterable[int]) -> str:
+def any_process_pattern(vmids: Iterable[int | str]) -> str:
+    """Return the pattern for every process of an import of these guests, including those of its error handler."""
+    return f"{PROGRAM_PREFIX}(pvesm import|zfs [rd].* --) {_volume_pattern(vmids)}( |$)"
+
+
+def import_pattern(vmids: Iterable[int | str]) -> str:
+    """Return the pattern for ``pvesm import`` into a volume of these guests."""
     return f"{PROGRAM_PREFIX}pvesm import {_volume_pattern(vmids)} "
 
 
-def _volume_pattern(vmids: Iterable[int]) -> str:
+def receive_pattern(vmids: Iterable[int | str]) -> str:
+    """Return the pattern for the ``zfs recv`` that such an import starts."""
+    return f"{PROGRAM_PREFIX}zfs recv .* -- {_volume_pattern(vmids)}$"
+
+
+def _volume_pattern(vmids: Iterable[int | str]) -> str:
     return rf"\S*[:/][a-z]+-{_any_of(map(str, vmids))}-[^/ ]*"
 
 

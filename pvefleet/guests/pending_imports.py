@@ -7,15 +7,26 @@ connection expires, about two hours later, the import rolls back or destroys whi
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import replace
+from functools import partial
 
 from pvefleet.cluster.node_health import unread_source_findings
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
+from pvefleet.engine.procedure import Step
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.pending_imports import PendingImport, Role
+from pvefleet.facts.replication import REPLICATION
 from pvefleet.findings.guests import END_IMPORT_ADVICE, IMPORT_PENDING
 from pvefleet.findings.output import SAFETY_SOURCE_UNREAD
+from pvefleet.guests import gates
 from pvefleet.guests.import_commands import end_imports_lines
+from pvefleet.guests.replicas import replication_time_of
+from pvefleet.guests.snapshot_disks import cached_replication_view
+
+Place = tuple[str, int]
+"""A node and a VMID."""
 
 
 def import_processes(facts: ClusterFacts, node: str) -> tuple[PendingImport, ...] | None:
@@ -43,8 +54,8 @@ def _writes_to_storage(facts: ClusterFacts, process: PendingImport) -> bool:
     return f" -- {process.volume}" in process.command
 
 
-def no_import_pending(facts: ClusterFacts, *, places: Iterable[tuple[str, int]]) -> Verdict:
-    """Check that no import into a guest's volumes is pending on a node. *places* are pairs of node and VMID."""
+def no_import_pending(facts: ClusterFacts, *, places: Iterable[Place]) -> Verdict:
+    """Check that no import into a guest's volumes is pending on its node in *places*."""
     for node, vmid in places:
         processes = imports_into(facts, node, (vmid,))
         if processes is None:
@@ -55,7 +66,63 @@ def no_import_pending(facts: ClusterFacts, *, places: Iterable[tuple[str, int]])
     return MET
 
 
-def blocking_import_findings(facts: ClusterFacts, places: Iterable[tuple[str, int]]) -> Iterator[Finding]:
+def with_import_gate(step: Step, *places: Place) -> Step:
+    """Add the gate to a step that starts these guests, or that renames, rolls back or creates their volumes."""
+    gate = partial(no_import_pending, places=places)
+    return replace(step, gate=(*step.gate, gate), gate_reads=step.gate_reads | {GUESTS})
+
+
+def ha_start_places(facts: ClusterFacts, vmids: Iterable[int]) -> Iterator[Place]:
+    """Yield where HA would start each guest: on its owner, or on any node if the owner has left the cluster."""
+    owners, quorate = gates.guest_owners(facts) or {}, [node.name for node in gates.quorate_nodes(facts)]
+    members = {*quorate, *gates.unresponsive_members(facts)}
+    for vmid in vmids:
+        yield from ((node, vmid) for node in ([owners[vmid]] if owners.get(vmid) in members else quorate))
+
+
+def no_import_where_ha_starts(facts: ClusterFacts, *, vmids: Iterable[int]) -> Verdict:
+    """Check that no import is pending on a node on which HA would start one of these guests."""
+    return no_import_pending(facts, places=ha_start_places(facts, vmids))
+
+
+def with_migration_gate(step: Step, *places: Place) -> Step:
+    """Add the gate to a step that migrates or replicates guests to these nodes."""
+    gate = partial(no_stale_import, places=places)
+    return replace(step, gate=(*step.gate, gate), gate_reads=step.gate_reads | {GUESTS, REPLICATION})
+
+
+def no_stale_import(facts: ClusterFacts, *, places: Iterable[Place]) -> Verdict:
+    """Check that each import in *places* has a live sender. A transfer can begin or end during a poll."""
+    verdict = no_import_pending(facts, places=(place for place in places if not _has_live_sender(facts, *place)))
+    return verdict if verdict.met else replace(verdict, transient=True)
+
+
+def stale_import_findings(facts: ClusterFacts, places: Iterable[Place]) -> Iterator[Finding]:
+    """Yield the findings that refuse a plan whose gate :func:`no_stale_import` would fail."""
+    return blocking_import_findings(facts, (place for place in places if not _has_live_sender(facts, *place)))
+
+
+def _has_live_sender(facts: ClusterFacts, node: str, vmid: int) -> bool:
+    """Return whether the guest's imports on *node* all belong to a replication or migration that its owner is running.
+
+    Proxmox VE's own lock keeps a migration from overtaking such a transfer.
+    """
+    imports = [process for process in imports_into(facts, node, (vmid,)) or () if process.role is Role.IMPORT]
+    if not imports:
+        return False
+    view = cached_replication_view(facts)
+    owner = view.owners.get(view.node_of(vmid))
+    if owner is None or owner.name == node:
+        return False
+    state = (owner.states or {}).get((vmid, node)) if (vmid, node) in (owner.running or ()) else None
+    is_migrating = vmid in view.configs and view.configs[vmid].get("lock") == "migrate"
+    return all(
+        is_migrating if began is None else state is not None and began >= (state.last_try or 0)
+        for began in (replication_time_of(process.snapshot) for process in imports)
+    )
+
+
+def blocking_import_findings(facts: ClusterFacts, places: Iterable[Place]) -> Iterator[Finding]:
     """Yield the findings that refuse a plan whose gate :func:`no_import_pending` would fail on a responding node."""
     unique = dict.fromkeys(places)
     for node, vmid in unique:

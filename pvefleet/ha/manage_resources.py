@@ -26,7 +26,7 @@ from pvefleet.findings.ha import (
     HA_GUEST_IN_ERROR,
     RULE_LOSES_GUEST,
 )
-from pvefleet.guests import guest_state
+from pvefleet.guests import guest_state, pending_imports
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import match_guests
 from pvefleet.guests.needs import needs_from_config
@@ -79,8 +79,10 @@ class _ManageGuests(Procedure[Premise]):
         raise NotImplementedError
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield findings for resources in state ``error`` and for running guests that HA would shut down."""
+        """Yield findings for resources in state ``error``, pending imports, and guests that HA would shut down."""
         ha, changes = self._changes(facts)
+        places = pending_imports.ha_start_places(facts, resource_steps.started_vmids(changes))
+        yield from pending_imports.blocking_import_findings(facts, places)
         for pending in changes:
             service = ha.services.get(pending.sid)
             if service and service.state == "error" and pending.after and pending.after.state != DISABLED:

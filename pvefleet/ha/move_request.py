@@ -22,7 +22,7 @@ from pvefleet.findings.drain import (
     HA_WOULD_MIGRATE_BACK,
     OTHER_RESOURCES_MIGRATE_TOO,
 )
-from pvefleet.guests import guest_state
+from pvefleet.guests import guest_state, pending_imports
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.ha import crm_commands
 from pvefleet.ha.forced_stop import shutdown_warning
@@ -92,6 +92,7 @@ class MoveRequest:
             message = f"HA also moves {', '.join(along)}, which a resource affinity rule keeps together with {sid}"
             yield OTHER_RESOURCES_MIGRATE_TOO.finding(sid, message)
         yield from self._rule_findings(facts, {})
+        yield from pending_imports.stale_import_findings(facts, _places(self.node, (sid, *along)))
 
     def rejection_reason(self, facts: ClusterFacts, planned_moves: Mapping[str, str]) -> str:
         """Return why the node is not a suitable target, or an empty string.
@@ -155,7 +156,7 @@ class MoveRequest:
         effect = "running VMs migrate live, containers restart"
         if self.verb == RELOCATE:
             effect = f"running guests are shut down and restarted ({shutdown_warning(sids)})"
-        return Step(
+        step = Step(
             id=f"{self.verb}/{premise.sid}",
             title=f"{self.verb} {', '.join(sids)} to {node} through HA: {effect}",
             reads=guest_state.READS,
@@ -173,6 +174,11 @@ class MoveRequest:
             timeout=_STEP_TIMEOUT,
             atomic=True,
         )
+        return pending_imports.with_migration_gate(step, *_places(node, sids))
+
+
+def _places(node: str, sids: tuple[str, ...]) -> Iterator[pending_imports.Place]:
+    return ((node, int(sid.partition(":")[2])) for sid in sids)
 
 
 def _has_moved(facts: ClusterFacts, *, promise: GuestPromise) -> Verdict:

@@ -22,7 +22,7 @@ from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.section import Section
 from pvefleet.findings.ha import GUESTS_SHUT_DOWN_BY_HA
-from pvefleet.guests import guest_state
+from pvefleet.guests import guest_state, pending_imports
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.lock_kinds import unlock_advice
@@ -111,8 +111,11 @@ class RecoverGuest(Procedure[Premise]):
         return (f"Choose another recovery option: {PROGRAM} ha.recover {self.guest}",)
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        """Yield a finding if the method shuts down a running guest."""
+        """Yield a finding if the method shuts down a running guest, or starts it on a volume with an import."""
         resource = diagnose_resource(facts, self.guest)
+        if self.way != STOP:
+            places = pending_imports.ha_start_places(facts, (resource.guest.vmid,))
+            yield from pending_imports.blocking_import_findings(facts, places)
         if self.way in (RESTART, STOP) and resource.guest.state is GuestState.RUNNING:
             yield GUESTS_SHUT_DOWN_BY_HA.finding(
                 facts.cluster or "cluster",
@@ -195,7 +198,11 @@ def _relax_rule_steps(premise: Premise) -> tuple[Step, ...]:
         )
         for rule in premise.rules
     )
-    gate: tuple[Check, ...] = (crm_commands.crm_accepts_commands, partial(is_not_running_anywhere, vmid=premise.vmid))
+    gate: tuple[Check, ...] = (
+        crm_commands.crm_accepts_commands,
+        partial(is_not_running_anywhere, vmid=premise.vmid),
+        partial(pending_imports.no_import_where_ha_starts, vmids=(premise.vmid,)),
+    )
     return tuple(replace(step, gate=(*step.gate, *gate), gate_reads=frozenset({GUESTS})) for step in steps)
 
 

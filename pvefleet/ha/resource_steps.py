@@ -16,7 +16,9 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.engine.procedure import Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
+from pvefleet.guests import pending_imports
 
 STARTED, STOPPED, DISABLED, IGNORED = "started", "stopped", "disabled", "ignored"
 READS = frozenset({HA})
@@ -144,13 +146,25 @@ def change_resources_step(guests: Sequence[ResourceChange], *, through: str, id:
     return _change_step(guests, through, id, title, undo=undo)
 
 
+def started_vmids(guests: Iterable[ResourceChange]) -> tuple[int, ...]:
+    """Return the guests whose requested state changes to ``started``."""
+    return tuple(
+        int(guest.sid.partition(":")[2])
+        for guest in guests
+        if guest.after and guest.after.state == STARTED and not (guest.before and guest.before.state == STARTED)
+    )
+
+
 def _change_step(guests: Sequence[ResourceChange], through: str, id: str, title: str, undo: Step | None = None) -> Step:
     stops = any(guest.after and guest.after.state in (STOPPED, DISABLED) for guest in guests)
+    started = started_vmids(guests)
+    no_import = (partial(pending_imports.no_import_where_ha_starts, vmids=started),) if started else ()
     return Step(
         id=id,
         title=title,
         reads=READS,
-        gate=(partial(cluster_health.is_pmxcfs_writable, node=through), is_ha_not_disarmed),
+        gate=(partial(cluster_health.is_pmxcfs_writable, node=through), is_ha_not_disarmed, *no_import),
+        gate_reads=frozenset({GUESTS} if started else ()),
         act=tuple(_commands(guests, through)),
         done=tuple(partial(has_settings, sid=guest.sid, wanted=guest.after) for guest in guests),
         settled=tuple(

@@ -12,6 +12,7 @@ from pvefleet.drain.shutdown_cluster import ShutdownCluster
 from pvefleet.drain.start_cluster import StartCluster
 from pvefleet.engine import runs
 from tests.support.gates import name_of
+from tests.support.pending_imports import add_import
 from tests.support.scenarios.engine_gates import planned, without
 from tests.support.site_stage import SiteStage, site, site_back
 
@@ -42,6 +43,12 @@ def held(stage: SiteStage) -> None:
     stage.cluster.armed.add("pve02")
 
 
+def importing(stage: SiteStage) -> None:
+    for node in stage.world.nodes.values():
+        for vmid in () if node.processes else node.vms:
+            add_import(node, vmid)
+
+
 def runs_elsewhere(stage: SiteStage) -> None:
     stage.world["pve01"].vms[104] = "running"
 
@@ -56,7 +63,11 @@ BREAKS: dict[str, dict[str, Break]] = {
     "down/2": {"is_ha_disarmed": armed_again, "is_not_running": earlier_attempt},
     "off/1": {"all_nodes_respond": off_by_itself, "nothing_runs": at_work, "watchdogs_released": held},
     "off/2": {"nothing_runs": at_work, "watchdogs_released": lambda stage: stage.cluster.armed.add("pve03")},
-    "up/without": {"all_nodes_respond": off_by_itself, "runs_nowhere_else": runs_elsewhere},
+    "up/without": {
+        "all_nodes_respond": off_by_itself,
+        "runs_nowhere_else": runs_elsewhere,
+        "no_import_pending": importing,
+    },
 }
 BEFORE = {"down/2": "down/without", "off/1": "idle", "off/2": "off/1", "up/without": "together"}
 
