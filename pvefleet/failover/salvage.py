@@ -27,6 +27,7 @@ from pvefleet.guests import gates
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.last_copy import disks_missing_on_owner
 from pvefleet.guests.listing import selector_scope
+from pvefleet.guests.pending_imports import blocking_import_findings, no_import_pending, with_import_gate
 from pvefleet.guests.replicas import replication_time_of
 from pvefleet.guests.replication_jobs import effective_target, quorate_view, require_quorate_view
 from pvefleet.guests.replication_view import has_no_zfs
@@ -282,9 +283,9 @@ class Salvage(Procedure[Premise]):
                 lines.append(f"{name}: {describe_writes(written, may_be_harmless=True)}")
         return (*lines[:3], f"and {len(lines) - 3} more") if len(lines) > 4 else tuple(lines)
 
-    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:  # noqa: ARG002
-        """Yield nothing, because saving data has no blockers."""
-        yield from ()
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        volumes = volumes_to_salvage(facts, self.node, self.guests)
+        yield from blocking_import_findings(facts, ((self.node, volume.vmid) for volume in volumes))
 
     def premise(self, facts: ClusterFacts) -> Premise:
         _require_sources(facts, self.node, self.guests)
@@ -337,11 +338,12 @@ class Salvage(Procedure[Premise]):
                 partial(gates.is_quorate_and_owners_agree, node=self.node),
                 partial(gates.no_longer_owns, node=self.node, vmids=(vmid,)),
                 partial(gates.does_not_run, node=self.node, vmid=vmid),
+                partial(no_import_pending, places=((self.node, vmid),)),
             ),
             act=(self._rename(vmid, volumes, back=False),),
             done=(partial(volumes_are_renamed, node=self.node, volumes=volumes),),
             timeout=_TIMEOUT,
-            undo=back,
+            undo=with_import_gate(back, (self.node, vmid)),
         )
 
     def _rename(self, vmid: int, volumes: Sequence[SalvagedVolume], *, back: bool) -> Command:

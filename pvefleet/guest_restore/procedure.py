@@ -20,7 +20,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.replication import REPLICATION_CONFIG
+from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.room import ROOM
 from pvefleet.facts.section import Reads
 from pvefleet.facts.zfs import ZFS
@@ -34,6 +34,7 @@ from pvefleet.guest_restore.decide import Decision, decide_restore, restore_row
 from pvefleet.guest_restore.options import NAME, RestoreOptions
 from pvefleet.guest_restore.premise import Premise, RestoredGuest
 from pvefleet.guests import gates, hold
+from pvefleet.guests.pending_imports import stale_import_findings
 
 CONFIRMATION = "reset to backup"
 
@@ -50,7 +51,9 @@ class RestoreGuests(Procedure[Premise]):
 
     name: ClassVar[str] = NAME
     reads: ClassVar[Reads] = (
-        EVIDENCE_READS | hold.READS | {GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ZFS, ROOM, TASKS, BACKUP_JOBS}
+        EVIDENCE_READS
+        | hold.READS
+        | {GUESTS, GUEST_CONFIGS, REPLICATION, REPLICATION_CONFIG, ZFS, ROOM, TASKS, BACKUP_JOBS}
     )
     depends_on: ClassVar[tuple[str, ...]] = ("zfs.datasets", "zfs.snapshots")
     premise_type: ClassVar[type[Premise]] = Premise
@@ -104,7 +107,10 @@ class RestoreGuests(Procedure[Premise]):
         for member in gates.unresponsive_members(facts):
             message = f"{member} is a cluster member but is unreachable, so its guests and backups are unknown"
             yield MEMBER_NOT_CHECKED.finding(member, message)
-        yield from self._decide(facts).findings
+        decision = self._decide(facts)
+        yield from decision.findings
+        places = (place for guest in decision.guests for place in steps.volume_places(guest))
+        yield from stale_import_findings(facts, places)
 
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         return () if self._is_empty else tuple(self._decide(facts).rows)

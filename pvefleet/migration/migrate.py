@@ -38,6 +38,7 @@ from pvefleet.guests.downtime import impact_line, migration_impact
 from pvefleet.guests.guest_lanes import TASK_SECONDS, Limits, PlacedGuest
 from pvefleet.guests.guest_marks import TYPE_LABELS
 from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.guests.pending_imports import stale_import_findings, unread_import_findings, with_migration_gate
 from pvefleet.guests.replica_fit import PlannedReplica, deletion_notes, run_loses_no_data
 from pvefleet.guests.replication_view import JobPlace, replication_view
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
@@ -143,6 +144,9 @@ class _MigrationProcedure(Procedure[Premise]):
         for guest in plan.migrations:
             if guest.job:
                 yield from deletion_notes(facts, JobPlace(guest.job, guest.source, guest.target))
+        places = ((guest.target, guest.vmid) for guest in plan.migrations if not guest.ha)
+        yield from stale_import_findings(facts, places)
+        yield from unread_import_findings(facts, {recovery.guest.target for recovery in plan.from_replicas})
         yield from ssh_trust.target_host_key_findings(facts, {guest.target for guest in plan.migrations})
         yield from dict.fromkeys(finding for order in _orders(plan) for finding in order.findings(facts))
 
@@ -221,7 +225,8 @@ class _MigrationProcedure(Procedure[Premise]):
         for guest in (migration for migration in going if not migration.ha):
             place = PlacedGuest(guest.vmid, guest.type, guest.source)
             target = premise.takers.get(guest.target, premise.target)
-            steps = (*self._before(guest), self._move(guest, place, target))
+            steps: tuple[Step, ...] = (*self._before(guest), self._move(guest, place, target))
+            steps = tuple(with_migration_gate(step, (guest.target, guest.vmid)) for step in steps)
             yield place.lane(
                 tuple(_unless_running_on_target(guest, step) for step in steps), _LIMITS, ahead=_QUEUE_AHEAD
             )

@@ -23,6 +23,7 @@ from pvefleet.facts.section import Login
 from pvefleet.guests import hold
 from pvefleet.guests.gates import format_vmids
 from pvefleet.guests.guest_lanes import PlacedGuest
+from pvefleet.guests.pending_imports import with_import_gate
 from pvefleet.joining.join_checks import login_works
 from pvefleet.node_restore import disks, replication_jobs
 from pvefleet.node_restore.checks import has_ssh_responded, membership_signs
@@ -326,7 +327,7 @@ def _finish(node: str) -> Step:
 def guest_lane(guest: PlacedGuest, *, is_accepted: bool) -> Lane:
     """Return the lane that releases a guest if its disks are verified, or if the operator has accepted the risk."""
     release = hold.release_step(guest.node, (guest.vmid,), id=f"release/{guest.vmid}")
-    release = replace(release, gate_timeout=_SHORT_TIMEOUT)
+    release = replace(with_import_gate(release, (guest.node, guest.vmid)), gate_timeout=_SHORT_TIMEOUT)
     if is_accepted:
         return Lane((release,), final=True)
     verified = partial(are_disks_verified, guest=guest)
@@ -343,6 +344,10 @@ def guest_lane(guest: PlacedGuest, *, is_accepted: bool) -> Lane:
         skip_if=partial(_stays_held, guest=guest),
     )
     release = replace(
-        release, gate=(*release.gate, verified), gate_reads=disks.READS, allow_cached_facts=True, skipped_with=verify.id
+        release,
+        gate=(*release.gate, verified),
+        gate_reads=release.gate_reads | disks.READS,
+        allow_cached_facts=True,
+        skipped_with=verify.id,
     )
     return Lane((verify, release), final=True)

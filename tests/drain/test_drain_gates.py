@@ -15,6 +15,7 @@ from pvefleet.engine import runs
 from tests.support.boot_answers import MISSING_DISK
 from tests.support.drain_stage import CONF, DrainStage, cluster
 from tests.support.gates import name_of
+from tests.support.pending_imports import add_import
 from tests.support.scenarios.corosync_set_totem import another_ring
 from tests.support.scenarios.engine_gates import planned, without
 
@@ -79,6 +80,7 @@ BREAKS: dict[str, dict[str, Callable[[DrainStage], object]]] = {
         "is_free_to_change": replicating,
         "is_not_running": runs_already(100),
         "does_not_run": on("pve01", lambda node: node.ghosts.add(100)),
+        "no_stale_import": on("pve01", lambda node: node.processes or add_import(node, 100)),
         "accepts_guests": lambda stage: stage.cluster.maintenance("pve01"),
         "still_fits": on("pve01", lambda node: setattr(node, "memory", 2**20)),
     },
