@@ -49,6 +49,7 @@ from pvefleet.guests.guest_lanes import PROGRAMS, READS, TASK_SECONDS, PlacedGue
 from pvefleet.guests.guest_marks import TYPE_LABELS
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.inventory import Guest
+from pvefleet.guests.pending_imports import blocking_import_findings, with_import_gate
 from pvefleet.guests.selection import select_single_guest
 from pvefleet.guests.snapshot_disks import (
     REPLICATION_PREFIX,
@@ -168,6 +169,7 @@ class RollbackGuest(Procedure[Premise]):
         snapshot = require_snapshot(guest, self.snapshot)
         findings = tuple(rollback_findings(facts, guest, snapshot))
         yield from findings
+        yield from blocking_import_findings(facts, ((guest.node, guest.vmid),))
         if _requested_ha_state(facts, guest) is None:
             message = f"could not read whether guest {guest.vmid} is an HA resource"
             yield HA_RESOURCES_UNKNOWN.finding(str(guest.vmid), message)
@@ -197,7 +199,7 @@ class RollbackGuest(Procedure[Premise]):
         # The same job may run both before and after the rollback, and step IDs must be unique.
         steps = [replace(step, id=f"before/{step.id}") if step.id.startswith("run/") else step for step in steps]
         steps += [
-            _with_reference_gate(self._roll_back(place), premise),
+            with_import_gate(_with_reference_gate(self._roll_back(place), premise), (place.node, place.vmid)),
             *(replication_step(job) for job in premise.jobs),
         ]
         first, *others = release_guests.with_resource_ignored(
