@@ -29,6 +29,7 @@ from pvefleet.ha.resource_steps import pve_release
 from pvefleet.runbooks.guest_data import backup_to_restore, deleted_vmids, disk_storage, zfs_volumes
 from pvefleet.runbooks.ha_predictions import predict_ha_guests
 from pvefleet.runbooks.ha_rule_values import HaRuleValue, kept_together, rules_using_node
+from pvefleet.runbooks.import_values import ALL_IMPORTS, ImportsValue
 from pvefleet.runbooks.unread_sources import placement_failures
 
 _NETWORK_STORAGE_TYPES = ("nfs", "cifs", "cephfs", "glusterfs", "pbs")
@@ -89,6 +90,11 @@ class NodeValue:
         """The guests whose HA failback would overwrite unreplicated data on this node, their own or a partner's."""
         affected = (partner for guest in self.unreplicated for partner in guest.together)
         return [guest for guest in dict.fromkeys(affected) if guest.failback]
+
+    @property
+    def imports(self) -> ImportsValue:
+        """The imports that this node may leave behind on other nodes when it fails."""
+        return ImportsValue(tuple(guest.id for guest in (*self.guests, *self.displaced)))
 
     @property
     def address(self) -> str:
@@ -160,6 +166,16 @@ class GuestValue:
     def file(self) -> str:
         """The path of the guest's configuration, relative to a node's directory in /etc/pve/nodes."""
         return f"{'lxc' if self.container else 'qemu-server'}/{self.id}.conf"
+
+    @property
+    def imports(self) -> ImportsValue:
+        """The imports into the guest's volumes."""
+        return ImportsValue((self.id,))
+
+    @property
+    def parents(self) -> tuple[str, ...]:
+        """The root datasets of the guest's ZFS storages. A listing that lacks one says nothing about its volumes."""
+        return tuple(dict.fromkeys(dataset.rsplit("/", 1)[0] for dataset in self.datasets))
 
     @property
     def migration(self) -> tuple[str, ...]:
@@ -263,6 +279,7 @@ def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[st
         "guests": list(guests.values()),
         "deleted_guests": list(deleted.values()),
         "jobs": jobs,
+        "all_imports": ALL_IMPORTS,
         "other_storages": [
             name for name, storage in (replication.storages or {}).items() if storage.type not in _NETWORK_STORAGE_TYPES
         ],

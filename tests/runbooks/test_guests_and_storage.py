@@ -156,7 +156,7 @@ def test_the_old_job_is_resumed_after_the_old_replica_is_renamed(to: str, target
     words = ("pvesr disable", "qmrestore", "zfs rename", "pvesr enable")
     order = [(line[:5], word) for line in commands(found) for word in words if word in line]
     assert order == list(zip((to, to, target, to), words, strict=True))
-    assert [check.test.node for check in titled(found, "Resume").before] == [target]
+    assert [check.test.node for check in titled(found, "Resume").before] == [target, target]
 
 
 @pytest.mark.parametrize("enabled", ["yes", "no"])

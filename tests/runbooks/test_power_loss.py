@@ -74,6 +74,8 @@ def test_the_page_waits_for_ceph_and_starts_the_running_non_ha_guests_in_order()
 
     steps = printable_runbook(fleet_of(world), "power-loss", settings=(), language="en").copies[0].steps
 
-    started = [command.line.split()[-1] for step in steps for command in step.native if " start " in command.line]
+    started = [
+        command.line.rstrip("; }").split()[-1] for step in steps for command in step.native if " start " in command.line
+    ]
     assert started == ["120", "100", "102", "110"]
     assert "placement groups are active" in repr(steps[1].after)

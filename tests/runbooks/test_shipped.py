@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.core.errors import UnreachableReason
+from pvefleet.runbooks.import_values import ImportsValue
 from pvefleet.runbooks.list_show_print_command import list_runbooks, printable_runbook, show_runbook
 from tests.support.device import Device
 from tests.support.drain_stage import inhabited, with_ceph
@@ -107,6 +108,8 @@ def test_the_native_commands_move_what_the_failover_would() -> None:
     assert [str(one) for one in step.native] == [
         "pve03# pvesr disable 200-0",
         "pve03# ! corosync-quorumtool -l | grep -qE ' pve02( |$)' && zfs list rpool/data/vm-200-disk-0 && "
+        "! zfs list -o name,keystatus rpool/data/vm-200-disk-0 | grep -w unavailable && "
+        f"! pgrep -af '{ImportsValue(('200',))}' && "
         "mv -n /etc/pve/nodes/pve02/qemu-server/200.conf /etc/pve/nodes/pve03/qemu-server/200.conf",
         "pve03# qm start 200",
     ]

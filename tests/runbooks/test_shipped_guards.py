@@ -68,7 +68,58 @@ def test_an_old_disk_is_renamed_only_if_the_guest_has_its_disk_elsewhere(
 
     result = shell.run(printed_line(world, "lost-node", "zfs rename", "node=pve02"))
 
-    assert result.stdout == ("rename\n" if renamed else "STOP\n")
+    assert result.stdout == ("set\nrename\n" if renamed else "STOP\n")
+
+
+def replicated_guest(*, ha: bool = False) -> FailoverWorld:
+    world = FailoverWorld()
+    world.guest(200, {"pve03": 60, "pve01": 400})
+    if ha:
+        world.add("vm:200", "pve02")
+    return world
+
+
+@pytest.mark.parametrize("ha", [False, True])
+def test_lost_node_ends_the_imports_on_all_replica_nodes_right_after_the_power_off(*, ha: bool) -> None:
+    after_power_off = steps(replicated_guest(ha=ha), "lost-node", "node=pve02")[2:4]
+
+    assert {step.native[0].node for step in after_power_off if "pkill" in step.native[0].line} == {"pve01", "pve03"}
+
+
+@pytest.mark.parametrize(("status", "killed"), [(0, "pvesm\nzfs\n"), (1, "pvesm\n")])
+def test_receive_is_killed_only_after_its_import(shell: Shell, status: int, killed: str) -> None:
+    shell.program("pkill", f"echo \"$*\" | grep -oE 'pvesm|zfs'; exit {status}")
+
+    result = shell.run(printed_line(replicated_guest(), "lost-node", "pkill", "node=pve02"))
+
+    assert (result.returncode, result.stdout) == (0, killed)
+
+
+@pytest.mark.parametrize(
+    ("pgrep", "key", "result"),
+    [("false", "available", "moved"), ("true", "-", "STOP"), ("false", "unavailable", "STOP")],
+)
+def test_guest_moves_only_with_its_key_and_without_an_import(shell: Shell, pgrep: str, key: str, result: str) -> None:
+    programs = {"corosync-quorumtool": "true", "pgrep": pgrep, "zfs": f"echo disk {key}", "mv": "echo moved"}
+    for name, script in programs.items():
+        shell.program(name, script)
+
+    assert shell.run(printed_line(replicated_guest(), "lost-node", "mv -n", "node=pve02")).stdout.split()[-1] == result
+
+
+@pytest.mark.parametrize("command", ["pvesr enable", "ha-manager migrate"])
+@pytest.mark.parametrize(
+    ("listing", "result"), [("rpool/data", "ran"), ("", "STOP"), ("rpool/data rpool/data/vm-200-disk-0", "STOP")]
+)
+def test_failback_does_not_take_an_unlisted_pool_for_empty(
+    shell: Shell, command: str, listing: str, result: str
+) -> None:
+    shell.program("zfs", f"printf '%s\\n' {listing}")
+    shell.program(command.split(maxsplit=1)[0], "echo ran")
+
+    line = printed_line(replicated_guest(ha=command.startswith("ha")), "lost-node", command, "node=pve02")
+
+    assert shell.run(line).stdout.strip() == result
 
 
 def test_storage_hangs_is_not_offered_for_a_local_pool_and_refuses_it() -> None:

@@ -19,6 +19,11 @@ class Shell:
 
     root: Path
 
+    def __post_init__(self) -> None:
+        """Hide the processes of the host that runs the tests."""
+        for name in ("pgrep", "pkill"):
+            self.program(name, "exit 1")
+
     def program(self, name: str, script: str) -> None:
         self.file(f"bin/{name}", f"#!/bin/sh\n{script}\n").chmod(0o755)
 

@@ -56,13 +56,14 @@ def test_a_lost_node_by_two_people_and_as_the_drill_has_said(operator: Operator,
     paused = operator.fab("run.resume", runs["runbook.run"], "--yes", **second)
     assert (paused.exit, paused.out.splitlines()[-1]) == (
         20,
-        f"next: fab run.resume {runs['runbook.run']} --confirm '5 done' --yes",
+        f"next: fab run.resume {runs['runbook.run']} --confirm '6 done' --yes",
     )
     lab.start("pve03")
-    report = operator.change(tmp_path / "two", "run.resume", runs["runbook.run"], "--confirm", "5 done")
+    report = operator.change(tmp_path / "two", "run.resume", runs["runbook.run"], "--confirm", "6 done")
 
-    assert {one["phase"] for one in report["steps"]} == {"done"}
-    assert report["steps"][4]["why"].startswith("marked as done by ")
+    phases = [step["phase"] for step in report["steps"]]
+    assert (phases.pop(2), set(phases)) == ("skipped", {"done"}), "no import is pending"
+    assert report["steps"][5]["why"].startswith("marked as done by ")
     assert "running" in shell(lab, "pve03", "pct status 105")
     timeline = operator.fab("run.report", report["id"], "--json", **second).document
     assert [one["members"] for one in timeline["quorum"][0]["spells"]] == [2, 3]
@@ -74,7 +75,7 @@ def test_the_last_line_continues_lost_node_without_a_terminal(operator: Operator
     power_off(lab, "pve03")
     command, commands = "fab runbook.run lost-node --set node=pve03 --set start=all --yes", []
 
-    while "'5 done'" not in command:
+    while "'6 done'" not in command:
         assert command not in commands
         commands.append(command)
         ran = operator.fab(*shlex.split(command)[1:], seconds=CHANGE_SECONDS, PVEFLEET_STATE=str(tmp_path))
