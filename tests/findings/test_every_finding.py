@@ -43,6 +43,7 @@ from pvefleet.facts.volumes import VOLUMES
 from pvefleet.facts.zfs import SNAPSHOT_SIZES, ZFS
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.guests.listing import guest_list
+from pvefleet.guests.pending_imports import endangered_guest_findings
 from pvefleet.guests.selector import parse
 from pvefleet.ha.checks import ha_report
 from pvefleet.ha.what_if import Scenario, simulate_scenario
@@ -65,6 +66,7 @@ from tests.support.host_storage import mount_share, with_share
 from tests.support.interfaces import lay_links
 from tests.support.machine_states import failed_start, machine_states_answer
 from tests.support.node_restore_stage import RebuildWorld
+from tests.support.pending_imports import add_import
 from tests.support.power_loss import lose_power
 from tests.support.replication_stage import copied
 from tests.support.replication_world import DAY, HOUR, MINUTE, ReplicationWorld
@@ -911,6 +913,12 @@ CASES = (
     Case("GST-E-0001", of_guests, guests, disputed),
     Case("GST-E-0002", of_guests, guests, twice),
     Case("GST-E-0012", of_guests, guests, ghost),
+    Case(
+        "GST-E-0048",
+        lambda world: tuple(endangered_guest_findings(world.facts(GUESTS))),
+        guests,
+        lambda world: [add_import(node, 100) for node in world.nodes.values()],
+    ),
     Case("GST-W-0003", of_guests, guests, guest("this is no option\n")),
     Case("GST-W-0004", of_guests, guests, guest("lock: backup\n")),
     Case("GST-I-0005", of_guests, guests, guest("lock: backup\n", "pve02", unread=True)),
