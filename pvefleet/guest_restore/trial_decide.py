@@ -110,7 +110,7 @@ def _required_storages(facts: ClusterFacts, request: TrialRequest) -> Mapping[st
     if not checks.writable_nodes(facts):
         raise Refused("cannot test a restore: no reachable node is quorate and can write to /etc/pve", hint=hint)
     if checks.owners(facts) is None:
-        raise Refused("cannot test a restore: the nodes do not agree on which node owns each guest", hint=hint)
+        raise Refused("cannot test a restore: the guest lists of the nodes differ or could not be read", hint=hint)
     has_ha = any(node.guests and node.guests.ha.value is not None for node in checks.cluster_nodes(facts))
     if view.storages is None or view.file is None or records is None or not has_ha:
         unread = "the storages, replication jobs, HA resources or earlier tests"
