@@ -17,6 +17,7 @@ from tests.support import takeover
 from tests.support.failover_stage import FailoverStage, does
 from tests.support.failover_world import FailoverWorld
 from tests.support.kill_points import KillPoints
+from tests.support.pending_imports import add_import
 from tests.support.pools import DATA
 from tests.support.replication_stage import copied, options
 from tests.support.replication_world import HOUR
@@ -62,6 +63,16 @@ def test_it_runs_where_its_newest_copy_is(stage: FailoverStage) -> None:
     assert options(stage, "100-0").get("disable") == "1", "it would lead to where the disk was"
     assert "disable" not in options(stage, "100-1")
     assert any("fab replication.enable 100-0" in line for line in report.next)
+
+
+def test_recovery_from_a_replica_ends_the_imports_on_all_replica_nodes(stage: FailoverStage) -> None:
+    for node in ("pve01", "pve03"):
+        add_import(stage.world[node], 100)
+
+    start(stage, MOVE)
+
+    assert stage.runs == {100: "pve03"}
+    assert stage.world["pve01"].processes == stage.world["pve03"].processes == {}
 
 
 def test_what_is_lost_is_agreed_to_by_a_text(stage: FailoverStage) -> None:
