@@ -35,7 +35,7 @@ def _walk(top: str, name: str) -> Iterator[tuple[str, os.stat_result]]:
         if stat.S_ISDIR(status.st_mode):
             descriptor = os.open(f"{top}/{name}", os.O_RDONLY | os.O_NOATIME)
             try:
-                children = sorted(os.listdir(descriptor))
+                children = sorted(os.listdir(descriptor))  # noqa: PTH208 - pathlib takes no descriptor
             finally:
                 os.close(descriptor)
             for child in children:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from . import encryption, keys, mounts, values
 from .arguments import UsageError, assignments, parse, require
 from .space import Space, thick_reservation
-from .store import FILESYSTEM, POOL, VOLUME, Dataset, Store, ZfsError
+from .store import FILESYSTEM, POOL, VOLUME, Dataset, SettingError, Store, ZfsError
 
 _RESERVATIONS = ("reservation", "refreservation")
 
@@ -90,7 +90,7 @@ def set_properties(store: Store, argv: list[str]) -> None:
             if ":" in key:
                 store.set(name, key, value)
             elif "@" in name:
-                raise ZfsError(f"cannot set property for '{name}': {values.NOT_FOR_SNAPSHOTS}")
+                raise SettingError(f"cannot set property for '{name}': {values.NOT_FOR_SNAPSHOTS}")
             else:
                 _set_native(store, store.get(name), values.ALIASES.get(key, key), value)
 
@@ -99,20 +99,20 @@ def _set_native(store: Store, dataset: Dataset, key: str, value: str) -> None:
     failure = f"cannot set property for '{dataset.name}'"
     if key not in values.SETTABLE:
         problem = f"'{key}' is readonly" if values.is_property(key) else f"invalid property '{key}'"
-        raise ZfsError(f"{failure}: {problem}")
+        raise SettingError(f"{failure}: {problem}")
     if not values.applies(key, dataset.kind):
-        raise ZfsError(f"{failure}: '{key}' does not apply to datasets of this type")
+        raise SettingError(f"{failure}: '{key}' does not apply to datasets of this type")
     if key in ("quota", "refquota") and value == "0":
-        raise ZfsError(f"{failure}: use 'none' to disable quota/refquota")
+        raise SettingError(f"{failure}: use 'none' to disable quota/refquota")
     if (key, value) == ("refreservation", "auto"):
         if dataset.kind != VOLUME:
-            raise ZfsError(f"{failure}: 'refreservation=auto' only allowed on volumes")
+            raise SettingError(f"{failure}: 'refreservation=auto' only allowed on volumes")
         value = str(thick_reservation(dataset.properties))
     changes = _with_exact_sizes({key: value})
     if key == "volsize" and dataset.properties.get("refreservation") == str(thick_reservation(dataset.properties)):
         changes["refreservation"] = str(thick_reservation(dataset.properties | changes))
     if not all(Space(store).can_reserve(dataset, limit, int(changes.get(limit, 0))) for limit in _RESERVATIONS):
-        raise ZfsError(f"{failure}: size is greater than available space")
+        raise SettingError(f"{failure}: size is greater than available space")
     dataset.properties |= changes
     store.save(dataset)
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+
 from . import busy, mounts
 from .arguments import parse, require
 from .store import DATA, POOL, VOLUME, Dataset, Snapshot, Store, ZfsError
@@ -31,7 +33,7 @@ def destroy(store: Store, argv: list[str]) -> None:
             raise ZfsError("could not find any snapshots to destroy; check snapshot names.")
         for dataset, snapshot in chosen:
             full = f"{dataset.name}@{snapshot.name}"
-            _destroy_clones(store, full, "snapshot", snapshot.clones, allowed="R" in options)
+            _destroy_clones(store, full, "snapshot", store.clones(dataset, snapshot), allowed="R" in options)
         _destroy_snapshots(store, [f"{dataset.name}@{snapshot.name}" for dataset, snapshot in chosen])
         return
     if not recursive and (children := [*top.full_names, *(child.name for child in store.descendants(name))]):
@@ -95,6 +97,8 @@ def _destroy_tree(store: Store, top: Dataset, *, with_clones: bool) -> None:
     outside = [clone for clone in clones if not clone.startswith(f"{top.name}/")]
     _destroy_clones(store, top.name, top.kind, outside or clones, allowed=with_clones or not outside)
     for dataset in reversed([top, *store.descendants(top.name)]):
+        if store.receiving(dataset).exists() and not dataset.inconsistent:
+            print(f"cannot destroy '{dataset.name}/%recv': dataset is busy", file=sys.stderr)
         # The snapshots are lost even if the dataset turns out to be busy.
         _destroy_snapshots(store, dataset.full_names)
         mounts.check_unmountable(store, dataset)

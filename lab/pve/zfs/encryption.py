@@ -7,7 +7,7 @@ from pathlib import Path
 
 from . import busy, keys, mounts
 from .arguments import parse, require
-from .store import VOLUME, Dataset, Store, ZfsError
+from .store import VOLUME, Dataset, SettingError, Store
 
 
 def read_key(properties: dict[str, str]) -> str:
@@ -18,16 +18,16 @@ def read_key(properties: dict[str, str]) -> str:
     try:
         return keys.digest(Path(location.removeprefix("file://")).read_text(errors="replace"))
     except OSError as error:
-        raise ZfsError(f"Key load error: Failed to open key material file: {error.strerror}") from None
+        raise SettingError(f"Key load error: Failed to open key material file: {error.strerror}") from None
 
 
 def _named_root(store: Store, operands: list[str], verb: str) -> Dataset:
     name = store.get(require(operands, "dataset")[0]).name
     root = keys.encryption_root(store, name)
     if root is None:
-        raise ZfsError(f"Key {verb} error: '{name}' is not encrypted.")
+        raise SettingError(f"Key {verb} error: '{name}' is not encrypted.")
     if root.name != name:
-        raise ZfsError(f"Key {verb} error: Keys must be {verb}ed for encryption root of '{name}' ({root.name}).")
+        raise SettingError(f"Key {verb} error: Keys must be {verb}ed for encryption root of '{name}' ({root.name}).")
     return root
 
 
@@ -40,9 +40,9 @@ def load_key(store: Store, argv: list[str]) -> None:
         roots = [_named_root(store, operands, "load")]
     for root in roots:
         if not keys.is_locked(store, root):
-            raise ZfsError(f"Key load error: Key already loaded for '{root.name}'.")
+            raise SettingError(f"Key load error: Key already loaded for '{root.name}'.")
         if root.properties[keys.DIGEST] != read_key(root.properties):
-            raise ZfsError(f"Key load error: Incorrect key provided for '{root.name}'.")
+            raise SettingError(f"Key load error: Incorrect key provided for '{root.name}'.")
         with store.lock():
             keys.load(store, root)
             mounts.expose_all(store, file_systems=False)
@@ -54,11 +54,11 @@ def unload_key(store: Store, argv: list[str]) -> None:
     """`zfs unload-key`, which fails while a file system is mounted or a zvol is open."""
     root = _named_root(store, parse(argv, "")[1], "unload")
     if keys.is_locked(store, root):
-        raise ZfsError(f"Key unload error: Key already unloaded for '{root.name}'.")
+        raise SettingError(f"Key unload error: Key already unloaded for '{root.name}'.")
     datasets = [root, *store.descendants(root.name)]
     for dataset in datasets:
         if busy.is_open(store.live(dataset.name)) if dataset.kind == VOLUME else store.is_exposed(dataset):
-            raise ZfsError(f"Key unload error: '{root.name}' is busy.")
+            raise SettingError(f"Key unload error: '{root.name}' is busy.")
     keys.unload(store, root)
     for dataset in datasets:
         store.hide(dataset)

@@ -62,8 +62,9 @@ def dispatch(commands: Mapping[str, Command], store: Store, argv: list[str]) -> 
         print(f"{error}\nusage:\n\t{argv[0]}", file=sys.stderr)
         return 2
     except ZfsError as error:
-        print(error, file=sys.stderr)
-        return 1
+        if str(error):
+            print(error, file=sys.stderr)
+        return error.exit_code
     except BrokenPipeError:
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
         return 1

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from . import busy, keys
+from . import busy, content, keys
 from .arguments import parse, require
 from .store import FILESYSTEM, Dataset, Store, ZfsError
+
+_ACCOUNTING_BYTES, _ACCOUNTING_BYTES_PER_FILE = 134 << 10, 1024
 
 
 def _file_system(store: Store, operands: list[str]) -> Dataset:
@@ -14,13 +16,24 @@ def _file_system(store: Store, operands: list[str]) -> Dataset:
     return dataset
 
 
+def expose(store: Store, dataset: Dataset) -> None:
+    """Mount a file system or create a device node. Mounting an encrypted replica rewrites metadata of every file."""
+    if store.is_exposed(dataset):
+        return
+    if dataset.kind == FILESYSTEM and dataset.snapshots and keys.encryption_root(store, dataset.name):
+        files = len(content.scan(store.live(dataset.name)))
+        dataset.metadata_written = _ACCOUNTING_BYTES + files * _ACCOUNTING_BYTES_PER_FILE
+        store.save(dataset)
+    store.expose(dataset)
+
+
 def expose_all(store: Store, *, file_systems: bool = True) -> None:
     """Create the device nodes and mounts. Remove those of locked datasets, because links survive a reboot."""
     for dataset in store.all():
         if keys.status(store, dataset.name) == keys.LOCKED:
             store.hide(dataset)
         elif not dataset.inconsistent and (file_systems or dataset.kind != FILESYSTEM):
-            store.expose(dataset)
+            expose(store, dataset)
 
 
 def mount(store: Store, argv: list[str]) -> None:
@@ -36,7 +49,7 @@ def mount(store: Store, argv: list[str]) -> None:
         raise ZfsError(f"cannot mount '{dataset.name}': filesystem already mounted")
     if dataset.inconsistent:
         raise ZfsError(f"cannot mount '{dataset.name}': mountpoint or dataset is busy")
-    store.expose(dataset)
+    expose(store, dataset)
 
 
 def check_unmountable(store: Store, dataset: Dataset) -> None:

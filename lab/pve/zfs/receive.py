@@ -2,19 +2,22 @@
 
 from __future__ import annotations
 
+import itertools
 import os
 import shutil
 import sys
 import time
-from pathlib import Path
 from typing import IO, Any
 
-from . import busy, content, keys, values
+from . import busy, content, keys, mounts, values
 from .arguments import parse, require
 from .destroy import blocker
 from .space import Space
 from .store import VOLUME, Dataset, Snapshot, Store, ZfsError, new_guid
 from .stream import MAGIC
+
+_UNREADABLE = "cannot receive: failed to read from stream"
+_RENAMES = itertools.count(1)
 
 
 def command(store: Store, argv: list[str]) -> None:
@@ -28,38 +31,70 @@ def receive(store: Store, name: str, stream: IO[bytes], *, force: bool, mount: b
     """Receive a stream into the dataset *name*.
 
     With *force* (`-F`), data and snapshots that are newer than the base are discarded. An incremental replication
-    stream also destroys the snapshots that the sender does not have, and does so before any data arrives.
+    stream also prunes whichever dataset has that name, both before the transfer and after it, even if it has failed.
     """
+    if stream.readline(64) != MAGIC:
+        raise ZfsError(_UNREADABLE)
+    head = _read_record(stream)
+    base = head["from"]
+    prunes = force and base is not None and head["all"] is not None
+    errors = _prune(store, name, head["all"]) if prunes else []
     try:
-        if stream.readline(64) != MAGIC:
-            raise EOFError
-        head = content.read_line(stream)
-        base = head["from"]
-        if force and base is not None and head["all"] is not None:
-            _prune(store, name, head["all"])
-        while "end" not in (record := content.read_line(stream)):
+        while "end" not in (record := _read_record(stream)):
             snapshot = Snapshot(**record["snapshot"])
             _Receiver(store, head, base, snapshot, force=force).run(name, stream)
             base = snapshot.guid
-    except EOFError:
-        raise ZfsError("cannot receive: failed to read from stream") from None
+    except ZfsError as error:
+        errors.append(str(error))
+    if prunes:
+        errors += _prune(store, name, head["all"])
+    if errors:
+        raise ZfsError("\n".join(filter(None, errors)))
     with store.lock():
         if mount and head["from"] is None and (dataset := store.find(name)):
-            store.expose(dataset)
+            mounts.expose(store, dataset)
 
 
-def _prune(store: Store, name: str, sender_guids: list[int]) -> None:
-    """Destroy the snapshots that the sender does not have, and rename those that cannot be destroyed."""
+def _read_record(stream: IO[bytes]) -> Any:
+    try:
+        return content.read_line(stream)
+    except EOFError:
+        raise ZfsError(_UNREADABLE) from None
+
+
+def _prune(store: Store, name: str, sender_guids: list[int]) -> list[str]:
+    """Destroy the snapshots that the sender does not have, and the dataset itself if it shares none with the sender.
+
+    What cannot be destroyed is renamed. Returns the errors; a snapshot that remains is an error without a message.
+    """
+    errors = []
     with store.lock():
         dataset = store.find(name)
-        if dataset is None or not any(snapshot.guid in sender_guids for snapshot in dataset.snapshots):
-            return
+        if dataset is None:
+            return [str(store.cannot_open(name))]
         obsolete = [snapshot for snapshot in dataset.snapshots if snapshot.guid not in sender_guids]
-        for number, snapshot in enumerate(obsolete, 1):
+        is_unrelated = obsolete == dataset.snapshots
+        for snapshot in obsolete:
             if not blocker(store, dataset, snapshot):
                 store.drop_snapshot(name, snapshot.name)
-            elif not snapshot.name.startswith("recv-"):
-                store.rename_snapshot(name, snapshot.name, f"recv-{os.getpid()}-{number}")
+                continue
+            errors.append("")
+            if not snapshot.name.startswith("recv-"):
+                store.rename_snapshot(name, snapshot.name, _temporary_name())
+        if not is_unrelated:
+            return errors
+        is_open = busy.is_open(store.live(name))
+        if not (errors or is_open or store.receiving(dataset).exists() or store.names_below(name)):
+            store.destroy(name)
+            return []
+        if is_open and dataset.kind != VOLUME:
+            return [f"cannot unmount '/{name}': pool or dataset is busy"]
+        store.rename(name, name + _temporary_name())
+        return [str(store.cannot_open(name))]
+
+
+def _temporary_name() -> str:
+    return f"recv-{os.getpid()}-{next(_RENAMES)}"
 
 
 class _Receiver:
@@ -82,20 +117,26 @@ class _Receiver:
             existing = dataset.snapshot(self._snapshot.name)
             descriptor = None if existing and existing.guid == self._snapshot.guid else self._begin(dataset)
         if descriptor is None:
-            import tempfile
-
-            with tempfile.TemporaryDirectory() as discarded:
-                content.unpack(stream, Path(discarded, "data"))
+            self._discard(stream)
             return
         try:
             content.unpack(stream, store.receiving(dataset) / "data")
             with store.lock():
-                self._finish(store.find_by_guid(dataset.guid, name) or store.get(name))
+                current = store.find(name)
+                if current is None or current.guid != dataset.guid:
+                    raise ZfsError(f"{store.cannot_open(name)}\n{self._error('dataset does not exist')}")
+                self._finish(current)
         except EOFError:
             raise self._error("incomplete stream") from None
         finally:
             # The next command cleans up after a failure, as it does after SIGKILL.
             os.close(descriptor)
+
+    def _discard(self, stream: IO[bytes]) -> None:
+        """Skip the data of a snapshot that the dataset already has."""
+        size = sum(length for entry in _read_record(stream) for _, length in entry.get("extents", ()))
+        if len(stream.read(size)) < size:
+            raise ZfsError(_UNREADABLE)
 
     def _full_target(self, name: str) -> Dataset:
         dataset = self._store.find(name)
@@ -149,7 +190,12 @@ class _Receiver:
         newer = self._check_history(dataset)
         if any(blocker(store, dataset, snapshot) for snapshot in newer):
             raise self._error("dataset is busy")
-        dataset.properties |= self._head["properties"]
+        properties = dict(self._head["properties"])
+        if not Space(store).can_reserve(dataset, "refreservation", int(properties.get("refreservation", 0))):
+            del properties["refreservation"]
+            reason = "size is greater than available space"
+            print(f"cannot receive refreservation property on {dataset.name}: {reason}", file=sys.stderr)
+        dataset.properties |= properties
         store.add_received(dataset, self._snapshot, store.receiving(dataset) / "data", newer)
         shutil.rmtree(store.receiving(dataset))
         if dataset.kind == VOLUME:

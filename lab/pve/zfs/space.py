@@ -50,7 +50,8 @@ class Space:
         """Return how much was written after the snapshot *since*, which defaults to the previous one."""
         earlier = dataset.snapshots[: dataset.snapshots.index(snapshot)] if snapshot else dataset.snapshots
         if earlier:
-            return self._difference(dataset, since or earlier[-1], snapshot)
+            metadata = 0 if snapshot else dataset.metadata_written
+            return metadata + self._difference(dataset, since or earlier[-1], snapshot)
         if dataset.origin:
             origin = self._store.kept(*dataset.origin.split("@"))
             return _size_of(self._changes(origin, self._store.data(dataset, snapshot), reads=False))

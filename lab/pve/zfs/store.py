@@ -32,6 +32,7 @@ POOL = "rpool"
 DATA = "rpool/data"
 POOL_BYTES = 100 << 30
 FILESYSTEM, VOLUME = "filesystem", "volume"
+_LOG_RESET_BYTES = 8192
 
 
 def new_guid() -> int:
@@ -40,7 +41,15 @@ def new_guid() -> int:
 
 
 class ZfsError(Exception):
-    """The message that `zfs` prints on standard error before it exits with 1."""
+    """The message that `zfs` prints on standard error before it exits with *exit_code*."""
+
+    exit_code = 1
+
+
+class SettingError(ZfsError):
+    """A property could not be set, or a key could not be loaded or unloaded."""
+
+    exit_code = 255
 
 
 @dataclass
@@ -52,6 +61,7 @@ class Snapshot:
         properties: its user properties.
         holds: the time of each hold, by tag.
         clones: the names of its clones.
+        has_log: the snapshot was taken in this pool, of a zvol with data, so it refers to an intent log.
     """
 
     name: str
@@ -62,6 +72,7 @@ class Snapshot:
     properties: dict[str, str] = field(default_factory=dict)
     holds: dict[str, int] = field(default_factory=dict)
     clones: list[str] = field(default_factory=list)
+    has_log: bool = False
 
 
 @dataclass
@@ -73,6 +84,7 @@ class Dataset:
         snapshots: the oldest first.
         origin: the full name of the snapshot from which the dataset was cloned.
         inconsistent: a full receive has created the dataset, and the first snapshot has not arrived yet.
+        metadata_written: the bytes that ZFS itself has written since the newest snapshot.
     """
 
     name: str
@@ -85,6 +97,7 @@ class Dataset:
     bookmarks: list[Snapshot] = field(default_factory=list)
     origin: str = ""
     inconsistent: bool = False
+    metadata_written: int = 0
 
     @property
     def full_names(self) -> list[str]:
@@ -251,10 +264,8 @@ class Store:
                 data[key] = [Snapshot(**fields) for fields in data.get(key, ())]
             return self._loaded.setdefault(name, Dataset(**data))
 
-    def find_by_guid(self, guid: int, last_name: str = POOL) -> Dataset | None:
+    def find_by_guid(self, guid: int) -> Dataset | None:
         """Return a dataset that may have been renamed."""
-        if (dataset := self.find(last_name)) and dataset.guid == guid:
-            return dataset
         return next((dataset for dataset in self.all() if dataset.guid == guid), None)
 
     def get(self, name: str) -> Dataset:
@@ -405,7 +416,9 @@ class Store:
             content.copy(self.live(name), target)
             is_hole = dataset.kind == VOLUME and content.is_hole(target)
             snapshot = Snapshot(short, new_guid(), self.next_txg(), int(time.time()), is_hole, properties or {})
+            snapshot.has_log = dataset.kind == VOLUME and not is_hole
             dataset.snapshots.append(snapshot)
+            dataset.metadata_written = 0
             self.save(dataset)
             return snapshot
 
@@ -413,8 +426,8 @@ class Store:
         """Replace the live data and the *obsolete* snapshots by a received snapshot. The caller must hold the lock."""
         target = self.kept(dataset.name, snapshot.name)
         dataset.snapshots = [other for other in dataset.snapshots if other not in obsolete]
-        dataset.snapshots.append(replace(snapshot, createtxg=self.next_txg()))
-        dataset.inconsistent = False
+        dataset.snapshots.append(replace(snapshot, createtxg=self.next_txg(), has_log=False))
+        dataset.inconsistent, dataset.metadata_written = False, 0
         removals: list[Operation] = [("remove", self.kept(dataset.name, other.name), "") for other in obsolete]
         self._commit(
             ("move", target, data), ("restore", self.live(dataset.name), target), self._saving(dataset), *removals
@@ -429,7 +442,9 @@ class Store:
 
     def restore(self, name: str, short: str) -> None:
         """Reset the live data to a snapshot. The caller must hold the lock."""
-        self._commit(("restore", self.live(name), self.kept(name, short)))
+        dataset, snapshot = self.get_snapshot(f"{name}@{short}")
+        dataset.metadata_written = _LOG_RESET_BYTES if snapshot.has_log else 0
+        self._commit(("restore", self.live(name), self.kept(name, short)), self._saving(dataset))
 
     def records_reads(self, dataset: Dataset) -> bool:
         """Check whether reading from the dataset updates access times."""

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import io
+import json
 import os
+import threading
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
-from lab.pve.zfs import busy, content, keys, main, receive, stream, values, zpool
+from lab.pve.zfs import busy, content, main, receive, stream, transaction, values, zpool
 from lab.pve.zfs.store import Store, ZfsError
 
 DISK = "rpool/data/vm-100-disk-0"
@@ -57,8 +59,8 @@ def test_columns_as_people_read_them(zfs: Zfs) -> None:
     zfs("create", "-V", "8G", DISK)
     lines = zfs("list", DISK)[1].splitlines()
     assert lines == [
-        "NAME                      USED  AVAIL  REFER  MOUNTPOINT",
-        f"{DISK}    8G   100G    56K  -",
+        "NAME                       USED  AVAIL  REFER  MOUNTPOINT",
+        f"{DISK}  8.13G   100G    56K  -",
     ]
 
 
@@ -72,7 +74,7 @@ def test_a_snapshot_has_user_properties_of_its_own_and_those_of_its_dataset(zfs:
     columns = "name,org.example:owner,org.example:why"
     assert zfs("list", "-H", "-t", "snapshot", "-o", columns)[1] == f"{DISK}@a\tshop\tupgrade\n{DISK}@b\tme\t-\n"
     told = zfs("get", "-H", "-o", "value,source", "org.example:owner", f"{DISK}@a", f"{DISK}@b", DISK)[1]
-    assert told == "shop\tinherited from rpool/data\nme\tlocal\nshop\tinherited from rpool/data\n"
+    assert told == "shop\tinherited from rpool/data\nshop\tinherited from rpool/data\nme\tlocal\n"
     assert "org.example:why\tupgrade\tlocal\n" in zfs("get", "-H", "all", f"{DISK}@a")[1]
 
 
@@ -81,7 +83,7 @@ def test_nothing_else_is_set_on_a_snapshot(zfs: Zfs) -> None:
     zfs("snapshot", f"{DISK}@a")
     why = "this property can not be modified for snapshots"
 
-    assert zfs("set", "compression=off", f"{DISK}@a") == (1, "", f"cannot set property for '{DISK}@a': {why}")
+    assert zfs("set", "compression=off", f"{DISK}@a") == (255, "", f"cannot set property for '{DISK}@a': {why}")
     assert zfs("snapshot", "-o", "compression=off", f"{DISK}@b") == (1, "", f"cannot create snapshots : {why}")
     assert zfs("set", "org.example:owner=me", f"{DISK}@c")[0] == 1
 
@@ -156,7 +158,6 @@ def test_written_tells_whether_something_was_written(zfs: Zfs, store: Store) -> 
             ("destroy", DISK),
             f"cannot destroy '{DISK}': volume has children\nuse '-r' to destroy the following datasets:\n{DISK}@a",
         ),
-        (("set", "used=1", DISK), f"cannot set property for '{DISK}': 'used' is readonly"),
     ],
 )
 def test_refusals_exit_1_with_the_genuine_text(zfs: Zfs, argv: tuple[str, ...], said: str) -> None:
@@ -212,18 +213,6 @@ def test_an_incremental_stream_with_force_eats_what_the_target_wrote(zfs: Zfs, s
 
     assert disk(other).read_bytes() == b"the survivor's"
     assert [one.name for one in other.get(DISK).snapshots] == ["a", "b"]
-
-
-def test_without_a_common_snapshot_nothing_is_touched(zfs: Zfs, store: Store, tmp_path: Path) -> None:
-    other = Store(tmp_path / "other")
-    zfs("create", "-s", "-V", "1G", DISK)
-    for name in "ab":
-        zfs("snapshot", f"{DISK}@{name}")
-    other.create(DISK, "volume", {})
-    disk(other).write_bytes(b"another history")
-    with pytest.raises(ZfsError, match="most recent snapshot"):
-        receive.receive(other, DISK, io.BytesIO(send(store, f"{DISK}@b", "a")), force=True)
-    assert disk(other).read_bytes() == b"another history"
 
 
 def test_a_stream_cut_anywhere_leaves_whole_snapshots_only(zfs: Zfs, store: Store, tmp_path: Path) -> None:
@@ -291,10 +280,10 @@ def test_a_renamed_dataset_keeps_its_snapshots_and_content(zfs: Zfs, store: Stor
     assert zfs("list", "-H", "-o", "name", "rpool/data/salvage-100@a")[0] == 0
 
 
-def test_a_reserved_volume_fills_the_pool(zfs: Zfs, store: Store, capfd: pytest.CaptureFixture[str]) -> None:
+def test_zpool_does_not_count_reservations(zfs: Zfs, store: Store, capfd: pytest.CaptureFixture[str]) -> None:
     zfs("create", "-V", "90G", "rpool/data/ballast")
     assert zpool.run(store, ["list", "-H", "-o", "name,size,cap,health"]) == 0
-    assert capfd.readouterr().out == "rpool\t100G\t90%\tONLINE\n"
+    assert capfd.readouterr().out == "rpool\t100G\t0%\tONLINE\n"
     assert zpool.run(store, ["status", "-x"]) == 0
     assert capfd.readouterr().out == "all pools are healthy\n"
     assert zpool.run(store, ["list", "tank"]) == 1
@@ -319,15 +308,94 @@ def test_an_encrypted_dataset_is_not_sent_with_its_properties(zfs: Zfs, store: S
     assert zfs("get", "-H", "-o", "value", "encryption", DISK)[1] == "off\n"
 
 
-def test_a_key_is_loaded_by_its_passphrase_alone(zfs: Zfs, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(keys, "_LOADED", tmp_path / "keys")
+def test_a_key_is_loaded_by_its_passphrase_alone(zfs: Zfs, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO("right\nwrong\nright\n"))
     status = ("get", "-H", "-o", "value", "keystatus", "rpool/safe/below")
     zfs("create", "-o", "encryption=on", "-o", "keyformat=passphrase", "rpool/safe")
     zfs("create", "rpool/safe/below")
+    zfs("unmount", "rpool/safe")
     zfs("unload-key", "rpool/safe")
 
     assert "Incorrect key" in zfs("load-key", "rpool/safe")[2]
     assert zfs(*status)[1] == "unavailable\n"
     assert zfs("load-key", "-a")[0] == 0
     assert zfs(*status)[1] == "available\n"
+
+
+class PowerLoss(BaseException):
+    """Ends a command in the middle of a transaction."""
+
+
+@pytest.mark.parametrize("completed", range(4))
+@pytest.mark.parametrize(
+    ("argv", "name", "snapshots", "data"),
+    [
+        (("rename", DISK, f"{DISK}-old"), f"{DISK}-old", "a", b"unreplicated"),
+        (("rollback", f"{DISK}@a"), DISK, "a", b"a"),
+        (("recv", "-F", DISK), DISK, "ab", b"b"),
+    ],
+)
+def test_an_interrupted_change_is_completed_at_boot(
+    zfs: Zfs, store: Store, *, argv: tuple[str, ...], name: str, snapshots: str, data: bytes, completed: int
+) -> None:
+    zfs("create", "-s", "-V", "1G", DISK)
+    for snapshot in "ab":
+        disk(store).write_text(snapshot)
+        zfs("snapshot", f"{DISK}@{snapshot}")
+    incremental = send(store, f"{DISK}@b", "a")
+    zfs("destroy", f"{DISK}@b")
+    disk(store).write_bytes(b"unreplicated")
+    replay = transaction.replay
+
+    def replay_partly(log: Path) -> None:
+        beginning = log.with_name("beginning")
+        beginning.write_text(json.dumps(json.loads(log.read_text())[:completed]))
+        replay(beginning)
+        raise PowerLoss
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(transaction, "replay", replay_partly)
+        patch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(incremental)))
+        with pytest.raises(PowerLoss):
+            zfs(*argv)
+
+    assert zfs("mount", "-a") == (0, "", "")
+    listed = zfs("list", "-H", "-o", "name", "-t", "volume,snapshot")[1].split()
+    assert listed == [name, *(f"{name}@{snapshot}" for snapshot in snapshots)]
+    assert (store.root / "dev/zvol" / name).read_bytes() == data
+    assert zfs("list", f"{name}/%recv")[0] == 1
+
+
+def test_snapshots_of_a_writing_guest_contain_complete_records(zfs: Zfs, store: Store) -> None:
+    zfs("create", "-s", "-V", "1G", DISK)
+    stop = threading.Event()
+
+    def write_records() -> None:
+        with disk(store).open("ab", buffering=0) as file:
+            while not stop.is_set():
+                file.write(b"record.\n")
+
+    guest = threading.Thread(target=write_records)
+    guest.start()
+    try:
+        for number in range(20):
+            assert zfs("snapshot", f"{DISK}@{number}")[0] == 0
+            assert not (store.kept(DISK, str(number)) / "disk").read_bytes().replace(b"record.\n", b"")
+    finally:
+        stop.set()
+        guest.join()
+
+
+def test_commands_for_one_volume_do_not_load_other_volumes(zfs: Zfs, store: Store) -> None:
+    zfs("create", "rpool/data/other")
+    store.live("rpool/data/other").with_name("dataset.json").write_text("unreadable")
+    for command in (
+        f"create -s -V 1G {DISK}",
+        f"snapshot {DISK}@a",
+        f"get -o value -Hp volsize,usedbydataset,written {DISK}",
+        f"list -Hp -r -t snapshot -o name,guid,creation {DISK}",
+        f"rollback -r {DISK}@a",
+        f"rename {DISK} {DISK}-old",
+        f"destroy -r {DISK}-old",
+    ):
+        assert zfs(*command.split())[0] == 0
