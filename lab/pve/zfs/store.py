@@ -322,6 +322,9 @@ class Store:
     def expose(self, dataset: Dataset) -> None:
         """Mount a file system, or create the device node of a zvol."""
         if not self.is_exposed(dataset):
+            if dataset.kind == FILESYSTEM:
+                # Unlike a mount, the parent's link could not be placed over a directory later.
+                self.expose(self.get(dataset.name.rpartition("/")[0]))
             transaction.link(self.access_path(dataset), str(self._link_target(dataset)))
 
     def hide(self, dataset: Dataset) -> None:

@@ -223,7 +223,7 @@ def test_a_stream_cut_anywhere_leaves_whole_snapshots_only(zfs: Zfs, store: Stor
     whole = send(store, f"{DISK}@b")
     for number, length in enumerate(range(0, len(whole) - 1, 97)):
         other = Store(tmp_path / f"cut{number}")
-        with pytest.raises(ZfsError, match="failed to read from stream|incomplete stream"):
+        with pytest.raises(ZfsError, match=r"failed to read from stream|incomplete stream"):
             receive.receive(other, DISK, io.BytesIO(whole[:length]), force=True)
         found = other.find(DISK)
         kept = [one.name for one in found.snapshots] if found else []
