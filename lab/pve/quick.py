@@ -62,7 +62,7 @@ fi
 # The emulation keeps such lists until something changes.
 _ZFS = """\
 asked=$*
-if [ "${1-}" = list ] && [ -r "$pool/state" ] && read -r state <"$pool/state"; then
+if [ "${1-}" = list ] && [ ! -e "$pool/suspended" ] && [ -r "$pool/state" ] && read -r state <"$pool/state"; then
   kept="$pool/listed/$state/${asked#list }"
   [ ! -f "$kept" ] || ! cat "$kept" 2>/dev/null || exit 0
 fi
