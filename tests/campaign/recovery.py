@@ -1,0 +1,157 @@
+"""An operator who recovers as docs/failover.md and docs/runs.md say, and who never accepts the destruction of data."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Collection, Iterator, Sequence
+from typing import Any
+
+from lab.scenes import shell
+from pvefleet.cluster.run import CLOSED
+from tests.campaign import ledger
+from tests.campaign.cluster import Cluster, log
+from tests.campaign.history import HOME, Guest
+from tests.campaign.ledger import Failover
+from tests.support.waiting import last_of, wait_for_script
+from tests.system.conftest import Operator
+
+REFUSED = 3
+IMPORT_INTO_LIVE_VOLUME = "GST-E-0048"
+_COMMAND_TIMEOUT = 400
+_RETRY_SECONDS = 60
+"""A refusal can be temporary, for example while a task of the interrupted activity is ending."""
+
+
+def selector(guests: Sequence[Guest]) -> str:
+    return ",".join(str(guest.vmid) for guest in guests)
+
+
+class Recovery:
+    def __init__(self, cluster: Cluster, guests: Sequence[Guest]) -> None:
+        self.cluster, self.lab, self.guests = cluster, cluster.lab, guests
+        self.operator = Operator(cluster.lab.hosts_toml)
+        self.has_interrupted_run = False
+        self.failovers: list[Failover] = []
+        self._stated_losses: dict[int, float] = {}
+
+    def attempt(self, *argv: str) -> tuple[int, dict[str, Any]]:
+        """Run a command once, and return its exit code and its report."""
+        ran = self.operator.fab(*argv, "--json", seconds=_COMMAND_TIMEOUT)
+        assert ran.out, ran.err
+        report = json.loads(ran.out if ran.out.startswith("{\n") else ran.out.splitlines()[-1])
+        log(f"pvefleet {' '.join(argv)}: exit {ran.exit} {_problems(report) if ran.exit else ''}")
+        return ran.exit, report
+
+    def require(self, *argv: str) -> dict[str, Any]:
+        """Run a command that must succeed."""
+        code, report = last_of(lambda: self.attempt(*argv), lambda ran: ran[0] != REFUSED, _RETRY_SECONDS, min_pause=2)
+        assert code == 0, f"{' '.join(argv)}: {_problems(report)}"
+        return report
+
+    def guests_on(self, node: str, *, ha: bool) -> list[Guest]:
+        return [guest for guest in self.guests if guest.ha == ha and self.cluster.owner(guest) == node]
+
+    def wait_for_ha(self, failed: str) -> None:
+        self.cluster.on_any_node("corosync-quorumtool -s | grep -q 'Total votes: *2'")
+        for guest in self.guests:
+            if guest.ha:
+                started = f"ha-manager status | grep -F '{guest.sid} (' | grep -v {failed} | grep -F 'started)'"
+                self.cluster.on_any_node(started, 240)
+
+    def follow_status(self) -> None:
+        """Paste the printed fix for each import that threatens a live volume."""
+        for finding in self.attempt("cluster.status")[1]["findings"]:
+            if finding["code"] == IMPORT_INTO_LIVE_VOLUME:
+                node = re.search(r"pve\d+", finding["fix"])[0]
+                for command in finding["commands"]:
+                    log(f"{node}# {command}")
+                    self.lab.exec(node, ["bash", "-c", command])
+
+    def open_runs(self) -> list[str]:
+        if not self.has_interrupted_run:
+            return []
+        return [run["id"] for run in self.operator.runs() if run["state"] not in CLOSED]
+
+    def release_lease(self) -> None:
+        for run in self.open_runs():
+            self.require("run.clean", "--run", run, "--yes")
+
+    def finish_runs(self) -> None:
+        """Resume each open run, and abort it if it cannot finish."""
+        for run in self.open_runs():
+            if self.attempt("run.resume", run, "--yes")[0] and run in self.open_runs():
+                self.require("run.clean", "--run", run, "--yes")
+
+    def plan_failover(self, failed: str) -> tuple[str, ...]:
+        """Note the losses that the plan states, and return the command that runs the plan."""
+        plan = self.require("guest.failover", failed, "--plan")
+        self._stated_losses |= {row["guest"]: row["lost_at_most"] for row in plan["guests"] if row["target"]}
+        return "guest.failover", failed, "--confirm", plan["confirmation"]
+
+    def fail_over(self, failed: str) -> None:
+        if self.guests_on(failed, ha=False):
+            self.require(*self.plan_failover(failed))
+        self.start_guests()
+        for guest in self.guests:
+            if guest.vmid in self._stated_losses:
+                stated, records = self._stated_losses.pop(guest.vmid), self.cluster.live_records(guest)
+                self.failovers.append(Failover(guest.vmid, self.cluster.failed_at[failed], stated, records))
+
+    def start_guests(self) -> None:
+        """Unlock and start the guests that an interrupted task has left locked or stopped."""
+        for guest in self.guests:
+            node = self.cluster.owner(guest)
+            wait_for_script(self.lab, node, f"! pgrep -f '^task UPID.*:{guest.vmid}:|[m]igrate {guest.vmid}'", 180)
+            node = self.cluster.owner(guest)
+            if "\nlock:" in shell(self.lab, node, f"echo; {guest.program} config {guest.vmid}"):
+                self.require("guest.unlock", str(guest.vmid), "--yes")
+            if "running" not in shell(self.lab, node, f"{guest.program} status {guest.vmid}"):
+                self.require("guest.start", str(guest.vmid), "--yes")
+        self.cluster.wait_for_writes(self.guests)
+
+    def bring_back(self, failed: str) -> None:
+        """Keep the jobs of HA guests from overwriting the node's data, and power the node on."""
+        for job in (job for guest in self.guests if guest.ha for job in guest.jobs):
+            self.require("replication.disable", job, "--yes")
+        for node in self.cluster.running:
+            wait_for_script(self.lab, node, f"! pvesr status | grep 'local/{failed} .*SYNCING'", 180)
+        self.require("node.power", failed, "on")
+        self.lab.settle(seconds=300)
+
+    def fail_back(self) -> None:
+        """Move every guest home, and run every replication job again."""
+        away = [guest for guest in self.guests if self.cluster.owner(guest) != HOME]
+        if plain := [guest for guest in away if not guest.ha]:
+            self.require("guest.failback", HOME, "--guests", selector(plain), "--yes")
+        if managed := [guest for guest in away if guest.ha]:
+            self.require("guest.migrate", selector(managed), HOME, "--yes")
+        self.cluster.wait_for_writes(self.guests)
+
+    def replicate(self) -> None:
+        for job in (job for guest in self.guests for job in guest.jobs):
+            if re.search(rf"^{job} +No", shell(self.lab, HOME, "pvesr status"), re.MULTILINE):
+                self.require("replication.enable", job, "--yes")
+            wait_for_script(self.lab, HOME, f"pvesr run --id {job} && pvesr status | grep '^{job} .* OK'", 60)
+
+    def violations(self, excused: Collection[ledger.Record] = ()) -> Iterator[str]:
+        """Yield the broken promises. The *excused* records may have been destroyed."""
+        acknowledged = self.cluster.writes()
+        kept = self.cluster.salvaged_records().union(excused, *map(self.cluster.live_records, self.guests))
+        log(f"{len(acknowledged)} records acknowledged; {len(excused)} destroyed before pvefleet was run")
+        yield from ledger.double_runs(self.cluster.writes(acknowledged_only=False))
+        for failover in self.failovers:
+            yield from ledger.understated_losses(acknowledged, failover)
+        yield from ledger.destroyed_records(acknowledged, kept)
+
+
+def _problems(report: dict[str, Any]) -> str:
+    """Return the parts of a report that explain why its command failed."""
+    findings = [
+        f"\n    {finding['code']}:{finding['subject']} {finding['message']} => {finding['fix']}"
+        for finding in report.get("findings", ())
+        if "-I-" not in finding["code"]
+    ]
+    reasons = [report.get(key) for key in ("message", "hint", "why", "refusals", "next_command")]
+    reasons += [row.get("why") for key in ("guests", "steps") for row in report.get(key, ()) if isinstance(row, dict)]
+    return "; ".join(str(reason) for reason in reasons if reason) + "".join(findings)

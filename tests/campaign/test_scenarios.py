@@ -1,0 +1,146 @@
+"""Fixed scenarios with guests that write records. Each runs on the emulation and on real ZFS."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+import fabfile
+from lab.scenes import shell
+from pvefleet.app.child_commands import ChildCommands
+from pvefleet.fleet.environment import Environment
+from pvefleet.runbooks.lab_command import open_lab
+from tests.campaign.cluster import RECEIVERS, Cluster, log, new_cluster
+from tests.campaign.history import HOME, PARTNER, THIRD, Guest
+from tests.campaign.recovery import REFUSED, Recovery
+from tests.support.rehearsing import WAYS, Rehearsal
+from tests.support.variants import Variant
+from tests.support.waiting import wait_for_script, wait_until
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(1500)]
+
+VM = Guest(200, container=False, disks=1, thick=True, ha=False, replicas=(PARTNER,))
+CT = Guest(201, container=True, disks=2, thick=False, ha=False, replicas=(PARTNER,))
+HA_RECOVERY_SECONDS = 120
+SUSPEND = "dmsetup wipe_table disk0; zfs set lab:write=1 rpool >/dev/null 2>&1 &"
+REPAIR = "dmsetup load disk0 /run/disk0.table && dmsetup resume disk0"
+
+
+@pytest.fixture(params=["emulated", pytest.param("real", marks=pytest.mark.zfs)])
+def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Cluster]:
+    with new_cluster(tmp_path, zfs=request.param == "real", ha=True) as started:
+        yield started
+
+
+def recovery_of(cluster: Cluster, *guests: Guest) -> Recovery:
+    cluster.create(guests)
+    cluster.wait_for_writes(guests)
+    return Recovery(cluster, guests)
+
+
+def test_the_printed_fix_prevents_the_rollback_of_guests_that_ha_recovered(cluster: Cluster) -> None:
+    protected = (replace(VM, ha=True), replace(CT, ha=True))
+    control = replace(VM, vmid=202, ha=True, replicas=(THIRD,))
+    recovery = recovery_of(cluster, *protected, control)
+    cluster.stall_replication(recovery.guests)
+    cluster.cut_power(HOME)
+    recovery.wait_for_ha(HOME)
+    cluster.wait_for_writes(recovery.guests)
+    written = cluster.writes()
+
+    shell(cluster.lab, THIRD, "pkill -KILL -f '/[z]fs recv'")
+    wait_for_script(cluster.lab, THIRD, "! pgrep -x pvesm")
+    recovery.follow_status()
+    cluster.expire_dead_connections()
+
+    lost = written.difference(*map(cluster.live_records, recovery.guests))
+    assert {record.vmid for record in lost} == {control.vmid}, "ending only the receiver rolls the guest back"
+
+
+def test_client_alive_ends_a_dead_import_before_ha_could_recover_the_guest(cluster: Cluster) -> None:
+    settings = "ClientAliveInterval 10\nClientAliveCountMax 3\n"
+    shell(cluster.lab, PARTNER, "cat >/etc/ssh/sshd_config.d/alive.conf && systemctl reload ssh", stdin=settings)
+    recovery = recovery_of(cluster, VM, replace(VM, vmid=202, replicas=(THIRD,)))
+    cluster.stall_replication(recovery.guests)
+    time.sleep(50)
+    assert shell(cluster.lab, PARTNER, RECEIVERS), "a sender that is only slow keeps its connection"
+
+    cluster.cut_power(HOME)
+
+    wait_for_script(cluster.lab, PARTNER, "! pgrep -x pvesm", HA_RECOVERY_SECONDS)
+    log(f"the import ended after {time.time() - cluster.failed_at[HOME]:.0f} s")
+    assert shell(cluster.lab, THIRD, RECEIVERS), "without the setting, the import is still pending"
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_lost_node_keeps_every_record_despite_pending_receives(cluster: Cluster, way: str) -> None:
+    recovery = recovery_of(cluster, VM, replace(CT, ha=True))
+
+    def expire_when_the_node_returns() -> None:
+        wait_until(lambda: HOME in cluster.running, 600)
+        cluster.expire_dead_connections()
+
+    class DuringReplication(Rehearsal):
+        def break_it(self):
+            cluster.stall_replication(recovery.guests)
+            fault = super().break_it()
+            cluster.note_power_loss(HOME)
+            expiries.append(pool.submit(expire_when_the_node_returns))
+            return fault
+
+    expiries, pool = [], ThreadPoolExecutor()
+    with open_lab(cluster.lab.state.path, Environment(dict(os.environ), False), ChildCommands(fabfile.ns)) as ours:
+        DuringReplication("lost-node", cluster.lab, ours, Variant(settings=(f"node={HOME}", "start=onboot"))).run(way)
+    expiries[0].result()
+    cluster.wait_for_writes(recovery.guests)
+    recovery.replicate()
+
+    assert [cluster.owner(guest) for guest in recovery.guests] == [HOME, HOME]
+    assert list(recovery.violations()) == []
+
+
+def test_a_snapshot_rollback_restores_the_data_and_respects_bookmarks(cluster: Cluster) -> None:
+    recovery = recovery_of(cluster, VM, CT)
+    before = cluster.writes()
+    recovery.require("snapshot.create", "200,201", "good", "--yes")
+    taken = time.time()
+    cluster.wait_for_writes(recovery.guests)
+    recovery.replicate()
+    after = {record for record in cluster.writes() if record.time > taken}
+    newest = shell(cluster.lab, HOME, f"zfs list -H -o name -t snapshot {CT.datasets[0]}").split()[-1]
+    shell(cluster.lab, HOME, f"zfs bookmark {newest} {CT.datasets[0]}#mark")
+    assert recovery.attempt("snapshot.rollback", "201", "good", "--plan")[0] == REFUSED
+    shell(cluster.lab, HOME, f"zfs destroy {CT.datasets[0]}#mark")
+
+    for guest in recovery.guests:
+        rollback = ("snapshot.rollback", str(guest.vmid), "good")
+        recovery.require(*rollback, "--confirm", recovery.require(*rollback, "--plan")["confirmation"])
+    recovery.start_guests()
+    recovery.replicate()
+
+    live = cluster.live_records(VM) | cluster.live_records(CT)
+    assert (before - live, after & live) == (set(), set())
+
+
+def test_a_suspended_pool_is_not_mistaken_for_an_empty_pool(cluster: Cluster) -> None:
+    lab, recovery = cluster.lab, recovery_of(cluster, VM)
+    cluster.cut_power(HOME)
+    recovery.wait_for_ha(HOME)
+    recovery.fail_over(HOME)
+    recovery.bring_back(HOME)
+    shell(lab, HOME, f"storage-vm sh -c '{SUSPEND}'" if lab.spec.zfs else "touch /var/lib/pvelab/zfs/suspended")
+    wait_for_script(lab, HOME, 'names=$(timeout 10 zfs list -H -o name) && [ -z "$names" ]')
+
+    for argv in (("guest.salvage", HOME), ("replication.enable", "200-0"), ("guest.failback", HOME)):
+        assert recovery.attempt(*argv, "--yes")[0] == REFUSED
+
+    shell(lab, HOME, f"storage-vm sh -c '{REPAIR}'; zpool clear rpool" if lab.spec.zfs else "zpool clear rpool")
+    recovery.require("guest.salvage", HOME, "--yes")
+    recovery.fail_back()
+    assert list(recovery.violations()) == []
