@@ -19,6 +19,11 @@ note() {{
 """
 """Defines ``note NAME``, which creates such a record, for scripts that handle many guests at once."""
 
+RECORD_SUCCESS_FUNCTION = f"""\
+{RECORD_FUNCTION}note_success() {{ note "$1" && echo 0 >"{FOLDER}/$1/exit"; }}
+"""
+"""Defines ``note_success NAME``, which leaves a successful record for an effect that a poll cannot observe."""
+
 _ATTEMPT = f"""\
 set -u
 {RECORD_FUNCTION}

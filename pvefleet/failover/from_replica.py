@@ -13,8 +13,10 @@ from functools import partial
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster.verdict import MET, Verdict, unmet
+from pvefleet.engine import attempts
 from pvefleet.engine.procedure import REFUSED, Command, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.detached import TASKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.zfs import ZFS
 from pvefleet.failover import takeover_checks
@@ -37,12 +39,15 @@ _SECONDS = 30.0
 _READS = frozenset({GUESTS, *REPLICA_READS})
 
 _ROLLBACK = f"""\
+{attempts.RECORD_SUCCESS_FUNCTION}
 if ls /etc/pve/local/*/"$1.conf" >/dev/null 2>&1; then
   echo "cannot roll back the disks: guest $1 is already on this node"
   exit {REFUSED}
 fi
-shift
+record=$2
+shift 2
 for snapshot; do zfs rollback -r "$snapshot" || exit; done
+note_success "$record"
 """
 _MOVE = """\
 cd /etc/pve/nodes && { [ ! -e "$1" ] || timeout 5 mv -n "$1" "$2"; } && [ ! -e "$1" ]
@@ -169,10 +174,11 @@ def recovery_steps(recovery: ReplicaRecovery, names: tuple[str, str], *, max_par
 def _rollback_step(recovery: ReplicaRecovery) -> Step:
     guest = recovery.guest
     snapshots = [f"{dataset}@{guest.snapshot}" for dataset in guest.back]
+    record = takeover_checks.rollback_record(guest, "")
     return Step(
         id=f"back/{guest.vmid}",
         title=f"roll back the disks of guest {guest.vmid} on {guest.target} to their last common snapshot",
-        reads=frozenset({ZFS}),
+        reads=frozenset({ZFS, TASKS}),
         gate_reads=_READS,
         gate=(
             partial(gates.still_owns, node=recovery.source, vmids=(guest.vmid,)),
@@ -183,7 +189,7 @@ def _rollback_step(recovery: ReplicaRecovery) -> Step:
         act=(
             Command(
                 guest.target,
-                ("/bin/sh", "-c", _ROLLBACK, "pvefleet-back", str(guest.vmid), *snapshots),
+                ("/bin/sh", "-c", _ROLLBACK, "pvefleet-back", str(guest.vmid), record, *snapshots),
                 _SECONDS * len(snapshots),
                 note="; ".join(f"zfs rollback -r {full}" for full in snapshots),
                 may_refuse=True,

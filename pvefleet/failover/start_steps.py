@@ -37,8 +37,10 @@ fi
 # Remove the task records of earlier failovers.
 _PREPARE_START = f"""\
 program=$1 id=$2 key=$3
-for old in {FOLDER}/start-"$id"-* {FOLDER}/back-"$id"-* {FOLDER}/take-"$id"-* {FOLDER}/unlock-"$id"-*; do
-  case $old in *-"$id-$key") ;; *) rm -rf "$old" ;; esac
+for action in start back rolled take unlock; do
+  for old in {FOLDER}/"$action-$id"-*; do
+    case $old in *-"$id-$key") ;; *) rm -rf "$old" ;; esac
+  done
 done
 {EJECT_MISSING_MEDIA}"""
 

@@ -26,7 +26,6 @@ from pvefleet.guests.gates import (
     quorate_nodes,
 )
 from pvefleet.guests.real_state import machine_state
-from pvefleet.guests.replicas import was_modified
 from pvefleet.guests.unreplicated_data import Pool, pool_of
 
 
@@ -175,6 +174,15 @@ def vms_running_in_qemu(facts: ClusterFacts, *, guests: Sequence[TargetedGuest])
     return MET
 
 
+def rollback_record(guest: Relocated, key: str) -> str:
+    """Return the name of the record that a successful rollback leaves.
+
+    ``written`` cannot prove a rollback. It stays above 0 for a zvol whose snapshot was taken on the same node, and for
+    a mounted, encrypted file system.
+    """
+    return task_name("rolled", guest, key or str(guest.moment))
+
+
 def disks_rolled_back(facts: ClusterFacts, *, node: str, guests: Sequence[Relocated], lost: str, key: str) -> Verdict:
     """Check that each guest's disks are rolled back, or that the guest has moved or its rollback has failed."""
     known, pool = guest_owners(facts), pool_of(facts, node)
@@ -183,10 +191,11 @@ def disks_rolled_back(facts: ClusterFacts, *, node: str, guests: Sequence[Reloca
             continue
         if pool is None:
             return unmet(f"the ZFS pools of {node} could not be read")
+        record = task_on(facts, node=node, task=rollback_record(guest, key))
         for name in guest.back:
             if not _is_newest(pool, name, guest.snapshot):
                 return unmet(f"ZFS volume {name} on {node} has not been rolled back to {guest.snapshot}")
-            if was_modified(pool.datasets[name]):
+            if pool.datasets[name].written and (record is None or record.exit != 0):
                 return unmet(f"ZFS volume {name} on {node} was modified after its last snapshot")
     return MET
 

@@ -98,12 +98,13 @@ exit "${{failed:-0}}"
 """
 
 _ROLLBACK = f"""\
-{_IS_HELD_BY_HA}
-id=$1 sid=$2
-shift 2
+{attempts.RECORD_SUCCESS_FUNCTION}{_IS_HELD_BY_HA}
+id=$1 sid=$2 record=$3
+shift 3
 if held "$sid"; then echo "HA still manages $sid"; exit 1; fi
 if ls /etc/pve/local/*/"$id.conf" >/dev/null 2>&1; then echo "guest $id is already on this node"; exit 1; fi
 for snapshot; do zfs rollback -r "$snapshot" || exit; done
+note_success "$record"
 """
 
 
@@ -246,10 +247,11 @@ def rollback_step(node: str, guests: Sequence[Relocated], handover: Takeover) ->
 
 def _roll_back(guest: Relocated, handover: Takeover) -> Command:
     snapshots = [f"{dataset}@{guest.snapshot}" for dataset in guest.back]
+    record = takeover_checks.rollback_record(guest, handover.key)
     return attempts.recorded_command(
         guest.target,
         takeover_checks.task_name("back", guest, handover.key),
-        ("/bin/sh", "-c", _ROLLBACK, "pvefleet-back", str(guest.vmid), guest.ha, *snapshots),
+        ("/bin/sh", "-c", _ROLLBACK, "pvefleet-back", str(guest.vmid), guest.ha, record, *snapshots),
         seconds=_ROLLBACK_SECONDS * len(snapshots),
         note="; ".join(f"zfs rollback -r {full}" for full in snapshots),
     )

@@ -12,7 +12,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 
-from pvefleet.facts.zfs import Dataset
 from pvefleet.guests.needs import LocalDisk, Needs
 from pvefleet.guests.unreplicated_data import Pool
 
@@ -93,11 +92,6 @@ def replica_of(disks: Sequence[LocalDisk], pool: Pool, *, replication_disabled: 
     return Replica(
         "", moment, snapshot, taken if taken > moment else None, tuple(behind), tuple(written), tuple(unverified)
     )
-
-
-def was_modified(dataset: Dataset) -> bool:
-    """Return whether a rollback to the dataset's last snapshot would discard anything, even access times."""
-    return dataset.written > 0
 
 
 def outdated_config_notes(guest: Needs, pool: Pool) -> Iterator[str]:

@@ -61,6 +61,21 @@ def test_import_is_killed_before_its_receive_and_before_any_other_command(stage:
     assert stage.asked[:2] == [("pve03", f"kill -9 {pid}") for pid in pids]
 
 
+def test_failover_continues_if_the_rollback_leaves_written_above_zero(stage: FailoverStage) -> None:
+    def effects(stage: FailoverStage, node: str, argv: list[str]) -> None:
+        does(stage, node, argv)
+        if argv[:2] == ["zfs", "rollback"]:
+            stage.cluster.pools.volumes[node][DISKS[0]].written = 8192
+
+    stage.effects = effects
+    stage.cluster.replicated(100, 0, 5, "pve03")
+
+    report = start(stage.process("one"))
+
+    assert (report.state, stage.runs) == (RunState.DONE, RECOVERED)
+    assert stage.cluster.pools.volumes["pve03"][DISKS[0]].written == 8192
+
+
 def test_plan_shows_the_step_only_for_nodes_with_an_import(stage: FailoverStage) -> None:
     add_import(stage.world["pve01"], 100)
 
