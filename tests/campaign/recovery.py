@@ -19,7 +19,7 @@ from tests.system.conftest import Operator
 REFUSED = 3
 IMPORT_INTO_LIVE_VOLUME = "GST-E-0048"
 _COMMAND_TIMEOUT = 400
-_RETRY_SECONDS = 60
+_RETRY_SECONDS = 30
 """A refusal can be temporary, for example while a task of the interrupted activity is ending."""
 
 
@@ -38,8 +38,8 @@ class Recovery:
     def attempt(self, *argv: str) -> tuple[int, dict[str, Any]]:
         """Run a command once, and return its exit code and its report."""
         ran = self.operator.fab(*argv, "--json", seconds=_COMMAND_TIMEOUT)
-        assert ran.out, ran.err
-        report = json.loads(ran.out if ran.out.startswith("{\n") else ran.out.splitlines()[-1])
+        document = ran.out if ran.out.startswith("{\n") else ran.out.rstrip().rpartition("\n")[2]
+        report = json.loads(document) if document else {"message": ran.err}
         log(f"pvefleet {' '.join(argv)}: exit {ran.exit} {_problems(report) if ran.exit else ''}")
         return ran.exit, report
 
@@ -112,11 +112,13 @@ class Recovery:
 
     def bring_back(self, failed: str) -> None:
         """Keep the jobs of HA guests from overwriting the node's data, and power the node on."""
-        for job in (job for guest in self.guests if guest.ha for job in guest.jobs):
-            self.require("replication.disable", job, "--yes")
+        for guest in (guest for guest in self.guests if guest.ha):
+            jobs = shell(self.lab, self.cluster.owner(guest), "pvesr status")
+            for job in re.findall(rf"^({guest.vmid}-\d+) +Yes +local/{failed} ", jobs, re.MULTILINE):
+                self.require("replication.disable", job, "--yes")
         for node in self.cluster.running:
             wait_for_script(self.lab, node, f"! pvesr status | grep 'local/{failed} .*SYNCING'", 180)
-        self.require("node.power", failed, "on")
+        self.require("node.power", failed, "on", "--confirm", failed)
         self.lab.settle(seconds=300)
 
     def fail_back(self) -> None:
