@@ -17,7 +17,7 @@ from pvefleet.runbooks.checks import CHECK
 from pvefleet.runbooks.filled import FilledRunbook, FilledStep, NativeCommand
 from pvefleet.runbooks.filling import PROGRAMS, applies_to_cluster, fill_runbook, templates_for
 from pvefleet.runbooks.parameters import resolve_parameters
-from pvefleet.runbooks.runbook import Piece, Runbook, RunbookError, WrittenStep
+from pvefleet.runbooks.runbook import Parameter, ParameterKind, Piece, Runbook, RunbookError, WrittenStep
 from pvefleet.runbooks.templates import lines_with_quoted_values
 from pvefleet.runbooks.values import GuestValue, JobValue, cluster_values
 
@@ -93,15 +93,22 @@ def lint_errors(
     errors += [f"unknown finding code {code}" for code in _CODE.findall(repr(filled)) if code not in CATALOGUE]
     for parameter, setting in zip(runbook.parameters, resolved.settings, strict=True):
         literal = parameter.default and "{" not in parameter.default.text
-        if (
-            literal
-            and not setting.value
-            and (parameter.kind != "guest" or parameter.default.text not in (guests or [parameter.default.text]))
-        ):
+        if literal and not setting.value and not _default_may_exist(parameter, guests):
             errors.append(
                 f"invalid default for parameter {parameter.name}: unknown {parameter.kind} {parameter.default.text}"
             )
     yield from (f"{runbook.file}: {text}" for text in dict.fromkeys(errors))
+
+
+def _default_may_exist(parameter: Parameter, guests: Collection[str] | None) -> bool:
+    """Check a default that the offline values lack. Jobs and the backups of deleted guests are never known offline."""
+    text = parameter.default.text
+    if parameter.kind is ParameterKind.RESTORABLE_GUEST:
+        return text.isdecimal()
+    if parameter.kind is ParameterKind.JOB:
+        job = re.fullmatch(r"([0-9]+)-[0-9]+", text)
+        return job is not None and (not guests or job[1] in guests)
+    return parameter.kind is ParameterKind.GUEST and (not guests or text in guests)
 
 
 def _commands(runbook: Runbook) -> Iterator[Piece]:
