@@ -71,7 +71,7 @@ def test_lost_node_does_not_rename_the_disk_of_a_guest_that_has_failed_back(
     write(tmp_path / f"etc/pve/nodes/{owner}/qemu-server/200.conf")
     (line,) = (line for line in actions(with_a_replicated_guest(ha=True), "lost-node") if "zfs rename" in line)
 
-    assert (run(line, tmp_path, zfs='echo "$1"', ssh="true").stdout == "rename\n") is renamed
+    assert (run(line, tmp_path, zfs='echo "$1"', ssh="true", pgrep="false").stdout == "set\nrename\n") is renamed
 
 
 def test_lost_node_suspends_failback_from_before_the_power_on_until_the_data_is_saved() -> None:
@@ -97,7 +97,9 @@ def test_lost_node_replicates_to_the_repaired_node_only_after_its_volumes_are_sa
     (line,) = (line for line in actions(with_a_replicated_guest(ha=ha), "lost-node") if command in line)
     volume = f"rpool/data/{'salvage-1-' * saved}vm-200-disk-0"
 
-    result = run(line, tmp_path, zfs=f"echo {volume}", pvesr="echo replicating", ha_manager="echo replicating")
+    result = run(
+        line, tmp_path, zfs=f"echo rpool/data; echo {volume}", pvesr="echo replicating", ha_manager="echo replicating"
+    )
 
     assert (result.stdout == "replicating\n") is saved
 
