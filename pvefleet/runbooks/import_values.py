@@ -17,6 +17,11 @@ class ImportsValue:
         return f"^{import_commands.any_process_pattern(self._vmids)}"
 
     @property
+    def for_xargs(self) -> ImportsValue:
+        """The imports of the guest whose VMID ``xargs -I %`` inserts. Guests may move after a page is printed."""
+        return ImportsValue(("%",))
+
+    @property
     def kill_pvesm(self) -> tuple[str, ...]:
         """The command that kills ``pvesm import``. It exits with 1 if there is none."""
         return import_commands.kill_command(import_commands.import_pattern(self._vmids))

@@ -97,6 +97,12 @@ class NodeValue:
         return ImportsValue(tuple(guest.id for guest in (*self.guests, *self.displaced)))
 
     @property
+    def destinations(self) -> list[NodeValue]:
+        """The nodes to which this node's guests are replicated or would migrate."""
+        targets = [node for guest in self.guests for node in (guest.refuge, *(job.target for job in guest.jobs))]
+        return [node for node in self.others if node in targets]
+
+    @property
     def address(self) -> str:
         """The address at which the other nodes reach this node."""
         return next(iter(self.links.values()), self.pve)
