@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 
 from parsers.guest_conf import GuestConf
+from parsers.storage_cfg import Storage
 from pvefleet.cluster.membership import membership
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
@@ -58,12 +59,20 @@ def _volume_problem(facts: ClusterFacts, node: NodeFacts, vmid: int, volume: str
     if name not in visible.by_storage or name not in storages:
         return f"storage {name} is not available on {node.name}"
     if volume not in visible.by_storage[name]:
-        return f"{volume} does not exist on {node.name}"
+        return f"{volume} does not exist on {node.name}{_mount_caveat(storages[name])}"
     if storages[name].type != "zfspool":
         return ""
     targets = [job.target for job in config.jobs.value.jobs if job.guest == vmid and job.target != node.pve_name]
     problem = _replica_problem(facts, node, dataset_of(volume, storages), targets, storages[name].nodes or ())
     return f"{volume} may be an outdated replica: {problem}" if problem else ""
+
+
+def _mount_caveat(storage: Storage) -> str:
+    """Without ``is_mountpoint``, Proxmox VE lists the empty directory under an unmounted disk, and reports no error."""
+    is_unchecked = (storage.get("is_mountpoint") or "no").lower() in ("0", "no", "off", "false")
+    if storage.type in ("dir", "btrfs") and is_unchecked:
+        return f", or the file system of {storage.get('path')} is not mounted"
+    return ""
 
 
 def _replica_problem(

@@ -17,6 +17,7 @@ from pvefleet.engine.special_hosts import ReinstalledHost, SpecialHosts
 from pvefleet.evidence.checks import off_statement
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.held_guests import HELD_GUESTS
 from pvefleet.facts.network import NETWORK
@@ -25,6 +26,7 @@ from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.facts.section import Reads
 from pvefleet.findings.node_restore import DISKS_NOT_VERIFIED
 from pvefleet.guests.gates import format_vmids
+from pvefleet.guests.pending_imports import blocking_import_findings, imports_into
 from pvefleet.node_restore import disks, replication_jobs
 from pvefleet.node_restore.checks import restore_findings
 from pvefleet.node_restore.planning import build_premise, guests_to_add, unverified_guests
@@ -55,7 +57,7 @@ class RestoreNode(Procedure[RestorePremise]):
     """
 
     name: ClassVar[str] = disks.HOLDER
-    reads: ClassVar[Reads] = disks.READS | {RESTORE_STATE, NETWORK, TASKS, HA}
+    reads: ClassVar[Reads] = disks.READS | {RESTORE_STATE, NETWORK, TASKS, HA, GUESTS}
     premise_type: ClassVar[type[RestorePremise]] = RestorePremise
     depends_on: ClassVar[tuple[str, ...]] = tuple(
         map(SafetyCritical, ("quorum", "links", "members", "pmxcfs", "conf_cluster_file", "guests_owned", "folders"))
@@ -126,6 +128,16 @@ class RestoreNode(Procedure[RestorePremise]):
                 file=f"/etc/pve/nodes/{situation.node.pve_name}/{directory}/{vmid}.conf",
                 directory=f"/etc/pve/local/{directory}/",
             )
+        yield from self._import_findings(situation)
+
+    def _import_findings(self, situation: Situation) -> Iterator[Finding]:
+        """Yield the imports that would stop a release. Unread imports only fail the gate: the node comes first."""
+        try:
+            guests = build_premise(situation, self.guests, self._accepted_guests).guests
+        except Refused:
+            return  # premise() reports the refusal.
+        affected = (guest for guest in guests if imports_into(situation.facts, guest.node, (guest.vmid,)))
+        yield from blocking_import_findings(situation.facts, ((guest.node, guest.vmid) for guest in affected))
 
     @property
     def _accepted_guests(self) -> frozenset[int]:

@@ -16,6 +16,7 @@ from pvefleet.node_restore.procedure import RestoreNode
 from pvefleet.node_restore.situation import Mode
 from tests.support.fixes import objection
 from tests.support.node_restore_stage import NODE, RebuildWorld, backup_of, host_files, restoring
+from tests.support.pending_imports import add_import
 
 OTHERS = ("pve01", "pve03")
 
@@ -318,3 +319,25 @@ def test_a_guest_is_released_only_if_its_disks_are_verified_or_accepted(
     if reason:
         assert reason in result.report.findings[0].message
         assert step_ids(planned(world, RestoreNode(NODE), "NRS-W-0011:101")) == ["release/101"]
+
+
+@pytest.mark.parametrize(("node", "expected"), [(NODE, ["GST-E-0048:101"]), ("pve03", [])])
+def test_the_plan_reports_an_import_only_on_the_node_of_a_released_guest(node: str, expected: list[str]) -> None:
+    world = RebuildWorld()
+    world.hold(101)
+    world.pools.volume(NODE, "vm-101-disk-0")
+    add_import(world[node], 101)
+
+    assert refusals(world, RestoreNode(NODE)) == expected
+
+
+@pytest.mark.parametrize("is_mountpoint", [0, 1])
+def test_a_disk_on_an_unchecked_mount_is_not_declared_lost(is_mountpoint: int) -> None:
+    world = RebuildWorld()
+    world.hold(101)
+    storage = f"dir: local-zfs\n\tpath /mnt/data\n\tis_mountpoint {is_mountpoint}\n"
+    world[NODE].overrides["replication-storages"] = (0, storage, "")
+
+    message = planned(world, RestoreNode(NODE)).report.findings[0].message
+
+    assert message.endswith(f"does not exist on {NODE}" if is_mountpoint else "/mnt/data is not mounted")
