@@ -17,7 +17,7 @@ from pvefleet.findings.jobs import JOB_CANNOT_BE_REMOVED_NOW, JOB_REMOVAL_EFFECT
 from pvefleet.guests import last_copy, replication_jobs
 from pvefleet.guests.replication_jobs import effective_target
 from pvefleet.guests.replication_view import ReplicationView
-from pvefleet.guests.unreplicated_data import pool_of, replicated_datasets
+from pvefleet.guests.unreplicated_data import pool_of, replicated_datasets, target_only_data
 from pvefleet.replication.steps import REPLICA_READS, OldJob, RemovalMode, delete_step
 
 
@@ -87,6 +87,7 @@ class DeleteJob(Procedure[DeleteJobPremise]):
         return (
             f"guest {job.guest} is not interrupted, but can no longer fail over to {target}",
             f"replicas that remain: {', '.join(remaining)}" if remaining else f"guest {job.guest} has no other replica",
+            *_unreplicated_data_lines(facts, view, job),
         )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
@@ -140,6 +141,15 @@ def _replica_outcome_finding(
     outcome, consequences = _REPLICA_OUTCOMES[mode]
     evidence += [f"other replicas: {', '.join(_other_targets(view, job)) or 'none'}", *consequences]
     return JOB_REMOVAL_EFFECT.finding(job.id, f"the replica of guest {job.guest} on {target} {outcome}", evidence)
+
+
+def _unreplicated_data_lines(facts: ClusterFacts, view: ReplicationView, job: ReplicationJob) -> Iterator[str]:
+    """Yield a warning if the replica is more than a copy, as on a node that has returned after a failover."""
+    target = effective_target(view, job)
+    found = target_only_data(facts, job.id, source=view.node_of(job.guest), target=target) or ()
+    if lost := [data.description for data in found if data.written or data.snapshots or data.unreferenced]:
+        yield from (f"data that exists only on {target} is deleted too: {description}" for description in lost)
+        yield f"to keep that data, first run: {PROGRAM} guest.salvage {target} --guests {job.guest}"
 
 
 def _other_targets(view: ReplicationView, job: ReplicationJob) -> list[str]:

@@ -249,6 +249,15 @@ def test_a_job_is_waited_for_until_its_scheduler_has_removed_it(stage: Stage) ->
     assert stage.now - began > 50
 
 
+def test_deleting_a_replica_announces_its_unreplicated_data(stage: Stage) -> None:
+    world_of(stage).pools.volume("pve02", "vm-100-disk-0", written=7 * 2**20)
+
+    warning, advice = plan(stage, DeleteJob("100-0")).impact[2:]
+
+    assert "only on pve02 is deleted too: rpool/data/vm-100-disk-0: 7.0 MiB written" in warning
+    assert advice.endswith("guest.salvage pve02 --guests 100")
+
+
 def test_the_plan_says_what_becomes_of_the_copy_and_asks_for_words_to_delete_it(stage: Stage) -> None:
     deleted, kept = plan(stage, DeleteJob("100-0")), plan(stage, DeleteJob("100-0", RemovalMode.KEEP))
 
