@@ -19,10 +19,12 @@ from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guest_tasks import GUEST_TASKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
+from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.room import ROOM
 from pvefleet.guests import gates, guest_state
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.pending_imports import no_stale_import
 from pvefleet.ha.crm_commands import crm_accepts_commands
 from pvefleet.migration import migrate
 from pvefleet.migration.destination import Migration
@@ -44,7 +46,12 @@ def maintenance_step(node: str, pve_name: str, through: str) -> Step:
         id=f"maintenance/{node}",
         title=f"enable maintenance mode on {node}, so that HA migrates its guests away",
         reads=HA_READS,
-        gate=(crm_accepts_commands, partial(cluster_health.is_pmxcfs_writable, node=through)),
+        gate=(
+            crm_accepts_commands,
+            partial(cluster_health.is_pmxcfs_writable, node=through),
+            partial(no_stale_import_on_targets, node=node),
+        ),
+        gate_reads=frozenset({GUESTS, REPLICATION, GUEST_CONFIGS}),
         act=(_order(through, "enable", pve_name),),
         done=(partial(checks.in_maintenance, node=node),),
         timeout=_HA_TIMEOUT,
@@ -52,6 +59,13 @@ def maintenance_step(node: str, pve_name: str, through: str) -> Step:
         undo=end_maintenance_step(node, pve_name, through),
         temporary=True,
     )
+
+
+def no_stale_import_on_targets(facts: ClusterFacts, *, node: str) -> Verdict:
+    """Check every node to which HA could migrate a guest of *node*. In a rolling run, the plan may be hours old."""
+    leaving = [vmid for vmid, owner in (gates.guest_owners(facts) or {}).items() if owner == node]
+    targets = (member.name for member in gates.quorate_nodes(facts) if member.name != node)
+    return no_stale_import(facts, places=((target, vmid) for target in targets for vmid in leaving))
 
 
 def end_maintenance_step(node: str, pve_name: str, through: str) -> Step:

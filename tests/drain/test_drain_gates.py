@@ -66,7 +66,11 @@ def started_again(stage: DrainStage) -> None:
 
 
 BREAKS: dict[str, dict[str, Callable[[DrainStage], object]]] = {
-    "maintenance/pve02": {"crm_accepts_commands": disarmed, "is_pmxcfs_writable": read_only},
+    "maintenance/pve02": {
+        "crm_accepts_commands": disarmed,
+        "is_pmxcfs_writable": read_only,
+        "no_stale_import_on_targets": on("pve01", lambda node: node.processes or add_import(node, 103)),
+    },
     "ignore/106": {
         "is_ha_not_disarmed": disarmed,
         "is_pmxcfs_writable": read_only,
