@@ -199,7 +199,7 @@ HA_GUEST_NOT_RUNNING = Kind(
     "`journalctl -u pve-ha-lrm -n 50`",
 )
 
-END_IMPORT_ADVICE = "Kill pvesm import first and zfs recv second; any other order or signal can trigger the rollback."
+END_IMPORT_ADVICE = "Pause pvesm import, kill zfs recv, and then kill the import. Any other order can destroy data."
 
 IMPORT_PENDING = Kind(
     "GST-E-0048",

@@ -1,7 +1,8 @@
 """Shell commands that find and end pending imports: the script that a step runs, and the lines that operators paste.
 
-The order is essential. If ``zfs recv`` ends first, or ``pvesm import`` gets a signal that it can catch, the import's
-error handler rolls back or destroys the volume. So the import gets SIGKILL first.
+The order is essential, because each process cleans up destructively when the other one ends. ``pvesm import`` rolls
+back or destroys the volume. And when the import ends, sshd closes the stream, whereupon ``zfs recv -F`` destroys the
+snapshots that the sender does not have. So the import is paused first, and then the receive and the import get SIGKILL.
 """
 
 from __future__ import annotations
@@ -36,7 +37,8 @@ while :; do
   done <<END
 $(matching '{PROGRAM_PREFIX}zfs (recv|receive|(rollback|destroy) -r --) ')
 END
-  for pid in $imports $receives; do kill -9 "$pid" 2>/dev/null && echo "ended process $pid"; done
+  for pid in $imports; do kill -STOP "$pid" 2>/dev/null; done
+  for pid in $receives $imports; do kill -9 "$pid" 2>/dev/null && echo "ended process $pid"; done
   if [ -z "$pending" ] && [ -n "${{datasets#  }}" ]; then
     pending=$(zfs list -H -o name $(printf '%s/%%recv ' $datasets) 2>/dev/null)
   fi
@@ -51,20 +53,21 @@ done
 def end_imports_command(node: str, vmids: Sequence[int], datasets: Sequence[str]) -> Command:
     """Return the command that ends the imports of these guests and the receives into *datasets*, and waits for that."""
     argv = ("/bin/sh", "-c", _END_IMPORTS, "pvefleet-end-imports", import_pattern(vmids), *datasets)
-    return Command(node, argv, 2.0 * _WAIT_SECONDS, note="kill -9 each pvesm import, and then its zfs recv")
+    return Command(node, argv, 2.0 * _WAIT_SECONDS, note="kill -STOP each pvesm import; kill -9 its zfs recv and the import")
 
 
 def end_imports_lines(vmids: Iterable[int], datasets: Iterable[str]) -> tuple[str, ...]:
     """Return the commands with which an operator does the same, in order. Each exits with 1 if nothing matches."""
-    patterns = [import_pattern(vmids)]
-    if names := [re.sub(r"[^\w/:-]", r"[\g<0>]", dataset) for dataset in datasets]:
-        patterns.append(f"{PROGRAM_PREFIX}zfs rec.* {_any_of(names)}(@|$)")
-    return tuple(shlex.join(kill_command(pattern)) for pattern in patterns)
+    imports = import_pattern(vmids)
+    names = [re.sub(r"[^\w/:-]", r"[\g<0>]", dataset) for dataset in datasets]
+    receives = f"{PROGRAM_PREFIX}zfs rec.* {_any_of(names)}(@|$)"
+    first = (kill_command(imports, "STOP"), kill_command(receives)) if names else ()
+    return tuple(map(shlex.join, (*first, kill_command(imports))))
 
 
-def kill_command(pattern: str) -> tuple[str, ...]:
-    """Return the command that sends SIGKILL to each process whose command line begins with *pattern*."""
-    return "pkill", "-9", "-f", f"^{pattern}"
+def kill_command(pattern: str, signal: str = "9") -> tuple[str, ...]:
+    """Return the command that sends *signal* to each process whose command line begins with *pattern*."""
+    return "pkill", f"-{signal}", "-f", f"^{pattern}"
 
 
 def any_process_pattern(vmids: Iterable[int | str]) -> str:

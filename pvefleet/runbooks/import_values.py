@@ -22,13 +22,18 @@ class ImportsValue:
         return ImportsValue(("%",))
 
     @property
+    def pause_pvesm(self) -> tuple[str, ...]:
+        """The command that pauses ``pvesm import``. It exits with 1 if there is none."""
+        return import_commands.kill_command(import_commands.import_pattern(self._vmids), "STOP")
+
+    @property
     def kill_pvesm(self) -> tuple[str, ...]:
-        """The command that kills ``pvesm import``. It exits with 1 if there is none."""
+        """The command that kills ``pvesm import``. It comes last."""
         return import_commands.kill_command(import_commands.import_pattern(self._vmids))
 
     @property
     def kill_zfs(self) -> tuple[str, ...]:
-        """The command that kills ``zfs recv``. It triggers the rollback unless :attr:`kill_pvesm` has succeeded."""
+        """The command that kills ``zfs recv``. It triggers the rollback unless :attr:`pause_pvesm` has succeeded."""
         return import_commands.kill_command(import_commands.receive_pattern(self._vmids))
 
 

@@ -47,20 +47,27 @@ def recovery_of(cluster: Cluster, *guests: Guest) -> Recovery:
 def test_the_printed_fix_prevents_the_rollback_of_guests_that_ha_recovered(cluster: Cluster) -> None:
     protected = (replace(VM, ha=True), replace(CT, ha=True))
     control = replace(VM, vmid=202, ha=True, replicas=(THIRD,))
-    recovery = recovery_of(cluster, *protected, control)
+    second_control = replace(VM, vmid=203, ha=True)
+    recovery = recovery_of(cluster, *protected, control, second_control)
     cluster.stall_replication(recovery.guests)
     cluster.cut_power(HOME)
     recovery.wait_for_ha(HOME)
     cluster.wait_for_writes(recovery.guests)
     written = cluster.writes()
+    snapshots = " ".join(f"{guest.datasets[0]}@recovered" for guest in (*protected, second_control))
+    shell(cluster.lab, PARTNER, f"zfs snapshot {snapshots}")
 
     shell(cluster.lab, THIRD, "pkill -KILL -f '/[z]fs recv'")
     wait_for_script(cluster.lab, THIRD, "! pgrep -x pvesm")
+    shell(cluster.lab, PARTNER, "pkill -KILL -f '/[p]vesm import .*vm-203-'")
+    wait_for_script(cluster.lab, PARTNER, f"! {RECEIVERS} | grep vm-203-")
     recovery.follow_status()
     cluster.expire_dead_connections()
 
     lost = written.difference(*map(cluster.live_records, recovery.guests))
     assert {record.vmid for record in lost} == {control.vmid}, "ending only the receiver rolls the guest back"
+    kept = shell(cluster.lab, PARTNER, "zfs list -H -o name -t snapshot | grep @recovered").split()
+    assert set(kept) == set(snapshots.split()[:2]), "ending the import first destroys newer snapshots"
 
 
 def test_client_alive_ends_a_dead_import_before_ha_could_recover_the_guest(cluster: Cluster) -> None:

@@ -52,13 +52,13 @@ def complete_snapshot(stage: FailoverStage) -> None:
     stage.cluster.replicated(100, 0, 5, "pve03")
 
 
-def test_import_is_killed_before_its_receive_and_before_any_other_command(stage: FailoverStage) -> None:
-    pids = add_import(stage.world["pve03"], 100)
+def test_import_is_paused_and_killed_before_any_other_command(stage: FailoverStage) -> None:
+    pvesm, zfs = add_import(stage.world["pve03"], 100)
 
     report = start(stage.process("one"))
 
     assert (report.state, stage.runs) == (RunState.DONE, RECOVERED)
-    assert stage.asked[:2] == [("pve03", f"kill -9 {pid}") for pid in pids]
+    assert stage.asked[:3] == [("pve03", f"kill {signal}") for signal in (f"-STOP {pvesm}", f"-9 {zfs}", f"-9 {pvesm}")]
 
 
 def test_failover_continues_if_the_rollback_leaves_written_above_zero(stage: FailoverStage) -> None:

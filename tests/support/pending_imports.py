@@ -8,7 +8,7 @@ from pathlib import Path
 from pvefleet.facts.pending_imports import PROC_ASSIGNMENT
 from tests.support.world import NOW, WorldNode
 
-_FAKE_KILL = 'kill() { rm -r "$proc/$2" && echo "kill $*" >>"$STAGE_ASKED"; }\n'
+_FAKE_KILL = 'kill() { [ "$1" = -STOP ] || rm -r "$proc/$2" && echo "kill $*" >>"$STAGE_ASKED"; }\n'
 
 
 def add_import(node: WorldNode, vmid: int, *, disk: int = 0, age: int = 605, stream: str = "-") -> tuple[int, int]:
