@@ -19,6 +19,7 @@ from pvefleet.engine.acceptance import Accept, assess_risks, require_valid_accep
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, SafetyCritical, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.findings.guests import IMPORT_PENDING
 from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD, SAFETY_SOURCE_UNREAD
 
 _RETRY_TIMEOUT = 4.0
@@ -110,8 +111,9 @@ def plan(procedure: Procedure[Any], facts: ClusterFacts, accepts: Sequence[Accep
     except Refused as refused:
         refusals.append(refused.message)
         suggestion = suggestion or refused.hint
-    # A source that timed out once may answer on the next poll.
-    transient = any(finding.code in _UNREAD for finding in risks.blocking)
+    # A source that timed out once may answer on the next poll, and an import may only seem stale because its
+    # replication began or ended during the poll.
+    transient = any(finding.code in {*_UNREAD, IMPORT_PENDING.code} for finding in risks.blocking)
     if not refusals:
         blocked = _blocked_first_steps(lanes, facts)
         # If the lanes are independent, a lane that cannot start does not block the others.

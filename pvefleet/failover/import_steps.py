@@ -22,14 +22,22 @@ from pvefleet.failover.decision import Relocated
 from pvefleet.guests import gates, pending_imports
 from pvefleet.guests.import_commands import end_imports_command
 from pvefleet.guests.replicas import replication_time_of
+from pvefleet.guests.unreplicated_data import pool_of
 
 _TIMEOUT = 30.0
 
 
 def with_rollback_after_import(facts: ClusterFacts, guest: Relocated) -> Relocated:
-    """Plan a rollback of all disks if an import is pending, because the import can still change their snapshots."""
-    is_pending = pending_imports.imports_into(facts, guest.target, (guest.vmid,))
-    return replace(guest, back=guest.disks) if is_pending else guest
+    """Plan a rollback of the disks if an import is pending, because the import can still change their snapshots.
+
+    A disk that may have changed files is left out: discarding them needs the operator's consent.
+    """
+    pool = pool_of(facts, guest.target)
+    if pool is None or not pending_imports.imports_into(facts, guest.target, (guest.vmid,)):
+        return guest
+    return replace(
+        guest, back=tuple(disk for disk in guest.disks if disk in guest.back or pool.has_changed(disk) is False)
+    )
 
 
 def end_imports_step(

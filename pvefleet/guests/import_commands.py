@@ -53,7 +53,9 @@ done
 def end_imports_command(node: str, vmids: Sequence[int], datasets: Sequence[str]) -> Command:
     """Return the command that ends the imports of these guests and the receives into *datasets*, and waits for that."""
     argv = ("/bin/sh", "-c", _END_IMPORTS, "pvefleet-end-imports", import_pattern(vmids), *datasets)
-    return Command(node, argv, 2.0 * _WAIT_SECONDS, note="kill -STOP each pvesm import; kill -9 its zfs recv and the import")
+    return Command(
+        node, argv, 2.0 * _WAIT_SECONDS, note="kill -STOP each pvesm import; kill -9 its zfs recv and the import"
+    )
 
 
 def end_imports_lines(vmids: Iterable[int], datasets: Iterable[str]) -> tuple[str, ...]:

@@ -82,7 +82,11 @@ def ha_start_places(facts: ClusterFacts, vmids: Iterable[int]) -> Iterator[Place
 
 def no_import_where_ha_starts(facts: ClusterFacts, *, vmids: Iterable[int]) -> Verdict:
     """Check that no import is pending on a node on which HA would start one of these guests."""
-    return no_import_pending(facts, places=ha_start_places(facts, vmids))
+    places = tuple(ha_start_places(facts, vmids))
+    if unreachable := next((node for node, _ in places if node in gates.unresponsive_members(facts)), None):
+        advice = "restore SSH access, or check pgrep -a pvesm on its console and run ha-manager set SID --state started"
+        return unmet(f"{describe_unread(unreachable)}; {advice}")
+    return no_import_pending(facts, places=places)
 
 
 def with_migration_gate(step: Step, *places: Place) -> Step:

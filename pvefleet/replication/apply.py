@@ -26,7 +26,7 @@ from pvefleet.guests.replica_fit import (
     run_loses_no_data,
 )
 from pvefleet.replication.declared_jobs import Declaration, JobChange, diff_declared_jobs
-from pvefleet.replication.delete import job_removal_findings
+from pvefleet.replication.delete import job_removal_findings, unreplicated_data_lines
 from pvefleet.replication.job_schedule import schedule_findings
 from pvefleet.replication.steps import REPLICA_READS, NewJob, OldJob, RemovalMode, create_step, delete_step, update_step
 
@@ -87,13 +87,15 @@ class ApplyJobs(Procedure[ApplyPremise]):
         """Return the text that release 0.2.0 asked for."""
         return (f"delete {len(premise.surplus)} copies",) if premise.surplus else ()
 
-    def impact(self, premise: ApplyPremise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+    def impact(self, premise: ApplyPremise, facts: ClusterFacts) -> tuple[str, ...]:
         """Return the jobs whose replicas are deleted."""
         if not premise.surplus:
             return ()
+        view, deleted = replication_jobs.require_quorate_view(facts), {job.id for job in premise.surplus}
         return (
             f"the replicas of these jobs are deleted: {listed([job.id for job in premise.surplus])}",
             "the guests are not interrupted, but can no longer fail over to those targets",
+            *(line for job in view.jobs if job.id in deleted for line in unreplicated_data_lines(facts, view, job)),
         )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:

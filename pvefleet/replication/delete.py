@@ -87,7 +87,7 @@ class DeleteJob(Procedure[DeleteJobPremise]):
         return (
             f"guest {job.guest} is not interrupted, but can no longer fail over to {target}",
             f"replicas that remain: {', '.join(remaining)}" if remaining else f"guest {job.guest} has no other replica",
-            *_unreplicated_data_lines(facts, view, job),
+            *unreplicated_data_lines(facts, view, job),
         )
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
@@ -143,7 +143,7 @@ def _replica_outcome_finding(
     return JOB_REMOVAL_EFFECT.finding(job.id, f"the replica of guest {job.guest} on {target} {outcome}", evidence)
 
 
-def _unreplicated_data_lines(facts: ClusterFacts, view: ReplicationView, job: ReplicationJob) -> Iterator[str]:
+def unreplicated_data_lines(facts: ClusterFacts, view: ReplicationView, job: ReplicationJob) -> Iterator[str]:
     """Yield a warning if the replica is more than a copy, as on a node that has returned after a failover."""
     target = effective_target(view, job)
     found = target_only_data(facts, job.id, source=view.node_of(job.guest), target=target) or ()

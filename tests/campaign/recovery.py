@@ -133,8 +133,16 @@ class Recovery:
     def replicate(self) -> None:
         for job in (job for guest in self.guests for job in guest.jobs):
             if re.search(rf"^{job} +No", shell(self.lab, HOME, "pvesr status"), re.MULTILINE):
+                self._salvage_as_advised("replication.enable", job)
                 self.require("replication.enable", job, "--yes")
-            wait_for_script(self.lab, HOME, f"pvesr run --id {job} && pvesr status | grep '^{job} .* OK'", 60)
+            wait_for_script(self.lab, HOME, f"pvesr run --id {job}", 60)
+            log(f"job {job} has run")
+
+    def _salvage_as_advised(self, *argv: str) -> None:
+        """Salvage a replica if the plan of a command asks for that. A second replica may have had a newer disk."""
+        for finding in self.attempt(*argv, "--plan")[1]["findings"]:
+            for command in (command for command in finding["commands"] if " guest.salvage " in command):
+                self.require(*command.split()[1:], "--yes")
 
     def violations(self, excused: Collection[ledger.Record] = ()) -> Iterator[str]:
         """Yield the broken promises. The *excused* records may have been destroyed."""

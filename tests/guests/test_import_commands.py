@@ -41,7 +41,11 @@ PASTED = end_imports_lines([100], [DATASET])
         pytest.param(shlex.join(end_imports_command("pve01", [100], [DATASET]).argv), False, id="step"),
         pytest.param(shlex.join(end_imports_command("pve01", [100], []).argv), False, id="step without datasets"),
         pytest.param("; ".join(PASTED), False, id="fix"),
-        pytest.param(" && ".join(map(shlex.join, (IMPORTS.pause_pvesm, IMPORTS.kill_zfs, IMPORTS.kill_pvesm))), False, id="runbook"),
+        pytest.param(
+            " && ".join(map(shlex.join, (IMPORTS.pause_pvesm, IMPORTS.kill_zfs, IMPORTS.kill_pvesm))),
+            False,
+            id="runbook",
+        ),
         pytest.param(PASTED[1], True, id="only the receive"),
     ],
 )

@@ -47,8 +47,10 @@ def test_plan_is_refused_with_a_fix_to_paste(tmp_path: Path, command: str) -> No
     stage = CASES[command].stage(tmp_path)
     add_imports_everywhere(stage)
 
-    report = plan(stage, command).report
+    planned = plan(stage, command)
 
+    report = planned.report
+    assert planned.refusal_is_transient, "a healthy replication may have ended during the poll"
     assert any(IMPORT_PENDING in refusal for refusal in report.refusals)
     assert {objection(finding) for finding in report.findings if finding.code == IMPORT_PENDING} == {""}
 

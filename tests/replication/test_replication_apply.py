@@ -96,6 +96,14 @@ def test_what_the_file_does_not_ask_for_is_named_and_only_deleted_where_that_is_
     assert pruned.steps[0].commands == ("pve01: pvesr delete 102-0", "pve01: pvesr delete 102-1")
 
 
+def test_pruning_a_job_announces_the_unreplicated_data_on_its_target(stage: Stage) -> None:
+    stage.world.pools.volume("pve02", "vm-100-disk-0", written=7 * 2**20)
+
+    assert (
+        "only on pve02 is deleted too: rpool/data/vm-100-disk-0: 7.0 MiB written" in plan(stage, prune=True).impact[2]
+    )
+
+
 def test_pruned_jobs_are_marked_together_and_those_without_a_guest_are_struck_out(stage: Stage) -> None:
     world = stage.world
     assert isinstance(world, ReplicationWorld)

@@ -26,7 +26,7 @@ _UNMARKED = re.compile(
 )
 _ANOTHER = frozenset({";", "&&"})
 _CODE = re.compile(r"\b[A-Z]{3}-[EWI]-\d{4}\b")
-_CAPITALS = re.compile(r"(?<![/\w])(?!UPID:[^:]+:[0-9A-F]{8}:)[A-Z]{2,}\b")
+_CAPITALS = re.compile(r"(?<![/\w])(?<!pkill -)(?!UPID:[^:]+:[0-9A-F]{8}:)[A-Z]{2,}\b")
 _OWN = frozenset({"IP", "MAIL"})
 """What the operator alone knows: the address of a machine that is to be, and his own."""
 _TASK = re.compile(rf"\b(?:{'|'.join(ns.collections)})\.[a-z][a-z-]*")
@@ -60,7 +60,6 @@ def objection(finding: Finding) -> str:
     if not command:
         return "the fix does not end in a command"
     left = set(_CAPITALS.findall(_CODE.sub("", command))) - _OWN
-    return f"{command}: {', '.join(left)} is no real name" if left else ""
     return f"{command}: {', '.join(left)} is no real name" if left else ""
 
 
