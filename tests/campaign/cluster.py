@@ -75,6 +75,18 @@ class Cluster:
     def owner(self, guest: Guest) -> str:
         return json.loads(self.on_any_node("cat /etc/pve/.vmlist"))["ids"][str(guest.vmid)]["node"]
 
+    def has_replica(self, guest: Guest) -> bool:
+        """Return whether a running node owns the guest, or has a snapshot that all of its disks share."""
+        if self.owner(guest) in self.running:
+            return True
+        for node in self.running:
+            listing = shell(self.lab, node, "zfs list -H -o name -t snapshot")
+            if set.intersection(
+                *(set(re.findall(rf"{dataset}@(__replicate_\S+)", listing)) for dataset in guest.datasets)
+            ):
+                return True
+        return False
+
     def create(self, guests: Sequence[Guest], *, postponed_job: str = "") -> None:
         """Create, start and replicate the guests. The job *postponed_job* is left to the caller."""
         for guest in guests:

@@ -40,6 +40,9 @@ class Play:
             self._interrupt_replication(history.victim if history.activity == "replication" else HOME, postponed)
         self._recover(interrupt=history.activity)
         if history.activity == "failback":
+            if history.victim == PARTNER:
+                # HA could otherwise recover a guest on HOME without its disks, where only the lab would start it.
+                recovery.fail_back(only_ha=True)
             self._interrupt("guest.failback", HOME, "--yes")
             self._recover()
         recovery.fail_back()

@@ -90,7 +90,8 @@ class Recovery:
         return "guest.failover", failed, "--confirm", plan["confirmation"]
 
     def fail_over(self, failed: str) -> None:
-        if self.guests_on(failed, ha=False):
+        """Fail over the node's guests. A guest without a complete replica waits for the repair."""
+        if any(map(self.cluster.has_replica, self.guests_on(failed, ha=False))):
             self.require(*self.plan_failover(failed))
         self.start_guests()
         for guest in self.guests:
@@ -100,7 +101,8 @@ class Recovery:
 
     def start_guests(self) -> None:
         """Unlock and start the guests that an interrupted task has left locked or stopped."""
-        for guest in self.guests:
+        available = [guest for guest in self.guests if self.cluster.has_replica(guest)]
+        for guest in available:
             node = self.cluster.owner(guest)
             wait_for_script(self.lab, node, f"! pgrep -f '^task UPID.*:{guest.vmid}:|[m]igrate {guest.vmid}'", 180)
             node = self.cluster.owner(guest)
@@ -108,7 +110,7 @@ class Recovery:
                 self.require("guest.unlock", str(guest.vmid), "--yes")
             if "running" not in shell(self.lab, node, f"{guest.program} status {guest.vmid}"):
                 self.require("guest.start", str(guest.vmid), "--yes")
-        self.cluster.wait_for_writes(self.guests)
+        self.cluster.wait_for_writes(available)
 
     def bring_back(self, failed: str) -> None:
         """Keep the jobs of HA guests from overwriting the node's data, and power the node on."""
@@ -118,13 +120,16 @@ class Recovery:
                 self.require("replication.disable", job, "--yes")
         for node in self.cluster.running:
             wait_for_script(self.lab, node, f"! pvesr status | grep 'local/{failed} .*SYNCING'", 180)
-        self.require("node.power", failed, "on", "--confirm", failed)
+        if any(guest.ha for guest in self.guests):
+            self.require("node.power", failed, "on", "--confirm", failed)
+        else:
+            self.lab.start(failed)
         self.lab.settle(seconds=300)
 
-    def fail_back(self) -> None:
-        """Move every guest home, and run every replication job again."""
+    def fail_back(self, *, only_ha: bool = False) -> None:
+        """Move the guests home."""
         away = [guest for guest in self.guests if self.cluster.owner(guest) != HOME]
-        if plain := [guest for guest in away if not guest.ha]:
+        if plain := [guest for guest in away if not guest.ha and not only_ha]:
             self.require("guest.failback", HOME, "--guests", selector(plain), "--yes")
         if managed := [guest for guest in away if guest.ha]:
             self.require("guest.migrate", selector(managed), HOME, "--yes")

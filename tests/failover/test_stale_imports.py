@@ -188,3 +188,13 @@ def test_resumed_run_leaves_the_replication_of_the_new_owner_alone(stage: Failov
 
     assert stage.runs == RECOVERED
     assert stage.world["pve01"].processes.keys() == set(pids)
+
+
+def test_pending_import_does_not_roll_back_unverified_writes_without_consent(stage: FailoverStage) -> None:
+    volume = stage.cluster.pools.volumes["pve03"][DISKS[0]]
+    volume.size, volume.written = None, 57344
+    add_import(stage.world["pve03"], 100)
+
+    report = start(stage.process("one"))
+
+    assert (report.state, stage.runs, volume.written) == (RunState.DONE, RECOVERED, 57344)
