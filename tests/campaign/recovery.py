@@ -125,6 +125,7 @@ class Recovery:
         else:
             self.lab.start(failed)
         self.lab.settle(seconds=300)
+        self.cluster.slow_down(0)
 
     def fail_back(self, *, only_ha: bool = False) -> None:
         """Move the guests home."""
