@@ -87,7 +87,9 @@ def plan_replica_recovery(
 ) -> ReplicaRecovery | str:
     """Return how *guest*, given as its needs and its node, is recovered on *target*, or a clause saying why not."""
     wanted, source = guest
-    copy = replica_of(wanted.disks, target.pool) if target.pool else None
+    # If HA has recovered the guest on a node without its disks, the "replica" is the original, with the only current
+    # data. Its writes are therefore never rolled back.
+    copy = replica_of(wanted.disks, target.pool, replication_disabled=True) if target.pool else None
     if copy is None or copy.problem or copy.synced_at is None:
         cause = copy.problem if copy else "its ZFS pools could not be read"
         return f"the guest's disks are missing on {source}, and {target.name} cannot run it: {cause}"
@@ -99,6 +101,15 @@ def plan_replica_recovery(
                 return f"{name} could not be read and may have a newer replica"
         elif (replica_of(wanted.disks, pool).synced_at or 0) > copy.synced_at:
             return f"{name} has a newer replica; use --to {name}"
+    if copy.modified_datasets and copy.newer_datasets:
+        file = f"{CONFIG_DIRECTORIES[wanted.type]}/{wanted.vmid}.conf"
+        names = {node.name: node.pve_name for node in facts.nodes}
+        rollbacks = "; ".join(f"zfs rollback -r {disk.dataset}@{copy.snapshot}" for disk in wanted.disks)
+        return (
+            f"the disks on {target.name} have data that is newer than their last common snapshot; if the guest last "
+            f"ran there, keep that data: mv /etc/pve/nodes/{names[source]}/{file} /etc/pve/nodes/{names[target.name]}/"
+            f"{file}; otherwise, discard it on {target.name} and repeat this command: {rollbacks}"
+        )
     going = Relocated(
         vmid=wanted.vmid,
         type=wanted.type,
@@ -108,7 +119,7 @@ def plan_replica_recovery(
         lost=None,
         disks=tuple(disk.dataset for disk in wanted.disks),
         snapshot=copy.snapshot,
-        back=tuple(dict.fromkeys((*copy.newer_datasets, *copy.modified_datasets))),
+        back=copy.newer_datasets,
         start=not wanted.template,
         order=None,
         pause=0,

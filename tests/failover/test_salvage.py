@@ -160,3 +160,22 @@ def test_killed_and_resumed_it_is_in_one_place(tmp_path: Path) -> None:
         assert stage.twice == [], moment
         assert stage.runs in ({}, stage.places), moment
         assert set(stage.cluster.pools.volumes["pve03"]) == {f"{DATA}/vm-100-disk-0"}, moment
+
+
+def test_writes_on_the_former_owner_are_kept_after_ha_moved_the_guest_without_disks(stage: FailoverStage) -> None:
+    volumes = [volume for name, volume in stage.cluster.pools.volumes["pve03"].items() if "-100-" in name]
+    for volume in volumes:
+        volume.written, volume.snapshots = 2**20, volume.snapshots[:1]
+
+    start(stage, MOVE)
+
+    assert (stage.runs, {volume.written for volume in volumes}) == ({100: "pve03"}, {2**20})
+
+
+def test_a_snapshot_that_only_the_former_owner_has_is_not_rolled_back(stage: FailoverStage) -> None:
+    stage.cluster.pools.snapshot("vm-100-disk-0", "before-upgrade", 10, "pve03")
+
+    (guest,) = planned(stage, MOVE).guests
+
+    assert not guest.target
+    assert "keep that data: mv /etc/pve/nodes/pve02/qemu-server/100.conf /etc/pve/nodes/pve03/" in guest.why
