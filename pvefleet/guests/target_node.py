@@ -114,8 +114,8 @@ def _unused_reservation(pool: Pool | None, volume: Dataset) -> int:
 
 def _reservation_advice(pool: Pool, pool_name: str) -> str:
     """Return how to free the space that a volume still reserves if it was salvaged manually or by an older release."""
-    for name, dataset in pool.datasets.items():
-        if dataset.reservation and name.startswith(f"{pool_name}/") and "/salvage-" in name:
+    for name in pool.thick_salvaged:
+        if name.startswith(f"{pool_name}/"):
             return f"; release the space that a salvaged disk reserves: zfs set refreservation=none {name}"
     return ""
 

@@ -75,6 +75,7 @@ class Pool:
         version: that of the node's ``libpve-storage-perl``; empty if it is unknown.
         states: the state of each imported pool; None if that was not read.
         guest_disks: the datasets that are named like a guest's disk, by VMID.
+        thick_salvaged: the salvaged volumes that still reserve space.
     """
 
     datasets: Mapping[str, Dataset]
@@ -84,6 +85,7 @@ class Pool:
     states: Mapping[str, str] | None = None
     scans: Mapping[str, FileScan] = field(default_factory=dict)
     guest_disks: Mapping[int, list[str]] = field(default_factory=dict)
+    thick_salvaged: tuple[str, ...] = ()
 
     def unavailable(self, volumes: Iterable[str]) -> UnavailablePool | None:
         """Return why it is unknown whether one of these datasets exists, or None if that is known for all."""
@@ -143,6 +145,7 @@ def _pool(facts: ClusterFacts, node: str) -> Pool | None:
         seen.pool_states,
         member.get(REPLICA_FILES) or {},
         guest_disks,
+        tuple(dataset.name for dataset in seen.datasets.value if dataset.reservation and "/salvage-" in dataset.name),
     )
 
 

@@ -92,7 +92,13 @@ def _why_unread(facts: ClusterFacts, node: str, storage_id: str, volume: str) ->
     if storage is not None and storage.type == REPLICABLE:
         pool, root = pools_by_node(facts).get(node), storage.get("pool")
         if pool is None:
-            return "the ZFS datasets could not be listed"
+            # An offline copy has no ZFS facts. The report says that no disks were read, which is not a storage fault.
+            zfs = next(member.get(ZFS) for member in facts.responding_nodes if member.name == node)
+            return (
+                ""
+                if zfs is None or zfs.datasets.kind is ProblemKind.NOT_READ
+                else "the ZFS datasets could not be listed"
+            )
         return "" if root in pool.datasets else f"{root} is not listed; its pool may be suspended or not imported"
     disks = _listed_disks(facts).get((node, storage_id))
     if disks is None:
