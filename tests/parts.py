@@ -31,6 +31,9 @@ LAB = ("-m", BEYOND_STORIES, "-n", LABS, "--no-loadscope-reorder", "--durations"
 BY_FILE, BY_TEST = (*LAB, "loadfile"), (*LAB, "worksteal")
 # They wait for limits of time most of the while, and nobody watches quorum there.
 WAITING = tuple(option if option != LABS else str(2 * int(LABS)) for option in BY_TEST)
+EMULATED_ZFS = (*BY_TEST, "-k", "not zfs")
+REAL_ZFS = ("-m", BEYOND_STORIES, "-n", "0", "--dist", "no", "-k", "zfs")
+"""A lab with real ZFS needs both cores."""
 IN_MEMORY = ("-n", str(os.cpu_count() or 1), "--dist", "worksteal")
 MOMENTS = ("-m", "not lab and not clocked and not alone", "--every-moment", *IN_MEMORY, "--timeout", "3600")
 _CLOCKED = "clocked and not lab and not alone"
@@ -88,6 +91,7 @@ def _system(*names: str) -> tuple[str, ...]:
 
 _EDITS, _STEPS = _system("faults_in_edits"), _system("killed_at_every_step")
 _BOOKS = _system("every_runbook")
+_HISTORIES, _SCENARIOS = "tests/campaign/test_histories.py", "tests/campaign/test_scenarios.py"
 _OF_CLUSTERS = tuple(f"tests/{room}" for room in ("joining", "certificates", "evidence", "engine"))
 _OF_GUESTS = tuple(
     f"tests/{room}" for room in ("guests", "guest_power", "snapshots", "replication", "failover", "views")
@@ -203,6 +207,11 @@ PARTS: tuple[Part, ...] = (
         ("tests/database", "tests/node_restore", "tests/guest_restore"),
         MOMENTS,
     ),
+    Part("the crash campaign on emulated ZFS", (_HISTORIES, _SCENARIOS), EMULATED_ZFS),
+    Part(
+        "real ZFS: command sequences and fixed scenarios", ("tests/lab/pve/test_zfs_sequences.py", _SCENARIOS), REAL_ZFS
+    ),
+    Part("real ZFS: the crash campaign", (_HISTORIES,), REAL_ZFS),
 )
 
 

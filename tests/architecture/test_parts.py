@@ -44,7 +44,9 @@ def serial(part: Part) -> tuple[str, ...]:
 @pytest.mark.parametrize("runs", [PARTS, WHOLE], ids=["one by one", "together"])
 def test_every_test_on_a_lab_is_in_one_part(runs: Sequence[Part]) -> None:
     parts = (serial(part) for part in runs if part.on_labs)
-    every, *by_part = collected(("-m", BEYOND_STORIES, "tests/lab", "tests/fleet", "tests/system"), *parts)
+    every, *by_part = collected(
+        ("-m", BEYOND_STORIES, "tests/lab", "tests/fleet", "tests/system", "tests/campaign"), *parts
+    )
     found = Counter(chain(*by_part))
 
     assert len(found) > 700
@@ -64,7 +66,7 @@ def test_no_other_folder_has_tests_on_a_lab() -> None:
     folders = [path for path in (ROOT / "tests").rglob("test_*.py") if "pytest.mark.lab" in path.read_text()]
     named = {path.relative_to(ROOT).parts[1] for path in folders} - {"architecture"}
 
-    assert named == {"lab", "fleet", "system"}
+    assert named == {"lab", "fleet", "system", "campaign"}
 
 
 def test_the_manual_names_them() -> None:
