@@ -48,6 +48,9 @@ def new_cluster(directory: Path, *, zfs: bool, ha: bool) -> Iterator[Cluster]:
     lab = Lab.up(directory, guests=0, block=free_block(201), scale=0.125 if ha else 0.08, zfs=zfs, tied=True)
     try:
         lab.hosts_toml.write_text(lab.hosts_toml.read_text().replace("connect_seconds = 4", "connect_seconds = 2"))
+        if zfs:
+            # Each poll runs several `zfs list` in each VM, and takes processor time from the transfers.
+            lab.hosts_toml.write_text(lab.hosts_toml.read_text().replace("policy.", "policy.poll_seconds = 2\npolicy."))
         for node in lab.names:
             shell(lab, node, "zfs create rpool/thick")
         shell(lab, HOME, _ADD_THICK)

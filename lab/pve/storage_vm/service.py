@@ -24,9 +24,10 @@ _MOUNT_POINT = Path("/run/storage-vm")
 
 
 def _qemu_argv() -> list[str]:
+    # Hardening and address randomization only make the emulation slower.
     kernel_options = (
         "console=ttyS0 quiet panic=-1 mitigations=off nokaslr init_on_alloc=0 cryptomgr.notests no_timer_check "
-        f"tsc=reliable create={int(not _POOL_CREATED.exists())}"
+        f"norandmaps tsc=reliable create={int(not _POOL_CREATED.exists())}"
     )
     return [
         # corosync must get processor time before the VM does.
