@@ -25,7 +25,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 
 def test_a_crash_loses_no_acknowledged_record(storage: str, seed: int, tmp_path: Path) -> None:
-    print(f"to repeat this history: .venv/bin/pytest tests/campaign -k {storage} --seed {seed} -s")
+    print(f"to repeat this history: .venv/bin/pytest tests/campaign/test_histories.py -k {storage} --seed {seed} -s")
     history = history_of(seed)
     with new_cluster(tmp_path, zfs=storage == "real", ha=history.has_ha) as cluster:
         play = Play(history, cluster)
