@@ -104,9 +104,9 @@ class Cluster:
                 raise AssertionError(argv)
             case ("ssh", *rest) if "poweroff" in rest:
                 self.gone.add(next(word.partition("=")[2] for word in rest if word.startswith("HostKeyAlias=")))
-            case ("/bin/sh", "-c", _, "pvefleet-rename", _, *pairs):
+            case ("/bin/sh", "-c", _, "pvefleet-rename", _, *triples):
                 # Under its new name nothing takes it away any more.
-                numbers = [int(old.rpartition("-")[2]) for old in pairs[::2]]
+                numbers = [int(old.rpartition("-")[2]) for old in triples[::3]]
                 self.held[f"aside on {node}"] = {number: self.held[node].pop(number) for number in numbers}
             case ("/bin/sh", "-c", _, "pvefleet-move", _, new):
                 self.owner = new.partition("/")[0]

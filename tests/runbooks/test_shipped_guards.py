@@ -86,9 +86,9 @@ def test_lost_node_ends_the_imports_on_all_replica_nodes_right_after_the_power_o
     assert {step.native[0].node for step in after_power_off if "pkill" in step.native[0].line} == {"pve01", "pve03"}
 
 
-@pytest.mark.parametrize(("status", "killed"), [(0, "pvesm\nzfs\n"), (1, "pvesm\n")])
-def test_receive_is_killed_only_after_its_import(shell: Shell, status: int, killed: str) -> None:
-    shell.program("pkill", f"echo \"$*\" | grep -oE 'pvesm|zfs'; exit {status}")
+@pytest.mark.parametrize(("status", "killed"), [(0, "-STOP pvesm\n-9 zfs\n-9 pvesm\n"), (1, "-STOP pvesm\n")])
+def test_receive_is_killed_only_while_its_import_is_paused(shell: Shell, status: int, killed: str) -> None:
+    shell.program("pkill", f"printf '%s ' \"$1\"; echo \"$*\" | grep -oE 'pvesm|zfs'; exit {status}")
 
     result = shell.run(printed_line(replicated_guest(), "lost-node", "pkill", "node=pve02"))
 
