@@ -17,7 +17,7 @@ from pvefleet.facts.pending_imports import LIST_PROCESSES, PROGRAM_PREFIX
 _WAIT_SECONDS = 60
 
 # Arguments: the pattern of the imports, then datasets. The datasets of the imports' children are added, because an
-# import may have chosen another name. A rollback or destroy that has already begun is left to finish.
+# import may have chosen another name. A rollback or destroy that has already started is left to finish.
 _END_IMPORTS = rf"""{LIST_PROCESSES}
 pattern=$1
 shift

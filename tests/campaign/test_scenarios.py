@@ -102,8 +102,8 @@ def test_lost_node_keeps_every_record_despite_pending_receives(cluster: Cluster,
             return fault
 
     expiries, pool = [], ThreadPoolExecutor()
-    with open_lab(cluster.lab.state.path, Environment(dict(os.environ), False), ChildCommands(fabfile.ns)) as ours:
-        DuringReplication("lost-node", cluster.lab, ours, Variant(settings=(f"node={HOME}", "start=onboot"))).run(way)
+    with open_lab(cluster.lab.state.path, Environment(dict(os.environ), False), ChildCommands(fabfile.ns)) as tool:
+        DuringReplication("lost-node", cluster.lab, tool, Variant(settings=(f"node={HOME}", "start=onboot"))).run(way)
     expiries[0].result()
     cluster.wait_for_writes(recovery.guests)
     recovery.replicate()

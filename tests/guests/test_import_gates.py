@@ -60,11 +60,11 @@ def test_gate_refuses_an_import_that_appears_after_the_plan(tmp_path: Path, comm
     stage = CASES[command].stage(tmp_path)
     process = stage.process("run")
 
-    def import_once_begun(_moment: int) -> None:
+    def import_after_start(_moment: int) -> None:
         if any(event.event == "begun" for event in process.events) and not stage.world["pve01"].processes:
             add_imports_everywhere(stage)
 
-    process.at_moment = import_once_begun
+    process.at_moment = import_after_start
     report = runs.start(plan(stage, command), process.site(), "20261121-032104-0009")
 
     assert any(step.phase == "refused" and "pkill -9" in step.why for step in report.steps), report.steps
