@@ -45,6 +45,11 @@ class FleetCall(Call):
         return FleetContext(config, self.fleet, self.commands)
 
 
+def _takes_command(call: Call) -> bool:
+    """Return whether the task runs the command that follows ``--``."""
+    return call.task.as_login if isinstance(call.task, TaskDefinition) else call.called_as == "lab.exec"
+
+
 class FleetExecutor(Executor):
     """Resolves ``-H`` through hosts.toml before any connection is made, and combines the exit codes."""
 
@@ -85,7 +90,7 @@ class FleetExecutor(Executor):
         if self.config.run.dry:
             raise UsageError("--dry is not supported", hint="to preview a change, use --plan or --dry-run")
         command = self.core.remainder
-        if command and not any(isinstance(call.task, TaskDefinition) and call.task.as_login for call in calls):
+        if command and not any(map(_takes_command, calls)):
             remote_command = shlex.join(sys.argv[sys.argv.index("--") + 1 :]) if "--" in sys.argv else command
             task = f"-H {hosts} cluster.exec" if hosts else "cluster.exec NODE"
             raise UsageError("a command after -- requires cluster.exec", hint=f"{PROGRAM} {task} -- {remote_command}")

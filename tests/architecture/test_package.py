@@ -106,8 +106,9 @@ def test_its_help_is_our_own_page_with_the_demo_and_the_lab(python: Path, elsewh
     assert re.findall(r"^  (demo|lab) ", out, re.MULTILINE) == ["demo", "lab"]
 
 
-def test_the_lab_names_the_installed_command(python: Path, elsewhere: Path) -> None:
-    code, _, err = ran(python.with_name("pvefleet"), "lab", "status", cwd=elsewhere, home=elsewhere)
+@pytest.mark.parametrize("command", ["lab status", "lab.exec pve01 -- true"])
+def test_the_lab_names_the_installed_command(python: Path, elsewhere: Path, command: str) -> None:
+    code, _, err = ran(python.with_name("pvefleet"), *command.split(), cwd=elsewhere, home=elsewhere)
 
     assert (code, err) == (3, "lab: no lab is running here. Start one: pvefleet lab.up\n")
 
