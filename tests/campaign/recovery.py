@@ -18,6 +18,7 @@ from tests.system.conftest import Operator
 
 REFUSED = 3
 IMPORT_INTO_LIVE_VOLUME = "GST-E-0048"
+UNRELATED_REPLICA = "JOB-E-0004"
 _COMMAND_TIMEOUT = 400
 _RETRY_SECONDS = 30
 """A refusal can be temporary, for example while a task of the interrupted activity is ending."""
@@ -63,10 +64,13 @@ class Recovery:
         """Paste the printed fix for each import that threatens a live volume."""
         for finding in self.attempt("cluster.status")[1]["findings"]:
             if finding["code"] == IMPORT_INTO_LIVE_VOLUME:
-                node = re.search(r"pve\d+", finding["fix"])[0]
-                for command in finding["commands"]:
-                    log(f"{node}# {command}")
-                    self.lab.exec(node, ["bash", "-c", command])
+                self._paste_fix(finding)
+
+    def _paste_fix(self, finding: dict[str, Any]) -> None:
+        node = re.search(r"pve\d+", finding["fix"])[0]
+        for command in finding["commands"]:
+            log(f"{node}# {command}")
+            self.lab.exec(node, ["bash", "-c", command])
 
     def open_runs(self) -> list[str]:
         if not self.has_interrupted_run:
@@ -139,14 +143,21 @@ class Recovery:
     def replicate(self) -> None:
         for job in (job for guest in self.guests for job in guest.jobs):
             if re.search(rf"^{job} +No", shell(self.lab, HOME, "pvesr status"), re.MULTILINE):
-                self._salvage_as_advised("replication.enable", job)
+                self._set_aside_as_advised("replication.enable", job)
                 self.require("replication.enable", job, "--yes")
-            wait_for_script(self.lab, HOME, f"pvesr run --id {job}", 60)
+            if self.lab.exec(HOME, ["pvesr", "run", "--id", job])[0]:
+                self._set_aside_as_advised("replication.run", job)
+                wait_for_script(self.lab, HOME, f"pvesr run --id {job}", 60)
             log(f"job {job} has run")
 
-    def _salvage_as_advised(self, *argv: str) -> None:
-        """Salvage a replica if the plan of a command asks for that. A second replica may have had a newer disk."""
+    def _set_aside_as_advised(self, *argv: str) -> None:
+        """Salvage or rename a replica if the plan of a command asks for that.
+
+        A second replica may have had a newer disk, and an interrupted first replication leaves an unrelated volume.
+        """
         for finding in self.attempt(*argv, "--plan")[1]["findings"]:
+            if finding["code"] == UNRELATED_REPLICA:
+                self._paste_fix(finding)
             for command in (command for command in finding["commands"] if " guest.salvage " in command):
                 self.require(*command.split()[1:], "--yes")
 

@@ -17,7 +17,8 @@ from pvefleet.app.child_commands import ChildCommands
 from pvefleet.fleet.environment import Environment
 from pvefleet.runbooks.lab_command import open_lab
 from tests.campaign.cluster import RECEIVERS, Cluster, log, new_cluster
-from tests.campaign.history import HOME, PARTNER, THIRD, Guest
+from tests.campaign.history import HOME, PARTNER, THIRD, Guest, History
+from tests.campaign.play import Play
 from tests.campaign.recovery import REFUSED, Recovery
 from tests.support.rehearsing import WAYS, Rehearsal
 from tests.support.variants import Variant
@@ -68,6 +69,17 @@ def test_the_printed_fix_prevents_the_rollback_of_guests_that_ha_recovered(clust
     assert {record.vmid for record in lost} == {control.vmid}, "ending only the receiver rolls the guest back"
     kept = shell(cluster.lab, PARTNER, "zfs list -H -o name -t snapshot | grep @recovered").split()
     assert set(kept) == set(snapshots.split()[:2]), "ending the import first destroys newer snapshots"
+
+
+def test_a_rollback_before_pvefleet_is_run_is_counted_separately(cluster: Cluster) -> None:
+    guest = replace(VM, ha=True)
+    play = Play(History(0, (guest,), "replication", HOME, guest, 0.5, "before the operator"), cluster)
+
+    play.run()
+
+    assert play.destroyed_by_ha
+    assert list(play.recovery.violations(play.destroyed_by_ha)) == []
+    assert [violation.split()[:2] for violation in play.recovery.violations()] == [["vm-200-disk-0", "lost"]]
 
 
 def test_client_alive_ends_a_dead_import_before_ha_could_recover_the_guest(cluster: Cluster) -> None:
