@@ -242,7 +242,7 @@ class Failover(Procedure[Premise]):
             )
         if premise.stopped:
             jobs = ", ".join(premise.stopped)
-            lines.append(f"these replication jobs stay disabled to protect unreplicated data on {lost}: {jobs}")
+            lines.append(f"these replication jobs stay disabled to protect unreplicated data on their targets: {jobs}")
         lines.append(f"when {lost} is back, save its unreplicated data: {PROGRAM} guest.salvage --node {lost}")
         lines.append(f"then fail back the guests: {PROGRAM} guest.failback --to {lost}")
         return tuple(lines)

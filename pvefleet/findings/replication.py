@@ -9,8 +9,8 @@ REPLICATION_KEEPS_FAILING = Kind(
     "replication job fails repeatedly",
     "At least the last three runs have failed. The scheduler retries 30 minutes after each failure. The replica "
     "stays at the state of the last successful run.",
-    "If the error is 'No common base snapshot', remove the volume on the target or recreate the job. Read the job's "
-    "log: `pvefleet replication.log --job {subject}`",
+    "Read the job's log: `pvefleet replication.log --job {subject}`. To repair the job without losing data on its "
+    "target: `pvefleet runbook.run replication-broken --set job={subject}`",
 )
 
 REPLICATION_FAILED = Kind(
