@@ -76,7 +76,9 @@ class Play:
         try:
             for event in change.events():
                 assert event["kind"] == "RunEvent", event
-                if event["phase"] == "intent" and (window or event["number"] >= history.progress * event["count"]):
+                # The last step of a failover only checks the result.
+                acting_steps = event["count"] - (history.activity == "failover")
+                if event["phase"] == "intent" and (window or event["number"] >= history.progress * acting_steps):
                     break
             time.sleep(history.progress * (window or 0.3))
             log(f"killing {history.victim} after the start of step {event['step']}")
