@@ -45,6 +45,7 @@ class Relocated:
         lost_at_most: the seconds of writes that are lost if its node was only isolated and has kept running until now;
             None if that is ruled out or unknown.
         kept_writes: one line for each file system that is used as it is, although it may have been modified.
+        destroyed_snapshots: the snapshots that the rollback destroys, apart from those of replication.
     """
 
     vmid: int
@@ -67,6 +68,7 @@ class Relocated:
     media: tuple[tuple[str, str], ...] = ()
     lost_at_most: int | None = None
     kept_writes: tuple[str, ...] = field(default=(), compare=False)
+    destroyed_snapshots: tuple[str, ...] = field(default=(), compare=False)
 
 
 @dataclass(frozen=True, slots=True)

@@ -181,6 +181,8 @@ def failover_row(guest: Relocated, lost: str, now: float = 0.0) -> GuestMove:
     notes = []
     if guest.back:
         notes.append("the disks are rolled back to their last common replication snapshot")
+    if guest.destroyed_snapshots:
+        notes.append(f"the rollback destroys newer snapshots on {guest.target}: {', '.join(guest.destroyed_snapshots)}")
     if not guest.start:
         notes.append("the guest is not started")
     if guest.unlock:

@@ -128,6 +128,7 @@ def _place(
         media=guest.media,
         lost_at_most=_max_data_loss(best.copy, terms.end),
         kept_writes=tuple(f"not rolled back: {line}" for line in _writes(best.place, best.copy.unverified_datasets)),
+        destroyed_snapshots=best.copy.newer_snapshots,
     )
 
 

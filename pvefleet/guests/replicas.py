@@ -42,6 +42,7 @@ class Replica:
         modified_datasets: the datasets that were modified since. Replication never does that, so the guest ran on this
             node, or an operator changed them.
         unverified_datasets: the file systems that may have been modified, or only read or mounted.
+        newer_snapshots: the snapshots after *snapshot* that an operator or another tool has taken.
     """
 
     problem: str = ""
@@ -51,6 +52,7 @@ class Replica:
     newer_datasets: tuple[str, ...] = ()
     modified_datasets: tuple[str, ...] = ()
     unverified_datasets: tuple[str, ...] = ()
+    newer_snapshots: tuple[str, ...] = ()
 
 
 NO_REPLICA = Replica("no replica of the guest's disks")
@@ -79,6 +81,7 @@ def replica_of(disks: Sequence[LocalDisk], pool: Pool, *, replication_disabled: 
     moment, snapshot = latest
     behind, written = [], []
     unverified: list[str] = []
+    newer: set[str] = set()
     for disk, snapshots in zip(disks, disk_snapshots, strict=True):
         changed, newest = pool.has_changed(disk.dataset), snapshots[-1].name
         if changed or (replication_disabled and (changed is None or replication_time_of(newest) is None)):
@@ -88,9 +91,17 @@ def replica_of(disks: Sequence[LocalDisk], pool: Pool, *, replication_disabled: 
             (unverified if newest == snapshot else written).append(disk.dataset)
         if newest != snapshot:
             behind.append(disk.dataset)
+            names = [entry.name for entry in snapshots]
+            newer.update(name for name in names[names.index(snapshot) :] if replication_time_of(name) is None)
     taken = max(entry.created for snapshots in disk_snapshots for entry in snapshots if entry.name == snapshot)
     return Replica(
-        "", moment, snapshot, taken if taken > moment else None, tuple(behind), tuple(written), tuple(unverified)
+        synced_at=moment,
+        snapshot=snapshot,
+        taken_at=taken if taken > moment else None,
+        newer_datasets=tuple(behind),
+        modified_datasets=tuple(written),
+        unverified_datasets=tuple(unverified),
+        newer_snapshots=tuple(sorted(newer)),
     )
 
 

@@ -152,6 +152,17 @@ def test_failover_uses_a_replica_that_may_only_have_been_listed(world: FailoverW
     assert ("reading files or mounting" in failover_row(guest, "pve02").why) is not bool(files)
 
 
+def test_failover_names_the_snapshots_that_its_rollback_destroys(world: FailoverWorld) -> None:
+    world.pools.volume("pve03", DISK).snapshots.insert(0, ("older", 1, 9000))
+    world.pools.snapshot(DISK, "autosnap_hourly", 1, "pve03")
+
+    (guest,) = decide(world).going
+
+    why = failover_row(guest, "pve02").why
+    assert "the rollback destroys newer snapshots on pve03: autosnap_hourly" in why
+    assert "older" not in why
+
+
 def test_failover_reports_a_small_change_of_a_replica(world: FailoverWorld) -> None:
     replica = world.pools.volume("pve03", DISK, written=65536)
     replica.size, replica.files = None, "changed"
