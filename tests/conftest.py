@@ -31,12 +31,12 @@ time.tzset()
 # What they find has to be seen where they fail.
 pytest.register_assert_rewrite("tests.lab.pve.holding", "tests.support")
 
+pytest_plugins = ["tests.runner.plugin"]
+
 IN_CI = bool(os.environ.get("CI"))
 
 _MEMORY = "/dev/shm"
 """Stages write and replace thousands of small files: on a disk that takes a good part of their time."""
-
-_SAMPLED = 5
 
 _failed_in: dict[str, str] = {}
 """The first test of each file that has failed in this run."""
@@ -59,10 +59,6 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the options that the Makefile gives."""
-    parser.addoption("--every-moment", action="store_true", help="kill procedures at each of their moments")
-    parser.addoption("--sample", action="store_true", help=f"run one of {_SAMPLED} tests that are marked as sweeps")
-    parser.addoption("--again", action="store_true", help="run those tests alone that have failed last time")
     parser.addoption("--seed", action="append", type=int, help="run this history of the crash campaign; repeatable")
 
 
@@ -92,10 +88,6 @@ def pytest_configure(config: pytest.Config) -> None:
     os.environ.pop("PYTHONUNBUFFERED", None)
     if "TMPDIR" not in os.environ and has_room(_MEMORY):
         os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", _MEMORY)
-    if config.getoption("--every-moment"):
-        from tests.support.swept import take_all
-
-        take_all()
 
 
 def has_room(folder: str) -> bool:
@@ -116,23 +108,6 @@ def stay_here(event: str, arguments: tuple[Any, ...]) -> None:
         raise FileNotFoundError(errno.ENOENT, "no test asks another machine for a sign of life")
 
 
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Leave out what ``--again`` or ``--sample`` do not ask for. A file of chained tests stays whole."""
-    left_out: list[pytest.Item] = []
-    if config.getoption("--again"):
-        assert config.cache is not None
-        failed = set(config.cache.get("cache/lastfailed", {}))
-        chained = {_file(item.nodeid) for item in items if item.get_closest_marker("chained")}
-        failed |= {file for file in map(_file, failed) if file in chained}
-        left_out = [item for item in items if not {item.nodeid, _file(item.nodeid)} & failed]
-    elif config.getoption("--sample"):
-        sweeps = [item for item in items if item.get_closest_marker("sweep")]
-        left_out = [item for at, item in enumerate(sweeps) if at % _SAMPLED]
-    config.hook.pytest_deselected(items=left_out)
-    gone = set(left_out)
-    items[:] = [item for item in items if item not in gone]
-
-
 def pytest_collection_finish() -> None:
     """Keep ten thousand collected tests out of every search for garbage, and search rarely."""
     # With its first example an old hypothesis asks the collector who holds its generator, and that sees nothing frozen.
@@ -146,9 +121,14 @@ def _file(nodeid: str) -> str:
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Let nothing begin that goes on where a test has ended that has failed."""
+    """Skip the smoke test where no lab can run, and fail a chained test whose predecessor has failed."""
+    if item.get_closest_marker("smoke"):
+        from tests.runner.lab_readiness import why_no_lab
+
+        if reason := why_no_lab():
+            pytest.skip(reason)
     if item.get_closest_marker("chained") and (broken := _failed_in.get(_file(item.nodeid))):
-        pytest.fail(f"goes on where {broken} should have ended", pytrace=False)
+        pytest.fail(f"this test continues from {broken}, which has failed", pytrace=False)
 
 
 def killed(where: str) -> Counter[str]:

@@ -23,32 +23,37 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # .ci/run selects a part by the last day's commits
           persist-credentials: false
-      - run: sudo chown -R root . && sudo env CI=true .ci/run
+      - run: sudo chown -R root . && sudo .ci/run
 
-  list-parts:
+  list-shards:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     outputs:
-      parts: ${{ steps.list.outputs.parts }}
+      shards: ${{ steps.list.outputs.shards }}
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       - id: list
-        run: echo "parts=[$(seq -s , "$(python3 -m tests.parts count)")]" >>"$GITHUB_OUTPUT"
+        run: echo "shards=$(python3 -m tests.runner list)" >>"$GITHUB_OUTPUT"
 
   test-all:
-    needs: list-parts
+    needs: list-shards
     runs-on: ubuntu-24.04
     timeout-minutes: 75
     strategy:
       fail-fast: false
       matrix:
-        part: ${{ fromJSON(needs.list-parts.outputs.parts) }}
+        shard: ${{ fromJSON(needs.list-shards.outputs.shards) }}
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: sudo chown -R root . && sudo env CI=true make test-all PART=${{ matrix.part }}
+      - run: sudo chown -R root . && sudo env CI=true make test-all SHARD=${{ matrix.shard }}
+      - if: ${{ !cancelled() }}
+        uses: actions/upload-artifact@v4
+        with:
+          name: result-${{ matrix.shard }}
+          path: .test-results
+          include-hidden-files: true

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.runner.lab_readiness import why_no_lab
 from tests.support.waiting import HANGS
 
 ROOT = Path(__file__).parents[2]
@@ -23,21 +24,6 @@ def test_of_the_lab():
 
 def test_of_something_else():
     pytest.skip("no such thing here")
-"""
-
-CHAINED = """
-import pytest
-
-pytestmark = pytest.mark.chained
-
-def test_begins():
-    pass
-
-def test_breaks_off():
-    raise LookupError("the second one")
-
-def test_goes_on():
-    pass
 """
 
 LOOKS = """
@@ -54,7 +40,7 @@ def run_pytest(folder: Path, source: str, *options: str, **environment: str) -> 
     (folder / "test_it.py").write_text(source)
     outside = {name: value for name, value in os.environ.items() if name not in ("CI", "HYPOTHESIS_PROFILE")}
     return subprocess.run(
-        [sys.executable, "-m", "pytest", "-o", f"cache_dir={folder}/cache", *options, folder],
+        [sys.executable, "-m", "pytest", "-o", f"cache_dir={folder}/cache", *options, "test_it.py"],
         cwd=folder,
         env=outside | {"PYTHONPATH": str(ROOT)} | environment,
         capture_output=True,
@@ -90,37 +76,17 @@ def test_an_unknown_marker_is_an_error(tmp_path: Path) -> None:
     assert "'lba' not found in `markers`" in result.stdout
 
 
-def test_otherwise_only_what_has_failed_is_run_again(tmp_path: Path) -> None:
-    two = "def test_well(): pass\ndef test_ill(): assert {}"
-    run_pytest(tmp_path, two.format(False))
+def test_the_smoke_test_is_skipped_with_the_reason_where_no_lab_can_run(tmp_path: Path) -> None:
+    source = "import pytest\n@pytest.mark.lab\n@pytest.mark.smoke\ndef test(): assert False"
 
-    assert "1 passed, 1 deselected" in run_pytest(tmp_path, two.format(True), "--again").stdout
+    result = run_pytest(tmp_path, source, PVEFLEET_LAB_CACHE=str(tmp_path / "empty"))
 
-
-def test_what_goes_on_where_a_test_has_failed_is_not_begun_and_its_file_is_run_again_as_a_whole(tmp_path: Path) -> None:
-    (tmp_path / "test_other.py").write_text("def test_well(): pass")
-
-    first = run_pytest(tmp_path, CHAINED)
-    (tmp_path / "test_other.py").write_text("def test_ill(): assert False")
-    again = run_pytest(tmp_path, CHAINED.replace("raise LookupError", "repr"), "--again")
-
-    assert "1 failed, 2 passed, 1 error" in first.stdout
-    assert "goes on where test_breaks_off should have ended" in first.stdout
-    assert "3 passed, 1 deselected" in again.stdout
-
-
-def test_a_sample_leaves_out_sweeps_alone(tmp_path: Path) -> None:
-    sweeps = (
-        "import pytest\n@pytest.mark.sweep\n@pytest.mark.parametrize('gate', range(10))\ndef test_sweep(gate): pass"
-    )
-    source = f"{sweeps}\ndef test_other(): pass"
-
-    assert "3 passed, 8 deselected" in run_pytest(tmp_path, source, "--sample").stdout
-    assert "11 passed" in run_pytest(tmp_path, source).stdout
+    assert result.returncode == 0
+    assert (why_no_lab() or "root file system is missing") in result.stdout
 
 
 def test_a_command_line_that_went_well_hides_no_failure(tmp_path: Path) -> None:
     source = f"import sys\nsys.path.append({str(ROOT)!r})\nfrom pvefleet.views import ending\n"
-    source += "def test(): ending.end_without_cleanup(); ending.earn(0); assert False"
+    source += "def test(): ending.end_without_cleanup(); ending.set_exit_code(0); assert False"
 
     assert run_pytest(tmp_path, source).returncode == 1

@@ -108,6 +108,7 @@ def test_killed_at_any_moment_and_undone_no_other_node_is_touched(tmp_path: Path
     branches.sweep(tmp_path, lambda folder: Stage(folder, World(3), restarts), start, check)
 
 
+@pytest.mark.sweep
 def test_a_process_that_was_overtaken_can_do_nothing_any_more(tmp_path: Path) -> None:
     """At each of its moments the first process stands still, a second one finishes the run, the first one goes on."""
     calm = Stage(tmp_path / "calm", World(3), restarts)

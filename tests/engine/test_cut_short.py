@@ -155,7 +155,7 @@ def test_cut_short_between_any_two_commands(tmp_path: Path, name: str, whole: bo
     assert count.read_text(), "the change runs no command that can be cut"
 
     resumed = SWEPT.total()
-    for number, at in enumerate(moments(len(count.read_text()), 3)):
+    for number, at in enumerate(moments(len(count.read_text()), 3, anchored=True)):
         stage: ConfStage = change.staged(tmp_path / f"cut-{at}")
         cut_short(stage, change.node, at=at + 1, whole=whole)
         first = change.start(stage.process("one"))
@@ -192,7 +192,7 @@ def test_the_lowering_of_the_votes_cut_short_between_any_two_commands(tmp_path: 
     assert expecting.start(calm.process("one")).state is RunState.DONE
 
     resumed = SWEPT.total()
-    for at in moments(len(count.read_text()), 3):
+    for at in moments(len(count.read_text()), 3, anchored=True):
         stage = staged(tmp_path / f"cut-{at}")
         cut_short(stage, "pve01", at=at + 1, whole=whole)
         if expecting.start(stage.process("one")).state is not RunState.DONE:

@@ -30,7 +30,7 @@ from pvefleet.failover.salvage import Salvage
 from pvefleet.migration.migrate import Failback
 from tests.support.living_stage import LivingStage, living
 from tests.support.stage import Killed, Process
-from tests.support.swept import SWEPT, moments
+from tests.support.swept import SAMPLING, SWEPT
 from tests.support.takeover import open_runs
 
 PROCEDURES: dict[str, Any] = {
@@ -211,9 +211,9 @@ def test_the_history_in_which_a_snapshot_hid_what_a_guest_had_written() -> None:
     history.teardown()
 
 
-TestInterleavings = pytest.mark.timeout(3600)(Interleavings.TestCase)
+TestInterleavings = pytest.mark.sweep(pytest.mark.timeout(3600)(Interleavings.TestCase))
 TestInterleavings.settings = settings(
-    max_examples=len(list(moments(1000, 30))),
+    max_examples=1000 if SAMPLING.complete else 30,
     stateful_step_count=12,
     deadline=None,
     suppress_health_check=list(HealthCheck),

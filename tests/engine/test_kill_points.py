@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from pathlib import Path
 
@@ -56,11 +57,20 @@ def test_a_sweep_without_an_open_run_fails(tmp_path: Path) -> None:
         undisturbed(tmp_path, journal("done")).select()
 
 
+@pytest.mark.sweep
 def test_a_sweep_that_leaves_an_open_run_alone_fails(tmp_path: Path) -> None:
     points = undisturbed(tmp_path, journal("running"), act, journal("done"))
 
     with pytest.raises(AssertionError, match="the run is open, but was not resumed"):
         list(points.each())
+
+
+def test_every_in_memory_kill_sweep_uses_the_shared_checks() -> None:
+    texts = {path: path.read_text() for path in Path(__file__).parents[1].rglob("test_*.py")}
+    loops = [path for path, text in texts.items() if "kill_at=moment" in text]
+
+    assert len(loops) > 10
+    assert [path for path in loops if not re.search(r"KillPoints\(|branches\.sweep\(", texts[path])] == []
 
 
 def test_take_up_counts_nothing_when_no_run_is_open(tmp_path: Path) -> None:

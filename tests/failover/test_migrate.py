@@ -235,6 +235,7 @@ def test_a_guest_that_still_runs_there_keeps_its_disks(stage: FailoverStage) -> 
     assert refusals(stage, Salvage("pve02", "100")) == ("aside/100: guest 100 is running on pve02",)
 
 
+@pytest.mark.sweep
 def test_killed_and_resumed_every_guest_is_in_one_place(tmp_path: Path) -> None:
     for moment in kill_points(tmp_path, Failback("pve02", "101")).each():
         stage = returned(tmp_path / f"killed-{moment}")
@@ -246,6 +247,7 @@ def test_killed_and_resumed_every_guest_is_in_one_place(tmp_path: Path) -> None:
         assert stage.runs == stage.places, moment
 
 
+@pytest.mark.sweep
 def test_what_was_set_aside_gets_its_name_back_when_the_run_is_undone(tmp_path: Path) -> None:
     for moment in kill_points(tmp_path, Salvage("pve02")).each(6):
         stage = returned(tmp_path / f"killed-{moment}")

@@ -145,6 +145,7 @@ def test_its_last_copy_stays_and_one_that_is_older_may_go(stage: FailoverStage) 
     assert planned(stage, DeleteJob("100-1")).refusals == ()
 
 
+@pytest.mark.sweep
 def test_killed_and_resumed_it_is_in_one_place(tmp_path: Path) -> None:
     calm = staged(tmp_path / "calm")
     points = KillPoints(calm)

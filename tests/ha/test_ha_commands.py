@@ -179,7 +179,7 @@ def test_cut_short_while_it_is_let_go(tmp_path: Path, kind: type[Any], managed: 
     assert last - first > len(LET_GO[managed])
 
     resumed = SWEPT.total()
-    for at in moments(last - first, 3):
+    for at in moments(last - first, 3, anchored=True):
         stage = make(tmp_path / f"cut-{at}", managed=managed)
         cut_short(stage, "pve01", at=first + at + 1)
         if begin(stage.process("one")).state is not RunState.DONE:

@@ -129,6 +129,7 @@ def test_a_rule_that_proxmox_ve_takes_no_change_of_stays(tmp_path: Path) -> None
     assert [one.id for one in plan.steps] == ["rule/apart", "ha.remove"]
 
 
+@pytest.mark.sweep
 def test_taken_out_in_the_middle_it_comes_back_with_its_rules(tmp_path: Path) -> None:
     def said(stage: Stage) -> tuple[list[str], list[str]]:
         assert isinstance(stage.world, HaCluster)

@@ -63,6 +63,7 @@ def test_one_that_cannot_leave_keeps_the_node_and_everybody_there(tmp_path: Path
     assert planned(stage.process("one"), bare).report.refusals == ("REM-E-0002:pve02",)
 
 
+@pytest.mark.sweep
 def test_killed_and_resumed_nobody_is_lost(tmp_path: Path) -> None:
     points = KillPoints(staged(tmp_path / "calm"))
     start(points.process)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-MUTATIONS_BY_DEFAULT = 6000
+from tests.support.swept import SAMPLING
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -17,7 +17,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 def mutations(request: pytest.FixtureRequest) -> int:
     """How many mutated inputs to feed, over all parsers together."""
     # The option is not known when the whole suite runs: this conftest is then read after the command line.
-    return request.config.getoption("--mutations", None) or MUTATIONS_BY_DEFAULT
+    return request.config.getoption("--mutations", None) or (1_000_000 if SAMPLING.complete else 6000)
 
 
 @pytest.fixture(scope="session")

@@ -145,6 +145,7 @@ def test_hostile_words_in_every_place_are_refused_or_kept(parser: str) -> None:
             outcome(parser, " ".join([*words[:place], hostile, *words[place + 1 :]]))
 
 
+@pytest.mark.sweep
 @every_parser
 def test_mutated_output_is_refused_or_read_rightly(parser: str, mutations: int) -> None:
     texts = [case.text for case in understood(parser)]

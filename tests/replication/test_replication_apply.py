@@ -180,6 +180,7 @@ def test_a_guest_whose_tags_nobody_knows_stops_it(stage: Stage) -> None:
         plan(stage, entry("@tag-db", *BOTH))
 
 
+@pytest.mark.sweep
 def test_killed_in_the_middle_it_goes_on_with_what_is_left(tmp_path: Path) -> None:
     asked = (entry("@all", *BOTH, schedule="*/5"),)
 

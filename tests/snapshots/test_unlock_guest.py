@@ -150,7 +150,7 @@ def test_the_tool_killed_at_any_moment_with_its_task_leaves_no_lock_that_is_not_
     points = KillPoints(fresh(tmp_path / "calm"))
     begin(points.process)
     locks = 0
-    for moment in points.each():
+    for moment in points.each(anchored=True):
         stage = fresh(tmp_path / str(moment))
         with pytest.raises(Killed):
             begin(stage.process("one", kill_at=moment))

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 
 from tests.support.stage import Stage
-from tests.support.swept import SAMPLE, SWEPT, moments
+from tests.support.swept import SAMPLE, SAMPLING, SWEPT, moments
 
 _CLOSING = frozenset({"done", "partly", "refused", "undone", "cleaned"})
 """Deliberately not imported from the product, whose judgement is under test."""
@@ -71,14 +71,16 @@ class KillPoints:
         else:
             self._open.add(moment)
 
-    def select(self, sample: int = SAMPLE) -> list[int]:
+    def select(self, sample: int = SAMPLE, *, anchored: bool = False) -> list[int]:
         """Check the moments with a closed journal, and return the moments at which to kill."""
         end = _snapshot(self._stage)
         for moment, snapshot in self._finished.items():
             assert snapshot == end[: len(snapshot)], f"moment {moment}: the journal is closed too early"
-        selected = list(moments(self.process.moments, sample))
-        assert self._open.intersection(selected), f"no kill at {selected} leaves a run to resume"
-        return selected
+        assert self._open, "no kill leaves a run to resume"
+        selected = set(moments(self.process.moments, sample, anchored=anchored))
+        if self._open.isdisjoint(selected):
+            selected.add(SAMPLING.random().choice(sorted(self._open)))
+        return sorted(selected)
 
     @contextmanager
     def expect_takeover(self, moment: int) -> Iterator[None]:
@@ -90,8 +92,8 @@ class KillPoints:
         else:
             assert SWEPT.total() == before, f"moment {moment}: a run was resumed, but none is open"
 
-    def each(self, sample: int = SAMPLE) -> Iterator[int]:
+    def each(self, sample: int = SAMPLE, *, anchored: bool = False) -> Iterator[int]:
         """Yield the moments at which to kill. The body of the loop must take over the run wherever it is open."""
-        for moment in self.select(sample):
+        for moment in self.select(sample, anchored=anchored):
             with self.expect_takeover(moment):
                 yield moment

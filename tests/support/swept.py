@@ -1,30 +1,49 @@
-"""Processes that are killed in the middle of a change: which moments a test run takes, and how many there were."""
+"""The sample of kill points that a test run takes, and the number of processes that it has killed."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Sequence
+from dataclasses import dataclass
+from random import Random
 
 SWEPT: Counter[str] = Counter()
-"""How many kill points each procedure was taken up from, by name: printed at the end."""
+"""The number of kill points from which each procedure was resumed in memory, for the summary."""
 KILLED: Counter[str] = Counter()
-"""How many processes were killed by SIGKILL on a lab, by their command: printed as well."""
+"""The number of processes that were killed on a lab, by command, for the summary."""
 
 SAMPLE = 2
-_all = False
 
 
-def take_all() -> None:
-    """Have every sweep of this run go through every moment: ``--every-moment``."""
-    global _all
-    _all = True
+@dataclass
+class Sampling:
+    """The settings for the current test.
 
-
-def moments(count: int, sample: int = SAMPLE) -> Iterable[int]:
-    """Return the moments at which a process is killed that has *count* of them when nothing disturbs it.
-
-    Args:
-        count: all of them; each is taken with ``--every-moment``.
-        sample: how many are taken otherwise, spread over all.
+    Attributes:
+        complete: ``--every-moment`` was given.
+        seed: the run's seed and the test's ID, or None if the test is not marked as a sweep.
     """
-    return range(count) if _all or count <= sample else [count * (2 * at + 1) // (2 * sample) for at in range(sample)]
+
+    complete: bool = False
+    seed: str | None = ""
+
+    def random(self) -> Random:
+        assert self.seed is not None, "add @pytest.mark.sweep, or make test-all never runs this sweep completely"
+        return Random(self.seed)
+
+
+SAMPLING = Sampling()
+
+
+def moments(count: int, sample: int = SAMPLE, *, anchored: bool = False) -> Sequence[int]:
+    """Divide *count* moments into *sample* ranges, and return a seeded moment of each. A complete sweep takes all.
+
+    *anchored* adds the middle of each range, for a test which asserts that some moment leads to a certain state.
+    """
+    random = SAMPLING.random()
+    if SAMPLING.complete or count <= sample:
+        return range(count)
+    selected = {random.randrange(count * part // sample, count * (part + 1) // sample) for part in range(sample)}
+    if anchored:
+        selected |= {count * (2 * part + 1) // (2 * sample) for part in range(sample)}
+    return sorted(selected)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
-from random import Random
 from typing import Any
 
 import pytest
@@ -16,6 +15,7 @@ from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster import FactsScript, NodeReading
 from pvefleet.facts.sources import Answer
 from tests.support import stage
+from tests.support.swept import SAMPLING
 
 _SAMPLE = 3
 _UNREAD = ("OUT-W-0002", "OUT-W-0004", "OUT-E-0005", "PMX-E-0002", "COR-E-0002", "RBK-W-0001", "RBK-E-0002")
@@ -39,10 +39,8 @@ class Timeouts:
     Attributes:
         sources: the nodes that have been asked for each source so far.
         current: the timeout that is in effect.
-        sample_seed: selects a sample of the timeouts; None takes all of them.
     """
 
-    sample_seed: str | None = None
     sources: dict[str, dict[str, None]] = field(default_factory=dict)
     current: Timeout | None = None
 
@@ -75,8 +73,8 @@ class Timeouts:
             )
         )
         assert timeouts, "the command has read no source"
-        if self.sample_seed is not None:
-            timeouts = Random(self.sample_seed).sample(timeouts, min(_SAMPLE, len(timeouts)))
+        if not SAMPLING.complete:
+            timeouts = SAMPLING.random().sample(timeouts, min(_SAMPLE, len(timeouts)))
         for timeout in timeouts:
             self.current = timeout
             yield timeout

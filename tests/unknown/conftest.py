@@ -8,7 +8,5 @@ from tests.support.timeouts import Timeouts
 
 
 @pytest.fixture
-def timeouts(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> Timeouts:
-    """With ``--every-moment`` every timeout is tried; otherwise a sample, which differs from test to test."""
-    complete = request.config.getoption("--every-moment")
-    return Timeouts(sample_seed=None if complete else request.node.name).install(monkeypatch)
+def timeouts(monkeypatch: pytest.MonkeyPatch) -> Timeouts:
+    return Timeouts().install(monkeypatch)

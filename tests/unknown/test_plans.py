@@ -44,6 +44,7 @@ def is_honest(result: Result, complete: Result) -> bool:
     return result.exit_code == ExitCode.REFUSED and bool(says_unknown)
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("dead_node", [False, True], ids=["healthy", "dead node"])
 @pytest.mark.parametrize("name", CHANGES)
 def test_a_timeout_never_gives_a_different_plan(name: str, dead_node: bool, tmp_path: Path, timeouts: Timeouts) -> None:

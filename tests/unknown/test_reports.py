@@ -93,6 +93,7 @@ def is_honest(result: Result, complete: Result) -> bool:
     return bool(says_unknown) and result.exit_code >= ExitCode.WARNING
 
 
+@pytest.mark.sweep
 @on_both_clusters
 @pytest.mark.parametrize("task", REPORTS)
 def test_a_timeout_never_gives_a_different_report(
@@ -107,6 +108,7 @@ def test_a_timeout_never_gives_a_different_report(
     assert {name: result.summary for name, result in results.items() if not is_honest(result, complete)} == {}
 
 
+@pytest.mark.sweep
 @on_both_clusters
 def test_a_timeout_never_gives_a_different_runbook(
     dead_node: bool, tmp_path: Path, timeouts: Timeouts, monkeypatch: pytest.MonkeyPatch

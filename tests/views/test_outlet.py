@@ -60,6 +60,7 @@ def process(
     return ran.returncode, json.loads((folder / "became").read_text()), ran.stderr or ""
 
 
+@pytest.mark.sweep
 @pytest.mark.parametrize("as_json", [False, True])
 def test_whoever_reads_leaves_at_any_event(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, as_json: bool) -> None:
     count = told_run(tmp_path / "calm", as_json=as_json)[2]

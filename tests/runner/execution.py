@@ -1,0 +1,99 @@
+"""Run shards with pytest, and store their results."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import subprocess
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory, TemporaryFile
+from typing import Any
+
+from tests.runner.results import DIRECTORY, Result, tested_commit
+from tests.runner.suites import LOWEST_VENV, Shard
+
+# Linux divides processor time among sessions first, and each lab node is a session. The background process therefore
+# needs a session of its own with the lowest weight, as well as the idle policy.
+_AT_IDLE_PRIORITY = ("/bin/sh", "-c", 'echo 19 2>/dev/null >/proc/self/autogroup; exec chrt --idle 0 "$@"', "idle")
+_TESTS_FAILED = 1
+
+
+def run_shards(shards: Sequence[Shard]) -> None:
+    """Run all *shards*, even after a failure. The exclusive shards run last."""
+    for shard in shards:
+        (DIRECTORY / f"{shard.name}.json").unlink(missing_ok=True)
+    shared = [shard for shard in shards if not shard.suite.exclusive]
+    beside_labs = [shard for shard in shared if shard.suite.background and any(other.suite.lab for other in shared)]
+    with _in_background(beside_labs):
+        for shard in shared:
+            if shard not in beside_labs:
+                _run_shard(shard)
+    for shard in shards:
+        if shard.suite.exclusive:
+            _run_shard(shard)
+
+
+def _run_shard(shard: Shard) -> None:
+    print(f"\n=== {shard.name}", flush=True)
+    commit, start, python = tested_commit(), time.monotonic(), sys.executable
+    if shard.suite.lowest:
+        if subprocess.run(["setup/setup.sh", LOWEST_VENV, "requirements-lowest.lock"], check=False).returncode:
+            return
+        python = f"{LOWEST_VENV}/bin/python"
+    code, tests = _run_pytest(python, shard.arguments)
+    failed = {name: test["repeat"] for name, test in tests.items() if test["outcome"] == "failed"}
+    if shard.suite.lab and code == _TESTS_FAILED and failed:
+        print(f"\n=== {shard.name}: retrying the failed tests one at a time", flush=True)
+        code, repeated = _run_pytest(python, ["-m", shard.suite.markers, *dict.fromkeys(failed.values())])
+        tests |= repeated
+    retried = [name for name in failed if tests[name]["outcome"] == "passed"]
+    Result(
+        shard.name,
+        commit,
+        passed=code == 0 and len(retried) == len(failed),
+        seconds=time.monotonic() - start,
+        outcomes={name: test["outcome"] for name, test in tests.items()},
+        durations={name: round(test["seconds"], 1) for name, test in tests.items()},
+        retried=retried,
+    ).store()
+
+
+def _run_pytest(python: str, arguments: Sequence[str]) -> tuple[int, dict[str, Any]]:
+    """Return pytest's exit code, and the record of each test."""
+    with TemporaryDirectory() as directory:
+        records = Path(directory, "outcomes.json")
+        with subprocess.Popen([python, "-m", "pytest", f"--outcomes={records}", *arguments]) as process:
+            try:
+                process.wait()
+            finally:
+                # After Ctrl-C, pytest needs time to stop its labs.
+                process.wait()
+        return process.returncode, json.loads(records.read_text()) if records.exists() else {}
+
+
+@contextmanager
+def _in_background(shards: Sequence[Shard]) -> Iterator[None]:
+    """Run *shards* at idle priority during the block. Then wait for them, and print their output."""
+    if not shards:
+        yield
+        return
+    names = [shard.name for shard in shards]
+    argv = [*_AT_IDLE_PRIORITY, sys.executable, "-m", "tests.runner", "run", *names]
+    environment = os.environ | {"PYTEST_TIMEOUT": "3600"}
+    with TemporaryFile("w+", errors="replace") as log:
+        with subprocess.Popen(argv, env=environment, stdout=log, stderr=log, start_new_session=True) as process:
+            try:
+                yield
+                print(f"\nwaiting for the tests in the background: {', '.join(names)}", flush=True)
+                process.wait()
+            finally:
+                # Ctrl-C does not reach another session.
+                if process.poll() is None:
+                    os.killpg(process.pid, signal.SIGINT)
+        log.seek(0)
+        print(log.read(), flush=True)

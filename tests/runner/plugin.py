@@ -1,0 +1,102 @@
+"""The pytest plugin that selects the default tier, seeds the sweeps, and records each test's outcome."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import sys
+from collections.abc import Generator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.runner.results import head_commit
+from tests.support import swept
+
+_NOT_QUICK = frozenset({"lab", "slow", "sweep", "clocked", "alone"})
+_MAX_REPEAT_COMMANDS = 20
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--every-moment", action="store_true", help="run complete sweeps instead of samples")
+    parser.addoption("--sample-seed", help="the seed for the samples of sweeps (default: the current commit)")
+    parser.addoption("--outcomes", metavar="FILE", help="write each test's outcome and duration to this JSON file")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Select the quick tests unless the command line selects tests by path, marker, keyword or last failure."""
+    option = config.option
+    paths = {(config.invocation_params.dir / argument).resolve() for argument in config.args}
+    selects = option.markexpr or option.keyword or config.getoption("lf", False)
+    if not selects and paths <= {config.rootpath, config.rootpath / "tests"}:
+        option.markexpr = "quick"
+    option.sample_seed = option.sample_seed or head_commit()
+    swept.SAMPLING.complete = option.every_moment
+    if not hasattr(config, "workerinput"):
+        config.pluginmanager.register(Outcomes(config))
+
+
+def pytest_report_header(config: pytest.Config) -> str:
+    return f"markers: {config.option.markexpr or 'any'}; sample seed: {config.option.sample_seed}"
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if _NOT_QUICK.isdisjoint(marker.name for marker in item.iter_markers()):
+        item.add_marker("quick")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    is_sweep = item.get_closest_marker("sweep") is not None
+    swept.SAMPLING.seed = f"{item.config.option.sample_seed} {item.nodeid}" if is_sweep else None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Note that a chained test can only be repeated with the tests before it in its file."""
+    report = yield
+    if item.get_closest_marker("chained"):
+        report.repeat = item.nodeid.partition("::")[0]
+    return report
+
+
+class Outcomes:
+    """Collects the reports of all workers."""
+
+    def __init__(self, config: pytest.Config) -> None:
+        self._option = config.option
+        self._tests: dict[str, dict[str, Any]] = {}
+
+    def pytest_collectreport(self, report: pytest.CollectReport) -> None:
+        if report.failed:
+            self._tests[report.nodeid] = {"outcome": "failed", "seconds": 0.0, "repeat": report.nodeid}
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        repeat = getattr(report, "repeat", report.nodeid)
+        test = self._tests.setdefault(report.nodeid, {"outcome": "passed", "seconds": 0.0, "repeat": repeat})
+        test["seconds"] += report.duration
+        if report.failed or test["outcome"] == "passed":
+            test["outcome"] = report.outcome
+
+    def pytest_sessionfinish(self) -> None:
+        if self._option.outcomes:
+            Path(self._option.outcomes).write_text(json.dumps(self._tests))
+
+    def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
+        failed = list(dict.fromkeys(test["repeat"] for test in self._tests.values() if test["outcome"] == "failed"))
+        if not failed:
+            return
+        command = [
+            os.path.relpath(Path(sys.executable).with_name("pytest")),
+            f"--sample-seed={self._option.sample_seed}",
+        ]
+        if self._option.every_moment:
+            command += ["--every-moment", "--timeout=3600"]
+        if os.environ.get("CI"):
+            # This variable selects the examples of hypothesis.
+            command.insert(0, "CI=true")
+        terminalreporter.section("commands that repeat the failures")
+        for test in failed[:_MAX_REPEAT_COMMANDS]:
+            terminalreporter.line(shlex.join([*command, test]))

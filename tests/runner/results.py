@@ -1,0 +1,69 @@
+"""The stored result of each shard, and the commit that it was run on."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import subprocess
+from collections import Counter
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+DIRECTORY = Path(".test-results")
+NO_COMMIT = "unknown"
+
+
+@dataclass(frozen=True)
+class Result:
+    """The latest run of a shard.
+
+    Attributes:
+        outcomes: ``passed``, ``failed`` or ``skipped``, by test ID.
+        retried: the tests that passed only on a retry.
+    """
+
+    shard: str
+    commit: str
+    passed: bool
+    seconds: float
+    outcomes: dict[str, str]
+    durations: dict[str, float]
+    retried: list[str]
+
+    def store(self) -> None:
+        DIRECTORY.mkdir(exist_ok=True)
+        incomplete = DIRECTORY / f"{self.shard}.new"
+        incomplete.write_text(json.dumps(asdict(self), indent=1))
+        incomplete.replace(incomplete.with_suffix(".json"))
+
+    def describe(self) -> str:
+        counts = ", ".join(f"{count} {outcome}" for outcome, count in Counter(self.outcomes.values()).most_common())
+        verdict = "passed" if self.passed else "FAILED"
+        lines = [f"{self.shard:<13} {verdict}  {self.commit}  {self.seconds / 60:4.1f} min  {counts}"]
+        lines += [f"  passed only on a retry: {test}" for test in self.retried]
+        lines += [f"  failed: {test}" for test, outcome in self.outcomes.items() if outcome == "failed"]
+        return "\n".join(lines)
+
+
+def stored_result(shard: str) -> Result | None:
+    path = DIRECTORY / f"{shard}.json"
+    return Result(**json.loads(path.read_text())) if path.exists() else None
+
+
+def head_commit() -> str:
+    return _git("rev-parse", "HEAD").decode()[:8] or NO_COMMIT
+
+
+def tested_commit() -> str:
+    """Return the commit of the working tree, followed by a digest of any uncommitted changes."""
+    untracked = _git("ls-files", "--others", "--exclude-standard")
+    changes = _git("diff", "--binary", "HEAD") + untracked + _git("hash-object", "--stdin-paths", stdin=untracked)
+    return head_commit() + (f"+{hashlib.sha256(changes).hexdigest()[:6]}" if changes else "")
+
+
+def _git(*arguments: str, stdin: bytes = b"") -> bytes:
+    """Return git's output, which is empty outside a repository or without git."""
+    try:
+        return subprocess.run(["git", *arguments], input=stdin, capture_output=True, check=True).stdout
+    except (FileNotFoundError, subprocess.CalledProcessError):
+        return b""

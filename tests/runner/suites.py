@@ -1,0 +1,104 @@
+"""The suites, which markers select, and the shards of each tier."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass
+from pathlib import Path
+from random import Random
+
+DURATIONS = Path("tests/runner/durations")
+LABS = os.environ.get("LABS", "2")
+LOWEST_VENV = ".venv-lowest"
+_NOT_WITH_OLD_LIBRARIES = tuple(
+    f"--ignore=tests/{path}" for path in ("architecture", "docs", "released/test_offered.py")
+)
+"""These tests check the source tree, or compare files that were generated with the locked versions."""
+
+
+@dataclass(frozen=True)
+class Suite:
+    """The tests that a marker expression selects, and how pytest runs them.
+
+    Attributes:
+        by_file: one worker runs all tests of a file, in order.
+        lab: the tests need labs. Parallel labs can starve each other, so a failed test is retried once on its own.
+        background: the tests have no real deadline, so they can use the processor time that other suites leave.
+        exclusive: no other suite may run at the same time.
+        lowest: the tests run with the oldest supported libraries.
+    """
+
+    name: str
+    markers: str
+    workers: str = "logical"
+    shard_count: int = 1
+    options: tuple[str, ...] = ()
+    by_file: bool = False
+    lab: bool = False
+    background: bool = False
+    exclusive: bool = False
+    lowest: bool = False
+
+    @property
+    def durations(self) -> Path:
+        return DURATIONS / f"{self.name}.json"
+
+
+@dataclass(frozen=True)
+class Shard:
+    suite: Suite
+    number: int = 1
+
+    @property
+    def name(self) -> str:
+        return self.suite.name if self.suite.shard_count == 1 else f"{self.suite.name}-{self.number}"
+
+    @property
+    def arguments(self) -> list[str]:
+        """The pytest arguments that run this shard."""
+        suite = self.suite
+        arguments = ["-m", suite.markers, "-n", suite.workers, *suite.options]
+        arguments += ["--dist", "loadfile" if suite.by_file else "worksteal"]
+        if suite.shard_count > 1:
+            # Consecutive lab tests share a lab, so their shards keep the order of collection.
+            algorithm = "duration_based_chunks" if suite.lab else "least_duration"
+            arguments += [f"--splits={suite.shard_count}", f"--group={self.number}"]
+            arguments += [f"--splitting-algorithm={algorithm}", f"--durations-path={suite.durations}"]
+        return arguments
+
+
+QUICK = (Suite("quick", "quick"), Suite("smoke", "smoke", workers="0", lab=True))
+"""The suites of ``make test``."""
+
+EVERY_COMMIT = (
+    Suite("slow", "not (quick or lab or clocked or alone)", background=True),
+    Suite("stories", "story", LABS, by_file=True, lab=True),
+    Suite("clocked", "clocked and not (lab or alone)", workers="4"),
+    Suite("alone", "alone and not lab", workers="0", exclusive=True),
+)
+"""The suites that CI always runs after ``make test``."""
+
+ROTATING = (
+    Suite("lab", "lab and not (smoke or story or chained or zfs)", LABS, shard_count=40, lab=True),
+    Suite("chained", "lab and chained", LABS, by_file=True, lab=True),
+    Suite("sweeps", "sweep and not lab", shard_count=16, options=("--every-moment", "--timeout=3600")),
+    Suite("lowest", "not (lab or alone)", shard_count=4, options=_NOT_WITH_OLD_LIBRARIES, lowest=True),
+)
+"""The suites of which CI runs one shard."""
+
+COMPLETE_ONLY = (
+    Suite("lowest-alone", "alone and not lab", "0", options=_NOT_WITH_OLD_LIBRARIES, exclusive=True, lowest=True),
+    Suite("zfs", "zfs", workers="0", shard_count=6, lab=True, exclusive=True),
+)
+"""The suites that only ``make test-all`` runs. Compiling OpenZFS takes longer than a rotating shard may."""
+
+SUITES = (*QUICK, *EVERY_COMMIT, *ROTATING, *COMPLETE_ONLY)
+
+
+def shards_of(*suites: Suite) -> list[Shard]:
+    return [Shard(suite, number) for suite in suites for number in range(1, suite.shard_count + 1)]
+
+
+def ci_shards(commit: str) -> list[Shard]:
+    """Return the shards that CI runs for *commit* after ``make test``."""
+    return [*shards_of(*EVERY_COMMIT), Random(commit).choice(shards_of(*ROTATING))]

@@ -1,0 +1,202 @@
+"""The runner and its plugin, on a small repository that has the real pytest configuration."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+from tests.runner import __main__ as runner
+from tests.runner import execution
+from tests.runner.results import head_commit, stored_result
+from tests.runner.suites import DURATIONS, EVERY_COMMIT, ROTATING, SUITES, Suite, ci_shards, shards_of
+from tests.support.waiting import HANGS
+
+pytestmark = pytest.mark.slow
+
+ROOT = Path(__file__).parents[2]
+HEADER = """
+from pathlib import Path
+import pytest
+from tests.support.swept import moments
+
+def attempt(name):
+    with open("attempts.log", "a") as log:
+        print(name, file=log)
+    return Path("attempts.log").read_text().split().count(name)
+"""
+IN_MEMORY = Suite("memory", "quick", workers="0")
+ON_LAB = Suite("lab", "lab", workers="0", lab=True)
+
+
+@pytest.fixture(autouse=True)
+def repository(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    monkeypatch.setenv("PYTEST_ADDOPTS", f"--timeout {HANGS}")
+    DURATIONS.mkdir(parents=True)
+    shutil.copy(ROOT / "tests/conftest.py", ".")
+    shutil.copy(ROOT / "pyproject.toml", ".")
+    Path(".gitignore").write_text((ROOT / ".gitignore").read_text() + "*.log\n")
+    subprocess.run(["git", "init", "-q"], check=True)
+    identity = ["-c", "user.name=test", "-c", "user.email=test@localhost", "-c", "commit.gpgsign=false"]
+    subprocess.run(["git", *identity, "commit", "-q", "--allow-empty", "-m", "Start"], check=True)
+    use_suites(monkeypatch, IN_MEMORY, ON_LAB)
+
+
+def use_suites(monkeypatch: pytest.MonkeyPatch, *suites: Suite) -> None:
+    monkeypatch.setattr(runner, "SUITES", suites)
+    monkeypatch.setattr(runner, "SHARDS", shards_of(*suites))
+
+
+def write_tests(**tests: tuple[str, str]) -> None:
+    """Write a test file. Each test is given by its markers and the expression that it asserts."""
+    lines = [HEADER]
+    for name, (markers, expression) in tests.items():
+        lines += [*(f"@pytest.mark.{marker}" for marker in markers.split()), f"def test_{name}(): assert {expression}"]
+    Path("tests/test_example.py").write_text("\n".join(lines))
+
+
+def attempts() -> list[str]:
+    return Path("attempts.log").read_text().split()
+
+
+def run_pytest(*arguments: str) -> str:
+    return subprocess.run(
+        [sys.executable, "-m", "pytest", *arguments], capture_output=True, text=True, check=False
+    ).stdout
+
+
+def test_each_kind_of_test_belongs_to_the_expected_suites() -> None:
+    expected = {
+        "": "quick lowest",
+        "slow": "slow lowest",
+        "sweep": "slow sweeps lowest",
+        "clocked": "clocked lowest",
+        "clocked slow": "clocked lowest",
+        "alone": "alone lowest-alone",
+        "lab": "lab",
+        "lab slow": "lab",
+        "lab clocked": "lab",
+        "lab smoke": "smoke",
+        "lab story": "stories",
+        "lab chained": "chained",
+        "lab chained story": "stories chained",
+        "lab zfs": "zfs",
+    }
+    write_tests(**{markers.replace(" ", "_"): (markers, "True") for markers in expected})
+
+    collected = {suite.name: run_pytest("--collect-only", "-q", "-m", suite.markers) for suite in SUITES}
+
+    assert {
+        markers: " ".join(
+            suite for suite, tests in collected.items() if f"::test_{markers.replace(' ', '_')}\n" in tests
+        )
+        for markers in expected
+    } == expected
+
+
+def test_ci_always_adds_one_rotating_shard_and_reaches_all_of_them() -> None:
+    runs = [ci_shards(f"{commit:08x}") for commit in range(600)]
+
+    assert all(shards[:-1] == shards_of(*EVERY_COMMIT) for shards in runs)
+    assert {shards[-1] for shards in runs} == set(shards_of(*ROTATING))
+
+
+@pytest.mark.parametrize(
+    ("arguments", "expected"),
+    [("", "a"), ("tests -n 1", "a"), ("tests/test_example.py", "a b c"), ("-k test_b", "b"), ("-m lab", "c")],
+)
+def test_pytest_runs_the_quick_tests_unless_others_are_selected(arguments: str, expected: str) -> None:
+    write_tests(a=("", "attempt('a')"), b=("slow", "attempt('b')"), c=("lab", "attempt('c')"))
+
+    run_pytest(*arguments.split())
+
+    assert attempts() == expected.split()
+
+
+def test_a_failure_prints_the_command_that_repeats_its_sample() -> None:
+    write_tests(sweep=("sweep", "not attempt(str(moments(10**9, 1)))"))
+
+    output = run_pytest("-m", "sweep", "-n", "1")
+    command = next(line for line in output.splitlines() if f"--sample-seed={head_commit()}" in line)
+    for line in (command, command.replace(head_commit(), "other")):
+        subprocess.run(["sh", "-c", line], check=False)
+
+    first, repeated, other_seed = attempts()
+    assert first == repeated != other_seed
+
+
+def test_a_test_that_takes_a_sample_must_be_marked_as_a_sweep() -> None:
+    write_tests(unmarked=("", "moments(10)"), marked=("sweep", "len(moments(10)) == 10"))
+
+    output = run_pytest("tests/test_example.py", "--every-moment")
+
+    assert "1 failed, 1 passed" in output
+    assert "@pytest.mark.sweep" in output
+
+
+def test_only_lab_tests_are_retried_and_the_summary_names_them(capsys: pytest.CaptureFixture[str]) -> None:
+    write_tests(a=("", "attempt('a') > 1"), b=("lab", "attempt('b') > 1"), c=("lab", "attempt('c')"))
+
+    assert runner.main(["all"]) == 1
+
+    assert Counter(attempts()) == {"a": 1, "b": 2, "c": 1}
+    assert (stored_result("memory").passed, stored_result("lab").passed) == (False, True)
+    assert "passed only on a retry: tests/test_example.py::test_b\n" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("expression", ["False", "syntax error", "attempt('a') > 1 and pytest.skip()"])
+def test_a_lab_test_that_does_not_pass_its_retry_fails_the_shard(expression: str) -> None:
+    write_tests(a=("lab", expression))
+
+    assert runner.main(["run", "lab"]) == 1
+    assert len(stored_result("lab").outcomes) == 1
+
+
+def test_a_chained_test_is_retried_with_its_whole_file() -> None:
+    chained = "lab chained"
+    write_tests(a=(chained, "attempt('a')"), b=(chained, "attempt('b') > 1"), c=(chained, "attempt('c')"))
+
+    assert runner.main(["run", "lab"]) == 0
+    assert attempts() == ["a", "b", "a", "b", "c"]
+
+
+def test_a_complete_run_skips_the_shards_that_passed_on_the_same_code() -> None:
+    write_tests(a=("", "attempt('a') > 1"), b=("lab", "attempt('b')"))
+    assert [runner.main(["all"]) for _ in range(3)] == [1, 0, 0]
+    assert attempts() == ["a", "b", "a"]
+
+    write_tests(a=("", "attempt('c')"), b=("lab", "attempt('d')"))
+
+    assert (runner.main(["all", "--any-commit"]), attempts()[3:]) == (0, [])
+    assert (runner.main(["all"]), attempts()[3:]) == (0, ["c", "d"])
+
+
+def test_shards_are_split_by_recorded_duration(monkeypatch: pytest.MonkeyPatch) -> None:
+    suite = Suite("lab", "lab", workers="0", shard_count=2, lab=True)
+    use_suites(monkeypatch, suite)
+    write_tests(**{name: ("lab", f"attempt('{name}')") for name in "abcd"})
+    seconds = {"a": 30, "b": 1, "c": 1, "deleted": 1}
+    suite.durations.write_text(json.dumps({f"tests/test_example.py::test_{name}": seconds[name] for name in seconds}))
+
+    assert (runner.main(["run", "lab-1"]), attempts()) == (0, ["a"])
+    assert (runner.main(["all"]), attempts()) == (0, list("abcd"))
+    runner.main(["durations"])
+    assert [name.rpartition("_")[2] for name in json.loads(suite.durations.read_text())] == list("abcd")
+
+
+def test_a_failure_in_the_background_fails_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    use_suites(monkeypatch, next(suite for suite in SUITES if suite.background), ON_LAB)
+    # At idle priority, the inner run would wait for the outer one.
+    monkeypatch.setattr(execution, "_AT_IDLE_PRIORITY", ())
+    write_tests(a=("slow", f"__import__('os').getsid(0) == {os.getsid(0)}"), b=("lab", "True"))
+
+    assert runner.main(["all"]) == 1
+    assert stored_result("slow").outcomes == {"tests/test_example.py::test_a": "failed"}
