@@ -101,7 +101,7 @@ def needs_storage_query(facts: ClusterFacts, node: NodeFacts) -> bool:
     """Check that the cheap sources suggest a storage fault that only ``pvesm status`` can confirm.
 
     pvestatd mounts each enabled network storage and publishes its usage, unless that storage is offline or any storage
-    blocks. A hung mount needs no confirmation, and overload explains missing statistics, but not a missing mount.
+    blocks. A hung mount needs no confirmation. Overload can also delay the statistics, but does not rule out a fault.
     """
     seen, mounts = node.get(STATISTICS), node.get(MOUNTS)
     if not (seen and seen.value and mounts) or mounts.value is None or seen.value.silent_seconds is None:
@@ -111,8 +111,6 @@ def needs_storage_query(facts: ClusterFacts, node: NodeFacts) -> bool:
     storages, mounted = _remote_storages(facts, node), {mount.directory for mount in mounts.value}
     if any(storage.type != "pbs" and storage_path(storage) not in mounted for storage in storages):
         return True
-    if node.load and node.load.is_overloaded:
-        return False
     is_silent = seen.value.silent_seconds >= _MISSED_UPDATES_SECONDS
     return is_silent or any(storage.id not in seen.value.storages for storage in storages)
 

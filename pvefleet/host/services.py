@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from pvefleet.cluster.overload import overload_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import span
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -36,17 +37,20 @@ def daemon_findings(facts: ClusterFacts) -> Iterator[Finding]:
 
 
 def stalled_daemon_findings(facts: ClusterFacts) -> Iterator[Finding]:
-    """Yield a finding for each running pvestatd that publishes nothing, unless load or a storage explains that."""
+    """Yield a finding for each running pvestatd that publishes nothing, unless its cause has a finding."""
     for node in facts.responding_nodes:
         seen = node.get(STATISTICS)
         seconds = (seen.value.silent_seconds or 0) if seen and seen.value else 0
-        if seconds < _STALLED_SECONDS or not is_status_daemon_running(node) or (node.load and node.load.is_overloaded):
+        if seconds < _STALLED_SECONDS or not is_status_daemon_running(node):
             continue
-        if not any(
+        if overload := tuple(overload_findings(node)):
+            yield from overload
+        elif not any(
             node.name in nodes for nodes in (*hung_storages(facts).values(), *suspected_storages(facts).values())
         ):
             message = f"pvestatd on {node.name} has published no status for at least {span(seconds)}"
             cause = [f"a storage of {node.name} does not respond"] if has_blocked_storage(node) else []
+            cause += [f"{node.name} is overloaded"] if node.load and node.load.is_overloaded else []
             yield STATUS_DAEMON_STALLED.finding(node.name, message, [*cause, _EFFECTS["pvestatd"]])
 
 

@@ -35,6 +35,10 @@ def cluster_status(fleet: Fleet) -> StatusReport:
     # A recording holds a single poll, so it is made once the sections are known.
     if configs or confirm_import or fleet.record:
         facts = fleet.facts(*STATUS_SECTIONS, *configs, *for_storage)
+        # A source that timed out in the first poll may suggest a storage fault only now.
+        if STORAGE_STATES not in for_storage and STORAGE_STATES in (needed := _storage_sections(facts)):
+            for_storage = needed
+            facts = replace(fleet, record=None).facts(*STATUS_SECTIONS, *for_storage)
     if not for_storage:
         return status_report(facts, rpo_seconds=fleet.policy.rpo_seconds)
     # The configurations only name the guests at risk. Advice about replication would distract from the fault.

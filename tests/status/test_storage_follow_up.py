@@ -8,6 +8,8 @@ from pathlib import Path
 import pytest
 
 from pvefleet.core.finding import Finding
+from pvefleet.facts.section import Section
+from pvefleet.fleet.fleet import Fleet
 from pvefleet.status.check_command import run_checks
 from pvefleet.status.command import cluster_status
 from tests.support.disk_faults import host_with_disks, thin_pool
@@ -15,11 +17,14 @@ from tests.support.fleets import fleet_of
 from tests.support.host_storage import mount_share, with_share
 from tests.support.kernel_faults import silent_task
 from tests.support.machine_states import machine_states_answer
+from tests.support.timeouts import Timeouts
 from tests.support.usual_usage import GIB, statistics
 from tests.support.world import NOW, World
 
 TIMEOUT = (124, "", "")
 OFFLINE = (0, "Name Type Status Total Used Available %\nnas nfs inactive 0 0 0 0.00%\n", "")
+ONLINE = (0, "Name Type Status Total Used Available %\nnas nfs active 100 0 100 0.00%\n", "")
+OVERLOADED = "2 36.00 36 99.00 0.00"
 
 
 def status(world: World, record: Path | None = None) -> list[Finding]:
@@ -79,10 +84,57 @@ def test_pvestatd_without_entries_is_stalled_unless_it_has_just_started(
     assert keys(world) == expected
 
 
-def test_old_statistics_of_an_overloaded_node_are_no_fault(world: World) -> None:
-    world["pve01"].overrides["statistics"] = statistics(world["pve01"], {}, age=200)
-    world["pve01"].load = "2 36.00 36 99.00 0.00"
+def test_a_healthy_overloaded_node_does_not_run_pvesm(world: World) -> None:
+    world["pve01"].load = OVERLOADED
     assert keys(world) == []
+
+
+@pytest.mark.parametrize(
+    ("age", "answer", "expected"),
+    [
+        (0, OFFLINE, ["STO-W-0002"]),
+        (0, TIMEOUT, ["NOD-W-0015"]),
+        (60, ONLINE, []),
+        (60, OFFLINE, ["STO-W-0002"]),
+        (200, ONLINE, ["SVC-W-0003"]),
+        (200, OFFLINE, ["STO-W-0002", "SVC-W-0003"]),
+        (200, TIMEOUT, ["NOD-W-0015"]),
+    ],
+)
+def test_missing_statistics_of_an_overloaded_node_are_checked(
+    world: World, age: int, answer: tuple[int, str, str], expected: list[str]
+) -> None:
+    node = world["pve01"]
+    node.overrides |= {"statistics": statistics(node, {}, age=age), "room-storages": answer}
+    node.load = OVERLOADED
+    assert [finding.code for finding in status(world)] == expected
+
+
+def test_every_unread_check_of_an_overloaded_node_is_reported(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
+    for node in world.nodes.values():
+        node.load = OVERLOADED
+    timeouts = Timeouts().install(monkeypatch)
+    assert keys(world) == []
+
+    unreported = {timeout.source for timeout in timeouts.each() if timeout.nodes == ("pve01",) and not keys(world)}
+
+    # Either of the first two identifies the cluster, and the user ID is no health check.
+    assert unreported == {"authkey", "authority", "uid"}
+
+
+def test_a_share_is_checked_if_only_the_second_poll_reads_the_statistics(
+    world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node, poll = world["pve01"], Fleet.poll
+    node.overrides |= {"statistics": TIMEOUT, "room-storages": OFFLINE}
+
+    def poll_and_recover(fleet: Fleet, *sections: Section) -> object:
+        result = poll(fleet, *sections)
+        node.overrides["statistics"] = statistics(node, {})
+        return result
+
+    monkeypatch.setattr(Fleet, "poll", poll_and_recover)
+    assert [finding.code for finding in status(world, tmp_path / "recording")] == ["STO-W-0002"]
 
 
 @pytest.mark.parametrize(("answer", "expected"), [(OFFLINE, ("STO-W-0002", "nas")), (TIMEOUT, ("NOD-W-0015", "pve01"))])
@@ -91,7 +143,7 @@ def test_an_unmounted_share_of_an_overloaded_node_is_offline_or_unknown(
 ) -> None:
     del world["pve01"].overrides["mounts"]
     world["pve01"].overrides["room-storages"] = answer
-    world["pve01"].load = "2 36.00 36 99.00 0.00"
+    world["pve01"].load = OVERLOADED
     assert keys(world) == [expected]
 
 
