@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING
 
+from pvefleet.core.evidence import Level
 from pvefleet.core.node import Node, Outcome
 from pvefleet.facts import qnetd
 from pvefleet.facts.memberships import EVIDENCE
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
 _LOGIN_SECONDS = 5.0
 _MAX_FACTS_AGE = 0.3
 """The maximum number of seconds by which the facts may be older than the evidence."""
+_PROBE_RETRY_DELAYS = (3.0, 3.0)
+"""Seconds before each further poll if evidence is missing because a round of probes failed. A round takes 3 s."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +64,30 @@ def observe(
     statements: Mapping[str, OperatorStatement],
     qnetd_address: str = "",
 ) -> ClusterFacts:
-    """Return the facts, including EVIDENCE, QNETD and login tests if *reads* requests them."""
+    """Return the facts, including EVIDENCE, QNETD and login tests if *reads* requests them.
+
+    A busy peer can miss a round of probes. If that leaves too few vantage points, the whole poll is repeated, unless
+    any node has shown a sign of life.
+    """
+    poll = partial(_observe_once, fleet, reads, monitor, statements, qnetd_address)
+    facts = poll()
+    for delay in _PROBE_RETRY_DELAYS:
+        unconfirmed = [proof.node for proof in facts.proofs if proof.level is Level.E0]
+        if not unconfirmed or any(proof.alive for proof in facts.proofs) or not monitor.has_failed_round:
+            break
+        with fleet.waits.probing(unconfirmed):
+            fleet.environment.pause(delay)
+        facts = poll()
+    return facts
+
+
+def _observe_once(
+    fleet: Fleet,
+    reads: Reads,
+    monitor: LivenessMonitor,
+    statements: Mapping[str, OperatorStatement],
+    qnetd_address: str,
+) -> ClusterFacts:
     from pvefleet.cluster import expected_votes as expected
 
     began = fleet.environment.monotonic()
@@ -78,8 +104,9 @@ def observe(
         fleet.environment.pause(max(0.0, remaining - elapsed))
     later = read_without_evidence(fleet, reads, qnetd_address)
     insufficient = {proof.node: proof for proof in _proofs(fleet, facts, monitor, statements) if not proof.suffices}
+    proofs = _proofs(fleet, later, monitor, statements)
     return replace(
-        later, proofs=tuple(insufficient.get(proof.node, proof) for proof in _proofs(fleet, later, monitor, statements))
+        later, proofs=tuple(proof if proof.alive else insufficient.get(proof.node, proof) for proof in proofs)
     )
 
 

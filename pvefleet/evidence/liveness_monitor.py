@@ -84,6 +84,8 @@ class LivenessMonitor:
         self._lock = threading.Lock()
         self._dead = {name: _SignsOfLife() for name in dead}
         self._keep_running = False
+        self.has_failed_round = False
+        """Whether the latest :meth:`observations` lack a vantage point because its round failed."""
 
     def begin(self, entries: Sequence[NodeEntry]) -> None:
         """Start probing while the cluster is still being polled: from all other nodes, at the hosts.toml addresses."""
@@ -117,6 +119,7 @@ class LivenessMonitor:
             reading(until=now + QUERY_TIMEOUT)
         # By the time the slowest vantage point has answered, the others have newer results.
         found = {name: result for name, latest in probe_results.items() for result in latest(until=now)}
+        self.has_failed_round = not all(found.values())
         readings = {name: latest(until=now) for name, latest in power.items()}
         return {entry.name: self._observations_of(entry.name, found, readings.get(entry.name, ())) for entry in entries}
 
@@ -143,9 +146,8 @@ class LivenessMonitor:
         with self._lock:
             memory = self._dead.get(name)
             if memory is None:
-                silent = not any(
-                    probe.sign is ProbeSign.ALIVE for result in probed.values() for probe in result.results
-                )
+                signs = {probe.sign for result in probed.values() for probe in result.results}
+                silent = ProbeSign.SILENT in signs and ProbeSign.ALIVE not in signs
                 if silent and not any(reading.power is Power.ON for reading in power):
                     self._dead[name] = _SignsOfLife()
                 return Observations(probed, power=tuple(power))
