@@ -26,6 +26,7 @@ _TRANSIENT_ERRORS = re.compile(
     r"|no quorum|'/etc/pve/|Unable to load access control list"
 )
 """Task errors that mean that a guest, a disk or a cluster file was busy, or that /etc/pve was not writable."""
+_LOCK_TIMEOUT = re.compile(r"can't lock file '[^']*' - got timeout|got lock request timeout")
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,6 +156,11 @@ def snapshot_task_succeeded(
 def is_transient_failure(failure: str) -> bool:
     """Return whether a task's error is transient, so that the task can be retried."""
     return _TRANSIENT_ERRORS.search(failure) is not None
+
+
+def is_lock_timeout(failure: str) -> bool:
+    """Return whether a task failed because it could not acquire a lock on its node or in /etc/pve."""
+    return _LOCK_TIMEOUT.search(failure) is not None
 
 
 def _snapstate(guest: MarkedGuest, name: str) -> str | None:

@@ -15,7 +15,7 @@ from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster import ssh_trust
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.run import GuestMove
-from pvefleet.cluster.verdict import Check, first_unmet
+from pvefleet.cluster.verdict import Check, Verdict, first_unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import named
@@ -284,9 +284,7 @@ class _MigrationProcedure(Procedure[Premise]):
             # pct migrate does not read the container's down= option.
             online = (*online, "--timeout", str(guest.shutdown_timeout))
         has_left = partial(gates.no_longer_owns, node=guest.source, vmids=(guest.vmid,))
-        task_ended = partial(
-            first_unmet, (has_left, partial(detached.queued_task_succeeded, node=guest.source, task=place.task))
-        )
+        task_ended = partial(first_unmet, (has_left, partial(_migration_succeeded, guest=guest, task=place.task)))
         return Step(
             id=f"move/{guest.vmid}",
             title=f"migrate {TYPE_LABELS[guest.type]} {guest.vmid} from {guest.source} to {guest.target}",
@@ -308,6 +306,22 @@ class _MigrationProcedure(Procedure[Premise]):
             timeout=TASK_SECONDS,
             expects=expected_findings.migration(guest.source),
         )
+
+
+def _migration_succeeded(facts: ClusterFacts, *, guest: Migration, task: str) -> Verdict:
+    """Check that the migration task succeeded. A lock timeout may be retried if it left the guest as it was.
+
+    The replication scheduler can take the guest's lock between the gate and the start of the queued task.
+    """
+    verdict = detached.queued_task_succeeded(facts, node=guest.source, task=task)
+    found = detached.task_on(facts, node=guest.source, task=task)
+    if found is None or not guest_marks.is_lock_timeout(found.failure):
+        return verdict
+    as_before = (
+        partial(guest_marks.is_unlocked, node=guest.source, vmid=guest.vmid),
+        partial(guest_state.guests_as_promised, promises=(replace(_promise(guest), node=guest.source),)),
+    )
+    return replace(verdict, transient=first_unmet(as_before, facts).met, needs_second_poll=True)
 
 
 def _promise(guest: Migration) -> GuestPromise:

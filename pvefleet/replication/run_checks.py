@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from parsers.replication_cfg import ReplicationJob
 from parsers.replication_state import ReplicationState
-from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
+from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import span
 from pvefleet.core.program import PROGRAM
@@ -87,12 +87,16 @@ def run_has_succeeded(facts: ClusterFacts, *, place: JobPlace, since: int) -> Ve
         return unmet(f"pvescheduler on {place.owner} has not started job {place.job} yet; it checks once a minute")
     if state.last_sync > since:
         return MET
-    if owner.running and place.key in owner.running:
+    if owner.running is None:
+        return unmet(f"the running replication jobs of {place.owner} could not be read")
+    if place.key in owner.running:
         return unmet(f"replication job {place.job} has been running for {_elapsed(owner, state.last_try)}")
     if not state.fail_count:
         return unmet(f"replication job {place.job} has just ended; waiting for its result")
     log = diagnostic_lines((owner.logs or {}).get(place.job, ()))
-    return failed_permanently(f"replication job {place.job} failed: {failure_reason(state.error or '', log)}")
+    why = f"replication job {place.job} failed: {failure_reason(state.error or '', log)}"
+    # The state is read before the processes. If the run ends in between, the error is still that of an earlier run.
+    return Verdict(False, why, final=True, needs_second_poll=True)
 
 
 def _elapsed(owner: Owner, started_at: float) -> str:
