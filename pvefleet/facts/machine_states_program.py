@@ -228,7 +228,7 @@ class Probe:
                 return
             vm.update(process_state=state, status="unresponsive" if state in "Tt" else vm["status"])
         vm["tasks"] = tasks_of(vmid, self.running_tasks)
-        if not has_agent or vm["tasks"] or time.monotonic() > self.after(QMP_SECONDS) or self.has_client(f"{vmid}.qga"):
+        if not has_agent or vm["tasks"] or self.has_client(f"{vmid}.qga"):
             return
         # An ISA port always counts as open, and the guest may use it for a login prompt.
         if "isa-serial,chardev=qga0" in self.read(f"/proc/{pid}/cmdline"):

@@ -21,6 +21,8 @@ from pvefleet.facts import machine_states_program as program
 from pvefleet.facts.machine_states import MachineStates, parse_machine_states
 from pvefleet.facts.sources import Answer, Answers
 
+pytestmark = pytest.mark.clocked
+
 SERVE = "import runpy, sys, pathlib; runpy.run_path(sys.argv[1])['serve'](pathlib.Path(sys.argv[2]))"
 
 
@@ -118,7 +120,19 @@ def test_a_freeze_is_a_fault_only_without_a_job_that_will_thaw(node: Node) -> No
         assert node.statuses() == {100: "frozen", 101: "running", 102: "running", 103: "running", 104: "running"}
 
 
-@pytest.mark.clocked
+def test_a_freeze_is_found_although_qemu_answered_at_its_deadline(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    node.start(100, agent="frozen")
+    ask_qemu = program.Probe.ask_qemu
+
+    def ask_slowly(probe: program.Probe, vmid: str, vm: program.Json) -> program.Dialogue[bool]:
+        has_agent = yield from ask_qemu(probe, vmid, vm)
+        probe.began -= program.QMP_SECONDS * probe.slowdown
+        return has_agent
+
+    monkeypatch.setattr(program.Probe, "ask_qemu", ask_slowly)
+    assert node.statuses() == {100: "frozen"}
+
+
 def test_a_socket_in_use_differs_from_a_wedged_one_and_all_vms_share_one_timeout(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
