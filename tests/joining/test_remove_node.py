@@ -79,6 +79,18 @@ def test_the_last_of_three_takes_both_others_out_in_one_plan(tmp_path: Path) -> 
     assert not stage.lock
 
 
+def test_a_starved_command_does_not_time_out_on_a_stage(tmp_path: Path) -> None:
+    """The script allows the command five seconds, which a busy test host can exceed."""
+    stage = staged(tmp_path / "stage", 3, dead=("pve02", "pve03"))
+    shim, marker = stage.root / "shims" / "corosync-quorumtool", tmp_path / "delayed"
+    shim.write_text(shim.read_text().replace("-e)\n", f"-e)\n[ -e {marker} ] || {{ : >{marker}; sleep 5.5; }}\n"))
+
+    report = start(stage.process("one"), RESCUE)
+
+    assert marker.exists()
+    assert report.state is RunState.DONE, report.steps
+
+
 def test_guests_of_a_dead_node_keep_their_configuration(tmp_path: Path) -> None:
     world = World(3)
     world["pve03"].vms, world["pve03"].containers = {103: "running"}, {203: "stopped"}

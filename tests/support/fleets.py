@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 
 from pvefleet.cluster.preflight_report import Participant
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
@@ -20,6 +21,9 @@ class WorldEnvironment(Environment):
 
     def clock(self) -> float:
         return NOW
+
+    def timestamp(self) -> str:
+        return f"{datetime.fromtimestamp(NOW, UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
 @dataclass

@@ -68,7 +68,10 @@ _WITHOUT_PROCESSES = """\
 sync() { :; }; logger() { :; }; flock() { :; }
 timeout() { [ "$1" != -k ] || shift 2; shift; "$@"; }
 """
-"""On a stage one script runs at a time, and nothing hangs. tests/engine/test_guard.py has the genuine ones."""
+"""On a stage one script runs at a time, and nothing hangs. tests/engine/test_guard.py has the genuine ones.
+
+The shells of the steps do not inherit these functions. They get their ``timeout`` from real_time.py.
+"""
 
 
 class Killed(BaseException):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import TypeVar
 
 from lab.client import Lab
@@ -11,11 +12,15 @@ from lab.client import Lab
 T = TypeVar("T")
 HANGS = 1800
 """Seconds after which a process of an in-memory test counts as hung. Beside the labs it may starve for minutes."""
+MIN_SECONDS = 0.0
+"""The shortest timeout of :func:`wait_until`. real_time.py raises it for in-memory tests."""
+UNTIMED_PROGRAMS = Path(__file__).with_name("untimed")
+"""A directory for PATH with a ``timeout`` that never expires."""
 
 
 def wait_until(condition: Callable[[], T], seconds: float = 20.0) -> T:
     """Return the first true result of *condition*. Fail the test if there is none within *seconds*."""
-    result = last_of(condition, bool, seconds, min_pause=0.02)
+    result = last_of(condition, bool, max(seconds, MIN_SECONDS), min_pause=0.02)
     assert result, f"the condition was not met within {seconds} s"
     return result
 
