@@ -19,6 +19,8 @@ from tests.support.alert_receiver import Receiver, local_receiver
 from tests.support.fleets import Wired, fleet_of
 from tests.support.world import World
 
+pytestmark = pytest.mark.clocked
+
 
 @dataclass
 class Cluster:

@@ -13,6 +13,8 @@ from pvefleet.agent.schedule import if_due_script
 from pvefleet.alerts.shared_state import RUNTIME_DIRECTORY
 from tests.support.waiting import HANGS
 
+pytestmark = pytest.mark.clocked
+
 
 def make(file: Path, text: str = "", *, ago: float = 0) -> None:
     file.parent.mkdir(parents=True, exist_ok=True)

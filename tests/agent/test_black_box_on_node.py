@@ -105,6 +105,7 @@ def test_at_every_line_each_file_is_a_whole_one_and_half_a_file_is_no_obstacle(b
         (0, -3600, 900, True),
     ],
 )
+@pytest.mark.clocked
 def test_it_is_due_after_five_minutes_or_a_new_membership_each_in_its_turn(
     box: Path, turn: int, written: int | None, formed: int, due: bool
 ) -> None:

@@ -22,6 +22,8 @@ from pvefleet.facts.sources import Answer, Answers
 from tests.support.alert_receiver import CANARY, Receiver, local_receiver
 from tests.support.waiting import HANGS
 
+pytestmark = pytest.mark.clocked
+
 
 @dataclass
 class Node:

@@ -18,6 +18,8 @@ from tests.support.alert_receiver import CANARY, Receiver, local_receiver
 from tests.support.tls import write_self_signed
 from tests.support.waiting import HANGS, wait_until
 
+pytestmark = pytest.mark.clocked
+
 FINDING = Finding("NOD-E-0001", Severity.CRITICAL, "pve02", "pve02 is unreachable", fix="Check pve02")
 EVENT = AlertEvent(EventState.FIRING, "prod", "pve01", 1_800_000_000, FINDING)
 DOCUMENT = event_document(EVENT)
@@ -125,7 +127,6 @@ def test_the_error_of_a_command_has_neither_its_arguments_nor_its_output() -> No
     assert run_hook(Hook(("/missing", CANARY)), DOCUMENT).error == "cannot run /missing: No such file or directory"
 
 
-@pytest.mark.clocked
 def test_a_hanging_command_is_killed_with_its_children(tmp_path: Path) -> None:
     script = f"trap '' TERM; sleep 60 & echo $! >{tmp_path}/child; wait"
 

@@ -70,6 +70,7 @@ def test_new_backup_survives_a_clock_that_was_set_back(node: Path) -> None:
     assert make(node, [NAMES[5], NAMES[0]], keep=1) == [NAMES[0]]
 
 
+@pytest.mark.clocked
 def test_layout_skips_a_suspended_pool_and_outlasts_a_hung_program(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for pool, state in (("rpool", "ONLINE"), ("tank", "SUSPENDED")):
         (node / f"proc/spl/kstat/zfs/{pool}").mkdir(parents=True)

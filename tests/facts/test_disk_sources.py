@@ -39,6 +39,7 @@ def test_cluster_status_starts_no_program_for_healthy_pools(host: FakeHost) -> N
     assert host.calls == []
 
 
+@pytest.mark.clocked
 def test_zpool_never_runs_for_a_suspended_pool(host: FakeHost) -> None:
     add_pools(host, {"rpool": "DEGRADED", "tank": "ONLINE", "usb": "SUSPENDED"})
 
@@ -58,6 +59,7 @@ def add_disk(host: FakeHost, name: str, bus: str, vendor: str, model: str = "HDD
     (host.root / "sys/block" / name).symlink_to(host.root / f"sys/devices/{bus}/block/{name}")
 
 
+@pytest.mark.clocked
 def test_smartctl_runs_only_for_physical_disks_and_cannot_wake_them(host: FakeHost) -> None:
     add_disk(host, "sda", "ata1/host0", "ATA")
     add_disk(host, "sdb", "host1/port-1:0/end_device-1:0", "SEAGATE")
@@ -83,6 +85,7 @@ def test_disks_are_not_queried_without_smartctl(host: FakeHost) -> None:
     assert [disk.smart for disk in parse_disks(host.run(*DISKS.sources)).value or ()] == [None]
 
 
+@pytest.mark.clocked
 def test_a_stuck_probe_does_not_hide_the_others(host: FakeHost) -> None:
     source = Source("test", with_probes("test", 2, f"probe stuck sleep {HANGS}\nprobe well echo answer"), HANGS)
 

@@ -17,6 +17,8 @@ from pvefleet.fleet.ssh import login_prompts
 from pvefleet.fleet.ssh.login_prompts import LoginDialog, with_prompts
 from tests.support.waiting import wait_until
 
+pytestmark = pytest.mark.clocked
+
 PASSWORD, CODE = "root@{node}'s password:", "Verification code:"
 
 

@@ -104,6 +104,7 @@ def test_what_a_command_prints_keeps_its_lines_and_columns() -> None:
     assert out.getvalue().splitlines()[: len(lines)] == [f"pve01  {line}" for line in lines]
 
 
+@pytest.mark.clocked
 def test_progress_errors_notes_and_questions(monkeypatch: pytest.MonkeyPatch) -> None:
     said = io.StringIO()
     monkeypatch.setattr(sys, "stderr", said)
