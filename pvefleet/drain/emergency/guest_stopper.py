@@ -39,6 +39,8 @@ class _Attempt:
     native: bool = False
     retry_at: float = 0.0
     forced_at: float | None = None
+    is_owned: bool = True
+    """Whether the node had the guest's configuration when /etc/pve last responded."""
 
 
 def start_times(guests: Iterable[GuestRecord], start: float, end: float) -> dict[int | None, float]:
@@ -94,6 +96,8 @@ class GuestStopper:
             if vmid not in self._attempts:
                 guest = replace(self.guests.get(vmid) or GuestRecord(vmid, kind), outcome=GuestOutcome.RUNNING)
                 self.guests[vmid], self._attempts[vmid] = guest, _Attempt(pid, self._query_state(guest))
+            if files is not None:
+                self._attempts[vmid].is_owned = vmid in files.configs
             state = self._attempts[vmid].state
             if state.done():
                 is_owned = files is None or vmid in files.configs
@@ -148,15 +152,22 @@ class GuestStopper:
         has_agent = bool({"1", "enabled=1"} & set(agent.split(",")))
         attempt.retry_at = now + _RETRY_SECONDS
         attempt.request = self._host.background(
-            lambda: self._request_shutdown(guest, seconds, native=native, has_agent=has_agent)
+            lambda: self._request_shutdown(
+                guest, seconds, native=native, has_agent=has_agent, is_owned=attempt.is_owned
+            )
         )
 
-    def _request_shutdown(self, guest: GuestRecord, seconds: float, *, native: bool, has_agent: bool) -> bool:
+    def _request_shutdown(
+        self, guest: GuestRecord, seconds: float, *, native: bool, has_agent: bool, is_owned: bool
+    ) -> bool:
         """Ask a guest to shut down. Return whether the request was delivered."""
         host, vmid, state = self._host, guest.vmid, self._state(guest)
         if state in _NOT_IN_SERVICE:
             return False
         if state in _WAKE_COMMANDS:
+            if not is_owned:
+                # The target of a migration is paused until it owns the VM. The source may still resume its own process.
+                return False
             host.ask_vm(vmid, "qmp", _WAKE_COMMANDS[state])
         # The job forces the guest itself, before the native timeout.
         timeout = str(int(seconds) + 3)
