@@ -233,14 +233,14 @@ class JobState:
             if peer.attempt is not None and peer.attempt.done():
                 status, output = peer.attempt.result()
                 peer.attempt = None
+                self._merge(output)
                 if status == 0:
-                    self._merge(output)
                     peer.delivered, peer.failures = peer.sending, 0
                 else:
                     peer.failures, peer.next_at = peer.failures + 1, now + _RETRY_SECONDS
-            if peer.attempt is None and peer.delivered < self.record.sequence and now >= peer.next_at:
+            is_outdated = peer.has_old_deadline or peer.delivered < self.record.sequence
+            if peer.attempt is None and is_outdated and now >= peer.next_at:
                 peer.sending, peer.attempt = self.record.sequence, self._send(name, peer)
-                peer.has_old_deadline = False
 
     def _send(self, name: str, peer: _Peer) -> Future[tuple[int, str]]:
         """Exchange records with a peer. If it lacks the job or the current deadline, hand the job over first."""
@@ -252,15 +252,19 @@ class JobState:
         options = ("BatchMode=yes", "ConnectTimeout=3", "LogLevel=QUIET", f"HostKeyAlias={hostname}", known_hosts)
         ssh = ("ssh", *(f"-o{option}" for option in options), f"root@{addresses[peer.failures % len(addresses)]}")
         exchange = (*ssh, shlex.join(("/bin/sh", "-c", EXCHANGE, "pvefleet-emergency", self.record.node)))
-        must_hand_over = peer.has_old_deadline
+        must_hand_over, peer.has_old_deadline = peer.has_old_deadline, False
 
         def send() -> tuple[int, str]:
             result = (NO_JOB, "") if must_hand_over else self.host.run(exchange, _SSH_SECONDS, lines)
             if result[0] != NO_JOB:
                 return result
             bundle = {**self._bundle, "node": name, "seconds": self._deadline - self.host.monotonic() - 1}
-            self.host.run((*ssh, shlex.join(RECEIVE)), 2 * _SSH_SECONDS, json.dumps(bundle))
-            return self.host.run(exchange, _SSH_SECONDS, lines)
+            failure, _ = self.host.run((*ssh, shlex.join(RECEIVE)), 2 * _SSH_SECONDS, json.dumps(bundle))
+            status, output = self.host.run(exchange, _SSH_SECONDS, lines)
+            if failure and must_hand_over:
+                peer.has_old_deadline = True
+                return failure, output
+            return status, output
 
         return self.host.background(send)
 
