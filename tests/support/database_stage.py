@@ -90,6 +90,7 @@ class Host:
     peers_supply: bool = True
     refuses_to_start: bool = False
     lrm_releases_watchdog: bool = True
+    failing: tuple[str, ...] = ()
     commands: list[str] = field(default_factory=list)
 
     @classmethod
@@ -139,6 +140,8 @@ class Host:
 
     def run(self, *argv: str, seconds: float = 0) -> tuple[bool, str]:
         self.commands.append(" ".join(argv))
+        if self.commands[-1].startswith(self.failing):
+            return False, ""
         program, verb, *names = (word for word in argv if word != "--no-block")
         if program == "test":
             return Path(names[0]).exists(), ""
