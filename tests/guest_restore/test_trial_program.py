@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 from itertools import count
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -20,6 +21,7 @@ from pvefleet.guest_restore.trial_host_program import Host, StepFailed, TrialSta
 from pvefleet.guest_restore.trial_program import LOCK, main
 from pvefleet.guest_restore.trial_steps import program_archive
 from pvefleet.guests.restore_tests import marker
+from tests.support.durability import record_syncs
 from tests.support.stage import Killed
 from tests.support.waiting import HANGS
 
@@ -76,6 +78,9 @@ class Proxmox:
     free_memory: int = 2**32
     kill_at: int | None = None
     points: int = 0
+    backup_config: str = VM
+    crashes: bool = False
+    commands: list[str] = field(default_factory=list)
     started_with: list[str] = field(default_factory=list)
 
 
@@ -139,6 +144,7 @@ class FakeHost(Host):
 
     def native(self, argv: list[str]) -> str:
         pve = self.pve
+        pve.commands.append(" ".join(argv))
         match argv:
             case ["perl", *_, "tank", vmid]:
                 return "".join(f"{name}\n" for name in pve.volumes if f"-{vmid}-" in name)
@@ -152,7 +158,7 @@ class FakeHost(Host):
                 self.restore(dict(zip(options[::2], options[1::2], strict=True)))
             case ["qm", "start", _]:
                 pve.started_with.append(self.config.read_text())
-                pve.running = True
+                pve.running = not pve.crashes
             case ["qm", "status", _]:
                 return f"status: {'running' if pve.running else 'stopped'}"
             case ["qm", "guest", "cmd", _, "ping"] if not pve.agent_answers:
@@ -179,7 +185,7 @@ class FakeHost(Host):
         self.point()
         self.pause(40)
         overrides = {key: options[f"--{key}"] for key in ("onboot", "protection", "lock", "tags")}
-        merged = dict(line.split(": ") for line in VM.splitlines()) | overrides
+        merged = dict(line.split(": ") for line in self.pve.backup_config.splitlines()) | overrides
         self.write_config(f"#{options['--description']}\n" + "".join(f"{key}: {merged[key]}\n" for key in merged))
 
 
@@ -242,6 +248,9 @@ def test_the_guest_agent_counts_only_if_it_is_enabled(value: str, enabled: bool)
     ("settings", "outcome", "reason", "starts"),
     [
         ({"agent_answers": False}, "failed", "guest agent did not answer in 30 s", 1),
+        ({"agent_answers": False, "crashes": True}, "failed", "did not keep running", 1),
+        ({"backup_config": f"scsi0: {OWN}\n", "crashes": True}, "failed", "did not keep running", 1),
+        ({"backup_config": f"scsi0: {ORIGINAL}\nscsi1: {OWN}\n"}, "failed", "no volume for scsi0", 0),
         ({"archive_is_damaged": True}, "failed", "Decoding error", 0),
         ({"free_memory": 2**29}, "aborted", "needs 1.0 GiB of free memory", 0),
     ],
@@ -369,3 +378,148 @@ def test_the_program_archive_needs_only_the_standard_library(tmp_path: Path) -> 
     load = "import sys; sys.path.insert(0, 'program.zip'); import pvefleet.guest_restore.trial_program"
 
     subprocess.run([sys.executable, "-ISB", "-c", load], cwd=tmp_path, check=True, timeout=HANGS)
+
+
+@pytest.mark.parametrize("problem", ["another run", "already started", "not armed", "locked"])
+def test_a_test_runs_only_once_and_only_for_the_run_that_armed_it(tmp_path: Path, problem: str) -> None:
+    host = armed_host(tmp_path)
+    host.save(TrialState(PLAN, started=problem == "already started"))
+    if problem == "not armed":
+        host.state_file.unlink()
+
+    with host.lock(LOCK if problem == "locked" else "run/unrelated", 0):
+        assert main(host, "test", "other" if problem == "another run" else PLAN.token) == 1
+
+    assert not any(command.startswith("qm") for command in host.pve.commands)
+
+
+def test_a_guest_that_has_taken_the_spare_id_is_left_alone(tmp_path: Path) -> None:
+    host = armed_host(tmp_path)
+    host.write_config("lock: create\n")
+
+    main(host, "test", PLAN.token)
+
+    assert (host.tests[-1]["outcome"], host.config.read_text()) == ("aborted", "lock: create\n")
+
+
+def test_a_guest_without_the_marker_is_not_stripped_or_started(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    host = armed_host(tmp_path)
+    monkeypatch.setattr(FakeHost, "restore", lambda *_: host.write_config(VM))
+
+    main(host, "test", PLAN.token)
+
+    assert (host.config.read_text(), host.pve.started_with) == (VM, [])
+
+
+@pytest.mark.parametrize("failing", ["perl", "pvesm"])
+def test_an_unreadable_storage_aborts_the_test(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, failing: str) -> None:
+    host, native = armed_host(tmp_path), FakeHost.native
+
+    def run(host: FakeHost, argv: list[str]) -> str:
+        if argv[0] == failing:
+            raise StepFailed("storage is not online")
+        return native(host, argv)
+
+    monkeypatch.setattr(FakeHost, "native", run)
+    main(host, "test", PLAN.token)
+
+    assert host.tests[-1]["outcome"] == "aborted"
+    assert is_clean(host)
+
+
+def test_nothing_is_restored_unless_the_timer_would_know_about_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host = armed_host(tmp_path)
+    (host.folder / "state.new").mkdir()
+    # The real heartbeat ignores a failure to save the state.
+    monkeypatch.setattr(FakeHost, "run", lambda host, argv, *_, **__: host.native(list(argv)))
+
+    main(host, "test", PLAN.token)
+
+    assert not any(command.startswith("qm") for command in host.pve.commands)
+
+
+def test_the_kernel_kills_the_test_vm_first_if_memory_runs_out(tmp_path: Path) -> None:
+    host = armed_host(tmp_path)
+    for directory in ("run/qemu-server", "proc/50"):
+        (tmp_path / directory).mkdir(parents=True)
+    (tmp_path / f"run/qemu-server/{PLAN.test_id}.pid").write_text("50\n")
+
+    main(host, "test", PLAN.token)
+
+    assert (tmp_path / "proc/50/oom_score_adj").read_text() == "1000"
+
+
+def test_the_guest_agent_gets_its_whole_timeout(tmp_path: Path) -> None:
+    host = armed_host(tmp_path, agent_answers=False)
+
+    main(host, "test", PLAN.token)
+
+    assert host.pve.commands.count(f"qm guest cmd {PLAN.test_id} ping") > PLAN.agent_timeout
+
+
+def test_a_half_restored_guest_is_unmounted_before_its_volumes_are_freed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host = killed_host(tmp_path, "memory: 128")
+    mount = host.root / f"var/lib/lxc/{PLAN.test_id}/rootfs"
+    monkeypatch.setattr("os.path.ismount", lambda path: path == mount)
+
+    main(host, "cleanup")
+
+    assert host.pve.commands.index(f"umount -R {mount}") < host.pve.commands.index(f"pvesm free {OWN}")
+
+
+def test_a_finished_test_removes_its_timer(tmp_path: Path) -> None:
+    host, units = armed_host(tmp_path), tmp_path / "etc/systemd/system"
+    units.mkdir(parents=True)
+    for name in ("unit.timer", "unit.service", "other.service"):
+        (units / name).touch()
+
+    main(host, "test", PLAN.token)
+
+    assert [unit.name for unit in units.iterdir()] == ["other.service"]
+    assert host.pve.commands[-2:] == ["systemctl disable --now unit.timer", "systemctl daemon-reload"]
+
+
+def test_a_container_is_restored_without_the_mac_addresses_of_the_original() -> None:
+    assert "--net3 name=eth3 " in " ".join(replace(PLAN, type="lxc", network_devices=("net3",)).restore_argv)
+
+
+@pytest.mark.parametrize(("display", "is_kept"), [("serial0", True), ("virtio-gl,memory=64", False)])
+def test_a_display_is_kept_unless_it_uses_the_gpu_of_the_node(display: str, is_kept: bool) -> None:
+    assert (display in isolated_config(f"vga: {display}\n", PLAN, ())) is is_kept
+
+
+def test_a_vmid_is_free_only_if_pmxcfs_says_so(tmp_path: Path) -> None:
+    host = Host(tmp_path, tmp_path, "unit", tmp_path)
+    (tmp_path / "etc/pve").mkdir(parents=True)
+    with pytest.raises(FileNotFoundError):
+        host.owner(101)
+
+    (tmp_path / "etc/pve/.vmlist").write_text('{"ids": {"101": {"node": "pve02"}}}')
+
+    assert (host.owner(101), host.owner(102)) == ("pve02", "")
+
+
+def test_a_running_command_stores_a_durable_heartbeat(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    host, state = armed_host(tmp_path), TrialState(PLAN)
+    (tmp_path / "run").mkdir()
+    monkeypatch.setattr("subprocess.Popen", Mock(return_value=Mock(poll=Mock(side_effect=[None, 0]), returncode=0)))
+    synced = record_syncs(monkeypatch)
+
+    Host.run(host, ("true",), 60, state)
+
+    assert (state.alive_at, synced) == (host.now(), [f"{state.line}\n".encode(), ["state.json"]])
+
+
+def test_a_guest_without_an_agent_fails_if_it_crashes_soon_after_its_start(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host = armed_host(tmp_path, backup_config=f"scsi0: {OWN}\n")
+    monkeypatch.setattr(FakeHost, "pause", lambda *_: setattr(host.pve, "running", False))
+
+    main(host, "test", PLAN.token)
+
+    assert host.tests[-1]["reason"] == "the test guest did not keep running; its status is stopped"
