@@ -1,0 +1,237 @@
+"""The runs whose gates are tested: one for every procedure, and variants for the branches that build other gates."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from pvefleet.drain.ceph_steps import CephBefore
+from pvefleet.drain.emergency.procedure import EmergencyShutdown
+from pvefleet.findings.failover import HA_NOT_RECOVERING, UNREPLICATED_DATA
+from tests.gates import faults
+from tests.gates.capture import RUN, Scenario
+from tests.released.changes import CHANGES
+from tests.support import (
+    drain_stage,
+    node_restore_stage,
+    qdevice_stage,
+    restore_stage,
+    site_stage,
+    stopped_ha_stage,
+    trial_stage,
+)
+from tests.support.failover_stage import proof
+from tests.support.replication_stage import copied, pvesr
+from tests.support.scenarios import disarmed_ha, failover, joining_remove_node, joining_remove_with_guests
+from tests.support.stage import Stage
+
+Setup = Callable[[Any], object]
+
+
+def variant(
+    name: str, *setups: Setup, on: Callable[[Path], Stage] | None = None, accepted: tuple[str, ...] = (), **options: Any
+) -> Scenario:
+    """Return the basic scenario of the procedure *name* with other *options*, on a stage that *setups* have changed."""
+    change = CHANGES[name]
+
+    def make_stage(directory: Path) -> Stage:
+        stage = (on or change.stage)(directory)
+        for setup in setups:
+            setup(stage)
+        return stage
+
+    return Scenario(replace(change.procedure, **options), make_stage, change.typed, accepted)
+
+
+def _with_pinned_guests(stage: Any) -> None:
+    """VM 105 and HA resource vm:106 cannot leave pve02, and VM 107 has a local ISO image."""
+    for vmid, line in (
+        (105, "hostpci0: 0000:01:00.0"),
+        (106, "hostpci0: 0000:02:00.0"),
+        (107, "ide2: local:iso/a.iso,media=cdrom"),
+    ):
+        stage.world.vm(vmid, "pve02", f"{drain_stage.CONF.format(vmid)}{line}\n", status="running")
+    stage.world.add("vm:106", "pve02")
+
+
+def _with_strict_rule(stage: Any) -> None:
+    stage.world.node_affinity("home", "vm:103", "pve02", strict=True)
+
+
+def _after_drain(stage: Any) -> None:
+    """pve02 is in maintenance mode, a rule is suspended, and VM 111 cannot return."""
+    stage.world.node_affinity(
+        "home", "vm:103", "pve02", strict=True, more="\tdisable 1\n\tcomment [suspended by pvefleet for pve02]\n"
+    )
+    stage.world.vm(111, "pve01", "memory: 512\nhostpci0: 0000:01:00.0\n", status="running")
+    stage.maintain("pve02", begins=True)
+    stage.pass_time(drain_stage.ROUND)
+
+
+def _with_ceph(stage: Any) -> None:
+    stage.world.ceph = drain_stage.with_ceph().ceph
+
+
+def _with_leftover_noout(stage: Any) -> None:
+    _with_ceph(stage)
+    stage.world.ceph.flags.append("noout")
+    stage.world.ceph.keys["pvefleet/noout"] = "node.shutdown pve02"
+
+
+def _with_pinned_guest_on_updated_node(stage: Any) -> None:
+    stage.world.vm(105, "pve03", "memory: 512\nhostpci0: 0000:01:00.0\n", status="running")
+    for name in ("lists", "mirror"):
+        (stage.own("pve03") / "apt" / name).write_text("")
+    stage.mirror("pve03")
+
+
+def _with_ha_guest_on_dead_node(stage: Any) -> None:
+    stage.world.ha.resources = "vm: 100\n\tstate started\n\n"
+
+
+def _with_guest_without_disks(stage: Any) -> None:
+    """pve03 owns VM 105, whose disks exist only on pve02. One of them has a snapshot of an interrupted replication."""
+    world = stage.world
+    world.vm(105, "pve03", "onboot: 1\n" + "".join(f"scsi{n}: local-zfs:vm-105-disk-{n},size=4G\n" for n in (0, 1)))
+    world.job("105-0", "pve02", on="pve03", exists=False)
+    for disk, age in ((0, 300), (1, 300), (0, 100)):
+        copied(world, 105, "pve02", disk=disk, age=age)
+
+
+def _with_resource_without_recovery_node(stage: Any) -> None:
+    stage.world.ha.manager["service_status"] = {"vm:103": {"node": "pve02", "state": "recovery", "uid": "uid103"}}
+    _with_strict_rule(stage)
+    stage.world.die("pve02", seconds=600)
+
+
+def _with_dead_nodes(*nodes: str) -> Setup:
+    def setup(stage: Any) -> None:
+        for node in nodes:
+            stage.world.kill(node)
+        stage.proofs = tuple(map(proof, nodes))
+
+    return setup
+
+
+def _with_snapshot_obstacles(stage: Any) -> None:
+    """The oldest snapshot of VM 100 is held, that of VM 101 is being sent, and the holds of VM 102 are unknown."""
+    faults.snapshot_is_held(stage, "pve01", 100, "auto-daily-20261118-030000")
+    faults.snapshot_is_held(stage, "pve02", 101, "auto-daily-20261118-030000", tag=".send-4242-1")
+    stage.world["pve03"].overrides["zfs-references"] = faults.TIMED_OUT
+
+
+def _with_full_storage(stage: Any) -> None:
+    status = "Name Type Status Total Used Available %\nlocal-zfs zfspool active 100 99 1 99%\n"
+    stage.world["pve03"].overrides["room-storages"] = (0, status, "")
+
+
+def _with_unsupported_disk(stage: Any) -> None:
+    stage.world.vm(103, "pve01", "scsi0: files:103/vm-103-disk-0.raw,size=4G\n")
+
+
+def _with_incomplete_join(stage: Any) -> None:
+    stage.world.alone.discard("pve03")
+    stage.world.expected += 1
+    stage.rewrite()
+
+
+def _restore_from_dead_node() -> Scenario:
+    world = restore_stage.damaged_world()
+    world.kill("pve02")
+    return replace(variant("guest.restore", _with_dead_nodes("pve02")), procedure=world.restore("101", to="pve03"))
+
+
+def _without_backup(name: str, make_procedure: Callable[[Any, str], Any]) -> Scenario:
+    """Select all guests, of which VM 105 has no backup."""
+
+    def add_guest(world: Any) -> Any:
+        world.vm(105, "pve01", restore_stage.vm_config(105))
+        return world
+
+    procedure = make_procedure(add_guest(restore_stage.damaged_world()), "101,105")
+    return replace(variant(name, lambda stage: add_guest(stage.world)), procedure=procedure)
+
+
+def _node_restore(*setups: Setup, **options: Any) -> Scenario:
+    """Restore the reinstalled pve02 from a backup that has a data disk, and VM 103, which was deleted since."""
+    world = node_restore_stage.RebuildWorld()
+    world.vm(103, "pve02")
+    storages = "dir: files\n\tpath /srv\n\nzfspool: tank\n\tpool tank\n"
+    procedure = node_restore_stage.restoring(node_restore_stage.backup_of(world, {"storage.cfg": storages}), **options)
+    return replace(variant("node.restore", *setups, on=node_restore_stage.reinstalled), procedure=procedure)
+
+
+def _with_surviving_replica(stage: Any) -> None:
+    stage.world.job("102-0", "pve02", on="pve01")
+    copied(stage.world, 102, "pve01", "pve02")
+    effects = stage.effects
+    stage.effects = lambda *command: (effects(*command), pvesr(*command))
+
+
+SCENARIOS = {name: variant(name) for name in CHANGES} | {
+    "cluster.join, after an incomplete join": variant("cluster.join", _with_incomplete_join),
+    "cluster.qdevice-remove --purge-host": variant("cluster.qdevice-remove", purge_host=True),
+    "cluster.qdevice-setup --install": variant(
+        "cluster.qdevice-setup", on=partial(qdevice_stage.staged, lacking={"pve02"}), install=True
+    ),
+    "cluster.remove --dead, without quorum": Scenario(
+        joining_remove_node.RESCUE, partial(joining_remove_node.staged, count=3, dead=("pve02", "pve03"))
+    ),
+    "cluster.remove --drain": Scenario(joining_remove_with_guests.EMPTY, joining_remove_with_guests.staged),
+    "cluster.renew-certs --authority": variant("cluster.renew-certs", authority=True),
+    "cluster.restart-corosync --disarm-ha": variant("cluster.restart-corosync", on=disarmed_ha.staged, disarm_ha=True),
+    "cluster.shutdown --emergency": Scenario(
+        EmergencyShutdown(("pve01", "pve02", "pve03"), 300, run=RUN), site_stage.site
+    ),
+    "cluster.shutdown, HA disarmed, Ceph": variant(
+        "cluster.shutdown", lambda stage: stage.disarm("ignore"), _with_ceph
+    ),
+    "cluster.start, Ceph": variant("cluster.start", _with_leftover_noout, ceph=CephBefore(False, (0, 1), ("pve01",))),
+    "guest.failback, unreplicated data accepted": variant(
+        "guest.failback", guests="100", accepted=(f"{UNREPLICATED_DATA}:100",)
+    ),
+    "guest.failover, HA guest, disks out of step": variant(
+        "guest.failover", _with_ha_guest_on_dead_node, on=failover.staged, accepted=(f"{HA_NOT_RECOVERING}:100",)
+    ),
+    "guest.restore, dead node": _restore_from_dead_node(),
+    "guest.restore, no backup": _without_backup("guest.restore", restore_stage.RestoreWorld.restore),
+    "guest.restore --test, no backup": _without_backup("guest.restore --test", trial_stage.trial_of),
+    "guest.shutdown, HA guest": variant("guest.shutdown", guests="103"),
+    "guest.start, HA guest and locked guest": variant(
+        "guest.start", partial(faults.guest_is_locked, vmid=101), guests="@all"
+    ),
+    "guest.stop, HA guest": variant("guest.stop", guests="103"),
+    "guest.switchover, disks missing": variant("guest.switchover", _with_guest_without_disks, guests="105"),
+    "ha.disarm, before Proxmox VE 9.2": variant("ha.disarm", on=stopped_ha_stage.staged),
+    "ha.disarm, dead node": variant("ha.disarm", lambda stage: stage.world.die("pve03"), _with_dead_nodes("pve03")),
+    "ha.recover, restart": variant("ha.recover", way="restart"),
+    "ha.recover, stop": variant("ha.recover", way="stop"),
+    "ha.recover, widen": variant(
+        "ha.recover", _with_resource_without_recovery_node, on=drain_stage.cluster, guest="103", way="widen"
+    ),
+    "node.drain --stop-rest --eject": variant("node.drain", _with_pinned_guests, stop_rest=True, eject=True),
+    "node.drain --suspend-rules": variant("node.drain", _with_strict_rule, suspend_rules=True),
+    "node.reboot --update, Ceph": variant("node.reboot", _with_ceph, on=CHANGES["node.update"].stage, update=True),
+    "node.reboot --update --if-needed": variant(
+        "node.reboot",
+        _with_ceph,
+        _with_pinned_guest_on_updated_node,
+        nodes=("pve02", "pve03"),
+        on=CHANGES["node.update"].stage,
+        update=True,
+        if_needed=True,
+    ),
+    "node.repair-db, no peer": variant("node.repair-db", _with_dead_nodes("pve01", "pve03")),
+    "node.restore, rejoin": _node_restore(_with_surviving_replica, guests=(103,)),
+    "node.restore, rejoin without quorum": _node_restore(_with_dead_nodes("pve03"), off={"pve03": "unplugged"}),
+    "node.restore, rebuild": _node_restore(lambda stage: stage.world.reinstall("pve01", "pve03")),
+    "node.restore, resumed without the backup": replace(_node_restore(), from_journal=True),
+    "node.shutdown, Ceph": variant("node.shutdown", _with_ceph),
+    "node.undrain, after a drain": variant("node.undrain", _after_drain, _with_leftover_noout, away=((111, "pve01"),)),
+    "snapshot.apply, held snapshots": variant("snapshot.apply", _with_snapshot_obstacles),
+    "snapshot.apply, full storage": variant("snapshot.apply", _with_full_storage),
+    "snapshot.create, unsupported disk": variant("snapshot.create", _with_unsupported_disk),
+}

@@ -1,0 +1,90 @@
+"""The gate tests notice a check that is removed, new, blind, wrongly called redundant, or in an unreached branch."""
+
+from __future__ import annotations
+
+import runpy
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pvefleet.cluster.cluster_health import all_links_connected
+from pvefleet.facts.base import BASE
+from tests.gates.source import Trace, unevaluated_gates
+from tests.gates.suggest import suggest
+from tests.gates.table import TABLE, Gates, gates_of, problems, read_rows, untested
+
+PROCEDURE = "guest.resume"
+IMPORTS = "from __future__ import annotations\nfrom pvefleet.cluster.verdict import Check\n"
+KEY = (PROCEDURE, "resume/100")
+ALL_ROWS = tuple(read_rows(TABLE.read_text()))
+ROWS = [row for row in ALL_ROWS if row.scenario == PROCEDURE]
+
+
+@pytest.fixture(scope="module")
+def gates(tmp_path_factory: pytest.TempPathFactory) -> Gates:
+    return gates_of(PROCEDURE, tmp_path_factory.mktemp("gates"))
+
+
+def changed(gates: Gates, **fields: Any) -> Gates:
+    return {KEY: replace(gates[KEY], step=replace(gates[KEY].step, **fields))}
+
+
+def test_a_removed_check_lets_the_step_act(gates: Gates) -> None:
+    (problem,) = problems(changed(gates, gate=gates[KEY].step.gate[1:]), ROWS)
+
+    assert problem.endswith("task_is_running pve01 guest-100: the step would act despite the fault")
+
+
+def test_a_new_check_needs_a_row_and_gets_a_suggestion(gates: Gates) -> None:
+    step = gates[KEY].step
+    extended = changed(gates, gate=(*step.gate, all_links_connected), reads=step.reads | {BASE})
+
+    assert list(problems(extended, ROWS)) == ["[guest.resume] resume/100 all_links_connected: no row in hazards.txt"]
+    row = suggest(*untested(extended, ROWS), extended, ALL_ROWS)
+    assert row is not None
+    assert list(problems(extended, [*ROWS, row])) == []
+
+
+def test_a_check_whose_section_is_not_read_fails(gates: Gates) -> None:
+    found = problems(changed(gates, gate_reads=frozenset()), ROWS)
+
+    assert any("also refuses without the last fault" in problem for problem in found)
+
+
+def test_a_false_claim_of_redundancy_fails(gates: Gates) -> None:
+    first, second = ROWS
+    claim = replace(first, redundant_with=second.check)
+
+    (problem,) = problems(gates, [claim, second])
+    assert problem.endswith("redundant.py gives no reason")
+    assert claim.problem(gates[KEY]).startswith("the step is stopped by {'is_not_running'")
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "return dict(gate=(len, *((abs,) if option else ())))",
+        "return dict(gate=tuple(abs for _ in range(option)))",
+        "if option: return dict(gate=(abs,))",
+        "checks = [len]\n    if option: checks.append(abs)\n    return dict(gate=tuple(checks))",
+        "checks = (len,)\n    if option: checks += (abs,)\n    return dict(gate=checks)",
+        "def extra() -> Check: return abs if option else len\n    return dict(gate=(extra(),))",
+        "def step(extra: Check): return dict(gate=(extra,))\n    return step(abs if option else len)",
+        "def guard(step: Step): return dict(gate=(len,))\n    guard(len)\n    if option: guard(abs)",
+    ],
+)
+def test_a_check_in_an_unreached_branch_is_reported(tmp_path: Path, body: str) -> None:
+    module = tmp_path / "steps.py"
+    module.write_text(f"{IMPORTS}def build(option):\n    {body}\n")
+    build, trace = runpy.run_path(str(module))["build"], Trace(str(tmp_path))
+
+    with trace:
+        build(False)
+    (missed,) = unevaluated_gates(trace)
+    assert "abs" in missed
+
+    with trace:
+        build(True)
+    assert unevaluated_gates(trace) == []
