@@ -1,8 +1,8 @@
-"""Setup and helpers that tests/engine/test_gates.py shares with other tests."""
+"""Run a procedure without one of its gates. tests/gates covers all gates without repeating the run."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, fields, replace
 from pathlib import Path
 from typing import Any
@@ -26,14 +26,12 @@ class Place:
         staged: makes the cluster.
         before: how the id of the step before it begins; empty where it is the first.
         step: how its own does.
-        covered: gates that no world breaks alone: another one sees the same, which is why.
     """
 
     procedure: Any
     staged: Callable[[Path], Stage]
     before: str
     step: str
-    covered: Sequence[str] = ()
 
 
 def without(procedure: Any, step: str, gate: str) -> Any:
