@@ -31,7 +31,7 @@ time.tzset()
 # What they find has to be seen where they fail.
 pytest.register_assert_rewrite("tests.lab.pve.holding", "tests.support")
 
-pytest_plugins = ["tests.runner.plugin"]
+pytest_plugins = ["tests.runner.plugin", "tests.support.real_time"]
 
 IN_CI = bool(os.environ.get("CI"))
 
