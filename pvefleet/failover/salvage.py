@@ -183,12 +183,14 @@ def _blocked_guests(facts: ClusterFacts, node: str, selector: str) -> Iterator[t
             unavailable = owner_pool.unavailable(datasets)
         if unavailable:
             yield vmid, f"cannot check guest {vmid} for unreplicated data on {node}: {unavailable.explanation}"
-        elif (missing := disks_missing_on_owner(facts, vmid)) and (
-            set(present) - set(missing) or any(pool.has_changed(name) is not False for name in present)
-        ):
+        elif missing := disks_missing_on_owner(facts, vmid):
             cause = f"{owner} does not have {', '.join(missing)}, so {node} may have the last copy"
-            advice = f"remove that disk from the guest's configuration, or see {PROGRAM} replication.status"
-            yield vmid, f"cannot rename the disks of guest {vmid}: {cause}; {advice}"
+            reason, advice = f"cannot rename the disks of guest {vmid}: {cause}", f"see {PROGRAM} replication.status"
+            if set(present) - set(missing):
+                yield vmid, f"{reason}; remove that disk from the guest's configuration, or {advice}"
+            # Without a job, nothing overwrites the disks of a guest that HA has moved away from them.
+            elif vmid in replicated and any(pool.has_changed(name) is not False for name in present):
+                yield vmid, f"{reason}; {advice}"
 
 
 def is_not_salvaged(_facts: ClusterFacts, *, reason: str) -> Verdict:

@@ -197,6 +197,15 @@ def test_salvage_reports_a_disk_that_never_reached_the_new_owner(stage: Failover
     assert "pve02 may have the last copy" in plan(stage, Salvage("pve02", "101")).refusals[0]
 
 
+def test_salvage_leaves_the_only_disk_of_a_guest_without_replication(stage: FailoverStage) -> None:
+    stage.cluster.vm(200, "pve03", "scsi0: local-zfs:vm-200-disk-0,size=4G\n")
+    stage.cluster.pools.volume("pve02", "vm-200-disk-0", written=4096)
+
+    report = plan(stage, Salvage("pve02", "200"))
+
+    assert (report.refusals, report.steps) == ((), ())
+
+
 @pytest.mark.parametrize("procedure", [RunJob("101-0"), Switchover("pve02", "101")], ids=repr)
 def test_a_pruned_snapshot_is_only_a_note(stage: FailoverStage, procedure: Any) -> None:
     stage.cluster.cfg = (stage.cluster.cfg or "").replace("\tdisable\n", "")
