@@ -105,14 +105,20 @@ def _is_standalone(facts: ClusterFacts, name: str) -> bool:
     return node is not None and in_no_cluster(node)
 
 
+def no_other_node_runs(facts: ClusterFacts, *, guest: PowerGuest) -> Verdict:
+    """Check that no other node is known to run the guest. This needs no quorum."""
+    others = other_nodes_running(facts, guest)
+    return failed_permanently(f"{guest.short_label} is running on {', '.join(others)}") if others else MET
+
+
 def is_owned_and_runs_nowhere_else(facts: ClusterFacts, *, guest: PowerGuest) -> Verdict:
     """Check that the guest's node still owns it, and that no other node is known to run it.
 
     The plan has judged the nodes that it could not read. A node that stops responding later cannot have started the
     guest, because only the owner of the configuration can.
     """
-    if others := other_nodes_running(facts, guest):
-        return failed_permanently(f"{guest.short_label} is running on {', '.join(others)}")
+    if not (verdict := no_other_node_runs(facts, guest=guest)).met:
+        return verdict
     return MET if _is_standalone(facts, guest.node) else gates.still_owns(facts, node=guest.node, vmids=(guest.vmid,))
 
 

@@ -28,6 +28,7 @@ from pvefleet.findings.jobs import (
 )
 from pvefleet.guests import last_copy
 from pvefleet.guests.replication_coverage import config_command, replicated_volumes, volume_findings
+from pvefleet.guests.replication_jobs import effective_target
 from pvefleet.guests.replication_view import JobPlace
 from pvefleet.guests.snapshot_disks import cached_replication_view, pools_by_node
 from pvefleet.guests.unavailable_pools import UnavailablePool
@@ -126,6 +127,15 @@ def run_loses_no_data(facts: ClusterFacts, *, copy: JobPlace, accepted: Collecti
         if not finding.acceptable or f"{finding.code}:{finding.subject}" not in accepted:
             return unmet(finding.message)
     return MET
+
+
+def enabling_loses_no_data(facts: ClusterFacts, *, job: str) -> Verdict:
+    """Check that the next run of *job* destroys no data. A failover may have reversed the job since the plan."""
+    view = cached_replication_view(facts)
+    entry = next((entry for entry in view.jobs if entry.id == job), None)
+    if entry is None:
+        return unmet(f"replication job {job} was not found")
+    return run_loses_no_data(facts, copy=JobPlace(job, view.node_of(entry.guest), effective_target(view, entry)))
 
 
 def jobs_with_existing_replica(facts: ClusterFacts, wanted: Iterable[JobPlace]) -> frozenset[str]:

@@ -22,6 +22,7 @@ from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
 from pvefleet.facts.zfs import ZFS
 from pvefleet.guests import last_copy, replication_jobs
+from pvefleet.guests.replica_fit import enabling_loses_no_data
 from pvefleet.guests.replication_jobs import JobSettings
 
 READS = frozenset({REPLICATION})
@@ -111,7 +112,8 @@ def disable_step(job: str, *, through: str, restored_by: str = "") -> Step:
     """
     disabled = partial(replication_jobs.job_is_disabled, job=job)
     step = _step(f"disable/{job}", f"disable replication job {job}", ("disable", job), disabled, through=through)
-    undo = None if restored_by else enable_step(job, through=through)
+    gate = (partial(enabling_loses_no_data, job=job),)
+    undo = None if restored_by else enable_step(job, through=through, gate=gate, reads=REPLICA_READS)
     expects = expected_findings.disabled_jobs(job, until=restored_by)
     return replace(step, undo=undo, restored_by=restored_by, expects=expects)
 
@@ -164,12 +166,15 @@ def update_step(
         gate=gate,
         reads=REPLICA_READS if gate else frozenset(),
     )
+    undo_gate = (partial(enabling_loses_no_data, job=job),) if after.disabled and not before.disabled else ()
     undo = _step(
         f"restore/{job}",
         f"restore the previous settings of replication job {job}",
         ("update", job, *_update_options(after, before)),
         partial(replication_jobs.job_has_settings, job=job, target=target, settings=before),
         through=through,
+        gate=undo_gate,
+        reads=REPLICA_READS if undo_gate else frozenset(),
     )
     return replace(step, undo=undo)
 

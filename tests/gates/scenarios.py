@@ -11,6 +11,8 @@ from typing import Any
 from pvefleet.drain.ceph_steps import CephBefore
 from pvefleet.drain.emergency.procedure import EmergencyShutdown
 from pvefleet.findings.failover import HA_NOT_RECOVERING, UNREPLICATED_DATA
+from pvefleet.guests.replication_jobs import JobSettings
+from pvefleet.replication.declared_jobs import Declaration
 from tests.gates import faults
 from tests.gates.capture import RUN, Scenario
 from tests.released.changes import CHANGES
@@ -231,6 +233,10 @@ SCENARIOS = {name: variant(name) for name in CHANGES} | {
     "node.restore, resumed without the backup": replace(_node_restore(), from_journal=True),
     "node.shutdown, Ceph": variant("node.shutdown", _with_ceph),
     "node.undrain, after a drain": variant("node.undrain", _after_drain, _with_leftover_noout, away=((111, "pve01"),)),
+    "replication.apply, disabling": variant(
+        "replication.apply",
+        entries=(Declaration("100", ("pve01", "pve02"), JobSettings("*/5", disabled=True), comments=False),),
+    ),
     "snapshot.apply, held snapshots": variant("snapshot.apply", _with_snapshot_obstacles),
     "snapshot.apply, full storage": variant("snapshot.apply", _with_full_storage),
     "snapshot.create, unsupported disk": variant("snapshot.create", _with_unsupported_disk),
