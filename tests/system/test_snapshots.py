@@ -267,9 +267,13 @@ def test_a_deletion_that_a_replication_job_stands_in_the_way_of_has_the_job_run_
         code, said = native("qm delsnapshot 101 kept")
         assert (code, said) == (255, "snapshot 'kept' needed by replication job '101-0' - run replication first\n")
 
+        command = ["snapshot.delete", "101", "kept", "--yes", "--json"]
         if not seen:
             assert native("mv /usr/sbin/zfs /usr/sbin/zfs.away")[0] == 0
-        deleted = operator.fab("snapshot.delete", "101", "kept", "--yes", "--json")
+            refused = operator.fab(*command)
+            assert (refused.exit, "--accept SNT-W-0038=" in refused.err) == (3, True)
+            command += ["--accept", "SNT-W-0038=the snapshot has no holds"]
+        deleted = operator.fab(*command)
 
         assert deleted.exit == 0, deleted.err
         phases = [(step["id"], step["phase"]) for step in report(deleted)["steps"]]
