@@ -14,6 +14,7 @@ from typing import Any
 from pvefleet.cluster.verdict import Check, Verdict, first_unmet
 from pvefleet.engine.procedure import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.observation import ProblemKind, observations_in
 from pvefleet.facts.section import Reads
 
 _RETRY_DELAYS = (0.0, 1.0, 3.0, 9.0, 27.0)
@@ -202,6 +203,20 @@ def _decide(step: Step, skip_if: Check, skipped: set[str]) -> Generator[Effect, 
     return None
 
 
+def _is_inconclusive(step: Step, facts: ClusterFacts) -> bool:
+    """Return whether this single poll would refuse the step although one of its sources timed out or failed.
+
+    A step that requires a period of stability gets no second poll, and neither does a sign of life.
+    """
+    if step.gate_timeout or step.stable_for or step.allow_cached_facts or first_unmet(step.done, facts).met:
+        return False
+    gate = first_unmet(step.gate, facts)
+    if gate.met or gate.final or any(proof.alive for proof in facts.proofs):
+        return False
+    kinds = {seen.kind for node in facts.responding_nodes for seen in observations_in(node)}
+    return not kinds.isdisjoint({ProblemKind.TIMED_OUT, ProblemKind.FAILED})
+
+
 def _drive_step(step: Step, next_reads: Reads, *, begun: bool) -> Generator[Effect, Any, Stopped | None]:
     settle = Settle(step, step.done + step.settled, next_reads)
     if begun:
@@ -211,6 +226,8 @@ def _drive_step(step: Step, next_reads: Reads, *, begun: bool) -> Generator[Effe
             return None
     reads = step.reads | step.gate_reads
     facts = yield Observe(step, reads, allow_cached=step.allow_cached_facts)
+    if _is_inconclusive(step, facts):
+        facts = yield Observe(step, reads)
     if first_unmet(step.done, facts).met:
         if begun:
             return (yield from _stop(step, Phase.STUCK, first_unmet(step.settled, facts).why or verdict.why))

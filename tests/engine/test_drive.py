@@ -26,6 +26,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.ha import HA
 from pvefleet.facts.section import Section
 from pvefleet.facts.zfs import ZFS
+from tests.support.world import World
 
 FACTS = ClusterFacts("lab", "2026-11-21T03:21:04Z", ())
 
@@ -104,6 +105,29 @@ def test_what_passes_is_looked_at_once_more_before_it_refuses() -> None:
     seen, _ = play(Lane((replace(step("a"), gate=(lambda _: slow,)),)), History(), {})
 
     assert seen == ["a Observe", "a Observe", "a refused"]
+
+
+@pytest.mark.parametrize(
+    ("exit_status", "verdict", "stable_for", "polls"),
+    [
+        (124, unmet("unread"), 0, 2),
+        (2, unmet("unread"), 0, 2),
+        (None, unmet("no quorum"), 0, 1),
+        (124, failed_permanently("runs elsewhere"), 0, 1),
+        (124, unmet("unread"), 3, 1),
+    ],
+)
+def test_a_gate_gets_a_second_poll_if_a_source_timed_out_or_failed(
+    exit_status: int | None, verdict: Verdict, stable_for: float, polls: int
+) -> None:
+    world = World(3)
+    if exit_status:
+        world["pve01"].overrides["ha-files"] = (exit_status, "", "")
+    gated = replace(step("a"), gate=(lambda _: verdict,), stable_for=stable_for)
+
+    seen, _ = play(Lane((gated,)), History(), {Observe: [world.facts(HA)] * 3})
+
+    assert seen == ["a Observe"] * polls + ["a refused"]
 
 
 def test_where_all_has_to_stay_well_what_has_come_right_a_moment_ago_is_not_well() -> None:
