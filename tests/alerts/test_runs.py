@@ -163,6 +163,7 @@ def start(stage: Stage, procedure: Any, at_moment: Callable[[int], None] | None 
     return runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, RUN).state
 
 
+@pytest.mark.slow
 def test_every_finding_of_a_reboot_is_expected(tmp_path: Path) -> None:
     stage = cluster(tmp_path / "stage")
     watched = Watched(stage, Watcher(stage.world))

@@ -16,6 +16,7 @@ from tests.support.staged_fleet import fleet_on
 from tests.support.world import World
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("jump", [3600.0, -3600.0])
 def test_a_rolling_restart_goes_on(tmp_path: Path, jump: float) -> None:
     def effects(stage: Stage, name: str, argv: list[str]) -> None:

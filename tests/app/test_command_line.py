@@ -40,6 +40,7 @@ def command(hosts: Path, *typed: str | bytes, **more: str) -> tuple[int, str]:
     return ran.returncode, said
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "typed",
     [
@@ -57,6 +58,7 @@ def test_an_argument_that_is_no_text_is_refused(hosts: Path, typed: tuple[str | 
     assert r"caf\xe9" in said
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("typed", "says"),
     [
@@ -92,6 +94,7 @@ def test_a_hosts_toml_that_nobody_means(hosts: Path, text: str, says: str) -> No
 PROGRAMS = [("-m", "pvefleet"), (str(Path(sys.executable).with_name("fab")),)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("program", PROGRAMS, ids=["pvefleet", "fab"])
 def test_nodes_are_words_and_one_command_line_says_one_thing_of_them(hosts: Path, program: tuple[str, ...]) -> None:
     name = "python3 -m pvefleet" if "-m" in program else "fab"
@@ -130,6 +133,7 @@ def test_an_interrupt_before_the_task_runs_ends_with_130(tmp_path: Path, program
     assert (ran.returncode, said) == (130, b"")
 
 
+@pytest.mark.slow
 def test_a_home_that_nobody_has(hosts: Path) -> None:
     for typed in (("cluster.check", "--waivers"), ("-H", "pve01", "cluster.backup", "--to")):
         code, said = command(hosts, *typed, "~no-such-user/file")
@@ -138,6 +142,7 @@ def test_a_home_that_nobody_has(hosts: Path) -> None:
         assert "cannot expand ~no-such-user" in said
 
 
+@pytest.mark.slow
 def test_without_a_standard_input(hosts: Path) -> None:
     ran = subprocess.run(
         ["sh", "-c", 'exec "$@" <&-', "sh", sys.executable, "-m", "pvefleet", "cluster.status"],

@@ -48,6 +48,7 @@ def test_resume_with_the_id_plans_the_change_again_and_carries_it_out(tmp_path: 
     assert any(line.startswith("pvesr create-local-job") for _, line in stage.asked)
 
 
+@pytest.mark.slow
 def test_resume_without_an_id_does_not_repeat_a_closed_run(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     fleet, _ = fail(stage, SET_RESTARTS)
@@ -58,6 +59,7 @@ def test_resume_without_an_id_does_not_repeat_a_closed_run(tmp_path: Path) -> No
     assert (report.what, asked(stage)) == ("no run is open", [])
 
 
+@pytest.mark.slow
 def test_repeated_change_asks_for_its_typed_confirmation_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SetGuests, "confirmation_text", lambda _self, _premise: "vm:102")
     stage = staged(tmp_path)
@@ -82,6 +84,7 @@ def test_resume_does_not_report_success_while_the_failed_step_still_fails(tmp_pa
         resume_run(fleet, failed.id, YES)
 
 
+@pytest.mark.slow
 def test_resume_repeats_only_the_check_when_all_commands_had_succeeded(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     fleet = fleet_on(stage, stage.root / "state")
@@ -99,6 +102,7 @@ def test_resume_repeats_only_the_check_when_all_commands_had_succeeded(tmp_path:
     assert (resume_run(fleet, failed.id, YES).exit_code, asked(stage)) == (ExitCode.OK, [])
 
 
+@pytest.mark.slow
 def test_undo_reverts_the_latest_failed_run(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     assert isinstance(stage.world, HaCluster)
@@ -112,6 +116,7 @@ def test_undo_reverts_the_latest_failed_run(tmp_path: Path) -> None:
     assert "max_restart" not in stage.world.ha.resources
 
 
+@pytest.mark.slow
 def test_undo_refuses_a_failed_run_after_a_later_change(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     fleet, failed = fail(stage, SET_RESTARTS)
@@ -122,6 +127,7 @@ def test_undo_refuses_a_failed_run_after_a_later_change(tmp_path: Path) -> None:
         undo_run(fleet, failed, YES)
 
 
+@pytest.mark.slow
 def test_clean_of_a_failed_run_that_closed_itself_succeeds(tmp_path: Path) -> None:
     fleet, failed = fail(staged(tmp_path), SET_RESTARTS)
 

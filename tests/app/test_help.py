@@ -40,6 +40,7 @@ def test_a_task_that_takes_words_shows_its_help_without_them(task: str) -> None:
     assert first_line(task) in ran.out
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("program", ["fab", "inv"])
 def test_so_it_does_beside_a_word_and_by_its_short_name(program: str) -> None:
     command = str(Path(sys.executable).with_name(program))
@@ -135,6 +136,7 @@ def test_a_command_for_nodes_without_its_task_is_refused_before_anything_connect
     assert ran.stderr.endswith("  hint: fab -H pve01 cluster.exec -- uptime -p\n")
 
 
+@pytest.mark.slow
 def test_stock_fab_lists_a_group_by_its_name_alone() -> None:
     fab = str(Path(sys.executable).with_name("fab"))
 

@@ -52,6 +52,7 @@ def test_pasting_each_hint_leads_from_a_refusal_to_the_change(tmp_path: Path, mo
     assert report.state is RunState.DONE
 
 
+@pytest.mark.slow
 def test_pasting_each_last_line_finishes_a_runbook_without_a_terminal(tmp_path: Path) -> None:
     file = tmp_path / "reload.md"
     file.write_text(RUNBOOK)

@@ -45,6 +45,7 @@ def unlisted(stage: SnapshotStage) -> None:
     stage.world.listed.remove("pve02")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("what", [full, renamed, away, hung, unlisted])
 def test_the_others_guests_get_their_snapshots(tmp_path: Path, what: Callable[[SnapshotStage], None]) -> None:
     stage = staged(tmp_path / "stage", world())
@@ -58,6 +59,7 @@ def test_the_others_guests_get_their_snapshots(tmp_path: Path, what: Callable[[S
     assert [step.id for step in report.steps if step.phase == "refused"] == ["create/101"]
 
 
+@pytest.mark.slow
 def test_a_node_that_went_down_in_one_night_keeps_nothing_from_the_next(tmp_path: Path) -> None:
     """It has missed the end of the run, and comes back with its lease."""
     stage = staged(tmp_path / "stage", world())
@@ -73,6 +75,7 @@ def test_a_node_that_went_down_in_one_night_keeps_nothing_from_the_next(tmp_path
     assert [step.id for step in second.steps if step.phase != "done"] == []
 
 
+@pytest.mark.slow
 def test_a_run_that_was_killed_in_one_night_is_closed_in_the_next_with_a_node_of_it_away(tmp_path: Path) -> None:
     """One power cut took this machine and pve02 along."""
 

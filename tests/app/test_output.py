@@ -41,6 +41,7 @@ def ran(*argv: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=HANGS, check=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("task", "names"),
     [
@@ -53,6 +54,7 @@ def test_names_alone_are_for_a_loop(replay: str, task: str, names: list[str]) ->
     assert ran(task, "--replay", replay, "-o", "name").stdout.splitlines() == names
 
 
+@pytest.mark.slow
 def test_json_is_the_same_by_either_name(replay: str) -> None:
     by_flag = ran("guest.list", "--replay", replay, "--json").stdout
 

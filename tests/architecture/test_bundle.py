@@ -18,7 +18,7 @@ from pvefleet.core.errors import UsageError
 from tests.support.package import ROOT
 from tests.support.waiting import HANGS
 
-pytestmark = pytest.mark.timeout(3600)
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(3600)]
 
 RECORDING = ROOT / "docs/recordings/pve02-dead"
 MOST_BYTES = 5_000_000

@@ -255,6 +255,7 @@ def modules(*tops: str) -> Iterator[tuple[str, str, bool]]:
             yield path.read_text(), ".".join(parts[:-1] if is_package else parts), is_package
 
 
+@pytest.mark.slow
 def test_every_import_stands_where_the_design_allows_it() -> None:
     faults = [
         fault
@@ -277,6 +278,7 @@ def import_cycle(sources: dict[str, str]) -> list[str]:
     return []
 
 
+@pytest.mark.slow
 def test_the_product_has_no_import_cycle() -> None:
     product = modules("fabfile", "parsers", "pvefleet")
     assert import_cycle({module: source for source, module, is_package in product if not is_package}) == []
@@ -292,6 +294,7 @@ def test_a_type_only_import_makes_no_cycle() -> None:
     assert import_cycle(sources) == []
 
 
+@pytest.mark.slow
 def test_parsers_and_judgement_touch_nothing_of_the_world() -> None:
     faults = [
         fault
@@ -302,6 +305,7 @@ def test_parsers_and_judgement_touch_nothing_of_the_world() -> None:
     assert not faults, "\n".join(faults)
 
 
+@pytest.mark.slow
 def test_views_alone_print_and_ask() -> None:
     faults = [
         fault

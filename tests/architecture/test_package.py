@@ -18,6 +18,8 @@ from tests.fleet.conftest import Site
 from tests.support.package import ROOT, empty_environment, pip, site_packages, wheel
 from tests.support.waiting import HANGS
 
+pytestmark = pytest.mark.slow
+
 RECORDING = ROOT / "docs/recordings/pve02-dead"
 STRANGERS = ("fabfile", "lab", "parsers", "tasks", "tests")
 """Names of ours that others have too."""

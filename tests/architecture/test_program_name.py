@@ -65,6 +65,7 @@ def violations(source: str, *, substituted: bool = False) -> list[tuple[int, str
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("package", ["fabfile", "parsers", "pvefleet"])
 def test_messages_use_the_run_time_name_and_no_file_of_the_checkout(package: str) -> None:
     names = [path.relative_to(ROOT).as_posix() for path in sorted((ROOT / package).rglob("*.py"))]

@@ -63,6 +63,7 @@ def test_a_skipped_lab_test_is_only_skipped_elsewhere(tmp_path: Path) -> None:
     assert "2 skipped" in result.stdout
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("profile", ["here", "ci", "thorough"])
 def test_the_environment_of_whoever_runs_them_does_not_reach_the_tests(tmp_path: Path, profile: str) -> None:
     result = run_pytest(

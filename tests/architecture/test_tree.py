@@ -69,6 +69,7 @@ def machine_traces(text: str) -> list[str]:
     return [place for place in places if place in text] + re.findall(r"(?<![\w.~])/(?:home|Users)/\w+", text)
 
 
+@pytest.mark.slow
 def test_no_file_mentions_the_machine_it_was_written_on() -> None:
     traces = {relative(path): machine_traces(path.read_bytes().decode("utf-8", "replace")) for path in FILES}
     assert {name: found for name, found in traces.items() if found} == {}

@@ -60,6 +60,7 @@ def encrypted(site: Path, plain: BackupReport) -> Path:
     return Path(report.nodes[0].fetched)
 
 
+@pytest.mark.slow
 def test_one_file_has_the_host_files_and_secrets_of_every_member(encrypted: Path) -> None:
     opened = open_backup(str(encrypted), passphrase)
 
@@ -80,6 +81,7 @@ def test_download_with_secrets_records_the_exported_key_on_each_node(site: Path,
         assert record == f"{hashlib.sha256(PBS_KEY).hexdigest()} pbs\n"
 
 
+@pytest.mark.slow
 def test_download_to_a_nodes_own_disk_is_no_export(site: Path, tmp_path: Path) -> None:
     fleet = replace(fleet_of(site, "pve09"), origin_node="pve09")
 
@@ -132,6 +134,7 @@ def test_offline_reports_read_a_file_with_peers(plain: BackupReport) -> None:
     assert offline.load(Path(plain.nodes[0].fetched))[2] == "backup of pve01"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_library", [True, False])
 def test_wrong_passphrase_and_truncated_file_are_told_apart(
     encrypted: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_library: bool
@@ -184,6 +187,7 @@ def test_backup_of_an_earlier_release_opens(release: str, tmp_path: Path) -> Non
     assert (opened.hosts["pve02"].has_host_settings, opened.hosts["pve02"].nics) == (False, None)
 
 
+@pytest.mark.slow
 def test_file_that_reads_back_wrong_is_deleted(site: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pvefleet.backup.store_command.encrypt", lambda data, _key: encryption.encrypt(data, b"other"))
 

@@ -58,6 +58,7 @@ def test_what_is_fetched_has_no_key_in_it(fleet: Fleet, tmp_path: Path) -> None:
     assert (fetched.stat().st_mode & 0o777, fetched.parent.stat().st_mode & 0o777) == (0o600, 0o700)
 
 
+@pytest.mark.slow
 def test_with_secrets_it_takes_openssl_and_the_passphrase(
     fleet: Fleet, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -8,6 +8,7 @@ from benchmarks.growth import WORKLOADS
 from tests.support.operations import count_operations
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", WORKLOADS)
 def test_ten_times_the_guests_cost_at_most_twelve_times_the_operations(name: str) -> None:
     small, large = WORKLOADS[name](3, 60), WORKLOADS[name](3, 600)

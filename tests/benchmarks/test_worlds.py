@@ -15,6 +15,7 @@ from tests.support.waiting import HANGS
 FAB = Path(sys.executable).with_name("fab")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("task", "record"),
     [

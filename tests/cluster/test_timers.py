@@ -170,6 +170,7 @@ def test_without_a_running_corosync_the_newest_file_speaks_and_without_a_file_no
     assert cluster_timers(world.facts()) is None
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.builds(lambda token, nodes: of(f"token: {token}", nodes), st.integers(100, 9999), st.integers(1, 9)))
 )

@@ -53,6 +53,7 @@ def one_version(stage: ConfStage) -> int:
     return version
 
 
+@pytest.mark.slow
 def test_it_is_made_everywhere_and_nothing_is_left_behind(change: Change, tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", change)
 
@@ -64,6 +65,7 @@ def test_it_is_made_everywhere_and_nothing_is_left_behind(change: Change, tmp_pa
     assert stage.left_behind() == []
 
 
+@pytest.mark.slow
 def test_nobody_is_without_a_link_at_any_time(change: Change, tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", change)
     fewest: list[int] = []
@@ -115,6 +117,7 @@ def test_killed_at_any_moment_and_undone_elsewhere_it_is_as_it_was(change: Chang
     sweep(change, tmp_path, undone(change))
 
 
+@pytest.mark.slow
 def test_the_addresses_of_hosts_toml_serve_whoever_is_in_the_cluster(tmp_path: Path) -> None:
     """It also has those of nodes that are still to join; what was typed comes first."""
     typed = {"pve01": NEW["pve01"]}
@@ -126,6 +129,7 @@ def test_the_addresses_of_hosts_toml_serve_whoever_is_in_the_cluster(tmp_path: P
     assert link_addresses(corosync_conf.read(stage.record.read_text()), 1) == NEW
 
 
+@pytest.mark.slow
 def test_a_link_that_does_not_connect_is_seen_and_everything_stops(tmp_path: Path) -> None:
     """The addresses are there, but nothing goes through: the run says so, and the fallback stays set."""
     change = CHANGES["add"]
@@ -141,6 +145,7 @@ def test_a_link_that_does_not_connect_is_seen_and_everything_stops(tmp_path: Pat
     assert stage.left_behind() != []
 
 
+@pytest.mark.slow
 def test_between_two_reloads_a_link_that_is_down_for_a_moment_stops_nothing(tmp_path: Path) -> None:
     """Only one link is left then, and a busy node may lose it for a second: half-way is no place to stop."""
     change = CHANGES["change"]

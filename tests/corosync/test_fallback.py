@@ -114,6 +114,7 @@ def test_a_change_that_was_never_made_is_left_alone(tmp_path: Path) -> None:
     assert not machine.staged.exists()
 
 
+@pytest.mark.slow
 def test_a_cluster_that_was_cut_gets_the_old_content_and_a_reload_and_then_the_record(tmp_path: Path) -> None:
     machine = Machine(tmp_path, own=NEW, record=NEW, running=4, quorate=False, linked=False)
     machine.fire()
@@ -122,6 +123,7 @@ def test_a_cluster_that_was_cut_gets_the_old_content_and_a_reload_and_then_the_r
     assert not machine.staged.exists()
 
 
+@pytest.mark.slow
 def test_where_a_reload_does_not_help_corosync_is_restarted(tmp_path: Path) -> None:
     machine = Machine(tmp_path, own=NEW, record=NEW, running=4, quorate=False, linked=False)
     (tmp_path / "stubborn").touch()
@@ -130,6 +132,7 @@ def test_where_a_reload_does_not_help_corosync_is_restarted(tmp_path: Path) -> N
     assert machine.did == ["reload", "reset-failed corosync", "restart corosync"]
 
 
+@pytest.mark.slow
 def test_quorum_without_links_is_no_sign_of_health(tmp_path: Path) -> None:
     machine = Machine(tmp_path, own=NEW, record=NEW, running=4, quorate=True, linked=False)
     machine.fire()
@@ -165,6 +168,7 @@ def test_without_quorum_before_anything_was_written_it_waits_for_the_others(tmp_
     assert not machine.staged.exists()
 
 
+@pytest.mark.slow
 def test_whose_corosync_has_ended_over_the_others_version_gets_it_and_a_start(tmp_path: Path) -> None:
     """It was off while the others changed, and changed back."""
     machine = Machine(tmp_path, own=OLD, record=OLD, running=3, quorate=False, linked=False)

@@ -200,6 +200,7 @@ def test_adding_and_removing_a_link_gives_the_same_file_but_for_the_version(star
     assert removed.text == corosync_conf.serialise(expected)
 
 
+@pytest.mark.slow
 @given(any_conf(), st.data())
 def test_any_edit_keeps_nodes_votes_quorum_and_comments_and_is_read_as_it_is(
     start: CorosyncConf, data: st.DataObject

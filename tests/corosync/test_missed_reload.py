@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from pathlib import Path
 
+import pytest
+
 from parsers.corosync_conf import CorosyncConf
 from pvefleet.cluster.run import RunState
 from pvefleet.corosync.set_totem import SetTotem
@@ -43,6 +45,7 @@ def test_node_that_missed_the_reload_gets_another_one(tmp_path: Path) -> None:
     assert (versions(stage), count_reloads(stage), stage.left_behind()) == ({4}, 1, [])
 
 
+@pytest.mark.slow
 def test_run_fails_when_the_second_reload_is_missed_too(tmp_path: Path) -> None:
     stage = LossyStage(tmp_path, World(3), nothing, missed_reloads=2)
 
@@ -51,6 +54,7 @@ def test_run_fails_when_the_second_reload_is_missed_too(tmp_path: Path) -> None:
     assert (report.state, count_reloads(stage)) == (RunState.STUCK, 1)
 
 
+@pytest.mark.slow
 def test_edit_that_cuts_a_node_off_is_left_to_the_fallback(tmp_path: Path) -> None:
     stage = LossyStage(tmp_path, World(3), nothing, missed_reloads=1)
     original = stage.record.read_text()
@@ -64,6 +68,7 @@ def test_edit_that_cuts_a_node_off_is_left_to_the_fallback(tmp_path: Path) -> No
     assert (report.state, count_reloads(stage)) == (RunState.STUCK, 0)
 
 
+@pytest.mark.slow
 def test_reload_for_the_link_timers_is_repeated_when_it_is_lost(tmp_path: Path) -> None:
     class LosesSecondReload(ConfStage):
         reloads = 0

@@ -40,6 +40,7 @@ def take_up(
     return takeover.take_up(process, SetTotem, how, sweep=sweep)
 
 
+@pytest.mark.slow
 def test_it_is_written_everywhere_and_nothing_is_left_behind(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
 
@@ -51,6 +52,7 @@ def test_it_is_written_everywhere_and_nothing_is_left_behind(tmp_path: Path) -> 
     assert stage.left_behind() == []
 
 
+@pytest.mark.slow
 def test_link_timers_follow_the_token_by_a_second_reload_and_nothing_else_takes_one(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     start(stage.process("one"))
@@ -69,6 +71,7 @@ def test_the_plan_shows_what_changes_in_the_file(tmp_path: Path) -> None:
     assert report.refusals == ()
 
 
+@pytest.mark.slow
 def test_a_setting_that_waits_for_a_restart_offers_it(tmp_path: Path) -> None:
     process = staged(tmp_path / "stage").process("one")
 
@@ -123,6 +126,7 @@ def test_killed_at_any_moment_and_undone_elsewhere_it_is_as_it_was(tmp_path: Pat
     sweep(tmp_path, undone)
 
 
+@pytest.mark.slow
 def test_undone_after_the_edit_the_old_values_are_back_under_a_higher_version(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     written_at: list[int] = []
@@ -145,6 +149,7 @@ def test_undone_after_the_edit_the_old_values_are_back_under_a_higher_version(tm
     assert stage.left_behind() == []
 
 
+@pytest.mark.slow
 def test_what_the_fallback_has_put_back_can_only_be_undone_and_the_operator_is_told(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     (edit,) = planned(stage.process("one")).premise.edits
@@ -179,6 +184,7 @@ def test_what_the_fallback_has_put_back_can_only_be_undone_and_the_operator_is_t
     assert token(stage) == "5000"
 
 
+@pytest.mark.slow
 def test_cleaned_before_the_edit_nothing_but_the_old_configuration_is_left(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
 
@@ -299,6 +305,7 @@ def test_without_this_gate_the_file_would_have_been_written(tmp_path: Path, gate
         assert (token(stage) == "5000") is bool(dropped), (dropped, report.steps)
 
 
+@pytest.mark.slow
 def test_what_the_writing_script_refuses_by_itself_ends_at_once_and_can_be_taken_up(tmp_path: Path) -> None:
     """Somebody writes between the last look and the lock: nothing was done, and nobody waits for it to show."""
     stage = staged(tmp_path / "stage")
@@ -331,6 +338,7 @@ def test_what_the_writing_script_refuses_by_itself_ends_at_once_and_can_be_taken
     assert stage.left_behind() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("behind", ["stage/", "arm/", "write/"])
 def test_a_link_that_is_down_for_a_moment_stops_nothing(tmp_path: Path, behind: str) -> None:
     stage = staged(tmp_path / "stage")

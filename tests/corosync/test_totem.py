@@ -235,6 +235,7 @@ def settings() -> st.SearchStrategy[dict[str, str]]:
     return names.flatmap(lambda some: st.fixed_dictionaries({name: values(named[name]) for name in some}))
 
 
+@pytest.mark.slow
 @given(settings(), st.integers(1, 40), st.booleans())
 def test_any_setting_changes_what_it_names_and_nothing_else(wanted: dict[str, str], nodes: int, ha: bool) -> None:
     text = conf_text(nodes, totem="token: 2000\n# why 2000").replace("linknumber: 1\n", "linknumber: 1\n    # slow\n")

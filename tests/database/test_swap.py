@@ -254,6 +254,7 @@ def test_undo_restores_the_old_file_unless_the_configuration_has_changed(tmp_pat
     assert "nodes/pve02/qemu-server/300.conf" in files_in(second.database)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", ["copy", "peers"])
 def test_a_kill_at_any_write_leaves_no_mixture_and_can_be_resumed(
     method: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

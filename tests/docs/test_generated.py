@@ -37,6 +37,7 @@ def generate() -> ModuleType:
     return module
 
 
+@pytest.mark.slow
 def test_every_generated_file_is_up_to_date() -> None:
     # The program is called fab inside pytest, and pvefleet in a separate process.
     command = [sys.executable, "-m", "docs.generate", "--check"]

@@ -104,6 +104,7 @@ def _restore_bytecode_setting(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "dont_write_bytecode", sys.dont_write_bytecode)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page", PAGES, ids=page_name)
 def test_parser_accepts_every_command_on_page(page: Path) -> None:
     assert [shlex.join(arguments) for arguments in commands(page.read_text()) if not parses(arguments)] == []
@@ -141,6 +142,7 @@ def test_tasks_and_findings_named_on_page_exist(page: Path) -> None:
     assert set(codes) - {kind.code for kind in CATALOGUE} == set()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page", [*PAGES, ROOT / "CHANGELOG.md", ROOT / "benchmarks/results.md"], ids=page_name)
 def test_links_on_page_resolve(page: Path) -> None:
     targets = [token.attrGet("href") or token.attrGet("src") for token in tokens(page.read_text())]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import string
 
+import pytest
 from babel.messages.extract import extract_from_dir
 from babel.messages.pofile import read_po
 
@@ -26,6 +27,7 @@ def told_by_wizards() -> set[str]:
     return {text for one in (*kinds_in(preflight), *kinds_in(qdevice), *listed) for text in (one.name, one.fix)}
 
 
+@pytest.mark.slow
 def test_the_french_texts_are_complete() -> None:
     with (LOCALE / "fr/LC_MESSAGES/pvefleet.po").open("rb") as file:
         texts = {message.id: message.string for message in read_po(file) if message.id}

@@ -122,6 +122,7 @@ def reboot(stage: SiteStage, node: str) -> None:
     power_on(stage, node)
 
 
+@pytest.mark.slow
 def test_the_agents_wait_for_all_nodes_and_storages_and_start_the_cluster_once(
     stage: SiteStage, wait_reason: Path
 ) -> None:
@@ -144,6 +145,7 @@ def test_the_agents_wait_for_all_nodes_and_storages_and_start_the_cluster_once(
     assert not agent_polls(stage, "pve01")
 
 
+@pytest.mark.slow
 def test_an_agent_that_was_ready_at_the_same_time_starts_nothing(
     stage: SiteStage, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -167,6 +169,7 @@ def test_an_agent_that_was_ready_at_the_same_time_starts_nothing(
     assert (agent_polls(stage, "pve02"), starts(stage)) == (False, [RunState.PARTLY])
 
 
+@pytest.mark.slow
 def test_without_the_request_the_status_leads_to_cluster_start(stage: SiteStage) -> None:
     shut_down(stage, auto_start=False)
     power_on(stage)
@@ -191,6 +194,7 @@ def test_the_request_blocks_only_a_regular_shutdown_if_no_node_has_the_agent(tmp
     assert not finding.acceptable
 
 
+@pytest.mark.slow
 def test_the_request_ends_after_a_change_or_after_too_long(stage: SiteStage) -> None:
     shut_down(stage)
     power_on(stage, uptime=MAX_WAIT_HOURS * 3600 + 1)
@@ -209,6 +213,7 @@ def test_the_request_ends_after_a_change_or_after_too_long(stage: SiteStage) -> 
     assert (starts(stage), agent_polls(stage, "pve02")) == ([], False)
 
 
+@pytest.mark.slow
 def test_a_guest_that_was_stopped_since_the_boot_stays_off(stage: SiteStage) -> None:
     shut_down(stage)
     power_on(stage)
@@ -228,6 +233,7 @@ def test_a_guest_that_was_stopped_since_the_boot_stays_off(stage: SiteStage) -> 
     assert running(stage).keys() == HOME.keys() - {100}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_automatic", [True, False])
 def test_only_the_agent_that_a_reboot_has_interrupted_retries_its_start(
     stage: SiteStage, is_automatic: bool, monkeypatch: pytest.MonkeyPatch
@@ -257,6 +263,7 @@ def test_only_the_agent_that_a_reboot_has_interrupted_retries_its_start(
         assert poll(stage) == "the start has already begun"
 
 
+@pytest.mark.slow
 def test_a_second_power_failure_before_the_start_loses_no_guest(stage: SiteStage) -> None:
     shut_down(stage)
     power_on(stage)
@@ -267,6 +274,7 @@ def test_a_second_power_failure_before_the_start_loses_no_guest(stage: SiteStage
     assert (running(stage), "disarm" in stage.manager) == (HOME, False)
 
 
+@pytest.mark.slow
 def test_discarding_cancels_the_request_and_restores_onboot_and_noout(stage: SiteStage) -> None:
     assert isinstance(stage.world, DrainWorld)
     stage.world.ceph = ceph = Ceph(list(NODES), {str(number): NODES[number // 2] for number in range(6)})
@@ -329,6 +337,7 @@ def after_emergency(folder: Path, *, record_age: float) -> SiteStage:
     return stage
 
 
+@pytest.mark.slow
 def test_after_an_emergency_neither_a_lock_nor_the_node_that_missed_it_keeps_a_guest_off(tmp_path: Path) -> None:
     stage = after_emergency(tmp_path / "stage", record_age=300)
     stage.world["pve02"].overrides["task-history"] = (124, "", "")

@@ -25,6 +25,7 @@ def with_stopped_ha_vm(folder: Path, state: str, more: str = "") -> SiteStage:
     return stage
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", ["stopped", "disabled"])
 def test_a_stopped_ha_guest_with_onboot_does_not_boot_with_its_node(tmp_path: Path, state: str) -> None:
     stage = with_stopped_ha_vm(tmp_path, state)
@@ -46,6 +47,7 @@ def test_the_plan_names_a_guest_whose_onboot_cannot_be_cleared(tmp_path: Path) -
     assert "may start when pve03 boots" in {row.guest: row.why for row in planned.guests}[105]
 
 
+@pytest.mark.slow
 def test_cluster_start_names_an_ha_guest_that_ends_in_error(tmp_path: Path) -> None:
     stage = site(tmp_path)
     run(stage, SHUTDOWN)
@@ -58,6 +60,7 @@ def test_cluster_start_names_an_ha_guest_that_ends_in_error(tmp_path: Path) -> N
     assert "fab ha.recover 103" in failures(report)
 
 
+@pytest.mark.slow
 def test_undoing_a_shutdown_fails_if_a_guest_does_not_start(tmp_path: Path) -> None:
     stage = site(tmp_path)
     stage.refuses("qm shutdown 100 ")

@@ -73,6 +73,7 @@ def test_a_check_that_timed_out_must_be_accepted(tmp_path: Path) -> None:
     assert plan(stage, REBOOT, Accept("OUT-W-0004", "boot/pve02", "a slow disk")).refusals == ()
 
 
+@pytest.mark.slow
 def test_a_failure_that_the_upgrade_causes_can_be_accepted_on_resume(tmp_path: Path) -> None:
     stage = stage_with(NO_INITRD, tmp_path)
     stopped = run(stage, UPDATE_AND_REBOOT)
@@ -91,6 +92,7 @@ def test_a_failure_that_the_upgrade_causes_can_be_accepted_on_resume(tmp_path: P
     assert [(risk.code, risk.reason) for risk in journaled.accepted] == [("BOT-E-0001", "at the console")]
 
 
+@pytest.mark.slow
 def test_the_run_resumes_only_after_the_repair(tmp_path: Path) -> None:
     stage = stage_with(NO_INITRD, tmp_path)
     run(stage, UPDATE_AND_REBOOT)
@@ -101,6 +103,7 @@ def test_the_run_resumes_only_after_the_repair(tmp_path: Path) -> None:
     assert (resume(stage, tmp_path).state, boots(stage)[NODE]) == (RunState.DONE, 2)
 
 
+@pytest.mark.slow
 def test_a_risk_that_the_upgrade_causes_is_only_noted(tmp_path: Path) -> None:
     report = run(stage_with(CAUSES["BOT-W-0004"], tmp_path), UPDATE_AND_REBOOT)
 
@@ -108,6 +111,7 @@ def test_a_risk_that_the_upgrade_causes_is_only_noted(tmp_path: Path) -> None:
     assert [step.id for step in report.steps if "BOT-W-0004" in step.why] == ["check-boot/pve02"]
 
 
+@pytest.mark.slow
 def test_an_update_reports_that_the_next_boot_would_fail(tmp_path: Path) -> None:
     report = run(stage_with(NO_INITRD, tmp_path), Update((NODE,)))
 

@@ -54,6 +54,7 @@ def watched(stage: DrainStage) -> list[tuple[str, bool, bool]]:
     return seen
 
 
+@pytest.mark.slow
 def test_noout_is_set_for_as_long_as_nodes_are_away(stage: DrainStage) -> None:
     seen = watched(stage)
 
@@ -65,6 +66,7 @@ def test_noout_is_set_for_as_long_as_nodes_are_away(stage: DrainStage) -> None:
     assert ceph(stage).keys == {}
 
 
+@pytest.mark.slow
 def test_noout_that_somebody_else_has_set_stays(stage: DrainStage) -> None:
     ceph(stage).flags.insert(0, "noout")
 
@@ -75,6 +77,7 @@ def test_noout_that_somebody_else_has_set_stays(stage: DrainStage) -> None:
     assert "noout" in ceph(stage).flags
 
 
+@pytest.mark.slow
 def test_noout_that_somebody_sets_right_before_stays_too(stage: DrainStage) -> None:
     process = stage.process("one")
     planned_ = planned(process, Reboot(("pve02",)))
@@ -122,6 +125,7 @@ def test_given_up_at_any_moment_noout_is_taken_back(tmp_path: Path, procedure: A
     branches.sweep(tmp_path, ceph_cluster, lambda process: _start(process, procedure), check)
 
 
+@pytest.mark.slow
 def test_of_a_node_that_does_not_come_back_ceph_copies_the_data_anew(stage: DrainStage) -> None:
     """The flag is taken back through another node, although OSDs are down."""
     stage.stays_down.add("pve02")
@@ -135,6 +139,7 @@ def test_of_a_node_that_does_not_come_back_ceph_copies_the_data_anew(stage: Drai
     assert "noout" not in ceph(stage).flags
 
 
+@pytest.mark.slow
 def test_the_next_node_waits_until_all_data_is_whole(stage: DrainStage) -> None:
     seen = watched(stage)
     boots_again = stage.boots_again
@@ -166,6 +171,7 @@ def test_an_osd_that_does_not_start_again_stops_the_run(stage: DrainStage) -> No
     assert sorted(stage.world.boots.values()) == [1, 1, 2]  # type: ignore[attr-defined]
 
 
+@pytest.mark.slow
 def test_a_node_whose_osds_are_down_may_be_rebooted_to_mend_them(stage: DrainStage) -> None:
     ceph(stage).down += [2, 3]
     boots_again = stage.boots_again
@@ -192,6 +198,7 @@ NO = Accept("CEP-E-0001", "pve02", "never mind")
 SILENT = (124, "", "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("procedure", [Reboot(("pve02",)), Shutdown("pve02")], ids=lambda one: one.name)
 @pytest.mark.parametrize("source", ["ceph-daemons", "ceph-stop-osds", "ceph-stop-monitors", "every monitor"])
 def test_no_answer_is_no_yes_and_can_be_accepted(stage: DrainStage, procedure: Any, source: str) -> None:
@@ -229,6 +236,7 @@ def test_after_a_shutdown_noout_is_told_until_it_is_taken_back(stage: DrainStage
     assert told == ["RBT-I-0008", "CEP-W-0002"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ["ceph/noout", "ceph/noout-off"])
 def test_without_an_answer_the_flag_is_left_alone(tmp_path: Path, step: str) -> None:
     for dropped in ("", "is_ceph_responding"):

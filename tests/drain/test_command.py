@@ -17,6 +17,7 @@ from tests.support.drain_stage import cluster
 from tests.support.staged_fleet import fleet_on
 
 
+@pytest.mark.slow
 def test_another_machine_brings_back_what_this_one_has_drained(tmp_path: Path) -> None:
     stage = cluster(tmp_path / "stage")
     drained = run_change(fleet_on(stage, tmp_path / "one"), Drain("pve02"), ChangeOptions(yes=True))

@@ -79,6 +79,7 @@ def test_who_cannot_leave_keeps_everybody_until_that_is_seen_to(stage: DrainStag
     assert (allowed.refusals == ()) == (kept != "a backup")
 
 
+@pytest.mark.slow
 def test_what_cannot_leave_is_shut_down_for_the_time_and_started_again(stage: DrainStage) -> None:
     for vmid in (105, 106):
         stage.cluster.vm(vmid, "pve02", f"{CONF.format(vmid)}hostpci0: 0000:01:00.0\n", status="running")
@@ -182,6 +183,7 @@ MOVED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", MOVED)
 def test_a_guest_that_ha_has_moved_since_the_plan_is_left_where_it_is(stage: DrainStage, how: str) -> None:
     """Dynamic balancing asks nobody. What kept the guest was seen to by somebody."""
@@ -255,6 +257,7 @@ def test_whom_somebody_has_moved_since_stays_there(stage: DrainStage) -> None:
     assert rows == {100: ("", "the guest was moved to pve03 after the drain"), 102: ("pve02", ""), 103: ("pve02", "")}
 
 
+@pytest.mark.slow
 def test_a_second_undrain_has_nothing_left_to_bring_back(stage: DrainStage) -> None:
     assert run(stage, Drain("pve02")).state is RunState.DONE
     assert (

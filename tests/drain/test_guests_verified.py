@@ -25,6 +25,7 @@ def with_ha_container(folder: Path) -> DrainStage:
     return stage
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "procedure", [Drain("pve02"), Reboot(("pve02", "pve01")), Shutdown("pve02")], ids=lambda procedure: procedure.name
 )

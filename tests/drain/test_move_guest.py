@@ -36,6 +36,7 @@ def run(stage: Stage, procedure: Any) -> RunReport:
     return runs.start(planned, process.site(), RUN)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("guest", ["100", "vm:100", "vm100"])
 @pytest.mark.parametrize("kind", [MigrateGuest, RelocateGuest])
 def test_it_goes_where_it_is_told(tmp_path: Path, kind: Any, guest: str) -> None:

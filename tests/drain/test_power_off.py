@@ -57,6 +57,7 @@ def test_power_off_kills_only_a_disarmed_lrm_without_a_watchdog(
     assert systemctl_calls(tmp_path) == expected
 
 
+@pytest.mark.slow
 def test_cluster_shutdown_succeeds_if_a_node_answers_again_while_it_powers_off(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

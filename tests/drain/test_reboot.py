@@ -33,6 +33,7 @@ def stage(tmp_path: Path) -> DrainStage:
     return cluster(tmp_path / "stage")
 
 
+@pytest.mark.slow
 def test_every_node_is_booted_once_and_every_guest_is_home_again(stage: DrainStage) -> None:
     report = run(stage, Reboot(ALL))
 
@@ -44,6 +45,7 @@ def test_every_node_is_booted_once_and_every_guest_is_home_again(stage: DrainSta
     assert reboots[-1] == "reboot/pve01", "the HA manager's is the last"
 
 
+@pytest.mark.slow
 def test_a_guest_goes_to_its_copy_and_home_by_the_same_job(stage: DrainStage) -> None:
     """Whose disks are copied nowhere takes them along, both ways."""
     for vmid in (104, 105):
@@ -144,6 +146,7 @@ def stands_on(stage: DrainStage, node: str, *, there: bool) -> None:
     stage.world[node].overrides["next-boot"] = (0, f"{kernels}here\n" if there else kernels, "")
 
 
+@pytest.mark.slow
 def test_the_node_that_we_stand_on_is_the_last_and_reboots_when_somebody_else_watches(stage: DrainStage) -> None:
     """That goes before the HA manager's, pve01."""
     stands_on(stage, "pve02", there=True)
@@ -166,6 +169,7 @@ def test_the_node_that_we_stand_on_is_the_last_and_reboots_when_somebody_else_wa
     assert running(stage) == HOME
 
 
+@pytest.mark.slow
 def test_a_backup_of_what_is_off_is_waited_for(stage: DrainStage) -> None:
     stage.cluster.task("pve02", "vzdump", 101)
     stage.later(300.0, stage.cluster.tasks.clear)
@@ -183,6 +187,7 @@ def test_a_backup_of_what_is_off_is_waited_for(stage: DrainStage) -> None:
     assert gone_down_at[0] > began + 300
 
 
+@pytest.mark.slow
 def test_switched_off_it_is_empty_and_keeps_nobody_out(stage: DrainStage) -> None:
     report = run(stage, Shutdown("pve02"))
 
@@ -217,6 +222,7 @@ def test_killed_at_any_moment_and_resumed_nobody_went_down_with_a_node(tmp_path:
     branches.sweep(tmp_path, cluster, begin, check)
 
 
+@pytest.mark.slow
 def test_after_a_reboot_that_went_well_nothing_is_left_to_bring_back(stage: DrainStage) -> None:
     assert run(stage, Reboot(("pve02",))).state is RunState.DONE
 
@@ -225,6 +231,7 @@ def test_after_a_reboot_that_went_well_nothing_is_left_to_bring_back(stage: Drai
     )
 
 
+@pytest.mark.slow
 def test_a_reboot_between_drain_and_undrain_forgets_no_guest(stage: DrainStage) -> None:
     assert run(stage, Drain("pve02")).state is RunState.DONE
     assert run(stage, Reboot(("pve02",)), 2).state is RunState.DONE

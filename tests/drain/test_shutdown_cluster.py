@@ -54,6 +54,7 @@ def test_it_all_goes_off_in_order(stage: SiteStage) -> None:
     assert (sorted(off[:-1]), off[-1]) == (["pve01", "pve02"], "pve03")
 
 
+@pytest.mark.slow
 def test_it_all_comes_back(stage: SiteStage) -> None:
     run(stage, SHUTDOWN)
     stage.switch_on()
@@ -73,6 +74,7 @@ def test_it_all_comes_back(stage: SiteStage) -> None:
     assert last_shutdown(journal_copies.read_runs(stage.process("later").site()).runs) is None
 
 
+@pytest.mark.slow
 def test_planned_while_the_nodes_still_boot_ha_is_armed_all_the_same(stage: SiteStage) -> None:
     run(stage, SHUTDOWN)
     stage.switch_on()
@@ -85,6 +87,7 @@ def test_planned_while_the_nodes_still_boot_ha_is_armed_all_the_same(stage: Site
     assert premise.through == "pve01"
 
 
+@pytest.mark.slow
 def test_before_9_2_the_services_of_ha_are_stopped_meanwhile(tmp_path: Path) -> None:
     stage = old_site(tmp_path / "stage")
 
@@ -156,6 +159,7 @@ def test_the_machine_it_runs_on_goes_last_and_monitors_late(stage: SiteStage) ->
     assert planned.premise.turns == (("pve03",), ("pve02",), ("pve01",))
 
 
+@pytest.mark.slow
 def test_ceph_keeps_its_data_where_it_is_meanwhile(stage: SiteStage) -> None:
     ceph = with_ceph(stage, *NODES)
 
@@ -176,6 +180,7 @@ def test_ceph_keeps_its_data_where_it_is_meanwhile(stage: SiteStage) -> None:
     assert "noout" not in ceph.flags
 
 
+@pytest.mark.slow
 def test_taken_back_before_a_node_is_off_everybody_runs_again(stage: SiteStage) -> None:
     stage.refuses("qm shutdown 100 ")
     run(stage, SHUTDOWN)
@@ -189,6 +194,7 @@ def test_taken_back_before_a_node_is_off_everybody_runs_again(stage: SiteStage) 
     assert back(stage).ran is None
 
 
+@pytest.mark.slow
 def test_who_was_moved_or_started_since_is_left_alone(stage: SiteStage) -> None:
     run(stage, SHUTDOWN)
     stage.switch_on()
@@ -211,6 +217,7 @@ def test_who_was_moved_or_started_since_is_left_alone(stage: SiteStage) -> None:
     }
 
 
+@pytest.mark.slow
 def test_one_guest_that_does_not_start_keeps_no_other(stage: SiteStage) -> None:
     run(stage, SHUTDOWN)
     stage.switch_on()
@@ -239,6 +246,7 @@ def test_without_a_record_it_starts_what_is_to_start_with_its_node(stage: SiteSt
     assert asked(stage, "qm", "pct") == ["pve03 qm start 104"]
 
 
+@pytest.mark.slow
 def test_with_a_node_missing_the_others_go_on_if_that_is_accepted(stage: SiteStage) -> None:
     run(stage, SHUTDOWN)
     stage.switch_on("pve01", "pve02")

@@ -38,6 +38,7 @@ def off(stage: SiteStage, folder: Path) -> None:
     assert report.state is RunState.DONE
 
 
+@pytest.mark.slow
 def test_another_machine_waits_for_the_nodes_and_starts_what_ran(
     stage: SiteStage, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -75,6 +76,7 @@ def with_bmc(fleet: Fleet, folder: Path, name: str) -> Fleet:
     return replace(fleet, entries=entries, targets=entries)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("where", ["one", "two"])
 def test_who_has_a_bmc_is_switched_on_where_the_shutdown_is_known(
     stage: SiteStage, tmp_path: Path, where: str, capsys: pytest.CaptureFixture[str]
@@ -93,6 +95,7 @@ def test_who_has_a_bmc_is_switched_on_where_the_shutdown_is_known(
     assert f"power on {by_hand} now; " in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_the_last_node_knows_that_the_run_is_over(stage: SiteStage, tmp_path: Path) -> None:
     off(stage, tmp_path / "one")
     stage.switch_on()
@@ -104,6 +107,7 @@ def test_the_last_node_knows_that_the_run_is_over(stage: SiteStage, tmp_path: Pa
     assert not list((stage.root / "locks").iterdir()), "without quorum nobody could have taken the lock away"
 
 
+@pytest.mark.slow
 def test_who_does_not_come_is_given_up_after_the_time(stage: SiteStage, tmp_path: Path) -> None:
     off(stage, tmp_path / "one")
     stage.later(60, lambda: stage.switch_on("pve01", "pve02"))
@@ -116,6 +120,7 @@ def test_who_does_not_come_is_given_up_after_the_time(stage: SiteStage, tmp_path
     assert stage.now - began < 400
 
 
+@pytest.mark.slow
 def test_a_plan_switches_nothing_on_and_waits_for_nobody(stage: SiteStage, tmp_path: Path) -> None:
     off(stage, tmp_path / "one")
     began = stage.now
@@ -130,6 +135,7 @@ def test_a_plan_switches_nothing_on_and_waits_for_nobody(stage: SiteStage, tmp_p
     assert planned.refusals == ()
 
 
+@pytest.mark.slow
 def test_a_shutdown_whose_end_nobody_saw_is_brought_to_it(stage: SiteStage, tmp_path: Path) -> None:
     """Somebody pulled the last plug by hand: that node still has the lease."""
     fleet = fleet_on(stage, tmp_path / "one")
@@ -181,6 +187,7 @@ def test_the_machine_it_runs_on_is_known(stage: SiteStage, tmp_path: Path) -> No
     )
 
 
+@pytest.mark.slow
 def test_a_node_that_was_dead_before_is_left_out_and_not_waited_for(stage: SiteStage, tmp_path: Path) -> None:
     stage.cluster.ha = HaState(agents=stage.cluster.ha.agents)
     stage.cluster.armed.clear()

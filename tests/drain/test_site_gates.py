@@ -15,6 +15,7 @@ RUN = "20261121-032104-0001"
 SHUTDOWN = ShutdownCluster(nodes=("pve01", "pve02", "pve03"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", ["pve01", "pve03"])
 def test_a_node_that_falls_silent_before_the_last_look_keeps_all_others_on(tmp_path: Path, node: str) -> None:
     """Nobody has seen that nothing runs there."""

@@ -58,6 +58,7 @@ def test_ha_is_not_disarmed_before_it_has_recovered_the_guests_of_a_dead_node(st
     assert plan(stage, DisarmHa()).refusals == ("ha/disarm: HA has not recovered vm:103 from offline node pve02 yet",)
 
 
+@pytest.mark.slow
 def test_a_drained_node_does_not_block_a_shutdown(stage: SiteStage) -> None:
     stage.cluster.maintenance("pve03")
 
@@ -90,6 +91,7 @@ def test_disarming_stops_if_the_dead_node_returns_after_the_plan(stage: SiteStag
     assert first_unmet(step.gate, observe(DisarmHa.reads)).why == "pve03 is no longer offline"
 
 
+@pytest.mark.slow
 def test_start_accepts_an_ha_guest_that_is_rebalanced_to_another_node(tmp_path: Path) -> None:
     """With ha-rebalance-on-start, the CRM chooses a new node for a resource that is no longer ignored."""
     stage = old_site.old_site(tmp_path)
@@ -108,6 +110,7 @@ def test_start_accepts_an_ha_guest_that_is_rebalanced_to_another_node(tmp_path: 
     assert running(stage) == HOME | {103: "pve03"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", ["dead", "drained"])
 def test_before_9_2_a_dead_or_drained_node_blocks_neither_shutdown_nor_start(tmp_path: Path, state: str) -> None:
     stage = old_site.old_site(tmp_path)

@@ -54,6 +54,7 @@ def kill_after(stage: DrainStage, procedure: Any, step: str) -> None:
         begin(process, procedure)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("procedure", "managed"),
     [(DRAIN, False), (DRAIN, True), (Reboot(("pve02",), stop_rest=True), True), (Shutdown("pve02", True), True)],
@@ -97,6 +98,7 @@ def test_an_ha_vm_that_misses_its_timeout_keeps_running_under_ha(tmp_path: Path)
     assert (running(stage)[106], stage.ha_options("vm:106")["state"]) == ("pve02", "started")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("procedure", [DRAIN, Reboot(("pve02",), stop_rest=True)], ids=["drain", "reboot"])
 @pytest.mark.parametrize("how", [runs.undo, runs.clean], ids=["undo", "clean"])
 def test_an_aborted_run_returns_the_guest_to_ha(tmp_path: Path, procedure: Any, how: Any) -> None:
@@ -111,6 +113,7 @@ def test_an_aborted_run_returns_the_guest_to_ha(tmp_path: Path, procedure: Any, 
     assert (running(stage)[106], stage.ha_options("vm:106")["state"]) == ("pve02", "started")
 
 
+@pytest.mark.slow
 def test_undrain_returns_a_guest_to_ha_that_an_earlier_drain_left_ignored(tmp_path: Path) -> None:
     stage = with_slow_vm(tmp_path, seconds=0)
     stage.refuses("qm shutdown 106")
@@ -140,6 +143,7 @@ def test_a_node_shutdown_resumes_after_the_node_with_the_stopped_guest_is_off(tm
     assert report.state is RunState.DONE, report.steps
 
 
+@pytest.mark.slow
 def test_a_drain_that_fails_midway_names_the_stopped_guests_and_undrain(tmp_path: Path) -> None:
     stage = cluster(tmp_path)
     stage.cluster.vm(105, "pve02", CONF.format(105) + DEVICE, status="running")

@@ -119,6 +119,7 @@ def test_an_undrain_leaves_a_rule_that_the_operator_has_disabled(stage: DrainSta
     assert rules(stage)["spread"]["disable"] == "1"
 
 
+@pytest.mark.slow
 def test_a_rolling_reboot_separates_the_guests_again_before_the_next_node(stage: DrainStage) -> None:
     stage.cluster.obey(["ha-manager", "set", "vm:103", "--failback", "0"])
     before = rules(stage)
@@ -130,6 +131,7 @@ def test_a_rolling_reboot_separates_the_guests_again_before_the_next_node(stage:
     assert {running(stage)[vmid] for vmid in (103, 110, 120)} == set(NODES)
 
 
+@pytest.mark.slow
 def test_a_resumed_reboot_leaves_the_rule_suspended_for_the_node_in_turn(stage: DrainStage) -> None:
     before, process = rules(stage), stage.process("one")
     procedure = Reboot(("pve02", "pve03"), suspend_rules=True)
@@ -152,6 +154,7 @@ def test_a_resumed_reboot_leaves_the_rule_suspended_for_the_node_in_turn(stage: 
     ]
 
 
+@pytest.mark.slow
 def test_a_rule_stays_suspended_if_it_would_send_a_guest_to_an_unfit_node(stage: DrainStage) -> None:
     stage.cluster.obey(["ha-manager", "set", "vm:103", "--failback", "0"])
     run(stage, DRAIN)
@@ -184,6 +187,7 @@ def test_a_killed_and_resumed_run_never_loses_the_rule(tmp_path: Path, procedure
     branches.sweep(tmp_path, kept_apart, begin, check)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("procedure", [DRAIN, REBOOT], ids=["drain", "reboot"])
 @pytest.mark.parametrize(("how", "sweep"), [(runs.undo, "undone"), (runs.clean, "cleaned")])
 def test_an_aborted_run_restores_the_rule_after_the_guest_is_back(

@@ -29,6 +29,7 @@ def undrain(stage: DrainStage) -> Undrain:
     return undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
 
 
+@pytest.mark.slow
 def test_undrain_waits_until_ha_has_migrated_its_guests_back(stage: DrainStage) -> None:
     run(stage, Drain("pve02"))
     stage.ha_migration_seconds = 300.0
@@ -39,6 +40,7 @@ def test_undrain_waits_until_ha_has_migrated_its_guests_back(stage: DrainStage) 
     assert running(stage) == HOME
 
 
+@pytest.mark.slow
 def test_a_guest_on_an_unreachable_node_is_not_forgotten(stage: DrainStage) -> None:
     run(stage, Drain("pve02"))
     stage.world["pve01"].unreachable = UnreachableReason.TIMEOUT
@@ -54,6 +56,7 @@ def test_a_guest_on_an_unreachable_node_is_not_forgotten(stage: DrainStage) -> N
     assert running(stage) == HOME
 
 
+@pytest.mark.slow
 def test_a_guest_without_failback_stays_and_the_plan_says_so(stage: DrainStage) -> None:
     stage.cluster.obey(["ha-manager", "set", "vm:103", "--failback", "0"])
     run(stage, Drain("pve02"))
@@ -63,6 +66,7 @@ def test_a_guest_without_failback_stays_and_the_plan_says_so(stage: DrainStage) 
     assert running(stage)[103] != "pve02"
 
 
+@pytest.mark.slow
 def test_a_guest_that_the_drain_left_in_ha_error_fails_the_undrain(stage: DrainStage) -> None:
     stage.cluster.add("ct:102", "pve02")
     stage.fails(102)
@@ -75,6 +79,7 @@ def test_a_guest_that_the_drain_left_in_ha_error_fails_the_undrain(stage: DrainS
     assert running(stage)[100] == "pve02"
 
 
+@pytest.mark.slow
 def test_the_next_undrain_orders_ha_to_repeat_a_failed_migration(stage: DrainStage) -> None:
     """HA forgets the maintenance node when it begins the migration, and does not try again."""
     run(stage, Drain("pve02"))

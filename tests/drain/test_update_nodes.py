@@ -41,6 +41,7 @@ def set_apt(stage: UpdateStage, node: str, **files: str) -> None:
     stage.mirror(node)
 
 
+@pytest.mark.slow
 def test_update_leaves_guests_in_place_and_reports_packages_and_reboots(stage: UpdateStage) -> None:
     set_apt(stage, "pve03", mirror="", held="lvm2")
     stage.world["pve02"].overrides["next-boot"] = PENDING_KERNEL
@@ -67,6 +68,7 @@ def test_a_running_upgrade_shows_its_progress_instead_of_partially_installed_pac
     assert update_packages.is_upgraded(facts, node="pve02", number=2).why == "pve02: Unpacking pve-manager"
 
 
+@pytest.mark.slow
 def test_a_reboot_into_the_old_kernel_is_reported_instead_of_advising_another_reboot(stage: UpdateStage) -> None:
     stage.world["pve02"].overrides["next-boot"] = PENDING_KERNEL
     set_apt(stage, "pve02", mirror="")
@@ -77,6 +79,7 @@ def test_a_reboot_into_the_old_kernel_is_reported_instead_of_advising_another_re
     assert report.next[-1].startswith("pve02 did not boot kernel 6.14.8-2-pve")
 
 
+@pytest.mark.slow
 def test_update_stops_at_a_service_that_does_not_return(stage: UpdateStage) -> None:
     stage.later(30.0, lambda: stage.world["pve03"].overrides.update({"upgraded-services": (0, "failed\n" * 7, "")}))
 
@@ -87,6 +90,7 @@ def test_update_stops_at_a_service_that_does_not_return(stage: UpdateStage) -> N
     assert [(row.node, row.pending) for row in report.packages] == [("pve01", 1), ("pve03", 0)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("attempts", "state"), [(20, RunState.DONE), (21, RunState.PARTLY)])
 def test_apt_update_waits_five_minutes_for_the_lock_of_the_lists(
     stage: UpdateStage, attempts: int, state: RunState
@@ -99,6 +103,7 @@ def test_apt_update_waits_five_minutes_for_the_lock_of_the_lists(
     assert ("It is held by process 694" in failures(report)) is (state is RunState.PARTLY)
 
 
+@pytest.mark.slow
 def test_the_next_node_is_not_upgraded_while_a_member_is_missing(stage: UpdateStage) -> None:
     process = stage.process("one")
 
@@ -146,6 +151,7 @@ def test_a_corosync_upgrade_under_an_armed_watchdog_stops_before_the_first_node(
     assert plan(stage, Update(NODES)).refusals[0] == "RST-W-0001:pve02"
 
 
+@pytest.mark.slow
 def test_if_needed_decides_from_the_new_lists_and_keeps_the_decision_on_resume(stage: UpdateStage) -> None:
     set_apt(stage, "pve02", mirror="")
     set_apt(stage, "pve03", lists="", broken="")
@@ -161,6 +167,7 @@ def test_if_needed_decides_from_the_new_lists_and_keeps_the_decision_on_resume(s
     assert not [line for _, line in stage.asked if " migrate " in line or line.endswith("enable pve02")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("mirror", "state"), [("", RunState.DONE), (MINOR, RunState.PARTLY)])
 def test_a_guest_that_cannot_leave_blocks_only_a_node_that_is_not_skipped(
     stage: UpdateStage, mirror: str, state: RunState
@@ -197,6 +204,7 @@ def test_if_needed_without_update_goes_by_the_kernel_and_refuses_an_unknown_one(
     assert plan(stage, reboot).refusals
 
 
+@pytest.mark.slow
 def test_guests_return_to_a_node_that_was_already_in_maintenance(stage: UpdateStage) -> None:
     stage.maintain("pve02", begins=True)
     stage.pass_time(30)
@@ -210,6 +218,7 @@ def test_the_timers_for_reboot_and_power_off_are_accurate() -> None:
         assert "--timer-property=AccuracySec=100ms" in command.argv
 
 
+@pytest.mark.slow
 def test_an_open_reboot_advises_run_clean_before_ha_recover(stage: UpdateStage) -> None:
     stage.cluster.add("ct:102", "pve02")
     stage.fails(102)

@@ -42,6 +42,7 @@ def resumed(stage: UpdateStage, name: str = "two") -> RunReport:
     return report
 
 
+@pytest.mark.slow
 def test_each_node_is_upgraded_when_it_is_empty_and_then_rebooted(stage: UpdateStage) -> None:
     report = run(stage, Reboot(("pve02", "pve03"), update=True))
 
@@ -57,6 +58,7 @@ def test_each_node_is_upgraded_when_it_is_empty_and_then_rebooted(stage: UpdateS
     assert order[0] == "lists"
 
 
+@pytest.mark.slow
 def test_configuration_files_that_were_kept_are_named(stage: UpdateStage) -> None:
     report = run(stage, ONE)
 
@@ -76,6 +78,7 @@ def test_what_would_cost_proxmox_or_change_its_release_is_refused_for_all(
     assert plan(stage, Reboot(("pve02", "pve03"))).refusals == ()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lists", [REMOVES, MAJOR, CEPH])
 def test_what_only_the_new_lists_show_is_found_before_anybody_moves(stage: UpdateStage, lists: str) -> None:
     (stage.own("pve03") / "apt/mirror").write_text(lists)
@@ -99,6 +102,7 @@ def test_one_source_that_fails_stops_it_before_anybody_moves(stage: UpdateStage)
     assert running(stage) == HOME
 
 
+@pytest.mark.slow
 def test_it_stops_at_the_first_node_that_fails_and_goes_on_once_that_is_mended(stage: UpdateStage) -> None:
     (stage.own("pve02") / "apt/broken").touch()
 
@@ -115,6 +119,7 @@ def test_it_stops_at_the_first_node_that_fails_and_goes_on_once_that_is_mended(s
     assert running(stage) == HOME
 
 
+@pytest.mark.slow
 def test_a_dpkg_that_was_killed_is_told_with_what_mends_it(stage: UpdateStage) -> None:
     (stage.own("pve02") / "apt/cut").touch()
     assert run(stage, ONE).state is RunState.STUCK
@@ -134,6 +139,7 @@ def test_a_dpkg_that_was_killed_is_told_with_what_mends_it(stage: UpdateStage) -
     assert (stage.upgrades("pve02"), boots(stage)["pve02"]) == (1, 2)
 
 
+@pytest.mark.slow
 def test_the_run_whose_dpkg_was_killed_tells_at_once_what_mends_it(stage: UpdateStage) -> None:
     (stage.own("pve02") / "apt/cut").touch()
 
@@ -145,6 +151,7 @@ def test_the_run_whose_dpkg_was_killed_tells_at_once_what_mends_it(stage: Update
     assert (step.id, step.why) == ("upgrade/pve02", f"pve02: Killed (exit status 137); {half_done}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("task", ["package-lists", "upgrade"])
 def test_what_went_through_is_done_though_its_end_was_not_kept(stage: UpdateStage, task: str) -> None:
     """A power cut may take the last thing that was written, which is how the task has ended."""

@@ -166,6 +166,7 @@ def start(stage: ConfStage) -> runs.RunReport:
     return runs.start(planning.plan(procedure, process.site().observe(procedure.reads), ()), process.site(), NAME)
 
 
+@pytest.mark.slow
 def test_every_node_keeps_one_named_after_the_run_before_a_change_of_corosync_conf(tmp_path: Path) -> None:
     stage = with_python(tmp_path / "stage", 'echo "backup $3 $4" >>"$STAGE_ASKED"; cat >/dev/null')
 
@@ -191,6 +192,7 @@ PRESENCE: dict[str, tuple[Callable[[Path], Stage], Callable[[Process], runs.RunR
 """How it is staged and begun, and who keeps a backup."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", PRESENCE)
 def test_so_does_every_change_of_who_is_in_the_cluster_before_anything_else(tmp_path: Path, name: str) -> None:
     staged, start_it, nodes = PRESENCE[name]
@@ -209,6 +211,7 @@ EMERGENCIES: dict[str, tuple[Callable[[Path], Stage], Callable[[Process], runs.R
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", EMERGENCIES)
 def test_an_emergency_does_not_wait_for_one_nor_end_at_a_full_disk(tmp_path: Path, name: str) -> None:
     staged, start_it = EMERGENCIES[name]

@@ -28,6 +28,7 @@ def run(stage: Stage, procedure: Any) -> tuple[RunReport, list[str]]:
     return report, [event.why for event in process.events if event.event == "waiting" and "priv/lock" in event.why]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("procedure", [SET_RESTARTS, RemoveGuests("102")], ids=["direct", "inside a script"])
 def test_ha_manager_runs_after_the_stale_lock_has_expired(tmp_path: Path, procedure: Any) -> None:
     stage = staged(tmp_path)
@@ -50,6 +51,7 @@ def test_pvesr_runs_after_the_stale_lock_has_expired(tmp_path: Path) -> None:
     assert "/etc/pve/priv/lock/file-replication_cfg" in messages[0]
 
 
+@pytest.mark.slow
 def test_corosync_conf_is_edited_after_the_stale_lock_has_expired(tmp_path: Path) -> None:
     stage = corosync_set_totem.staged(tmp_path)
     stage.leave_stale_lock("file-corosync_conf")

@@ -48,6 +48,7 @@ OUTER = st.builds(
 )
 
 
+@pytest.mark.slow
 @given(OUTER)
 def test_what_is_journalled_comes_back(value: Outer) -> None:
     assert decode(Outer, json.loads(json.dumps(encode(value)))) == value

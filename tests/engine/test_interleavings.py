@@ -194,6 +194,7 @@ class Interleavings(RuleBasedStateMachine):
         self.stage.pass_time(30)
 
 
+@pytest.mark.slow
 def test_the_history_in_which_a_snapshot_hid_what_a_guest_had_written() -> None:
     """One guest does not start, which keeps the run open; the other one writes, and is off when all is taken back."""
     history = Interleavings()

@@ -136,6 +136,7 @@ def test_epochs_count_the_processes() -> None:
     assert last_epoch([entry(1, "", TAKEN), entry(1, "", TAKEN, epoch=3)]) == 3
 
 
+@pytest.mark.slow
 def test_a_long_journal_with_many_copies_is_one_history() -> None:
     entries = [
         entry(number, f"step-{number // 2}", Phase.INTENT if number % 2 else Phase.DONE) for number in range(10_000)

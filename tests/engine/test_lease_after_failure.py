@@ -84,6 +84,7 @@ def run_steps(folder: Path, *names: str, final: tuple[str, ...] = (), abort: boo
     return report, bool(journal_copies.read_runs(site).leases)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "names",
     [
@@ -100,6 +101,7 @@ def test_failed_check_of_a_complete_change_releases_the_lease(tmp_path: Path, na
     assert (report.state, report.exit_code, holds_lease) == (RunState.PARTLY, ExitCode.NEEDS_HANDS, False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "names",
     [

@@ -60,6 +60,7 @@ def test_a_runbook_command_releases_the_lease_of_a_closed_run(tmp_path: Path) ->
     assert (run_runbook_command(context), leases(context)) == ((0, ["done"]), {})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("state", "epoch"),
     [(TAKEN, 1), (RunState.STUCK, 1), (None, 1), (RunState.PARTLY, 2)],

@@ -269,6 +269,7 @@ def is_sign(gone: Evidence, whole: Evidence) -> bool:
 
 
 class TestWhateverWasSeen:
+    @pytest.mark.slow
     @given(
         evidences(), st.sampled_from(sorted(PATHS)), st.sampled_from(list(ProbeMethod)), st.sampled_from(list(Level))
     )
@@ -281,6 +282,7 @@ class TestWhateverWasSeen:
         assert (proof.level, proof.alive, proof.suffices) == (Level.E0, True, False)
         assert not any(one.acceptable for one in proof.findings)
 
+    @pytest.mark.slow
     @given(evidences(), st.sampled_from(list(Level)))
     def test_less_information_never_raises_the_level(self, evidence: Evidence, minimum: Level) -> None:
         before = evaluate_evidence(evidence, minimum)
@@ -290,6 +292,7 @@ class TestWhateverWasSeen:
                 assert after.level.rank <= before.level.rank
                 assert before.suffices or not after.suffices
 
+    @pytest.mark.slow
     @given(evidences())
     def test_what_a_vantage_point_heard_cannot_be_dropped_into_silence(self, evidence: Evidence) -> None:
         """A required path from which life was heard, with that look dropped, was not looked at: still not silent."""
@@ -300,6 +303,7 @@ class TestWhateverWasSeen:
         counted = proof.rungs[0].why.split(" any probe from ")[1].split(" and ") if proof.rungs[0].holds else []
         assert not {name for name, _, _ in heard} & set(counted)
 
+    @pytest.mark.slow
     @given(evidences(), st.sampled_from(list(Level)))
     def test_it_suffices_or_says_why_not(self, evidence: Evidence, minimum: Level) -> None:
         proof = evaluate_evidence(evidence, minimum)

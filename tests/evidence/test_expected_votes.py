@@ -254,6 +254,7 @@ def test_it_is_put_back_only_once_everybody_is_back(stage: Stage) -> None:
     assert stage.world.expected is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("whose", ["left by a delnode", "somebody else's"])
 def test_the_lock_that_a_delnode_has_left_is_taken_away_and_no_other(stage: Stage, whose: str) -> None:
     """Who could not give it up had lost quorum under it; who has it from later on works under it."""

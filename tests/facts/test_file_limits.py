@@ -82,6 +82,7 @@ def test_a_backup_is_refused_by_the_size_in_its_header(
         offline.load(tmp_path / "big.tar.gz")
 
 
+@pytest.mark.slow
 def test_a_backup_with_too_many_files_is_refused(tmp_path: Path) -> None:
     (tmp_path / "many.tar.gz").write_bytes(gzip.compress(tarfile.TarInfo("x/a").tobuf() * 25_001, 1))
 

@@ -78,6 +78,7 @@ def test_copies_of_corosync_conf_are_parsed_once() -> None:
     assert len(files) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="ru_maxrss is in KiB on Linux alone")
 def test_a_status_of_32_nodes_takes_little_memory(tmp_path: Path) -> None:
     world = large(32, 1280)

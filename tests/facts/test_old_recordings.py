@@ -66,6 +66,7 @@ def test_a_report_replays_a_recording_that_has_only_the_base_section(command: st
     assert all(printed(report))
 
 
+@pytest.mark.slow
 def test_check_replays_a_recording_that_lacks_any_one_source(tmp_path: Path) -> None:
     recording.save(Cluster(1).look(*all_sections().values()), tmp_path / "old")
     frame_file = tmp_path / "old/look.json"

@@ -113,6 +113,7 @@ def test_whoever_looks_at_the_run_later_reads_the_same(stage: FailoverStage) -> 
     assert later.next == report.next != ()
 
 
+@pytest.mark.slow
 def test_one_guest_that_does_not_start_keeps_nobody_and_is_named(stage: FailoverStage) -> None:
     stage.fails(101)
 
@@ -153,6 +154,7 @@ def test_a_guest_under_dead_ha_is_taken_from_it_first(stage: FailoverStage) -> N
     assert ("pve01", "ha-manager set vm:100 --state ignored") in stage.asked
 
 
+@pytest.mark.slow
 def test_undone_ha_looks_after_it_again(stage: FailoverStage) -> None:
     stage.cluster.ha.resources = "vm: 100\n\tstate started\n\n"
     stage.fails(100, 101)
@@ -166,6 +168,7 @@ def test_undone_ha_looks_after_it_again(stage: FailoverStage) -> None:
     assert stage.cluster.ha.resources == "vm: 100\n\tstate started\n\n"
 
 
+@pytest.mark.slow
 def test_a_guest_that_has_run_is_not_given_back_where_a_snapshot_hides_what_it_wrote(stage: FailoverStage) -> None:
     """What ZFS calls written is counted from the newest snapshot: any that is taken later makes it nothing."""
     stage.fails(101)
@@ -180,6 +183,7 @@ def test_a_guest_that_has_run_is_not_given_back_where_a_snapshot_hides_what_it_w
     assert stage.places == {100: "pve03", 101: "pve03", 102: "pve02"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("seconds", "state"), [(120.0, RunState.DONE), (100_000.0, RunState.STUCK)])
 def test_the_lock_of_the_jobs_is_waited_for_as_long_as_a_dead_node_can_have_it(
     stage: FailoverStage, seconds: float, state: RunState
@@ -202,6 +206,7 @@ ONE_FAILS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ONE_FAILS)
 def test_one_guest_for_which_a_command_fails_stays_and_is_named_and_the_others_run(
     stage: FailoverStage, command: str
@@ -342,6 +347,7 @@ def test_killed_at_any_moment(tmp_path: Path, check: str) -> None:
     branches.sweep(tmp_path, staged, start, go_on)
 
 
+@pytest.mark.slow
 def test_killed_when_some_are_moved_and_others_not_it_goes_on_with_those(tmp_path: Path) -> None:
     """The node that has taken disks back moves that guest, another one the others."""
     for moment in range(20, length(tmp_path)):
@@ -356,6 +362,7 @@ def test_killed_when_some_are_moved_and_others_not_it_goes_on_with_those(tmp_pat
     assert stage.twice == []
 
 
+@pytest.mark.slow
 def test_fifty_guests_take_no_more_round_trips_than_two(tmp_path: Path) -> None:
     moments_of = set()
     for count in (2, 50):

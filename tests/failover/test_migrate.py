@@ -67,6 +67,7 @@ def test_who_has_last_writes_at_home_stays_and_the_others_come_home(stage: Failo
     assert "\tdisable" in (stage.cluster.cfg or ""), "the job that would overwrite them is still off"
 
 
+@pytest.mark.slow
 def test_a_guest_that_is_only_copied_there_does_not_come_home(stage: FailoverStage) -> None:
     """Its replication works: it was never moved away from that node. Whoever names it takes it along."""
     stage.cluster.vm(102, "pve03", "scsi0: local-zfs:vm-102-disk-0,size=4G\n", status="running")

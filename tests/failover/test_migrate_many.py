@@ -132,6 +132,7 @@ def with_a_second_of_has(stage: DrainStage) -> None:
     stage.cluster.add("vm:104", "pve02")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("allowed", ["pve01", "pve03"])
 def test_without_a_node_ha_is_told_one_that_its_rules_allow(stage: DrainStage, allowed: str) -> None:
     stage.cluster.node_affinity("some", "vm:103", f"pve02,{allowed}", strict=True)

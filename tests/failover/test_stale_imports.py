@@ -113,6 +113,7 @@ def test_guest_whose_planned_snapshot_is_gone_stays_and_blocks_no_other(stage: F
     assert "guest 100 was not moved" in said(report)
 
 
+@pytest.mark.slow
 def test_rollback_of_the_error_handler_is_awaited_and_never_killed(stage: FailoverStage) -> None:
     stage.world["pve03"].processes[5_000_000] = (1, f"zfs rollback -r -- {DISKS[0]}@base")
 
@@ -151,6 +152,7 @@ def interrupt_older_run(stage: FailoverStage, *, after: str) -> None:
         start(process, OlderFailover(FAILOVER.wish, FAILOVER.off))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("after", ["jobs/stop", "take", "start/last"])
 def test_resumed_older_run_ends_the_imports(stage: FailoverStage, after: str) -> None:
     interrupt_older_run(stage, after=after)
@@ -164,6 +166,7 @@ def test_resumed_older_run_ends_the_imports(stage: FailoverStage, after: str) ->
     assert stage.world["pve01"].processes == stage.world["pve03"].processes == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("after", ["jobs/stop", "take"])
 @pytest.mark.parametrize("change", [complete_snapshot, remove_newest_snapshot])
 def test_resumed_older_run_refuses_a_changed_replica(

@@ -149,6 +149,7 @@ def test_what_nobody_has_named_is_a_word_in_capitals() -> None:
     assert SERVICE_DOWN.generic_fix.endswith(" on SUBJECT: systemctl start UNIT; journalctl -u UNIT -n 50")
 
 
+@pytest.mark.slow
 def test_who_makes_a_finding_names_all_that_its_fix_has() -> None:
     """A placeholder that nobody fills is a word in capitals on the operator's screen."""
     missing = [

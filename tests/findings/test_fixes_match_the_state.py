@@ -68,6 +68,7 @@ def fix_of(findings: Sequence[Finding], code: str, subject: str = "") -> str:
     return next(finding.fix for finding in findings if finding.code == code and subject in ("", finding.subject))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "state",
     [kill(), kill("pve03"), kill("pve02", "pve03"), open_run],

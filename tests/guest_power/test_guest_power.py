@@ -93,6 +93,7 @@ def test_start_follows_the_startup_order_and_waits_for_the_delay(tmp_path: Path)
     assert times[1] - times[0] >= 20
 
 
+@pytest.mark.slow
 def test_shutdown_reverses_the_order_and_its_undo_starts_the_guests_in_order(tmp_path: Path) -> None:
     stage = guests(tmp_path)
     procedure = ShutDownGuests("@all", timeout=90)
@@ -113,6 +114,7 @@ def test_shutdown_reverses_the_order_and_its_undo_starts_the_guests_in_order(tmp
     assert running(stage) == [100, 101, 102, 103]
 
 
+@pytest.mark.slow
 def test_a_failed_start_quotes_the_task_log_and_later_guests_still_start(tmp_path: Path) -> None:
     stage = stopped_guests(tmp_path)
     stage.fails(101)

@@ -76,6 +76,7 @@ def assert_vm_100_is_restored(stage: RestoreStage) -> None:
     assert not (stage.pve / hold_program.RECORD).exists()
 
 
+@pytest.mark.slow
 def test_guests_are_restored_and_start_in_their_order(tmp_path: Path) -> None:
     stage = staged(tmp_path)
 
@@ -90,6 +91,7 @@ def test_guests_are_restored_and_start_in_their_order(tmp_path: Path) -> None:
     assert f"/old-{KEY}" in report.next[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("vmid", "verify"),
     [(100, True), (101, True), (102, True), (102, False)],
@@ -113,6 +115,7 @@ def test_a_truncated_archive_changes_nothing(tmp_path: Path, vmid: int, verify: 
     assert f"guest.restore {vmid} --before " in failure
 
 
+@pytest.mark.slow
 def test_a_bad_archive_stops_no_other_guest_and_a_retry_restores_only_its_guest(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     procedure = stage.restores.restore("100-102", start=Start.NONE)
@@ -130,6 +133,7 @@ def test_a_bad_archive_stops_no_other_guest_and_a_retry_restores_only_its_guest(
     assert stage.restores.restore("@all", held=True).choice.backups == ()
 
 
+@pytest.mark.slow
 def test_a_held_guest_is_restored_and_released(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     hold_as_node_restore(stage, 101)
@@ -141,6 +145,7 @@ def test_a_held_guest_is_restored_and_released(tmp_path: Path) -> None:
     assert not (stage.pve / hold_program.RECORD).exists()
 
 
+@pytest.mark.slow
 def test_a_dead_nodes_old_volumes_stay_protected_from_replication_and_ha(tmp_path: Path) -> None:
     world = damaged_world()
     world.kill("pve01")
@@ -168,6 +173,7 @@ def test_a_guest_that_is_started_during_the_run_is_not_replaced(tmp_path: Path) 
     assert (report.state, asked(stage, "qmrestore"), stage.places[101]) == (RunState.PARTLY, [], "pve02")
 
 
+@pytest.mark.slow
 def test_a_guest_whose_start_fails_stays_held(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     stage.fails(100)
@@ -178,6 +184,7 @@ def test_a_guest_whose_start_fails_stays_held(tmp_path: Path) -> None:
     assert any("stay disabled for guest 100," in line for line in report.next)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("vmid", [100, 101], ids=["with volumes", "without volumes"])
 def test_undo_returns_the_original_after_a_restore_was_killed_on_the_node(tmp_path: Path, vmid: int) -> None:
     stage = staged(tmp_path)
@@ -199,6 +206,7 @@ def test_undo_returns_the_original_after_a_restore_was_killed_on_the_node(tmp_pa
     assert leftovers(report) == [f"zfs destroy -r {DATA}/failed-{KEY}-vm-{vmid}-disk-0"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", [KEY, "20261122000000"], ids=["retry", "new run"])
 def test_a_later_run_tells_the_volume_of_an_interrupted_restore_from_the_original(tmp_path: Path, key: str) -> None:
     stage = staged(tmp_path)
@@ -214,6 +222,7 @@ def test_a_later_run_tells_the_volume_of_an_interrupted_restore_from_the_origina
     assert stage.data("pve01")[OLD] == "vm-100-disk-0 of pve01"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("failure", "command"),
     [
@@ -284,6 +293,7 @@ def test_scripts_that_are_cut_short_lose_no_data_and_a_new_run_succeeds(tmp_path
         assert_vm_100_is_restored(stage)
 
 
+@pytest.mark.slow
 def test_a_thick_original_releases_its_reservation_until_it_is_put_back(tmp_path: Path) -> None:
     world = damaged_world()
     world.pools.volume("pve02", "vm-100-disk-0", reservation=4096)
@@ -299,6 +309,7 @@ def test_a_thick_original_releases_its_reservation_until_it_is_put_back(tmp_path
     assert changes == [f"refreservation=none {OLD}", f"refreservation=4096 {OLD}"]
 
 
+@pytest.mark.slow
 def test_undo_does_not_return_the_configuration_while_the_pool_is_unavailable(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     interrupt_next_restore(stage)

@@ -161,6 +161,7 @@ def test_another_name_in_the_cluster_is_the_same_node() -> None:
     assert [(guest.vmid, guest.node) for guest in report.guests] == [(100, "my-pve01"), (101, "my-pve02")]
 
 
+@pytest.mark.slow
 def test_reading_and_listing_grow_linearly_with_the_guests() -> None:
     options = "".join(
         f"{key}: some value of {key}\n" for key in ("boot", "cores", "net0", "scsi0", "smbios1", "vmgenid")

@@ -204,6 +204,7 @@ def test_every_procedure_is_classified() -> None:
     assert sorted([*unaffected, *(scenario.change.procedure.name for scenario in SCENARIOS)]) == sorted(PROCEDURES)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.change.procedure.name)
 def test_a_run_fails_and_names_a_guest_that_ends_in_the_wrong_state(scenario: Scenario, tmp_path: Path) -> None:
     """The guest reaches its planned state and loses it after the run's last guest command. HA does not notice."""

@@ -55,6 +55,7 @@ def test_plan_is_refused_with_a_fix_to_paste(tmp_path: Path, command: str) -> No
     assert {objection(finding) for finding in report.findings if finding.code == IMPORT_PENDING} == {""}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", GATED)
 def test_gate_refuses_an_import_that_appears_after_the_plan(tmp_path: Path, command: str) -> None:
     stage = CASES[command].stage(tmp_path)

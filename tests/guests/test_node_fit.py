@@ -199,6 +199,7 @@ def disagreeing(answers: Mapping[str, str], expected: str) -> dict[str, str]:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", CASES)
 def test_all_commands_agree_whether_a_guest_can_migrate(name: str) -> None:
     case = CASES[name]

@@ -323,6 +323,7 @@ def test_one_more_exclusion_never_adds_a_guest(cluster: list[Candidate], given_t
         assert set(after) <= set(before)
 
 
+@pytest.mark.slow
 @given(guests, terms)
 def test_a_selection_is_of_guests_that_exist_and_never_empty_but_for_all_of_none(
     cluster: list[Candidate], given_terms: list[str]

@@ -65,6 +65,7 @@ def services(stage: Stage) -> Any:
     return stage.world.ha.manager["service_status"]  # type: ignore[attr-defined]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("procedure", [Migrate("pve01", "101"), Switchover("pve02", "101"), Failback("pve02", "101")])
 def test_a_guest_that_is_down_after_its_migration_fails_without_a_long_wait(procedure: Any, tmp_path: Path) -> None:
     stage = failover_stage.returned(tmp_path)
@@ -231,6 +232,7 @@ def test_a_recovery_whose_start_fails_again_does_not_block_the_next_recovery(tmp
     assert run(stage.process("two"), RecoverGuest("100", "stop"), f"{RUN}2").state is RunState.DONE
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("started_by", ["option", "memory", "ha"])
 def test_a_rollback_fails_if_the_guest_does_not_start(started_by: str, tmp_path: Path) -> None:
     world = with_snapshots(ha=started_by == "ha")

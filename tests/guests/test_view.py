@@ -170,6 +170,7 @@ def test_json_has_null_for_what_was_not_seen() -> None:
         assert json.loads(out.getvalue())["guests"][0][key] is None
 
 
+@pytest.mark.slow
 def test_printing_grows_linearly_with_the_guests(monkeypatch: pytest.MonkeyPatch) -> None:
     def operations(guests: int) -> int:
         world = GuestWorld(3)

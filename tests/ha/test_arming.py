@@ -101,6 +101,7 @@ def test_with_a_node_proven_down_it_is_armed_and_says_what_becomes_of_its_guests
     assert "vm:101" in report.next[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", [runs.undo, runs.clean, runs.resume])
 def test_no_way_arms_it_while_a_node_is_cut_off(tmp_path: Path, how: Callable[..., object]) -> None:
     stage = staged(tmp_path / "stage")

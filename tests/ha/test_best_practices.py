@@ -286,6 +286,7 @@ def test_without_a_majority_after_the_loss_nobody_starts_anything() -> None:
     assert found(world) == ()
 
 
+@pytest.mark.slow
 def test_the_best_practice_checks_grow_linearly_with_the_guests() -> None:
     def operations(guests: int) -> int:
         world = Cluster(8)

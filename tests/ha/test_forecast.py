@@ -76,6 +76,7 @@ def of_the_lab(case: Case) -> dict[str, str]:
     return {sid: one["node"] for sid, one in manager.services.items()}
 
 
+@pytest.mark.slow
 def test_it_is_what_the_labs_manager_does() -> None:
     """The lab has no rules that contradict each other: its commands refuse them."""
     rng = Random(9)
@@ -130,6 +131,7 @@ def test_a_guest_that_is_to_be_off_is_left_on_a_node_that_is_drained_and_taken_a
     assert foretold(made | {"drained": [], "lost": ["n1"]})["vm:100"].kind is OutcomeKind.RECOVERED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("static", [False, True])
 def test_the_forecast_grows_linearly_with_the_guests(static: bool) -> None:
     nodes = [f"n{number}" for number in range(32)]

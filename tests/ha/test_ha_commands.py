@@ -73,6 +73,7 @@ LET_GO = {
 """With a manager, and without one."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("managed", [True, False])
 def test_a_failover_takes_it_along(tmp_path: Path, managed: bool) -> None:
     stage = failover(tmp_path / "stage", managed=managed)
@@ -89,6 +90,7 @@ def test_a_failover_takes_it_along(tmp_path: Path, managed: bool) -> None:
     assert any(one.endswith(line) for one in report.next) is not managed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("managed", [True, False])
 def test_taken_back_ha_has_it_with_all_that_was_set(tmp_path: Path, managed: bool) -> None:
     stage = failover(tmp_path / "stage", managed=managed)
@@ -102,6 +104,7 @@ def test_taken_back_ha_has_it_with_all_that_was_set(tmp_path: Path, managed: boo
     assert stage.cluster.ha.resources == CONFIGURED
 
 
+@pytest.mark.slow
 def test_one_that_ha_does_not_let_go_stays_and_the_others_run(tmp_path: Path) -> None:
     """It was in order when the plan was made, and nobody lives who would clear the error: it is not taken out of HA."""
     stage = failing.staged(tmp_path / "stage")

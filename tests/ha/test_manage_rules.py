@@ -30,6 +30,7 @@ def rules(stage: Stage) -> str:
     return stage.world.ha.rules or ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "written"),
     [

@@ -209,6 +209,7 @@ def test_where_ha_deals_with_it_nothing_is_done(tmp_path: Path) -> None:
     assert planning.plan(procedure, facts, ()).report.idle == "HA resource vm:101 web is not in error or recovery state"
 
 
+@pytest.mark.slow
 def test_the_command_shows_every_way_and_goes_one(tmp_path: Path) -> None:
     stage = given_up(tmp_path)
     fleet = fleet_on(stage, tmp_path / "state")
@@ -229,6 +230,7 @@ def test_the_command_shows_every_way_and_goes_one(tmp_path: Path) -> None:
     assert (done.state, done.procedure) == (RunState.DONE, "ha.remove")
 
 
+@pytest.mark.slow
 def test_on_a_terminal_it_asks_and_enter_changes_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -229,6 +229,7 @@ def crowded(guests: int) -> HaWorld:
     return world
 
 
+@pytest.mark.slow
 def test_the_ha_report_grows_linearly_with_the_guests(monkeypatch: pytest.MonkeyPatch) -> None:
     def operations(guests: int) -> int:
         look = crowded(guests).look(HA, HA_HISTORY)

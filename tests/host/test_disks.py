@@ -77,6 +77,7 @@ def test_cluster_status_reports_the_state_of_a_pool(code: str) -> None:
     assert code in [finding.code for finding in status_report(world.facts(*STATUS_SECTIONS)).findings]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("code", "runbook"),
     [("DSK-W-0001", "pool-degraded"), ("DSK-E-0011", "thin-pool-full"), ("DSK-W-0012", "thin-pool-full")],

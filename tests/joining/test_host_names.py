@@ -173,6 +173,7 @@ def in_order(value: Any) -> Any:
     return sorted(map(in_order, value), key=json.dumps) if isinstance(value, list) else value
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("judge", JUDGEMENTS.values(), ids=JUDGEMENTS)
 @pytest.mark.parametrize("happens", [well, one_is_dead, one_is_cut_off, one_was_removed])
 @given(called=NAMES)

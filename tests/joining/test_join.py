@@ -32,6 +32,7 @@ from tests.support.stage import Killed
 from tests.support.takeover import take_up
 
 
+@pytest.mark.slow
 def test_nodes_join_one_after_another(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", 2, "pve03", "pve04")
 
@@ -139,6 +140,7 @@ def test_killed_at_any_moment_and_undone_without_the_newcomer_the_first_node_has
     sweep(tmp_path, undone_without_it, 1, "pve02")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 2])
 def test_a_newcomer_that_dies_on_its_way_is_taken_out_again(tmp_path: Path, count: int) -> None:
     """In a cluster of one that costs quorum: fewer votes are expected first, and the dead node is not needed for it."""
@@ -161,6 +163,7 @@ def test_a_newcomer_that_dies_on_its_way_is_taken_out_again(tmp_path: Path, coun
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("how", "first", "asked"),
     [
@@ -203,6 +206,7 @@ def test_over_the_api_too_a_stale_configuration_is_fetched_from_a_member_whose_k
     assert whole(stage)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("how", "asked"), [("request", ["delnode", "add"]), ("quorum", ["updatecerts"]), ("outdated", ["updatecerts"])]
 )
@@ -262,6 +266,7 @@ def test_a_guest_that_was_made_meanwhile_would_be_lost_without_the_last_look(tmp
     assert added(stage) == (["pve03"] if gate else [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("gate", ["", "members_see_each_other"])
 def test_nobody_is_given_quorum_while_the_other_members_may_have_it(tmp_path: Path, gate: str) -> None:
     stage = staged(tmp_path / "stage", 2, "pve03", pve03="dies")

@@ -245,6 +245,7 @@ def test_over_the_api_a_member_is_asked_that_the_newcomer_reaches(
     assert plan.report.refusals == (() if asked else (refusal,))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["request", "outdated"])
 def test_a_join_that_hangs_because_nothing_gets_through_is_not_tried_again_blindly(tmp_path: Path, how: str) -> None:
     stage, blocked = staged(tmp_path / "stage", 2, "pve03", pve03=how), Network()

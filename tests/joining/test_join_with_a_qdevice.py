@@ -23,6 +23,7 @@ def test_a_qdevice_refuses_it(tmp_path: Path) -> None:
     assert planned(stage.process("one"), "pve03").report.refusals == ("PFL-E-0021:lab",)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("newcomers", "again"), [(("pve03",), False), (("pve03", "pve04"), True)])
 def test_a_qdevice_is_taken_out_first_and_set_up_again_where_the_number_is_even(
     tmp_path: Path, newcomers: tuple[str, ...], again: bool
@@ -66,6 +67,7 @@ def test_a_qdevice_refuses_a_node_that_is_only_in_the_nodelist_as_well(tmp_path:
     assert (plan.report.refusals, asked) == (("PFL-E-0021:lab",), [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("how", "others", "asked"),
     [

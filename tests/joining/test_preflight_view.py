@@ -49,6 +49,7 @@ def test_sixteen_nodes_have_a_sign_for_each_pair() -> None:
     assert "".join(rows["pve01"]) == "-+*+++++++++++++"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [4, 16, 32])
 def test_no_line_is_wider_than_the_terminal(count: int) -> None:
     assert max(map(len, text(count, Network()).splitlines())) <= 80

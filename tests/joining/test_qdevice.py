@@ -81,6 +81,7 @@ def test_what_an_earlier_setup_has_left_goes_first(tmp_path: Path) -> None:
     assert phases(report) == {"qdevice/clean": "done", "qdevice/setup": "done"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fails", "why"), [("keys", "failed: exit code 255"), ("votes", "the QDevice is not connected on pve01, pve02")]
 )
@@ -97,6 +98,7 @@ def test_a_setup_that_comes_to_nothing_is_stuck_and_resumed_from_scratch(tmp_pat
     assert votes(stage)
 
 
+@pytest.mark.slow
 def test_a_setup_is_taken_back(tmp_path: Path) -> None:
     stage = staged(tmp_path, fails="votes")
     start(stage.process("one"), SET_UP)

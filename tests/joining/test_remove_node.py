@@ -114,6 +114,7 @@ def test_of_two_the_one_that_stays_keeps_quorum(tmp_path: Path) -> None:
     assert native(stage) == ["systemctl poweroff", "corosync-quorumtool -e 1", "pvecm delnode pve02"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dead", [False, True])
 def test_a_qdevice_goes_first_while_all_are_online_and_last_where_one_is_dead(tmp_path: Path, dead: bool) -> None:
     stage = staged(tmp_path / "stage", 4, dead=("pve04",) if dead else (), device=True)
@@ -152,6 +153,7 @@ def test_an_even_number_of_nodes_gets_the_qdevice_back(tmp_path: Path, count: in
     assert (lane.steps[0].id, lane.steps[-1].id) == ("qdevice/remove", ends)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("count", "device", "asked"),
     [

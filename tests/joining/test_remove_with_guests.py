@@ -37,6 +37,7 @@ def everybody_lives(stage: DrainStage) -> bool:
     return there == GUESTS and not (stage.world["pve02"].vms or stage.world["pve02"].containers or stage.down_with)
 
 
+@pytest.mark.slow
 def test_all_guests_leave_even_those_that_are_off_and_the_node_is_removed(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     process = stage.process("one")
@@ -79,6 +80,7 @@ def test_killed_and_resumed_nobody_is_lost(tmp_path: Path) -> None:
             assert not stage.manager["node_request"], moment
 
 
+@pytest.mark.slow
 def test_taken_back_before_the_node_is_off_everybody_is_home(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage")
     process = stage.process("one")
@@ -99,6 +101,7 @@ def test_taken_back_before_the_node_is_off_everybody_is_home(tmp_path: Path) -> 
     assert {*machine.vms, *machine.containers} == GUESTS - {110}
 
 
+@pytest.mark.slow
 def test_without_the_gate_it_would_go_down_while_ha_has_a_guest_there(tmp_path: Path) -> None:
     for dropped in ("", "ha_guests_have_left"):
         stage = staged(tmp_path / f"without-{dropped or 'nothing'}")

@@ -42,6 +42,7 @@ def test_after_a_join_that_broke_off_it_also_leaves_the_nodelist(tmp_path: Path)
     assert any("cluster.join" in line for line in report.next)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "last"), [(3, []), (4, ["pvecm qdevice remove"])])
 def test_a_qdevice_that_does_not_fit_those_who_stay_goes_once_the_nodelist_has_them_alone(
     tmp_path: Path, count: int, last: list[str]

@@ -31,6 +31,7 @@ class Nowhere(io.StringIO):
         return len(text)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("as_json", [True, False])
 def test_memory_does_not_follow_the_number_of_messages(as_json: bool) -> None:
     def peak(count: int) -> int:

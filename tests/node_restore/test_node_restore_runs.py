@@ -103,6 +103,7 @@ def test_a_failed_join_is_resumed_once_the_operator_has_started_corosync(tmp_pat
     assert_rejoined(stage)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("returning", ["old node", "old peer"])
 def test_the_database_is_kept_if_an_old_node_returns_during_the_run(tmp_path: Path, returning: str) -> None:
     stage = reinstalled(tmp_path, *(("pve01", "pve03") if returning == "old peer" else ()))

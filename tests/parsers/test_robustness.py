@@ -154,6 +154,7 @@ def test_mutated_output_is_refused_or_read_rightly(parser: str, mutations: int) 
         outcome(parser, mutated(chance.choice(texts), random_mutations(chance)))
 
 
+@pytest.mark.slow
 @every_parser
 def test_hypothesis_finds_no_mutation_that_is_read_wrongly(parser: str) -> None:
     @settings(suppress_health_check=[HealthCheck.too_slow])

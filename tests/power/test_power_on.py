@@ -137,6 +137,7 @@ def test_what_is_on_already_is_left_alone(site: Site) -> None:
     assert site.orders == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("action", ["on", "cycle"])
 def test_after_forced_quorum_it_stays_off_until_its_network_is_stated_unplugged(forced: Site, action: str) -> None:
     assert forced.type(action, plan=True).exit_code is ExitCode.REFUSED

@@ -17,6 +17,7 @@ def test_the_releases_have_a_file_of_every_format() -> None:
     assert {name for _, name in STORED} == set(READERS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("release", "name"), STORED, ids=lambda value: getattr(value, "name", value))
 def test_a_file_means_what_it_meant(release: Path, name: str) -> None:
     before = json.loads((release / f"{name}.json").read_text())

@@ -28,6 +28,7 @@ def test_no_task_option_name_or_key_is_lost(release: Path, name: str) -> None:
     assert gone(before, set(offered.LINES[name]())) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("release", KEPT, ids=lambda path: path.name)
 def test_documents_have_all_their_keys_types_and_values(release: Path) -> None:
     now = offered.schemas()

@@ -54,6 +54,7 @@ def test_every_report_of_a_release_has_a_recording(release: Path) -> None:
     assert {line.split()[0] for line in tasks if " --record:" in line} <= set(recorded_reports(release))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("release", "name"), RECORDED, ids=lambda value: getattr(value, "name", value))
 def test_a_recording_replays_with_the_same_content(release: Path, name: str, tmp_path: Path) -> None:
     before = unpack(release, name, tmp_path)
@@ -66,6 +67,7 @@ def test_a_recording_replays_with_the_same_content(release: Path, name: str, tmp
         assert_same_content(before, now)
 
 
+@pytest.mark.slow
 @releases_with(f"{OWN_RUNBOOK}.md")
 def test_every_template_value_renders_as_in_the_release(release: Path, tmp_path: Path) -> None:
     before = unpack(release, OWN_RUNBOOK, tmp_path)
@@ -82,6 +84,7 @@ def native_commands(result: Result) -> list[str]:
     return [command["line"] for step in result.document["runbook"]["steps"] for command in step["native"]]
 
 
+@pytest.mark.slow
 @releases_with("black-box")
 def test_a_black_box_opens_with_the_same_content(release: Path) -> None:
     before = Result(**json.loads((release / "black-box.json").read_text()))

@@ -54,6 +54,7 @@ def test_every_procedure_is_in_the_table() -> None:
     assert {*CHANGES, "cluster.shutdown --emergency"} == set(PROCEDURES)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("path", LEFT, ids=lambda path: f"{path.parent.parent.name} {path.stem}")
 def test_gone_on_with_it_ends_as_an_undisturbed_one(path: Path, tmp_path: Path) -> None:
     left = Left.read(path)
@@ -72,6 +73,7 @@ def test_gone_on_with_it_ends_as_an_undisturbed_one(path: Path, tmp_path: Path) 
     assert not journal_copies.read_runs(stage.process("three").site()).leases
 
 
+@pytest.mark.slow
 @of_each_release
 def test_the_copy_of_the_machine_that_began_it_is_enough(release: Path, tmp_path: Path) -> None:
     left = Left.read(release / f"runs/{LOCAL}.json")
@@ -87,6 +89,7 @@ def test_the_copy_of_the_machine_that_began_it_is_enough(release: Path, tmp_path
     assert (report.id, report.state) == (RUN, RunState.DONE), report.steps
 
 
+@pytest.mark.slow
 @of_each_release
 def test_a_certificate_comes_back_out_of_its_backup(release: Path, tmp_path: Path) -> None:
     left = Left.read(release / "runs/cluster.cert-delete.json")

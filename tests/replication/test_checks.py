@@ -316,6 +316,7 @@ def test_a_removal_is_a_note_at_first_and_a_warning_when_it_does_not_come_about(
     assert report.findings[0].message == "replication job 100-0 has been marked for removal for at least 20m"
 
 
+@pytest.mark.slow
 def test_the_replication_report_grows_linearly_with_the_jobs() -> None:
     kinds = ("*/15", "mon..fri 8..17:0/15", "22:00", "hourly", "*/5", "sat 3:00", "monthly")
     log = "\n".join(f"line {n}" for n in range(30)) + "\nend replication job"

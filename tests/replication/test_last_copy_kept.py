@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -167,6 +168,7 @@ def planned(procedure: Procedure[Any], cluster: Cluster) -> planning.Planned | N
     return None if made.report.refusals else made
 
 
+@pytest.mark.slow
 @settings(max_examples=40)
 @given(clusters(), st.data())
 def test_a_guest_that_had_its_data_still_has_it(cluster: Cluster, data: st.DataObject) -> None:

@@ -267,6 +267,7 @@ CHANGES = [epoch("2026-03-28 12:00"), epoch("2026-10-24 12:00"), epoch("2026-04-
 STARTS = st.sampled_from(CHANGES) | st.integers(epoch("2026-01-01 00:00"), epoch("2028-12-31 00:00"))
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(event=events(), zone=ZONES, start=STARTS, seconds=st.integers(0, 7200))
 def test_the_next_run_is_the_first_minute_that_fits_the_definition(

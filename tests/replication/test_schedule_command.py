@@ -31,6 +31,7 @@ def run(tool: str, *argv: str) -> subprocess.CompletedProcess[str]:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tool", ["fab", "inv"])
 def test_it_needs_neither_hosts_toml_nor_a_node(tool: str) -> None:
     ran = run(tool, "replication.explain-schedule", "mon..fri 22:00", "--count", "3", "--json")
@@ -42,6 +43,7 @@ def test_it_needs_neither_hosts_toml_nor_a_node(tool: str) -> None:
     assert len(document["runs"]) == 3
 
 
+@pytest.mark.slow
 def test_a_trap_is_a_warning_and_a_refused_text_a_usage_error_with_what_was_meant() -> None:
     odd = run("fab", "replication.explain-schedule", "24:00", "--zone", "UTC")
     wrong = run("fab", "replication.explain-schedule", "--schedule", "*/60")

@@ -117,6 +117,7 @@ def test_what_is_offered_instead_is_an_event() -> None:
         assert parse(text).next_after(START, BERLIN)
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(
     start=st.integers(0, 59),

@@ -223,6 +223,7 @@ def test_an_explanation_fits_its_terminal_and_its_schema(
     fits("replication.explain-schedule", explained(schedule))
 
 
+@pytest.mark.slow
 def test_printing_grows_linearly_with_the_jobs(monkeypatch: pytest.MonkeyPatch) -> None:
     def operations(jobs: int) -> int:
         world = ReplicationWorld(4)

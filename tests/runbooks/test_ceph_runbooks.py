@@ -234,6 +234,7 @@ def test_a_second_run_restores_the_sites_own_full_ratio_and_keeps_it_saved_until
     assert ceph.calls(*filled) == ["osd set-full-ratio 0.9"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("state", "name"),
     [

@@ -39,6 +39,7 @@ def unguarded_lines(step: WrittenStep) -> Iterator[str]:
             earlier.append(line)
 
 
+@pytest.mark.slow
 def test_every_start_restore_migration_and_rename_has_an_import_guard() -> None:
     files = sorted(DIRECTORY.glob("*.md"))
     runbooks = [parse_runbook(file.read_text(), name=file.stem, language="en", file=file.name) for file in files]

@@ -31,6 +31,7 @@ def doubled(expression: str, start: str) -> str:
     return f"{{% set ns = namespace(v={start}) %}}{loop}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("template", "reason"),
     [

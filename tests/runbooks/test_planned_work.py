@@ -52,6 +52,7 @@ def steps_that_stop_pve01(world: World) -> list[FilledStep]:
     return [*reboots, titled(page(world, "ha-failover-test", "node=pve01"), "Cut the power")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", ["healthy", "osd-down", "mon-down", "mgr-down", "mgr-and-mon-down"])
 def test_no_page_takes_a_node_down_unless_ceph_agrees(shell: Shell, state: str) -> None:
     shell.file("var/lib/ceph/osd/ceph-0/whoami", "0\n")
@@ -77,6 +78,7 @@ def test_a_node_without_ceph_daemons_can_reboot(shell: Shell, name: str) -> None
     assert not any("ok-to-stop" in check.command for condition in reboot.before for check in condition.checks)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("total", "passes"), [("3", True), ("2", False), ("", False)])
 def test_no_page_takes_a_node_down_unless_the_others_keep_quorum(shell: Shell, total: str, *, passes: bool) -> None:
     status = f"Quorate:          Yes\nExpected votes:   3\nTotal votes:      {total}\nQuorum:           2  \n"

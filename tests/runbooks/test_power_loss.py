@@ -27,6 +27,7 @@ def test_a_power_loss_comes_before_the_stale_lock_that_it_has_left() -> None:
     assert offered(world) == ["power-loss", "guest-locked"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("tasks", "uptime", "is_offered"),
     [
@@ -47,6 +48,7 @@ def test_every_node_must_have_crashed_in_the_same_outage(
     assert offered(world) == ["power-loss"] * is_offered
 
 
+@pytest.mark.slow
 def test_a_lone_node_that_its_watchdog_has_reset_is_no_power_loss() -> None:
     world = inhabited()
     lose_power(world)

@@ -35,6 +35,7 @@ def lint(body: str, front: str = "") -> list[str]:
     return list(lint_errors(written(body, front + WORD), values, lambda _: {}, None))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "template",
     [

@@ -39,6 +39,7 @@ def test_a_cluster_that_is_well_needs_none() -> None:
     assert offered(inhabited()) == []
 
 
+@pytest.mark.slow
 def test_a_dead_node_comes_before_what_follows_from_it() -> None:
     assert offered(with_a_dead_node()) == [
         "fab runbook.run lost-node --set node=pve02",
@@ -64,6 +65,7 @@ def test_a_rejected_key_offers_disk_full_which_starts_at_the_console() -> None:
     assert (first_step("pve03"), first_step("pve01")) == ("Restore the SSH login", "Find what uses the space")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("full", "fails", "order"),
     [
@@ -80,6 +82,7 @@ def test_a_full_pool_comes_before_a_job_that_has_an_end_there(full: str, order: 
     assert [one.split()[2] for one in offered(world)] == order
 
 
+@pytest.mark.slow
 def test_lost_quorum_has_one_for_each_kind_of_cluster() -> None:
     with_device = inhabited(2)
     with_device.device = Device()
@@ -116,6 +119,7 @@ def test_the_native_commands_move_what_the_failover_would() -> None:
     assert "for lack of a replica or of capacity: 201" in repr(steps)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SHIPPED)
 def test_both_languages_print_the_same_commands_and_a_shell_takes_them(name: str) -> None:
     fleet = fleet_of(with_ceph())

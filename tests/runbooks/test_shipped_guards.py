@@ -33,6 +33,7 @@ def printed_line(world: World, name: str, pattern: str, *settings: str) -> str:
     return next(line.partition("# ")[2] for line in page.splitlines() if re.match(rf"pve0\d# .*{pattern}", line))
 
 
+@pytest.mark.slow
 def test_every_destructive_line_tests_a_precondition_first() -> None:
     world = with_ceph()
     world.guest(200, {"pve03": 60})

@@ -24,6 +24,7 @@ def native_lines(name: str, *settings: str, language: str = "en") -> list[str]:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("language", ["en", "fr"])
 @pytest.mark.parametrize(
     ("name", "parameter"),

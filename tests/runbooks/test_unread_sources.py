@@ -23,6 +23,7 @@ def timing_out(source: str) -> World:
     return world
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", [show_runbook, printable_runbook])
 @pytest.mark.parametrize(
     ("source", "code", "named"),

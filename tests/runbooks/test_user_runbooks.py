@@ -112,6 +112,7 @@ def give_to_another_user(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(os, "geteuid", lambda: os.getuid() + 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("planted", ["file", "directory"])
 def test_a_runbook_planted_by_another_user_is_refused(
     site: Site, planted: str, monkeypatch: pytest.MonkeyPatch

@@ -52,6 +52,7 @@ def test_where_the_new_one_fails_the_old_ones_stay(tmp_path: Path) -> None:
     assert left(stage) == DONE | {101: OLD}
 
 
+@pytest.mark.slow
 def test_a_full_storage_keeps_its_own_guests_from_it_and_no_other(tmp_path: Path) -> None:
     made = world()
     for vmid in (100, 101):

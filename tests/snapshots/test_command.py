@@ -67,6 +67,7 @@ def test_ages_and_numbers() -> None:
         parse_count("seven", "daily")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rule", ["last", "hourly", "daily", "weekly", "monthly"])
 def test_a_rule_has_a_short_name_too_and_one_line_in_the_help(rule: str) -> None:
     contexts = {context.name: context for context in fabfile.ns.to_contexts()}

@@ -48,6 +48,7 @@ def test_a_virtual_machine_and_a_container(tmp_path: Path) -> None:
     assert [stage.guests.snapshots(vmid) for vmid in (100, 101, 102)] == [[NAME], [], [NAME]]
 
 
+@pytest.mark.slow
 def test_many_run_as_many_at_once_as_wanted_and_without_a_gap(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(30), seconds=5.0)
     before = stage.now
@@ -142,6 +143,7 @@ def test_a_name_that_is_taken_on_a_disk_alone_is_told_beforehand(tmp_path: Path)
     assert planned(stage.process("one"), name="other").report.findings == ()
 
 
+@pytest.mark.slow
 def test_a_storage_that_nodes_share_bounds_all_of_them_together(tmp_path: Path) -> None:
     made = SnapshotWorld()
     for number in range(9):
@@ -345,6 +347,7 @@ def test_a_guest_of_which_nobody_knows_whether_it_runs_is_not_a_running_one(tmp_
     ]
 
 
+@pytest.mark.slow
 def test_what_fails_is_told_and_stops_nobody_and_the_same_command_takes_up_the_rest(tmp_path: Path) -> None:
     made = world(9)
     conf = made.conf(107)
@@ -381,6 +384,7 @@ def test_a_lock_that_came_in_between_is_waited_for_and_the_task_tried_again(tmp_
     assert len(stage.run) > 1
 
 
+@pytest.mark.slow
 def test_a_short_loss_of_quorum_is_waited_out_by_all_and_nobody_has_two(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(18), seconds=2.0)
 

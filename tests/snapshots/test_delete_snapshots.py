@@ -171,6 +171,7 @@ def test_a_deletion_that_met_a_busy_disk_is_tried_again(tmp_path: Path) -> None:
     assert "lock" not in stage.guests.conf(100).options
 
 
+@pytest.mark.slow
 def test_deletions_wait_out_a_short_loss_of_quorum(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", world(6), seconds=2.0)
     node = stage.world["pve01"]

@@ -101,6 +101,7 @@ def test_an_unread_replica_warns_once(procedure: Procedure[Any], accepts: tuple[
     assert [finding.subject for finding in report.findings if finding.code == "SNT-W-0039"] == ["pve02"]
 
 
+@pytest.mark.slow
 @DELETES_TWO
 def test_a_running_send_is_waited_for(procedure: Procedure[Any], accepts: tuple[Accept, ...], tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", hold(world(), "two", ".send-283-1"))

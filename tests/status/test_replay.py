@@ -47,6 +47,7 @@ def troubled() -> Cluster:
     return world
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", REPORTS)
 def test_a_report_of_a_recording_is_the_report_itself(command: str, tmp_path: Path) -> None:
     look = troubled().look(*all_sections().values())

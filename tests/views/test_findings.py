@@ -108,6 +108,7 @@ def test_another_language_tells_what_is_the_same_as_one_as_well() -> None:
     assert "the clock of pve03 is off" in out.getvalue()
 
 
+@pytest.mark.slow
 def test_a_thousand_findings_of_a_kind_are_printed_in_a_few_lines() -> None:
     printed = text(different(1000), 140)
 

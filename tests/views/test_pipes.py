@@ -26,6 +26,7 @@ def read_by_nobody(*argv: str) -> tuple[int, str]:
     return ran.returncode, ran.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tool", ["fab", "inv"])
 @pytest.mark.parametrize(("asked", "code"), [("--list", 141), ("--help=cluster.status", 0)])
 def test_lists_and_help_end_without_a_traceback(tool: str, asked: str, code: int) -> None:

@@ -176,6 +176,7 @@ print_error(text, text)
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encoding", ["ascii", "latin-1", "utf-8"])
 def test_what_a_terminal_has_no_sign_for_is_replaced(encoding: str) -> None:
     for options in ((), ("json",)):

@@ -146,6 +146,7 @@ def test_what_no_task_does_is_left_to_the_operator(tmp_path: Path) -> None:
     assert report.by_hand == ("On pve01: pvesh set /cluster/options --ha shutdown_policy=migrate",)
 
 
+@pytest.mark.slow
 def test_it_does_all_that_it_has_shown_and_nothing_when_started_again(tmp_path: Path) -> None:
     world = HaCluster(3)
     inhabited(world)

@@ -19,6 +19,7 @@ def zfs_lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     lab.down()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SEQUENCES)
 def test_the_emulation_matches_the_table(name: str, tmp_path: Path) -> None:
     assert run_emulated(SEQUENCES[name], tmp_path) == SEQUENCES[name]
