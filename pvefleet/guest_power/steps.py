@@ -200,7 +200,7 @@ class _StepBuilder:
             partial(checks.is_running_in_qemu, guest=guest),
             timeout=self.rounds * _STOP_TIMEOUT,
         )
-        gate = (*step.gate, partial(checks.no_other_node_runs, guest=guest))
+        gate: tuple[Check, ...] = (*step.gate, partial(checks.no_other_node_runs, guest=guest))
         return replace(step, gate=gate, reads=step.reads | checks.QEMU_READS, stable_for=_RESUME_STABLE_SECONDS)
 
     def _native(self, action: Action, title: str, command: Command, effect: Check, *, timeout: float) -> Step:
