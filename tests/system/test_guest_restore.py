@@ -54,6 +54,8 @@ def test_ha_rules_and_replication_survive_and_a_bad_archive_stops_no_other_guest
     markers = write_markers(lab)
     for node in lab.names:
         shell(lab, node, "vzdump --all 1 --storage local")
+    # Two backups in the same second would have the same name.
+    shell(lab, "pve02", "sleep 1")
     shell(lab, "pve02", "vzdump 101 --storage local && truncate -s -9 $(ls /var/lib/vz/dump/*-101-*.zst | tail -n 1)")
     assert "GRS-E-0001" in restore(operator, "100", *CONFIRM, exit=3).err
     shell(lab, "pve03", "pct stop 102 && pct destroy 102")
