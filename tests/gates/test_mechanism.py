@@ -54,10 +54,10 @@ def test_a_check_whose_section_is_not_read_fails(gates: Gates) -> None:
 
 
 def test_a_false_claim_of_redundancy_fails(gates: Gates) -> None:
-    first, second = ROWS
+    first, second, *others = ROWS
     claim = replace(first, redundant_with=second.check)
 
-    (problem,) = problems(gates, [claim, second])
+    (problem,) = problems(gates, [claim, second, *others])
     assert problem.endswith("redundant.py gives no reason")
     assert claim.problem(gates[KEY]).startswith("the step is stopped by {'is_not_running'")
 

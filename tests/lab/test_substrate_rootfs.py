@@ -60,6 +60,8 @@ def recipe(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Recipe:
     monkeypatch.setenv("PATH", f"{tmp_path / 'bin'}:{os.environ['PATH']}")
     monkeypatch.setenv("TMPDIR", str(tmp_path))
     monkeypatch.setattr("tempfile.tempdir", None)
+    # The stand-in creates no files of other users, so these tests need no subordinate IDs.
+    monkeypatch.setattr(host, "in_user_namespace", lambda argv: argv)
     made = Recipe(tmp_path)
     made.is_(GOOD)
     return made

@@ -64,7 +64,7 @@ def _print_summary(shards: Sequence[Shard]) -> int:
     for name, result in results.items():
         print(result.describe() if result else f"{name:<13} no result")
     passed = sum(result.passed for result in results.values() if result)
-    print(f"{passed} of {len(shards)} shards passed")
+    print(f"{passed} of {len(shards)} shards finished without a failure")
     return 0 if passed == len(shards) else 1
 
 

@@ -39,7 +39,9 @@ class Result:
     def describe(self) -> str:
         counts = ", ".join(f"{count} {outcome}" for outcome, count in Counter(self.outcomes.values()).most_common())
         verdict = "passed" if self.passed else "FAILED"
-        lines = [f"{self.shard:<13} {verdict}  {self.commit}  {self.seconds / 60:4.1f} min  {counts}"]
+        if self.passed and "passed" not in self.outcomes.values():
+            verdict = "skipped"
+        lines = [f"{self.shard:<13} {verdict:<7} {self.commit}  {self.seconds / 60:4.1f} min  {counts}"]
         lines += [f"  passed only on a retry: {test}" for test in self.retried]
         lines += [f"  failed: {test}" for test, outcome in self.outcomes.items() if outcome == "failed"]
         return "\n".join(lines)

@@ -17,6 +17,7 @@ from tests.support.fleets import fleet_of
 from tests.support.host_storage import mount_share, with_share
 from tests.support.kernel_faults import silent_task
 from tests.support.machine_states import machine_states_answer
+from tests.support.swept import SAMPLING
 from tests.support.timeouts import Timeouts
 from tests.support.usual_usage import GIB, statistics
 from tests.support.world import NOW, World
@@ -113,6 +114,7 @@ def test_missing_statistics_of_an_overloaded_node_are_checked(
 def test_every_unread_check_of_an_overloaded_node_is_reported(world: World, monkeypatch: pytest.MonkeyPatch) -> None:
     for node in world.nodes.values():
         node.load = OVERLOADED
+    monkeypatch.setattr(SAMPLING, "complete", True)
     timeouts = Timeouts().install(monkeypatch)
     assert keys(world) == []
 

@@ -18,7 +18,8 @@ UPID = "UPID:{}:000001D2:0009FD5B:6B01211B:clusterjoin::root@pam:"
 # What the unit would run is only noted, and happens as time goes by.
 _SYSTEMD_RUN = """\
 #!/bin/sh
-while [ "$1" != pvecm ]; do shift; done
+while [ "$1" != pvecm ]; do [ ! -p "$1" ] || input=$1; shift; done
+if [ -p "$input" ]; then cat "$input" >/dev/null 2>&1 & fi
 echo "$*" >>"$STAGE_ASKED"
 """
 
