@@ -15,6 +15,7 @@ from pvefleet.cluster.membership import in_no_cluster, membership
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.engine.procedure import REFUSED
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.observation import ProblemKind
 from pvefleet.guest_power.checks import can_start_guests
 from pvefleet.guest_restore.premise import OldVolume
 from pvefleet.guests import gates
@@ -49,6 +50,17 @@ def owners(facts: ClusterFacts) -> Mapping[int, str] | None:
     """Return each guest's node, also on a standalone node; None unless all quorate nodes report the same owners."""
     first, *others = _owners_by_node(facts) or (None,)
     return first if all(other == first for other in others) else None
+
+
+def why_cluster_is_not_ready(facts: ClusterFacts) -> str:
+    """Return why the state of quorum and /etc/pve allows no restore, or an empty string."""
+    if unlisted := ", ".join(node.name for node in cluster_nodes(facts) if node.guests_owned.value is None):
+        return f"the guest list of {unlisted} could not be read"
+    if not writable_nodes(facts):
+        if late := ", ".join(node.name for node in facts.responding_nodes if node.quorum.kind is ProblemKind.TIMED_OUT):
+            return f"the quorum status of {late} could not be read"
+        return "no reachable node is quorate and can write to /etc/pve"
+    return "the nodes do not agree on which node owns each guest" if owners(facts) is None else ""
 
 
 def is_owned_by(facts: ClusterFacts, *, vmid: int, nodes: Sequence[str]) -> Verdict:

@@ -90,12 +90,8 @@ class _Planner:
     def __init__(self, facts: ClusterFacts, options: RestoreOptions, key: str, accepted: Collection[str]) -> None:
         view, held, nodes = cached_replication_view(facts), hold.held_guests(facts), checks.cluster_nodes(facts)
         hint = f"{PROGRAM} cluster.status"
-        if unlisted := ", ".join(node.name for node in nodes if node.guests_owned.value is None):
-            raise Refused(f"cannot restore guests: the guest list of {unlisted} could not be read", hint=hint)
-        if not checks.writable_nodes(facts):
-            raise Refused("cannot restore guests: no reachable node is quorate and can write to /etc/pve", hint=hint)
-        if checks.owners(facts) is None:
-            raise Refused("cannot restore guests: the nodes do not agree on which node owns each guest", hint=hint)
+        if why := checks.why_cluster_is_not_ready(facts):
+            raise Refused(f"cannot restore guests: {why}", hint=hint)
         has_ha = any(node.guests and node.guests.ha.value is not None for node in nodes)
         if view.storages is None or view.file is None or held is None or not has_ha:
             unread = "the storages, replication jobs, HA resources or held guests"

@@ -184,7 +184,7 @@ def running_finding(facts: ClusterFacts, vmid: int, guest: Guest | None) -> Find
     elif guest.owner_down:
         cause, fix = are_confirmed_down(facts, names=(guest.node,)).why, _NODE_DOWN_FIX
     elif all(node.name != guest.node for node in checks.cluster_nodes(facts)):
-        cause, fix = f"its node {guest.node} is running, but is unreachable or not quorate", _NODE_UNREAD_FIX
+        cause, fix = f"its node {guest.node} is running, but is not quorate or could not be read", _NODE_UNREAD_FIX
     elif guest.has_running_task is not False:
         known = f"a task is working on it on {guest.node}"
         cause, fix = known if guest.has_running_task else f"the tasks on {guest.node} could not be read", _TASK_FIX

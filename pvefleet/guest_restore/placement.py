@@ -84,6 +84,9 @@ class Placer:
         """Return the placement of one guest, whose own node is *home*. A full storage is used only if allowed."""
         subject, prefix = str(backup.vmid), f"cannot restore guest {backup.vmid}"
         problems = {node: self._node_problem(backup, node) for node in ([self._to] if self._to else backup.nodes)}
+        if problems.get(home) and home in self._nodes and self._nodes[home].storages is None:
+            # An unknown state is no reason to move the guest. The operator can still choose a node with --to.
+            return Placement("", NO_TARGET.finding(subject, f"{prefix}: {problems[home]}"))
         able = sorted((node for node, problem in problems.items() if not problem), key=lambda node: node != home)
         if not able:
             first, *others = dict.fromkeys(problems.values())

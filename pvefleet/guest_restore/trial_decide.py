@@ -107,10 +107,8 @@ def decide_tests(facts: ClusterFacts, request: TrialRequest, accepted: Collectio
 def _required_storages(facts: ClusterFacts, request: TrialRequest) -> Mapping[str, Storage]:
     """Return the cluster's storages. Raise Refused if no test is possible, or the facts cannot tell."""
     view, records, hint = cached_replication_view(facts), recorded_tests(facts), f"{PROGRAM} cluster.status"
-    if not checks.writable_nodes(facts):
-        raise Refused("cannot test a restore: no reachable node is quorate and can write to /etc/pve", hint=hint)
-    if checks.owners(facts) is None:
-        raise Refused("cannot test a restore: the guest lists of the nodes differ or could not be read", hint=hint)
+    if why := checks.why_cluster_is_not_ready(facts):
+        raise Refused(f"cannot test a restore: {why}", hint=hint)
     has_ha = any(node.guests and node.guests.ha.value is not None for node in checks.cluster_nodes(facts))
     if view.storages is None or view.file is None or records is None or not has_ha:
         unread = "the storages, replication jobs, HA resources or earlier tests"

@@ -73,7 +73,7 @@ def suspected_storages(facts: ClusterFacts) -> dict[str, list[str]]:
 def suspected_storage_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding for each of the :func:`suspected_storages`."""
     for name, nodes in suspected_storages(facts).items():
-        message = f"storage {name} may be hanging: pvesm status does not finish on {listed(nodes)}"
+        message = f"storage {name} may be hanging: pvesm status timed out on {listed(nodes)}"
         yield STORAGE_MAY_HANG.finding(name, message)
 
 

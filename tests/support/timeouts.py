@@ -18,7 +18,16 @@ from tests.support import stage
 from tests.support.swept import SAMPLING
 
 _SAMPLE = 3
-_UNREAD = ("OUT-W-0002", "OUT-W-0004", "OUT-E-0005", "PMX-E-0002", "COR-E-0002", "RBK-W-0001", "RBK-E-0002")
+_UNREAD = (
+    "OUT-W-0002",
+    "OUT-W-0004",
+    "OUT-E-0005",
+    "PMX-E-0002",
+    "COR-E-0002",
+    "RBK-W-0001",
+    "RBK-E-0002",
+    "STO-W-0006",
+)
 
 
 @dataclass(frozen=True)

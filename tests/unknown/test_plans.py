@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from pvefleet.cluster.run import GuestMove
 from pvefleet.core.errors import ExitCode, PvefleetError
 from pvefleet.core.finding import Finding
 from pvefleet.engine import planning
@@ -25,6 +26,8 @@ class Result:
     content: object
     findings: tuple[Finding, ...] = ()
     error: str = ""
+    guests: frozenset[GuestMove] = frozenset()
+    steps: tuple[str, ...] = ()
 
 
 def planned(change: Change, site: RunContext, *accepts: Accept) -> Result:
@@ -34,11 +37,19 @@ def planned(change: Change, site: RunContext, *accepts: Accept) -> Result:
         return Result(error.exit_code, error.message, error=error.message)
     steps = [(step.id, [command.partition(": ")[2] for command in step.commands]) for step in report.steps]
     content = (steps, report.guests, report.confirmation, report.diff, report.idle, report.refusals)
-    return Result(report.exit_code, content, report.findings)
+    return Result(report.exit_code, content, report.findings, "", frozenset(report.guests), tuple(dict(steps)))
+
+
+def refuses_only_unread_guests(result: Result, complete: Result) -> bool:
+    """Check that a plan refuses some guests because of an unread source, and has the same outcome for the others."""
+    unread = {finding.subject for finding in result.findings if "could not be read" in finding.message}
+    return result.guests < complete.guests and all(
+        str(row.guest) in unread and f"blocked/{row.guest}" in result.steps for row in complete.guests - result.guests
+    )
 
 
 def is_honest(result: Result, complete: Result) -> bool:
-    if result.content == complete.content:
+    if result.content == complete.content or refuses_only_unread_guests(result, complete):
         return True
     says_unknown = names_an_unread_source(result.findings) or re.search("timed out|could not be read", result.error)
     return result.exit_code == ExitCode.REFUSED and bool(says_unknown)

@@ -87,7 +87,10 @@ def is_honest(result: Result, complete: Result) -> bool:
     if (result.exit_code, result.content) == (complete.exit_code, complete.content):
         return True
     known = {finding.code for finding in complete.findings}
-    if any(finding.code not in known and not UNREAD.search(finding.message) for finding in result.findings):
+    # A fault that the complete report lists under its cause gets its own finding if the cause could not be read.
+    listed = {line for finding in complete.findings for line in finding.evidence}
+    new = (finding for finding in result.findings if finding.code not in known and finding.message not in listed)
+    if any(not UNREAD.search(finding.message) for finding in new):
         return False
     says_unknown = names_an_unread_source(result.findings) or re.search(r"\bRBK-|timed out", result.error)
     return bool(says_unknown) and result.exit_code >= ExitCode.WARNING
