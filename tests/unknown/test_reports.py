@@ -77,10 +77,10 @@ def reported(task: str, fleet: Fleet, **options: Any) -> Result:
 
 
 def comparable(result: Result, timeout: Timeout) -> Result:
-    """A runbook rightly runs its commands on another node if a node's quorum is unknown. Only names may differ then."""
+    """A runbook rightly uses another node if a node's quorum is unknown. Only names and addresses differ."""
     if timeout.source != "quorum":
         return result
-    return replace(result, content=re.sub(r"pve0\d|(?<=\.0\.)\d", "N", repr(result.content)))
+    return replace(result, content=re.sub(r"pve0\d|\.0\\*\.\d+", "N", repr(result.content)))
 
 
 def is_honest(result: Result, complete: Result) -> bool:
@@ -134,7 +134,9 @@ def test_a_timeout_never_gives_a_different_runbook(
             report = runbook_command.show_runbook(fleet, name, settings=settings[name], language="en")
         except PvefleetError as error:
             return Result(error.exit_code, error.message, error=error.message)
-        return Result(report.exit_code, (report.runbook, report.refusal, report.next_command))
+        # The orders for a rehearsal's lab never run on the operator's cluster.
+        runbook = replace(report.runbook, steps=tuple(replace(step, lab=()) for step in report.runbook.steps))
+        return Result(report.exit_code, (runbook, report.refusal, report.next_command))
 
     complete = {name: filled(name) for name in RUNBOOKS}
     assert [result.error for result in complete.values() if result.error] == []
