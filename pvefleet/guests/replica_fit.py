@@ -27,6 +27,7 @@ from pvefleet.findings.jobs import (
     TARGET_WITHOUT_STORAGE,
 )
 from pvefleet.guests import last_copy
+from pvefleet.guests.pending_imports import blocking_import_findings
 from pvefleet.guests.replication_coverage import config_command, replicated_volumes, volume_findings
 from pvefleet.guests.replication_jobs import effective_target
 from pvefleet.guests.replication_view import JobPlace
@@ -100,6 +101,16 @@ def overwrite_findings(facts: ClusterFacts, copy: JobPlace) -> Iterator[Finding]
         yield _unknown(copy, "the guest's configuration or a ZFS pool could not be read")
     else:
         yield from _losses(copy, found)
+
+
+def unusable_replica_findings(facts: ClusterFacts, copy: JobPlace) -> Iterator[Finding]:
+    """Yield a finding if every run of an existing job fails, as after an interrupted first replication.
+
+    *facts* must also hold GUESTS: a pending import must be ended before its volume is renamed.
+    """
+    found = target_only_data(facts, copy.job, source=copy.owner, target=copy.target) or ()
+    if unrelated := tuple(_unrelated_volume_findings(copy, found)):
+        yield from tuple(blocking_import_findings(facts, ((copy.target, copy.guest),))) or unrelated
 
 
 def deletion_notes(facts: ClusterFacts, copy: JobPlace) -> Iterator[Finding]:

@@ -15,10 +15,11 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.core.stored_names import stored_as
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.health import HOST_KEY
 from pvefleet.facts.section import Section
 from pvefleet.guests import replication_jobs
-from pvefleet.guests.replica_fit import deletion_notes, overwrite_findings
+from pvefleet.guests.replica_fit import deletion_notes, overwrite_findings, unusable_replica_findings
 from pvefleet.guests.replication_view import JobPlace, ReplicationView
 from pvefleet.replication import run_checks
 from pvefleet.replication.steps import COMMAND_TIMEOUT, READS, REPLICA_READS
@@ -45,7 +46,7 @@ class RunJob(Procedure[RunJobPremise]):
     """Run a replication job now."""
 
     name: ClassVar[str] = "replication.run"
-    reads: ClassVar[frozenset[Section]] = REPLICA_READS | {HOST_KEY}
+    reads: ClassVar[frozenset[Section]] = REPLICA_READS | {HOST_KEY, GUESTS}
     premise_type: ClassVar[type[RunJobPremise]] = RunJobPremise
     status_command: ClassVar[str] = f"{PROGRAM} replication.status"
 
@@ -70,6 +71,10 @@ class RunJob(Procedure[RunJobPremise]):
         yield from blockers
         if not blockers:
             yield from overwrite_findings(facts, place)
+            _, is_running = run_checks.last_run_start(view, place)
+            # A volume has no snapshot until its first replication ends.
+            if not is_running:
+                yield from unusable_replica_findings(facts, place)
             yield from deletion_notes(facts, place)
             yield from target_host_key_findings(facts, {place.target})
 

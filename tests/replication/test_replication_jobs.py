@@ -21,6 +21,7 @@ from pvefleet.replication.run import RunJob
 from pvefleet.replication.steps import RemovalMode
 from pvefleet.replication.update import DisableJob, EnableJob, UpdateJob
 from tests.support.kill_points import KillPoints
+from tests.support.pending_imports import add_import
 from tests.support.pools import GIB
 from tests.support.replication_stage import cluster, commands, copied, jobs, options
 from tests.support.replication_world import ReplicationWorld
@@ -186,6 +187,17 @@ def test_what_is_so_already_needs_no_step(stage: Stage) -> None:
     for procedure in (UpdateJob("100-0", schedule="*/15"), EnableJob("100-0")):
         report = plan(stage, procedure)
         assert (report.steps, report.refusals) == ((), ())
+
+
+def test_a_run_onto_an_unrelated_replica_is_refused_with_the_command_that_renames_it(stage: Stage) -> None:
+    world_of(stage).pools.volume("pve02", "vm-100-disk-0").snapshots[:] = [("__replicate_100-0_1__", 1, 900)]
+
+    report = plan(stage, RunJob("100-0"))
+    assert report.refusals == ("JOB-E-0004:100-0",)
+    assert "zfs rename rpool/data/vm-100-disk-0 rpool/data/old-vm-100-disk-0" in report.findings[0].fix
+
+    add_import(world_of(stage)["pve02"], 100)
+    assert plan(stage, RunJob("100-0")).refusals == ("GST-E-0048:100",)
 
 
 def test_a_disabled_job_is_enabled_where_its_target_is_a_plain_copy(stage: Stage) -> None:
