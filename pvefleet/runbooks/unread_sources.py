@@ -176,8 +176,13 @@ def _ceph_tree(facts: ClusterFacts) -> Iterable[_Failure]:
     queried = [(node, node.ceph) for node in facts.responding_nodes if node.ceph and node.ceph.status]
     if any(ceph.hosts and ceph.hosts.value is not None for _, ceph in queried):
         return ()
-    answering = ((node, ceph.hosts) for node, ceph in queried if ceph.status and ceph.status.value)
-    return [failure for node, hosts in answering for failure in _failed(node, (hosts,))][:1]
+    # Without /etc/pve, Ceph is not queried at all.
+    unexplained = (
+        (node, ceph.hosts)
+        for node, ceph in queried
+        if ceph.status and (ceph.status.value or ceph.status.kind is ProblemKind.SKIPPED)
+    )
+    return [failure for node, hosts in unexplained for failure in _failed(node, (hosts,))][:1]
 
 
 def _backups(facts: ClusterFacts) -> Iterator[_Failure]:
@@ -220,7 +225,7 @@ _DEPENDENCIES: tuple[tuple[Kind, _Failures, str], ...] = (
     (_OPTIONAL, _guest_states, ".running .stopped .was_running"),
     (_OPTIONAL, _job_states, ".displaced .unreplicated .failing_back"),
     (_OPTIONAL, _ceph_daemons, ".osds .monitors ceph_without"),
-    (_OPTIONAL, _ceph_tree, ".osds"),
+    (_OPTIONAL, _ceph_tree, ".osds ceph_without"),
     (_OPTIONAL, _on_every_node(lambda node: node.zfs.datasets if node.zfs else None), ".volumes"),
     (_OPTIONAL, _backups, ".backup .backup_node"),
     (_OPTIONAL, _on_every_node(lambda node: node.version), "release .failback .failing_back"),
