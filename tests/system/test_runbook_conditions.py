@@ -73,7 +73,7 @@ def test_each_condition_passes_and_fails(lab: Lab) -> None:
     expect(True, "storage_inactive", first, "nas")
     shell(lab, first.name, "cp /run/storage.cfg /etc/pve")
     expect(True, "no_boot_fault", first)
-    shell(lab, first.name, "touch /etc/network/interfaces.new")
+    shell(lab, first.name, "install -D /dev/null /etc/network/interfaces.new")
     expect(False, "no_boot_fault", first)
     shell(lab, first.name, "rm /etc/network/interfaces.new")
 
