@@ -8,7 +8,7 @@ node that all nodes report as its owner, and only after the failed node was chec
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import ClassVar
 
@@ -67,6 +67,7 @@ class Premise:
     Attributes:
         through: the member that writes to /etc/pve.
         since: the latest Unix time at which the node can have left the cluster.
+        staying: the guests that the run does not move. HA may recover them while the operator reads the plan.
         stopped: the jobs that replicate from or to the failed node. They stay disabled.
         held: the jobs to other nodes, which are disabled until the guests have moved.
         released: the service ID and the requested state of each guest that is released from HA.
@@ -78,7 +79,7 @@ class Premise:
     pve_names: Mapping[str, str]
     since: int
     going: tuple[Relocated, ...]
-    staying: tuple[int, ...]
+    staying: tuple[int, ...] = field(compare=False)
     stopped: tuple[str, ...]
     held: tuple[str, ...]
     released: tuple[tuple[str, str], ...]

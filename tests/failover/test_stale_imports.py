@@ -9,12 +9,13 @@ from pathlib import Path
 import pytest
 
 from pvefleet.cluster.run import RunState
+from pvefleet.engine import runs
 from pvefleet.engine.procedure import Lane
 from pvefleet.failover.procedure import Failover, Premise
 from tests.support.failover_stage import FailoverStage, does
 from tests.support.failover_world import FailoverWorld
 from tests.support.pending_imports import add_import
-from tests.support.scenarios.failover import FAILOVER, planned, said, start, take_up
+from tests.support.scenarios.failover import FAILOVER, RUN, planned, said, start, take_up
 from tests.support.stage import Killed, Stage
 
 DISKS = ("rpool/data/vm-100-disk-0", "rpool/data/vm-100-disk-1")
@@ -82,6 +83,18 @@ def test_plan_shows_the_step_only_for_nodes_with_an_import(stage: FailoverStage)
     steps = [step.id for step in planned(stage.process("one")).report.steps]
 
     assert [step for step in steps if step.startswith(("imports", "replicas"))] == ["imports/pve01"]
+
+
+def test_a_recovery_by_ha_during_the_prompt_keeps_the_plan_and_its_import_is_ended(stage: FailoverStage) -> None:
+    add_import(stage.world["pve03"], 102)
+    process, configs = stage.process("one"), stage.cluster.shared.confs
+    plan = planned(process, FAILOVER)
+    configs["pve03", "qemu", 102] = configs.pop(("pve02", "qemu", 102))
+
+    report = runs.start(plan, process.site(), RUN)
+
+    assert report.state is RunState.DONE
+    assert stage.world["pve03"].processes == {}
 
 
 def test_all_imports_of_the_failed_node_end_and_other_transfers_continue(stage: FailoverStage) -> None:
