@@ -31,6 +31,7 @@ set -u
 umask 077
 {LOCK_FUNCTIONS}name=$1 votes=$2
 writable() {{ [ "$(timeout 5 stat -c %A /etc/pve/local 2>/dev/null)" = lrwxr-xr-x ]; }}
+read_only() {{ [ "$(timeout 5 stat -c %A /etc/pve/local 2>/dev/null)" = lr-xr-xr-x ]; }}
 locked() {{ timeout 5 test -d "$lock"; }}
 listed() {{ timeout 5 grep -q "^[[:space:]]*name:[[:space:]]*$name\\$" /etc/pve/corosync.conf; }}
 enough() {{
@@ -57,7 +58,7 @@ done
 pvecm delnode "$name"
 said=$?
 if [ "$said" -ne 0 ] && [ "$votes" -eq 0 ] && listed; then exit {REFUSED}; fi
-if locked && ! writable; then timeout 5 stat -c %Y "$lock" >"$mine"; fi
+if locked && read_only; then timeout 5 stat -c %Y "$lock" >"$mine"; fi
 enough
 release
 exit "$said"

@@ -140,3 +140,17 @@ def test_somebody_elses_lock_is_never_removed_but_waited_for(tmp_path: Path) -> 
 
     assert report.state is RunState.DONE, report.steps
     assert asks.read_text() == "-c -d @0\n" * 2
+
+
+def test_the_lock_of_another_process_is_kept_if_the_state_of_pmxcfs_cannot_be_read(tmp_path: Path) -> None:
+    stage = staged(tmp_path / "stage", "pve03")
+    pvecm, stat = (stage.root / "shims" / name for name in ("pvecm", "stat"))
+    pvecm.write_text(f'{pvecm.read_text()}/bin/mkdir "$lock"\n')
+    stat.write_text(
+        stat.read_text().replace("if quorate;", '[ ! -d "$pve/../locks/file-corosync_conf" ] || exit 124\nif quorate;')
+    )
+
+    report = start(stage.process("one"), Leave(("pve03",), ("pve01", "pve02"), votes=0))
+
+    assert report.state is RunState.DONE, report.steps
+    assert stage.lock
