@@ -139,7 +139,8 @@ class Restore:
         if "network-trial" in self.state["stages"]:
             # An aborted run has left its trial behind. This login proves that the network works as it is.
             (self.root / f"{_INTERFACES}.new").unlink(missing_ok=True)
-        lasting = set(self.state["stages"]) & set(self.payload["lasting"])
+        importing = (stage for stage in self.state["stages"] if stage.startswith("importing "))
+        lasting = set(self.state["stages"]) & {*self.payload["lasting"], *importing}
         self.state.update(attempt=self.payload["attempt"], stages=sorted(lasting), notes=[])
         self._record()
 
@@ -207,8 +208,14 @@ class Restore:
     def storage(self) -> None:
         """Import the data pools and mount the data file systems. A failure only keeps the affected guests held."""
         for pool in self.payload["pools"]:
-            if self.run("zpool", "list", "-H", "-o", "name", pool)[0] and (problem := self._import_pool(pool)):
+            importing, problem = f"importing {pool}", ""
+            if self.run("zpool", "list", "-H", "-o", "name", pool)[0]:
+                self._record(importing)
+                problem = self._import_pool(pool)
+            # An interrupted attempt may have imported the pool without mounting it.
+            if importing in self.state["stages"] and (problem := problem or self._mount_pool(pool)):
                 self.state["notes"].append(f"The ZFS pool {pool} was not imported: {problem}")
+            self._record(without=(importing,))
         fstab = self._read("etc/fstab").decode("latin-1")
         mounted = {line.split()[1] for line in fstab.splitlines() if line.split()[1:] and not line.startswith("#")}
         if added := [line for line in self.payload["fstab"] if line.split()[1] not in mounted]:
@@ -225,7 +232,7 @@ class Restore:
         self._record("storage")
 
     def _import_pool(self, pool: str) -> str:
-        """Import a pool without mounting over the system. Force it only if this node was its last user."""
+        """Import a pool without mounting it. Force it only if this node was its last user."""
         command = ["timeout", "120", "zpool", "import", "-N", "-d", "/dev/disk/by-id"]
         status, output = self.run(*command, pool)
         if status and "no such pool" in output:
@@ -236,8 +243,10 @@ class Restore:
             if last_user[1] != self.payload["name"]:
                 return f"it was last used by {last_user[1]}"
             status, output = self.run(*command, "-f", pool)
-        if status:
-            return output.partition("\n")[0] or "zpool import timed out"
+        return (output.partition("\n")[0] or "zpool import timed out") if status else ""
+
+    def _mount_pool(self, pool: str) -> str:
+        """Mount the datasets of an imported pool. Export the pool instead if they could hide a system directory."""
         status, output = self.run("zfs", "list", "-H", "-r", "-t", "filesystem", "-o", "mountpoint,name", pool)
         datasets = sorted(line.split("\t") for line in output.splitlines() if line.startswith("/"))
         if status or any(_SYSTEM_MOUNT.fullmatch(point) for point, _ in datasets):

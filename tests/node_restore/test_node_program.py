@@ -267,6 +267,26 @@ def test_an_import_that_fails_is_not_forced(node: Node, errors: dict[str, str], 
     assert ("zfs mount -a" in node.commands) is (not problem)
 
 
+@pytest.mark.parametrize("is_new_run", [False, True])
+def test_a_pool_is_mounted_if_the_program_died_after_importing_it(node: Node, is_new_run: bool) -> None:
+    def die_after_the_import(*argv: str) -> tuple[int, str]:
+        if argv[0] == "zfs":
+            raise SystemExit
+        return int(argv[1] == "list"), ""
+
+    node.stage(pools=["tank"])
+    with pytest.raises(SystemExit):
+        Restore(node.root, die_after_the_import).storage()
+    if is_new_run:
+        node.stage(pools=["tank"], attempt="second")
+
+    node.program.storage()
+    node.program.storage()
+
+    assert node.commands.count("zfs mount -a") == 1
+    assert node.program.state["stages"] == ["storage"]
+
+
 def test_a_failed_command_returns_its_status_and_error() -> None:
     assert run_program("sh", "-c", "echo error >&2; exit 3") == (3, "error")
 
