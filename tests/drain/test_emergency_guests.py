@@ -148,6 +148,22 @@ def test_a_paused_vm_that_another_node_owns_is_never_resumed(site: Site, pmxcfs_
     assert pmxcfs_hangs or not site.records()["pve01"].guests[0].was_running
 
 
+@pytest.mark.parametrize(
+    ("options", "state", "is_resumed"),
+    [("-incoming\0defer\0-S", "paused", False), ("-incoming\0defer\0-S", "suspended", True), ("-S", "paused", True)],
+)
+def test_without_pmxcfs_a_vm_is_resumed_unless_it_may_be_a_migration_target(
+    site: Site, options: str, state: str, is_resumed: bool
+) -> None:
+    guest = FakeGuest(state=state)
+    node = site.add("pve01", {100: guest})
+    node.write("/proc/100/cmdline", f"/usr/bin/kvm\0{options}\0")
+    node.is_hung = True
+    site.shut_down(20)
+
+    assert (guest.state == "running", node.signals) == (is_resumed, [] if is_resumed else [(100, signal.SIGTERM)])
+
+
 def test_a_vm_is_terminated_even_if_the_deadline_has_passed(site: Site) -> None:
     node = site.add("pve01", {100: FakeGuest(inf)})
     site.shut_down(0)

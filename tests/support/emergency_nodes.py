@@ -216,7 +216,7 @@ class FakeHost(Host):
             guest.is_frozen = False
         if "guest-shutdown" in commands and not guest.is_frozen:
             self._ask(vmid, "agent")
-        if "cont" in commands:
+        if commands == ({"suspended": "system_wakeup"}.get(guest.state, "cont"),):
             self.guests[vmid].state = "running"
         if "system_powerdown" in commands:
             self._ask(vmid, "ACPI")

@@ -40,7 +40,10 @@ class _Attempt:
     retry_at: float = 0.0
     forced_at: float | None = None
     is_owned: bool = True
-    """Whether the node had the guest's configuration when /etc/pve last responded."""
+    """Whether the node had the guest's configuration when /etc/pve last responded.
+
+    Until /etc/pve responds, every VM that was started as the target of a migration counts as not owned.
+    """
 
 
 def start_times(guests: Iterable[GuestRecord], start: float, end: float) -> dict[int | None, float]:
@@ -95,7 +98,9 @@ class GuestStopper:
         for vmid, (kind, pid) in running.items():
             if vmid not in self._attempts:
                 guest = replace(self.guests.get(vmid) or GuestRecord(vmid, kind), outcome=GuestOutcome.RUNNING)
-                self.guests[vmid], self._attempts[vmid] = guest, _Attempt(pid, self._query_state(guest))
+                is_target = "\0-incoming\0" in self._host.read(f"/proc/{pid}/cmdline")
+                attempt = _Attempt(pid, self._query_state(guest), is_owned=not is_target)
+                self.guests[vmid], self._attempts[vmid] = guest, attempt
             if files is not None:
                 self._attempts[vmid].is_owned = vmid in files.configs
             state = self._attempts[vmid].state
@@ -165,7 +170,7 @@ class GuestStopper:
         if state in _NOT_IN_SERVICE:
             return False
         if state in _WAKE_COMMANDS:
-            if not is_owned:
+            if state == "paused" and not is_owned:
                 # The target of a migration is paused until it owns the VM. The source may still resume its own process.
                 return False
             host.ask_vm(vmid, "qmp", _WAKE_COMMANDS[state])
