@@ -78,6 +78,7 @@ class Migration:
         ha: the HA service ID if HA is asked to move the guest; otherwise empty.
         unverified: a source of the target was not read. Such a plan runs only after the operator has accepted that.
         shutdown_timeout: seconds that a running container gets to shut down.
+        replicating: a replication job of the guest is running.
     """
 
     vmid: int
@@ -96,6 +97,7 @@ class Migration:
     ha: str = ""
     unverified: bool = field(default=False, compare=False)
     shutdown_timeout: int = startup.DEFAULT_SHUTDOWN_TIMEOUT
+    replicating: bool = field(default=False, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,6 +167,7 @@ class Destination:
             off=bool(job and job.disabled),
             begun=run_checks.last_run_start(self.view, place)[0],
             within=run_checks.run_timeout(self.view, place),
+            replicating=run_checks.is_replicating(self.view, place),
             in_the_way=_cloud_init_images(guest, self.place, self.storages or {}),
             elsewhere=job is None and guest.vmid in self.replicated,
             tight=reserve_disk_space(guest, self.storages or {}, self.free, self.to),

@@ -39,14 +39,14 @@ from pvefleet.guests.guest_lanes import TASK_SECONDS, Limits, PlacedGuest
 from pvefleet.guests.guest_marks import TYPE_LABELS
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.pending_imports import stale_import_findings, unread_import_findings, with_migration_gate
-from pvefleet.guests.replica_fit import PlannedReplica, deletion_notes, run_loses_no_data
+from pvefleet.guests.replica_fit import deletion_notes, run_loses_no_data
 from pvefleet.guests.replication_view import JobPlace, replication_view
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
 from pvefleet.ha import move_request
 from pvefleet.ha.move_request import MIGRATE, MoveRequest
 from pvefleet.migration.destination import Migration, MigrationMode
 from pvefleet.migration.plan import MigrationPlan, migration_plan
-from pvefleet.replication.run import run_job_step
+from pvefleet.replication.run import run_job_step, wait_for_runs_step
 from pvefleet.replication.steps import COMMAND_TIMEOUT, REPLICA_READS, STEP_TIMEOUT, enable_step
 
 _LIMITS = Limits(node=2)
@@ -143,7 +143,7 @@ class _MigrationProcedure(Procedure[Premise]):
         yield from plan.findings
         for guest in plan.migrations:
             if guest.job:
-                yield from deletion_notes(facts, JobPlace(guest.job, guest.source, guest.target))
+                yield from deletion_notes(facts, _job_place(guest))
         places = ((guest.target, guest.vmid) for guest in plan.migrations if not guest.ha)
         yield from stale_import_findings(facts, places)
         yield from unread_import_findings(facts, {recovery.guest.target for recovery in plan.from_replicas})
@@ -227,9 +227,10 @@ class _MigrationProcedure(Procedure[Premise]):
             target = premise.takers.get(guest.target, premise.target)
             steps: tuple[Step, ...] = (*self._before(guest), self._move(guest, place, target))
             steps = tuple(with_migration_gate(step, (guest.target, guest.vmid)) for step in steps)
-            yield place.lane(
-                tuple(_unless_running_on_target(guest, step) for step in steps), _LIMITS, ahead=_QUEUE_AHEAD
-            )
+            steps = tuple(_unless_running_on_target(guest, step) for step in steps)
+            if guest.replicating and self._updates_replica(guest):
+                steps = (wait_for_runs_step(_job_place(guest), since=guest.begun, timeout=guest.within), *steps)
+            yield place.lane(steps, _LIMITS, ahead=_QUEUE_AHEAD)
         for recovery in premise.from_copies:
             place = PlacedGuest(recovery.guest.vmid, recovery.guest.type, recovery.guest.target)
             steps = tuple(
@@ -258,15 +259,21 @@ class _MigrationProcedure(Procedure[Premise]):
         """Return the row for a migrated guest. Switchover and failback show the data loss, and not the method."""
         return replace(migration_row(guest), how="")
 
+    def _updates_replica(self, guest: Migration) -> bool:
+        return bool(guest.job) and self.mode is not MigrationMode.MIGRATE
+
     def _before(self, guest: Migration) -> Iterator[Step]:
         """Yield the steps before the move: remove blocking images, and update the replica on the target."""
         if guest.in_the_way:
             yield _clear_step(guest)
-        if not guest.job or self.mode is MigrationMode.MIGRATE:
+        if not self._updates_replica(guest):
             return
+        run = run_job_step(_job_place(guest), since=guest.begun, timeout=guest.within)
         if guest.off:
             yield enable_step(guest.job, through=guest.source, gate=self._nothing_lost(guest), reads=REPLICA_READS)
-        yield run_job_step(JobPlace(guest.job, guest.source, guest.target), since=guest.begun, timeout=guest.within)
+            yield run
+        else:
+            yield replace(run, gate=(*run.gate, *self._nothing_lost(guest)), gate_reads=REPLICA_READS)
 
     def _nothing_lost(self, guest: Migration) -> tuple[Check, ...]:
         """Return the gates that protect unreplicated data on the target. A migration runs even a disabled job."""
@@ -274,7 +281,7 @@ class _MigrationProcedure(Procedure[Premise]):
             return ()
         if f"{UNREPLICATED_DATA}:{guest.vmid}" in self.accepted:
             return (partial(last_copy.no_last_copy_lost, removed=((guest.vmid, guest.target),), overwritten=True),)
-        return (partial(run_loses_no_data, copy=PlannedReplica(guest.job, guest.source, guest.target)),)
+        return (partial(run_loses_no_data, copy=_job_place(guest)),)
 
     def _move(self, guest: Migration, place: PlacedGuest, target: str) -> Step:
         online = ("--online", "1", "--with-local-disks", "1") if guest.type == "qemu" else ("--restart", "1")
@@ -322,6 +329,10 @@ def _migration_succeeded(facts: ClusterFacts, *, guest: Migration, task: str) ->
         partial(guest_state.guests_as_promised, promises=(replace(_promise(guest), node=guest.source),)),
     )
     return replace(verdict, transient=first_unmet(as_before, facts).met, needs_second_poll=True)
+
+
+def _job_place(guest: Migration) -> JobPlace:
+    return JobPlace(guest.job, guest.source, guest.target)
 
 
 def _promise(guest: Migration) -> GuestPromise:

@@ -31,7 +31,7 @@ class RunJobPremise:
 
     Attributes:
         begun: the start of the job's last run as a Unix timestamp; 0 if it never ran.
-        running: whether that run is still in progress.
+        running: whether a job of the guest is running.
         timeout: the timeout of the new run, in seconds.
     """
 
@@ -82,15 +82,15 @@ class RunJob(Procedure[RunJobPremise]):
         """Return the job's source and target, and its last run."""
         view = replication_jobs.require_quorate_view(facts)
         place = _place(view, replication_jobs.require_job(view, self.job))
-        begun, running = run_checks.last_run_start(view, place)
-        return RunJobPremise(place, begun, running, run_checks.run_timeout(view, place))
+        begun, _ = run_checks.last_run_start(view, place)
+        return RunJobPremise(place, begun, run_checks.is_replicating(view, place), run_checks.run_timeout(view, place))
 
     def lanes(self, premise: RunJobPremise) -> Iterator[Lane]:
         """Yield the run. First wait for any run in progress, because its snapshot predates this request."""
         place = premise.place
         steps = [run_job_step(place, since=premise.begun, timeout=premise.timeout)]
         if premise.running:
-            steps.insert(0, _wait_step(place, premise))
+            steps.insert(0, wait_for_runs_step(place, since=premise.begun, timeout=premise.timeout))
         yield Lane(tuple(steps))
 
 
@@ -116,14 +116,15 @@ def run_job_step(place: JobPlace, *, since: int, timeout: float) -> Step:
     )
 
 
-def _wait_step(place: JobPlace, premise: RunJobPremise) -> Step:
+def wait_for_runs_step(place: JobPlace, *, since: int, timeout: float) -> Step:
+    """Return the step that precedes :func:`run_job_step` if a job of the guest holds its migration lock."""
     return Step(
         id=f"wait/{place.job}",
-        title=f"wait for the current run of replication job {place.job} on {place.owner}",
+        title=f"wait for the current replication of guest {place.guest} on {place.owner}",
         reads=READS,
         gate=(),
         act=(),
-        done=(partial(run_checks.run_has_ended, place=place, started_at=premise.begun),),
-        timeout=premise.timeout,
+        done=(partial(run_checks.earlier_runs_have_ended, place=place, since=since),),
+        timeout=timeout,
         atomic=True,
     )

@@ -66,15 +66,22 @@ def run_timeout(view: ReplicationView, place: JobPlace) -> float:
     )
 
 
-def run_has_ended(facts: ClusterFacts, *, place: JobPlace, started_at: int) -> Verdict:
-    """Check that the run that started at *started_at* has ended, whether or not it succeeded."""
+def is_replicating(view: ReplicationView, place: JobPlace) -> bool:
+    """Return whether any job of the guest is running. ``pvesr schedule-now`` then fails after a 10 s lock timeout."""
+    owner = view.owners.get(place.owner)
+    return owner is not None and any(guest == place.guest for guest, _ in owner.running or ())
+
+
+def earlier_runs_have_ended(facts: ClusterFacts, *, place: JobPlace, since: int) -> Verdict:
+    """Check that no job of the guest is running, or that this job has started again after *since*."""
     owner = _owner(facts, place)
     if owner is None or owner.states is None or owner.running is None:
         return unmet(f"the replication state of {place.owner} could not be read")
     state = _state(owner, place)
-    if state is None or state.last_try != started_at or place.key not in owner.running:
+    starts = [owner.states[key].last_try for key in owner.running if key[0] == place.guest]
+    if not starts or (state is not None and state.last_try > since):
         return MET
-    return unmet(f"replication job {place.job} has been running for {_elapsed(owner, started_at)}")
+    return unmet(f"the replication of guest {place.guest} has been running for {_elapsed(owner, min(starts))}")
 
 
 def run_has_succeeded(facts: ClusterFacts, *, place: JobPlace, since: int) -> Verdict:

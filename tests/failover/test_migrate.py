@@ -17,7 +17,7 @@ from pvefleet.migration.migrate import Failback, Migrate, Switchover
 from tests.support import takeover
 from tests.support.failover_stage import FailoverStage, returned
 from tests.support.kill_points import KillPoints
-from tests.support.replication_stage import copied
+from tests.support.replication_stage import copied, pvesr, run
 from tests.support.stage import Killed
 
 RUN = "20261121-032104-0001"
@@ -127,6 +127,18 @@ def test_a_switchover_brings_the_copy_up_to_date_first(stage: FailoverStage) -> 
 
     verbs = [line.split()[1] for _, line in stage.asked if line.split()[0] in ("pvesr", "qm")]
     assert [verb for verb in verbs if verb in ("schedule-now", "migrate")] == ["schedule-now", "migrate"]
+
+
+@pytest.mark.parametrize("running_job", ["101-0", "101-1"])
+def test_a_switchover_waits_for_a_replication_that_holds_the_guest_lock(stage: FailoverStage, running_job: str) -> None:
+    stage.cluster.job("101-1", "pve01", on="pve03", exists=False)
+    pvesr(stage, "pve03", ["pvesr", "enable", "101-0"])
+    run(stage, running_job)
+
+    report = start(stage, Switchover("pve02", "101"))
+
+    assert report.state is RunState.DONE, report.steps
+    assert [step.id for step in report.steps] == ["wait/101-0", "run/101-0", "move/101"]
 
 
 def test_without_a_copy_a_guest_only_migrates(stage: FailoverStage) -> None:

@@ -94,6 +94,10 @@ def _with_ha_guest_on_dead_node(stage: Any) -> None:
     stage.world.ha.resources = "vm: 100\n\tstate started\n\n"
 
 
+def _with_enabled_job(stage: Any) -> None:
+    pvesr(stage, "pve03", ["pvesr", "enable", "101-0"])
+
+
 def _with_guest_without_disks(stage: Any) -> None:
     """pve03 owns VM 105, whose disks exist only on pve02. One of them has a snapshot of an interrupted replication."""
     world = stage.world
@@ -206,6 +210,7 @@ SCENARIOS = {name: variant(name) for name in CHANGES} | {
         "guest.start", partial(faults.guest_is_locked, vmid=101), guests="@all"
     ),
     "guest.stop, HA guest": variant("guest.stop", guests="103"),
+    "guest.switchover, enabled job": variant("guest.switchover", _with_enabled_job),
     "guest.switchover, disks missing": variant("guest.switchover", _with_guest_without_disks, guests="105"),
     "ha.disarm, before Proxmox VE 9.2": variant("ha.disarm", on=stopped_ha_stage.staged),
     "ha.disarm, dead node": variant("ha.disarm", lambda stage: stage.world.die("pve03"), _with_dead_nodes("pve03")),

@@ -58,6 +58,16 @@ def test_a_run_under_way_copies_what_is_older_than_the_wish_so_another_one_follo
     assert report.state is RunState.DONE
 
 
+def test_a_run_waits_for_another_job_of_the_same_guest(stage: Stage) -> None:
+    stage.world.job("100-1", "pve03")
+    run(stage, "100-1")
+
+    report = start(stage.process("one"))
+
+    assert [step.id for step in report.steps] == ["wait/100-0", "run/100-0"]
+    assert report.state is RunState.DONE
+
+
 def test_a_run_that_fails_ends_the_waiting_with_its_reason_and_keeps_nobody_out(stage: Stage) -> None:
     stage.later(5, partial(run, stage, "100-0", error="No common base snapshot on volume(s) x\nand more"))
     began = stage.now

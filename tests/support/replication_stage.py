@@ -52,8 +52,9 @@ def pvesr(stage: Stage, name: str, argv: list[str]) -> None:
         return
     command, job, *words = argv[1:]
     if command == "schedule-now":
-        # On any other node it exits 0 and does nothing.
-        if name == jobs(stage)[job].source:
+        # On any other node it exits 0 and does nothing. While a job of the guest runs, it cannot take the lock.
+        states = _world(stage).states.get(name, {}).get(str(jobs(stage)[job].guest), {})
+        if name == jobs(stage)[job].source and not any("pid" in state for state in states.values()):
             stage.later(PASS, partial(run, stage, job))
         return
     there = jobs(stage)
