@@ -138,8 +138,14 @@ until writable && write_back; do
   [ "$tries" -gt 0 ] || {{ say "still not quorate, manual intervention required on this node"; exit 1; }}
   sleep 1
 done
-[ "$(corosync-cmapctl -g totem.config_version 2>/dev/null | sed 's/.*= //')" = "$back" ] ||
+# pmxcfs reloads corosync only if the writing node's local file changes, so other members may still run the change.
+tries=5
+until alike "$back"; do
+  [ "$tries" -gt 0 ] || over "restored the previous configuration, but not all members are running version $back"
+  tries=$((tries - 1))
   timeout 20 corosync-cfgtool -R >/dev/null 2>&1
+  sleep 2
+done
 over "restored the previous configuration as version $back"
 """
 

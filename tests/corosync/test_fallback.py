@@ -15,9 +15,10 @@ OLD, NEW, BACK = (f"totem {{\n  config_version: {n}\n  token: {t}\n}}\n" for n, 
 
 _TOOLS = {
     "corosync-quorumtool": 'echo "Quorate:          $(cat quorate)"',
-    "corosync-cmapctl": 'case $1 in -g) echo "totem.config_version (u64) = $(cat running)" ;; *) '
-    'for id in $(cat joined); do echo "runtime.members.$id.config_version (u64) = $(cat running)"; '
-    'echo "runtime.members.$id.status (str) = joined"; done ;; esac',
+    # The file running.ID exists for a member that runs another version than this node.
+    "corosync-cmapctl": 'for id in $(cat joined); do version=$(cat "running.$id" 2>/dev/null || cat running); '
+    'echo "runtime.members.$id.config_version (u64) = $version"; '
+    'echo "runtime.members.$id.status (str) = joined"; done',
     # A reload takes the file over, and heals the cut, unless this corosync is beyond that.
     "corosync-cfgtool": "case $1 in -s) cat links ;; -R) echo reload >>did; [ -e stubborn ] || ./heal ;; esac",
     "systemctl": 'case $* in "is-active --quiet corosync") exec test ! -e ended ;; esac; '
@@ -31,6 +32,7 @@ _TOOLS = {
 _HEAL = """\
 #!/bin/sh
 sed -n "s/.*config_version: //p" own >running
+[ ! -e running.2 ] || [ -e disk-full.2 ] || sed -n "s/.*config_version: //p" record >running.2
 echo Yes >quorate
 printf "\\t1:\\tconnected\\n" >links
 """
@@ -120,6 +122,26 @@ def test_a_cluster_that_was_cut_gets_the_old_content_and_a_reload_and_then_the_r
     machine.fire()
     assert machine.files == (BACK, BACK)
     assert machine.did == ["reload"]
+    assert not machine.staged.exists()
+
+
+@pytest.mark.slow
+def test_a_rollback_on_one_node_reloads_the_other_members_after_the_cluster_file_is_written(tmp_path: Path) -> None:
+    machine = Machine(tmp_path, own=NEW, record=NEW, running=4, quorate=False, linked=False)
+    (tmp_path / "running.2").write_text("4\n")
+    machine.fire()
+    assert (tmp_path / "running.2").read_text() == "5\n"
+    assert machine.did == ["reload", "reload"]
+
+
+@pytest.mark.slow
+def test_a_rollback_logs_a_member_that_does_not_load_the_restored_version(tmp_path: Path) -> None:
+    machine = Machine(tmp_path, own=NEW, record=NEW, running=4, quorate=False, linked=False)
+    (tmp_path / "running.2").write_text("4\n")
+    (tmp_path / "disk-full.2").touch()
+    machine.fire()
+    assert machine.files == (BACK, BACK)
+    assert "not all members are running version 5" in (tmp_path / "said").read_text()
     assert not machine.staged.exists()
 
 
