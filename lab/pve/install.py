@@ -81,11 +81,13 @@ import sys
 sys.path.insert(0, "/{lib}")
 from lab.pve import light
 
-light.install()
+{stand_ins}
 from lab.pve.{module} import main
 
 light.run(main, {arguments})
 """
+_NEED_STANDARD_LIBRARY = ("pmxcfs",)
+"""The commands that import a third-party library. The stand-ins of :mod:`light` support only the lab's own code."""
 
 _MGR_MODULE_BASE = """\
 import ceph_module
@@ -264,7 +266,9 @@ def _install_commands(root: Path, names: Sequence[str]) -> None:
     }
     for name, (command, arguments) in commands.items():
         path = root / ("usr/sbin" if name in IN_SBIN else "usr/bin") / name
-        text = _SHIM.format(lib=LIB, module=MODULES.get(command, command.replace("-", "_")), arguments=arguments)
+        module = MODULES.get(command, command.replace("-", "_"))
+        stand_ins = "" if command in _NEED_STANDARD_LIBRARY else "light.install()"
+        text = _SHIM.format(lib=LIB, stand_ins=stand_ins, module=module, arguments=arguments)
         if name in quick.COMMANDS:
             _write(root / LIB / name, text, 0o755)
             text = quick.front(name, f"/{LIB}/{name}")
