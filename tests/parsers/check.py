@@ -58,7 +58,8 @@ def invented(module: ModuleType, shaped: object, text: str) -> list[object]:
     text = text.replace("\r\n", "\n")
     numbers = _numbers(text)
     unescaped = re.sub(r"\\u([0-9a-fA-F]{4})", lambda match: chr(int(match[1], 16)), text).replace("\\", "")
-    texts = (text, percent_decoded(text), re.sub(r"\s", "", text), unescaped)
+    continued = text.replace("\\\n", "")
+    texts = (text, percent_decoded(text), re.sub(r"\s", "", text), unescaped, continued)
     found: list[object] = []
     for leaf in leaves(shaped):
         if isinstance(leaf, str):
