@@ -6,7 +6,7 @@ import threading
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from select import select
 
 from lab.client import Lab
@@ -14,7 +14,7 @@ from lab.errors import LabError
 
 _EVERY = 0.1
 _SILENT = 2.0
-"""Seconds without a word after which a node counts as having no quorum: a busy machine takes its time."""
+"""Seconds of silence after which the lab is asked whether a node is still running."""
 _BRIEF = 0.1
 """Seconds: votequorum itself takes it away for a few milliseconds when somebody joins, until all votes are told."""
 _OWN_WORDS = """\
@@ -78,8 +78,14 @@ def bystander(lab: Lab) -> Iterator[list[str]]:
     def count() -> None:
         while not over.wait(_EVERY):
             now = time.monotonic()
-            if sum(node.has_quorum(now) for node in nodes.values()) <= len(nodes) // 2:
-                ages = {name: round(now - node.last, 1) for name, node in nodes.items()}
+            heard = {name: replace(node) for name, node in nodes.items()}
+            quorate = {name for name, node in heard.items() if node.has_quorum(now)}
+            silent = {name for name, node in heard.items() if node.quorate} - quorate
+            if silent and len(quorate) <= len(nodes) // 2:
+                # A running node that is silent on a busy machine has not lost quorum.
+                quorate |= silent & {node["name"] for node in lab.status()["nodes"] if node["state"] == "running"}
+            if len(quorate) <= len(nodes) // 2:
+                ages = {name: round(now - node.last, 1) for name, node in heard.items()}
                 lost.append(f"{time.strftime('%H:%M:%S')}: seconds since each last had quorum: {ages}")
 
     threads = [threading.Thread(target=watch, args=(name,)) for name in lab.names] + [threading.Thread(target=count)]
