@@ -97,16 +97,13 @@ def test_whoever_may_live_refuses_it(operator: Operator, lab: Lab, tmp_path: Pat
         lab.exec("pve02", ["systemctl", "stop", "corosync", "pve-cluster", "ssh"])
     assert operator.until(("QUO-E-0001", "lab"), others=True).exit == 5
 
-    ran = operator.fab(
-        "cluster.expected",
-        "1",
-        "--off=pve02=a test says so",
-        "--off=pve03=a test says so",
-        "--confirm=pve02 is off, pve03 is off",
-        PVEFLEET_STATE=str(tmp_path),
-    )
+    command = ("cluster.expected", "1", "--off=pve02=a test says so", "--off=pve03=a test says so")
+    plan = operator.fab(*command, "--plan", "--json", PVEFLEET_STATE=str(tmp_path))
+    ran = operator.fab(*command, "--confirm=pve02 is off, pve03 is off", PVEFLEET_STATE=str(tmp_path))
 
+    # A node that is only partitioned can still be read, and reports its own membership.
+    code, subject = ("EXP-E-0002", "lab") if how == "partitioned" else ("EVD-E-0001", "pve02")
+    assert (code, subject) in plan.findings
     assert ran.exit == 3, ran.err
-    # One that is cut off from the others alone is read, and says itself whom it sees.
-    assert ("EXP-E-0002:lab" if how == "partitioned" else "EVD-E-0001:pve02") in ran.err
+    assert f"blocked by {code}" in ran.err
     assert b"Expected votes:   3" in lab.exec("pve01", ["corosync-quorumtool", "-s"])[1]

@@ -40,7 +40,8 @@ def test_cron_is_silent_while_a_backup_runs_and_another_operator_is_at_work(
     assert (second.exit, "another change has locked the cluster: run" in second.err) == (3, True)
     assert [(one.exit, one.out, one.err) for one in ran] == [(0, "", "")]
     (taken,) = [name for name in names(operator, 100) if name.startswith("auto-daily-")]
-    assert cron.fab("snapshot.apply", "daily").exit == 0
+    next_night = cron.fab("snapshot.apply", "daily")
+    assert next_night.exit == 0, next_night.out
     (after,) = [name for name in names(operator, 100) if name.startswith("auto-daily-")]
     assert after > taken
     assert (
