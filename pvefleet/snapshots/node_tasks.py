@@ -55,6 +55,10 @@ exit "$said"
 # job first if it detects this. The script covers the other cases: disks that were not read, or a job that was created
 # or a rollback that was done after planning. Each replication run rewrites the job's log. During that run the guest is
 # locked, and the run that follows this task retries later.
+#
+# Proxmox VE destroys a disk's snapshot before it removes the disk from the configuration. If that write fails, every
+# later deletion fails on the missing snapshot. Only this task knows that it destroyed the snapshot itself, so it
+# finishes the deletion, with force if necessary.
 _CLEAN_UP_DELETION = f"""\
 folder=$1 jobs=$2 program=$3 id=$5 own=$6
 shift 2
@@ -69,13 +73,23 @@ case "$why: $jobs " in *"run replication first:"*" $job "*)
   said=$? why=$(tail -n 1 "/proc/$$/fd/1")
   case $why in *"run replication first") why="$why$(sed -n '$s/.* end replication job with error//p' "$log")" ;; esac ;;
 esac
-case $why in *"is locked"* | *"migration lock"*) exit "$said" ;; esac
 unlock() (
 {UNLOCK_SCRIPT})
-end=$(($(date +%s) + {_PMXCFS_TIMEOUT}))
-until [ -L /etc/pve/local ] && unlock "$program" "$folder" "$id" snapshot-delete; do
-  [ "$(date +%s)" -lt "$end" ] || break
-  sleep 1
+end=$(($(date +%s) + {_PMXCFS_TIMEOUT})) attempt=first
+while :; do
+  case $why in *"is locked"* | *"migration lock"*) exit "$said" ;; esac
+  until [ -L /etc/pve/local ] && unlock "$program" "$folder" "$id" snapshot-delete; do
+    [ "$(date +%s)" -lt "$end" ] || break 2
+    sleep 1
+  done
+  state=$(sed -n "/^\\[$own]/,/^\\[/s/^snapstate: //p" "/etc/pve/local/$folder/$id.conf")
+  case $attempt:$state:$why in
+  first:delete:*"'/etc/pve/"*) attempt=second ;;
+  second:delete:*"could not find any snapshots to destroy"*) attempt=forced && set -- "$@" --force 1 ;;
+  *) break ;;
+  esac
+  "$@" && exit
+  said=$? why=$(tail -n 1 "/proc/$$/fd/1")
 done
 echo "$why"
 exit "$said"

@@ -133,6 +133,36 @@ def test_what_lost_quorum_has_left_half_made_goes(tmp_path: Path) -> None:
     assert node.asked == ["snapshot 100 before", "unlock 100", "delsnapshot 100 before"]
 
 
+MISSING = "zfs error: could not find any snapshots to destroy; check snapshot names."
+DELETE, FORCED = "delsnapshot 100 before", "delsnapshot 100 before --force 1"
+
+
+@pytest.mark.parametrize(
+    ("conf", "errors", "code", "deletions"),
+    [
+        pytest.param(LOCKED, [SHUT], 0, [DELETE, DELETE], id="interrupted before a disk"),
+        pytest.param(LOCKED, [SHUT, MISSING], 0, [DELETE, DELETE, FORCED], id="interrupted after a disk"),
+        pytest.param(LOCKED, [SHUT, MISSING, SHUT], 255, [DELETE, DELETE, FORCED], id="interrupted twice"),
+        pytest.param(LOCKED, [SHUT, "dataset is busy"], 255, [DELETE, DELETE], id="another error"),
+        pytest.param(LOCKED, [MISSING], 255, [DELETE], id="missing from the start"),
+        pytest.param("memory: 64\n\n[before]\nsnaptime: 1\n", [SHUT], 255, [DELETE], id="not started"),
+    ],
+)
+def test_a_deletion_is_forced_only_for_a_snapshot_that_the_same_task_destroyed(
+    tmp_path: Path, conf: str, errors: list[str], code: int, deletions: list[str]
+) -> None:
+    queue = tmp_path / "errors"
+    queue.write_text("".join(f"{error}\n" for error in errors))
+    lock = 'grep -q ^lock: "$conf" || sed -i \'1i lock: snapshot-delete\' "$conf"'
+    native = f"if [ -s {queue} ]; then {lock}; head -n 1 {queue}; sed -i 1d {queue}; exit 255; fi; {GONE}"
+    node = NodeOfOne(tmp_path, does={"delsnapshot": native})
+
+    status, _ = node.run(queue_deletion(place(), "before", force=False, max_parallel=1), conf)
+
+    assert (status, [line for line in node.asked if line != "unlock 100"]) == (code, deletions)
+    assert "lock" not in node.conf.read_text()
+
+
 def test_a_cleanup_that_fails_leaves_no_lock_either(tmp_path: Path) -> None:
     fails = "sed -i '1i lock: snapshot-delete' \"$conf\"; exit 255"
     node = NodeOfOne(tmp_path, does={"snapshot": f'echo "{SHUT}"; exit 13', "delsnapshot": fails})

@@ -123,6 +123,26 @@ def test_a_short_loss_of_quorum_costs_no_guest_its_snapshot(
     assert operator.fab("snapshot.orphans").exit == 0
 
 
+def test_a_deletion_finishes_after_a_short_loss_of_quorum(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+    assert operator.fab("snapshot.create", "100", "expired", "--yes").exit == 0
+    lab.exec("pve01", ["sh", "-c", "echo '{\"qmdelsnapshot\": 8}' >/etc/pvelab/durations.json"])
+    run = Changing(operator.hosts, tmp_path / "one", "snapshot.delete", "100", "expired", "--yes")
+    run.until("delete/100", "intent")
+    marked = "until grep -q 'snapstate: delete' /etc/pve/local/qemu-server/100.conf; do sleep 0.1; done"
+    assert lab.exec("pve01", ["sh", "-c", marked])[0] == 0
+
+    lab.partition(*([name] for name in lab.names))
+    failed = "until grep -q 'Permission denied' /var/lib/pvefleet/tasks/*/log; do sleep 0.1; done"
+    assert lab.exec("pve01", ["sh", "-c", failed])[0] == 0
+    lab.exec("pve01", ["rm", "/etc/pvelab/durations.json"])
+    lab.join()
+
+    code, lines, err = run.end()
+    assert code == 0, (lines[-1], err)
+    assert "expired" not in names(operator, 100)
+    assert operator.fab("snapshot.orphans").exit == 0
+
+
 def test_with_its_memory_in_the_snapshot_a_machine_runs_on(operator: Operator, lab: Lab) -> None:
     options = ("--ram", "--only-running", "--description", "while it ran")
     assert operator.fab("snapshot.create", "100-102", "live", *options, "--yes").exit == 0
