@@ -177,7 +177,7 @@ def _gate_expressions(function: ast.FunctionDef, parameters: Mapping[str, set[st
 
 
 def _split(node: ast.expr, assigned: dict[str, list[ast.expr]]) -> tuple[list[ast.expr], list[ast.expr]]:
-    """Return the sources of *node*'s checks: those that are evaluated conditionally, and those that always are."""
+    """Return the sources of *node*'s checks: first the conditional sources, then the unconditional ones."""
     branches, parts = list[ast.expr](), list[ast.expr]()
     match node:
         case ast.Name():
