@@ -148,9 +148,9 @@ def console(c, guest):
 def unlock(c, guest):
     """Remove any stale lock from a guest.
 
-    Looks for the lock's task on every node, and refuses if a node cannot be read.
-    The plan says what the interrupted operation may have left behind. The lock of
-    a hibernated VM is never removed.
+    Looks for the lock's task on each node that can hold the lock, and refuses if
+    such a node cannot be read. The plan says what the interrupted operation may
+    have left behind. The lock of a hibernated VM is never removed.
     Exit codes: 0 done, 3 refused.
 
       pvefleet guest.unlock 100

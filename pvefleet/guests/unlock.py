@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import ClassVar
 
+from parsers.guest_conf import GuestConf
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.errors import Refused
@@ -46,7 +47,6 @@ _LEFT_BEHIND = {
     "suspending": "a paused VM and a volume with part of its RAM",
 }
 """What the interrupted operation may have left behind, by its lock."""
-_FIX_BY_OWNER = "For this lock, it is enough to check the guest's own node: `pvefleet snapshot.unlock {subject}`"
 _FIX_BY_HAND = (
     "Restore access to {node}, or confirm that it is down with `pvefleet node.evidence {node}`. Only if it stays down, "
     "remove the lock without checks: `pvefleet cluster.exec {owner} -- {program} unlock {subject}`"
@@ -61,11 +61,13 @@ class Premise:
     Attributes:
         lock: the lock; empty if the guest is not locked.
         half: the names of incomplete snapshots.
+        newest: the newest complete snapshot if a rollback has left the lock; otherwise empty.
     """
 
     place: PlacedGuest
     lock: str
     half: tuple[str, ...]
+    newest: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +81,7 @@ class RemoveLock(Procedure[Premise]):
 
     name: ClassVar[str] = "guest.unlock"
     any_lock: ClassVar[bool] = True
-    """Also remove locks of an unknown kind, and require the task list of every node for all locks."""
+    """Also remove locks of an unknown kind, which requires the task list of every node."""
     reads: ClassVar[frozenset[Section]] = frozenset({QUORUM, GUEST_CONFIGS, *READS})
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} guest.list"
@@ -105,7 +107,12 @@ class RemoveLock(Procedure[Premise]):
         if current is None or current.conf is None:
             raise Refused(f"the configuration of guest {guest.vmid} could not be read on {guest.node}")
         incomplete = tuple(snapshot.name for snapshot in current.conf.snapshots if snapshot.snapstate)
-        return Premise(PlacedGuest(guest.vmid, guest.type, guest.node), current.conf.get("lock") or "", incomplete)
+        lock = current.conf.get("lock") or ""
+        newest = _newest_snapshot(guest.conf) if lock == "rollback" else ""
+        return Premise(PlacedGuest(guest.vmid, guest.type, guest.node), lock, incomplete, newest)
+
+    def rescued_guests(self, premise: Premise) -> tuple[int, ...]:
+        return (premise.place.vmid,)
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         left = _LEFT_BEHIND.get(premise.lock)
@@ -113,15 +120,20 @@ class RemoveLock(Procedure[Premise]):
 
     def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
         vmid = premise.place.vmid
-        return tuple(
-            f"Delete the incomplete snapshot: {PROGRAM} snapshot.delete {vmid} {name}" for name in premise.half
-        )
+        notes = [f"Delete the incomplete snapshot: {PROGRAM} snapshot.delete {vmid} {name}" for name in premise.half]
+        if premise.newest:
+            notes.append(
+                f"Repeat the rollback before you start {premise.place.label}. For its newest snapshot: "
+                f"{PROGRAM} snapshot.rollback {vmid} {premise.newest}"
+            )
+        return tuple(notes)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane with one step, or no lane if the guest is not locked."""
         place = premise.place
         if not premise.lock:
             return
+        other_nodes = () if premise.lock in LOCAL_LOCKS else (partial(are_all_tasks_known, owner=place.node),)
         yield Lane(
             (
                 Step(
@@ -130,7 +142,7 @@ class RemoveLock(Procedure[Premise]):
                     reads=READS,
                     gate=(
                         partial(cluster_health.is_pmxcfs_writable, node=place.node),
-                        *((partial(are_all_tasks_known, owner=place.node),) if self.any_lock else ()),
+                        *other_nodes,
                         partial(
                             guest_marks.is_free_to_change,
                             node=place.node,
@@ -145,6 +157,11 @@ class RemoveLock(Procedure[Premise]):
                 ),
             )
         )
+
+
+def _newest_snapshot(conf: GuestConf | None) -> str:
+    complete = [snapshot for snapshot in conf.snapshots if not snapshot.snapstate] if conf else []
+    return max(complete, key=lambda snapshot: snapshot.snaptime or 0).name if complete else ""
 
 
 def _nodes_with_unknown_tasks(facts: ClusterFacts, owner: str) -> list[str]:
@@ -175,10 +192,9 @@ def unlock_findings(facts: ClusterFacts, *, node: str, vmid: int, any_lock: bool
         yield LOCK_IS_NOT_STALE.finding(str(vmid), message, fix=fix)
         return
     unread = _nodes_with_unknown_tasks(facts, node)
-    owner_suffices = lock in LOCAL_LOCKS and node not in unread
-    if unread and (any_lock or not owner_suffices):
+    if unread and (lock not in LOCAL_LOCKS or node in unread):
         message = f"{name} is locked ({lock}), and the task list of {', '.join(unread)} could not be read"
-        fix = "" if node in unread else _FIX_BY_OWNER if owner_suffices else _FIX_BY_HAND
+        fix = "" if node in unread else _FIX_BY_HAND
         yield LOCK_USE_UNKNOWN.finding(
             str(vmid), message, fix=fix, node=unread[0], owner=node, program=PROGRAMS[guest.type]
         )

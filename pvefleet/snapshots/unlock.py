@@ -1,4 +1,4 @@
-"""``snapshot.unlock``: remove a stale lock from a guest, even while an unrelated node is unreachable."""
+"""``snapshot.unlock``: remove a lock that a task left behind. ``guest.unlock`` also removes other locks."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pvefleet.guests.unlock import RemoveLock
 
 @dataclass(frozen=True, slots=True)
 class UnlockGuest(RemoveLock):
-    """Remove a lock that a known kind of task left behind. Only the nodes that can run that task must be read."""
+    """Remove a lock that a known kind of task left behind."""
 
     name: ClassVar[str] = "snapshot.unlock"
     any_lock: ClassVar[bool] = False

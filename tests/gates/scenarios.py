@@ -15,6 +15,7 @@ from pvefleet.guests.replication_jobs import JobSettings
 from pvefleet.replication.declared_jobs import Declaration
 from tests.gates import faults
 from tests.gates.capture import RUN, Scenario
+from tests.released import clusters
 from tests.released.changes import CHANGES
 from tests.support import (
     drain_stage,
@@ -179,6 +180,7 @@ def _with_surviving_replica(stage: Any) -> None:
 
 SCENARIOS = {name: variant(name) for name in CHANGES} | {
     "cluster.join, after an incomplete join": variant("cluster.join", _with_incomplete_join),
+    "guest.unlock, after a migration": variant("guest.unlock", on=partial(clusters.snapshots, lock="migrate")),
     "cluster.qdevice-remove --purge-host": variant("cluster.qdevice-remove", purge_host=True),
     "cluster.qdevice-setup --install": variant(
         "cluster.qdevice-setup", on=partial(qdevice_stage.staged, lacking={"pve02"}), install=True

@@ -32,11 +32,13 @@ from tests.support.snapshot_stage import SnapshotWorld, staged
         (RemoveLock("100"), "backup", "", []),
         (RemoveLock("100"), "copy", "", []),
         (RemoveLock("100"), "suspended", "", ["SNT-E-0010"]),
-        (RemoveLock("100"), "backup", "pve03", ["SNT-E-0012"]),
+        (RemoveLock("100"), "backup", "pve03", []),
+        (RemoveLock("100"), "migrate", "pve03", ["SNT-E-0012"]),
+        (RemoveLock("100"), "copy", "pve03", ["SNT-E-0012"]),
         (UnlockGuest("100"), "backup", "pve03", []),
     ],
 )
-def test_guest_unlock_takes_any_stale_lock_but_needs_every_node(
+def test_guest_unlock_needs_other_nodes_only_for_locks_that_they_can_hold(
     tmp_path: Path, procedure: RemoveLock, lock: str, dead: str, codes: list[str]
 ) -> None:
     world = SnapshotWorld()
@@ -60,9 +62,9 @@ def test_a_clone_on_another_node_holds_the_lock_of_its_new_guest(tmp_path: Path)
     assert "SNT-E-0011" in [finding.code for finding in planning.plan(RemoveLock("100"), facts, ()).report.findings]
 
 
-def test_the_lock_stays_if_a_node_is_lost_after_the_plan(tmp_path: Path) -> None:
+def test_a_migration_lock_stays_if_a_node_is_lost_after_the_plan(tmp_path: Path) -> None:
     world = SnapshotWorld()
-    world.vm(100, "pve01", "lock: backup\n")
+    world.vm(100, "pve01", "lock: migrate\n")
     site = staged(tmp_path, world).process("one").site()
     plan = planning.plan(RemoveLock("100"), site.observe(RemoveLock.reads), ())
     world.kill("pve03")
@@ -70,7 +72,7 @@ def test_the_lock_stays_if_a_node_is_lost_after_the_plan(tmp_path: Path) -> None
     with pytest.raises(Refused):
         runs.start(plan, site, "20261121-032104-0001")
 
-    assert world.conf(100).options["lock"] == "backup"
+    assert world.conf(100).options["lock"] == "migrate"
 
 
 @pytest.mark.parametrize(
