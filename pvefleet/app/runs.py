@@ -374,4 +374,8 @@ def _row(known: KnownRun) -> RunRow:
         steps = sum(step.id in ended for step in visible_steps), len(visible_steps)
         not_reverted = len(run_report.unreverted_settings(known.entries, lanes))
     run_state = state(known.entries)
-    return RunRow(header.id, header.procedure, run_state, header.owner, header.started, steps, not_reverted, summary)
+    undone_lanes = lanes if run_state is RunState.UNDONE else None
+    not_undone = len(run_report.irreversible_steps(step_history(known.entries), undone_lanes or ()))
+    return RunRow(
+        header.id, header.procedure, run_state, header.owner, header.started, steps, not_reverted, summary, not_undone
+    )

@@ -244,6 +244,7 @@ class RunReport:
         next_command: the suggested next command; empty if there is none.
         seconds: the run's duration, excluding the time between attempts; None if unknown.
         packages: the package changes on each node. They are not journaled, so they are missing if a run is shown.
+        not_undone: if the state is ``undone``, the IDs of the steps that have acted and could not be reverted.
     """
 
     id: str
@@ -263,11 +264,13 @@ class RunReport:
     next_command: str = ""
     seconds: int | None = None
     packages: tuple[NodePackages, ...] = ()
+    not_undone: tuple[str, ...] = ()
 
     @property
     def exit_code(self) -> ExitCode:
         """0 done, 3 refused with nothing changed, 20 stopped midway or partly done, 21 manual intervention required."""
-        if self.state is RunState.PARTLY and any(step.phase == "stuck" for step in self.steps):
+        stuck = {step.id for step in self.steps if step.phase == "stuck"}
+        if (self.state is RunState.PARTLY and stuck) or not stuck.isdisjoint(self.not_undone):
             return ExitCode.NEEDS_HANDS
         return _EXITS[self.state]
 

@@ -23,6 +23,7 @@ class RunRow:
         steps: the number of finished steps, and the total, which is None if this version cannot rebuild the steps.
         left: the number of temporary settings that have not been reverted yet.
         summary: the change, as a clause that begins with a verb; the command's name if this version cannot rebuild it.
+        not_undone: if the state is ``undone``, the number of steps that have acted and could not be reverted.
     """
 
     id: str
@@ -33,6 +34,7 @@ class RunRow:
     steps: tuple[int, int | None]
     left: int
     summary: str = ""
+    not_undone: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -28,6 +28,7 @@ from pvefleet.engine.run_context import OnNodes
 _TIMEOUT = 10.0
 LOCK_TIMEOUT = 20
 """Seconds to wait for a command that is still running on a node before the lease is refused."""
+REQUEST_TIMEOUT = LOCK_TIMEOUT + 2 * _TIMEOUT
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,14 +76,12 @@ def take(lease: Lease, nodes: Sequence[Node], on_nodes: OnNodes, *, quorate: Seq
     first_takes_lock = quorate_nodes[:1] == ordered[:1]
 
     def ask(node: Node) -> CommandResult:
-        text = guard.take_lease_script(cluster_lock=first_takes_lock and node is ordered[0])
-        arguments = (*lease.arguments(), lease.owner, lease.cluster.text if lease.cluster.known else "")
-        return run_script(node, text, *arguments, timeout=LOCK_TIMEOUT + 2 * _TIMEOUT)
+        return request(lease, node, cluster_lock=first_takes_lock and node is ordered[0])
 
     try:
         for group in (ordered[:1], ordered[1:]):
             attempted += group
-            for node, outcome in zip(group, on_nodes(ask, group, LOCK_TIMEOUT + 2 * _TIMEOUT), strict=True):
+            for node, outcome in zip(group, on_nodes(ask, group, REQUEST_TIMEOUT), strict=True):
                 idle_seconds = min(idle_seconds, _idle_seconds(lease, node, outcome))
                 has_alerts |= outcome.value is not None and guard.has_alerts(outcome.value.text)
         if not quorate_nodes:
@@ -94,6 +93,12 @@ def take(lease: Lease, nodes: Sequence[Node], on_nodes: OnNodes, *, quorate: Seq
         release(lease, attempted, on_nodes)
         raise
     return AcquiredLease((), idle_seconds, has_alerts)
+
+
+def request(lease: Lease, node: Node, *, cluster_lock: bool) -> CommandResult:
+    """Ask one node for the lease, and with *cluster_lock* for the lock in /etc/pve. The exit status is the answer."""
+    arguments = (*lease.arguments(), lease.owner, lease.cluster.text if lease.cluster.known else "")
+    return run_script(node, guard.take_lease_script(cluster_lock=cluster_lock), *arguments, timeout=REQUEST_TIMEOUT)
 
 
 def _idle_seconds(lease: Lease, node: Node, outcome: Outcome[CommandResult]) -> float:
@@ -120,7 +125,7 @@ def _idle_seconds(lease: Lease, node: Node, outcome: Outcome[CommandResult]) -> 
 
 def _take_cluster_lock(lease: Lease, node: Node) -> None:
     try:
-        result = run_script(node, guard.TAKE_CLUSTER_LOCK, *lease.arguments(), timeout=LOCK_TIMEOUT + 2 * _TIMEOUT)
+        result = run_script(node, guard.TAKE_CLUSTER_LOCK, *lease.arguments(), timeout=REQUEST_TIMEOUT)
     except NodeError as error:
         why = f"cannot acquire the cluster-wide lock in /etc/pve on {node.name}: {error.message}"
         raise NodeUnfit(node.name, why, hint=error.hint) from error

@@ -103,6 +103,14 @@ class Remedy:
     act: tuple[Command, ...]
 
 
+@dataclass(frozen=True, slots=True)
+class Repair:
+    """Advice for a step that has failed halfway: a *note* on the damage, and the *command* that repairs it."""
+
+    note: str
+    command: str
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Step:
     """One change to the cluster, with the checks that allow it and the checks that prove its success.
@@ -148,6 +156,7 @@ class Step:
             complete at this point. If it fails, the run is closed and releases its lease, even if more steps follow.
         cfs_locks: locks in /etc/pve/priv/lock to wait for, besides those that the step's native commands take.
         remedy: tried once if the step has acted and its checks do not pass in time.
+        repair: shown if the step has failed. Its command is advised once the run is undone or aborted.
         expects: the findings that the step causes, for which the agent sends no alert until ``timeout`` expires.
         skip_if: makes this a decision without commands. Once its gate passes, the step is *skipped* if this check is
             met. The decision is journaled and not made again.
@@ -179,6 +188,7 @@ class Step:
     verifies: bool = False
     cfs_locks: tuple[str, ...] = ()
     remedy: Remedy | None = None
+    repair: Repair | None = None
     expects: tuple[Expected, ...] = ()
     skip_if: Check | None = None
     skipped_with: str = ""
@@ -370,6 +380,10 @@ class Procedure(ABC, Generic[P]):
         *acted* holds the ids of the steps that have acted, or may have.
         """
         return (), ""
+
+    def rescued_guests(self, premise: P) -> tuple[int, ...]:  # noqa: ARG002
+        """Return the VMIDs of a rescue command, which a stopped run that concerns other guests must not block."""
+        return ()
 
     @property
     def special_hosts(self) -> SpecialHosts:

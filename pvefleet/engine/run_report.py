@@ -11,7 +11,7 @@ from pvefleet.cluster.run import CLOSED, GuestMove, RunReport, RunState, RunStep
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.codec import decode
 from pvefleet.engine.journal import Entry, Header, run_state, step_history
-from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.engine.procedure import Lane, Procedure, Repair, Step
 from pvefleet.engine.state_machine import History, Phase
 
 _TITLES_SHOWN = 5
@@ -59,6 +59,19 @@ def all_commands_succeeded(past: History, lanes: Sequence[Lane]) -> bool:
     return all(step.id in past.ended for step in needed)
 
 
+def irreversible_steps(past: History, lanes: Sequence[Lane]) -> tuple[Step, ...]:
+    """Return the steps that have acted and cannot be undone."""
+    restoring = {step.restored_by for lane in lanes for step in lane.steps}
+    return tuple(
+        step
+        for lane in lanes
+        for step in lane.steps
+        if step.act
+        and step.id in past.acted
+        and not (step.undo or step.restored_by or step.is_cleanup or step.id in restoring)
+    )
+
+
 def reported_steps(lanes: Sequence[Lane], entries: Sequence[Entry]) -> tuple[Step, ...]:
     """Return the steps to report, which excludes cleanup steps that had nothing to do."""
     last = _last_entries(entries)
@@ -87,9 +100,13 @@ def build_run_report(
     guests: tuple[GuestMove, ...] = ()
     premise, left = premise_of(header, procedure), unreverted_settings(entries, lanes)
     advice: tuple[str, ...] = ()
+    not_undone: tuple[str, ...] = ()
     next_command = (procedure.retry_command if current_state in CLOSED else "") or procedure.status_command
     past = step_history(entries)
     recovery_notes, recovery_command = procedure.recovery(premise, past.acted) if past.acted else ((), "")
+    repairs = _pending_repairs(entries, lanes)
+    recovery_notes += tuple(repair.note for repair in repairs)
+    recovery_command = repairs[0].command if repairs else recovery_command
     stuck = [name for name, entry in last.items() if entry.phase == Phase.STUCK]
     alternatives = tuple(dict.fromkeys(alternative for name in stuck for alternative in procedure.alternatives(name)))
     if current_state is RunState.DONE:
@@ -99,7 +116,11 @@ def build_run_report(
             procedure.next_command,
         )
     elif current_state is RunState.UNDONE:
-        advice, next_command = procedure.after_undo, ""
+        not_undone = tuple(step.id for step in irreversible_steps(past, lanes))
+        # A step that failed halfway and cannot be undone still needs its repair.
+        needs_repair = bool(repairs) or not set(stuck).isdisjoint(not_undone)
+        advice = (*procedure.after_undo, *(recovery_notes if needs_repair else ()))
+        next_command = (recovery_command or procedure.status_command) if needs_repair else ""
     elif current_state is RunState.CLEANED:
         advice, next_command = (*_kept_by_abort(past, lanes), *recovery_notes), recovery_command
     elif current_state is RunState.PARTLY:
@@ -127,7 +148,14 @@ def build_run_report(
         summary=procedure.detailed_summary(premise),
         next_command=next_command,
         seconds=_run_duration(entries),
+        not_undone=not_undone,
     )
+
+
+def _pending_repairs(entries: Sequence[Entry], lanes: Sequence[Lane]) -> list[Repair]:
+    """Return the repair of each step that has failed and has not been completed since."""
+    failed = {entry.step for entry in entries if entry.phase == Phase.STUCK} - step_history(entries).ended
+    return [step.repair for lane in lanes for step in lane.steps if step.repair and step.id in failed]
 
 
 def _results(entries: Sequence[Entry]) -> dict[str, list[str]]:

@@ -15,19 +15,26 @@ from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
-from pvefleet.engine import backups, guard, journal_copies, lease
+from pvefleet.engine import backups, guard, journal_copies, lease, stopped_runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.announcement import Announcer
 from pvefleet.engine.codec import decode, encode
 from pvefleet.engine.guard import GuardStatus
 from pvefleet.engine.journal import FORMAT, TAKEN, Entry, Header, step_history, taken_by
 from pvefleet.engine.journal_copies import KnownRun
-from pvefleet.engine.lease import Lease
+from pvefleet.engine.lease import Lease, LeaseHeld
 from pvefleet.engine.planning import Planned, plan_with_retry
 from pvefleet.engine.poller import Poller
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.engine.run_context import RunContext
-from pvefleet.engine.run_report import build_run_report, first_titles, leaves_nothing, premise_of, unreverted_settings
+from pvefleet.engine.run_report import (
+    build_run_report,
+    first_titles,
+    irreversible_steps,
+    leaves_nothing,
+    premise_of,
+    unreverted_settings,
+)
 from pvefleet.engine.scheduler import Scheduler
 from pvefleet.engine.stale_leases import take_lease
 from pvefleet.engine.state_machine import History, Phase, Stopped
@@ -52,6 +59,24 @@ def start(
         Interrupted: the operator interrupted the run, which can be resumed if it is still open.
         Superseded: another process has taken over the run.
     """
+    try:
+        return _start(planned, context, run, confirmed, poller)
+    except LeaseHeld as held:
+        guests = planned.procedure.rescued_guests(planned.premise)
+        borrowed = stopped_runs.borrow_lease(held.run, guests, context) if guests else None
+        if borrowed is None:
+            raise
+    try:
+        report = _start(planned, context, run, confirmed, poller)
+    finally:
+        returned = stopped_runs.return_lease(borrowed, context, quorate=_writable_members(planned.facts))
+    stopped = borrowed.lease.run
+    state = "still open" if returned else "still open, but no longer holds the lease"
+    note = f"run {stopped} concerns other guests and is {state}; show it: {PROGRAM} run.show {stopped}"
+    return replace(report, notes=(*report.notes, note))
+
+
+def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poller: Poller | None) -> RunReport:
     procedure = planned.procedure
     run_lease = Lease(run, 1, context.owner, planned.facts.fingerprint)
     # A node that leaves before the run ends gets no lease, because that lease would outlive the run.
@@ -113,7 +138,7 @@ def undo(
     lanes, past = lanes_of(known.header, procedure), step_history(known.entries)
     undo_lanes = tuple(lane for lane in (_undo_lane(lane, past) for lane in lanes) if lane.steps)
     report = _take_over(known, procedure, context, epoch, holders, undo_lanes, RunState.UNDONE)
-    irreversible = [title for lane in lanes for title in _irreversible_titles(lane, past)]
+    irreversible = [step.title for step in irreversible_steps(past, lanes)]
     if not irreversible:
         return report
     return replace(report, notes=(*report.notes, f"these steps cannot be undone: {first_titles(irreversible)}"))
@@ -349,18 +374,6 @@ def _undo_lane(lane: Lane, past: History) -> Lane:
         elif step.undo is not None:
             steps.append(step.undo)
     return Lane(tuple(dict.fromkeys(steps)), lane.uses, wave=-lane.wave)
-
-
-def _irreversible_titles(lane: Lane, past: History) -> list[str]:
-    """Return the titles of the lane's steps that have acted and cannot be undone."""
-    restoring = {step.restored_by for step in lane.steps}
-    return [
-        step.title
-        for step in lane.steps
-        if step.act
-        and step.id in past.acted
-        and not (step.undo or step.restored_by or step.is_cleanup or step.id in restoring)
-    ]
 
 
 def _revert_steps(lane: Lane, past: History) -> tuple[Step, ...]:

@@ -62,6 +62,7 @@ _RANKS = {
 MANY_STEPS = 20
 """Above this number of steps, successful steps are counted instead of listed."""
 _REASONS_SHOWN = 5
+_PARTLY_UNDONE = ("not fully undone", "warn")
 _CLOSED_SHOWN = 15
 """The number of closed runs in a list, limited so that the newest run stays on the screen."""
 _STATE_STYLE = {
@@ -278,7 +279,8 @@ def print_run(report: RunReport, console: Console) -> None:
 
     The steps and the accepted risks were on the screen a moment ago, so only ``run.show`` lists them.
     """
-    print_labeled(f"{report.state.words}: ", _style(report.state), _summary_with_cluster(report), console)
+    label, style = _PARTLY_UNDONE if report.not_undone else (report.state.words, _style(report.state))
+    print_labeled(f"{label}: ", style, _summary_with_cluster(report), console)
     took = "" if report.seconds is None else f", duration {duration(report.seconds)}"
     console.print(Text.assemble(("run ", "title"), f"{report.id}  {report.procedure}{took}"))
     in_full = isinstance(report, ShownRun)
@@ -305,8 +307,8 @@ def print_run(report: RunReport, console: Console) -> None:
         if not (report.next_command and ends_with_command(line, report.next_command)):
             print_advice("- ", line, console)
     _print_next(report.next_command, console)
-    # An aborted run keeps what it has done, and an undone run has a note if a step could not be undone.
-    complete = report.state is RunState.DONE or (report.state is RunState.UNDONE and not report.notes)
+    is_reverted = report.state is RunState.UNDONE and not (report.not_undone or report.notes)
+    complete = report.state is RunState.DONE or is_reverted
     if complete and not (report.next or report.left):
         console.print(Text("Nothing is left to do.", "good"))
 
@@ -351,7 +353,7 @@ def print_runs(report: RunListReport, console: Console) -> None:
             if row.id in older:
                 continue
             done, total = row.steps
-            state = row.state.words, "bad" if row.left else _style(row.state)
+            state = _PARTLY_UNDONE if row.not_undone else (row.state.words, "bad" if row.left else _style(row.state))
             steps = f"{done}/{'?' if total is None else total}"
             left = (str(row.left), "bad") if row.left else ""
             rows.append([row.id, state, steps, left, _summary(row), row.owner])

@@ -33,6 +33,12 @@ shift 6
 for word; do line="$line '$word'"; done
 echo "$line" >>"$STAGE_ASKED"
 """
+# No unit is active, except the timers in the node's file "timers".
+_SYSTEMCTL = """\
+#!/bin/sh
+[ "$1" = list-units ] || exit 3
+[ ! -e "$STAGE_NODE/timers" ] || cat "$STAGE_NODE/timers"
+"""
 
 
 @dataclass
@@ -115,7 +121,7 @@ class SnapshotStage(Stage):
     def __post_init__(self) -> None:
         """Add what starts tasks."""
         Stage.__post_init__(self)
-        texts = {"systemd-run": _SYSTEMD_RUN, "python3": python3(noted=True), "systemctl": "#!/bin/sh\nexit 3\n"}
+        texts = {"systemd-run": _SYSTEMD_RUN, "python3": python3(noted=True), "systemctl": _SYSTEMCTL}
         texts |= {name: f'#!/bin/sh\necho "{name} $*" >>"$STAGE_ASKED"\n' for name in ("qm", "pct", "pvesr")}
         texts |= {"ha-manager": HA_MANAGER, "sleep": "#!/bin/sh\n"}
         for name, text in texts.items():

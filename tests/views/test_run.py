@@ -205,6 +205,12 @@ def test_run_that_leaves_changes_behind_does_not_claim_that_nothing_is_left() ->
     assert "Nothing is left" not in shown(partly_undone)
 
 
+def test_a_run_with_an_irreversible_step_is_not_called_undone() -> None:
+    report = replace(ran("done", state=RunState.UNDONE), not_undone=("delete/100",))
+
+    assert shown(report).startswith("not fully undone: ")
+
+
 def test_impact_is_the_end_of_a_plan_of_any_length() -> None:
     steps = tuple(PlannedStep(f"move/{vmid}", f"migrate VM {vmid}", (), 5.0, 0) for vmid in range(100, 200))
     impact = ("100 VMs migrate live.", "CT 200 is restarted.")

@@ -1,0 +1,84 @@
+"""Lend the lease of a stopped run to the rescue of other guests, and return it afterwards.
+
+The stopped run stays open. Its steps check their gates again when it is resumed, so a change to other guests in the
+meantime is no different from one that an operator makes with the native commands.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+
+from pvefleet.cluster.run import RunState
+from pvefleet.core.node import Node
+from pvefleet.core.remote_files import run_script
+from pvefleet.engine import guard, journal_copies, lease
+from pvefleet.engine.journal import Header, last_epoch, run_state
+from pvefleet.engine.lease import Lease
+from pvefleet.engine.run_context import RunContext
+from pvefleet.facts import black_box
+from pvefleet.facts.detached import TASKS
+
+_STOPPED = frozenset({RunState.STOPPED, RunState.STUCK, RunState.PAUSED})
+"""The states that a run's last process has journaled before it exited."""
+_LIST_TIMERS = f"{guard.SET_ENVIRONMENT}systemctl list-units --plain --no-legend --state=active 'pvefleet-*.timer'\n"
+_TIMEOUT = 10.0
+
+
+@dataclass(frozen=True, slots=True)
+class BorrowedLease:
+    """The lease of a stopped run, and the nodes on which it was released."""
+
+    lease: Lease
+    holders: tuple[Node, ...]
+
+
+def borrow_lease(run: str, guests: Collection[int], context: RunContext) -> BorrowedLease | None:
+    """Release the lease of *run* for a rescue of *guests*. Return None if the run must keep blocking that rescue."""
+    known = journal_copies.read_runs(context, run)
+    leases = [held for held in known.leases if held.run == run]
+    if not (known.runs and leases):
+        return None
+    stopped = known.runs[0]
+    # A resumed run takes the lease with a new epoch before it writes to the journal.
+    is_stopped = run_state(stopped.entries) in _STOPPED and {held.epoch for held in leases} == {
+        last_epoch(stopped.entries)
+    }
+    holders = tuple(context.nodes[held.node] for held in leases)
+    if not is_stopped or _mentions_any(stopped.header, guests) or not _are_idle(holders, context):
+        return None
+    borrowed = Lease(run, leases[0].epoch, leases[0].owner, leases[0].cluster)
+    lease.release(borrowed, holders, context.on_nodes)
+    return BorrowedLease(borrowed, holders)
+
+
+def return_lease(borrowed: BorrowedLease, context: RunContext, *, quorate: Sequence[str]) -> bool:
+    """Restore a borrowed lease. Return False if no node accepts it, because another run holds the lease now."""
+    locker = next((node for node in borrowed.holders if node.name in quorate), None)
+    outcomes = context.on_nodes(
+        lambda node: lease.request(borrowed.lease, node, cluster_lock=node is locker),
+        borrowed.holders,
+        lease.REQUEST_TIMEOUT,
+    )
+    return any(outcome.value is not None and outcome.value.exit == guard.GuardStatus.OK for outcome in outcomes)
+
+
+def _mentions_any(header: Header, guests: Collection[int]) -> bool:
+    """Check whether a VMID of *guests* occurs in the run's options or premise. An unrelated number counts too."""
+    numbers = re.findall(r"[0-9]+", f"{header.options} {header.premise}")
+    return not set(map(str, guests)).isdisjoint(numbers)
+
+
+def _are_idle(holders: Sequence[Node], context: RunContext) -> bool:
+    """Check that *holders* are known to have no running task of pvefleet and no armed revert timer."""
+    tasks = {node.name: node.detached.value for node in context.observe(frozenset({TASKS})).nodes if node.detached}
+    if any((found := tasks.get(node.name)) is None or any(task.running for task in found) for node in holders):
+        return False
+    outcomes = context.on_nodes(lambda node: run_script(node, _LIST_TIMERS, timeout=_TIMEOUT), holders, _TIMEOUT)
+    return all(
+        outcome.value is not None
+        and outcome.value.exit == 0
+        and all(line.startswith(f"{black_box.UNIT}.timer") for line in outcome.value.text.splitlines())
+        for outcome in outcomes
+    )

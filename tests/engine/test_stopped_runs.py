@@ -1,0 +1,135 @@
+"""A stopped run blocks other changes, but not the rescue of a guest that it does not concern."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.engine import journal_copies, lease, planning, runs
+from pvefleet.engine.acceptance import Accept
+from pvefleet.engine.lease import Lease, LeaseHeld
+from pvefleet.engine.procedure import Procedure
+from pvefleet.guests.unlock import RemoveLock
+from pvefleet.snapshots.create import CreateSnapshots
+from pvefleet.snapshots.rollback import RollbackGuest
+from tests.support.scenarios.snapshots_rollback_guest import RUN, back, planned, world
+from tests.support.snapshot_stage import Job, SnapshotStage, staged
+from tests.support.stage import Killed
+from tests.support.takeover import take_up
+
+NODES = ["pve01", "pve02", "pve03"]
+
+
+def cluster(folder: Path) -> SnapshotStage:
+    """Return a stage on which the rollback of VM 100 fails, and VMs 201 and 202 have stale locks."""
+    made = world(ha=True)
+    for vmid in (201, 202):
+        made.vm(vmid, "pve02", "lock: backup\n")
+    made.vm(203, "pve02", "scsi0: local-zfs:vm-203-disk-0,size=4G\n")
+    return staged(folder, made, fails={100: "I/O error"})
+
+
+@pytest.fixture
+def stage(tmp_path: Path) -> SnapshotStage:
+    """A stage with a failed, open rollback."""
+    made = cluster(tmp_path)
+    process = made.process("rollback")
+    assert runs.start(planned(process, back()), process.site(), RUN).state is RunState.STUCK
+    made.fails.clear()
+    return made
+
+
+def change(stage: SnapshotStage, procedure: Procedure[Any], *accepts: Accept, number: int = 2) -> RunReport:
+    site = stage.process(f"change-{number}").site()
+    plan = planning.plan(procedure, site.observe(procedure.reads), accepts)
+    assert plan.report.refusals == ()
+    return runs.start(plan, site, f"20261121-040000-000{number}")
+
+
+def lease_holders(stage: SnapshotStage) -> list[str]:
+    leases = journal_copies.read_runs(stage.process("reader").site()).leases
+    return [held.node for held in leases if held.run == RUN]
+
+
+def test_other_guests_are_rescued_and_the_stopped_run_keeps_its_lease_and_resumes(stage: SnapshotStage) -> None:
+    reports = [change(stage, RemoveLock(str(vmid)), number=vmid - 199) for vmid in (201, 202)]
+
+    assert [report.state for report in reports] == [RunState.DONE] * 2
+    assert reports[0].notes[-1].startswith(f"run {RUN} concerns other guests and is still open;")
+    assert lease_holders(stage) == NODES
+    assert (stage.root / "locks/pvefleet/owner").read_text() == f"{RUN}\n"
+    resumed = take_up(stage.process("resume"), RollbackGuest)
+    assert resumed is not None
+    assert (resumed.state, stage.left_behind()) == (RunState.DONE, [])
+
+
+def test_a_dead_lease_holder_does_not_block_the_rescue(stage: SnapshotStage) -> None:
+    stage.guests.kill("pve03")
+
+    assert change(stage, RemoveLock("201")).state is RunState.DONE
+    assert lease_holders(stage) == NODES[:2]
+
+
+def test_the_guest_of_the_stopped_run_stays_blocked(stage: SnapshotStage) -> None:
+    with pytest.raises(LeaseHeld):
+        change(stage, RemoveLock("100"), Accept("SNT-W-0013", "100", "known"))
+
+    assert lease_holders(stage) == NODES
+
+
+def test_a_change_that_is_not_a_rescue_stays_blocked(stage: SnapshotStage) -> None:
+    with pytest.raises(LeaseHeld):
+        change(stage, CreateSnapshots("203", "later"))
+
+
+@pytest.mark.parametrize(("timer", "blocks"), [("pvefleet-fallback", True), ("pvefleet-blackbox", False)])
+def test_an_armed_revert_blocks_the_rescue_and_the_agent_does_not(
+    stage: SnapshotStage, timer: str, blocks: bool
+) -> None:
+    (stage.root / "nodes/pve03/timers").write_text(f"{timer}.timer loaded active waiting A timer\n")
+
+    if blocks:
+        with pytest.raises(LeaseHeld):
+            change(stage, RemoveLock("201"))
+    else:
+        assert change(stage, RemoveLock("201")).state is RunState.DONE
+    assert lease_holders(stage) == NODES
+
+
+def test_a_running_task_blocks_the_rescue(stage: SnapshotStage) -> None:
+    stage.guests.jobs["pve03"]["other"] = Job("other", ["qm", "rollback", "100", "three"], 0, runs=True)
+
+    with pytest.raises(LeaseHeld):
+        change(stage, RemoveLock("201"))
+
+
+def test_an_unreadable_task_list_blocks_the_rescue(stage: SnapshotStage) -> None:
+    stage.guests["pve03"].overrides["detached-tasks"] = (124, "", "")
+
+    with pytest.raises(LeaseHeld):
+        change(stage, RemoveLock("201"))
+
+
+def test_a_resume_that_has_just_taken_the_lease_blocks_the_rescue(stage: SnapshotStage) -> None:
+    site = stage.process("resume").site()
+    lease.take(Lease(RUN, 2, site.owner), [site.nodes["pve03"]], site.on_nodes, quorate=())
+
+    with pytest.raises(LeaseHeld):
+        change(stage, RemoveLock("201"))
+
+    assert lease_holders(stage) == NODES
+
+
+def test_a_run_whose_process_may_be_alive_blocks_the_rescue(tmp_path: Path) -> None:
+    stage = cluster(tmp_path)
+    process = stage.process("rollback", kill_at=20)
+    with pytest.raises(Killed):
+        runs.start(planned(process, back()), process.site(), RUN)
+    stage.pass_time(60.0)
+    assert len(journal_copies.read_runs(stage.process("reader").site()).runs) == 1
+
+    with pytest.raises(LeaseHeld):
+        change(stage, RemoveLock("201"))
