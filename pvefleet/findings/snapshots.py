@@ -102,8 +102,8 @@ ROLLBACK_INTERRUPTED = Kind(
     "snapshot rollback was interrupted",
     "Some of the guest's disks may have been rolled back and others not, so the disks may be inconsistent with each "
     "other.",
-    "Add --accept SNT-W-0013='why' to remove the lock, and repeat the rollback before you start guest {subject}. "
-    "List its snapshots: `pvefleet snapshot.list --guests {subject}`",
+    "Repeat the rollback with snapshot.rollback, which also removes the lock. To remove only the lock, add "
+    "--accept SNT-W-0013='why'. List the snapshots of guest {subject}: `pvefleet snapshot.list --guests {subject}`",
     acceptable=True,
 )
 

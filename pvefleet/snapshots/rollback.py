@@ -6,6 +6,7 @@ the rollback therefore first checks for quorum with a real write.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -17,13 +18,13 @@ from parsers.storage_cfg import Storage
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster import detached_tasks as tasks
 from pvefleet.cluster.status_report import GuestState
-from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
+from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
 from pvefleet.core.errors import UsageError
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import detached
-from pvefleet.engine.procedure import REFUSED, Command, Lane, Procedure, Step
+from pvefleet.engine.procedure import REFUSED, Command, Lane, Procedure, Repair, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
@@ -49,6 +50,7 @@ from pvefleet.guests.guest_lanes import PROGRAMS, READS, TASK_SECONDS, PlacedGue
 from pvefleet.guests.guest_marks import TYPE_LABELS
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.inventory import Guest
+from pvefleet.guests.locks import unlock_command
 from pvefleet.guests.pending_imports import blocking_import_findings, with_import_gate
 from pvefleet.guests.selection import select_single_guest
 from pvefleet.guests.snapshot_disks import (
@@ -77,6 +79,8 @@ from pvefleet.snapshots.unread_storages import unread_volume_findings
 
 _SIDS = {"qemu": "vm", "lxc": "ct"}
 _PROBE_SECONDS = 15.0
+_LOCK = "rollback"
+_BUSY_DATASET = re.compile(r"'([\w.:/-]+)(?:@[^']*)?': dataset is busy")
 
 # The probe is a separate process that survives if this script is killed, because nothing else would remove the file.
 _PROBE = f"""\
@@ -97,6 +101,7 @@ class Premise:
         given_up: the guest's HA resource, if it is in the error state.
         promises: the guest's state at the end; empty if it cannot be predicted, and in an older release's journal.
         points: each ZFS disk with the transaction group of the snapshot; empty in an older release's journal.
+        repeats: the guest has the lock of an interrupted rollback, which this rollback removes.
     """
 
     place: PlacedGuest
@@ -106,6 +111,7 @@ class Premise:
     given_up: tuple[ResourceInError, ...] = ()
     promises: tuple[GuestPromise, ...] = ()
     points: tuple[tuple[str, int], ...] = field(default=(), compare=False)
+    repeats: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,6 +166,8 @@ class RollbackGuest(Procedure[Premise]):
                 lines.append(f"{stop} and is down until the rollback has finished")
             else:
                 lines.append(f"{stop} and stays stopped after the rollback")
+        if premise.repeats:
+            lines.append("the lock of an interrupted rollback is removed")
         if premise.newer.names:
             lines.append(f"newer snapshots are deleted: {listed(premise.newer.names)}")
         return tuple(lines)
@@ -190,7 +198,10 @@ class RollbackGuest(Procedure[Premise]):
         place = PlacedGuest(guest.vmid, guest.type, guest.node)
         promise = GuestPromise(guest.vmid, guest.type, self.start or snapshot.vmstate, guest.node)
         points = references.rollback_points(facts, guest.node, _datasets(facts, snapshot), self.snapshot)
-        return Premise(place, newer_deletions, wanted, tuple(jobs), given_up, _promises(facts, promise, wanted), points)
+        promises = _promises(facts, promise, wanted)
+        # Snapshots cannot be deleted while the guest has that lock, and the guest must stay locked until the rollback.
+        repeats = guest.lock == _LOCK and not newer.configured
+        return Premise(place, newer_deletions, wanted, tuple(jobs), given_up, promises, points, repeats)
 
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield one lane: delete newer snapshots, roll back, then replicate. HA ignores the guest meanwhile."""
@@ -199,22 +210,32 @@ class RollbackGuest(Procedure[Premise]):
         # The same job may run both before and after the rollback, and step IDs must be unique.
         steps = [replace(step, id=f"before/{step.id}") if step.id.startswith("run/") else step for step in steps]
         steps += [
-            with_import_gate(_with_reference_gate(self._roll_back(place), premise), (place.node, place.vmid)),
+            with_import_gate(_with_reference_gate(self._roll_back(premise), premise), (place.node, place.vmid)),
             *(replication_step(job) for job in premise.jobs),
         ]
         first, *others = release_guests.with_resource_ignored(
             steps, sid=_sid(place), state=premise.wanted, through=place.node, errored_resources=premise.given_up
         )
         # Wait for the guest before HA starts to ignore it, not afterwards.
-        free = partial(guest_marks.is_free_to_change, node=place.node, vmid=place.vmid)
+        free = self._is_free(premise)
         first = replace(first, gate=(*first.gate, free), gate_reads=first.gate_reads | READS, gate_timeout=self.wait)
         if not first.id.startswith("rollback/"):
             first = _with_reference_gate(first, premise)
         yield Lane((first, *others, *guest_state.verification_step(premise.promises)))
 
-    def _roll_back(self, place: PlacedGuest) -> Step:
-        node, vmid = place.node, place.vmid
-        task = f"rollback-{vmid}-{self.now}"
+    def rescued_guests(self, premise: Premise) -> tuple[int, ...]:
+        return (premise.place.vmid,)
+
+    def _task(self, place: PlacedGuest) -> str:
+        return f"rollback-{place.vmid}-{self.now}"
+
+    def _is_free(self, premise: Premise) -> Check:
+        place, task = premise.place, self._task(premise.place)
+        return partial(is_free_to_roll_back, node=place.node, vmid=place.vmid, task=task, repeats=premise.repeats)
+
+    def _roll_back(self, premise: Premise) -> Step:
+        place = premise.place
+        node, vmid, task = place.node, place.vmid, self._task(place)
         argv = (PROGRAMS[place.type], "rollback", str(vmid), self.snapshot, *(("--start", "1") if self.start else ()))
         probe_note = "test that /etc/pve is writable, and stop if it is not"
         probe = ("/bin/sh", "-c", _PROBE, "pvefleet-probe", str(vmid))
@@ -223,13 +244,14 @@ class RollbackGuest(Procedure[Premise]):
             title=f"roll back {place.label} to snapshot {self.snapshot}",
             reads=READS,
             gate=(
-                partial(guest_marks.is_free_to_change, node=node, vmid=vmid),
+                self._is_free(premise),
                 partial(guest_marks.has_snapshot, node=node, vmid=vmid, name=self.snapshot),
                 partial(tasks.is_not_running, node=node, task=place.task),
             ),
             gate_timeout=self.wait,
             act=(
                 Command(node, probe, _PROBE_SECONDS, note=probe_note, may_refuse=True),
+                unlock_command(place, (_LOCK,), only_if="if an interrupted rollback has left its lock"),
                 detached.start(node, task, argv, seconds=TASK_SECONDS),
             ),
             done=(partial(rollback_succeeded, node=node, vmid=vmid, task=task),),
@@ -238,6 +260,10 @@ class RollbackGuest(Procedure[Premise]):
                 partial(current_parent_is, node=node, vmid=vmid, name=self.snapshot),
             ),
             timeout=TASK_SECONDS,
+            repair=Repair(
+                f"Do not start {place.label} until a rollback has succeeded, because its disks may be inconsistent.",
+                f"{PROGRAM} snapshot.rollback {vmid} {self.snapshot}{' --start' if self.start else ''}",
+            ),
         )
 
 
@@ -408,16 +434,34 @@ def _unmanaged_finding(guest: Guest, snapshots: Sequence[str]) -> Finding:
     )
 
 
+def is_free_to_roll_back(facts: ClusterFacts, *, node: str, vmid: int, task: str, repeats: bool) -> Verdict:
+    """Check that the guest can be changed.
+
+    A stale rollback lock does not block if the plan has shown it (*repeats*), or if this run's *task* has failed.
+    """
+    attempt = tasks.task_on(facts, node=node, task=task)
+    removable = (_LOCK,) if repeats or (attempt is not None and attempt.failure) else ()
+    return guest_marks.is_free_to_change(facts, node=node, vmid=vmid, removable_locks=removable)
+
+
 def rollback_succeeded(facts: ClusterFacts, *, node: str, vmid: int, task: str) -> Verdict:
-    """Check that the rollback task succeeded. A failure due to a lock or to lost quorum may be retried."""
+    """Check that the rollback task succeeded. A failure due to a lock, a busy disk or lost quorum may be retried."""
     verdict = tasks.not_failed(facts, node=node, task=task)
     if verdict.met or not verdict.final:
         return verdict
-    return failed_permanently(
-        verdict.why,
-        transient=guest_marks.is_transient_failure(verdict.why)
-        and guest_marks.is_unlocked(facts, node=node, vmid=vmid).met,
-    )
+    why = verdict.why
+    if busy := _BUSY_DATASET.search(why):
+        why += f"; find what uses the dataset on {node}: {_users_command(busy[1])}"
+    guest = guest_marks.marked_guest(facts, node=node, vmid=vmid)
+    can_retry = guest is not None and guest.conf is not None and guest.conf.get("lock") in (None, _LOCK)
+    return failed_permanently(why, transient=can_retry and guest_marks.is_transient_failure(verdict.why))
+
+
+def _users_command(dataset: str) -> str:
+    """Return the shell command that lists the processes, and for a zvol also the devices, that use *dataset*."""
+    if dataset.rpartition("/")[2].startswith("subvol-"):
+        return f"zfs list -H -o mountpoint {dataset} | xargs fuser -vm"
+    return f"lsblk /dev/zvol/{dataset}; fuser -v /dev/zvol/{dataset}"
 
 
 def current_parent_is(facts: ClusterFacts, *, node: str, vmid: int, name: str) -> Verdict:

@@ -7,6 +7,7 @@ The key is the redundant check and the check that covers it. Each use is a row i
 REDUNDANT = {
     ("all_nodes_responded", "all_nodes_are_members"): "all_nodes_are_members begins by calling all_nodes_responded.",
     ("is_pmxcfs_writable", "is_free_to_change"): "is_free_to_change begins by calling it for the same node.",
+    ("is_pmxcfs_writable", "is_free_to_roll_back"): "is_free_to_roll_back calls is_free_to_change for the same node.",
     ("all_nodes_respond", "no_import_pending"): (
         "Both cover the nodes of the guests to start, and the imports of an unreachable node are unknown."
     ),

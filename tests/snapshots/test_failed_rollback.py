@@ -1,0 +1,156 @@
+"""A rollback whose task fails leaves its guest stopped and locked. The printed advice repairs the guest."""
+
+from __future__ import annotations
+
+import shlex
+from pathlib import Path
+
+import pytest
+
+from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.core.errors import ExitCode
+from pvefleet.engine import planning, runs
+from pvefleet.engine.acceptance import Accept
+from pvefleet.guests.unlock import RemoveLock
+from pvefleet.snapshots.rollback import RollbackGuest
+from tests.support.scenarios.snapshots_rollback_guest import RUN, back, planned, world
+from tests.support.snapshot_stage import SnapshotStage, SnapshotWorld, staged
+from tests.support.takeover import take_up
+
+BUSY = "zfs error: cannot rollback 'rpool/data/{volume}': dataset is busy"
+LATER_RUN = "20261121-040000-0002"
+
+
+def fail_rollback(folder: Path, *, ha: bool = False, killed: bool = False) -> SnapshotStage:
+    """Return a stage on which a rollback with --start has failed midway, and the cause is gone."""
+    stage = staged(folder, world(ha=ha), **({"dies": {100}} if killed else {"fails": {100: "I/O error"}}))
+    process = stage.process("first")
+    assert runs.start(planned(process, back(start=True)), process.site(), RUN).state is RunState.STUCK
+    assert stage.left_behind() == ["pve01: 100 is locked"]
+    stage.fails.clear()
+    stage.dies.clear()
+    return stage
+
+
+def follow(stage: SnapshotStage, command: str) -> RunReport:
+    """Run a printed snapshot.rollback command."""
+    _, task, guest, snapshot, *options = shlex.split(command)
+    assert task == RollbackGuest.name
+    process = stage.process("advised")
+    plan = planned(process, RollbackGuest(guest, snapshot, int(stage.now), start="--start" in options))
+    assert plan.report.refusals == ()
+    return runs.start(plan, process.site(), "20261121-050000-0003")
+
+
+def locked_world() -> SnapshotWorld:
+    made = world()
+    conf = made.conf(100)
+    conf.options["lock"] = "rollback"
+    made.write(100, conf)
+    made["pve01"].vms[100] = "stopped"
+    return made
+
+
+@pytest.mark.parametrize("killed", [False, True])
+@pytest.mark.parametrize("ha", [False, True])
+def test_resume_removes_the_lock_of_its_own_failed_task(tmp_path: Path, ha: bool, killed: bool) -> None:
+    stage = fail_rollback(tmp_path, ha=ha, killed=killed)
+
+    report = take_up(stage.process("second"), RollbackGuest)
+
+    assert report is not None
+    assert (report.state, stage.left_behind(), stage.guests["pve01"].vms[100]) == (RunState.DONE, [], "running")
+
+
+def test_a_rollback_lock_that_appears_after_the_plan_is_not_removed(tmp_path: Path) -> None:
+    site = staged(tmp_path / "plan", world()).process("plan").site()
+    (lane,) = planning.plan(back(), site.observe(RollbackGuest.reads), ()).lanes
+    later = staged(tmp_path / "later", locked_world()).process("later").site().observe(RollbackGuest.reads)
+
+    reasons = {check(later).why for check in lane.steps[0].gate}
+
+    assert "VM 100 is locked (rollback), but no task is running for it" in reasons
+
+
+def test_the_lock_of_a_running_rollback_is_not_removed(tmp_path: Path) -> None:
+    made = locked_world()
+    made.task("pve01", "qmrollback", 100)
+    stage = staged(tmp_path, made)
+    process = stage.process("first")
+
+    report = runs.start(planned(process, back(wait=5.0)), process.site(), RUN)
+
+    assert (report.state, stage.run, stage.left_behind()) == (RunState.REFUSED, [], ["pve01: 100 is locked"])
+
+
+def test_a_locked_guest_is_not_rolled_back_past_newer_snapshots(tmp_path: Path) -> None:
+    plan = planned(staged(tmp_path, locked_world()).process("plan"), back("one"), Accept("SNT-W-0016", "100", "unused"))
+
+    assert "is locked (rollback)" in plan.report.refusals[0]
+
+
+def test_a_briefly_busy_dataset_is_retried(tmp_path: Path) -> None:
+    stage = staged(tmp_path, world(), fails={100: BUSY.format(volume="vm-100-disk-0")})
+    stage.later(8.0, stage.fails.clear)
+    process = stage.process("first")
+
+    assert runs.start(planned(process, back()), process.site(), RUN).state is RunState.DONE
+    assert stage.left_behind() == []
+
+
+@pytest.mark.parametrize(
+    ("volume", "command"),
+    [
+        ("vm-100-disk-0", "fuser -v /dev/zvol/rpool/data/vm-100-disk-0"),
+        ("subvol-100-disk-0", "zfs list -H -o mountpoint rpool/data/subvol-100-disk-0 | xargs fuser -vm"),
+    ],
+)
+def test_the_error_for_a_busy_dataset_says_how_to_find_its_users(tmp_path: Path, volume: str, command: str) -> None:
+    process = staged(tmp_path, world(), fails={100: BUSY.format(volume=volume)}).process("first")
+
+    report = runs.start(planned(process, back()), process.site(), RUN)
+
+    assert (report.state, command in report.steps[0].why) == (RunState.STUCK, True)
+
+
+def test_undo_reports_the_failed_rollback_and_advises_a_command_that_works(tmp_path: Path) -> None:
+    stage = fail_rollback(tmp_path)
+
+    report = take_up(stage.process("second"), RollbackGuest, runs.undo, sweep="undone")
+
+    assert report is not None
+    assert (report.not_undone, report.exit_code) == (("rollback/100",), ExitCode.NEEDS_HANDS)
+    assert follow(stage, report.next_command).state is RunState.DONE
+    assert (stage.left_behind(), stage.guests["pve01"].vms[100]) == ([], "running")
+
+
+def test_abort_advises_a_command_that_works(tmp_path: Path) -> None:
+    stage = fail_rollback(tmp_path, ha=True)
+
+    report = take_up(stage.process("second"), RollbackGuest, runs.clean, sweep="cleaned")
+
+    assert report is not None
+    assert follow(stage, report.next_command).state is RunState.DONE
+    assert stage.left_behind() == []
+
+
+def test_a_completed_rollback_is_not_advised_again_if_a_later_step_fails(tmp_path: Path) -> None:
+    stage = staged(tmp_path, world(), cannot_start={100})
+    process = stage.process("first")
+
+    report = runs.start(planned(process, back(start=True)), process.site(), RUN)
+
+    assert [step.phase for step in report.steps] == ["done", "stuck"]
+    assert not any("rollback" in line for line in report.next)
+
+
+def test_removing_a_rollback_lock_ends_with_the_rollback_command(tmp_path: Path) -> None:
+    stage = staged(tmp_path, locked_world())
+    site = stage.process("unlock").site()
+    plan = planning.plan(RemoveLock("100"), site.observe(RemoveLock.reads), [Accept("SNT-W-0013", "100", "known")])
+
+    report = runs.start(plan, site, LATER_RUN)
+
+    command = report.next[-1].rpartition(": ")[2]
+    assert command == "fab snapshot.rollback 100 three"
+    assert follow(stage, command).state is RunState.DONE
