@@ -72,6 +72,12 @@ def marked_shutdown(facts: ClusterFacts) -> MarkedShutdown | None:
     return MarkedShutdown(run, state, markers, rebooted, max(waits, default=0.0))
 
 
+def is_start_pending(facts: ClusterFacts) -> bool:
+    """Return whether the cluster was shut down, and ``cluster.start`` has not completed since."""
+    shutdown = marked_shutdown(facts)
+    return shutdown is not None and shutdown.state is not StartState.DONE
+
+
 def pending_start_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding if nodes are running again after a cluster shutdown, and ``cluster.start`` has not completed."""
     shutdown = marked_shutdown(facts)

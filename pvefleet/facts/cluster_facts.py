@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from parsers.corosync_conf import CorosyncConf
     from parsers.corosync_qdevice_tool import QdeviceStatus
     from parsers.corosync_quorumtool import QuorumStatus
+    from parsers.guest_conf import GuestConf
     from parsers.pmxcfs_members import Members
     from parsers.pmxcfs_vmlist import VmList
     from parsers.pveversion import PveVersion
@@ -77,11 +78,21 @@ class LocalGuest:
 
 
 @dataclass(frozen=True, slots=True)
+class LockedGuest:
+    """A guest with a lock. *conf* has only the lock, ``onboot``, ``template`` and the snapshots' states."""
+
+    vmid: int
+    type: str
+    conf: GuestConf
+
+
+@dataclass(frozen=True, slots=True)
 class LocalGuests:
-    """The guests that one node owns, sorted by VMID."""
+    """The guests that one node owns, sorted by VMID. *locked* repeats those that have a lock."""
 
     vms: tuple[LocalGuest, ...]
     containers: tuple[LocalGuest, ...]
+    locked: tuple[LockedGuest, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

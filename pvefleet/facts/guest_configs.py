@@ -267,14 +267,20 @@ def _own_files(stdout: bytes, wanted: re.Pattern[bytes]) -> tuple[OwnFile, ...]:
 def _own_lines(name: str, text: str) -> tuple[OwnFile, ...]:
     """Parse a list of file names, followed by lines of those files as ``grep -H`` prints them."""
     found: dict[tuple[str, int], list[str]] = {}
+    by_path: dict[str, list[str]] = {}
     for number, line in enumerate(text.splitlines(), 1):
+        # Most lines belong to a file that is already known, and need no regular expression.
+        path, colon, rest = line.partition(":")
+        if colon and path in by_path:
+            by_path[path].append(rest)
+            continue
         match = _LINE.fullmatch(line)
         if match is None:
             reason = "expected a line of a guest configuration"
             raise ParseError(name.replace("-", "_"), reason, line=number, excerpt=line)
         folder, stem, config_line = match.groups()
         if _VMID.fullmatch(stem):
-            lines = found.setdefault((_TYPES[folder], int(stem)), [])
+            lines = by_path[path] = found.setdefault((_TYPES[folder], int(stem)), [])
             if config_line is not None:
                 lines.append(config_line)
     return tuple(OwnFile(type_, vmid, None, "\n".join(lines)) for (type_, vmid), lines in found.items())

@@ -7,10 +7,13 @@ lines, LXC's sockets, and the names in the configurations. Running guests are de
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable, Iterator
 
+from parsers import guest_conf
 from parsers.errors import ParseError
+from parsers.guest_conf import GuestConf, GuestSnapshot
 from pvefleet.facts import guest_configs, pending_imports
-from pvefleet.facts.cluster_facts import GuestProcesses, LocalGuest, LocalGuests
+from pvefleet.facts.cluster_facts import GuestProcesses, LocalGuest, LocalGuests, LockedGuest
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import CAN_LIST, Answers, Source
@@ -30,7 +33,7 @@ LC_ALL=C grep -aHsoP '(?<=\x00-id\x00)[0-9]+(?=\x00)|^Num(?= )|@/var/lib/lxc/[0-
 _SOCKETS_HEADER = "/proc/net/unix:Num"
 """Proves that the socket table was read. grep's exit status cannot: it is also 2 for a stale PID file."""
 NAMES = "guest-names"
-_NAMED = r"^(name|hostname): |^\["
+_NAMED = r"^(name|hostname|lock|onboot|template|snapstate): |^\["
 _READ_NAMES = rf"""
 {CAN_LIST}cd /etc/pve/local/ || exit 3
 set -- *
@@ -73,15 +76,33 @@ def guests_here(answers: Answers) -> Seen[LocalGuests]:
         return Seen(files.source, problem=files.problem)
     if running.value is None:
         return Seen(running.source, problem=running.problem)
+    ordered = sorted(files.value, key=lambda file: file.vmid)
     vms, containers = (
         tuple(
             LocalGuest(file.vmid, _name(file), "running" if file.vmid in running.value.of_type(kind) else "stopped")
-            for file in sorted(files.value, key=lambda file: file.vmid)
+            for file in ordered
             if file.type == kind
         )
         for kind in ("qemu", "lxc")
     )
-    return Seen(files.source, LocalGuests(vms, containers))
+    return Seen(files.source, LocalGuests(vms, containers, tuple(_locked(ordered))))
+
+
+def _locked(files: Iterable[guest_configs.OwnFile]) -> Iterator[LockedGuest]:
+    for file in files:
+        try:
+            conf = guest_conf.read(file.lines) if "lock: " in file.lines else file.conf
+        except ParseError:
+            continue
+        if conf and conf.get("lock"):
+            yield LockedGuest(file.vmid, file.type, _reduced(conf))
+
+
+def _reduced(conf: GuestConf) -> GuestConf:
+    """Return the same few options, whether *conf* is the complete file or the lines of :data:`NAMES`."""
+    options = tuple((key, value) for key, value in conf.options if key in ("lock", "onboot", "template"))
+    snapshots = tuple(GuestSnapshot(old.name, None, None, "", False, old.snapstate, ()) for old in conf.snapshots)
+    return GuestConf("", options, snapshots, (), (), ())
 
 
 def _name(file: guest_configs.OwnFile) -> str:

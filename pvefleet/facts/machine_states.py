@@ -1,4 +1,4 @@
-"""QEMU's own state of each VM on a node, and the guests that failed to start since the node booted.
+"""QEMU's own state of each VM on a node, and the guests that did not start since the node booted.
 
 A VM that cannot write to its disk is paused while its process lives on, so only QMP shows it. One program asks all VMs
 at once: :mod:`pvefleet.facts.machine_states_program`. It needs /etc/pve only to name storages and to read ``onboot``.
@@ -85,6 +85,11 @@ class MachineStates:
         startall_waiting: the node has yet to start its onboot guests; it waits for quorum or for its start delay.
         startall_running: the node is starting guests one after another.
         waiting_guests: the onboot guests of a waiting startall, including HA resources; None if they are unknown.
+        missed_guests: the onboot guests that no startall has seen, including HA resources. They have had no start or
+            stop task since the boot, are not locked, and their configuration has not changed.
+        joined_after_boot: why startall has not seen *missed_guests*. If false, pve-guests.service did not run.
+        running_tasks: the type and ID of each running task; None in an older recording.
+        latest_tasks: for the node's newest tasks, the PID of the last one with each ID, whether it has ended or not.
     """
 
     vms: Mapping[int, MachineState] = field(default_factory=dict)
@@ -92,6 +97,10 @@ class MachineStates:
     startall_waiting: bool = False
     startall_running: bool = False
     waiting_guests: tuple[int, ...] | None = ()
+    missed_guests: tuple[int, ...] = ()
+    joined_after_boot: bool = False
+    running_tasks: tuple[tuple[str, str], ...] | None = ()
+    latest_tasks: Mapping[str, int] = field(default_factory=dict)
 
 
 def parse_machine_states(answers: Answers) -> Seen[MachineStates]:
@@ -104,12 +113,18 @@ def _parse(text: str) -> MachineStates:
         return MachineStates()
     try:
         report = json.loads(text)
+        missed, tasks = report.get("missed", {}), report.get("tasks")
+        unlocked = {vmid: config for vmid, config in missed.get("guests", {}).items() if "lock" not in (config or {})}
         return MachineStates(
             vms={int(vmid): _machine_state(vm, report["backup_running"]) for vmid, vm in report["vms"].items()},
             failed_starts=tuple(map(_failed_start, report["failed_starts"])),
             startall_waiting=report["startall"] == "waiting",
             startall_running=report["startall"] == "running",
             waiting_guests=_onboot_guests(report["waiting"]),
+            missed_guests=_onboot_guests(unlocked) or (),
+            joined_after_boot=bool(missed.get("has_joined")),
+            running_tasks=None if tasks is None else tuple((str(kind), str(task_id)) for kind, task_id in tasks),
+            latest_tasks={task_id: int(pid) for task_id, pid in report.get("latest_tasks", {}).items()},
         )
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
         raise ParseError(_NAME, "expected the states of the VMs as JSON", excerpt=text[:80]) from error
@@ -141,18 +156,19 @@ def _failed_start(start: dict[str, Any]) -> FailedStart:
         type=str(start["type"]),
         upid=str(start["upid"]),
         errors=error_lines(list(map(str, start["log"])), str(start["status"])),
-        onboot=_is_onboot(start["config"] or {}),
+        onboot=is_onboot(start["config"] or {}),
     )
 
 
-def _is_onboot(config: Mapping[str, str]) -> bool:
+def is_onboot(config: Mapping[str, str]) -> bool:
+    """Return whether a guest with these options starts at boot."""
     return config.get("onboot", "").lower() in _TRUE and config.get("template", "").lower() not in _TRUE
 
 
 def _onboot_guests(configs: dict[str, Any] | None) -> tuple[int, ...] | None:
     if configs is None:
         return None
-    return tuple(sorted(int(vmid) for vmid, config in configs.items() if _is_onboot(config or {})))
+    return tuple(sorted(int(vmid) for vmid, config in configs.items() if is_onboot(config or {})))
 
 
 MACHINE_STATES = ParsedSection(_NAME, (Source(_NAME, _READ, 4),), parse_machine_states, notes_only=True)

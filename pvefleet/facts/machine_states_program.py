@@ -1,4 +1,4 @@
-"""The program that asks all QEMU processes of a node for their state at once, and reads the failed guest starts.
+"""The program that asks all QEMU processes of a node for their state at once, and finds guests that did not start.
 
 It runs on the node as ``python3 -I -S -c TEXT SLOWDOWN PROBE_STATUS_FILE [ROOT]`` and prints one JSON object. It runs
 in every status poll, so it imports as little as possible.
@@ -26,7 +26,8 @@ if TYPE_CHECKING:
     """A coroutine. It yields the file descriptor that it waits for, if any, and the time at which to stop waiting."""
 
 QMP_SECONDS, BUSY_SECONDS, AGENT_SECONDS, TOTAL_SECONDS, RETRY_SECONDS = 2.5, 0.5, 0.4, 3.2, 0.05
-RUN, TASKS = "/run/qemu-server", "/var/log/pve/tasks"
+RUN, TASKS, AUTHKEY = "/run/qemu-server", "/var/log/pve/tasks", "/etc/corosync/authkey"
+UNITS, UNIT = "/run/systemd/units", "pve-guests.service"
 CONFIG_DIRECTORIES = {"qemu": "/etc/pve/local/qemu-server", "lxc": "/etc/pve/local/lxc"}
 STARTS = {"qmstart": "qemu", "vzstart": "lxc"}
 STATE_CHANGES = ("start", "stop", "shutdown", "suspend", "pause", "migrate", "igrate", "create", "restore", "destroy")
@@ -91,9 +92,12 @@ class Probe:
         self.slowdown, self.probe_status, self.root = slowdown, probe_status, root
         self.began = time.monotonic()
         self.sockets_read_at, self.sockets_in_use = -1.0, set[str]()
-        boot_time = int(self.read("/proc/stat").partition("\nbtime ")[2].partition("\n")[0] or 0)
-        self.tasks = [task for task in self.read_tasks("index.1", "index", "active") if task.started >= boot_time]
-        self.running_tasks = [task for task in self.tasks if task.status is None]
+        self.booted = int(self.read("/proc/stat").partition("\nbtime ")[2].partition("\n")[0] or 0)
+        tasks = self.read_tasks("index.1", "index", "active")
+        self.tasks = [task for task in tasks if task.started >= self.booted]
+        self.running_tasks = [task for task in tasks if task.status is None]
+        # The index is renamed to index.1 at 50 kB, which discards the previous index.1.
+        self.knows_all_tasks = len(tasks) > len(self.tasks) or not os.path.exists(f"{root}{TASKS}/index.1")
 
     def after(self, seconds: float) -> float:
         """Return the time *seconds* after the start, extended on a busy node."""
@@ -279,50 +283,92 @@ class Probe:
             if line.startswith("Starting ") and vmid.isdigit() and vmid not in last and is_error:
                 last[vmid] = startall
                 yield self.failure(kind, vmid, startall, (), following)
-        for kind, directory in CONFIG_DIRECTORIES.items() if startall.failed and self.has_pmxcfs() else ():
-            for vmid in self.vmids_in(directory, ".conf"):
-                if vmid not in last and os.stat(f"{self.root}{directory}/{vmid}.conf").st_mtime <= startall.started:
-                    yield self.failure(kind, vmid, startall, (), startall.status)
+        for kind, vmid in self.untouched_guests(startall.started) if startall.failed else ():
+            if vmid not in last:
+                yield self.failure(kind, vmid, startall, (), startall.status)
+
+    def local_guests(self) -> list[tuple[str, str]]:
+        """Return the type and VMID of each of the node's guests."""
+        return [(kind, vmid) for kind, path in CONFIG_DIRECTORIES.items() for vmid in self.vmids_in(path, ".conf")]
+
+    def modified(self, path: str) -> float:
+        """Return a file's modification time; NaN, which is neither earlier nor later, if the file does not exist."""
+        try:
+            return int(os.stat(self.root + path).st_mtime)
+        except FileNotFoundError:
+            return float("nan")
+
+    def untouched_guests(self, since: int) -> Generator[tuple[str, str]]:
+        """Yield the guests without a start or stop in this boot that were not changed or moved here after *since*."""
+        changed = {task.id for task in self.tasks if is_state_change(task)}
+        for kind, vmid in self.local_guests() if self.knows_all_tasks and self.has_pmxcfs() else ():
+            if vmid not in changed and self.modified(f"{CONFIG_DIRECTORIES[kind]}/{vmid}.conf") <= since:
+                yield kind, vmid
+
+    def missed_guests(self, *, unit_is_down: bool) -> Json:
+        """Return the options of the guests that no startall has seen. A normal boot has none, and reads no file."""
+        first = next((task for task in self.tasks if task.type == "startall"), None)
+        # A join writes the authkey and replaces /etc/pve, but does not run startall again.
+        has_joined = first is not None and self.modified(AUTHKEY) > first.started
+        guests = self.untouched_guests(first.started if first else self.booted) if has_joined or unit_is_down else ()
+        return {"has_joined": has_joined, "guests": {vmid: self.config(kind, vmid) for kind, vmid in guests}}
 
     def failure(self, kind: str, vmid: str, task: Task, log: object, status: str | None) -> Json:
         """Return the record of one failed start."""
         record = {"vmid": int(vmid), "type": kind, "upid": task.upid, "status": status, "log": log}
         return record | {"config": self.config(kind, vmid)}
 
+    def has_unit_started(self) -> bool:
+        """Return whether pve-guests.service is starting or active; also true if that is unknown."""
+        return not os.path.isdir(self.root + UNITS) or os.path.lexists(f"{self.root}{UNITS}/invocation:{UNIT}")
+
+    def is_unit_down(self) -> bool:
+        """Return whether pve-guests.service has failed or is disabled. A masked unit holds guests back on purpose."""
+        if self.has_unit_started():
+            return False
+        import subprocess
+
+        argv = (f"{self.root}/usr/bin/systemctl", "show", "--property=LoadState,ActiveState,Job", UNIT)
+        try:
+            shown = set(subprocess.check_output(argv, text=True, timeout=BUSY_SECONDS * self.slowdown).split())
+        except (OSError, subprocess.SubprocessError):
+            return False
+        return shown - {"ActiveState=failed", "ActiveState=inactive"} == {"LoadState=loaded", "Job="}
+
     def startall_state(self, startall: Task | None) -> str:
         """Return ``waiting`` if the node has yet to start its onboot guests, ``running`` while it does, else empty."""
         if startall is None:
             # The unit may first wait for pveproxy, and then sleeps for startall-onboot-delay.
-            units, unit = f"{self.root}/run/systemd/units", "pve-guests.service"
-            is_enabled = os.path.lexists(f"{self.root}/etc/systemd/system/multi-user.target.wants/{unit}")
-            is_queued = is_enabled and os.path.isdir(units) and not os.path.lexists(f"{units}/invocation:{unit}")
-            return "waiting" if is_queued or self.read(f"/sys/fs/cgroup/system.slice/{unit}/cgroup.procs") else ""
+            is_enabled = os.path.lexists(f"{self.root}/etc/systemd/system/multi-user.target.wants/{UNIT}")
+            is_queued = is_enabled and not self.has_unit_started()
+            return "waiting" if is_queued or self.read(f"/sys/fs/cgroup/system.slice/{UNIT}/cgroup.procs") else ""
         if startall.status is not None:
             return ""
         return "waiting" if self.read(startall.log).strip() in ("", "waiting for quorum ...") else "running"
 
     def local_configs(self) -> Json | None:
         """Return the options of each of the node's guests by VMID; None if /etc/pve does not respond."""
-        if not self.has_pmxcfs():
-            return None
-        guests = [(kind, vmid) for kind, path in CONFIG_DIRECTORIES.items() for vmid in self.vmids_in(path, ".conf")]
-        return {vmid: self.config(kind, vmid) for kind, vmid in guests}
+        return {vmid: self.config(kind, vmid) for kind, vmid in self.local_guests()} if self.has_pmxcfs() else None
 
     def report(self) -> Json:
-        """Return the state of every VM and the failed starts."""
+        """Return the state of every VM, the running tasks, and the guests that did not start."""
         vms: dict[str, Json] = {vmid: {} for vmid in self.vmids_in(RUN, ".pid")}
         run_concurrently([self.examine(vmid, vm) for vmid, vm in vms.items()])
         for vmid, vm in vms.items():
             if vm.get("frozen") or vm.get("status") in ("io-error", "unresponsive"):
                 vm["config"] = self.config("qemu", vmid)
         startall = next((task for task in reversed(self.tasks) if task.type == "startall"), None)
-        state = self.startall_state(startall)
+        unit_is_down = self.is_unit_down()
+        state = "" if unit_is_down and startall is None else self.startall_state(startall)
         return {
             "vms": {vmid: vm for vmid, vm in vms.items() if vm},
             "backup_running": any(task.type == "vzdump" for task in self.running_tasks),
+            "tasks": [(task.type, task.id) for task in self.running_tasks],
+            "latest_tasks": {task.id: task.pid for task in self.tasks[-25:]},
             "startall": state,
             "waiting": self.local_configs() if state == "waiting" else {},
             "failed_starts": list(self.failed_starts(startall)),
+            "missed": {} if state else self.missed_guests(unit_is_down=unit_is_down),
         }
 
 

@@ -184,8 +184,9 @@ QMP_SOCKET_IN_USE = Kind(
 
 ONBOOT_START_FAILED = Kind(
     "GST-W-0025",
-    "a guest that starts at boot failed to start",
-    "The guest has onboot set, and its last start since the node booted has failed. Proxmox VE does not retry. The "
+    "a guest that starts at boot did not start",
+    "The guest has onboot set, and its last start since the node booted has failed. Or no start was attempted, because "
+    "the node joined the cluster after its boot or pve-guests.service did not run. Proxmox VE does not retry. The "
     "finding ends when the guest is started, or when onboot is unset.",
     "Fix the cause, then start the guest: `pvefleet guest.start {subject}`",
 )

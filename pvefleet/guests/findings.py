@@ -6,7 +6,6 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
-from parsers.guest_conf import GuestSnapshot
 from pvefleet.cluster.membership import Membership
 from pvefleet.cluster.node_health import node_findings, unread_source_findings
 from pvefleet.cluster.outside_hosts import STANDING_DESCRIPTIONS
@@ -27,21 +26,14 @@ from pvefleet.findings.guests import (
     GUESTS_OUTSIDE_CLUSTER,
     GUESTS_SKIPPED_BY_UNKNOWN_TERM,
     GUESTS_SKIPPED_OUTSIDE_CLUSTER,
-    LOCK_MAY_BE_IN_USE,
     OWNER_DISPUTED,
     RUNS_ON_SEVERAL_NODES,
     RUNS_WITHOUT_CONF,
-    SNAPSHOT_INCOMPLETE,
-    SNAPSHOT_MAY_BE_INCOMPLETE,
-    STALE_GUEST_LOCK,
 )
 from pvefleet.guests.inventory import Guest, GuestInventory
-from pvefleet.guests.lock_kinds import unlock_advice
+from pvefleet.guests.lock_findings import lock_findings
 from pvefleet.guests.selector import Selection
 
-_STATE_LOCKS = frozenset({"suspended"})
-"""Locks that are a state of the guest and belong to no task: a hibernated VM keeps its lock until it is resumed."""
-_SNAPSHOT_LOCKS = frozenset({"snapshot", "snapshot-delete"})
 _MAX_LISTED = 40
 """The maximum number of guests in the evidence of one finding."""
 _EXCERPT = 200
@@ -96,8 +88,7 @@ def guest_findings(
             yield OWNER_DISPUTED.finding(str(dispute.vmid), message, dispute.views)
     for guest in chosen:
         yield from _unparsable_config_findings(guest)
-        yield from _lock_findings(facts, guest)
-        yield from _incomplete_snapshot_findings(facts, guest)
+        yield from lock_findings(facts, guest)
         if guest.config_missing:
             message = f"guest {guest.vmid} on {guest.node} has no configuration file"
             yield GUEST_WITHOUT_CONF.finding(str(guest.vmid), message)
@@ -171,49 +162,6 @@ def _unparsable_config_findings(guest: Guest) -> Iterator[Finding]:
         message = f"Proxmox VE ignores {count(len(odd), 'invalid line')} in the configuration of guest {guest.vmid}"
         lines = [f"{path}, line {invalid.line}: {invalid.text.strip()[:_EXCERPT]!r}" for invalid in odd[:_MAX_LISTED]]
         yield GUEST_CONF_INVALID.finding(str(guest.vmid), message, lines, node=guest.node, file=file)
-
-
-def _lock_findings(facts: ClusterFacts, guest: Guest) -> Iterator[Finding]:
-    lock = guest.lock
-    if not lock or lock in _STATE_LOCKS or guest.has_running_task:
-        return
-    # With an incomplete snapshot, the snapshot is the cause, and its finding mentions the lock.
-    if lock in _SNAPSHOT_LOCKS and _incomplete_snapshots(guest):
-        return
-    if guest.has_running_task is None and not guest.owner_down:
-        message = f"guest {guest.vmid} is locked ({lock}), and it is unknown whether the task is still running"
-        yield LOCK_MAY_BE_IN_USE.finding(str(guest.vmid), message, node=guest.node)
-        return
-    why = f"{guest.node} is down" if guest.owner_down else f"no task is running for it on {guest.node}"
-    message = f"guest {guest.vmid} is locked ({lock}), but {why}"
-    fix = unlock_advice(facts, guest).fix("remove the lock (the command first checks that no task is using the guest)")
-    yield STALE_GUEST_LOCK.finding(str(guest.vmid), message, fix=fix, node=guest.node)
-
-
-def _incomplete_snapshots(guest: Guest) -> list[GuestSnapshot]:
-    return [snapshot for snapshot in guest.conf.snapshots if snapshot.snapstate] if guest.conf else []
-
-
-def _incomplete_snapshot_findings(facts: ClusterFacts, guest: Guest) -> Iterator[Finding]:
-    for snapshot in _incomplete_snapshots(guest):
-        subject = f"{guest.vmid}/{snapshot.name}"
-        evidence = [f"snapstate: {snapshot.snapstate}", *([f"lock: {guest.lock}"] if guest.lock else [])]
-        if guest.has_running_task is None and not guest.owner_down:
-            message = f"snapshot {snapshot.name} of guest {guest.vmid} is incomplete; its task may still be running"
-            yield SNAPSHOT_MAY_BE_INCOMPLETE.finding(
-                subject, message, evidence, guest=guest.vmid, snapshot=snapshot.name, node=guest.node
-            )
-        elif not guest.has_running_task:
-            why = f"{guest.node} is down" if guest.owner_down else f"no task is running for it on {guest.node}"
-            message = f"snapshot {snapshot.name} of guest {guest.vmid} is incomplete, and {why}"
-            advice = "Delete the snapshot (the command first checks that no task is using the guest)"
-            if guest.owner_down:
-                advice = f"When {guest.node} is back online, delete the snapshot"
-            unlock = f"pvefleet {unlock_advice(facts, guest).command} && " if guest.lock else ""
-            fix = f"{advice}: `{unlock}pvefleet snapshot.delete {{guest}} {{snapshot}}`"
-            yield SNAPSHOT_INCOMPLETE.finding(
-                subject, message, evidence, fix=fix, guest=guest.vmid, snapshot=snapshot.name
-            )
 
 
 def _unread(chosen: Sequence[Guest]) -> Iterator[Finding]:

@@ -21,6 +21,7 @@ from pvefleet.cluster.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.status_report import GuestState
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guest_configs import ConfigFile
+from pvefleet.facts.machine_states import MACHINE_STATES
 from pvefleet.guests.outside_nodes import merge_standalone_nodes, with_outside_nodes
 
 __all__ = ["Dispute", "Guest", "GuestInventory", "guest_inventory"]
@@ -95,6 +96,42 @@ def held_by_backup(conf: GuestConf) -> bool:
     return lock == "backup" or for_backup_snapshot
 
 
+class RunningTasks:
+    """The running tasks of each node as pairs of type and ID; None for a node whose tasks were not read."""
+
+    def __init__(self, by_node: Mapping[str, Sequence[tuple[str, str]] | None]) -> None:
+        self.read_nodes = frozenset(node for node, tasks in by_node.items() if tasks is not None)
+        tasks = [
+            (node, kind, task_id)
+            for node, node_tasks in by_node.items()
+            for kind, task_id in node_tasks or ()
+            if kind not in CONSOLE_TASKS
+        ]
+        self.vmids = frozenset(int(task_id) for _, _, task_id in tasks if task_id.isdigit())
+        self._backing_up = {node for node, kind, task_id in tasks if kind == "vzdump" and not task_id.isdigit()}
+        self._cloning = any(kind in CLONE_TASKS for _, kind, _ in tasks)
+
+    def has_task(self, vmid: int, node: str, conf: GuestConf | None) -> bool | None:
+        """Return whether a task works on a guest of *node*; None if that is unknown."""
+        if vmid in self.vmids:
+            return True
+        # One backup task can cover many guests, and a clone task carries the VMID of its source guest.
+        if conf and node in self._backing_up and held_by_backup(conf):
+            return True
+        if conf and self._cloning and conf.get("lock") in CLONE_LOCKS:
+            return True
+        return False if node in self.read_nodes else None
+
+
+def running_tasks(node: NodeFacts) -> Sequence[tuple[str, str]] | None:
+    """Return the type and ID of a node's running tasks, from GUEST_CONFIGS or else MACHINE_STATES; None if unknown."""
+    if node.guests is not None:
+        tasks = node.guests.tasks.value
+        return None if tasks is None else [(task.upid.type, task.upid.id) for task in tasks]
+    seen = node.get(MACHINE_STATES)
+    return seen.value.running_tasks if seen and seen.value else None
+
+
 class _Resolver:
     """Indexes the facts so that building the inventory takes one pass over the guests and nodes."""
 
@@ -125,7 +162,7 @@ class _Resolver:
             for node in self._nodes
             if node.guest_processes and node.guest_processes.value
         }
-        self._tasks = {node.name: node.guests.tasks.value for node in self._nodes if node.guests}
+        self._tasks = RunningTasks({node.name: running_tasks(node) for node in self._nodes if node.guests})
         guest_facts = [node.guests for node in self._nodes if node.guests]
         self._pools = next(
             (node_guests.pools.value for node_guests in guest_facts if node_guests.pools.value is not None), None
@@ -133,10 +170,6 @@ class _Resolver:
         self._pool_of = {vmid: pool.name for pool in reversed(self._pools or ()) for vmid in pool.vmids}
         managed = next((node_guests.ha.value for node_guests in guest_facts if node_guests.ha.value is not None), None)
         self._ha = None if managed is None else {resource.vmid for resource in managed}
-        all_tasks = [task for tasks in self._tasks.values() for task in tasks or ()]
-        all_tasks = [task for task in all_tasks if task.upid.type not in CONSOLE_TASKS]
-        self._at_work = {int(task.upid.id) for task in all_tasks if task.upid.id.isdigit()}
-        self._cloning = any(task.upid.type in CLONE_TASKS for task in all_tasks)
 
     def inventory(self) -> GuestInventory:
         places = self._places()
@@ -189,7 +222,7 @@ class _Resolver:
             config_missing=copy is None and (self._everything or pve_node in self._looked),
             pool=None if self._pools is None else self._pool_of.get(vmid, ""),
             ha_managed=None if self._ha is None else vmid in self._ha,
-            has_running_task=self._has_task(vmid, node, conf),
+            has_running_task=self._tasks.has_task(vmid, node, conf),
             owner_down=node in self._down,
         )
 
@@ -218,16 +251,6 @@ class _Resolver:
             return False
         peer = self._members.by_name(node)
         return peer is None or not any(peer.nodeid in part.members for part in self._members.partitions)
-
-    def _has_task(self, vmid: int, node: str, conf: GuestConf | None) -> bool | None:
-        if vmid in self._at_work:
-            return True
-        tasks = self._tasks.get(node)
-        # One backup task can cover many guests, and a clone task carries the VMID of its source guest.
-        of_many = (task.upid.type == "vzdump" and not task.upid.id.isdigit() for task in tasks or ())
-        if conf and ((held_by_backup(conf) and any(of_many)) or (conf.get("lock") in CLONE_LOCKS and self._cloning)):
-            return True
-        return None if tasks is None else False
 
     def _disputed_owners(self) -> Iterable[Dispute]:
         names = list(self._lists)
@@ -272,7 +295,7 @@ class _Resolver:
         for name, found in self._processes.items():
             for vmid in found.vms | found.containers:
                 running.setdefault(vmid, []).append(name)
-        return ((vmid, tuple(names)) for vmid, names in sorted(running.items()) if vmid not in self._at_work)
+        return ((vmid, tuple(names)) for vmid, names in sorted(running.items()) if vmid not in self._tasks.vmids)
 
     def _runs_without_config(self, vmid: int, names: tuple[str, ...]) -> bool:
         return len(names) == 1 and names[0] in self._states and vmid not in self._states[names[0]]

@@ -9,7 +9,8 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.outside_hosts import hosts_outside_cluster
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guests.inventory import Guest
+from pvefleet.findings.snapshots import ROLLBACK_INTERRUPTED
+from pvefleet.guests.inventory import Guest, running_tasks
 
 HIBERNATED = "suspended"
 """The lock of a hibernated VM. It belongs to no task."""
@@ -48,9 +49,14 @@ def possible_task_nodes(facts: ClusterFacts, owner: str) -> list[str]:
     return [owner] if owner in outside else [name for name in dict.fromkeys(names) if name not in outside]
 
 
+def needs_rollback(guest: Guest) -> bool:
+    """Return whether a rollback of the guest was interrupted and can be repeated."""
+    return guest.lock == "rollback" and bool(guest.conf and guest.conf.snapshots)
+
+
 def unlock_advice(facts: ClusterFacts, guest: Guest) -> UnlockAdvice:
     """Return how to unlock a guest. ``guest.unlock`` needs every node; ``snapshot.unlock`` often only the owner."""
-    read = {node.name for node in facts.responding_nodes if node.guests and node.guests.tasks.value is not None}
+    read = {node.name for node in facts.responding_nodes if running_tasks(node) is not None}
     unread = [name for name in possible_task_nodes(facts, guest.node) if name not in read]
     others = [name for name in unread if name != guest.node]
     owner_suffices = guest.lock in LOCAL_LOCKS
@@ -62,4 +68,6 @@ def unlock_advice(facts: ClusterFacts, guest: Guest) -> UnlockAdvice:
     elif not is_pmxcfs_writable(facts, node=guest.node).met:
         condition = f"/etc/pve on {guest.node} is writable again"
     task = "snapshot.unlock" if others and owner_suffices else "guest.unlock"
-    return UnlockAdvice(f"{task} {guest.vmid}", condition)
+    reason = "will repeat the rollback" if needs_rollback(guest) else "no snapshot to roll back to"
+    accept = f" --accept {ROLLBACK_INTERRUPTED}='{reason}'" if guest.lock == "rollback" else ""
+    return UnlockAdvice(f"{task} {guest.vmid}{accept}", condition)

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
+from parsers.ha_resources_cfg import HaResource
+from pvefleet.cluster.cluster_health import is_pmxcfs_writable
 from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.last_shutdown import is_start_pending
 from pvefleet.cluster.membership import membership
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
@@ -29,6 +32,7 @@ from pvefleet.findings.guests import (
     VM_LEFT_FROZEN,
     VM_PAUSED_BY_IO_ERROR,
 )
+from pvefleet.guests.hold_findings import held_guests
 
 _CRASHED = frozenset({"internal-error", "guest-panicked", "watchdog"})
 _CHANGING_TASKS = frozenset({"qmstart", "qmigrate", "qmsnapshot", "qmdelsnapshot", "qmrollback", "qmsuspend", "qmstop"})
@@ -36,6 +40,11 @@ _CHANGING_TASKS = frozenset({"qmstart", "qmigrate", "qmsnapshot", "qmdelsnapshot
 _HA_STARTED = (None, "started", "enabled")
 _IO_STATUS = {"nospace": "no space left", "failed": "I/O failed"}
 _PROCESS_STATES = {"T": "is stopped by a signal", "t": "is stopped by a debugger", "D": "is blocked in I/O"}
+_START_MISSED = "Start the guests: `pvefleet guest.start {subject}`"
+_START_AFTER_JOIN = (
+    "Guests whose disks were lost in a reinstallation need guest.restore. Start the guests that have their disks: "
+    "`pvefleet guest.start {subject}`"
+)
 
 
 def real_state_findings(facts: ClusterFacts, only: Collection[tuple[str, int]] | None = None) -> Iterator[Finding]:
@@ -63,6 +72,41 @@ def real_state_findings(facts: ClusterFacts, only: Collection[tuple[str, int]] |
                 yield ONBOOT_START_FAILED.finding(str(start.vmid), message, evidence)
 
 
+def missed_onboot_findings(facts: ClusterFacts, explained: Collection[int] = ()) -> Iterator[Finding]:
+    """Yield a finding for the onboot guests of each node that nothing has tried to start since the boot or a join.
+
+    The guests in *explained* have a finding that must be fixed first. So have lost quorum and a cluster shutdown.
+    """
+    for node in facts.responding_nodes:
+        seen, resources = node.get(MACHINE_STATES), ha_resources(node)
+        states, processes = seen.value if seen else None, node.guest_processes
+        if not (states and states.missed_guests and processes and processes.value) or resources is None:
+            continue
+        if is_start_pending(facts) or not is_pmxcfs_writable(facts, node=node.name).met:
+            continue
+        exempt = {*explained, *(held_guests(facts) or ()), *_running_guests(facts)}
+        exempt.update(resource.vmid for resource in resources)
+        exempt.update(start.vmid for start in states.failed_starts)
+        if vmids := [vmid for vmid in states.missed_guests if vmid not in exempt]:
+            why, fix = "pve-guests.service has failed or is disabled", _START_MISSED
+            if states.joined_after_boot:
+                why, fix = f"{node.name} joined the cluster after it had booted", _START_AFTER_JOIN
+            noun, verb = ("guest", "was") if len(vmids) == 1 else ("guests", "were")
+            message = f"onboot {noun} {listed(vmids)} on {node.name} {verb} not started: {why}"
+            yield ONBOOT_START_FAILED.finding(_selector(vmids), message, fix=fix, affected=vmids)
+
+
+def ha_resources(node: NodeFacts) -> Sequence[HaResource] | None:
+    """Return the HA resources according to a node, from HA or else GUEST_CONFIGS; None if they are unknown."""
+    ha_files = node.ha.files.value if node.ha else None
+    return ha_files.resources.value if ha_files else node.guests.ha.value if node.guests else None
+
+
+def _running_guests(facts: ClusterFacts) -> set[int]:
+    processes = (node.guest_processes.value for node in facts.responding_nodes if node.guest_processes)
+    return {vmid for found in processes if found for vmid in found.vms | found.containers}
+
+
 def stopped_ha_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding for each guest that HA reports as started, although no node is running it.
 
@@ -71,13 +115,9 @@ def stopped_ha_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
     ha = build_ha_model(facts, membership(facts))
     if not (ha.quorate and ha.has_active_master and ha.manager) or ha.manager.disarm:
         return
-    processes = {
-        node.name: node.guest_processes.value
-        for node in facts.responding_nodes
-        if node.guest_processes and node.guest_processes.value
-    }
-    running = {vmid for found in processes.values() for vmid in found.vms | found.containers}
-    working = {lrm.name for lrm in ha.lrms if lrm.quorate and lrm.is_fresh and lrm.name in processes}
+    read = {node.name for node in facts.responding_nodes if node.guest_processes and node.guest_processes.value}
+    running = _running_guests(facts)
+    working = {lrm.name for lrm in ha.lrms if lrm.quorate and lrm.is_fresh and lrm.name in read}
     for sid, resource in (ha.resources or {}).items():
         service, owner = ha.services.get(sid), ha.owner(resource.vmid)
         if not (service and owner) or owner[0] != service.node or service.node not in working:
@@ -139,8 +179,7 @@ def _unanswered_findings(node: str, vms: Mapping[int, MachineState]) -> Iterator
 def _failed_onboot_starts(node: NodeFacts, states: MachineStates) -> list[FailedStart]:
     """Return the failed starts that nothing is going to retry: neither a waiting startall nor HA."""
     processes = node.guest_processes.value if node.guest_processes else None
-    ha_files = node.ha.files.value if node.ha else None
-    resources = ha_files.resources.value if ha_files else node.guests.ha.value if node.guests else None
+    resources = ha_resources(node)
     if processes is None or resources is None or states.startall_waiting:
         return []
     managed = {resource.vmid for resource in resources if resource.state != "ignored"}

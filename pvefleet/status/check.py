@@ -44,6 +44,7 @@ from pvefleet.status.health_check import HealthCheck
 from pvefleet.status.host_checks import health_findings, unread_health_findings
 from pvefleet.status.link_checks import shared_bridge_findings, with_link_interfaces
 from pvefleet.status.reports import STATUS_SECTIONS, status_findings
+from pvefleet.status.stale_locks import stale_lock_findings
 
 
 def all_checks(
@@ -146,7 +147,9 @@ def _host_findings(facts: ClusterFacts) -> Iterator[Finding]:
 def _guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
     if any(node.guests for node in facts.responding_nodes):
         inventory = guest_inventory(facts)
-        yield from guest_findings(facts, membership(facts), inventory, inventory.guests)
+        in_status = {(finding.code, finding.subject) for finding in stale_lock_findings(facts)}
+        found = guest_findings(facts, membership(facts), inventory, inventory.guests)
+        yield from (finding for finding in found if (finding.code, finding.subject) not in in_status)
 
 
 def _without_duplicates(findings: Sequence[Finding]) -> Sequence[Finding]:

@@ -53,14 +53,15 @@ from pvefleet.facts.room import STORAGE_STATES
 from pvefleet.facts.silent_tasks import SILENT_TASKS
 from pvefleet.facts.zfs_pools import POOL_STATES
 from pvefleet.findings.config import CONF_FAILS_RESTART
+from pvefleet.findings.guests import IMPORT_PENDING, ONBOOT_START_FAILED, SNAPSHOT_INCOMPLETE, STALE_GUEST_LOCK
 from pvefleet.findings.ha import HA_DISARMED, HA_FAILOVER_IN_PROGRESS, IN_MAINTENANCE, WATCHDOG_WITHOUT_QUORUM
 from pvefleet.findings.node import NODE_DOWN
 from pvefleet.findings.quorum import COROSYNC_NOT_RUNNING, COROSYNC_UNRESPONSIVE, EXPECTED_VOTES_SET_MANUALLY
-from pvefleet.findings.replication import JOB_DISABLED
+from pvefleet.findings.replication import JOB_DISABLED, ONLY_REPLICAS_REMAIN
 from pvefleet.guests.hold_findings import held_guest_findings
 from pvefleet.guests.pending_imports import endangered_guest_findings
 from pvefleet.guests.real_state import displayed_state
-from pvefleet.guests.real_state_findings import real_state_findings, stopped_ha_guest_findings
+from pvefleet.guests.real_state_findings import missed_onboot_findings, real_state_findings, stopped_ha_guest_findings
 from pvefleet.guests.restore_tests import leftover_test_findings
 from pvefleet.guests.status_rows import guest_rows
 from pvefleet.ha.checks import ha_findings, ha_summary
@@ -76,6 +77,7 @@ from pvefleet.host.stalled_tasks import stalled_task_findings
 from pvefleet.host.thin_pools import thin_pool_findings, with_thin_pool_as_cause
 from pvefleet.host.zfs_pools import pool_state_findings
 from pvefleet.replication.status_and_list import replication_findings, replication_summary
+from pvefleet.status.stale_locks import stale_lock_findings
 from pvefleet.status.usage_rows import USAGE_SECTIONS, usage_rows
 
 STATUS_SECTIONS = (
@@ -144,8 +146,11 @@ def status_findings(
         found += (*ha_findings(facts, members), *stopped_ha_guest_findings(facts))
     if any(node.replication for node in facts.responding_nodes):
         found += replication_findings(facts, members, rpo_seconds=rpo_seconds)
+    found += stale_lock_findings(facts)
     found += (with_thin_pool_as_cause(facts, finding) for finding in real_state_findings(facts))
     found += endangered_guest_findings(facts)
+    blocked = [_owner(finding) for finding in found if finding.code in _CAUSES[ONBOOT_START_FAILED]]
+    found += missed_onboot_findings(facts, [int(vmid) for vmid in blocked if vmid.isdecimal()])
     found += held_guest_findings(facts)
     found += leftover_test_findings(facts)
     found += (*kernel_findings(facts), *agent_findings(facts), *last_seen_findings(facts))
@@ -155,17 +160,26 @@ def status_findings(
 _CAUSES: Mapping[str, frozenset[str]] = {
     HA_FAILOVER_IN_PROGRESS: frozenset({NODE_DOWN}),
     WATCHDOG_WITHOUT_QUORUM: frozenset({COROSYNC_NOT_RUNNING, COROSYNC_UNRESPONSIVE}),
+    ONBOOT_START_FAILED: frozenset({STALE_GUEST_LOCK, SNAPSHOT_INCOMPLETE, ONLY_REPLICAS_REMAIN, IMPORT_PENDING}),
 }
-"""For each HA finding about a node, the faults of the same node that cause it."""
+"""For a finding about a node or guest, the faults of the same node or guest that cause it."""
+
+
+def _owner(finding: Finding) -> str:
+    """Return the finding's subject, or the VMID if the subject is a snapshot."""
+    return finding.subject.partition("/")[0]
 
 
 def _merge_consequences(findings: Sequence[Finding]) -> list[Finding]:
     """Return *findings* with each consequence merged into the evidence of its cause."""
     parts: dict[Finding, list[str]] = {}
     independent = []
+    by_owner: dict[str, list[Finding]] = {}
     for finding in findings:
-        causes = _CAUSES.get(finding.code, frozenset())
-        cause = next((other for other in findings if other.code in causes and other.subject == finding.subject), None)
+        by_owner.setdefault(_owner(finding), []).append(finding)
+    for finding in findings:
+        candidates = by_owner[_owner(finding)] if finding.code in _CAUSES else ()
+        cause = next((other for other in candidates if other.code in _CAUSES[finding.code]), None)
         if cause is None:
             independent.append(finding)
         else:

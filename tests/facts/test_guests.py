@@ -137,6 +137,17 @@ def test_names_are_those_outside_of_snapshots(node: Node, process: Callable[...,
     )
 
 
+def test_a_locked_guest_comes_with_the_options_that_its_finding_needs(node: Node) -> None:
+    folder = node.local / "qemu-server"
+    (folder / "100.conf").write_text("lock: snapshot\nmemory: 64\nonboot: 1\n\n[half]\nsnapstate: prepare\n")
+    (folder / "101.conf").write_text("#lock: no\nonboot: 1\n\n[old]\nlock: backup\n")
+
+    (locked,) = node.own().locked
+
+    assert (locked.vmid, locked.conf.get("lock"), locked.conf.get("onboot")) == (100, "snapshot", "1")
+    assert [(snapshot.name, snapshot.snapstate) for snapshot in locked.conf.snapshots] == [("half", "prepare")]
+
+
 def test_a_cluster_file_system_that_is_not_there_is_no_node_without_guests(node: Node) -> None:
     node.local = node.local.with_name("gone")
 

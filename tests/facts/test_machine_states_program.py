@@ -198,6 +198,86 @@ def test_startall_counts_as_waiting_until_systemd_has_started_its_unit(node: Nod
     assert node.states().waiting_guests == ()
 
 
+def join_after_boot(node: Node, *vmids: int) -> None:
+    for vmid in vmids:
+        node.configure(vmid)
+    node.task("startall", "", "OK", "TASK OK\n", at=int(time.time()) - 5)
+    node.write("etc/corosync/authkey", "")
+
+
+def test_a_join_after_the_boot_misses_only_the_onboot_guests_that_nothing_has_touched(node: Node) -> None:
+    join_after_boot(node, 100, 101, 102, 103)
+    node.task("qmshutdown", 101, "OK")
+    # VM 102 was powered off from inside. VM 103 was created, restored, moved here or set to onboot after the boot.
+    node.task("qmstart", 102, "OK")
+    os.utime(node.root / "etc/pve/local/qemu-server/103.conf")
+    node.configure(104, "onboot: 0\n")
+    node.configure(105, "onboot: 1\ntemplate: 1\n")
+    node.configure(106, "onboot: 1\nlock: suspended\n")
+    node.task("vzdump", 100, "OK")
+
+    states = node.states()
+
+    assert (states.missed_guests, states.joined_after_boot, states.failed_starts) == ((100,), True, ())
+
+
+def test_a_normal_boot_reads_no_configuration(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    join_after_boot(node, 100)
+    os.utime(node.root / "etc/corosync/authkey", (0, 0))
+    monkeypatch.delattr(program.Probe, "local_guests")
+
+    assert node.states().missed_guests == ()
+
+
+@pytest.mark.parametrize("log", ["waiting for quorum ...\n", "Starting VM 101\n"])
+def test_no_guest_is_missed_while_startall_waits_or_runs(node: Node, log: str) -> None:
+    join_after_boot(node, 100)
+    node.task("startall", "", None, log)
+
+    assert node.states().missed_guests == ()
+
+
+@pytest.mark.parametrize("reaches_the_boot", [True, False])
+def test_a_rotated_index_proves_nothing_unless_it_reaches_the_boot(node: Node, reaches_the_boot: bool) -> None:
+    node.task("stopall" if reaches_the_boot else "vzdump", "", "OK", at=1 if reaches_the_boot else 0)
+    index = node.root / "var/log/pve/tasks/index"
+    index.rename(index.with_suffix(".1"))
+    join_after_boot(node, 100)
+
+    assert node.states().missed_guests == ((100,) if reaches_the_boot else ())
+
+
+@pytest.mark.parametrize(
+    ("unit", "is_missed"),
+    [
+        ("LoadState=loaded ActiveState=failed Job=", True),
+        ("LoadState=loaded ActiveState=inactive Job=", True),
+        ("LoadState=loaded ActiveState=inactive Job=142", False),
+        ("LoadState=loaded ActiveState=activating Job=142", False),
+        ("LoadState=masked ActiveState=inactive Job=", False),
+    ],
+)
+def test_guests_are_missed_if_pve_guests_is_neither_queued_nor_masked(node: Node, unit: str, is_missed: bool) -> None:
+    node.configure(100)
+    node.write("etc/systemd/system/multi-user.target.wants/pve-guests.service", "")
+    node.write("run/systemd/units/invocation:pveproxy.service", "")
+    node.write("usr/bin/systemctl", f"#!/bin/sh\nprintf '%s\\n' {unit}\n").chmod(0o755)
+
+    states = node.states()
+
+    assert (states.missed_guests, states.startall_waiting) == (((100,), False) if is_missed else ((), True))
+    assert not states.joined_after_boot
+
+
+def test_running_tasks_are_listed_and_the_latest_task_of_a_guest_even_if_it_has_ended(node: Node) -> None:
+    node.task("qmsnapshot", 100, "OK")
+    node.task("vzdump", "", None)
+
+    states = node.states()
+
+    assert (states.running_tasks, states.latest_tasks["100"]) == ((("vzdump", ""),), os.getpid())
+
+
 def test_lab_vm_answers_as_real_qemu_does() -> None:
     capture = Path(__file__).parents[1] / "fixtures/qemu-10.0/qmp/io-error.qmp"
     _, _, status, disks = (json.loads(line).get("return") for line in capture.read_text().splitlines())

@@ -17,6 +17,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import ALL_NODES_SOURCE, GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.section import Section
+from tests.support.machine_states import machine_states_answer
 from tests.support.pools import Pools
 from tests.support.world import World, WorldNode, _Scripted
 
@@ -148,6 +149,20 @@ class GuestWorld(World):
 
     def _guest_tasks(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "".join(f"{upid}\n" for upid in self.tasks.get(node.name, [])), ""
+
+    def _machine_states(self, node: WorldNode) -> tuple[int, str, str]:
+        states = {vmid: status for vmid, status in node.vms.items() if status != "stopped"}
+        return machine_states_answer(states, upids=self._guest_tasks(node)[1].split())
+
+    def _guest_names(self, node: WorldNode) -> tuple[int, str, str]:
+        marks = [
+            f"./{_FOLDERS[kind]}/{vmid}.conf:{line}\n"
+            for (owner, kind, vmid), text in self.copy_of(node.name).confs.items()
+            if owner == node.name
+            for line in text.splitlines()
+            if re.match(r"(lock|onboot|template|snapstate): |\[", line)
+        ]
+        return 0, super()._guest_names(node)[1] + "".join(marks), ""
 
     def _guest_marks(self, node: WorldNode) -> tuple[int, str, str]:
         own = {place: text for place, text in self.copy_of(node.name).confs.items() if place[0] == node.name}

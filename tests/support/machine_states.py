@@ -13,10 +13,17 @@ def machine_states_answer(
     startall: str = "",
     backup_running: bool = False,
     waiting: Sequence[int] = (),
+    upids: Sequence[str] = (),
+    missed_after_join: Sequence[int] = (),
 ) -> tuple[int, str, str]:
-    """Return a value for ``overrides["machine-states"]``. Each VM has its QEMU status, or its complete record."""
+    """Return a value for ``overrides["machine-states"]``. Each VM has its QEMU status, or its complete record.
+
+    *upids* are the running tasks.
+    """
     records = {vmid: {"status": vm} if isinstance(vm, str) else vm for vmid, vm in vms.items()}
     report = {"vms": records, "failed_starts": failed_starts, "startall": startall, "backup_running": backup_running}
+    report["tasks"] = [upid.split(":")[5:7] for upid in upids]
+    report["missed"] = {"has_joined": True, "guests": {vmid: {"onboot": "1"} for vmid in missed_after_join}}
     return 0, json.dumps(report | {"waiting": {vmid: {"onboot": "1"} for vmid in waiting}}), ""
 
 

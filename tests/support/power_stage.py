@@ -36,7 +36,8 @@ class PowerWorld(DrainWorld):
 
     def _machine_states(self, node: WorldNode) -> tuple[int, str, str]:
         running = (vmid for vmid, status in node.vms.items() if status == "running")
-        return machine_states_answer({vmid: self.qemu_states.get(vmid, "running") for vmid in running})
+        states = {vmid: self.qemu_states.get(vmid, "running") for vmid in running}
+        return machine_states_answer(states, upids=self._guest_tasks(node)[1].split())
 
 
 def _ha_stops(stage: DrainStage, sid: str, timeout: float) -> None:

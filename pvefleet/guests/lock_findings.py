@@ -1,0 +1,81 @@
+"""Findings about what an interrupted task has left on a guest: a stale lock or an incomplete snapshot."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from parsers.guest_conf import GuestSnapshot
+from pvefleet.cluster.status_report import GuestState
+from pvefleet.core.finding import Finding
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.machine_states import is_onboot
+from pvefleet.findings.guests import (
+    LOCK_MAY_BE_IN_USE,
+    SNAPSHOT_INCOMPLETE,
+    SNAPSHOT_MAY_BE_INCOMPLETE,
+    STALE_GUEST_LOCK,
+)
+from pvefleet.guests.hold_findings import held_guests
+from pvefleet.guests.inventory import Guest
+from pvefleet.guests.lock_kinds import HIBERNATED, UNFINISHED, needs_rollback, unlock_advice
+
+_SNAPSHOT_LOCKS = frozenset({"snapshot", "snapshot-delete"})
+_UNLOCK = "remove the lock (the command first checks that no task is using the guest)"
+_UNLOCK_AND_ROLL_BACK = (
+    "repeat the rollback before you start the guest, because its disks may be inconsistent. Remove the lock, then run "
+    "the rollback command that is printed, with --start if the guest should run"
+)
+
+
+def lock_findings(facts: ClusterFacts, guest: Guest) -> Iterator[Finding]:
+    """Yield findings for the guest's lock and incomplete snapshots, unless a task is working on the guest."""
+    if guest.has_running_task:
+        return
+    incomplete = [snapshot for snapshot in guest.conf.snapshots if snapshot.snapstate] if guest.conf else []
+    # With an incomplete snapshot, the snapshot is the cause, and its finding mentions the lock.
+    if guest.lock and guest.lock != HIBERNATED and not (guest.lock in _SNAPSHOT_LOCKS and incomplete):
+        yield _lock_finding(facts, guest)
+    for snapshot in incomplete:
+        yield _snapshot_finding(facts, guest, snapshot)
+
+
+def _lock_finding(facts: ClusterFacts, guest: Guest) -> Finding:
+    if guest.has_running_task is None and not guest.owner_down:
+        message = f"guest {guest.vmid} is locked ({guest.lock}), and it is unknown whether the task is still running"
+        return LOCK_MAY_BE_IN_USE.finding(str(guest.vmid), message, node=guest.node)
+    message = f"guest {guest.vmid} is locked ({guest.lock}), but {_why_stale(guest)}"
+    unlock = unlock_advice(facts, guest).fix(_UNLOCK_AND_ROLL_BACK if needs_rollback(guest) else _UNLOCK)
+    return STALE_GUEST_LOCK.finding(str(guest.vmid), message, fix=unlock + _then_start(facts, guest), node=guest.node)
+
+
+def _snapshot_finding(facts: ClusterFacts, guest: Guest, snapshot: GuestSnapshot) -> Finding:
+    subject = f"{guest.vmid}/{snapshot.name}"
+    evidence = [f"snapstate: {snapshot.snapstate}", *([f"lock: {guest.lock}"] if guest.lock else [])]
+    if guest.has_running_task is None and not guest.owner_down:
+        message = f"snapshot {snapshot.name} of guest {guest.vmid} is incomplete; its task may still be running"
+        return SNAPSHOT_MAY_BE_INCOMPLETE.finding(
+            subject, message, evidence, guest=guest.vmid, snapshot=snapshot.name, node=guest.node
+        )
+    message = f"snapshot {snapshot.name} of guest {guest.vmid} is incomplete, and {_why_stale(guest)}"
+    advice = "Delete the snapshot (the command first checks that no task is using the guest)"
+    if guest.lock:
+        advice = f"{unlock_advice(facts, guest).fix(_UNLOCK)}. Then delete the snapshot"
+    elif guest.owner_down:
+        advice = f"When {guest.node} is back online, delete the snapshot"
+    fix = f"{advice}: `pvefleet snapshot.delete {{guest}} {{snapshot}}`{_then_start(facts, guest)}"
+    return SNAPSHOT_INCOMPLETE.finding(subject, message, evidence, fix=fix, guest=guest.vmid, snapshot=snapshot.name)
+
+
+def _why_stale(guest: Guest) -> str:
+    return f"{guest.node} is down" if guest.owner_down else f"no task is running for it on {guest.node}"
+
+
+def _then_start(facts: ClusterFacts, guest: Guest) -> str:
+    """Return the end of the fix for a locked onboot guest that is stopped, unless its disks may be unusable."""
+    if guest.conf is None or guest.state is not GuestState.STOPPED or guest.ha_managed is not False:
+        return ""
+    if guest.lock in ("", HIBERNATED, *UNFINISHED) or needs_rollback(guest):
+        return ""
+    if not is_onboot(dict(guest.conf.options)) or guest.vmid in (held_guests(facts) or ()):
+        return ""
+    return f". Then start the onboot guest, unless it was stopped on purpose: `pvefleet guest.start {guest.vmid}`"
