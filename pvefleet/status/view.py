@@ -21,8 +21,12 @@ from pvefleet.views.heading import Line, print_heading, print_report_findings, q
 from pvefleet.views.links import print_link_list, print_link_matrix
 from pvefleet.views.rows import Cell, Column, print_rows
 
-ONLY_IN_CHECK = "Only in cluster.check: SMART, kernel, network, Ceph, backups, failover, TLS."
-"""The subjects that take longer to read. The line fits into 80 columns."""
+ONLY_IN_CHECK = (
+    "Only in cluster.check: SMART, kernel, network, firewall, Ceph, backups, snapshots, guest configs, duplicate "
+    "guests, stalled tasks, failover, replica coverage, RAID, SAN, storages, topology, host settings, TLS, alerts, "
+    "power loss."
+)
+"""Every subject that takes longer to read."""
 _STATE_STYLE = {
     NodeState.ONLINE: "good",
     NodeState.APART: "bad",

@@ -1,0 +1,42 @@
+"""The last line of ``cluster.status`` names every subject that only ``cluster.check`` examines."""
+
+from __future__ import annotations
+
+from pvefleet.status.check import checked_sections
+from pvefleet.status.reports import STATUS_SECTIONS
+from pvefleet.status.view import ONLY_IN_CHECK
+
+SUBJECTS = {
+    "alert-status": {"alerts"},
+    "backup-jobs": {"backups"},
+    "backup-keys": {"backups"},
+    "backup-list": {"backups"},
+    "backup-tasks": {"backups"},
+    "block-devices": {"storages"},
+    "ceph": {"Ceph"},
+    "certificates": {"TLS"},
+    "device-mapper": {"storages", "SAN"},
+    "disk-health": {"SMART"},
+    "firewall": {"firewall"},
+    "guest-configs": {"guest configs", "snapshots", "duplicate guests", "replica coverage", "failover"},
+    "health": {"host settings", "network"},
+    "iscsi-sessions": {"SAN"},
+    "kernel-log": {"kernel"},
+    "md-raid": {"RAID"},
+    "network": {"network"},
+    "pool-errors": {"storages"},
+    "preflight": {"topology"},
+    "pressure": {"kernel"},
+    "recent-boot-tasks": {"power loss"},
+    "room": {"failover", "storages"},
+    "silent-tasks": {"stalled tasks"},
+}
+"""The subjects of each section that ``cluster.status`` does not always read."""
+
+
+def test_the_line_has_the_subjects_of_every_section_that_status_omits() -> None:
+    omitted = checked_sections().difference(STATUS_SECTIONS)
+
+    listed = ONLY_IN_CHECK.partition(": ")[2].removesuffix(".").split(", ")
+
+    assert set(listed) == {subject for section in omitted for subject in SUBJECTS[section.name]}
