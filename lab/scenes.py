@@ -31,7 +31,8 @@ pkill -f '^/usr/bin/lxc-start'
 systemctl kill pve-guests 2>/dev/null || true
 systemctl stop pve-ha-lrm pve-ha-crm pvescheduler corosync-qdevice corosync pve-cluster
 rm -rf /var/lib/pve-cluster/* /var/lib/pve-cluster/.installed /var/lib/corosync/* /var/lib/pvefleet \
-  /etc/corosync/corosync.conf /etc/corosync/authkey /etc/corosync/qdevice/net/nssdb /var/lib/pve-manager/*.json
+  /etc/corosync/corosync.conf /etc/corosync/authkey /etc/corosync/qdevice/net/nssdb /var/lib/pve-manager/*.json \\
+  /var/log/pve/tasks/*
 # A unit that was still booting may have started it again meanwhile.
 systemctl stop corosync
 [ "$1" = pool ] || zfs list -H -o name -d 1 rpool/data | grep '^rpool/data/' | xargs -rn1 zfs destroy -r
@@ -40,6 +41,8 @@ systemctl start pve-cluster
 pvecm updatecerts
 systemctl restart pveproxy
 systemctl start pve-ha-crm pve-ha-lrm pvescheduler
+# The first boot of the new installation finds no guest to start.
+pvenode startall
 """
 _EMPTY = """\
 for conf in /etc/pve/local/*/*.conf; do
