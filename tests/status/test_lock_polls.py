@@ -1,0 +1,77 @@
+"""``cluster.status`` confirms a stale lock with a second poll, and polls a healthy cluster once."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+
+import pytest
+
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.section import Section
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.status.command import cluster_status
+from tests.support.fleets import fleet_of
+from tests.support.guest_world import GuestWorld
+from tests.support.machine_states import machine_states_answer
+
+
+def backup_runs(world: GuestWorld) -> None:
+    world.vm(104, "pve02", "onboot: 1\nlock: backup\n")
+    world.task("pve02", "vzdump", "")
+
+
+def snapshot_ends(world: GuestWorld) -> None:
+    world.vm(104, "pve02")
+
+
+def next_snapshot_starts(world: GuestWorld) -> None:
+    world.vm(104, "pve02")
+    world.vm(105, "pve02", "lock: snapshot\n")
+
+
+def snapshot_has_run(world: GuestWorld) -> None:
+    report = json.loads(machine_states_answer({})[1]) | {"latest_tasks": {"104": 4242}}
+    world["pve02"].overrides["machine-states"] = (0, json.dumps(report), "")
+
+
+def status(
+    world: GuestWorld, monkeypatch: pytest.MonkeyPatch, after_poll: Callable[[GuestWorld], None] = lambda _: None
+) -> tuple[list[str], int]:
+    """Return the codes of the findings and the number of polls."""
+    poll, polls = Fleet.facts, list[ClusterFacts]()
+
+    def counted(fleet: Fleet, *sections: Section) -> ClusterFacts:
+        assert GUEST_CONFIGS not in sections
+        polls.append(poll(fleet, *sections))
+        after_poll(world)
+        return polls[-1]
+
+    monkeypatch.setattr(Fleet, "facts", counted)
+    return [finding.code for finding in cluster_status(fleet_of(world)).findings], len(polls)
+
+
+def test_a_running_backup_and_a_stopped_onboot_guest_cost_no_second_poll(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = GuestWorld()
+    world.vm(100, "pve01", "onboot: 1\n")
+    backup_runs(world)
+
+    assert status(world, monkeypatch) == ([], 1)
+
+
+def test_a_lock_without_a_task_in_both_polls_is_stale(monkeypatch: pytest.MonkeyPatch) -> None:
+    world = GuestWorld()
+    world.vm(104, "pve02", "lock: snapshot\n")
+
+    assert status(world, monkeypatch) == (["GST-W-0004"], 2)
+
+
+@pytest.mark.parametrize("change", [backup_runs, snapshot_ends, next_snapshot_starts, snapshot_has_run])
+def test_a_task_that_a_poll_has_missed_causes_no_alarm(
+    monkeypatch: pytest.MonkeyPatch, change: Callable[[GuestWorld], None]
+) -> None:
+    world = GuestWorld()
+    world.vm(104, "pve02", "lock: snapshot\n")
+
+    assert status(world, monkeypatch, change) == ([], 2)
