@@ -183,7 +183,7 @@ SCENARIOS = {name: variant(name) for name in CHANGES} | {
     "guest.unlock, after a migration": variant("guest.unlock", on=partial(clusters.snapshots, lock="migrate")),
     "cluster.qdevice-remove --purge-host": variant("cluster.qdevice-remove", purge_host=True),
     "cluster.qdevice-setup --install": variant(
-        "cluster.qdevice-setup", on=partial(qdevice_stage.staged, lacking={"pve02"}), install=True
+        "cluster.qdevice-setup", on=lambda path: qdevice_stage.staged(path, lacking={"pve02"}), install=True
     ),
     "cluster.remove --dead, without quorum": Scenario(
         joining_remove_node.RESCUE, partial(joining_remove_node.staged, count=3, dead=("pve02", "pve03"))

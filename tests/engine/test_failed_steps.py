@@ -1,0 +1,109 @@
+"""The commands of each step of each procedure fail in turn. Once the cause is gone, the advice reaches the goal."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from pvefleet.cluster.run import CLOSED, PASSED, RunReport, RunState
+from pvefleet.engine import journal_copies, planning, runs
+from pvefleet.engine.journal import last_epoch
+from pvefleet.engine.planning import Planned
+from pvefleet.engine.procedure import Command, Step
+from pvefleet.engine.run_context import RunContext
+from tests.gates.capture import RUN, Scenario
+from tests.gates.scenarios import SCENARIOS
+from tests.support.stage import Stage
+from tests.support.swept import moments
+
+pytestmark = [pytest.mark.sweep, pytest.mark.timeout(900)]
+
+SECOND_RUN = "20261121-040000-0002"
+INCOMPLETE_SCENARIOS = frozenset(
+    {
+        "cluster.shutdown --emergency",
+        "guest.restore --test, no backup",
+        "guest.restore, no backup",
+        "guest.start, HA guest and locked guest",
+        "ha.recover, widen",
+        "node.restore, rejoin",
+        "node.restore, resumed without the backup",
+        "node.undrain, after a drain",
+        "snapshot.apply, full storage",
+        "snapshot.apply, held snapshots",
+        "snapshot.create, unsupported disk",
+    }
+)
+"""The scenarios that only build a gate. Their runs do not succeed in memory even without a failure."""
+
+
+def context(stage: Stage, scenario: Scenario, name: str) -> RunContext:
+    return replace(stage.process(name).site(), read_secret=lambda _name: scenario.secret.encode())
+
+
+def with_failing_commands(plan: Planned, step_id: str) -> Planned:
+    """Return *plan* with commands in one step that fail without any effect."""
+
+    def failing(step: Step) -> Step:
+        nodes = dict.fromkeys(command.node for command in step.act)
+        commands = tuple(Command(node, ("/bin/sh", "-c", "echo injected failure; exit 255"), 5.0) for node in nodes)
+        return replace(step, act=commands, remedy=None, timeout=min(step.timeout, 30.0))
+
+    return replace(
+        plan,
+        lanes=tuple(
+            replace(lane, steps=tuple(failing(step) if step.id == step_id else step for step in lane.steps))
+            for lane in plan.lanes
+        ),
+    )
+
+
+def take_over(stage: Stage, scenario: Scenario, action: Callable[..., RunReport]) -> RunReport:
+    """Resume or abort the open run from another workstation."""
+    site = context(stage, scenario, action.__name__)
+    known = journal_copies.read_runs(site)
+    (run,) = known.runs
+    holders = [site.nodes[name] for name in run.header.nodes if name not in dict(known.unread)]
+    procedure = runs.procedure_of(run.header, type(scenario.procedure))
+    return action(run, procedure, site, last_epoch(run.entries) + 1, holders)
+
+
+def follow_advice(stage: Stage, scenario: Scenario, report: RunReport) -> list[str]:
+    """Resume an open run, or repeat the command of a closed run. Return the failures that remain."""
+    if report.state not in CLOSED:
+        assert any(f"run.resume {RUN}" in line for line in report.next)
+        report = take_over(stage, scenario, runs.resume)
+        if not any(f"run.clean, then {report.procedure} again" in step.why for step in report.steps):
+            return failures(report)
+        assert take_over(stage, scenario, runs.clean).state is RunState.CLEANED
+    site = context(stage, scenario, "again")
+    current = planning.plan(scenario.procedure, site.observe(scenario.procedure.reads), ()).report
+    # HA can have completed the change by itself.
+    return failures(runs.start(scenario.plan(stage), site, SECOND_RUN)) if current.steps or current.refusals else []
+
+
+def failures(report: RunReport) -> list[str]:
+    if report.state is RunState.DONE:
+        return []
+    return [report.state, *(f"{step.id}: {step.why}" for step in report.steps if step.phase not in PASSED)]
+
+
+@pytest.mark.parametrize("name", sorted(SCENARIOS.keys() - INCOMPLETE_SCENARIOS))
+def test_a_run_reaches_its_goal_after_any_step_has_failed(tmp_path: Path, name: str) -> None:
+    scenario = SCENARIOS[name]
+    stage = scenario.make_stage(tmp_path / "undisturbed")
+    undisturbed = runs.start(scenario.plan(stage), context(stage, scenario, "first"), RUN)
+    assert failures(undisturbed) == []
+    acted = [step.id for step in undisturbed.steps if step.phase == "done" and not step.check_only]
+    assert acted
+
+    for index in moments(len(acted), 1):
+        stage = scenario.make_stage(tmp_path / str(index))
+        plan = with_failing_commands(scenario.plan(stage), acted[index])
+        failed = runs.start(plan, context(stage, scenario, "first"), RUN)
+
+        assert failed.state is not RunState.DONE, f"the failure of {acted[index]} was not noticed"
+        assert follow_advice(stage, scenario, failed) == [], acted[index]
