@@ -12,7 +12,7 @@ import signal
 import time
 from collections.abc import Callable, Mapping
 
-from . import arguments, cfs, guest_config, guests, storage, tasks, volumes
+from . import arguments, cfs, guest_config, guests, locking, storage, tasks, volumes
 from .cfs import CommandError
 from .guests import QEMU, Kind
 from .layout import ETC_PVE, NodeSettings, node_name
@@ -24,6 +24,7 @@ Options = dict[str, str]
 Command = Callable[[list[str], Options], int]
 
 _LINK_SECONDS = 300
+_LOCK_SECONDS = 10
 _PROGRAMS = {"qemu": "qm", "lxc": "pct"}
 _TASKS = {"qemu": "qm", "lxc": "vz"}
 _ASKED_OF_HA = ("start", "stop", "shutdown", "migrate", "destroy")
@@ -60,6 +61,12 @@ def vmid(words: list[str], usage: str) -> int:
 def task(kind: Kind, action: str, number: int, body: Callable[[Task], None]) -> int:
     """Run a task of that guest."""
     return tasks.run(f"{_TASKS[kind.name]}{action}", str(number), body, tag=program(kind))
+
+
+def lock_file(kind: Kind, number: int) -> contextlib.AbstractContextManager[None]:
+    """Hold the lock file of a guest's configuration, as a start, stop, shutdown or reboot does until it ends."""
+    name = f"qemu-server/lock-{number}.conf" if kind is QEMU else f"lxc/pve-config-{number}.lock"
+    return locking.held(locking.DIRECTORY / name, _LOCK_SECONDS)
 
 
 def refuse_locked(kind: Kind, options: Options) -> None:
@@ -154,12 +161,13 @@ def start(kind: Kind) -> Command:
         load(kind, number, 255)
 
         def body(task: Task) -> None:
-            config = load(kind, number, 255)
-            if config.get("template") == "1":
-                raise CommandError(f"you can't start a {'vm' if kind is QEMU else 'CT'} if it's a template")
-            if "skiplock" not in options and config.get("lock") != ("suspended" if kind is QEMU else "mounted"):
-                refuse_locked(kind, config)
-            boot(kind, number, config, task)
+            with lock_file(kind, number):
+                config = load(kind, number, 255)
+                if config.get("template") == "1":
+                    raise CommandError(f"you can't start a {'vm' if kind is QEMU else 'CT'} if it's a template")
+                if "skiplock" not in options and config.get("lock") != ("suspended" if kind is QEMU else "mounted"):
+                    refuse_locked(kind, config)
+                boot(kind, number, config, task)
 
         return task(kind, "start", number, body)
 
@@ -205,11 +213,12 @@ def reboot(kind: Kind) -> Command:
             raise CommandError(f"VM {number} not running")
 
         def body(task: Task) -> None:
-            if kind is QEMU:
-                refuse_locked(kind, config)
-            guests.shut_down(kind, number, _shutdown_timeout(kind, config, options), force=kind is not QEMU)
-            if kind is not QEMU:
-                boot(kind, number, config, task)
+            with lock_file(kind, number):
+                if kind is QEMU:
+                    refuse_locked(kind, config)
+                guests.shut_down(kind, number, _shutdown_timeout(kind, config, options), force=kind is not QEMU)
+                if kind is not QEMU:
+                    boot(kind, number, config, task)
 
         status = task(kind, "reboot", number, body)
         if kind is QEMU and status == 0:
@@ -236,12 +245,13 @@ def stop(kind: Kind, action: str) -> Command:
         def body(task: Task) -> None:
             if options.get("overrule-shutdown") == "1":
                 _abort_shutdowns(kind, number)
-            if action == "shutdown":
-                timeout = _shutdown_timeout(kind, load(kind, number), options)
-                guests.shut_down(kind, number, timeout, force=options.get("forceStop") == "1")
-            else:
-                task.work()
-                guests.stop(kind, number)
+            with lock_file(kind, number):
+                if action == "shutdown":
+                    timeout = _shutdown_timeout(kind, load(kind, number), options)
+                    guests.shut_down(kind, number, timeout, force=options.get("forceStop") == "1")
+                else:
+                    task.work()
+                    guests.stop(kind, number)
 
         return task(kind, action, number, body)
 
