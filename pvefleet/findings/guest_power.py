@@ -42,7 +42,8 @@ GUEST_MAY_RUN_ELSEWHERE = Kind(
 GUEST_IS_LOCKED = Kind(
     "GST-E-0044",
     "a guest is locked",
-    "Proxmox VE does not start or stop a guest while a backup, migration, snapshot or other task has locked it.",
+    "Proxmox VE does not start or stop a guest while a backup, migration, snapshot or other task has locked it. A "
+    "running start, stop, shutdown or reboot task blocks other commands too, although the guest shows no lock.",
     "No task is running for the guest. Remove the stale lock: `pvefleet guest.unlock {guest}`",
 )
 
@@ -57,8 +58,8 @@ GUEST_IS_PAUSED = Kind(
 HA_REJECTS_REQUEST = Kind(
     "GST-E-0046",
     "HA would not carry out a request for a guest",
-    "HA manages the guest, but does not act on a resource in error state, or while HA is disarmed with frozen "
-    "resources.",
+    "HA manages the guest, but does not act on a resource in error state, while HA is disarmed with frozen "
+    "resources, or while the HA services are down.",
     "Show the cause of the error, and recover the HA resource: `pvefleet ha.recover {guest}`",
 )
 

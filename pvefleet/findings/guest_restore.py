@@ -135,6 +135,7 @@ DELETED_GUESTS_SKIPPED = Kind(
 NODE_BACKUPS_UNLISTED = Kind(
     "GRS-I-0021",
     "the local backups of an unreachable node are not considered",
-    "A local storage of the node may hold newer backups than those in the plan.",
+    "The node is unreachable, or its pmxcfs is not running. A local storage of the node may hold newer backups than "
+    "those in the plan.",
     "To use them, bring the node back first. Check the nodes: `pvefleet cluster.nodes`",
 )

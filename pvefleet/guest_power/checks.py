@@ -19,10 +19,11 @@ from pvefleet.facts.machine_states import FROZEN, MACHINE_STATES, RUNNING
 from pvefleet.guest_power.premise import PowerGuest
 from pvefleet.guests import gates, guest_state
 from pvefleet.guests.real_state import machine_state
-from pvefleet.ha.resource_steps import IGNORED, STARTED, settings_of
+from pvefleet.ha.resource_steps import IGNORED, STARTED, pve_release, settings_of
 
 QEMU_READS = frozenset({MACHINE_STATES})
 _START_TASKS = ("qmstart", "vzstart")
+_FIRST_RELEASE_WITH_OVERRULE = (8, 2)
 
 
 def responding_node(facts: ClusterFacts, name: str) -> NodeFacts | None:
@@ -34,6 +35,12 @@ def was_read(facts: ClusterFacts, name: str) -> bool:
     """Return whether it is known which guests a node is running."""
     node = responding_node(facts, name)
     return bool(node and node.guest_processes and node.guest_processes.value)
+
+
+def can_overrule_shutdown(facts: ClusterFacts, name: str) -> bool:
+    """Return whether ``qm stop`` and ``pct stop`` on the node have ``--overrule-shutdown``. Assume so if unknown."""
+    node = responding_node(facts, name)
+    return node is None or not () < pve_release(node) < _FIRST_RELEASE_WITH_OVERRULE
 
 
 def qemu_state(facts: ClusterFacts, guest: PowerGuest) -> str:

@@ -69,6 +69,8 @@ def _through_ha(facts: ClusterFacts, guests: Sequence[PowerGuest], action: Actio
     managed = [guest for guest in guests if guest.ha_state]
     if not managed or action is Action.RESUME:
         return
+    if action is not Action.REBOOT and not build_ha_model(facts, membership(facts)).has_active_master:
+        yield "no CRM master is active, so the run first waits up to 3 minutes for one"
     if action is Action.START:
         yield f"HA sets {labels(managed)} to started, and may choose another node"
         if disabled := [guest for guest in managed if guest.ha_state == DISABLED]:

@@ -6,6 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from pvefleet.cluster.black_box import last_seen_guests
+from pvefleet.cluster.fix_prerequisites import missing_nodes
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.outside_hosts import hosts_outside_cluster
@@ -32,8 +33,10 @@ from pvefleet.guests import gates, pending_imports
 from pvefleet.guests.guest_lanes import PROGRAMS
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.lock_kinds import unlock_advice
+from pvefleet.guests.power_tasks import power_tasks
 from pvefleet.guests.startup import startup_of
 from pvefleet.ha.resource_steps import STARTED
+from pvefleet.ha.stopped_services import why_lrm_cannot_act, why_no_crm_can_take_over
 
 _HIBERNATED = "suspended"
 _PERMITTED_LOCKS = {
@@ -46,6 +49,7 @@ _PAUSED_STATES = frozenset({"paused", "prelaunch", "suspended", IO_ERROR})
 _HALTED_STATES = frozenset({"internal-error", "guest-panicked"})
 """States of QEMU from which a VM cannot be resumed."""
 _MIGRATIONS = ("qmigrate", "vzmigrate")
+_RECONNECT_FIX = "Reconnect the running nodes to restore quorum. Show the cause and its fix: `pvefleet cluster.status`"
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,12 +58,14 @@ class Obstacle:
 
     Attributes:
         fix: replaces the fix of *kind*, if the cause calls for another one.
+        node: where to run the last command of the fix, if that is a native command.
     """
 
     kind: Kind
     subject: str
     reason: str
     fix: str = ""
+    node: str = ""
 
 
 @dataclass(slots=True)
@@ -215,12 +221,14 @@ class _Judge:
         """Return the first obstacle that cannot be accepted, or else all risks."""
         action = Action.START if self._action is Action.RESUME and planned.hibernated else self._action
         if action is Action.RESUME:
-            found = self._halted(planned) or self._lock(guest, action)
+            found = self._halted(planned) or self._lock(guest, action) or self._running_task(planned, action)
         else:
             found = (
                 (None if action is Action.STOP else self._paused(guest, planned))
                 or self._quorum(planned, action)
+                or (self._unconfirmed_owner(planned) if action is Action.START else None)
                 or self._lock(guest, action)
+                or self._running_task(planned, action)
                 or self._ha_rejection(planned, action)
                 or (None if action.powers_off else self._pending_import(planned))
             )
@@ -269,6 +277,8 @@ class _Judge:
         if self._has_quorum:
             subject, cause = node, f"{node} is not in the quorate partition"
             fix = "Reconnect {subject} to the other nodes. Check its links: `pvefleet cluster.links`"
+        elif self._has_responding_outsider():
+            fix = _RECONNECT_FIX
         if action.powers_off:
             cause += (
                 ". qm and pct pass the request to HA, which cannot write it to /etc/pve. A node with an active LRM "
@@ -277,6 +287,30 @@ class _Judge:
         elif action is Action.REBOOT:
             cause += ", so the start after the shutdown would fail"
         return Obstacle(GUEST_NEEDS_QUORUM, subject, cause, fix)
+
+    def _has_responding_outsider(self) -> bool:
+        """Return whether a node outside the main partition has responded, which rules out lowering expected votes."""
+        return any(checks.responding_node(self._facts, name) for name in missing_nodes(self._facts))
+
+    def _unconfirmed_owner(self, planned: PowerGuest) -> Obstacle | None:
+        why = gates.why_owners_are_unconfirmed(self._facts)
+        if not why or planned.node in hosts_outside_cluster(self._facts):
+            return None
+        fix = "Repair pmxcfs first. Show the cause and its fix: `pvefleet cluster.status`"
+        return Obstacle(GUEST_STATE_UNKNOWN, self._cluster, why, fix)
+
+    def _running_task(self, planned: PowerGuest, action: Action) -> Obstacle | None:
+        """Find a task that would make the command time out, and that does not lead to the wanted state itself."""
+        harmless = {Action.START: {"start"}, Action.SHUTDOWN: {"stop"}, Action.STOP: {"stop"}}.get(action, set())
+        if planned.ha_state and action not in (Action.REBOOT, Action.RESUME):
+            # These are the LRM's own tasks, and it runs the next request after them.
+            harmless |= {"start", "stop", "shutdown"}
+        elif action is Action.STOP and checks.can_overrule_shutdown(self._facts, planned.node):
+            harmless.add("shutdown")
+        for task in power_tasks(self._facts, planned.node, planned.vmid):
+            if task.action not in harmless:
+                return Obstacle(GUEST_IS_LOCKED, str(planned.vmid), task.description, task.fix, task.node)
+        return None
 
     def _lock(self, guest: Guest, action: Action) -> Obstacle | None:
         if not guest.lock or guest.lock in _PERMITTED_LOCKS.get(action, ()):
@@ -314,7 +348,18 @@ class _Judge:
             reason = f"HA is shutting it down (requested state: {planned.ha_state})"
             fix = "Start the guest: `pvefleet guest.start {guest}`"
             return Obstacle(HA_REJECTS_REQUEST, str(planned.vmid), reason, fix)
-        return None
+        return None if action is Action.REBOOT else self._stopped_ha_services(planned)
+
+    def _stopped_ha_services(self, planned: PowerGuest) -> Obstacle | None:
+        no_crm, no_lrm = why_no_crm_can_take_over(self._ha), why_lrm_cannot_act(self._ha, planned.node)
+        if not (no_crm or no_lrm):
+            return None
+        fix = "To repair HA, show why its services are down: `pvefleet ha.status`"
+        # ha.disable waits for the CRM to release the resource. Until then, the LRM enforces the old state.
+        if self._ha.has_active_master or planned.sid not in self._ha.services:
+            fix = f"To bypass HA, set the HA state to ignored first: `pvefleet ha.disable {{guests}}`. {fix}"
+        reason = f"HA cannot carry out the request, because {no_crm or no_lrm}"
+        return Obstacle(HA_REJECTS_REQUEST, self._cluster if no_crm else planned.node, reason, fix)
 
     def _unread_nodes(self, planned: PowerGuest) -> Iterator[Obstacle]:
         """Yield the unread nodes that may be running the guest.

@@ -76,11 +76,11 @@ class PowerGuest:
 
 @dataclass(frozen=True, slots=True)
 class BlockedGuest:
-    """A selected guest that cannot be changed, with the code of the finding and the reason."""
+    """A selected guest that cannot be changed, with the code of the finding and the reason, which may state an age."""
 
     guest: PowerGuest
     code: str
-    reason: str
+    reason: str = field(compare=False)
 
 
 @dataclass(frozen=True, slots=True)

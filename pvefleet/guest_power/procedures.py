@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar
 
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.run import CLOSED, RunReport
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, named
@@ -28,15 +29,17 @@ from pvefleet.guest_power.impact import impact_lines, labels
 from pvefleet.guest_power.obstacles import Assessment, assess, obstacle_findings
 from pvefleet.guest_power.premise import Action, BlockedGuest, PowerGuest, Premise
 from pvefleet.guest_power.timeouts import timeout_findings
+from pvefleet.guests import power_tasks
 from pvefleet.guests.findings import outside_guest_findings, outside_owner_findings
+from pvefleet.guests.guest_marks import is_lock_timeout
 from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.next_commands import with_next_commands
 from pvefleet.guests.restore_tests import is_test_guest
 from pvefleet.guests.selection import SelectedGuests, select_guests
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
-from pvefleet.ha.resource_steps import ha_manager_node, pve_release
+from pvefleet.ha.resource_steps import ha_manager_node
 
 _READS = steps.READS | {GUEST_CONFIGS, HA}
-_FIRST_RELEASE_WITH_OVERRULE = (8, 2)
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,7 +113,7 @@ class ChangePower(Procedure[Premise]):
             tuple(
                 node.name
                 for node in facts.responding_nodes
-                if self.action is Action.STOP and () < pve_release(node) < _FIRST_RELEASE_WITH_OVERRULE
+                if self.action is Action.STOP and not checks.can_overrule_shutdown(facts, node.name)
             ),
         )
 
@@ -119,9 +122,10 @@ class ChangePower(Procedure[Premise]):
         verb = self.action.verb
         if finding := next(obstacle_findings(facts, assessment.blocked, self.action), None):
             accept = f"; to accept the risk, add --accept {finding.code}=REASON"
+            (obstacle, *_), command = next(iter(assessment.blocked.values())), finding.commands[-1]
             return Refused(
                 f"blocked by {finding.code}{accept if finding.code == GUEST_MAY_RUN_ELSEWHERE else ''}",
-                hint=finding.commands[-1],
+                hint=f"on {obstacle.node}: {command}" if obstacle.node else command,
             )
         if not guest_inventory(facts).known:
             return Refused("no node returned the guest list", hint=f"{PROGRAM} cluster.status")
@@ -141,6 +145,18 @@ class ChangePower(Procedure[Premise]):
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
         return (*self.notes, *impact_lines(facts, premise, self.action))
+
+    def amend_report(self, report: RunReport, premise: Premise, observe: Callable[[Reads], ClusterFacts]) -> RunReport:
+        """Name the task that holds a guest's lock file, if a command has timed out waiting for that file."""
+        timed_out = {step.id for step in report.steps if is_lock_timeout(step.why)}
+        guests = [guest for guest in premise.guests if f"{self.action}/{guest.vmid}" in timed_out]
+        if not guests or report.state not in CLOSED:
+            return report
+        facts = observe(power_tasks.READS)
+        holders = [(guest, task) for guest in guests for task in power_tasks.power_tasks(facts, guest.node, guest.vmid)]
+        notes = (f"{guest.short_label}: {task.description}" for guest, task in holders)
+        commands = [f"wait for the task, or end it on {task.node}: {task.end_command}" for _, task in holders]
+        return with_next_commands(replace(report, notes=(*report.notes, *notes)), commands)
 
 
 def _are(guests: Sequence[PowerGuest]) -> str:

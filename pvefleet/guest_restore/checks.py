@@ -17,7 +17,8 @@ from pvefleet.engine.procedure import REFUSED
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.guest_power.checks import can_start_guests
-from pvefleet.guest_restore.premise import OldVolume
+from pvefleet.guest_restore.archive_check import DAMAGED
+from pvefleet.guest_restore.premise import OldVolume, RestoredGuest
 from pvefleet.guests import gates
 from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.guests.unreplicated_data import pool_of
@@ -31,6 +32,16 @@ def cluster_nodes(facts: ClusterFacts) -> tuple[NodeFacts, ...]:
     return gates.quorate_nodes(facts)
 
 
+def _ownership_sources(facts: ClusterFacts) -> tuple[NodeFacts, ...]:
+    return gates.ownership_sources(facts) or cluster_nodes(facts)
+
+
+@cached_per_facts
+def nodes_without_pmxcfs(facts: ClusterFacts) -> frozenset[str]:
+    """Return the quorate nodes whose pmxcfs is stopped or hung. A restore changes nothing on them."""
+    return frozenset(node.name for node in cluster_nodes(facts) if gates.lacks_pmxcfs(node))
+
+
 def writable_nodes(facts: ClusterFacts) -> tuple[str, ...]:
     """Return the nodes that can create a guest."""
     return tuple(node.name for node in cluster_nodes(facts) if can_start_guests(facts, node=node.name).met)
@@ -39,7 +50,7 @@ def writable_nodes(facts: ClusterFacts) -> tuple[str, ...]:
 @cached_per_facts
 def _owners_by_node(facts: ClusterFacts) -> tuple[Mapping[int, str] | None, ...]:
     names = {node.pve_name: node.name for node in facts.nodes}
-    lists = (node.guests_owned.value for node in cluster_nodes(facts))
+    lists = (node.guests_owned.value for node in _ownership_sources(facts))
     return tuple(
         None if owned is None else {guest.vmid: names.get(guest.node, guest.node) for guest in owned.guests}
         for owned in lists
@@ -54,7 +65,9 @@ def owners(facts: ClusterFacts) -> Mapping[int, str] | None:
 
 def why_cluster_is_not_ready(facts: ClusterFacts) -> str:
     """Return why the state of quorum and /etc/pve allows no restore, or an empty string."""
-    if unlisted := ", ".join(node.name for node in cluster_nodes(facts) if node.guests_owned.value is None):
+    if unconfirmed := gates.why_owners_are_unconfirmed(facts):
+        return unconfirmed
+    if unlisted := ", ".join(node.name for node in _ownership_sources(facts) if node.guests_owned.value is None):
         return f"the guest list of {unlisted} could not be read"
     if not writable_nodes(facts):
         if late := ", ".join(node.name for node in facts.responding_nodes if node.quorum.kind is ProblemKind.TIMED_OUT):
@@ -67,7 +80,7 @@ def is_owned_by(facts: ClusterFacts, *, vmid: int, nodes: Sequence[str]) -> Verd
     """Check that one of *nodes* has the guest's configuration. An empty name stands for no configuration."""
     # Other guests are being created meanwhile, so the nodes need to agree only about this one.
     reported = {None if known is None else known.get(vmid, "") for known in _owners_by_node(facts)}
-    if len(reported) != 1 or (owner := reported.pop()) is None:
+    if len(reported) != 1 or (owner := reported.pop()) is None or owner in nodes_without_pmxcfs(facts):
         return gates.OWNERS_DISAGREE
     if owner in nodes:
         return MET
@@ -126,6 +139,12 @@ def task_succeeded(facts: ClusterFacts, *, node: str, task: str, receipts: Seque
         return Verdict(False, record.failure, final=True, needs_second_poll=True)
     reason = record.failure_line or record.last_line or f"exit status {record.exit}"
     return failed_permanently(f"{reason}{advice}", undone=record.exit == REFUSED)
+
+
+def has_damaged_archive(facts: ClusterFacts, guest: RestoredGuest) -> bool:
+    """Return whether the guest's last task has found its archive damaged. *facts* must hold TASKS."""
+    record = detached_tasks.task_on(facts, node=guest.node, task=f"restore-{guest.vmid}")
+    return record is not None and record.last_line.startswith(DAMAGED)
 
 
 def volumes_are_renamed(facts: ClusterFacts, *, volumes: Sequence[OldVolume], back: bool = False) -> Verdict:

@@ -218,9 +218,11 @@ def _unreadable_finding(point: RestorePoint, cause: str, previous: int | None, o
 
 
 def _remarks(facts: ClusterFacts, options: RestoreOptions, vmids: Sequence[int]) -> Iterator[Finding]:
-    points, responding = restore_points(facts), {node.name for node in facts.responding_nodes}
+    points = restore_points(facts)
+    # A node without /etc/pve cannot list its storages, just like a node that is down.
+    able = {node.name for node in facts.responding_nodes if node.pmxcfs.value is None or node.pmxcfs.value.mounted}
     for gap in points.gaps if vmids and not options.archive else ():
-        kind = BACKUP_STORAGE_UNLISTED if gap.node in responding else NODE_BACKUPS_UNLISTED
+        kind = BACKUP_STORAGE_UNLISTED if gap.node in able else NODE_BACKUPS_UNLISTED
         yield kind.finding(gap.storage or gap.node, f"newer backups may exist: {gap.reason}")
     skipped = sorted(points.by_vmid.keys() - {*vmids, *(guest.vmid for guest in guest_inventory(facts).guests)})
     if skipped and not options.held and parse(options.guests).has_term(TermKind.ALL):

@@ -25,7 +25,6 @@ from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.replication_coverage import REPLICABLE, is_shared
 from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.guests.storages import storages_of
-from pvefleet.guests.unreplicated_data import pool_of
 
 _RUNNING_STATES = ("started", "enabled")
 _LACKING = {
@@ -211,7 +210,7 @@ class _Planner:
             job
             for job in jobs
             if (peer := job.source if job.target == guest.node else job.target)
-            and (pool_of(self._facts, peer) is None or originals.pool_hiding_volumes(self._facts, backup, peer))
+            and originals.may_keep_old_volumes(self._facts, backup, peer)
         ]
         keep = [job.id for job in unread if not job.disabled or (held and job.id in held.replication_jobs)]
         has_stale_copy = bool(unread or (jobs and guest.old and guest.old.offline))

@@ -12,6 +12,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
 from pvefleet.guest_restore.choice import ChosenBackup
 from pvefleet.guest_restore.decide import lacking_disk_note
+from pvefleet.guest_restore.options import RestoreOptions
 from pvefleet.guest_restore.premise import RestoredGuest
 from pvefleet.guest_restore.scripts import ASIDE, LEFTOVERS
 from pvefleet.guests.gates import format_vmids
@@ -89,6 +90,13 @@ def _describe_leftover(guest: RestoredGuest, volume: str) -> str:
     if any(parent and volume.startswith(f"{parent}/") for _, parent in guest.targets):
         return f"{left}; to delete the volume: zfs destroy -r {shlex.quote(volume)}"
     return f"{left}; remove the volume as an unused disk of the guest, or else with: pvesm free {volume}"
+
+
+def command_for_damaged_backup(backup: ChosenBackup, options: RestoreOptions) -> str:
+    """Return the command that restores the previous backup or, if there is none, that lists the backup storages."""
+    if backup.previous is None:
+        return f"{PROGRAM} guest.backups {backup.vmid}"
+    return options.command_for(backup.vmid, before=backup.taken)
 
 
 def held_notes(vmids: Sequence[int]) -> Iterator[str]:

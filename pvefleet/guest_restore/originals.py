@@ -44,6 +44,7 @@ _NODE_DOWN_FIX = (
     "`pvefleet node.evidence {node}`"
 )
 _NODE_UNREAD_FIX = "Restore access to {node}. Check the nodes: `pvefleet cluster.nodes`"
+_PMXCFS_FIX = "Repair pmxcfs on {node} first. Show the cause and its fix: `pvefleet cluster.status`"
 _TASK_FIX = "Wait until the task has ended. List the tasks on {node}: `pvenode task list --source active`"
 _FAILOVER_FIX = (
     "To start the guest from the replica instead: `pvefleet guest.failover {lost} --guests {subject} --plan`"
@@ -93,13 +94,21 @@ def volumes_to_rename(
     return tuple(
         OldVolume(node, dataset, _free_name(facts, node, dataset, key), _reservation(facts, node, dataset))
         for node, dataset in zfs_volumes(facts).get(backup.vmid, ())
-        if dataset.rpartition("/")[2] not in _borrowed_volumes(facts) and not (node == target and dataset in dropped)
+        if dataset.rpartition("/")[2] not in _borrowed_volumes(facts)
+        and not (node == target and dataset in dropped)
+        and node not in checks.nodes_without_pmxcfs(facts)
     )
 
 
 def _reservation(facts: ClusterFacts, node: str, dataset: str) -> int:
     pool = pool_of(facts, node)
     return pool.datasets[dataset].reservation if pool else 0
+
+
+def may_keep_old_volumes(facts: ClusterFacts, backup: ChosenBackup, node: str) -> bool:
+    """Return whether *node* may have old volumes of the guest that the restore cannot rename."""
+    is_unread = pool_of(facts, node) is None or node in checks.nodes_without_pmxcfs(facts)
+    return is_unread or pool_hiding_volumes(facts, backup, node) is not None
 
 
 def pool_hiding_volumes(facts: ClusterFacts, backup: ChosenBackup, node: str) -> UnavailablePool | None:
@@ -185,6 +194,8 @@ def running_finding(facts: ClusterFacts, vmid: int, guest: Guest | None) -> Find
         cause, fix = are_confirmed_down(facts, names=(guest.node,)).why, _NODE_DOWN_FIX
     elif all(node.name != guest.node for node in checks.cluster_nodes(facts)):
         cause, fix = f"its node {guest.node} is running, but is not quorate or could not be read", _NODE_UNREAD_FIX
+    elif guest.node in checks.nodes_without_pmxcfs(facts):
+        cause, fix = f"/etc/pve could not be read on its node {guest.node}", _PMXCFS_FIX
     elif guest.has_running_task is not False:
         known = f"a task is working on it on {guest.node}"
         cause, fix = known if guest.has_running_task else f"the tasks on {guest.node} could not be read", _TASK_FIX

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import ClassVar
 
-from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.run import CLOSED, GuestMove, RunReport
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
@@ -14,6 +14,7 @@ from pvefleet.core.formatting import listed, named, span
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure
 from pvefleet.engine.special_hosts import SpecialHosts
+from pvefleet.engine.state_machine import Phase
 from pvefleet.evidence.checks import off_statement
 from pvefleet.facts.backup_jobs import BACKUP_JOBS
 from pvefleet.facts.cluster_facts import ClusterFacts
@@ -28,12 +29,14 @@ from pvefleet.failover.takeover_steps import EVIDENCE_READS
 from pvefleet.findings import guest_restore
 from pvefleet.findings.catalogue import kinds_in
 from pvefleet.findings.guest_restore import BACKUP_STORAGE_UNLISTED, MEMBER_NOT_CHECKED, THIN_STORAGE_MAY_FILL
-from pvefleet.guest_restore import notes, steps
+from pvefleet.guest_restore import checks, notes, steps
 from pvefleet.guest_restore.choice import Choice, ChosenBackup
 from pvefleet.guest_restore.decide import Decision, decide_restore, restore_row
 from pvefleet.guest_restore.options import NAME, RestoreOptions
 from pvefleet.guest_restore.premise import Premise, RestoredGuest
+from pvefleet.guest_restore.timeouts import timeout_findings
 from pvefleet.guests import gates, hold
+from pvefleet.guests.next_commands import with_next_commands
 from pvefleet.guests.pending_imports import stale_import_findings
 
 CONFIRMATION = "reset to backup"
@@ -55,7 +58,6 @@ class RestoreGuests(Procedure[Premise]):
         | hold.READS
         | {GUESTS, GUEST_CONFIGS, REPLICATION, REPLICATION_CONFIG, ZFS, ROOM, TASKS, BACKUP_JOBS}
     )
-    depends_on: ClassVar[tuple[str, ...]] = ("zfs.datasets", "zfs.snapshots")
     premise_type: ClassVar[type[Premise]] = Premise
     stops_all: ClassVar[bool] = False
     per_guest_codes: ClassVar[frozenset[str]] = frozenset(kind.code for kind in kinds_in(guest_restore)) - {
@@ -108,6 +110,8 @@ class RestoreGuests(Procedure[Premise]):
             message = f"{member} is a cluster member but is unreachable, so its guests and backups are unknown"
             yield MEMBER_NOT_CHECKED.finding(member, message)
         decision = self._decide(facts)
+        vmids = [self.options.as_id or backup.vmid for backup in self.choice.backups]
+        yield from timeout_findings(facts, vmids, decision.guests)
         yield from decision.findings
         places = (place for guest in decision.guests for place in steps.volume_places(guest))
         yield from stale_import_findings(facts, places)
@@ -155,6 +159,20 @@ class RestoreGuests(Procedure[Premise]):
 
     def leftover_notes(self, premise: Premise, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:
         return tuple(notes.leftover_notes(observe(frozenset({TASKS})), premise.guests, self.key))
+
+    def amend_report(self, report: RunReport, premise: Premise, observe: Callable[[Reads], ClusterFacts]) -> RunReport:
+        """Lead to the previous backup if an archive has failed its verification."""
+        failed = {step.id for step in report.steps if step.phase in (Phase.STUCK, Phase.REFUSED)}
+        unverified = [guest for guest in premise.guests if f"verify/{guest.vmid}" in failed]
+        if not unverified or report.state not in CLOSED:
+            return report
+        facts = observe(frozenset({TASKS}))
+        commands = [
+            notes.command_for_damaged_backup(self._backups[guest.original], self.options)
+            for guest in unverified
+            if checks.has_damaged_archive(facts, guest)
+        ]
+        return with_next_commands(report, commands)
 
     def recovery(self, premise: Premise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
         def guests_with(*actions: str) -> Sequence[RestoredGuest]:

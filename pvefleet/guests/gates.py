@@ -1,7 +1,8 @@
 """Checks that many procedures share: which node owns a guest, and where the guest is running.
 
 On a node that has just rejoined, ``/etc/pve`` is writable a few seconds before it has the cluster's content. The owner
-of a guest is therefore known only if all quorate nodes report the same one.
+of a guest is therefore known only if all quorate nodes report the same one. A node whose pmxcfs is stopped or hung has
+no copy to report. It does not block a change on another node while a majority of the cluster can confirm the owner.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import ClusterFacts, GuestProcesses, NodeFacts
+from pvefleet.facts.observation import ProblemKind
 from pvefleet.guests.guest_marks import marked_guest
 
 
@@ -65,10 +67,48 @@ def all_members_responded(facts: ClusterFacts, *, except_nodes: Collection[str])
     return unmet(f"cluster member {', '.join(unresponsive)} is unreachable") if unresponsive else MET
 
 
+def lacks_pmxcfs(node: NodeFacts) -> bool:
+    """Return whether the node's pmxcfs is stopped or hung."""
+    return node.pmxcfs.kind is ProblemKind.TIMED_OUT or (
+        node.pmxcfs.value is not None and not node.pmxcfs.value.mounted
+    )
+
+
+@cached_per_facts
+def ownership_sources(facts: ClusterFacts) -> tuple[NodeFacts, ...]:
+    """Return the quorate nodes that must agree on the owners: those with pmxcfs if they have a majority, else all."""
+    quorate = quorate_nodes(facts)
+    working = tuple(node for node in quorate if not lacks_pmxcfs(node))
+    votes = {peer.name: peer.votes for peer in membership(facts).peers}
+    return working if 2 * sum(votes.get(node.name, 0) for node in working) > sum(votes.values()) else quorate
+
+
+def why_owners_are_unconfirmed(facts: ClusterFacts) -> str:
+    """Return why too few nodes have pmxcfs to confirm which node owns a guest, or an empty string."""
+    if names := ", ".join(node.name for node in ownership_sources(facts) if lacks_pmxcfs(node)):
+        return f"/etc/pve could not be read on {names}, and too few other nodes can confirm which node owns a guest"
+    return ""
+
+
 @cached_per_facts
 def guest_owners(facts: ClusterFacts) -> Mapping[int, str] | None:
     """Return each guest's owner by its hosts.toml name; None unless all quorate nodes report the same owners."""
-    lists = [node.guests_owned.value for node in quorate_nodes(facts)]
+    return _agreed_owners(facts, quorate_nodes(facts))
+
+
+@cached_per_facts
+def _confirmed_owners(facts: ClusterFacts) -> Mapping[int, str] | None:
+    return _agreed_owners(facts, ownership_sources(facts))
+
+
+def _owners_for_change_on(facts: ClusterFacts, node: str) -> Mapping[int, str] | None:
+    """Return the owners for a change on *node*. Other nodes may lack pmxcfs only if *node* itself confirms them."""
+    is_source = any(source.name == node for source in ownership_sources(facts))
+    return _confirmed_owners(facts) if is_source else guest_owners(facts)
+
+
+def _agreed_owners(facts: ClusterFacts, nodes: Sequence[NodeFacts]) -> Mapping[int, str] | None:
+    lists = [node.guests_owned.value for node in nodes]
     # The version counter of a configuration is local to each node, so it is left out of the comparison.
     reported = [
         {guest.vmid: (guest.node, guest.type) for guest in owned.guests} for owned in lists if owned is not None
@@ -82,20 +122,26 @@ def guest_owners(facts: ClusterFacts) -> Mapping[int, str] | None:
 OWNERS_DISAGREE = unmet("the quorate nodes do not all report the same guest ownership")
 
 
+def _unknown_owners(facts: ClusterFacts, node: str) -> Verdict:
+    if any(member.name == node and lacks_pmxcfs(member) for member in facts.responding_nodes):
+        return unmet(f"/etc/pve on {node} could not be read")
+    return unmet(why) if (why := why_owners_are_unconfirmed(facts)) else OWNERS_DISAGREE
+
+
 def still_owns(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
     """Check that *node* still owns all of these guests."""
-    known = guest_owners(facts)
+    known = _owners_for_change_on(facts, node)
     if known is None:
-        return OWNERS_DISAGREE
+        return _unknown_owners(facts, node)
     moved = [vmid for vmid in vmids if known.get(vmid) != node]
     return unmet(f"{node} no longer owns {format_vmids(moved)}") if moved else MET
 
 
 def no_longer_owns(facts: ClusterFacts, *, node: str, vmids: Sequence[int]) -> Verdict:
     """Check that *node* no longer owns any of these guests, regardless of their new owner."""
-    known = guest_owners(facts)
+    known = _owners_for_change_on(facts, node)
     if known is None:
-        return OWNERS_DISAGREE
+        return _unknown_owners(facts, node)
     left = [vmid for vmid in vmids if known.get(vmid) == node]
     return unmet(f"{node} still owns {format_vmids(left)}") if left else MET
 
@@ -149,7 +195,7 @@ def has_quorum(facts: ClusterFacts, *, node: str) -> Verdict:
 def is_quorate_and_owners_agree(facts: ClusterFacts, *, node: str) -> Verdict:
     """Check that *node* is quorate and that all quorate nodes agree on which node owns each guest."""
     member = has_quorum(facts, node=node)
-    return OWNERS_DISAGREE if member.met and guest_owners(facts) is None else member
+    return _unknown_owners(facts, node) if member.met and _owners_for_change_on(facts, node) is None else member
 
 
 def does_not_run(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
@@ -170,9 +216,11 @@ def runs_on(facts: ClusterFacts, *, node: str, vmid: int) -> Verdict:
 
 def arrived_on_target(facts: ClusterFacts, *, guest: TargetedGuest, runs: bool) -> Verdict:
     """Check that the target node owns the guest, that the guest is unlocked and, with *runs*, that it is running."""
-    known = guest_owners(facts)
-    if known is None or known.get(guest.vmid) != guest.target:
-        return unmet(f"guest {guest.vmid} is not on {guest.target} yet") if known else OWNERS_DISAGREE
+    known = _owners_for_change_on(facts, guest.target)
+    if known is None:
+        return _unknown_owners(facts, guest.target)
+    if known.get(guest.vmid) != guest.target:
+        return unmet(f"guest {guest.vmid} is not on {guest.target} yet")
     free = is_unlocked_on_target(facts, guest=guest)
     if not free.met:
         return free

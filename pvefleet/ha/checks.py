@@ -107,8 +107,8 @@ def _all_ha_findings(
 ) -> list[Finding]:
     subject = facts.cluster or facts.here or "cluster"
     return [
-        *manager_findings(view, subject),
-        *lrm_findings(view),
+        *manager_findings(facts, view, subject),
+        *lrm_findings(facts, view),
         *resource_findings(view, evaluations, services, subject),
         *_rule_and_file_findings(facts, members, view, evaluations),
     ]

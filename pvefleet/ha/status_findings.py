@@ -10,6 +10,7 @@ from pvefleet.cluster.ha_report import HaNodeRow, HaServiceRow, Maintenance, Man
 from pvefleet.cluster.stopped_ha_services import is_disarmed_by_stopping
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count
+from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.ha import (
     CRM_COMMANDS_NOT_PROCESSED,
     FENCING_OVERDUE,
@@ -36,6 +37,7 @@ from pvefleet.findings.ha import (
 from pvefleet.ha.report_rows import guest_exists, manager_state, node_rows
 from pvefleet.ha.rule_compliance import RuleEvaluation
 from pvefleet.ha.rule_conflicts import Constraint
+from pvefleet.ha.stopped_services import CRM, LRM, WATCHDOG_MUX, start_services_fix, stopped_units
 
 FENCE_SECONDS = 200.0
 """Fencing takes up to two minutes, or just over three if the failed node was the master. Longer indicates a fault."""
@@ -45,7 +47,7 @@ _SETTLED = frozenset({"started", "request_stop", "stopped", "freeze"})
 _LEAVING_MODES = frozenset({"restart", "shutdown"})
 
 
-def manager_findings(view: HaModel, subject: str) -> Iterator[Finding]:
+def manager_findings(facts: ClusterFacts, view: HaModel, subject: str) -> Iterator[Finding]:
     """Yield findings for a missing master, disarmed HA, a stalled command queue and a timestamp in the future.
 
     Without quorum the CRM cannot update its status, so an outdated status is not reported then.
@@ -63,8 +65,7 @@ def manager_findings(view: HaModel, subject: str) -> Iterator[Finding]:
             message = f"the CRM master on {master} has not updated its status for {age:.0f} s"
         down = [(lrm.name, lrm.units.crm) for lrm in view.lrms if lrm.units and lrm.units.crm != "active"]
         evidence = [f"{name}: pve-ha-crm is {state}" for name, state in down]
-        fix = "Start the CRM on {node}: `systemctl start pve-ha-crm; journalctl -u pve-ha-crm -n 50`" if down else ""
-        yield NO_CRM_MASTER.finding(subject, message, [*evidence, *queued], fix=fix, node=down[0][0] if down else "")
+        yield NO_CRM_MASTER.finding(subject, message, [*evidence, *queued], fix=_start_crm_fix(facts, view))
     elif view.quorate and not stopped and queue and queue.changed_at is not None and queued and view.files:
         age = view.files.clock - queue.changed_at
         if age > HA_STATUS_MAX_AGE:
@@ -81,7 +82,14 @@ def manager_findings(view: HaModel, subject: str) -> Iterator[Finding]:
         yield HA_STATUS_DATED_IN_FUTURE.finding(master, message)
 
 
-def lrm_findings(view: HaModel) -> Iterator[Finding]:
+def _start_crm_fix(facts: ClusterFacts, view: HaModel) -> str:
+    """Return the fix that lets a member become the CRM master, preferably one whose watchdog-mux is running."""
+    down = [node for node in view.lrms if node.member and stopped_units(node, WATCHDOG_MUX, CRM)]
+    down.sort(key=lambda node: len(stopped_units(node, WATCHDOG_MUX)))
+    return next(filter(None, (start_services_fix(facts, view, node) for node in down)), "")
+
+
+def lrm_findings(facts: ClusterFacts, view: HaModel) -> Iterator[Finding]:
     """Yield the findings about each node's LRM, watchdog and HA services, and one for each node in maintenance."""
     rows = {row.name: row for row in node_rows(view)}
     unread = {name for name, seen in view.files.lrms if seen.problem} if view.files else set()
@@ -99,9 +107,10 @@ def lrm_findings(view: HaModel) -> Iterator[Finding]:
             and lrm.quorate is not False
             and not is_disarmed_by_stopping(view)
         ):
+            fix = start_services_fix(facts, view, lrm)
             if lrm.name not in unread:
-                yield from _lrm_status_findings(lrm, row)
-            yield from _daemon_findings(lrm)
+                yield from _lrm_status_findings(lrm, row, fix if stopped_units(lrm, WATCHDOG_MUX, LRM) else "")
+            yield from _daemon_findings(lrm, fix)
 
 
 def _maintenance_finding(lrm: HaNode, row: HaNodeRow) -> Finding:
@@ -119,7 +128,7 @@ def _maintenance_finding(lrm: HaNode, row: HaNodeRow) -> Finding:
     return IN_MAINTENANCE.finding(lrm.name, f"{lrm.name} {description}", evidence)
 
 
-def _lrm_status_findings(lrm: HaNode, row: HaNodeRow) -> Iterator[Finding]:
+def _lrm_status_findings(lrm: HaNode, row: HaNodeRow, fix: str) -> Iterator[Finding]:
     status, age = lrm.status, lrm.age
     unit_evidence = [f"pve-ha-lrm is {lrm.units.lrm}"] if lrm.units else []
     resource_evidence = [f"HA resources on {lrm.name}: {row.services}"] if row.services else []
@@ -128,12 +137,12 @@ def _lrm_status_findings(lrm: HaNode, row: HaNodeRow) -> Iterator[Finding]:
     if status is None or age is None:
         if unit_evidence or resource_evidence:
             yield finding_kind.finding(
-                lrm.name, f"the LRM on {lrm.name} has never written a status", unit_evidence, affected=units
+                lrm.name, f"the LRM on {lrm.name} has never written a status", unit_evidence, fix=fix, affected=units
             )
     elif age > HA_STATUS_MAX_AGE:
         evidence = [f"last LRM status: {status.state}, mode {status.mode}", *unit_evidence, *resource_evidence]
         message = f"the LRM on {lrm.name} has not updated its status for {age:.0f} s"
-        yield finding_kind.finding(lrm.name, message, evidence, affected=units)
+        yield finding_kind.finding(lrm.name, message, evidence, fix=fix, affected=units)
     elif age < -DRIFT_SECONDS:
         message = f"the status timestamp of the LRM on {lrm.name} is {-age:.0f} s in the future"
         yield HA_STATUS_DATED_IN_FUTURE.finding(lrm.name, message)
@@ -147,19 +156,15 @@ def _lrm_status_findings(lrm: HaNode, row: HaNodeRow) -> Iterator[Finding]:
         yield LRM_WITHOUT_WATCHDOG.finding(lrm.name, message, evidence)
 
 
-def _daemon_findings(lrm: HaNode) -> Iterator[Finding]:
+def _daemon_findings(lrm: HaNode, fix: str) -> Iterator[Finding]:
     """Yield a finding if watchdog-mux or the CRM is neither running nor starting.
 
     A stopped LRM is reported through its outdated status instead.
     """
-    if lrm.units is None:
-        return
-    states = {"watchdog-mux": lrm.units.watchdog_mux, "pve-ha-crm": lrm.units.crm}
-    down = {unit: state for unit, state in states.items() if state not in ("active", "activating")}
-    if down:
+    if down := stopped_units(lrm, WATCHDOG_MUX, CRM):
         evidence = [f"{unit} is {state}" for unit, state in down.items()]
         message = f"HA services are not running on {lrm.name}"
-        yield HA_DAEMON_DOWN.finding(lrm.name, message, evidence, units=tuple(down), affected=down)
+        yield HA_DAEMON_DOWN.finding(lrm.name, message, evidence, fix=fix, units=tuple(down), affected=down)
 
 
 def resource_findings(

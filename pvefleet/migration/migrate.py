@@ -33,7 +33,8 @@ from pvefleet.failover import from_replica, salvage
 from pvefleet.failover.data_loss import worst_loss
 from pvefleet.failover.from_replica import ReplicaRecovery
 from pvefleet.findings.failover import UNREPLICATED_DATA
-from pvefleet.guests import gates, guest_lanes, guest_marks, guest_state, last_copy
+from pvefleet.findings.guest_power import GUEST_IS_LOCKED
+from pvefleet.guests import gates, guest_lanes, guest_marks, guest_state, last_copy, power_tasks
 from pvefleet.guests.downtime import impact_line, migration_impact
 from pvefleet.guests.guest_lanes import TASK_SECONDS, Limits, PlacedGuest
 from pvefleet.guests.guest_marks import TYPE_LABELS
@@ -53,6 +54,8 @@ _LIMITS = Limits(node=2)
 """How many guests leave a node at the same time. More would only share its network bandwidth."""
 _QUEUE_AHEAD = 16
 """How many more guests may pass their gates and wait in the node's queue."""
+_HUNG_TASK_SECONDS = 60.0
+"""A younger start or shutdown task usually ends before the guest's migration begins."""
 
 
 def recovery_row(recovery: ReplicaRecovery) -> GuestMove:
@@ -114,7 +117,9 @@ def _guest_labels(premise: Premise) -> list[str]:
 class _MigrationProcedure(Procedure[Premise]):
     """The base of the three migration procedures. *to* is the target node, and *guests* is the selector."""
 
-    reads: ClassVar[frozenset[Section]] = frozenset({GUESTS, HA, HOST_KEY, ROOM, *REPLICA_READS, *guest_lanes.READS})
+    reads: ClassVar[frozenset[Section]] = frozenset(
+        {GUESTS, HA, HOST_KEY, ROOM, *REPLICA_READS, *guest_lanes.READS, *power_tasks.READS}
+    )
     stops_all: ClassVar[bool] = False
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} guest.list"
@@ -144,6 +149,7 @@ class _MigrationProcedure(Procedure[Premise]):
         for guest in plan.migrations:
             if guest.job:
                 yield from deletion_notes(facts, _job_place(guest))
+            yield from _hung_task_findings(facts, guest)
         places = ((guest.target, guest.vmid) for guest in plan.migrations if not guest.ha)
         yield from stale_import_findings(facts, places)
         yield from unread_import_findings(facts, {recovery.guest.target for recovery in plan.from_replicas})
@@ -329,6 +335,13 @@ def _migration_succeeded(facts: ClusterFacts, *, guest: Migration, task: str) ->
         partial(guest_state.guests_as_promised, promises=(replace(_promise(guest), node=guest.source),)),
     )
     return replace(verdict, transient=first_unmet(as_before, facts).met, needs_second_poll=True)
+
+
+def _hung_task_findings(facts: ClusterFacts, guest: Migration) -> Iterator[Finding]:
+    for task in power_tasks.power_tasks(facts, guest.source, guest.vmid)[:1]:
+        if (task.age or 0) >= _HUNG_TASK_SECONDS:
+            message = f"cannot migrate {TYPE_LABELS[guest.type]} {guest.vmid}: {task.description}"
+            yield GUEST_IS_LOCKED.finding(str(guest.vmid), message, fix=task.fix)
 
 
 def _job_place(guest: Migration) -> JobPlace:

@@ -4,12 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 
+from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.verdict import first_unmet
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.failover.decide import ha_sid
+from pvefleet.failover.decide import ha_sid, why_left_to_ha
 from pvefleet.failover.decision import NotMoved
 from pvefleet.failover.from_replica import ReplicaRecovery
 from pvefleet.guests.fit import Doubt, Fit, doubt_findings
@@ -95,19 +99,22 @@ def migration_plan(
     ):
         if only_off and not any(guest.vmid in node.jobs for node in nodes):
             continue
-        by_ha = with_ha and crm_accepts_commands(facts).met and resource_accepts_commands(facts, sid=ha_sid(guest)).met
-        chooses = by_ha and not to
-        settled = (
-            _place_by_ha_rules(facts, guest, nodes, migrations) if chooses else place_guest(guest, nodes, by_ha=by_ha)
-        )
+        ha_accepts = first_unmet((crm_accepts_commands, partial(resource_accepts_commands, sid=ha_sid(guest))), facts)
+        by_ha = with_ha and ha_accepts.met
+        if with_ha and not by_ha and _is_managed_by_ha(facts, guest):
+            settled = Placement(f"HA cannot migrate the guest: {ha_accepts.why}; check HA: {PROGRAM} ha.status")
+        elif by_ha and not to:
+            settled = _place_by_ha_rules(facts, guest, nodes, migrations)
+        else:
+            settled = place_guest(guest, nodes, by_ha=by_ha)
         if isinstance(settled.result, str):
             staying.append(NotMoved(guest.vmid, guest.type, guest.name or "", settled.result))
             is_named = {str(guest.vmid), guest.name} & named or (mode is MigrationMode.FAILBACK and not only_off)
             if is_named or (settled.doubts and guest.node in responding):
                 left_behind.append(staying[-1])
             continue
-        if settled.doubts:
-            doubts[guest.vmid] = settled.doubts
+        if relevant := _relevant_doubts(settled, guest, nodes):
+            doubts[guest.vmid] = relevant
         if isinstance(settled.result, ReplicaRecovery):
             from_copies.append(settled.result)
         else:
@@ -133,6 +140,19 @@ class Placement:
 
     result: Migration | ReplicaRecovery | str
     doubts: tuple[Doubt, ...] = ()
+
+
+def _is_managed_by_ha(facts: ClusterFacts, guest: Guest) -> bool:
+    ha = build_ha_model(facts, membership(facts))
+    return ha.resources is not None and bool(why_left_to_ha(guest, ha)[0])
+
+
+def _relevant_doubts(placement: Placement, guest: Guest, nodes: Iterable[Destination]) -> tuple[Doubt, ...]:
+    """Return the doubts that matter. With a verified target, those are only about nodes with the guest's replica."""
+    if not isinstance(placement.result, Migration) or placement.result.unverified:
+        return placement.doubts
+    involved = {guest.node, *(node.to for node in nodes if guest.vmid in node.jobs)}
+    return tuple(doubt for doubt in placement.doubts if doubt.node in involved)
 
 
 def open_doubts(fits: Iterable[Fit]) -> tuple[Doubt, ...]:

@@ -115,7 +115,7 @@ def checklist_findings(facts: ClusterFacts, plan: HaPlan, failure_findings: Sequ
 def _all(facts: ClusterFacts, plan: HaPlan, failure_findings: Sequence[Finding]) -> Iterator[Finding]:
     projected, ha = plan.projected, view_of(plan.projected)
     yield from architecture_findings(facts, membership(facts))
-    yield from lrm_findings(ha)
+    yield from lrm_findings(facts, ha)
     yield from conflict_findings(view_of(facts), ha)
     adding = [stage_procedure(stage) for stage in plan.stages if stage.kind is HaStageKind.ADD]
     of_new_guests = [finding for add in adding for finding in add.findings(facts)]

@@ -201,6 +201,11 @@ def ssh_down(stage: DrainStage) -> None:
     stage.world["pve03"].unreachable = UnreachableReason.TIMEOUT
 
 
+def split(stage: DrainStage) -> None:
+    for part, node in enumerate(stage.world.nodes.values()):
+        node.part = part
+
+
 def stale_lock(stage: DrainStage) -> None:
     add_to_config(stage, "lock: backup\n")
 
@@ -229,6 +234,7 @@ OBSTACLES: list[tuple[Any, Callable[[DrainStage], object], ChangePower, str, str
         "failover pve01 --plan",
     ),
     (stopped_guests, lose_quorum, StartGuests("100"), "GST-E-0041", "cluster.expected 1"),
+    (stopped_guests, split, StartGuests("100"), "GST-E-0041", "cluster.status"),
     (guests, lose_quorum, RebootGuests("100"), "GST-E-0041", "cluster.expected 1"),
     (guests, lambda stage: lose_quorum(stage, "pve02"), StopGuests("103"), "GST-E-0041", "cluster.expected 1"),
     (stopped_guests, lambda stage: stage.world["pve03"].ghosts.add(100), StartGuests("100"), "GST-E-0042", "list 100"),

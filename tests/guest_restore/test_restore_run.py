@@ -113,6 +113,16 @@ def test_a_truncated_archive_changes_nothing(tmp_path: Path, vmid: int, verify: 
     (failure,) = [step.why for step in report.steps if step.why]
     assert ("the archive is damaged or unreadable" if verify else "short vma extent") in failure
     assert f"guest.restore {vmid} --before " in failure
+    if verify:
+        assert report.next == (report.next_command,)
+        assert failure.endswith(f": {report.next_command}")
+
+
+def test_a_damaged_archive_without_an_older_backup_leads_to_the_backup_storages(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    stage.truncate(stage.restores.restore("101").choice.backups[0].volid)
+
+    assert restore(stage, "101").next_command.endswith(" guest.backups 101")
 
 
 @pytest.mark.slow

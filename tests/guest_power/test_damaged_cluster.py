@@ -1,0 +1,233 @@
+"""Rescue commands work although an uninvolved node is damaged, and still refuse to run a guest twice."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from itertools import product
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pvefleet.cluster.run import RunState
+from pvefleet.core.errors import Refused, UnreachableReason
+from pvefleet.engine import planning, runs
+from pvefleet.engine.acceptance import Accept
+from pvefleet.engine.procedure import Procedure
+from pvefleet.guest_power.procedures import StartGuests, StopGuests
+from pvefleet.guests import gates
+from pvefleet.guests.unlock import RemoveLock
+from pvefleet.migration.migrate import Migrate
+from pvefleet.snapshots.rollback import RollbackGuest
+from tests.released import clusters
+from tests.support import drain_stage, power_stage, restore_stage
+from tests.support.host_storage import mount_share
+from tests.support.stage import Stage
+from tests.support.world import NOW, World
+
+RUN = "20261121-032104-0001"
+DAMAGED = "pve03"
+TIMED_OUT = (124, "", "")
+
+Scenario = Callable[[Path], tuple[Stage, Callable[[], Procedure[Any]]]]
+"""Returns a healthy cluster, and a function that builds the command once the cluster is damaged."""
+Damage = Callable[[World], None]
+
+
+def of(build: Callable[[Path], Stage], procedure: Procedure[Any]) -> Scenario:
+    return lambda folder: (build(folder), lambda: procedure)
+
+
+def restore(folder: Path) -> tuple[Stage, Callable[[], Procedure[Any]]]:
+    stage = restore_stage.staged(folder)
+    return stage, lambda: stage.restores.restore("101")
+
+
+def migrate_through_ha(folder: Path) -> tuple[Stage, Callable[[], Procedure[Any]]]:
+    def crm_moves(stage: Stage, _node: str, argv: list[str]) -> None:
+        assert isinstance(stage, drain_stage.DrainStage)
+        stage.go(argv[3], argv[4])
+
+    stage = drain_stage.DrainStage(folder, drain_stage.inhabited(), crm_moves)
+    journalctl = stage.root / "shims" / "journalctl"
+    journalctl.write_text("#!/bin/sh\necho \"service 'vm:103': state changed from 'started' to 'migrate'\"\n")
+    journalctl.chmod(0o755)
+    return stage, lambda: Migrate("pve01", "103")
+
+
+def dead_node(world: World) -> None:
+    world.kill(DAMAGED)
+
+
+def stopped_pmxcfs(world: World) -> None:
+    world[DAMAGED].pmxcfs = "stopped"
+
+
+def hung_pmxcfs(world: World) -> None:
+    world[DAMAGED].pmxcfs = "hung"
+
+
+def hung_share(world: World) -> None:
+    mount_share(world[DAMAGED])
+    world[DAMAGED].overrides |= dict.fromkeys(("room-storages", "volumes"), TIMED_OUT)
+
+
+def hung_pool(world: World) -> None:
+    sources = ("room-storages", "volumes", "zfs-datasets", "zfs-snapshots")
+    world[DAMAGED].overrides |= dict.fromkeys(sources, TIMED_OUT)
+
+
+COMMANDS: dict[str, Scenario] = {
+    "start": of(power_stage.stopped_guests, StartGuests("100")),
+    "start through HA": of(power_stage.stopped_guests, StartGuests("103")),
+    "stop": of(power_stage.guests, StopGuests("100")),
+    "stop through HA": of(power_stage.guests, StopGuests("103")),
+    "restore": restore,
+    "migrate": of(drain_stage.cluster, Migrate("pve01", "100")),
+    "migrate to any node": of(drain_stage.cluster, Migrate("", "100")),
+    "migrate through HA": migrate_through_ha,
+    "unlock": of(clusters.locked, RemoveLock("100")),
+    "rollback": of(clusters.snapshots, RollbackGuest("100", "auto-daily-20261120-030000", int(NOW))),
+}
+DAMAGES = (dead_node, stopped_pmxcfs, hung_pmxcfs, hung_share, hung_pool)
+EXCEPTIONS = (("unlock", dead_node), ("restore", hung_pmxcfs))
+
+
+def outcome(stage: Stage, build: Callable[[], Procedure[Any]], *accepts: Accept) -> str:
+    """Plan and run the command. Return why it was refused or has failed; empty after success."""
+    site = stage.process("one").site()
+    try:
+        procedure = build()
+        planned = planning.plan(procedure, site.observe(procedure.reads), accepts)
+    except Refused as refused:
+        return refused.message
+    if planned.report.refusals:
+        return "; ".join((*planned.report.refusals, *(finding.message for finding in planned.report.findings)))
+    assert planned.report.steps
+    report = runs.start(planned, site, RUN)
+    return "" if report.state is RunState.DONE else f"{report.state}: {[step.why for step in report.steps]}"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("command", "damage"), [row for row in product(COMMANDS, DAMAGES) if row not in EXCEPTIONS])
+def test_damage_on_an_uninvolved_node_does_not_block_a_rescue(command: str, damage: Damage, tmp_path: Path) -> None:
+    stage, build = COMMANDS[command](tmp_path)
+    damage(stage.world)
+
+    assert outcome(stage, build) == ""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("command", [command for command in COMMANDS if command not in ("unlock", "rollback")])
+def test_a_member_that_refuses_the_login_needs_an_acceptance_only_if_it_may_run_the_guest(
+    command: str, tmp_path: Path
+) -> None:
+    """Without ``node.prepare``, a stopped pmxcfs takes root's authorized keys with it."""
+    stage, build = COMMANDS[command](tmp_path)
+    stopped_pmxcfs(stage.world)
+    stage.world[DAMAGED].unreachable = UnreachableReason.TIMEOUT
+    code = {"start": "GST-W-0043", "restore": "GRS-W-0013"}.get(command.split()[0], "")
+
+    if code:
+        assert code in outcome(stage, build)
+    assert outcome(stage, build, *([Accept(code, "", "checked on the console")] if code else [])) == ""
+
+
+def hung_backup_storage(world: World) -> None:
+    world[DAMAGED].overrides["restore-points"] = (0, "storage usb dir 0\nerror the listing timed out\n", "")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("damage", [hung_pmxcfs, hung_backup_storage])
+def test_a_restore_runs_once_the_risk_of_newer_backups_is_accepted(damage: Damage, tmp_path: Path) -> None:
+    stage, build = restore(tmp_path)
+    damage(stage.world)
+
+    assert "newer backups may exist" in outcome(stage, build)
+    assert outcome(stage, build, Accept("GRS-W-0012", "", "the guest was never there")) == ""
+
+
+@pytest.mark.parametrize("damage", [stopped_pmxcfs, hung_pmxcfs, hung_pool])
+@pytest.mark.parametrize(("command", "vmid"), [("start", 100), ("start through HA", 103), ("restore", 101)])
+def test_a_guest_that_runs_on_the_damaged_node_is_not_started_again(
+    command: str, vmid: int, damage: Damage, tmp_path: Path
+) -> None:
+    stage, build = COMMANDS[command](tmp_path)
+    damage(stage.world)
+    stage.world[DAMAGED].ghosts.add(vmid)
+
+    assert f"running on {DAMAGED}" in outcome(stage, build)
+    assert stage.asked == []
+
+
+@pytest.mark.parametrize("command", ["start", "restore", "migrate"])
+def test_the_nodes_with_pmxcfs_must_still_agree_on_the_owner(command: str, tmp_path: Path) -> None:
+    stage, build = COMMANDS[command](tmp_path)
+    stopped_pmxcfs(stage.world)
+    stage.world["pve02"].overrides["vmlist"] = (0, '{\n"version": 1\n}\n', "")
+
+    assert re.search("do not (all report the same|agree)", outcome(stage, build))
+    assert stage.asked == []
+
+
+@pytest.mark.parametrize("command", ["start", "restore"])
+def test_a_minority_with_pmxcfs_cannot_confirm_the_owner(command: str, tmp_path: Path) -> None:
+    stage, build = COMMANDS[command](tmp_path)
+    stopped_pmxcfs(stage.world)
+    stage.world.kill("pve02" if command == "start" else "pve01")
+
+    assert "/etc/pve could not be read on pve03, and too few other nodes" in outcome(stage, build)
+    assert not list(stage.root.glob("nodes/*/pvefleet/runs/*"))
+
+
+def test_a_node_without_pmxcfs_does_not_count_as_agreeing_on_the_owners(tmp_path: Path) -> None:
+    world = power_stage.guests(tmp_path).world
+    stopped_pmxcfs(world)
+    facts = world.facts()
+
+    assert gates.guest_owners(facts) is None
+    assert not gates.is_quorate_and_owners_agree(facts, node=DAMAGED).met
+    assert not gates.no_longer_owns(facts, node=DAMAGED, vmids=(100,)).met
+
+
+@pytest.mark.parametrize(
+    ("damage", "vmid", "reason"),
+    [
+        (stopped_pmxcfs, 100, "/etc/pve could not be read on its node pve03"),
+        (hung_pool, 100, "timed out on pve03"),
+        (hung_pool, 101, "timed out on pve03"),
+        (hung_pool, 102, "timed out on pve03"),
+    ],
+    ids=["owner without pmxcfs", "pool of the owner", "pool of the replica", "deleted guest"],
+)
+def test_damage_on_an_involved_node_blocks_a_restore(damage: Damage, vmid: int, reason: str, tmp_path: Path) -> None:
+    world = restore_stage.RestoreWorld()
+    world.vm(100, DAMAGED, restore_stage.vm_config(100))
+    world.vm(101, "pve01", restore_stage.vm_config(101))
+    world.job("101-0", DAMAGED)
+    world.backup(vmid)
+    stage = restore_stage.staged(tmp_path, world)
+    damage(world)
+
+    assert reason in outcome(stage, lambda: world.restore(str(vmid)))
+
+
+@pytest.mark.slow
+def test_a_restore_protects_the_replica_on_a_node_without_pmxcfs(tmp_path: Path) -> None:
+    stage = restore_stage.staged(tmp_path)
+    stage.world["pve02"].pmxcfs = "stopped"
+    replica = stage.data("pve02")
+
+    assert outcome(stage, lambda: stage.restores.restore("100")) == ""
+    assert stage.data("pve02") == replica
+    assert "disable" in (stage.restores.cfg or "")
+
+
+def test_a_migration_to_any_node_does_not_silently_avoid_an_unread_replica(tmp_path: Path) -> None:
+    stage, build = COMMANDS["migrate to any node"](tmp_path)
+    assert isinstance(stage, drain_stage.DrainStage)
+    stage.cluster.job("100-0", DAMAGED, on="pve02", exists=False)
+    hung_share(stage.world)
+
+    assert "FOV-W-0026:pve03" in outcome(stage, build)

@@ -1,0 +1,118 @@
+"""A task that holds a guest's lock file is named with its age, and the advice ends it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pvefleet.cluster.run import PlanReport
+from pvefleet.engine import planning, runs
+from pvefleet.engine.procedure import Procedure
+from pvefleet.guest_power.procedures import RebootGuests, ShutDownGuests, StartGuests, StopGuests
+from pvefleet.migration.migrate import Migrate
+from tests.support.drain_stage import DrainStage
+from tests.support.fixes import objection
+from tests.support.power_stage import guests, stopped_guests
+from tests.support.task_logs import add_task
+from tests.support.world import NOW
+
+
+def plan(stage: DrainStage, procedure: Procedure[Any]) -> PlanReport:
+    return planning.plan(procedure, stage.process("plan").site().observe(procedure.reads), ()).report
+
+
+def run_task(stage: DrainStage, kind: str, vmid: int, *, age: int = 300) -> str:
+    """Add a running task, and return the command that ends it."""
+    node = stage.places[vmid]
+    upid = f"UPID:{node}:00000BAD:00001234:{int(NOW) - age:08X}:{kind}:{vmid}:root@pam:"
+    stage.cluster.tasks[node] = [upid]
+    return f"pvesh delete /nodes/{node}/tasks/{upid}"
+
+
+@pytest.mark.parametrize(
+    ("build", "kind", "procedure"),
+    [
+        (guests, "qmreboot", StopGuests("100")),
+        (guests, "vzreboot", StopGuests("102")),
+        (guests, "qmreboot", StopGuests("103")),
+        (guests, "qmshutdown", ShutDownGuests("100")),
+        (guests, "qmshutdown", RebootGuests("100")),
+        (stopped_guests, "qmstop", StartGuests("100")),
+    ],
+)
+def test_a_running_task_refuses_the_command_until_it_is_ended(
+    build: Any, kind: str, procedure: Any, tmp_path: Path
+) -> None:
+    stage = build(tmp_path)
+    node, end = stage.places[int(procedure.guests)], run_task(stage, kind, int(procedure.guests))
+
+    report = plan(stage, procedure)
+
+    (finding,) = report.findings
+    assert f"a {kind[2:]} task has been running on {node} for 5m" in finding.message
+    assert (report.next_command, objection(finding)) == (f"on {node}: {end}", "")
+    stage.cluster.tasks.clear()
+    assert plan(stage, procedure).refusals == ()
+
+
+@pytest.mark.parametrize(
+    ("build", "kind", "procedure"),
+    [
+        (guests, "qmshutdown", StopGuests("100")),
+        (guests, "qmshutdown", ShutDownGuests("103")),
+        (guests, "vncproxy", StopGuests("100")),
+        (stopped_guests, "qmstart", StartGuests("100")),
+    ],
+)
+def test_a_task_that_is_overruled_or_harmless_blocks_nothing(
+    build: Any, kind: str, procedure: Any, tmp_path: Path
+) -> None:
+    stage = build(tmp_path)
+    run_task(stage, kind, int(procedure.guests))
+
+    assert plan(stage, procedure).refusals == ()
+
+
+def test_a_shutdown_task_blocks_a_stop_on_a_release_that_cannot_overrule_it(tmp_path: Path) -> None:
+    stage = guests(tmp_path)
+    stage.world["pve01"].version = "8.1.4"
+    end = run_task(stage, "qmshutdown", 100)
+
+    assert plan(stage, StopGuests("100")).next_command.endswith(end)
+
+
+def test_the_age_of_a_task_does_not_invalidate_the_plan_for_other_guests(tmp_path: Path) -> None:
+    stage, procedure = guests(tmp_path), StopGuests("100,101")
+    premises = []
+    for age in (5, 9):
+        run_task(stage, "qmreboot", 100, age=age)
+        premises.append(procedure.premise(stage.world.facts(*procedure.reads)))
+
+    assert premises[0] == premises[1]
+
+
+@pytest.mark.parametrize(("age", "is_refused"), [(5, False), (300, True)])
+def test_a_hung_task_refuses_a_migration(age: int, is_refused: bool, tmp_path: Path) -> None:
+    stage = guests(tmp_path)
+    end = run_task(stage, "qmreboot", 100, age=age)
+
+    report = plan(stage, Migrate("pve02", "100"))
+
+    assert bool(report.refusals) is is_refused
+    assert any(finding.commands == (end,) for finding in report.findings) is is_refused
+
+
+def test_a_lock_timeout_during_the_run_names_the_task_that_holds_the_lock_file(tmp_path: Path) -> None:
+    stage, procedure = stopped_guests(tmp_path), StartGuests("100")
+    end = run_task(stage, "qmstart", 100)
+    error = "can't lock file '/var/lock/qemu-server/lock-100.conf' - got timeout"
+    add_task(stage.world["pve01"], "qmstart", 100, error)
+    (stage.root / "shims" / "qm").write_text(f'#!/bin/sh\necho "{error}" >&2\nexit 255\n')
+    site = stage.process("one").site()
+
+    report = runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
+
+    assert report.next_command == f"wait for the task, or end it on pve01: {end}"
+    assert any("VM 100: a start task has been running on pve01" in note for note in report.notes)

@@ -1,0 +1,148 @@
+"""If the HA services are down, plans say so, and the advice starts them or takes the guest out of HA."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pvefleet.cluster.run import PlanReport, RunState
+from pvefleet.core.finding import Finding
+from pvefleet.engine import planning, runs
+from pvefleet.engine.procedure import Procedure
+from pvefleet.facts.services import UNIT_JOURNALS
+from pvefleet.guest_power.procedures import StartGuests, StopGuests
+from pvefleet.ha.checks import ha_report
+from pvefleet.ha.manage_resources import DisableGuests
+from pvefleet.migration.migrate import Migrate
+from tests.support.drain_stage import DrainStage
+from tests.support.fixes import objection
+from tests.support.power_stage import guests, stopped_guests
+from tests.support.world import NOW
+
+NODES = ("pve01", "pve02", "pve03")
+
+
+def plan(stage: DrainStage, procedure: Procedure[Any]) -> PlanReport:
+    return planning.plan(procedure, stage.process("plan").site().observe(procedure.reads), ()).report
+
+
+def fail_units(stage: DrainStage, nodes: tuple[str, ...], *units: str, mux_error: str = "") -> None:
+    states = "".join("failed\n" if unit in units else "active\n" for unit in ("mux", "crm", "lrm"))
+    for name in nodes:
+        stage.world[name].overrides["ha-units"] = (3, states, "")
+        if mux_error:
+            journal = f"unit watchdog-mux\n{NOW:.6f} {name} watchdog-mux[700]: {mux_error}\n"
+            stage.world[name].overrides["unit-journals"] = (0, journal, "")
+        if "lrm" in units:
+            stage.cluster.ha.agent_ages[name] = 600
+    if "pve01" in nodes and {"mux", "crm"}.intersection(units):
+        stage.cluster.ha.manager_age = 600
+
+
+def findings(stage: DrainStage) -> tuple[Finding, ...]:
+    found = ha_report(stage.cluster.ha_facts(UNIT_JOURNALS)).findings
+    assert [objection(finding) for finding in found] == [""] * len(found)
+    return found
+
+
+@pytest.mark.parametrize(
+    ("nodes", "unit", "reason"),
+    [
+        (NODES, "crm", "no CRM master is active, and pve-ha-crm is down on every node"),
+        (NODES, "mux", "no CRM master is active, and watchdog-mux is down on every node"),
+        (("pve02",), "lrm", "pve-ha-lrm is failed on pve02"),
+        (("pve02",), "mux", "watchdog-mux is failed on pve02"),
+    ],
+)
+@pytest.mark.parametrize(("build", "procedure"), [(stopped_guests, StartGuests("103")), (guests, StopGuests("103"))])
+def test_a_request_that_ha_cannot_carry_out_is_refused(
+    build: Any, procedure: Procedure[Any], nodes: tuple[str, ...], unit: str, reason: str, tmp_path: Path
+) -> None:
+    stage = build(tmp_path)
+    fail_units(stage, nodes, unit)
+
+    report = plan(stage, procedure)
+
+    (finding,) = report.findings
+    assert (finding.code, objection(finding)) == ("GST-E-0046", "")
+    assert finding.message.endswith(reason)
+    assert report.refusals
+    assert report.next_command.endswith(" ha.status")
+
+
+def test_a_start_waits_for_a_crm_that_can_take_over_and_says_so(tmp_path: Path) -> None:
+    stage = stopped_guests(tmp_path)
+    fail_units(stage, ("pve01",), "crm")
+
+    report = plan(stage, StartGuests("103"))
+
+    assert report.refusals == ()
+    assert "no CRM master is active" in " ".join(report.impact)
+
+
+def test_a_non_ha_guest_starts_although_the_ha_services_are_down(tmp_path: Path) -> None:
+    stage = stopped_guests(tmp_path)
+    fail_units(stage, NODES, "mux", "crm", "lrm")
+
+    assert plan(stage, StartGuests("100")).refusals == ()
+
+
+def test_a_queued_resource_starts_after_the_advised_bypass(tmp_path: Path) -> None:
+    stage = stopped_guests(tmp_path)
+    fail_units(stage, NODES, "crm")
+    stage.manager["service_status"].clear()
+    assert plan(stage, StartGuests("103")).findings[0].commands[0].endswith(" ha.disable 103")
+
+    for number, procedure in enumerate((DisableGuests("103"), StartGuests("103"))):
+        site = stage.process(f"process{number}").site()
+        planned = planning.plan(procedure, site.observe(procedure.reads), ())
+        assert runs.start(planned, site, f"20261121-032104-000{number}").state is RunState.DONE
+
+    assert stage.asked[-1] == ("pve02", "qm start 103")
+
+
+def test_no_bypass_is_advised_while_no_crm_can_release_the_resource(tmp_path: Path) -> None:
+    stage = stopped_guests(tmp_path)
+    fail_units(stage, NODES, "crm")
+
+    assert "ha.disable" not in plan(stage, StartGuests("103")).findings[0].fix
+
+
+def test_a_migration_without_a_crm_does_not_advise_a_migration_through_ha(tmp_path: Path) -> None:
+    stage = guests(tmp_path)
+    fail_units(stage, NODES, "crm")
+
+    (row,) = plan(stage, Migrate("pve01", "103")).guests
+
+    assert "no CRM master is active" in row.why
+    assert row.why.endswith(" ha.status")
+
+
+def test_all_findings_start_watchdog_mux_before_the_services_that_need_it(tmp_path: Path) -> None:
+    stage = guests(tmp_path)
+    fail_units(stage, NODES, "mux", "crm", "lrm")
+
+    assert {finding.commands for finding in findings(stage)} == {
+        ("systemctl start watchdog-mux pve-ha-crm pve-ha-lrm",)
+    }
+
+
+def test_a_busy_watchdog_device_leads_to_its_holder(tmp_path: Path) -> None:
+    stage = guests(tmp_path)
+    fail_units(stage, NODES, "mux", "crm", "lrm", mux_error="watchdog open: Device or resource busy")
+
+    found = findings(stage)
+
+    assert found[0].code == "HAV-E-0001"
+    assert all(finding.commands[0].endswith("grep /dev/watchdog") for finding in found)
+    assert all("RuntimeWatchdogSec" in finding.fix for finding in found)
+
+
+def test_the_crm_is_started_on_a_node_whose_watchdog_works(tmp_path: Path) -> None:
+    stage = guests(tmp_path)
+    fail_units(stage, NODES, "crm")
+    fail_units(stage, ("pve01",), "mux", "crm", mux_error="watchdog open: Device or resource busy")
+
+    assert findings(stage)[0].fix == "Start the HA services on pve02: systemctl start pve-ha-crm"
