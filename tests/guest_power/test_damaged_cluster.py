@@ -213,6 +213,14 @@ def test_damage_on_an_involved_node_blocks_a_restore(damage: Damage, vmid: int, 
     assert reason in outcome(stage, lambda: world.restore(str(vmid)))
 
 
+@pytest.mark.parametrize("node", ["pve01", DAMAGED])
+def test_a_restore_as_a_copy_needs_the_volumes_of_every_node(node: str, tmp_path: Path) -> None:
+    stage = restore_stage.staged(tmp_path)
+    stage.world[node].overrides["zfs-datasets"] = TIMED_OUT
+
+    assert "OUT-W-0004:zfs.datasets" in outcome(stage, lambda: stage.restores.restore("100", as_id=900))
+
+
 @pytest.mark.slow
 def test_a_restore_protects_the_replica_on_a_node_without_pmxcfs(tmp_path: Path) -> None:
     stage = restore_stage.staged(tmp_path)
