@@ -138,8 +138,8 @@ TASK_STALLED = Kind(
     "TSK-W-0001",
     "task has stopped making progress",
     "A running Proxmox VE task has not written to its log for 30 minutes and its processes are idle. The limit is 5 "
-    "minutes if a process is blocked in the kernel, and 1 minute while a storage of the node hangs. The task's guest "
-    "stays locked, and further backups may wait for it.",
+    "minutes for a guest's reboot or if a process is blocked in the kernel, and 1 minute while a storage of the node "
+    "hangs. The task's guest stays locked, and further backups may wait for it.",
     "Check the storage or node that the task waits for. If the task does not resume, stop it on {subject}: `pvesh "
     "delete {path}`",
     acceptable=True,

@@ -13,6 +13,8 @@ from pvefleet.host.hung_mounts import has_blocked_storage
 from pvefleet.host.running_guests import guest_label
 
 _IDLE_SECONDS, _BLOCKED_SECONDS = 1800, 300
+_REBOOT_TASKS = ("qmreboot", "vzreboot")
+"""A reboot holds the guest's lock file, and a stop cannot overrule it."""
 _MAX_PROCESSES = 3
 _WAITS_FOR_ANOTHER_BACKUP = "trying to get global lock"
 _FIX_BLOCKED = (
@@ -28,7 +30,7 @@ def stalled_task_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """
     for node in facts.responding_nodes:
         for task in node[SILENT_TASKS].value or ():
-            limit = _BLOCKED_SECONDS if task.blocked else _IDLE_SECONDS
+            limit = _BLOCKED_SECONDS if task.blocked or task.upid.type in _REBOOT_TASKS else _IDLE_SECONDS
             is_stalled = not task.is_working and (task.silent_seconds >= limit or has_blocked_storage(node))
             if is_stalled and _WAITS_FOR_ANOTHER_BACKUP not in task.last_line:
                 yield _finding(facts, node, task)

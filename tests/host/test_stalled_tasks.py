@@ -88,3 +88,11 @@ def test_a_backup_that_is_blocked_in_the_kernel_is_named_after_five_minutes() ->
     assert finding.message == "task vzdump for CT 101 (ct101) on pve01 has shown no progress for 6m"
     assert finding.evidence[-1] == "process zstd (PID 2231) is blocked in the kernel in rpc_wait_bit_killable"
     assert objection(finding) == ""
+
+
+@pytest.mark.parametrize(("kind", "codes"), [("qmreboot", ["TSK-W-0001"]), ("qmshutdown", [])])
+def test_a_reboot_that_a_stop_cannot_overrule_is_stalled_after_five_minutes(kind: str, codes: list[str]) -> None:
+    world = busy_host()
+    silent_task(world, upid=UPID.replace("vzdump:", f"{kind}:100"), silent=300, backup="")
+
+    assert [finding.code for finding in check(world)] == codes
