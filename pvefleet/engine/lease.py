@@ -25,6 +25,7 @@ from pvefleet.engine import guard
 from pvefleet.engine.guard import GuardStatus
 from pvefleet.engine.run_context import OnNodes
 
+NO_CLUSTER_LOCK = "no node is quorate, so this run took no lock in /etc/pve; only per-node leases block other changes"
 _TIMEOUT = 10.0
 LOCK_TIMEOUT = 20
 """Seconds to wait for a command that is still running on a node before the lease is refused."""
@@ -85,8 +86,7 @@ def take(lease: Lease, nodes: Sequence[Node], on_nodes: OnNodes, *, quorate: Seq
                 idle_seconds = min(idle_seconds, _idle_seconds(lease, node, outcome))
                 has_alerts |= outcome.value is not None and guard.has_alerts(outcome.value.text)
         if not quorate_nodes:
-            note = "no node is quorate, so this run took no lock in /etc/pve; only per-node leases block other changes"
-            return AcquiredLease((note,), idle_seconds, has_alerts)
+            return AcquiredLease((NO_CLUSTER_LOCK,), idle_seconds, has_alerts)
         if not first_takes_lock:
             _take_cluster_lock(lease, quorate_nodes[0])
     except BaseException:

@@ -9,6 +9,7 @@ from dataclasses import replace
 from typing import Any
 
 from pvefleet.cluster.identity import identity_findings
+from pvefleet.cluster.membership import in_no_cluster
 from pvefleet.cluster.run import CLOSED, RunEvent, RunReport, RunState, TakenRisk
 from pvefleet.core.errors import ExitCode, Interrupted, LocalFailure, NodeError, NotNow, Refused, Superseded
 from pvefleet.core.fingerprint import ClusterMatch, compare_with_cluster
@@ -106,7 +107,7 @@ def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poll
     except BaseException:
         lease.release(run_lease, holders, context.on_nodes)
         raise
-    return _execute(scheduler, procedure, planned.lanes, RunState.DONE, taken.notes)
+    return _execute(scheduler, procedure, planned.lanes, RunState.DONE, _lease_notes(taken, planned.facts))
 
 
 def _replan(planned: Planned, poller: Poller) -> Planned:
@@ -239,7 +240,7 @@ def _take_over(
         _rewrite_header(claimed, context, run_lease, holders)
     announcer = Announcer(context, run_lease) if taken.has_alerts else None
     scheduler = Scheduler(context, run_lease, tuple(holders), Poller(context), claimed, known.entries, announcer)
-    return _execute(scheduler, procedure, lanes, goal, taken.notes)
+    return _execute(scheduler, procedure, lanes, goal, _lease_notes(taken, facts))
 
 
 def _rewrite_header(header: Header, context: RunContext, run_lease: Lease, holders: Sequence[Node]) -> None:
@@ -385,6 +386,12 @@ def _revert_steps(lane: Lane, past: History) -> tuple[Step, ...]:
         if revert is not None and step.id in past.acted and revert.id not in past.ended:
             steps.append(revert)
     return tuple(dict.fromkeys(steps))
+
+
+def _lease_notes(taken: lease.AcquiredLease, facts: ClusterFacts) -> tuple[str, ...]:
+    """Return the notes on the lease. A standalone host has no quorum to lose, and needs no cluster lock."""
+    is_standalone = all(in_no_cluster(node) for node in facts.responding_nodes)
+    return tuple(note for note in taken.notes if not (is_standalone and note == lease.NO_CLUSTER_LOCK))
 
 
 def _writable_members(facts: ClusterFacts) -> tuple[str, ...]:

@@ -1,0 +1,24 @@
+"""A restore on a host that is in no cluster."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+from pvefleet.cluster.run import RunState
+from pvefleet.engine import planning, runs
+from tests.support.restore_stage import RestoreWorld, staged, vm_config
+
+
+def test_a_restore_on_a_standalone_host_does_not_mention_quorum(tmp_path: Path) -> None:
+    world = RestoreWorld()
+    world.vm(100, "pve01", vm_config(100))
+    world.backup(100)
+    world.nodes, world.listed = {"pve01": world["pve01"]}, ["pve01"]
+    world.ha.agents.clear()
+    world["pve01"].corosync = "absent"
+    site, procedure = staged(tmp_path, world).process("one").site(), replace(world.restore("100"), down=())
+
+    report = runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
+
+    assert (report.state, report.notes) == (RunState.DONE, ())
