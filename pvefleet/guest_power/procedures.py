@@ -140,6 +140,9 @@ class ChangePower(Procedure[Premise]):
             return NothingToDo("templates never run")
         return Refused(f"cannot {verb} any of the selected guests", hint=f"{PROGRAM} guest.list")
 
+    def rescued_guests(self, premise: Premise) -> tuple[int, ...]:
+        return tuple(guest.vmid for guest in premise.guests)
+
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         return steps.power_lanes(premise, self.action, self.timeout)
 

@@ -130,6 +130,9 @@ class RestoreGuests(Procedure[Premise]):
         excluded = tuple((vmid, finding.code) for vmid, finding in sorted(decision.blocked.items()))
         return Premise(tuple(decision.guests), excluded)
 
+    def rescued_guests(self, premise: Premise) -> tuple[int, ...]:
+        return tuple(guest.vmid for guest in premise.guests)
+
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         return steps.restore_lanes(premise, self._backups, self.options, self.key)
 

@@ -211,6 +211,10 @@ class _MigrationProcedure(Procedure[Premise]):
             return Premise("", (), going=going, spread=plan.migrations, takers=takers, spread_orders=ha_orders)
         return Premise(pve_names[self.to], plan.migrations, plan.from_replicas, names, ha_orders)
 
+    def rescued_guests(self, premise: Premise) -> tuple[int, ...]:
+        migrated = (migration.vmid for migration in (*premise.trips, *premise.spread))
+        return (*migrated, *(recovery.guest.vmid for recovery in premise.from_copies))
+
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         """Yield a lane for each guest, then verify all guests: a guest can die while other guests still migrate."""
         lanes = tuple(self._guest_lanes(premise))

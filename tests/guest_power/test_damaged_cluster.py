@@ -91,7 +91,7 @@ COMMANDS: dict[str, Scenario] = {
     "rollback": of(clusters.snapshots, RollbackGuest("100", "auto-daily-20261120-030000", int(NOW))),
 }
 DAMAGES = (dead_node, stopped_pmxcfs, hung_pmxcfs, hung_share, hung_pool)
-EXCEPTIONS = (("unlock", dead_node), ("restore", hung_pmxcfs))
+EXCEPTIONS = (("restore", hung_pmxcfs),)
 
 
 def outcome(stage: Stage, build: Callable[[], Procedure[Any]], *accepts: Accept) -> str:
@@ -116,6 +116,17 @@ def test_damage_on_an_uninvolved_node_does_not_block_a_rescue(command: str, dama
     damage(stage.world)
 
     assert outcome(stage, build) == ""
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+def test_a_rescue_command_names_its_guests_for_the_lease(command: str, tmp_path: Path) -> None:
+    stage, build = COMMANDS[command](tmp_path)
+    procedure = build()
+    planned = planning.plan(procedure, stage.process("one").site().observe(procedure.reads), ())
+
+    (vmid,) = procedure.rescued_guests(planned.premise)
+
+    assert any(str(vmid) in step.id for lane in planned.lanes for step in lane.steps)
 
 
 @pytest.mark.slow
