@@ -55,10 +55,9 @@ def needs_rollback(guest: Guest) -> bool:
 
 
 def unlock_advice(facts: ClusterFacts, guest: Guest) -> UnlockAdvice:
-    """Return how to unlock a guest. ``guest.unlock`` needs every node; ``snapshot.unlock`` often only the owner."""
+    """Return how to unlock a guest, and which nodes must respond first."""
     read = {node.name for node in facts.responding_nodes if running_tasks(node) is not None}
     unread = [name for name in possible_task_nodes(facts, guest.node) if name not in read]
-    others = [name for name in unread if name != guest.node]
     owner_suffices = guest.lock in LOCAL_LOCKS
     missing = [name for name in unread if name == guest.node or not owner_suffices]
     condition = ""
@@ -67,7 +66,6 @@ def unlock_advice(facts: ClusterFacts, guest: Guest) -> UnlockAdvice:
         condition = f"{', '.join(missing)} {'is' if len(missing) == 1 else 'are'} {state}"
     elif not is_pmxcfs_writable(facts, node=guest.node).met:
         condition = f"/etc/pve on {guest.node} is writable again"
-    task = "snapshot.unlock" if others and owner_suffices else "guest.unlock"
     reason = "will repeat the rollback" if needs_rollback(guest) else "no snapshot to roll back to"
     accept = f" --accept {ROLLBACK_INTERRUPTED}='{reason}'" if guest.lock == "rollback" else ""
-    return UnlockAdvice(f"{task} {guest.vmid}{accept}", condition)
+    return UnlockAdvice(f"guest.unlock {guest.vmid}{accept}", condition)

@@ -132,7 +132,7 @@ def test_the_fix_matches_the_cause(state: Change, code: str, subject: str, expec
 
 
 @pytest.mark.parametrize(
-    ("lock", "first_command"), [("backup", "fab snapshot.unlock 105"), ("migrate", "fab cluster.nodes")]
+    ("lock", "first_command"), [("backup", "fab guest.unlock 105"), ("migrate", "fab cluster.nodes")]
 )
 def test_the_fix_in_a_refused_plan_is_accepted_while_a_node_is_down(lock: str, first_command: str) -> None:
     world = inhabited()

@@ -241,7 +241,7 @@ OBSTACLES: list[tuple[Any, Callable[[DrainStage], object], ChangePower, str, str
     (stopped_guests, lambda stage: stage.world["pve03"].ghosts.add(100), StopGuests("100"), "GST-E-0042", "list 100"),
     (stopped_guests, ssh_down, StartGuests("100"), "GST-W-0043", "node.evidence pve03"),
     (guests, stale_lock, StopGuests("100"), "GST-E-0044", "guest.unlock 100"),
-    (guests, stale_lock_and_dead_node, StopGuests("100"), "GST-E-0044", "snapshot.unlock 100"),
+    (guests, stale_lock_and_dead_node, StopGuests("100"), "GST-E-0044", "guest.unlock 100"),
     (guests, stale_lock_without_quorum, ShutDownGuests("100"), "GST-E-0044", "qm shutdown 100 --skiplock 1"),
     (guests, backing_up, ShutDownGuests("100"), "GST-E-0044", "guest.list 100"),
     (paused_vm, lambda _stage: None, StartGuests("100"), "GST-E-0045", "guest.resume 100"),

@@ -115,14 +115,14 @@ def test_a_dead_nodes_lock_is_left_behind() -> None:
     assert report.findings[1].message == "guest 100 is locked (migrate), but pve02 is down"
 
 
-@pytest.mark.parametrize(("dead", "command"), [(False, "guest.unlock 100"), (True, "snapshot.unlock 100")])
-def test_the_fix_for_a_stale_lock_works_while_another_node_is_dead(dead: bool, command: str) -> None:
+@pytest.mark.parametrize("dead", [False, True])
+def test_the_fix_for_a_stale_lock_works_while_another_node_is_dead(dead: bool) -> None:
     world = GuestWorld(3)
     world.vm(100, "pve02", "lock: backup\n")
     if dead:
         world.kill("pve03")
 
-    assert listed(world).findings[-1].fix.endswith(command)
+    assert listed(world).findings[-1].fix.endswith("guest.unlock 100")
 
 
 def test_a_lock_on_a_node_that_lives_and_was_not_read_is_not_judged() -> None:

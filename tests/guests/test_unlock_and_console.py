@@ -76,30 +76,30 @@ def test_a_migration_lock_stays_if_a_node_is_lost_after_the_plan(tmp_path: Path)
 
 
 @pytest.mark.parametrize(
-    ("lock", "dead", "task", "condition"),
+    ("lock", "dead", "condition"),
     [
-        ("backup", (), "guest.unlock", ""),
-        ("copy", (), "guest.unlock", ""),
-        ("backup", ("pve03",), "snapshot.unlock", ""),
-        ("migrate", ("pve03",), "guest.unlock", "When pve03 is reachable"),
-        ("backup", ("pve01",), "guest.unlock", "When pve01 is back online"),
-        ("backup", ("pve02", "pve03"), "snapshot.unlock", "When /etc/pve on pve01 is writable again"),
+        ("backup", (), ""),
+        ("copy", (), ""),
+        ("backup", ("pve03",), ""),
+        ("migrate", ("pve03",), "When pve03 is reachable"),
+        ("backup", ("pve01",), "When pve01 is back online"),
+        ("backup", ("pve02", "pve03"), "When /etc/pve on pve01 is writable again"),
     ],
 )
 def test_the_fix_for_a_stale_lock_works_or_says_what_it_waits_for(
-    tmp_path: Path, lock: str, dead: tuple[str, ...], task: str, condition: str
+    tmp_path: Path, lock: str, dead: tuple[str, ...], condition: str
 ) -> None:
     world = SnapshotWorld()
     world.vm(100, "pve01", f"lock: {lock}\n")
     for name in dead:
         world.kill(name)
     (finding,) = (found for found in list_guests(fleet_of(world), "@all").findings if found.code == "GST-W-0004")
-    procedure = {kind.name: kind for kind in (RemoveLock, UnlockGuest)}[task]("100")
+    procedure = RemoveLock("100")
     site = staged(tmp_path, world).process("one").site()
 
     plan = planning.plan(procedure, site.observe(procedure.reads), ())
 
-    assert finding.commands[-1] == f"fab {task} 100"
+    assert finding.commands[-1] == "fab guest.unlock 100"
     assert condition in finding.fix if condition else finding.fix.startswith("Remove the lock")
     assert bool(plan.report.refusals) is bool(condition)
     if not condition:
