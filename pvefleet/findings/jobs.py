@@ -22,7 +22,8 @@ NO_SPACE_FOR_REPLICAS = Kind(
     "JOB-E-0003",
     "not enough space for the replicas on the target",
     "The first run sends all data, including snapshots, and reserves as much space as on the source. A full pool "
-    "stops everything else that writes to it.",
+    "stops everything else that writes to it. As for a migration, 5% of the pool must stay free after each new disk "
+    "has grown by 5%.",
     "Choose another node, or free up space. Show the usage on {subject}: `zfs list -o name,used,available -S used`",
     acceptable=True,
 )

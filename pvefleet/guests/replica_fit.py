@@ -5,20 +5,17 @@ Proxmox VE checks only the guest's own volumes when it creates a job. Any other 
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
 
 from parsers.storage_cfg import Storage
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.core.finding import Finding
-from pvefleet.core.formatting import size
 from pvefleet.core.versions import version_numbers
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.zfs import ZFS
 from pvefleet.findings.jobs import (
     ENCRYPTED_DISK_NOT_REPLICABLE,
-    NO_SPACE_FOR_REPLICAS,
     NOTHING_TO_REPLICATE,
     REPLICATION_CHECKS_INCOMPLETE,
     REPLICATION_OVERWRITES_DATA,
@@ -28,6 +25,7 @@ from pvefleet.findings.jobs import (
 )
 from pvefleet.guests import last_copy
 from pvefleet.guests.pending_imports import blocking_import_findings
+from pvefleet.guests.replica_space import capacity_findings
 from pvefleet.guests.replication_coverage import config_command, replicated_volumes, volume_findings
 from pvefleet.guests.replication_jobs import effective_target
 from pvefleet.guests.replication_view import JobPlace
@@ -80,9 +78,7 @@ def replica_fit_findings(
     checker = _ReplicaChecker(facts)
     for copy in wanted:
         yield from checker.check(copy)
-    for copy in enabled:
-        checker.reserve_space(copy)
-    yield from checker.capacity_findings()
+    yield from capacity_findings(facts, (*checker.placed, *enabled))
 
 
 def overwrite_findings(facts: ClusterFacts, copy: JobPlace) -> Iterator[Finding]:
@@ -163,7 +159,7 @@ def jobs_with_existing_replica(facts: ClusterFacts, wanted: Iterable[JobPlace]) 
 
 
 class _ReplicaChecker:
-    """Checks any number of replicas against one set of facts, and adds up the space that they need."""
+    """Checks any number of replicas against one set of facts. *placed* has those whose target has the storage."""
 
     def __init__(self, facts: ClusterFacts) -> None:
         self._facts = facts
@@ -175,10 +171,10 @@ class _ReplicaChecker:
             for node in facts.responding_nodes
             if (zfs := node.get(ZFS)) and zfs.datasets.kind is ProblemKind.ABSENT
         }
-        self._needed: dict[tuple[str, str], list[tuple[str, int]]] = defaultdict(list)
+        self.placed: list[JobPlace] = []
 
     def check(self, copy: JobPlace) -> Iterator[Finding]:
-        """Yield what blocks one replica, and record the space that it needs."""
+        """Yield what blocks one replica, apart from a lack of space."""
         conf, storages = self._view.configs.get(copy.guest), self._view.storages
         if conf is None or storages is None:
             unread = "storage.cfg" if storages is None else f"the configuration of guest {copy.guest}"
@@ -213,17 +209,7 @@ class _ReplicaChecker:
             yield from overwrite_findings(self._facts, copy)
         else:
             yield from last or (*_unrelated_volume_findings(copy, found), *_losses(copy, found))
-        self.reserve_space(copy)
-
-    def reserve_space(self, copy: JobPlace) -> None:
-        """Record the space for the volumes that the target does not have yet, including their reservations."""
-        source, target = self._pools.get(copy.owner), self._pools.get(copy.target)
-        if source is None or target is None:
-            return
-        for dataset in _datasets(self._facts, copy):
-            root = dataset.rpartition("/")[0]
-            if root in target.datasets and dataset not in target.datasets and dataset in source.datasets:
-                self._needed[copy.target, root].append((copy.job, source.datasets[dataset].used))
+        self.placed.append(copy)
 
     def _missing(self, target: str, storage: Storage) -> str:
         """Return why *target* cannot store volumes of *storage*; empty if it can or was not read."""
@@ -235,16 +221,6 @@ class _ReplicaChecker:
         return (
             f"{target} has no ZFS dataset {root} (storage {storage.id})" if pool and root not in pool.datasets else ""
         )
-
-    def capacity_findings(self) -> Iterator[Finding]:
-        """Yield a finding for each pool that is too small for all of its new replicas."""
-        for (target, root), needs in self._needed.items():
-            free = self._pools[target].datasets[root].available
-            total = sum(used for _, used in needs)
-            if total > free:
-                evidence = [f"job {job}: {size(used)}" for job, used in needs]
-                message = f"ZFS pool {root} on {target} has {size(free)} free, but the new replicas need {size(total)}"
-                yield NO_SPACE_FOR_REPLICAS.finding(target, message, evidence)
 
 
 def _unrelated_volume_findings(copy: JobPlace, found: Iterable[TargetOnlyData]) -> Iterator[Finding]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from copy import copy
 from dataclasses import dataclass, field
 
@@ -62,7 +62,7 @@ class TargetNode:
             self.memory = self.machinery.free - max(_MIN_RESERVE, _RESERVE * self.machinery.memory)
         for name, top in (self.pool.datasets if self.pool else {}).items():
             if "/" not in name:
-                self.space[name] = top.available - _RESERVE * (top.used + top.available)
+                self.space[name] = usable_space(top)
 
     def capacity_problem(self, guest: Needs, *, start: bool, source: Pool | None = None) -> str:
         """Return why the node lacks capacity for the guest; empty if it has enough or the capacity was not read.
@@ -92,18 +92,27 @@ class TargetNode:
             self.space[pool] = self.space.get(pool, 0.0) - bytes_
 
     def _space_needed(self, guest: Needs, source: Pool | None) -> dict[str, float]:
-        """Return the space that the guest needs in each pool: growth, plus the full size of disks without a replica."""
-        taken: dict[str, float] = {}
-        for disk in guest.disks:
-            found, copied_bytes = self.pool.datasets.get(disk.dataset) if self.pool else None, 0
-            if found is None and source is not None and (found := source.datasets.get(disk.dataset)) is not None:
-                copied_bytes = found.used
-            if found is not None:
-                pool = disk.dataset.partition("/")[0]
-                reserved = _unused_reservation(source if copied_bytes else self.pool, found)
-                growth = max(0.0, _GROWTH * (found.volsize or found.referenced) - reserved)
-                taken[pool] = taken.get(pool, 0.0) + copied_bytes + growth
-        return taken
+        return space_needed((disk.dataset for disk in guest.disks), self.pool, source)
+
+
+def usable_space(pool: Dataset) -> float:
+    """Return the free bytes of a pool, given as its top dataset, less the reserve. Negative if that is in use."""
+    return pool.available - _RESERVE * (pool.used + pool.available)
+
+
+def space_needed(datasets: Iterable[str], target: Pool | None, source: Pool | None) -> dict[str, float]:
+    """Return the space that disks need in each pool of *target*: growth, plus the size of disks without a replica."""
+    taken: dict[str, float] = {}
+    for dataset in datasets:
+        found, copied_bytes = target.datasets.get(dataset) if target else None, 0
+        if found is None and source is not None and (found := source.datasets.get(dataset)) is not None:
+            copied_bytes = found.used
+        if found is not None:
+            pool = dataset.partition("/")[0]
+            reserved = _unused_reservation(source if copied_bytes else target, found)
+            growth = max(0.0, _GROWTH * (found.volsize or found.referenced) - reserved)
+            taken[pool] = taken.get(pool, 0.0) + copied_bytes + growth
+    return taken
 
 
 def _unused_reservation(pool: Pool | None, volume: Dataset) -> int:

@@ -25,6 +25,7 @@ from pvefleet.guests.replica_fit import (
     replica_fit_findings,
     run_loses_no_data,
 )
+from pvefleet.guests.replica_space import usage_lines
 from pvefleet.replication.declared_jobs import Declaration, JobChange, diff_declared_jobs
 from pvefleet.replication.delete import job_removal_findings, unreplicated_data_lines
 from pvefleet.replication.job_schedule import schedule_findings
@@ -88,11 +89,14 @@ class ApplyJobs(Procedure[ApplyPremise]):
         return (f"delete {len(premise.surplus)} copies",) if premise.surplus else ()
 
     def impact(self, premise: ApplyPremise, facts: ClusterFacts) -> tuple[str, ...]:
-        """Return the jobs whose replicas are deleted."""
-        if not premise.surplus:
-            return ()
+        """Return the usage of the pools that receive new replicas, and the jobs whose replicas are deleted."""
         view, deleted = replication_jobs.require_quorate_view(facts), {job.id for job in premise.surplus}
+        to_create, changed, _ = diff_declared_jobs(facts, view, self.entries)
+        usage = usage_lines(facts, (*to_create, *(change.place for change in changed if change.enables)))
+        if not deleted:
+            return usage
         return (
+            *usage,
             f"the replicas of these jobs are deleted: {listed([job.id for job in premise.surplus])}",
             "the guests are not interrupted, but can no longer fail over to those targets",
             *(line for job in view.jobs if job.id in deleted for line in unreplicated_data_lines(facts, view, job)),

@@ -16,6 +16,7 @@ from pvefleet.facts.health import HOST_KEY
 from pvefleet.facts.section import Section
 from pvefleet.guests import replication_jobs
 from pvefleet.guests.replica_fit import jobs_with_existing_replica, replica_fit_findings
+from pvefleet.guests.replica_space import usage_lines
 from pvefleet.guests.replication_jobs import JobSettings
 from pvefleet.guests.replication_view import JobPlace, ReplicationView
 from pvefleet.replication.job_schedule import schedule_findings
@@ -56,6 +57,11 @@ class CreateJob(Procedure[CreateJobPremise]):
         if self.settings.disabled:
             return ()
         return ("The first replication starts within a minute and sends the guest's disks in full.",)
+
+    def impact(self, premise: CreateJobPremise, facts: ClusterFacts) -> tuple[str, ...]:
+        """Return the usage of the target's pools after the first run."""
+        source = replication_jobs.require_quorate_view(facts).node_of(self.guest)
+        return usage_lines(facts, (JobPlace(premise.job.id, source, self.target),))
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield the problems that would make the job fail, and the times of its next runs."""

@@ -16,6 +16,7 @@ from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.section import Section
 from pvefleet.guests import replication_jobs
 from pvefleet.guests.replica_fit import deletion_notes, overwrite_findings, replica_fit_findings, run_loses_no_data
+from pvefleet.guests.replica_space import usage_lines
 from pvefleet.guests.replication_jobs import JobSettings, settings_of
 from pvefleet.guests.replication_view import JobPlace
 from pvefleet.replication.job_schedule import schedule_findings
@@ -145,6 +146,10 @@ class EnableJob(_ChangeJob):
     @property
     def nothing_to_do_reason(self) -> str:
         return f"replication job {self.job} is already enabled"
+
+    def impact(self, premise: ChangeJobPremise, facts: ClusterFacts) -> tuple[str, ...]:
+        """Return the usage of the target's pools after the next run, if that run sends a full replica."""
+        return usage_lines(facts, (JobPlace(self.job, premise.source, premise.target),))
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
         """Yield what the next run would or might overwrite on the target, and whether the replica fits there."""
