@@ -103,6 +103,7 @@ def _start(planned: Planned, context: RunContext, run: str, confirmed: str, poll
         header = _header(planned, context, run_lease, holders, confirmed)
         announcer = Announcer(context, run_lease) if taken.has_alerts else None
         scheduler = Scheduler(context, run_lease, holders, poller, header, announcer=announcer)
+        scheduler.shown_steps.update(step.id for step in planned.report.steps)
         _start_journal(scheduler)
     except BaseException:
         lease.release(run_lease, holders, context.on_nodes)
@@ -263,7 +264,8 @@ def _execute(
     """Run the lanes, journal the outcome, release the lease if the run is closed, and return the report."""
     site, run, header, past = scheduler.context, scheduler.lease.run, scheduler.header, scheduler.past
     before = step_history(past) if goal is RunState.DONE else History()
-    steps = [step.id for lane in lanes for step in lane.steps if not step.is_cleanup]
+    scheduler.shown_steps.update(before.acted)
+    steps = scheduler.number_steps(lanes)
     site.on_event(
         RunEvent(
             event="begun",

@@ -95,6 +95,8 @@ class Scheduler:
         holders: the nodes that hold the lease and a copy of the journal.
         past: the journal entries of earlier attempts.
         announcer: None unless a node has alerts configured.
+        shown_steps: the steps that the plan or an earlier attempt has shown. Other cleanup steps are not counted until
+            they have something to do.
         incomplete_copies: the hosts whose copy of the journal has missed an entry.
     """
 
@@ -105,9 +107,10 @@ class Scheduler:
     header: Header
     past: tuple[Entry, ...] = ()
     announcer: Announcer | None = None
-    step_count: int = 0
+    shown_steps: set[str] = field(default_factory=set)
     entries: list[Entry] = field(default_factory=list)
     incomplete_copies: set[str] = field(default_factory=set)
+    _lanes: Sequence[Lane] = ()
     _position: dict[str, int] = field(default_factory=dict)
     _unwritten: list[Entry] = field(default_factory=list)
     _stopping: bool = False
@@ -117,12 +120,16 @@ class Scheduler:
     def __post_init__(self) -> None:
         self._locks = LockWaiter(self.context)
 
+    def number_steps(self, lanes: Sequence[Lane]) -> Collection[str]:
+        """Number the steps of *lanes* for the progress events, and return the IDs of the steps that count."""
+        counted = (
+            step.id for lane in lanes for step in lane.steps if not step.is_cleanup or step.id in self.shown_steps
+        )
+        self._lanes, self._position = lanes, {name: number for number, name in enumerate(counted, 1)}
+        return self._position.keys()
+
     def run_lanes(self, lanes: Sequence[Lane], history: History, *, stops_all: bool) -> tuple[Stopped, ...]:
         """Run all lanes, in parallel as far as their ``uses`` allow. Return where lanes have stopped."""
-        for step in (step for lane in lanes for step in lane.steps):
-            # A cleanup step shares the number of the step that follows it.
-            self._position[step.id] = self.step_count + 1
-            self.step_count += not step.is_cleanup
         if self.announcer:
             self.announcer.begin(lanes, history)
         waiting, final = [lane for lane in lanes if not lane.final], [lane for lane in lanes if lane.final]
@@ -184,12 +191,13 @@ class Scheduler:
 
     def _record(self, players: Sequence[_RunningLane]) -> None:
         records = [player.effect for player in players if isinstance(player.effect, Record)]
-        # A cleanup step that had nothing to do is neither journaled nor reported.
-        reported = [record for record in records if not (record.step.is_cleanup and record.phase is Phase.ALREADY)]
+        # A cleanup step that had nothing to do is not journaled, and is reported only if it was shown before.
+        journaled = [record for record in records if not (record.step.is_cleanup and record.phase is Phase.ALREADY)]
         # An outcome can be observed again, so it is buffered and written with the next entry, before any other action.
-        self._unwritten += [self.new_entry(record.step.id, record.phase, record.why) for record in reported]
-        for record in reported:
-            self._emit("step", record.step, phase=record.phase, why=record.why)
+        self._unwritten += [self.new_entry(record.step.id, record.phase, record.why) for record in journaled]
+        for record in records:
+            if record.phase is not Phase.ALREADY or not record.step.is_cleanup or record.step.id in self.shown_steps:
+                self._emit("step", record.step, phase=record.phase, why=record.why)
         for player in players:
             player.send(None)
 
@@ -372,6 +380,9 @@ class Scheduler:
         return entry
 
     def _emit(self, event: str, step: Step, *, phase: str = "", why: str = "", left: float | None = None) -> None:
+        if step.is_cleanup and step.id not in self._position:
+            self.shown_steps.add(step.id)
+            self.number_steps(self._lanes)
         self.context.on_event(
             RunEvent(
                 event=event,
@@ -383,7 +394,7 @@ class Scheduler:
                 why=why,
                 left=left,
                 number=self._position.get(step.id, 0),
-                count=self.step_count,
+                count=len(self._position),
                 check_only=not step.act,
             )
         )
