@@ -10,11 +10,11 @@ from pvefleet.cluster.isolation import with_reconnection_as_fix
 from pvefleet.cluster.membership import Membership, Partition, in_no_cluster, newest_corosync_conf
 from pvefleet.cluster.overload import describe_stall, is_unread_due_to_load, overload_findings
 from pvefleet.cluster.qdevice import configured_qdevice_votes
+from pvefleet.cluster.reinstalled import no_cluster_finding, with_rejoin_as_fix
 from pvefleet.cluster.report import QuorumRow
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind
-from pvefleet.findings.config import NODE_WITHOUT_CLUSTER
 from pvefleet.findings.quorum import (
     CLUSTER_PARTITIONED,
     COROSYNC_NOT_RUNNING,
@@ -55,7 +55,7 @@ def corosync_findings(facts: ClusterFacts) -> Iterator[Finding]:
         if in_no_cluster(node):
             # A standalone host is not a fault if it is the only node.
             if len(facts.nodes) > 1:
-                yield NODE_WITHOUT_CLUSTER.finding(node.name, f"{node.name} is not in a cluster")
+                yield no_cluster_finding(facts, node)
         elif problem.kind is not ProblemKind.NOT_UNDERSTOOD and _has_just_booted(node):
             yield _just_booted_finding(node)
         elif is_unread_due_to_load(node, node.quorum):
@@ -78,7 +78,7 @@ def quorum_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
         status = _quorum_status(facts, membership.main)
         votes_present = max(1, status.total_votes) if status else 1
         lost = QUORUM_LOST.finding(subject, "no reachable node is quorate", evidence, votes=votes_present)
-        yield with_reconnection_as_fix(facts, membership, lost)
+        yield with_rejoin_as_fix(facts, membership, with_reconnection_as_fix(facts, membership, lost))
     booting = _alone_since_boot(facts, parts)
     if any(part.quorate for part in parts):
         yield from map(_just_booted_finding, booting)

@@ -1,14 +1,25 @@
-"""Findings of ``cluster.join`` beyond the preflight, such as an incomplete join."""
+"""Findings about nodes that must join again, and findings of ``cluster.join`` beyond the preflight."""
 
 from __future__ import annotations
 
 from pvefleet.findings.kind import Kind
 
+NODE_REINSTALLED = Kind(
+    "CLU-E-0002",
+    "cluster member was reinstalled",
+    "The cluster lists the node and has guests or replication jobs for it, but the node has no cluster configuration. "
+    "Its vote is missing, and its guests cannot run until it has rejoined. Their disks may have survived on a data "
+    "pool or on shared storage.",
+    "Check each guest's disks, and get the command that joins {subject} again: `pvefleet -H {subject} "
+    "cluster.preflight`. If you have a backup from cluster.backup --with-secrets, you can restore the node instead: "
+    "`pvefleet runbook.show restore-node --set node={subject}`",
+)
+
 JOIN_WILL_RESUME = Kind(
     "JOI-I-0001",
-    "incomplete join will be resumed",
-    "The node is in the corosync nodelist but is not a member. The join either removes the stale entry and starts "
-    "again, or completes the missing steps.",
+    "join will be completed or repeated",
+    "The node is in the corosync nodelist but is not a member, after an interrupted join or a reinstallation. The "
+    "join either removes the stale entry and starts again, or completes the missing steps.",
     "No other action is needed. Run the join: `pvefleet -H {subject} cluster.join`",
 )
 
@@ -29,4 +40,12 @@ LOGIN_PUBLIC_KEY_UNKNOWN = Kind(
     "added to them, but its public key was found neither next to the private key nor in ssh-agent.",
     "To keep SSH access to {subject}, write the public key next to the private key on your workstation: `ssh-keygen "
     "-y -f KEY >KEY.pub`. Then run the join: `pvefleet -H {subject} cluster.join`",
+)
+
+JOIN_OVERWRITES_DATA = Kind(
+    "JOI-W-0004",
+    "replication would overwrite unreplicated data after the join",
+    "The guest was recovered from a replica on another node, and its old volume has survived the reinstallation. The "
+    "data that the guest wrote after its last replication exists only in that volume.",
+    "To keep the data, rename the volume before the join, on {subject}: `zfs rename {dataset} {aside}`",
 )

@@ -8,6 +8,7 @@ from typing import Any
 
 from pvefleet.cluster.membership import Membership
 from pvefleet.cluster.node_health import node_findings, unread_source_findings
+from pvefleet.cluster.node_standing import Standing
 from pvefleet.cluster.outside_hosts import STANDING_DESCRIPTIONS
 from pvefleet.cluster.status_report import GuestState
 from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
@@ -30,6 +31,7 @@ from pvefleet.findings.guests import (
     RUNS_ON_SEVERAL_NODES,
     RUNS_WITHOUT_CONF,
 )
+from pvefleet.findings.joining import NODE_REINSTALLED
 from pvefleet.guests.inventory import Guest, GuestInventory
 from pvefleet.guests.lock_findings import lock_findings
 from pvefleet.guests.selector import Selection
@@ -185,7 +187,9 @@ def _former_node_findings(members: Membership, chosen: Sequence[Guest]) -> Itera
             by_node[guest.node, how].append(guest.vmid)
     for (node, how), vmids in by_node.items():
         message = f"{node} {how}, but still owns {count(len(vmids), 'guest')}"
-        yield GUESTS_OF_FORMER_NODE.finding(node, message, [_numbers(vmids)])
+        # A node that responds cannot be removed as dead.
+        fix = NODE_REINSTALLED.fix if how == STANDING_DESCRIPTIONS[Standing.HALF_JOINED] else ""
+        yield GUESTS_OF_FORMER_NODE.finding(node, message, [_numbers(vmids)], fix=fix)
 
 
 def _differing(cluster: str, inventory: GuestInventory, numbers: Collection[int]) -> Iterator[Finding]:

@@ -140,7 +140,7 @@ def clear_stale_entry_step(leaving: LeavingNode, *, timeout: float) -> Step:
         ),
         timeout=timeout,
     )
-    title = f"remove the stale nodelist entry that an incomplete join of {node} left behind"
+    title = f"remove the stale nodelist entry of {node}"
     done = (partial(joining.has_no_stale_entry, node=node),)
     return replace(step, id=f"clear/{node}", title=title, done=done, is_cleanup=True, allow_cached_facts=True)
 

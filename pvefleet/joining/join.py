@@ -7,7 +7,7 @@ it never prompts. An interrupted join resumes from its current state.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from functools import partial
@@ -19,6 +19,7 @@ from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster.node_standing import cluster_conf, node_standing, restrict_to_nodelist
 from pvefleet.cluster.preflight_report import Candidate, Pairs, Standing
 from pvefleet.cluster.qdevice import algorithm_suits_node_count
+from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.cluster.timers import cluster_timers, configured_timers, derive_timeouts, max_timers
 from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
@@ -31,13 +32,14 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.preflight import PREFLIGHT
-from pvefleet.facts.section import Login, Section
+from pvefleet.facts.section import Login, Reads, Section
 from pvefleet.findings.preflight import CLUSTER_HAS_QDEVICE
 from pvefleet.joining import join_checks as joining
 from pvefleet.joining import join_scripts as commands
 from pvefleet.joining.delnode import LeavingNode, clear_for_qdevice_step, clear_stale_entry_step, delnode_step
+from pvefleet.joining.former_guests import DISK_SECTIONS, inherited_guests, start_command
 from pvefleet.joining.join_checks import JOIN_TASK
-from pvefleet.joining.join_premise import JoinPremise, Newcomer
+from pvefleet.joining.join_premise import InheritedGuests, JoinPremise, Newcomer
 from pvefleet.joining.join_scripts import key_without_comment, member_options
 from pvefleet.joining.qdevice_steps import remove_qdevice_step, restore_qdevice_step, setup_precheck_commands
 
@@ -68,7 +70,7 @@ class JoinCluster(Procedure[JoinPremise]):
     """
 
     name: ClassVar[str] = "cluster.join"
-    reads: ClassVar[frozenset[Section]] = _READS | {HA}
+    reads: ClassVar[frozenset[Section]] = _READS | {HA, *DISK_SECTIONS}
     keeps_backup: ClassVar[bool] = True
     premise_type: ClassVar[type[JoinPremise]] = JoinPremise
 
@@ -143,7 +145,7 @@ class JoinCluster(Procedure[JoinPremise]):
             )
         by_name = {node.name: node for node in facts.nodes}
         member_names = {node.pve_name for node in existing}
-        unsorted = (_newcomer(joiner, by_name[joiner.name], node_standing(facts, joiner.name)) for joiner in pending)
+        unsorted = (_newcomer(facts, joiner, by_name[joiner.name], existing) for joiner in pending)
         newcomers = tuple(sorted(unsorted, key=lambda newcomer: not newcomer.has_cluster_conf))
         return JoinPremise(
             through=seed.name,
@@ -157,12 +159,41 @@ class JoinCluster(Procedure[JoinPremise]):
             timers=max_timers(
                 current_timers, derive_timeouts(configured_timers(record.conf, len(existing) + len(pending)))
             ),
+            quorate=bool(seed.quorum.value and seed.quorum.value.quorate),
         )
 
     def impact(self, premise: JoinPremise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
         """Return the nodes whose /etc/pve is replaced."""
         names = [newcomer.candidate.name for newcomer in premise.newcomers if not newcomer.has_cluster_conf]
         return (f"/etc/pve on {listed(names)} is replaced with the cluster's configuration",) if names else ()
+
+    def follow_up_notes(self, premise: JoinPremise) -> tuple[str, ...]:
+        """Return how to start the guests that reinstalled nodes have inherited."""
+        notes = []
+        for newcomer in premise.newcomers:
+            name, guests = newcomer.candidate.name, newcomer.guests
+            if guests.unverified:
+                notes.append(
+                    f"The disks of these guests on {name} are missing or were not checked: "
+                    f"{listed(guests.unverified)}. Start each guest once you have found its disks, or else recover "
+                    f"it from a replica or a backup. Find replicas: {PROGRAM} replication.status"
+                )
+            if guests.others:
+                notes.append(f"Start guests of {name} without onboot if you need them: {start_command(guests.others)}")
+        if onboot := _onboot_guests(premise):
+            notes.append(f"A join starts no guests. Start the guests that have onboot set: {start_command(onboot)}")
+        return tuple(notes)
+
+    def amend_report(
+        self,
+        report: RunReport,
+        premise: JoinPremise,
+        observe: Callable[[Reads], ClusterFacts],  # noqa: ARG002
+    ) -> RunReport:
+        """Return *report* with the start of the inherited onboot guests as its next command."""
+        if report.state is not RunState.DONE or not (onboot := _onboot_guests(premise)):
+            return report
+        return replace(report, next=self.follow_up_notes(premise), next_command=start_command(onboot))
 
     def _blocking_qdevice(self, device: ConfQdevice | None, newcomers: Sequence[Newcomer], nodes: int) -> str:
         """Return the host of a QDevice that must be redone. Completing a listed node does not change the node count."""
@@ -201,6 +232,9 @@ class JoinCluster(Procedure[JoinPremise]):
         keys = self._keys_step(premise)
         # Proxmox VE removes a QDevice only while all listed nodes are online, so complete their joins first.
         first = (keys, *finish_steps, *before) if finish_steps else (*before, keys)
+        if not (premise.quorate or finish_steps or before):
+            # The keys need a writable /etc/pve, and the stale entry of the first newcomer has cost the quorum.
+            first = (join_steps.pop(0), *first)
         yield Lane((*first, *join_steps, *after))
 
     def _keys_step(self, premise: JoinPremise) -> Step:
@@ -346,15 +380,21 @@ class JoinCluster(Procedure[JoinPremise]):
         )
 
 
-def _newcomer(candidate: Candidate, node: NodeFacts, state: Standing) -> Newcomer:
+def _newcomer(facts: ClusterFacts, candidate: Candidate, node: NodeFacts, members: Sequence[NodeFacts]) -> Newcomer:
     keys = node.preflight.keys.value if node.preflight else None
     if keys is None or not keys.user:
         raise Refused(
             f"root on {node.name} has no SSH key",
             hint=f"{PROGRAM} -H {node.name} cluster.exec -- pvecm updatecerts",
         )
+    state = node_standing(facts, node.name)
     inside = state in (Standing.MEMBER, Standing.AWAY)
-    return Newcomer(candidate, node.pve_name, keys.user, inside or state is Standing.HALF_JOINED, inside)
+    guests = InheritedGuests() if inside else inherited_guests(facts, node, members)
+    return Newcomer(candidate, node.pve_name, keys.user, inside or state is Standing.HALF_JOINED, inside, guests)
+
+
+def _onboot_guests(premise: JoinPremise) -> list[int]:
+    return [vmid for newcomer in premise.newcomers for vmid in newcomer.guests.onboot]
 
 
 def _member_address(node: NodeFacts) -> str:

@@ -14,6 +14,7 @@ from pvefleet.cluster.detached_tasks import task_on
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.node_standing import node_standing, restrict_to_nodelist
 from pvefleet.cluster.preflight_report import Candidate, Pairs, Standing
+from pvefleet.cluster.reinstalled import reinstalled_nodes
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, first_unmet, unmet
 from pvefleet.core.finding import Finding, Severity
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
@@ -50,6 +51,8 @@ def join_findings(
         half_joined = node_standing(facts, joiner.name) is Standing.HALF_JOINED
         state = "does not have the cluster configuration" if half_joined else "is offline in corosync"
         message = f"the join of {joiner.name} is incomplete: the node is in the nodelist, but {state}"
+        if joiner.name in reinstalled_nodes(facts):
+            message = f"{joiner.name} was reinstalled: the join replaces its old nodelist entry"
         yield JOIN_WILL_RESUME.finding(joiner.name, message)
     # Evaluate the joins as they will run: nodes that have the cluster configuration are completed first, and the other
     # interrupted nodes are removed from the nodelist.

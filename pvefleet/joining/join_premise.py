@@ -10,6 +10,21 @@ from pvefleet.core.stored_names import stored_as
 
 
 @dataclass(frozen=True, slots=True)
+class InheritedGuests:
+    """The VMIDs that a node takes over from its former installation. A join starts none of them.
+
+    Attributes:
+        onboot: the non-HA guests with onboot whose disks exist.
+        others: the other non-HA guests whose disks exist.
+        unverified: the guests whose disks are missing or were not checked.
+    """
+
+    onboot: tuple[int, ...] = ()
+    others: tuple[int, ...] = ()
+    unverified: tuple[int, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class Newcomer:
     """A node that is not a working member yet.
 
@@ -25,6 +40,7 @@ class Newcomer:
     key: str
     listed: bool
     has_cluster_conf: bool = field(metadata=stored_as("inside"))
+    guests: InheritedGuests = field(default_factory=InheritedGuests)
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,6 +55,7 @@ class JoinPremise:
         newcomers: the nodes to join, in order. Nodes whose join only needs to be completed come first.
         device: the QNetd server of the QDevice to remove for the join; empty if there is no QDevice, or if it is kept.
         timers: the corosync timers once all nodes have joined.
+        quorate: whether *through* has quorum. If not, removing a stale nodelist entry restores it.
     """
 
     through: str
@@ -50,3 +67,4 @@ class JoinPremise:
     newcomers: tuple[Newcomer, ...]
     device: str
     timers: Timers
+    quorate: bool = True

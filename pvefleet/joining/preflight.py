@@ -17,6 +17,7 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.node_standing import cluster_conf, node_standing, nodes_of_unknown_standing, restrict_to_nodelist
 from pvefleet.cluster.preflight_report import Candidate, Pairs, Standing
 from pvefleet.cluster.qdevice import configured_qdevice_votes
+from pvefleet.cluster.reinstalled import reinstalled_nodes
 from pvefleet.core.finding import Finding
 from pvefleet.corosync.link_edit import link_addresses, link_numbers
 from pvefleet.facts.cluster_facts import ClusterFacts, ConfFile, NodeFacts
@@ -38,6 +39,7 @@ from pvefleet.findings.preflight import (
     NODELIST_BEING_CHANGED,
 )
 from pvefleet.joining import preflight_network, preflight_node
+from pvefleet.joining.former_guests import former_guest_findings
 
 
 def preflight_findings(
@@ -78,9 +80,7 @@ def preflight_findings(
         return
     # The join first removes stale nodelist entries, so check everything else against the resulting nodelist.
     listed = [joiner.name for joiner in pending if node_standing(facts, joiner.name) is Standing.HALF_JOINED]
-    for name in listed:
-        message = f"{name} is in the nodelist of cluster {facts.cluster}, but has not completed its join"
-        yield JOIN_INCOMPLETE.finding(name, message)
+    yield from (_stale_entry_finding(facts, name) for name in listed)
     facts = without_nodelist_entries(facts, listed)
     record = cluster_conf(facts) or record
     cluster_facts = restrict_to_nodelist(facts)
@@ -89,6 +89,20 @@ def preflight_findings(
     yield from _joiner_findings(facts, pending, cluster_facts.responding_nodes, links)
     if pairs is not None:
         yield from preflight_network.network_findings(facts, pairs, [joiner.name for joiner in pending])
+
+
+def _stale_entry_finding(facts: ClusterFacts, name: str) -> Finding:
+    """Return the finding for a node that is in the nodelist but has no cluster configuration."""
+    reinstalled = reinstalled_nodes(facts)
+    if name not in reinstalled:
+        message = f"{name} is in the nodelist of cluster {facts.cluster}, but has not completed its join"
+        return JOIN_INCOMPLETE.finding(name, message)
+    message = f"{name} was reinstalled: it is in the nodelist of cluster {facts.cluster}, but must join again"
+    # A plain join is refused until the finding about the node's guests is accepted, so both give the same advice.
+    node = next(node for node in facts.nodes if node.name == name)
+    guests = next(former_guest_findings(facts, node, restrict_to_nodelist(facts).responding_nodes), None)
+    finding = JOIN_INCOMPLETE.finding(name, message)
+    return replace(finding, fix=guests.fix, commands=guests.commands) if guests else finding
 
 
 def _cluster_findings(

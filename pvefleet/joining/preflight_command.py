@@ -16,13 +16,14 @@ from pvefleet.fleet.fleet import Fleet
 from pvefleet.joining import connectivity
 from pvefleet.joining.candidates import select_candidates, with_default_link
 from pvefleet.joining.connectivity_participants import select_participants, supplement_from_facts
+from pvefleet.joining.former_guests import DISK_SECTIONS
 from pvefleet.joining.preflight_report import preflight_report
 
 
 def preflight(fleet: Fleet, *, to: str, addresses: Sequence[str], suite: bool) -> PreflightReport:
     """Return the pre-check report for joining the targets to their cluster; without ``-H``, for all non-members."""
     require_cluster(fleet, to)
-    facts = fleet.facts(PREFLIGHT, HA)
+    facts = fleet.facts(PREFLIGHT, HA, *DISK_SECTIONS)
     selected = [
         entry for entry in fleet.targets if fleet.named or node_standing(facts, entry.name) is not Standing.MEMBER
     ]

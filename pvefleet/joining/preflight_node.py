@@ -22,7 +22,6 @@ from pvefleet.findings.preflight import (
     CLOCKS_DIFFER,
     CLUSTER_LEFTOVERS,
     COROSYNC_VERSION_MISMATCH,
-    GUESTS_UNDER_SAME_NODE_NAME,
     JOINING_NAME_RESOLVES_WRONG,
     JOINING_NODE_HAS_GUESTS,
     LINK_ADDRESS_INVALID,
@@ -34,6 +33,7 @@ from pvefleet.findings.preflight import (
     STORAGE_MISSING,
     TASKS_RUNNING,
 )
+from pvefleet.joining.former_guests import former_guest_findings, overwritten_data_findings
 
 Links = Mapping[int, Mapping[str, str]]
 """Link addresses, by link number and then by node."""
@@ -87,7 +87,8 @@ def compatibility_findings(
     """Compare *joiner* with *members*: yield link problems, differences, and settings that it would lose."""
     node = next(other for other in facts.nodes if other.name == joiner.name)
     yield from _link_findings(node, joiner, links)
-    yield from _former_guest_findings(node, members)
+    yield from former_guest_findings(facts, node, members)
+    yield from overwritten_data_findings(facts, node)
     readable_members = [member for member in members if member.preflight is not None]
     if node.preflight is None or not readable_members:
         return
@@ -172,19 +173,6 @@ def _link_findings(node: NodeFacts, joiner: Candidate, links: Links) -> Iterator
         owner, owner_link = used.get(address, ("", 0)) if address else ("", 0)
         if owner not in ("", node.name, node.pve_name):
             yield wrong(link, f"address {text} is already used by {owner} on corosync link {owner_link}")
-
-
-def _former_guest_findings(node: NodeFacts, members: Sequence[NodeFacts]) -> Iterator[Finding]:
-    """Yield a finding if a former node of the same name left guests, which the newcomer would inherit."""
-    for member in members:
-        owned = member.guests_owned.value.guests if member.guests_owned.value else ()
-        former_guests = [f"{guest.vmid} ({guest.type})" for guest in owned if guest.node == node.pve_name]
-        if former_guests:
-            message = f"the cluster still has guest configurations of a former node named {node.pve_name}"
-            yield GUESTS_UNDER_SAME_NODE_NAME.finding(
-                node.name, message, [", ".join(former_guests)], member=member.name, name=node.pve_name
-            )
-            return
 
 
 def _pve_version_findings(node: NodeFacts, members: Sequence[NodeFacts]) -> Iterator[Finding]:

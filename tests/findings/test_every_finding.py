@@ -68,6 +68,7 @@ from tests.support.machine_states import failed_start, machine_states_answer
 from tests.support.node_restore_stage import RebuildWorld
 from tests.support.pending_imports import add_import
 from tests.support.power_loss import lose_power
+from tests.support.reinstalled import reinstall, with_guests_on_pve02
 from tests.support.replication_stage import copied
 from tests.support.replication_world import DAY, HOUR, MINUTE, ReplicationWorld
 from tests.support.restore_point_world import FAILED, of_restore_points, with_restore_point
@@ -741,6 +742,7 @@ CASES = (
     Case("CFG-E-0009", of_status, three, one_was_removed),
     Case("CFG-W-0010", of_status, three, lambda world: world.left.append("pve04")),
     Case("CLU-W-0001", of_status, three, is_("corosync", "absent")),
+    Case("CLU-E-0002", of_status, with_guests_on_pve02, reinstall),
     Case("PMX-E-0001", of_status, three, is_("pmxcfs", "stopped")),
     Case("PMX-E-0002", of_status, three, is_("pmxcfs", "hung")),
     Case("PMX-W-0003", of_status, three, is_("pmxcfs", "read-only")),
