@@ -8,8 +8,11 @@ from __future__ import annotations
 
 import re
 from dataclasses import replace
+from shlex import quote
 
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.reinstalled import reinstalled_nodes
+from pvefleet.cluster.unreplicated import endangered_by_power_on
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
@@ -86,8 +89,23 @@ def _prerequisite(facts: ClusterFacts, command: str) -> tuple[str, str] | None:
         if task in NEED_ALL_NODES or (task in NEED_NAMED_NODES and (name in named or not named))
     ]
     if missing:
-        return f"First bring {listed(missing)} back. Check the nodes", f"{PROGRAM} cluster.nodes"
+        return _return_of_nodes(facts, missing)
     held = (node.held_run.value for node in facts.responding_nodes if node.held_run)
     if run := next((lease.run for lease in held if lease), ""):
         return "First finish or abort the open run, which blocks other changes", f"{PROGRAM} run.show {run}"
     return None
+
+
+def _return_of_nodes(facts: ClusterFacts, missing: list[str]) -> tuple[str, str]:
+    """Return how to get the *missing* nodes back. Powering a node on is not advised while that may lose data."""
+    for node in missing:
+        if guests := endangered_by_power_on(facts).get(node):
+            if any(guest.confirmed for guest in guests):
+                text = f"This needs {node}, but keep {node} powered off until its unreplicated data is protected"
+                return text, f"{PROGRAM} runbook.run lost-node --set node={quote(node)}"
+            text = f"This needs {node}. Before you power {node} on, check whether that would overwrite its data"
+            return text, f"{PROGRAM} cluster.status"
+    if reinstalled := next((node for node in missing if node in reinstalled_nodes(facts)), ""):
+        text = f"First join the reinstalled node {reinstalled} again. Run the pre-checks"
+        return text, f"{PROGRAM} -H {quote(reinstalled)} cluster.preflight"
+    return f"First bring {listed(missing)} back. Check the nodes", f"{PROGRAM} cluster.nodes"

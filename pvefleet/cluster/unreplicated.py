@@ -6,7 +6,7 @@ configuration was moved, arrives without that state. Its job back to the old nod
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 
 from parsers.ha_groups_cfg import HaGroup
@@ -14,6 +14,7 @@ from parsers.ha_resources_cfg import HaResource
 from parsers.ha_rules_cfg import HaRule
 from parsers.replication_cfg import ReplicationJob
 from pvefleet.cluster.black_box import last_seen_guests
+from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.ha_model import HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.core.finding import Finding
@@ -87,22 +88,28 @@ def displaced_guests(facts: ClusterFacts, node: str) -> Iterator[DisplacedGuest]
         )
 
 
+@cached_per_facts
+def endangered_by_power_on(facts: ClusterFacts) -> Mapping[str, tuple[DisplacedGuest, ...]]:
+    """Map each offline node to the guests whose unreplicated data its return would, or might, overwrite."""
+    members = membership(facts)
+    return {
+        node.name: tuple(guest for guest in displaced_guests(facts, node.name) if guest.at_risk and not guest.new_job)
+        for node in facts.nodes
+        if not (node.responded or members.seen_by(node.name))
+    }
+
+
 def power_on_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield a finding for each offline node whose return would overwrite unreplicated data."""
-    members = membership(facts)
-    for node in facts.nodes:
-        if node.responded or members.seen_by(node.name):
-            continue
-        guests = [
-            guest
-            for guest in displaced_guests(facts, node.name)
-            if guest.confirmed and guest.at_risk and not guest.new_job
-        ]
-        if guests:
+    for node, endangered in endangered_by_power_on(facts).items():
+        if guests := [guest for guest in endangered if guest.confirmed]:
             vmids = listed([str(guest.job.guest) for guest in guests])
             noun = "guest" if len(guests) == 1 else "guests"
-            message = f"powering on {node.name} would overwrite the unreplicated data of {noun} {vmids}"
-            yield POWER_ON_OVERWRITES_DATA.finding(node.name, message, [overwrite_cause(guest) for guest in guests])
+            message = f"powering on {node} would overwrite the unreplicated data of {noun} {vmids}"
+            evidence = [overwrite_cause(guest) for guest in guests]
+            yield POWER_ON_OVERWRITES_DATA.finding(
+                node, message, evidence, affected=[guest.job.guest for guest in guests]
+            )
 
 
 def overwrite_cause(guest: DisplacedGuest) -> str:

@@ -32,8 +32,9 @@ REPLICATION_OVERDUE = Kind(
 
 NO_REPLICA_YET = Kind(
     "REP-W-0004",
-    "replication job has never succeeded",
-    "The job has not completed a run yet. Any volumes of the guest on the target node come from an earlier job.",
+    "replication job has not completed a run from the guest's current node",
+    "The job is new, the guest was recovered on this node, or the node was reinstalled. Any volumes of the guest on "
+    "the target node come from an earlier source or an earlier job.",
     "If the target node is online, run the job now: `pvefleet replication.run {subject}`",
     acceptable=True,
 )

@@ -318,7 +318,8 @@ def _ha_findings(
             continue
         if not owner or allowed is None:
             continue
-        copies = {job.target for job in jobs[vmid]}
+        # Until the scheduler reverses a job after a recovery, its replica is on the node that it names as the source.
+        copies = {job.source if job.source and job.target == owner else job.target for job in jobs[vmid]}
         empty = sorted(allowed - copies - {owner})
         if empty:
             message = f"HA may move {sid} to a node that has no replica of its disks: {', '.join(empty)}"

@@ -57,6 +57,7 @@ _WRONG_TARGET = (
     "`pvefleet replication.delete {subject} --forget`"
 )
 _TARGET_OFFLINE = "The job cannot run until {node} is back online. Check the nodes: `pvefleet cluster.status`"
+_SOURCE_NOT_QUORATE = "The job cannot run until its source node is quorate. Check the nodes: `pvefleet cluster.status`"
 _SOURCE_UNREAD = "The job's source node could not be read. Check the nodes: `pvefleet cluster.status`"
 _RUN_IN_PROGRESS = "Wait for the run that is in progress. Show its log: `pvefleet replication.log --job {subject}`"
 _KEEP_DISABLED = (
@@ -188,14 +189,16 @@ def job_findings(view: ReplicationView, rows: Sequence[JobRow], *, rpo_seconds: 
     rows = [row for row in rows if row.guest not in lost]
     yield from _failure_findings(rows)
     yield from _overdue_findings(view, rows)
+    moved = {job.id for job in view.jobs if job.source not in (None, view.node_of(job.guest))}
     for row in rows:
-        if row.state is JobState.NEVER and row.source is not None:
+        # A job that is about to be reversed has no state yet. configuration_findings() advises disabling it.
+        if row.state is JobState.NEVER and row.source is not None and row.job not in moved:
             running = ["the first run is in progress"] if row.running else []
             target = view.owners.get(row.target)
             copied = target is not None and any(datasets_of_guest(target.replication_snapshots or (), row.guest))
             action = "updated the existing replica" if copied else "created a replica"
             message = f"replication job {row.job} has not {action} on {row.target} yet"
-            fix = _cannot_run_now(row)
+            fix = _cannot_run_now(view, row)
             yield NO_REPLICA_YET.finding(row.job, message, running, fix=fix, node=row.target)
         lag = row.lag_seconds
         if lag is not None and lag < -_CLOCK_TOLERANCE:
@@ -207,13 +210,15 @@ def job_findings(view: ReplicationView, rows: Sequence[JobRow], *, rpo_seconds: 
                 f"which exceeds the RPO of {span(rpo_seconds)}"
             )
             code = REPLICA_OLDER_THAN_TWICE_RPO if lag > _CRITICAL_RPO_FACTOR * rpo_seconds else REPLICA_OLDER_THAN_RPO
-            fix = _SOURCE_UNREAD if row.state is JobState.NOT_SEEN else _cannot_run_now(row)
+            fix = _SOURCE_UNREAD if row.state is JobState.NOT_SEEN else _cannot_run_now(view, row)
             yield code.finding(row.job or str(row.guest), message, fix=fix, node=row.target)
     yield from _unknown_state_findings(view, rows)
 
 
-def _cannot_run_now(row: JobRow) -> str:
+def _cannot_run_now(view: ReplicationView, row: JobRow) -> str:
     """Return the fix for a job that ``replication.run`` would not start now, or else an empty string."""
+    if (owner := view.owners.get(row.source or "")) and not owner.quorate:
+        return _SOURCE_NOT_QUORATE
     if row.target_online is False:
         return _TARGET_OFFLINE
     if row.state is JobState.DISABLED:

@@ -11,6 +11,7 @@ from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import Membership, membership
 from pvefleet.cluster.node_health import node_findings
 from pvefleet.cluster.quorum import corosync_findings, quorum_findings
+from pvefleet.cluster.reinstalled import reinstalled_nodes
 from pvefleet.cluster.replication_report import (
     ConfiguredJob,
     JobRow,
@@ -33,10 +34,12 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.findings.guests import GUESTS_SKIPPED_BY_UNKNOWN_TERM
 from pvefleet.findings.replication import (
+    GUEST_NOT_AT_JOB_SOURCE,
     JOB_BEING_REMOVED,
     JOB_DISABLED,
     JOB_REMOVAL_STUCK,
     JOBS_UNKNOWN,
+    NO_REPLICA_YET,
     REPLICATION_STATE_UNKNOWN,
     REPLICATION_TARGET_OFFLINE,
 )
@@ -231,18 +234,37 @@ def _findings(
     rpo_seconds: float | None,
 ) -> tuple[Finding, ...]:
     ha = build_ha_model(facts, members) if any(node.ha is not None for node in facts.responding_nodes) else None
+    power_on = tuple(power_on_findings(facts))
+    explained = _explained_by_nodes(facts, view, power_on)
+    about_jobs = (*job_findings(view, rows, rpo_seconds=rpo_seconds), *configuration_findings(view))
     return sort_by_severity(
         [
             *file_findings(facts, members, view),
             *source_findings(facts),
-            *power_on_findings(facts),
-            *job_findings(view, rows, rpo_seconds=rpo_seconds),
-            *configuration_findings(view),
+            *power_on,
+            *(finding for finding in about_jobs if (finding.code, finding.subject) not in explained),
             *coverage_findings(
                 view, ha, allowed_nodes_by_sid(ha) if ha else {}, facts.cluster or facts.here or "cluster"
             ),
         ]
     )
+
+
+def _explained_by_nodes(
+    facts: ClusterFacts, view: ReplicationView, power_on: Sequence[Finding]
+) -> set[tuple[str, str]]:
+    """Return the codes and subjects of the findings that follow from a recovery or a reinstallation.
+
+    That cause has its own finding. Their fixes, such as running a job or powering on its target, would contradict it.
+    """
+    left_on = {(vmid, finding.subject) for finding in power_on for vmid in finding.affected}
+    explained = {(code.code, finding.subject) for finding in power_on for code in _CONSEQUENCES}
+    for job in view.jobs:
+        if (str(job.guest), job.source) in left_on:
+            explained.add((GUEST_NOT_AT_JOB_SOURCE, job.id))
+        if (str(job.guest), job.target) in left_on or view.node_of(job.guest) in reinstalled_nodes(facts):
+            explained.add((NO_REPLICA_YET, job.id))
+    return explained
 
 
 def _summary(view: ReplicationView, rows: Sequence[JobRow]) -> ReplicationSummary:
