@@ -101,9 +101,8 @@ def _leftover_directory_findings(facts: ClusterFacts, membership: Membership) ->
         yield REMOVED_NODE_DIRECTORY.finding(name, message, evidence, fix=fix if guests else "")
 
 
-def _inventory_findings(facts: ClusterFacts, membership: Membership, removed: Collection[str]) -> Iterator[Finding]:
-    if facts.here:
-        return
+def foreign_node_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield a finding for each node that belongs to another cluster than the one under which hosts.toml lists it."""
     for node in facts.responding_nodes:
         file = own_conf(node)
         name = file.conf.cluster_name if file else ""
@@ -114,6 +113,12 @@ def _inventory_findings(facts: ClusterFacts, membership: Membership, removed: Co
             message = f"{node.name} belongs to a different cluster that is also named {facts.cluster}"
             evidence = [f"cluster fingerprint: {node.fingerprint} on {node.name}, {facts.fingerprint} on other nodes"]
             yield NODE_OF_ANOTHER_CLUSTER.finding(node.name, message, evidence)
+
+
+def _inventory_findings(facts: ClusterFacts, membership: Membership, removed: Collection[str]) -> Iterator[Finding]:
+    if facts.here:
+        return
+    yield from foreign_node_findings(facts)
     if not membership.peers:
         return
     surplus = {

@@ -10,6 +10,7 @@ import re
 from dataclasses import replace
 from shlex import quote
 
+from pvefleet.cluster.common_cause import with_common_cause
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.reinstalled import reinstalled_nodes
 from pvefleet.cluster.unreplicated import endangered_by_power_on
@@ -49,6 +50,7 @@ def with_prerequisite(facts: ClusterFacts, finding: Finding, *, planned_task: st
 
     A command that repeats the *planned_task* is left alone: the plan's own findings list the blockers of that task.
     """
+    finding = with_common_cause(facts, finding)
     # This fix states its own condition.
     commands = () if finding.code == LOCK_MAY_BE_IN_USE else finding.commands
     prerequisites = (_prerequisite(facts, command) for command in commands if _task(command) != planned_task)

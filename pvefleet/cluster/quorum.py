@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from parsers.corosync_quorumtool import QuorumStatus
-from pvefleet.cluster.config_consistency import running_config_version
+from pvefleet.cluster.config_consistency import foreign_node_findings, running_config_version
 from pvefleet.cluster.isolation import with_reconnection_as_fix
-from pvefleet.cluster.membership import Membership, Partition, in_no_cluster, newest_corosync_conf
+from pvefleet.cluster.membership import Membership, Partition, in_no_cluster, membership, newest_corosync_conf
+from pvefleet.cluster.node_health import unread_source_findings
 from pvefleet.cluster.overload import describe_stall, is_unread_due_to_load, overload_findings
 from pvefleet.cluster.qdevice import configured_qdevice_votes
 from pvefleet.cluster.reinstalled import no_cluster_finding, with_rejoin_as_fix
@@ -23,6 +24,7 @@ from pvefleet.findings.quorum import (
     JUST_BOOTED,
     QUORUM_LOST,
     RING_IDS_DIFFER,
+    SPLIT_BRAIN,
 )
 
 _BOOT_GRACE_SECONDS = 120.0
@@ -46,6 +48,14 @@ def quorum_row(facts: ClusterFacts, membership: Membership) -> QuorumRow:
     )
 
 
+def is_quorum_tool_slow(facts: ClusterFacts, node: NodeFacts) -> bool:
+    """Check that only corosync-quorumtool timed out: corosync answers another tool, and no node reports it absent."""
+    if node.quorum.kind is not ProblemKind.TIMED_OUT or not (node.links.value or node.cmap.value):
+        return False
+    members, is_stalled = membership(facts), any(stall.daemon == "corosync" for stall in node.stalls)
+    return not is_stalled and (not members.partitions or bool(members.seen_by(node.name)))
+
+
 def corosync_findings(facts: ClusterFacts) -> Iterator[Finding]:
     """Yield the findings about corosync on the responding nodes."""
     for node in facts.responding_nodes:
@@ -60,6 +70,8 @@ def corosync_findings(facts: ClusterFacts) -> Iterator[Finding]:
             yield _just_booted_finding(node)
         elif is_unread_due_to_load(node, node.quorum):
             yield from overload_findings(node)
+        elif is_quorum_tool_slow(facts, node):
+            yield from unread_source_findings(node, (node.quorum,))
         elif problem.kind is ProblemKind.TIMED_OUT:
             evidence, fix = describe_stall(node, "corosync")
             message = f"corosync on {node.name} is unresponsive"
@@ -72,6 +84,7 @@ def quorum_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
     """Yield findings for lost quorum, a split cluster, differing ring IDs, and manually set expected votes."""
     subject = facts.cluster or facts.here or "cluster"
     parts = membership.partitions
+    yield from split_brain_findings(facts, membership)
     if parts and not any(part.quorate for part in parts):
         evidence = [_describe_partition(part, membership) for part in parts]
         # Corosync rejects a value for expected votes that is below the votes present.
@@ -90,10 +103,27 @@ def quorum_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Fin
     yield from _expected_votes_findings(facts, membership, subject)
 
 
+def split_brain_findings(facts: ClusterFacts, membership: Membership) -> Iterator[Finding]:
+    """Yield a finding if partitions of one cluster are quorate without having a member in common."""
+    quorate = [part for part in membership.partitions if part.quorate]
+    if len(quorate) > 1:
+        foreign = {finding.subject for finding in foreign_node_findings(facts)}
+        quorate = [part for part in quorate if foreign.isdisjoint(part.viewers)]
+    if others := [part for part in quorate[1:] if part.members.isdisjoint(quorate[0].members)]:
+        evidence = [_describe_partition(part, membership) for part in (quorate[0], *others)]
+        message = f"split brain: {len(others) + 1} partitions are quorate"
+        yield SPLIT_BRAIN.finding(facts.cluster or "cluster", message, evidence, node=others[0].viewers[0])
+
+
 def _alone_since_boot(facts: ClusterFacts, parts: tuple[Partition, ...]) -> list[NodeFacts]:
     """Return the nodes that have just booted and have not joined the other nodes yet."""
     alone = {name for part in parts if not part.quorate and len(part.members) == 1 for name in part.viewers}
     return [node for node in facts.responding_nodes if node.name in alone and _has_just_booted(node)]
+
+
+def booting_findings(nodes: Iterable[NodeFacts]) -> list[Finding]:
+    """Return a finding for each of these absent *nodes* whose corosync may still be starting or joining."""
+    return [_just_booted_finding(node) for node in nodes if _has_just_booted(node)]
 
 
 def _has_just_booted(node: NodeFacts) -> bool:

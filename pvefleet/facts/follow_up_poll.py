@@ -60,11 +60,11 @@ def with_black_boxes(
 def with_isolated_networks(
     raw_facts: RawFacts, facts: ClusterFacts, ask: Callable[[Sequence[str], FactsScript], Readings]
 ) -> RawFacts:
-    """Return *raw_facts* with the network and firewall of nodes that see no other member. *ask* takes node names."""
-    if isolation.ISOLATION not in raw_facts.sections or NETWORK in raw_facts.sections:
+    """Return *raw_facts* with the evidence for why nodes are cut off or split. *ask* takes node names."""
+    if isolation.ISOLATION not in raw_facts.sections:
         return raw_facts
-    alone = [node.name for node in facts.responding_nodes if isolation.is_alone(node)]
-    return _with_sources(raw_facts, alone, isolation.FOLLOW_UP_SOURCES, ask)
+    nodes, sources = isolation.follow_up_request(facts, has_network=NETWORK in raw_facts.sections)
+    return _with_sources(raw_facts, nodes, sources, ask)
 
 
 def with_pools_of_paused_vms(

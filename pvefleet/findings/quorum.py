@@ -9,16 +9,16 @@ QUORUM_LOST = Kind(
     "quorum is lost",
     "No reachable node is quorate. /etc/pve is read-only, no guest can be started, and nodes with active HA resources "
     "fence themselves.",
-    "Bring the missing nodes back online, starting with those that are only isolated. If that is not possible and "
-    "every missing node is confirmed down, lower expected votes: `pvefleet cluster.expected {votes}`",
+    "Bring the missing nodes back online, starting with those that are only isolated. If the missing nodes are "
+    "confirmed down and cannot be started, lower expected votes: `pvefleet cluster.expected {votes}`",
 )
 
 CLUSTER_PARTITIONED = Kind(
     "QUO-E-0002",
     "cluster is partitioned",
     "The nodes report different corosync memberships.",
-    "Make no changes in a partition that is not quorate. Check which copy of /etc/pve will prevail when the "
-    "partitions merge: `pvefleet cluster.compare`. Find the failed links: `pvefleet cluster.links`",
+    "Make no changes in a partition that is not quorate. Find out why corosync does not connect: "
+    "`pvefleet cluster.status`",
 )
 
 EXPECTED_VOTES_SET_MANUALLY = Kind(
@@ -49,6 +49,16 @@ JUST_BOOTED = Kind(
     "Check again in a minute: `pvefleet cluster.status`. If the reboot was not planned, find its cause: "
     "`pvefleet node.why {subject}`",
     acceptable=True,
+)
+
+SPLIT_BRAIN = Kind(
+    "QUO-E-0006",
+    "more than one partition is quorate",
+    "Each quorate partition can change /etc/pve and start any guest, so a guest may run twice. When the partitions "
+    "reconnect, one copy of /etc/pve replaces the other. The usual cause is pvecm expected, or two_node in "
+    "corosync.conf.",
+    "Do not reconnect the partitions yet. Choose the side whose changes are discarded, such as that of {node}: "
+    "`pvefleet runbook.show split-brain --set node={node}`",
 )
 
 QDEVICE_NOT_CONNECTED = Kind(

@@ -259,7 +259,11 @@ class UsualAnswers:
 
     _room_host_paths = _nothing
     _network_config = _firewall = _nothing
+    _link_pings = _link_neighbours = _corosync_errors = _authkey_times = _nothing
     _stopped_daemons = _unit_journals = _kernel_log = _pressure = _silent_tasks = _nothing
+
+    def _database_version(self, node: WorldNode) -> tuple[int, str, str]:
+        return 0, f"{max((version for _, version, _ in node.wrote), default=1)}\n", ""
 
     def _api_fingerprint(self, node: WorldNode) -> tuple[int, str, str]:
         body = b64encode(f"the certificate of {node.name}".encode()).decode()
