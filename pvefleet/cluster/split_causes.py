@@ -5,6 +5,7 @@ A cause has the form of a finding, but is not reported itself. It supplies the f
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -15,12 +16,14 @@ from pvefleet.cluster.membership import Partition
 from pvefleet.cluster.node_network import node_network
 from pvefleet.cluster.split_paths import LinkPath, link_paths, static_neighbour_findings
 from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
 from pvefleet.facts.cluster_facts import NodeFacts
 from pvefleet.facts.isolation import probe_of
 from pvefleet.findings.config import AUTHKEYS_DIFFER, CONF_VERSIONS_DIFFER
 from pvefleet.findings.quorum import CLUSTER_PARTITIONED
 
 _AUTHKEY, _CONF = "/etc/corosync/authkey", "/etc/corosync/corosync.conf"
+_CRYPTO_ERROR = re.compile("decrypt|digest", re.IGNORECASE)
 _RESTART = "systemctl reset-failed corosync; systemctl restart corosync"
 _REFRESH = "`pvefleet cluster.refresh-node {subject}`"
 _COPY_KEY = "Copy the authkey from {member}, on {subject}: `scp {source} /etc/corosync/`. Then restart corosync"
@@ -45,24 +48,31 @@ def find_causes(main: Partition, inside: Sequence[NodeFacts], outside: Sequence[
     networks = {node.name: network for node in (*inside, *running) if (network := node_network(node))}
     peer = networks.get(inside[0].name)
     paths = [link_paths(networks[node.name], peer) for node in running if peer and node.name in networks]
+    errors = _logged_errors((*running, *inside) if running else ())
+    # Packets that corosync cannot decrypt have arrived, so a lost ping means nothing.
+    suspected_paths = [] if any(map(_CRYPTO_ERROR.search, errors)) else paths
     causes = [
         *(static_neighbour_findings(list(networks.values())) if running else ()),
         *(cause for links in paths if (cause := _fault_of_all_links(links))),
         *_key_findings(main, sources, targets),
         *_conf_findings(main, sources, targets),
         *_unloaded_key_findings(targets if running else ()),
-        *(cause for links in paths if (cause := _probable_fault(links))),
+        *(cause for links in suspected_paths if (cause := _probable_fault(links))),
     ]
+    names = [node.name for node in inside if _has_old_key(node)]
+    old_keys = [f"the authkey file was changed after corosync had started on {listed(names)}"] if names else []
     for node in running:
         message = f"{node.name} responds, but its corosync does not join that of {inside[0].name}"
-        causes.append(CLUSTER_PARTITIONED.finding(node.name, message, fix=_READ_LOG, member=inside[0].name))
-    errors = [
-        f"corosync on {node.name} logs: {line}"
-        for node in (*running[:1], inside[0])
-        if running and (probe := probe_of(node))
-        for line in probe.errors
-    ]
+        causes.append(CLUSTER_PARTITIONED.finding(node.name, message, old_keys, fix=_READ_LOG, member=inside[0].name))
     return [replace(cause, evidence=(*cause.evidence, *errors)) for cause in causes]
+
+
+def _logged_errors(nodes: Sequence[NodeFacts]) -> list[str]:
+    """Return the errors of the first node that has any. Both sides usually log the same errors."""
+    for node in nodes:
+        if (probe := probe_of(node)) and probe.errors:
+            return [f"corosync on {node.name} logs: {line}" for line in probe.errors]
+    return []
 
 
 def _fault_of_all_links(links: Sequence[LinkPath]) -> Finding | None:

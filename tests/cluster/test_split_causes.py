@@ -173,7 +173,10 @@ def test_a_key_that_the_quorate_nodes_have_not_loaded_is_not_copied() -> None:
         new_key(world, node)
         answer(world, node, "authkey-times", "2500.000\n2000.000\n")
 
-    assert "scp" not in status(world).findings[0].fix
+    (finding,) = status(world).findings
+
+    assert finding.commands == ("corosync-cfgtool -s; journalctl -u corosync -n 50",)
+    assert "the authkey file was changed after corosync had started on pve01, pve03" in finding.evidence
 
 
 def test_the_key_is_not_copied_to_a_node_of_another_cluster() -> None:

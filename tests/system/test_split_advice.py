@@ -1,0 +1,121 @@
+"""Following only the advice of ``cluster.status`` repairs a split between nodes that respond."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from lab.client import Lab
+from lab.launch import free_block
+from tests.support.waiting import last_of
+from tests.system.conftest import Operator, Ran, well
+
+pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
+
+FIRST_BLOCK = 201
+NEW_KEY = "corosync-keygen && systemctl restart corosync"
+
+
+@pytest.fixture
+def own_lab(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Lab]:
+    """A lab with the given number of nodes, for a test that changes its key or its configuration permanently."""
+    lab = Lab.up(tmp_path / "lab", nodes=request.param, block=free_block(FIRST_BLOCK), ha=False, tied=True)
+    yield lab
+    lab.down()
+
+
+def shell(lab: Lab, node: str, command: str) -> None:
+    code, out, err = lab.exec(node, ["sh", "-c", command])
+    assert code == 0, (command, out, err)
+
+
+def diagnosis(operator: Operator, cause: str) -> Ran:
+    """Wait until the first finding names *cause*."""
+
+    def is_named(ran: Ran) -> bool:
+        return any(cause in line for finding in ran.document["findings"][:1] for line in finding["evidence"])
+
+    ran = last_of(operator.status, is_named, 40)
+    print(operator.fab("cluster.status").out)
+    assert is_named(ran)
+    return ran
+
+
+def follow(operator: Operator, lab: Lab, ran: Ran, state: Path, *, limit: int | None = None) -> None:
+    """Run the commands of the first finding, each on the node that its fix names."""
+    finding = ran.document["findings"][0]
+    for command in finding["commands"][:limit]:
+        if command.startswith("fab "):
+            operator.change(state, *shlex.split(command)[1:])
+        else:
+            (node,) = re.findall(rf"on (\S+): {re.escape(command)}", finding["fix"])
+            shell(lab, node, command)
+
+
+def test_a_different_authkey_is_replaced(operator: Operator, lab: Lab, tmp_path: Path) -> None:
+    shell(lab, "pve02", NEW_KEY)
+
+    ran = diagnosis(operator, "cause: pve02 has a different corosync authkey")
+    assert "decrypt" in diagnosis(operator, "corosync on pve02 logs").out.lower()
+    assert [row["name"] for row in operator.fab("runbook.list", "--json").document["runbooks"] if row["fits"]] == []
+    follow(operator, lab, ran, tmp_path)
+
+    assert well(operator, lab)
+
+
+@pytest.mark.parametrize("own_lab", [3], indirect=True)
+def test_an_outdated_configuration_is_replaced(own_lab: Lab, tmp_path: Path) -> None:
+    lab, operator = own_lab, Operator(own_lab.hosts_toml)
+    assert well(operator, lab)
+    shell(lab, "pve02", "systemctl stop corosync")
+    operator.until(("COR-E-0001", "pve02"), others=True)
+    edit = "sed 's/config_version: .*/config_version: 50/' corosync.conf >new.conf && mv new.conf corosync.conf"
+    shell(lab, "pve01", f"cd /etc/pve && {edit}")
+
+    follow(operator, lab, diagnosis(operator, "of corosync.conf, but pve01 has version 50"), tmp_path)
+
+    assert well(operator, lab)
+
+
+def test_a_network_partition_leads_to_the_switch(operator: Operator, lab: Lab) -> None:
+    lab.partition(["pve01", "pve02"], ["pve03"])
+
+    ran = diagnosis(operator, "from pve01 on link 0 (10.77.0.1)")
+
+    assert "repaired the cable, switch port" in ran.document["findings"][0]["fix"]
+    lab.join()
+    assert well(operator, lab)
+
+
+@pytest.mark.parametrize("own_lab", [2], indirect=True)
+def test_two_nodes_are_repaired_without_forced_quorum(own_lab: Lab, tmp_path: Path) -> None:
+    lab, operator = own_lab, Operator(own_lab.hosts_toml)
+    assert well(operator, lab)
+    for link in (0, 1):
+        shell(lab, "pve01", f"ip neigh replace 10.{77 + link}.0.2 lladdr 02:00:00:00:99:01 dev eth{link} nud permanent")
+
+    ran = diagnosis(operator, "cause: pve01 has static neighbour (ARP) entries")
+    assert "cluster.expected" not in ran.out
+    follow(operator, lab, ran, tmp_path)
+    assert well(operator, lab)
+
+    shell(lab, "pve01", NEW_KEY)
+    follow(operator, lab, diagnosis(operator, "cause: pve01 has a different corosync authkey"), tmp_path, limit=1)
+    follow(operator, lab, diagnosis(operator, "cause: corosync on pve01 was not restarted"), tmp_path)
+    assert well(operator, lab)
+
+
+def test_a_slow_quorum_tool_is_a_warning(operator: Operator, lab: Lab) -> None:
+    tool = "/usr/sbin/corosync-quorumtool"
+    wrapper = shlex.quote(f'#!/bin/sh\nsleep 9\nexec {tool}.real "$@"')
+    shell(lab, "pve02", f"mv {tool} {tool}.real && printf '%s\\n' {wrapper} >{tool} && chmod +x {tool}")
+    try:
+        ran = operator.status()
+    finally:
+        shell(lab, "pve02", f"mv {tool}.real {tool}")
+
+    assert (ran.exit, ran.findings) == (4, [("OUT-W-0002", "pve02")])
