@@ -17,7 +17,7 @@ GUEST_NEEDS_QUORUM = Kind(
     "the change to a guest needs quorum",
     "Proxmox VE starts no guest without quorum, and HA accepts no request. Only non-HA guests can be shut down or "
     "stopped.",
-    "Bring the missing nodes back online. If that is not possible and every missing node is confirmed down, lower "
+    "Bring the missing nodes back online. If the missing nodes are confirmed down and cannot be started, lower "
     "expected votes: `pvefleet cluster.expected {votes}`",
 )
 

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from pvefleet.cluster.black_box import last_seen_guests
-from pvefleet.cluster.fix_prerequisites import missing_nodes
+from pvefleet.cluster.common_cause import with_common_cause
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.outside_hosts import hosts_outside_cluster
@@ -49,7 +49,6 @@ _PAUSED_STATES = frozenset({"paused", "prelaunch", "suspended", IO_ERROR})
 _HALTED_STATES = frozenset({"internal-error", "guest-panicked"})
 """States of QEMU from which a VM cannot be resumed."""
 _MIGRATIONS = ("qmigrate", "vzmigrate")
-_RECONNECT_FIX = "Reconnect the running nodes to restore quorum. Show the cause and its fix: `pvefleet cluster.status`"
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +118,7 @@ def obstacle_findings(
     votes = max(1, quorum_row(facts, membership(facts)).total or 1)
     for obstacle, guests in by_obstacle.items():
         vmids = [guest.vmid for guest in guests]
-        yield obstacle.kind.finding(
+        finding = obstacle.kind.finding(
             obstacle.subject,
             f"cannot {action.verb} {listed([guest.short_label for guest in guests])}: {obstacle.reason}",
             fix=obstacle.fix,
@@ -128,6 +127,7 @@ def obstacle_findings(
             guests=",".join(map(str, vmids)),
             votes=votes,
         )
+        yield with_common_cause(facts, finding)
 
 
 def offline_nodes(facts: ClusterFacts) -> tuple[str, ...]:
@@ -277,8 +277,6 @@ class _Judge:
         if self._has_quorum:
             subject, cause = node, f"{node} is not in the quorate partition"
             fix = "Reconnect {subject} to the other nodes. Check its links: `pvefleet cluster.links`"
-        elif self._has_responding_outsider():
-            fix = _RECONNECT_FIX
         if action.powers_off:
             cause += (
                 ". qm and pct pass the request to HA, which cannot write it to /etc/pve. A node with an active LRM "
@@ -287,10 +285,6 @@ class _Judge:
         elif action is Action.REBOOT:
             cause += ", so the start after the shutdown would fail"
         return Obstacle(GUEST_NEEDS_QUORUM, subject, cause, fix)
-
-    def _has_responding_outsider(self) -> bool:
-        """Return whether a node outside the main partition has responded, which rules out lowering expected votes."""
-        return any(checks.responding_node(self._facts, name) for name in missing_nodes(self._facts))
 
     def _unconfirmed_owner(self, planned: PowerGuest) -> Obstacle | None:
         why = gates.why_owners_are_unconfirmed(self._facts)

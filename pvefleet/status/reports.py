@@ -18,7 +18,7 @@ from pvefleet.cluster.node_health import unread_source_findings
 from pvefleet.cluster.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.overload import is_unread_due_to_load
 from pvefleet.cluster.qdevice import qdevice_row
-from pvefleet.cluster.quorum import quorum_row
+from pvefleet.cluster.quorum import is_quorum_tool_slow, quorum_row
 from pvefleet.cluster.report_fields import common_fields
 from pvefleet.cluster.run_findings import run_findings
 from pvefleet.cluster.status_report import (
@@ -307,6 +307,12 @@ def _state(facts: ClusterFacts, node: NodeFacts, members: Membership) -> NodeSta
         return NodeState.OFFLINE if has_witness else NodeState.NOT_SEEN
     if node.quorum.kind is ProblemKind.NOT_READ or is_unread_due_to_load(node, node.quorum):
         return NodeState.NOT_SEEN
+    if is_quorum_tool_slow(facts, node):
+        return (
+            NodeState.ONLINE
+            if members.main and members.main.viewers[0] in members.seen_by(node.name)
+            else NodeState.NOT_SEEN
+        )
     if node.quorum.value is None:
         return NodeState.NOT_CLUSTERED if in_no_cluster(node) else NodeState.NO_COROSYNC
     main = members.main

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.cluster.report import ClusterReport
+from pvefleet.cluster.status_report import StatusReport
 from pvefleet.core.errors import ExitCode, UnreachableReason
 from pvefleet.engine import planning
 from pvefleet.facts import split_probe
@@ -97,7 +97,7 @@ def firewall(world: World) -> None:
     set_firewall(world, f"{ENABLED}[RULES]\nIN DROP -p udp\nOUT DROP -p udp\n")
 
 
-def status(world: World) -> ClusterReport:
+def status(world: World) -> StatusReport:
     return cluster_status(fleet_of(world))
 
 
@@ -288,6 +288,7 @@ def test_a_refused_start_advises_forced_quorum_only_if_the_missing_node_is_silen
     plan = planning.plan(start, world.facts(*start.reads), ()).report
 
     assert [finding.commands for finding in plan.findings if finding.code == "GST-E-0041"] == [(command,)]
+    assert plan.next_command == command
 
 
 def test_no_follow_up_poll_is_made_unless_a_responding_member_is_absent() -> None:
@@ -309,6 +310,7 @@ def test_a_slow_quorum_tool_on_a_member_is_only_an_unread_source() -> None:
         ("OUT-W-0002", "pve02")
     ]
     assert report.exit_code is ExitCode.WARNING
+    assert [row.state for row in report.nodes] == ["online"] * 3
 
 
 def test_a_slow_quorum_tool_outside_the_membership_stays_critical() -> None:

@@ -406,6 +406,11 @@ def lowered(world: World) -> None:
     world.expected = 2
 
 
+def split_brain(world: World) -> None:
+    world["pve02"].part = 1
+    world.expected = 1
+
+
 def another_ring(world: World) -> None:
     code, text, said = world.answer("pve02", "quorum")
     older = str(text).replace("Ring ID:          1.d", "Ring ID:          1.9")
@@ -721,6 +726,7 @@ CASES = (
     Case("QUO-W-0003", of_status, three, lowered),
     Case("QUO-W-0004", of_status, three, another_ring),
     Case("QUO-W-0005", of_status, three, just_booted),
+    Case("QUO-E-0006", of_status, three, split_brain),
     Case("QDV-W-0001", of_status, two_and_a_device, device(states={"pve02": "Connecting"})),
     Case("QDV-W-0002", of_status, two_and_a_device, device(states={"pve02": "stopped"})),
     Case("QDV-W-0003", of_status, two_and_a_device, device(voteless={"pve02"})),
