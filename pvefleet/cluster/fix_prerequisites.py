@@ -27,7 +27,6 @@ NEED_ALL_NODES = frozenset(
         "cluster.qdevice-setup",
         "cluster.restart-corosync",
         "cluster.set-totem",
-        "guest.unlock",
         "node.reboot",
     }
 )
@@ -37,7 +36,7 @@ NEED_QUORUM = (
     NEED_ALL_NODES
     | NEED_NAMED_NODES
     | {"cluster.acme-order", "guest.restore", "guest.shutdown", "guest.start", "snapshot.delete", "snapshot.unlock"}
-    | {"ha.add", "ha.add-rule", "ha.arm", "ha.disable", "ha.remove", "ha.set", "ha.set-rule"}
+    | {"guest.unlock", "ha.add", "ha.add-rule", "ha.arm", "ha.disable", "ha.remove", "ha.set", "ha.set-rule"}
     | {"replication.delete", "replication.disable", "replication.enable", "replication.run", "replication.schedule"}
 )
 NEED_LEASE = NEED_QUORUM | {"cluster.expected", "cluster.refresh-node", "cluster.remove", "guest.resume", "guest.stop"}
@@ -91,14 +90,14 @@ def _prerequisite(facts: ClusterFacts, command: str) -> tuple[str, str] | None:
         if task in NEED_ALL_NODES or (task in NEED_NAMED_NODES and (name in named or not named))
     ]
     if missing:
-        return _return_of_nodes(facts, missing)
+        return return_of_nodes(facts, missing)
     held = (node.held_run.value for node in facts.responding_nodes if node.held_run)
     if run := next((lease.run for lease in held if lease), ""):
         return "First finish or abort the open run, which blocks other changes", f"{PROGRAM} run.show {run}"
     return None
 
 
-def _return_of_nodes(facts: ClusterFacts, missing: list[str]) -> tuple[str, str]:
+def return_of_nodes(facts: ClusterFacts, missing: list[str]) -> tuple[str, str]:
     """Return how to get the *missing* nodes back. Powering a node on is not advised while that may lose data."""
     for node in missing:
         if guests := endangered_by_power_on(facts).get(node):

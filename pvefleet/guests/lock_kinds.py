@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from pvefleet.cluster.cluster_health import is_pmxcfs_writable
+from pvefleet.cluster.fix_prerequisites import missing_nodes, return_of_nodes
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.outside_hosts import hosts_outside_cluster
 from pvefleet.core.program import PROGRAM
@@ -26,15 +27,22 @@ TASK_LOCKS = LOCAL_LOCKS | {"clone", "migrate"}
 
 @dataclass(frozen=True, slots=True)
 class UnlockAdvice:
-    """The task and arguments that remove a lock, and what must happen first, such as ``pve02 is back online``."""
+    """How to remove a lock.
+
+    Attributes:
+        command: the task and its arguments.
+        condition: what must happen first, such as ``pve02 is back online``.
+        first: the start of the fix, which leads to that condition.
+    """
 
     command: str
     condition: str = ""
+    first: str = ""
 
     def fix(self, goal: str = "remove the stale lock", then: str = "") -> str:
         """Return a sentence for a finding's fix. *then* is a further command that reaches the *goal*."""
         sentence = f"When {self.condition}, {goal}" if self.condition else goal[:1].upper() + goal[1:]
-        return f"{sentence}: `pvefleet {self.command}{f' && {then}' if then else ''}`"
+        return f"{self.first}{sentence}: `pvefleet {self.command}{f' && {then}' if then else ''}`"
 
     @property
     def hint(self) -> str:
@@ -60,7 +68,10 @@ def unlock_advice(facts: ClusterFacts, guest: Guest) -> UnlockAdvice:
     unread = [name for name in possible_task_nodes(facts, guest.node) if name not in read]
     owner_suffices = guest.lock in LOCAL_LOCKS
     missing = [name for name in unread if name == guest.node or not owner_suffices]
-    condition = ""
+    condition = first = ""
+    if offline := [name for name in missing_nodes(facts) if name in missing]:
+        text, command = return_of_nodes(facts, offline)
+        first = f"{text}: `{command}`. "
     if missing:
         state = "back online" if guest.owner_down else "reachable"
         condition = f"{', '.join(missing)} {'is' if len(missing) == 1 else 'are'} {state}"
@@ -68,4 +79,4 @@ def unlock_advice(facts: ClusterFacts, guest: Guest) -> UnlockAdvice:
         condition = f"/etc/pve on {guest.node} is writable again"
     reason = "will repeat the rollback" if needs_rollback(guest) else "no snapshot to roll back to"
     accept = f" --accept {ROLLBACK_INTERRUPTED}='{reason}'" if guest.lock == "rollback" else ""
-    return UnlockAdvice(f"guest.unlock {guest.vmid}{accept}", condition)
+    return UnlockAdvice(f"guest.unlock {guest.vmid}{accept}", condition, first)
