@@ -31,8 +31,9 @@ entries=$(ip neigh show) || exit
 wanted=$(printf '%s\\n' "$@"; getent ahosts "$@" | cut -d ' ' -f 1)
 printf '%s\\n' "$entries" | grep -wF "$wanted"; true
 """
+# corosync keeps logging a fault that persists. An older line may be about a fault that has been repaired.
 _ERRORS = (
-    "journalctl -u corosync --since '2 minutes ago' -n 500 -o cat --no-pager"
+    "journalctl -u corosync --since '20 seconds ago' -n 500 -o cat --no-pager"
     " | grep -iE 'decrypt|digest|packet size|reject|invalid|unable|error|different|misconfig|in gather' | tail -n 20"
 )
 _KEY_TIMES = "stat -c %.3Z /etc/corosync/authkey && stat -c %.3Y /run/corosync.pid"
@@ -74,7 +75,7 @@ class SplitProbe:
     Attributes:
         pings: the result for each link address of one node of the main partition, as corosync.conf spells it.
         neighbours: the entries for the link addresses of all nodes.
-        errors: the last distinct errors that corosync has logged within two minutes.
+        errors: the last distinct errors that corosync has logged within 20 s.
         key_changed_at: when the authkey file was last changed, in seconds since the epoch.
         is_key_unloaded: whether the authkey file was changed after corosync had started.
         database_version: the version of the node's copy of /etc/pve.
