@@ -44,6 +44,10 @@ OWN_TESTS = (*WITH_CEPH, "cluster-lost")
 VARIANTS = {
     # HA recovers the guests of the fenced node, and the disks of the sample's HA guests would stay behind.
     "nodes-rebooted": Variant({"ha": False}, (Guest(200, "pve03", storage=SHARED, ha=True),)),
+    # A new node is not a replication target yet. With a job, the node would be recognized as a reinstalled member.
+    "join-failed": Variant(
+        setup=("pve01# pvesr list | grep local/pve03 | cut -d ' ' -f 1 | xargs -rI JOB pvesr delete JOB --force 1",)
+    ),
 }
 
 

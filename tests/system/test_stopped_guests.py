@@ -35,7 +35,7 @@ def test_an_onboot_guest_with_a_stale_lock_is_unlocked_and_started(operator: Ope
     assert "running" in scenes.shell(lab, "pve02", "qm status 104")
     assert operator.status().exit == 0
     scenes.shell(lab, "pve02", "qm shutdown 104")
-    assert operator.status().exit == 0
+    assert operator.status().document["findings"] == []
     scenes.shell(lab, "pve02", "qm set 104 --delete onboot")
 
 
