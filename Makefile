@@ -60,7 +60,7 @@ deb: venv ## build the single file as a Debian package in dist/
 
 # On the offline workstation: PIP_NO_INDEX=1 PIP_FIND_LINKS=dist/wheelhouse make setup
 wheelhouse: venv ## download the libraries to dist/wheelhouse for offline setup
-	$(BIN)/python -m pip download -qq --require-hashes --only-binary :all: --dest dist/wheelhouse -r requirements.lock
+	$(BIN)/python -m pip download -qq --no-deps --require-hashes --only-binary :all: --dest dist/wheelhouse -r requirements.lock
 
 lock: ## update requirements.lock and requirements-lowest.lock
 	test -x $(UV) || { python3 -m venv .venv-lock && .venv-lock/bin/pip install -qq 'uv>=0.9,<1'; }

@@ -96,8 +96,9 @@ make_venv() {
   fi
   say "installing $lock into $venv"
   # Wheels only, so nothing is compiled or executed during installation. Hashes are verified for any package source.
+  # The lock file is complete. Without --no-deps, pip 23.0 resolves a dependency with an extra to its newest version.
   PIP_USER=0 PIP_REQUIRE_VIRTUALENV=0 "$venv/bin/python" -m pip install -qq --disable-pip-version-check --no-input \
-    --require-hashes --only-binary :all: -r "$lock" || fail "pip could not install $lock; see its output above"
+    --no-deps --require-hashes --only-binary :all: -r "$lock" || fail "pip could not install $lock; see its output above"
   checksum "$lock" >"$venv/.installed"
 }
 
