@@ -39,6 +39,7 @@ from pvefleet.guest_restore.decide import Decision, decide_restore, restore_row
 from pvefleet.guest_restore.options import NAME, RestoreOptions
 from pvefleet.guest_restore.premise import Premise, RestoredGuest
 from pvefleet.guest_restore.timeouts import timeout_findings
+from pvefleet.guest_restore.vmid_rules import unknown_rules_notes
 from pvefleet.guests import gates, hold
 from pvefleet.guests.next_commands import with_next_commands
 from pvefleet.guests.pending_imports import stale_import_findings
@@ -160,7 +161,7 @@ class RestoreGuests(Procedure[Premise]):
         lines.append(f"started afterwards: {gates.format_vmids(started) if started else 'no guest'}")
         if premise.blocked:
             lines.append(f"not restored: {gates.format_vmids([vmid for vmid, _ in premise.blocked])}")
-        return tuple(lines)
+        return (*lines, *unknown_rules_notes(facts))
 
     def moved(self, premise: Premise) -> tuple[GuestMove, ...]:
         backups = self._backups

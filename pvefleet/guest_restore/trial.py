@@ -28,6 +28,7 @@ from pvefleet.findings.catalogue import kind_by_code, kinds_in
 from pvefleet.guest_restore import checks, trial_steps
 from pvefleet.guest_restore.trial_config import TrialPlan
 from pvefleet.guest_restore.trial_decide import TrialDecision, TrialRequest, decide_tests
+from pvefleet.guest_restore.vmid_rules import unknown_rules_notes
 from pvefleet.guests import hold
 from pvefleet.guests.snapshot_disks import cached_replication_view
 
@@ -112,7 +113,7 @@ class RunRestoreTests(Procedure[Premise]):
             lines.append(
                 f"backup job {jobs} selects all guests; if it starts during a test, it includes the test guest"
             )
-        return tuple(lines)
+        return (*lines, *unknown_rules_notes(facts))
 
     def amend_report(self, report: RunReport, premise: Premise, observe: Callable[[Reads], ClusterFacts]) -> RunReport:
         facts = observe(frozenset({RESTORE_TESTS}))

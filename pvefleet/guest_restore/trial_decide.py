@@ -12,6 +12,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, size
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.vmid_rules import VmidRules
 from pvefleet.findings.guest_restore import VMID_IN_USE
 from pvefleet.findings.restore_tests import NO_NODE_FOR_TEST, TEMPLATES_NOT_TESTED, TEST_MAY_FILL_STORAGE
 from pvefleet.guest_restore import checks, originals
@@ -137,7 +138,7 @@ def _spare_id(
 ) -> tuple[int, Finding | None]:
     """Return the VMID of ``--as``, or else an unused one that ends in the guest's own if possible."""
     as_id, used = request.options.as_id, dict(request.used_ids)
-    first, rules = as_id or FIRST_SPARE_ID + vmid % FIRST_SPARE_ID, vmid_rules(facts)
+    first, rules = as_id or FIRST_SPARE_ID + vmid % FIRST_SPARE_ID, vmid_rules(facts) or VmidRules()
     unused = accumulate(repeat(1), lambda last, step: rules.next_unused(last + step), initial=rules.next_unused(first))
     free = islice((candidate for candidate in unused if candidate not in taken), _MAX_CANDIDATES)
     use = ""

@@ -12,15 +12,21 @@ from pvefleet.findings.guest_restore import VMID_NOT_ALLOWED
 from pvefleet.guest_restore.checks import cluster_nodes
 
 
-def vmid_rules(facts: ClusterFacts) -> VmidRules:
-    """Return the cluster's rules. If no node could read them, the native restore still enforces them."""
-    return next((rules for node in cluster_nodes(facts) if (rules := node[VMID_RULES].value)), VmidRules())
+def vmid_rules(facts: ClusterFacts) -> VmidRules | None:
+    """Return the cluster's rules; None if no node could read them."""
+    return next((rules for node in cluster_nodes(facts) if (rules := node[VMID_RULES].value)), None)
+
+
+def unknown_rules_notes(facts: ClusterFacts) -> tuple[str, ...]:
+    """Return a note if the rules are unknown. That blocks no restore, because the native command enforces them."""
+    note = "no node could read datacenter.cfg, so it is unknown whether its next-id option allows the VMIDs"
+    return () if vmid_rules(facts) else (note,)
 
 
 def refused_vmid_finding(facts: ClusterFacts, original: int, vmid: int) -> Finding | None:
     """Return a finding if the guest *original* cannot be restored with the VMID *vmid*."""
     rules = vmid_rules(facts)
-    if not (why := rules.refusal(vmid)):
+    if rules is None or not (why := rules.refusal(vmid)):
         return None
     relaxed = ",".join("enforce=0" if part.startswith("enforce=") else part for part in rules.option)
     return VMID_NOT_ALLOWED.finding(

@@ -66,6 +66,19 @@ def test_a_rule_that_does_not_forbid_the_vmid_blocks_nothing(option: str) -> Non
     assert not plan(with_rules(with_vm(), option, "101\n"), "101").report.refusals
 
 
+def test_rules_that_cannot_be_read_are_reported_as_unknown_and_block_nothing() -> None:
+    world = backed_up_world()
+    world.vm(150, "pve02", CONFIG.replace("101", "150"))
+    world.backup(150)
+    for node in world.nodes.values():
+        node.overrides["vmid-rules"] = (3, "", "")
+    trial = trial_of(world, "100")
+
+    for report in (plan(world, "150").report, planning.plan(trial, world.facts(*trial.reads), ()).report):
+        assert not report.refusals
+        assert "unknown whether its next-id option allows the VMIDs" in report.impact[-1]
+
+
 def test_a_restore_test_skips_the_vmids_of_earlier_tests() -> None:
     world = with_rules(backed_up_world(), "enforce=1,unique=1,upper=2000000", "1000100-1000400\n1000401\n")
     procedure = trial_of(world, "100")

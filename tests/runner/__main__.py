@@ -30,6 +30,9 @@ def main(argv: Sequence[str]) -> int:
         case "ci":
             selected = ci_shards(head_commit())
             run_shards(selected)
+            while _was_empty(last := selected[-1]):
+                selected[-1] = Shard(last.suite, last.number // 2)
+                run_shards(selected[-1:])
         case "all":
             commit = None if options.any_commit else tested_commit()
             run_shards([shard for shard in SHARDS if not _has_passed(shard, commit)])
@@ -49,6 +52,12 @@ def _parser() -> argparse.ArgumentParser:
     commands.add_parser("list", help="print the names of the shards as JSON")
     commands.add_parser("durations", help="rebalance the shards with the durations in the stored results")
     return parser
+
+
+def _was_empty(shard: Shard) -> bool:
+    """Return whether the earlier shards of the suite have left no test for *shard*."""
+    result = stored_result(shard.name)
+    return result is not None and result.passed and not result.outcomes and shard.number > 1
 
 
 def _has_passed(shard: Shard, commit: str | None) -> bool:

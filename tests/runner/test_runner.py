@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import sys
 from collections import Counter
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -15,7 +16,7 @@ import pytest
 from tests.runner import __main__ as runner
 from tests.runner import execution
 from tests.runner.results import head_commit, stored_result
-from tests.runner.suites import DURATIONS, EVERY_COMMIT, ROTATING, SUITES, Suite, ci_shards, shards_of
+from tests.runner.suites import DURATIONS, EVERY_COMMIT, ROTATING, SUITES, Shard, Suite, ci_shards, shards_of
 from tests.support.waiting import HANGS
 
 pytestmark = pytest.mark.slow
@@ -107,6 +108,15 @@ def test_ci_always_adds_one_rotating_shard_and_reaches_all_of_them() -> None:
 
     assert all(shards[:-1] == shards_of(*EVERY_COMMIT) for shards in runs)
     assert {shards[-1] for shards in runs} == set(shards_of(*ROTATING))
+
+
+def test_ci_replaces_a_rotating_shard_that_has_no_tests(monkeypatch: pytest.MonkeyPatch) -> None:
+    write_tests(a=("lab", "attempt('a')"))
+    last = Shard(replace(ON_LAB, shard_count=2), 2)
+    monkeypatch.setattr(runner, "ci_shards", lambda _commit: [last])
+
+    assert runner.main(["ci"]) == 0
+    assert attempts() == ["a"]
 
 
 @pytest.mark.parametrize(
