@@ -4,6 +4,7 @@ from pvefleet.app.task import fleet
 
 _GUESTS = "Guests to select: 100,200-220,web*,@node-X,@tag-X,@pool-X,@running. A leading - excludes."
 _TIMEOUT = "Seconds that a guest without startup down= gets to shut down. Default: 180."
+_HOLD_FOR = "Also disable HA, onboot, replication and backups, so that this other cluster may run the guests."
 
 
 @fleet(
@@ -36,9 +37,14 @@ def list_(c, guests="@all"):
 @fleet(
     positional=("guests",),
     changes=True,
-    help={"guests": _GUESTS, "was-running": "Start only the guests that ran before their node's last boot."},
+    iterable=("off",),
+    help={
+        "guests": _GUESTS,
+        "was-running": "Start only the guests that ran before their node's last boot.",
+        "off": "NODE=HOW or @CLUSTER=HOW: state that the cluster for which a guest is held is off, and how you know.",
+    },
 )
-def start(c, guests="", was_running=False):
+def start(c, guests="", was_running=False, off=None):
     """Start VMs and containers.
 
     Starts the guests in their startup order and waits for each up= delay. HA
@@ -54,11 +60,11 @@ def start(c, guests="", was_running=False):
     """
     from pvefleet.guest_power.command import start_guests
 
-    return start_guests(c.fleet, guests, was_running=was_running)
+    return start_guests(c.fleet, guests, was_running=was_running, off=off or ())
 
 
-@fleet(positional=("guests",), changes=True, help={"guests": _GUESTS, "timeout": _TIMEOUT})
-def shutdown(c, guests, timeout=""):
+@fleet(positional=("guests",), changes=True, help={"guests": _GUESTS, "timeout": _TIMEOUT, "hold-for": _HOLD_FOR})
+def shutdown(c, guests, timeout="", hold_for=""):
     """Shut down VMs and containers cleanly.
 
     Shuts the guests down in reverse startup order. A guest that exceeds its
@@ -70,14 +76,14 @@ def shutdown(c, guests, timeout=""):
       pvefleet guest.shutdown 100
       pvefleet guest.shutdown @node-pve02 --timeout 600
     """
-    from pvefleet.guest_power.command import change_power
+    from pvefleet.guest_power.command import power_off
     from pvefleet.guest_power.procedures import ShutDownGuests
 
-    return change_power(c.fleet, ShutDownGuests, guests, timeout=timeout)
+    return power_off(c.fleet, ShutDownGuests, guests, timeout=timeout, hold_for=hold_for)
 
 
-@fleet(positional=("guests",), changes=True, help={"guests": _GUESTS})
-def stop(c, guests):
+@fleet(positional=("guests",), changes=True, help={"guests": _GUESTS, "hold-for": _HOLD_FOR})
+def stop(c, guests, hold_for=""):
     """Stop guests at once, like a power cut.
 
     Unsaved data is lost, so the command needs a typed confirmation. It aborts a
@@ -88,10 +94,10 @@ def stop(c, guests):
       pvefleet guest.stop 100
       pvefleet guest.stop 100 --confirm 'cut power to 100'
     """
-    from pvefleet.guest_power.command import change_power
+    from pvefleet.guest_power.command import power_off
     from pvefleet.guest_power.procedures import StopGuests
 
-    return change_power(c.fleet, StopGuests, guests)
+    return power_off(c.fleet, StopGuests, guests, hold_for=hold_for)
 
 
 @fleet(positional=("guests",), changes=True, help={"guests": _GUESTS, "timeout": _TIMEOUT})

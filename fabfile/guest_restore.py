@@ -6,7 +6,7 @@ from pvefleet.app.task import fleet
 @fleet(
     positional=("guests",),
     changes=True,
-    iterable=("off",),
+    iterable=("off", "map_storage", "map_bridge"),
     help={
         "guests": "Guests to restore: 100,200-220,web*,@all,@node-X,@tag-X,@pool-X. Name deleted guests by VMID.",
         "before": "Use the newest backup before this time, such as '2026-11-18 03:10'; local unless you add a zone.",
@@ -18,9 +18,14 @@ from pvefleet.app.task import fleet
         "parallel": "Restores at the same time on each storage and on each node. Default: 2.",
         "held": "Restore only the guests that are held, as after node.restore.",
         "no-verify": "Do not read each archive through first. This is faster, but finds a damaged archive later.",
-        "off": "NODE=HOW: state that NODE is powered off and how you know. Not needed if its BMC confirms it.",
+        "off": "NODE=HOW: state that NODE is powered off and how you know. With --from, also @CLUSTER=HOW.",
         "test": "Restore without network under a spare VMID, start the copy, record the time, and remove it.",
         "agent-timeout": "With --test: seconds to wait for the guest agent. Default: 300.",
+        "from": "Restore the guests of this other cluster here. They start only if it is off or has held them.",
+        "backups": "With --from: the storage that has the other cluster's backups. Default: from hosts.toml.",
+        "map-storage": "With --from, OLD=NEW: restore the disks of storage OLD to NEW. Can be repeated.",
+        "map-bridge": "With --from, OLD=NEW: connect the guests to bridge NEW instead of OLD. Can be repeated.",
+        "config-backup": "With --from: a file or directory from cluster.backup that lists the other cluster's guests.",
     },
 )
 def restore(
@@ -38,6 +43,11 @@ def restore(
     no_verify=False,
     test=False,
     agent_timeout=300,
+    from_="",
+    backups="",
+    map_storage=None,
+    map_bridge=None,
+    config_backup="",
 ):
     """Restore guests from their backups.
 
@@ -51,9 +61,19 @@ def restore(
       pvefleet guest.restore 100 --plan
       pvefleet guest.restore 100 --before '2026-11-18 03:10' --as 900
       pvefleet guest.restore @all --held --parallel 4
+      pvefleet -H @dr guest.restore @all --from prod --off @prod='fire'
     """
     from pvefleet.guest_restore import command
+    from pvefleet.guest_restore.takeover_command import parse_source
 
+    source = parse_source(
+        c.fleet,
+        from_,
+        backups=backups,
+        storages=map_storage or (),
+        bridges=map_bridge or (),
+        config_backup=config_backup,
+    )
     options = command.parse_options(
         c.fleet,
         guests,
@@ -67,6 +87,7 @@ def restore(
         held=held,
         verify=not no_verify,
         off=tuple(off),
+        source=source,
     )
     if test:
         from pvefleet.guest_restore.trial_command import restore_test

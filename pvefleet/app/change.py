@@ -17,6 +17,7 @@ from pvefleet.app.next_commands import (
     with_off_statements,
     with_typed_options,
 )
+from pvefleet.app.other_clusters import OtherClusters
 from pvefleet.app.polling import TimedFacts, observe
 from pvefleet.app.registry import view_of
 from pvefleet.app.report_once import report_once
@@ -111,6 +112,7 @@ def run_context_for(
     presumed_down: Sequence[str] = procedure.special_hosts.presumed_down if procedure else ()
     members = expected_up = responsive = fleet
     liveness = monitor or LivenessMonitor(fleet, presumed_down)
+    other_clusters = OtherClusters(fleet, statements)
 
     def collect_facts(reads: Reads) -> ClusterFacts:
         nonlocal members, expected_up, responsive
@@ -132,13 +134,14 @@ def run_context_for(
             members = restrict_to_polled_nodes(fleet, facts)
         expected_up = skip_removed_nodes(members, departing, facts)
         responsive = skip_unresponsive_nodes(expected_up, presumed_down, facts)
-        return facts
+        return other_clusters.add_to(facts, reads)
 
     def on_event(event: RunEvent) -> None:
         if event.event == "begun":
             liveness.keep_running()
         elif event.event == "ended":
             liveness.stop()
+            other_clusters.stop()
         report_event(event)
 
     return RunContext(

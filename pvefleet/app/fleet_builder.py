@@ -62,13 +62,27 @@ def _cluster_fleet(base: Fleet, task: TaskDefinition, selection: Selection) -> F
     if selection.nodes and hosts and set(by_name(inventory, hosts.split(","))) != set(chosen):
         message = f"{task.path}: the node arguments {selection.nodes} conflict with -H {hosts}"
         raise UsageError(message, hint="give the nodes either as arguments or with -H")
-    cluster = _with_overrides(cluster, selection)
+    fleet = _connected_fleet(replace(base, inventory=inventory), task, selection, cluster, unlisted_names)
+    targets = tuple(next(entry for entry in fleet.entries if entry.name == target.name) for target in chosen)
+
+    def open_cluster(name: str) -> Fleet:
+        other = next(listed for listed in inventory.clusters if listed.name == name)
+        return _connected_fleet(replace(base, inventory=inventory), task, selection, other, ())
+
+    return replace(fleet, targets=targets, named=bool(named), _open_cluster=open_cluster)
+
+
+def _connected_fleet(
+    base: Fleet, task: TaskDefinition, selection: Selection, cluster: ClusterEntry, unlisted_names: Sequence[str]
+) -> Fleet:
+    """Return the fleet that has all nodes of *cluster* as its targets."""
+    assert base.inventory is not None
+    inventory, cluster = base.inventory, _with_overrides(cluster, selection)
     if any(entry.openssh for entry in cluster.nodes):
         from pvefleet.fleet.ssh.user_config import resolve_entries
 
         cluster = replace(cluster, nodes=resolve_entries(cluster.nodes))
     entries, policy = cluster.nodes, cluster.policy
-    targets = tuple(next(entry for entry in entries if entry.name == target.name) for target in chosen)
     clusters = tuple(cluster if other.name == cluster.name else other for other in inventory.clusters)
     inventory = replace(inventory, clusters=clusters)
     listed = tuple(entry for entry in entries if entry.name not in unlisted_names)
@@ -99,15 +113,15 @@ def _cluster_fleet(base: Fleet, task: TaskDefinition, selection: Selection) -> F
     return replace(
         base,
         cluster=cluster.name,
-        targets=targets,
+        targets=entries,
         entries=entries,
         nodes=nodes,
         policy=policy,
         inventory=inventory,
-        named=bool(named),
         remainder=selection.remainder,
         waits=WaitTracker([node.name for node in nodes] if task.preconnect else ()),
         _open=open_nodes,
+        _others={},
     )
 
 

@@ -12,6 +12,7 @@ from pvefleet.app.change import ChangeOptions, run_context_for
 from pvefleet.app.child_commands import ChildCommands
 from pvefleet.app.consent import collect_secrets, require_confirmation_text, require_consent
 from pvefleet.app.next_commands import resumable_without_terminal, resume_confirmation
+from pvefleet.app.other_clusters import read_other_clusters
 from pvefleet.app.registry import runbook_function
 from pvefleet.app.run_acceptance import accept_late_risks
 from pvefleet.app.run_leases import (
@@ -356,9 +357,12 @@ def _confirm_still_off(
     procedure: Procedure[Any], unreachable: Sequence[str], options: ChangeOptions, fleet: Fleet
 ) -> None:
     """Ask the operator to confirm again that the nodes are off: they may have been started since the run began."""
-    stated = ", ".join(
-        statement.text for node, statement in procedure.operator_statements.items() if node in unreachable
+    statements, entries = procedure.operator_statements, fleet.inventory.nodes if fleet.inventory else ()
+    other_clusters = read_other_clusters(
+        fleet, sorted({entry.cluster for entry in entries if entry.name in statements})
     )
+    silent = {*unreachable, *(node.name for facts in other_clusters for node in facts.nodes if not node.responded)}
+    stated = ", ".join(statement.text for node, statement in statements.items() if node in silent)
     if stated:
         require_confirmation_text(
             stated,

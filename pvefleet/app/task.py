@@ -12,6 +12,7 @@ from invoke.exceptions import Exit
 
 from pvefleet.app.error_output import report_error
 from pvefleet.app.hangup import hangup_as_interrupt
+from pvefleet.app.scope import CLUSTER_VARIABLE
 from pvefleet.app.task_definition import NODE_ARGUMENT, TaskDefinition, join_with_or, validate_arguments
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import ExitCode, PvefleetError, Undelivered, UsageError
@@ -87,6 +88,8 @@ class FleetTask(TaskDefinition):
                 with_progress, context, seconds, output=output, json_lines=self.follows and not plan_only, quiet=quiet
             )
         context.fleet.close()
+        if not (quiet or context.as_json):
+            _note_other_default(context.fleet)
         if reports and context.fleet.cluster:
             cache_report_names(context.fleet.environment, context.fleet.cluster, reports[0])
         self.times_called += 1
@@ -107,6 +110,18 @@ class FleetTask(TaskDefinition):
         except PvefleetError as error:
             report_error(error)
             raise Exit(code=int(error.exit_code)) from error
+
+
+def _note_other_default(fleet: Fleet) -> None:
+    """Warn an operator at a terminal that the printed advice would act on another cluster than this command did."""
+    default = (
+        next((cluster.name for cluster in fleet.inventory.clusters if cluster.default), "") if fleet.inventory else ""
+    )
+    if fleet.environment.interactive and fleet.cluster and default not in ("", fleet.cluster):
+        from pvefleet.views.present import present_note
+
+        switch = f"export {CLUSTER_VARIABLE}={fleet.cluster}"
+        present_note(f"commands without -H act on {default}; to follow the advice for {fleet.cluster}, run: {switch}")
 
 
 def _change_from_options(

@@ -67,7 +67,8 @@ class GuestMove:
             move.
         how: how the guest leaves a node that is drained, such as ``live`` or ``short stop``; otherwise empty.
         backup: the volume ID of the backup that the guest is restored from; otherwise empty. ``copy_age`` is then the
-            age of that backup, and ``source`` is empty if the guest had no configuration.
+            age of that backup, and ``source`` is empty if the guest had no configuration. For a guest of another
+            cluster, ``lost`` is an upper bound.
     """
 
     guest: int

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -18,6 +19,8 @@ SLOW_NODE_SECONDS = 60.0
 """Default cap for the timeouts of the sources on a busy node."""
 MAX_TIMEOUT_SECONDS = 86400
 """The upper limit for any timeout of a connection or command."""
+STORAGE_ID = re.compile(r"[A-Za-z][A-Za-z0-9._-]*")
+BRIDGE_NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9._-]*")
 
 
 @dataclass(frozen=True, slots=True)
@@ -247,6 +250,23 @@ class Policy:
 
 
 @dataclass(frozen=True, slots=True)
+class Standby:
+    """How a cluster restores the guests of the cluster *source*. Run journals store these fields.
+
+    Attributes:
+        backups: the storage that has the source's backups.
+        storages, bridges: each name at the source that differs here, with its replacement.
+        config_backup: the path of a file or directory from ``cluster.backup``, which lists the source's guests.
+    """
+
+    source: str
+    backups: str = ""
+    storages: tuple[tuple[str, str], ...] = ()
+    bridges: tuple[tuple[str, str], ...] = ()
+    config_backup: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterEntry:
     """One cluster. Its name must equal ``cluster_name`` in corosync.conf. The default cluster need not be named."""
 
@@ -254,6 +274,7 @@ class ClusterEntry:
     default: bool
     nodes: tuple[NodeEntry, ...]
     policy: Policy = field(default_factory=Policy)
+    standby: tuple[Standby, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -270,3 +291,9 @@ class Inventory:
     def nodes(self) -> tuple[NodeEntry, ...]:
         """Every node of every cluster."""
         return tuple(node for cluster in self.clusters for node in cluster.nodes)
+
+    def standbys_of(self, source: str) -> tuple[str, ...]:
+        """Return the names of the clusters that are declared as a standby of *source*."""
+        return tuple(
+            cluster.name for cluster in self.clusters if any(table.source == source for table in cluster.standby)
+        )

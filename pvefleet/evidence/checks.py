@@ -68,6 +68,12 @@ _ON_BUT_SILENT = (
     pvefleet_step("power it off", "pvefleet node.power {subject} off", condition="To make sure that the node is down"),
 )
 """The fix if the BMC's "on" is the only sign of life."""
+_OTHER_SITE_ALIVE = (
+    manual_step("correct the address of {subject} in hosts.toml", condition="If another host now has that address"),
+    manual_step("restore access to {subject}, or power it off", condition="Otherwise"),
+    pvefleet_step("Then check its cluster", "pvefleet -H {subject} cluster.nodes"),
+)
+"""The fix for a sign of life from a node of another cluster."""
 _CHECK_AGAIN = (
     remark("The BMC has reported power off only once"),
     pvefleet_step("Check again", "pvefleet node.evidence {subject}"),
@@ -114,6 +120,26 @@ def evaluate_evidence(evidence: Evidence, minimum: Level) -> Proof:
     suffices = level.rank >= minimum.rank
     found = () if suffices else tuple(_findings(evidence, signs, silent, level, minimum))
     return Proof(evidence.node, bool(signs), level, minimum, suffices, levels, found)
+
+
+def evaluate_other_site(evidence: Evidence) -> Proof:
+    """Return whether a node of another cluster is off, which only its BMC or the operator can confirm.
+
+    Silence is neither sufficient nor required: an isolated site keeps its quorum and runs on, and a lost site may take
+    the route to its network with it. A sign of life still outweighs everything.
+    """
+    node, signs = evidence.node, signs_of_life(evidence)
+    levels = (_operator_statement(evidence), _power(evidence))
+    level = next((result.level for result in reversed(levels) if result.holds and not signs), Level.E0)
+    found: tuple[Finding, ...] = ()
+    if signs:
+        message = f"{node} shows signs of life, but its guests could not be read"
+        found = (SIGN_OF_LIFE.finding(node, message, signs, fix=_OTHER_SITE_ALIVE),)
+    elif level is Level.E0:
+        message = f"{node} does not respond, but is not confirmed off: an unreachable site may still run its guests"
+        lines = [f"{result.level.value}: {result.why}" for result in levels]
+        found = (EVIDENCE_TOO_WEAK.finding(node, message, lines, fix=_WITHOUT_BMC),)
+    return Proof(node, bool(signs), level, Level.E3, not found, levels, found)
 
 
 def signs_of_life(evidence: Evidence) -> tuple[str, ...]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from pvefleet.core.errors import UsageError
 from pvefleet.core.evidence import Evidence, EvidenceReport, Level, OperatorStatement
@@ -65,16 +65,23 @@ def gather_evidence(
     }
 
 
-def parse_off_statements(fleet: Fleet, off: Sequence[str]) -> tuple[tuple[str, str], ...]:
-    """Parse the values of ``--off NODE=HOW`` into pairs of a node and how the operator knows that it is off."""
-    statements, names = [], [entry.name for entry in fleet.entries]
+def parse_off_statements(
+    fleet: Fleet, off: Sequence[str], clusters: Collection[str] = ()
+) -> tuple[tuple[str, str], ...]:
+    """Parse the values of ``--off NODE=HOW`` into pairs of a node and how the operator knows that it is off.
+
+    The nodes of the other *clusters* may be named too, and ``@CLUSTER`` stands for all nodes of one of them.
+    """
+    others = [entry for entry in (fleet.inventory.nodes if fleet.inventory else ()) if entry.cluster in clusters]
+    statements, names = [], [entry.name for entry in (*fleet.entries, *others)]
     for value in off:
         name, _, how = value.partition("=")
-        node = node_key(name, fleet.entries)
-        if node not in names:
+        node = node_key(name, (*fleet.entries, *others))
+        members = [entry.name for entry in others if name == f"@{entry.cluster}"]
+        if node not in names and not members:
             raise UsageError(f"--off {node}: no such node in hosts.toml", hint=unknown_node_hint(node, names))
         if not how.strip():
             hint = f"for example: --off {node}='power cable unplugged'"
             raise UsageError(f"--off {node} must state how you know that the node is powered off", hint=hint)
-        statements.append((node, how.strip()))
+        statements += [(member, how.strip()) for member in members or [node]]
     return tuple(statements)

@@ -115,6 +115,29 @@ def build_evidence(
     )
 
 
+def build_site_evidence(
+    entry: NodeEntry, facts: ClusterFacts, observations: Observations, statement: OperatorStatement | None
+) -> Evidence:
+    """Return the evidence for a node of another cluster. *facts* are that cluster's, and the probes are this one's."""
+    probes = [*(probe for probed in observations.probed.values() for probe in probed.results), *observations.signs]
+    # An address behind a gateway or proxy may belong to another host in this cluster's network.
+    probes = [] if entry.gateway or entry.may_use_proxy else probes
+    for peer in facts.responding_nodes:
+        probes += [*_corosync(entry, peer, membership(facts)), *_pmxcfs(entry, peer)]
+    return Evidence(
+        node=entry.name,
+        vantages=(),
+        probes=tuple(dict.fromkeys((*_login(entry, facts), *probes))),
+        power=tuple(checked_reading(reading, entry.pve_name) for reading in observations.power),
+        statement=statement,
+    )
+
+
+def has_answered_login(node: NodeFacts) -> bool:
+    """Return whether an SSH server has answered for *node*, even if the node could not be read."""
+    return not isinstance(node.error, Unreachable) or node.error.reason in _SSH_RESPONDED
+
+
 def _survivor(facts: ClusterFacts) -> str:
     """Return the local node if it is the only corosync member and no other node's sshd has responded; else empty."""
     here = next((node for node in facts.responding_nodes if node.via == VIA_LOCAL), None)

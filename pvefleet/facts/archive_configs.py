@@ -41,12 +41,14 @@ class ArchiveDisk:
         key: the option, such as ``scsi0`` or ``rootfs``.
         volume: the original's volume ID, or its path on the host.
         size: in bytes; None if the configuration has none, and 0 for a mount point without a limit.
+        target: the storage that receives the disk of another cluster's guest; otherwise empty.
     """
 
     key: str
     volume: str
     size: int | None
     content: DiskContent
+    target: str = ""
 
     @property
     def storage(self) -> str:

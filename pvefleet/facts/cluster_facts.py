@@ -282,6 +282,8 @@ class ClusterFacts:
     qnetd: QnetdFacts | None = None
     not_recorded: tuple[str, ...] = ()
     """Names of the sections that a replayed report reads and that its recording does not contain."""
+    other_clusters: tuple[ClusterFacts, ...] = ()
+    """The requested other clusters that hosts.toml lists."""
 
     @property
     def responding_nodes(self) -> tuple[NodeFacts, ...]:

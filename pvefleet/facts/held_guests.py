@@ -30,6 +30,9 @@ class HeldGuest:
         backup_jobs: the enabled backup jobs that included it.
         disabled_backup_jobs: those of *backup_jobs* that cannot omit one guest, and are disabled for all their guests.
         released: a release has started or was partial, so the guest's disks were verified or restored.
+        site: the other cluster in which the guest also exists. The hold lasts until that cluster cannot run the guest.
+        data_time, from_backup: with *site*, when the guest was shut down or, if it has not run since its restore, when
+            that backup was taken.
     """
 
     vmid: int
@@ -42,6 +45,9 @@ class HeldGuest:
     backup_jobs: tuple[str, ...] = ()
     disabled_backup_jobs: tuple[str, ...] = ()
     released: bool = False
+    site: str = ""
+    data_time: int = 0
+    from_backup: bool = False
 
 
 _NAME = "held-guests"
@@ -74,6 +80,9 @@ def _held_guests(record: Any) -> Mapping[int, HeldGuest]:
             replication_jobs=tuple(guest["replication_jobs"]),
             backup_jobs=tuple(guest["backup_jobs"]),
             disabled_backup_jobs=tuple(job for job, method in guest["backup_jobs"].items() if method == "disable"),
+            site=str(guest.get("site", {}).get("name", "")),
+            data_time=int(guest.get("site", {}).get("data_time", 0)),
+            from_backup=bool(guest.get("site", {}).get("from_backup")),
         )
         for vmid, guest in record["guests"].items()
     }

@@ -102,5 +102,15 @@ class Login:
     node: str
 
 
-Reads = frozenset[Section | Login]
+@dataclass(frozen=True, slots=True)
+class OtherCluster:
+    """A request to read the guests of another cluster, with evidence about its unresponsive nodes.
+
+    Without a *name*, it covers each cluster for which a guest is held.
+    """
+
+    name: str = ""
+
+
+Reads = frozenset[Section | Login | OtherCluster]
 """Everything that a poll of the cluster requests."""

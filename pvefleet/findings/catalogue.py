@@ -55,6 +55,7 @@ from pvefleet.findings import (
     separation,
     site,
     snapshots,
+    standby,
     storage,
     totem,
 )
@@ -93,6 +94,7 @@ _AREAS = (
     restore_points,
     node_restore,
     held_guests,
+    standby,
     restore_tests,
     evidence,
     restart,

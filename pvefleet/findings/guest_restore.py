@@ -63,6 +63,19 @@ VMID_NOT_ALLOWED = Kind(
     ),
 )
 
+VOLUME_IS_REPLICA = Kind(
+    "GRS-E-0023",
+    "another tool replicates to a volume of this VMID",
+    "The restored disk would get the name of a replica of pve-zsync, syncoid or zrepl. These tools do not check for a "
+    "running guest, so their next run could overwrite the disk.",
+    manual_step("add --as ID", condition="To leave the replica alone"),
+    manual_step(
+        "disable the job of {tool}, and move {dataset} out of the storage with zfs rename",
+        condition="If the guest must have this VMID",
+    ),
+    native_step("List the replica's snapshots on {node}", "zfs list -t snapshot {dataset}", node="{node}"),
+)
+
 NO_TARGET = Kind(
     "GRS-E-0006",
     "no node can restore the backup",

@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
-from pvefleet.core.inventory import Inventory, NodeEntry, Policy
+from pvefleet.core.inventory import Inventory, NodeEntry, Policy, Standby
 from pvefleet.core.node import Node, Outcome, close_all
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
@@ -64,6 +64,26 @@ class Fleet:
     offline: RawFacts | None = field(default=None, repr=False)
     waits: WaitTracker = field(default_factory=WaitTracker, repr=False, compare=False)
     _open: Callable[[Sequence[NodeEntry]], tuple[Node, ...]] | None = field(default=None, repr=False)
+    _open_cluster: Callable[[str], Fleet] | None = field(default=None, repr=False)
+    _others: dict[str, Fleet] = field(default_factory=dict, repr=False, compare=False)
+
+    @property
+    def standby_tables(self) -> tuple[Standby, ...]:
+        """A table for each cluster of which this cluster is the standby."""
+        clusters = self.inventory.clusters if self.inventory else ()
+        return next((cluster.standby for cluster in clusters if cluster.name == self.cluster), ())
+
+    @property
+    def other_cluster_names(self) -> tuple[str, ...]:
+        """The names of the other clusters in hosts.toml."""
+        clusters = self.inventory.clusters if self.inventory and self._open_cluster else ()
+        return tuple(cluster.name for cluster in clusters if cluster.name != self.cluster)
+
+    def other_cluster(self, name: str) -> Fleet | None:
+        """Return the fleet of another cluster in hosts.toml, or None if there is none. It is closed with this one."""
+        if self._open_cluster and name in self.other_cluster_names and name not in self._others:
+            self._others[name] = self._open_cluster(name)
+        return self._others.get(name)
 
     @property
     def selected_node_names(self) -> tuple[str, ...]:
@@ -164,4 +184,5 @@ class Fleet:
 
     def close(self) -> None:
         """Close every connection."""
-        close_all(node for fleet in (self, *self.clusters) for node in fleet.nodes)
+        fleets = (each for fleet in (self, *self.clusters) for each in (fleet, *fleet._others.values()))
+        close_all(node for fleet in fleets for node in fleet.nodes)

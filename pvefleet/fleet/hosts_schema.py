@@ -68,6 +68,16 @@ class NodeTable:
 
 
 @dataclass(frozen=True, slots=True)
+class StandbyTable:
+    """``[clusters.C.standby.SOURCE]``."""
+
+    backups: str
+    storages: dict[str, str] = field(default_factory=dict)
+    bridges: dict[str, str] = field(default_factory=dict)
+    config_backup: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterTable:
     """``[clusters.C]``."""
 
@@ -80,6 +90,7 @@ class ClusterTable:
     transport: str = "fabric"
     policy: Policy = field(default_factory=Policy)
     snapshots: tuple[SnapshotPolicy, ...] = ()
+    standby: dict[str, StandbyTable] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -291,6 +302,8 @@ _READERS: dict[str, Callable[[Any, Keys], Any]] = {
     "dict[str, tuple[str, ...]]": partial(_tables, _strings),
     "dict[str, GatewayTable]": partial(_tables, partial(_table, GatewayTable)),
     "dict[str, ClusterTable]": partial(_tables, partial(_table, ClusterTable)),
+    "dict[str, StandbyTable]": partial(_tables, partial(_table, StandbyTable)),
+    "dict[str, str]": partial(_tables, partial(_scalar, str, "a quoted string")),
     "Policy": _policy,
     "Level": _evidence,
     "tuple[SnapshotPolicy, ...]": _snapshots,

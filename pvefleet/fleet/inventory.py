@@ -12,7 +12,9 @@ from typing import Any, Literal
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import InventoryError, UsageError
 from pvefleet.core.inventory import (
+    BRIDGE_NAME,
     INTERACTIVE_TRANSPORT,
+    STORAGE_ID,
     BmcEntry,
     ClusterEntry,
     Endpoint,
@@ -21,6 +23,7 @@ from pvefleet.core.inventory import (
     NodeEntry,
     PasswordSource,
     SshDestination,
+    Standby,
     matching_nodes,
 )
 from pvefleet.core.node_name import names_in_cluster, unknown_node_hint
@@ -188,7 +191,23 @@ class _Builder:
                 raise SchemaError((*keys, "nodes", node.name, "pve_name"), reason, _PVE_NAME, other=other_keys)
         pve_names = names_in_cluster([node.pve_name for node in nodes])
         nodes = tuple(replace(node, pve_name=pve_name) for node, pve_name in zip(nodes, pve_names, strict=True))
-        return ClusterEntry(name, table.default, nodes, replace(table.policy, snapshots=table.snapshots))
+        standby = tuple(self._standby(name, source) for source in table.standby)
+        return ClusterEntry(name, table.default, nodes, replace(table.policy, snapshots=table.snapshots), standby)
+
+    def _standby(self, cluster: str, source: str) -> Standby:
+        table, keys = self._table.clusters[cluster].standby[source], ("clusters", cluster, "standby", source)
+        others = [name for name in self._table.clusters if name != cluster]
+        if source not in others:
+            raise SchemaError(keys, f"no other cluster is named {source!r}", _name_hint(source, others, ""))
+        names: list[tuple[Keys, str, re.Pattern[str]]] = [(("backups",), table.backups, STORAGE_ID)]
+        names += [(("storages", old), new, STORAGE_ID) for old, new in table.storages.items()]
+        names += [(("bridges", old), new, BRIDGE_NAME) for old, new in table.bridges.items()]
+        for place, name, pattern in names:
+            if not pattern.fullmatch(name):
+                kind = "storage ID" if pattern is STORAGE_ID else "bridge name"
+                raise SchemaError((*keys, *place), f"{name!r} is not a valid {kind}")
+        path = "" if table.config_backup is None else self._file((*keys, "config_backup"), table.config_backup)
+        return Standby(source, table.backups, tuple(table.storages.items()), tuple(table.bridges.items()), str(path))
 
     def _node(self, cluster: str, shared: ClusterTable, alias: str, table: NodeTable) -> NodeEntry:
         keys = ("clusters", cluster, "nodes", alias)

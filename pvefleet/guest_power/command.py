@@ -2,23 +2,31 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import TypeVar
+
 from pvefleet.cluster.last_shutdown import pending_start_findings
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
+from pvefleet.evidence.command import parse_off_statements
 from pvefleet.facts.last_shutdown import LAST_SHUTDOWN
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.guest_power.procedures import ChangePower, StartGuests
+from pvefleet.guest_power.procedures import ChangePower, ShutDownGuests, StartGuests, StopGuests
 from pvefleet.guest_power.was_running import SECTIONS, choose_guests
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.selector import ALL_GUESTS, parse
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
 
+P = TypeVar("P", bound=ChangePower)
+
 _MAX_TIMEOUT = 7200
 """Seconds. This is also the limit of ``pvenode stopall``."""
 
 
-def change_power(fleet: Fleet, kind: type[ChangePower], guests: str, *, timeout: str = "") -> ChangePower:
+def change_power(fleet: Fleet, kind: type[P], guests: str, *, timeout: str = "") -> P:
     """Return the procedure *kind* for the selector *guests*. Invalid options are rejected before any node is read."""
     parse(guests)
     if timeout and not (timeout.isdecimal() and 1 <= int(timeout) <= _MAX_TIMEOUT):
@@ -26,12 +34,26 @@ def change_power(fleet: Fleet, kind: type[ChangePower], guests: str, *, timeout:
     return kind(guests, on=fleet.selected_node_names, timeout=int(timeout or DEFAULT_SHUTDOWN_TIMEOUT))
 
 
-def start_guests(fleet: Fleet, guests: str, *, was_running: bool) -> ChangePower:
+def power_off(
+    fleet: Fleet, kind: type[ShutDownGuests | StopGuests], guests: str, *, timeout: str = "", hold_for: str = ""
+) -> ChangePower:
+    """Return the procedure that switches guests off and, with *hold_for*, holds them for that cluster."""
+    if (site := hold_for.removeprefix("@")) and site not in fleet.other_cluster_names:
+        others = listed(fleet.other_cluster_names) or "none"
+        raise UsageError(f"--hold-for {site} is not another cluster in hosts.toml", hint=f"other clusters: {others}")
+    return replace(change_power(fleet, kind, guests, timeout=timeout), hold_for=site)
+
+
+def start_guests(fleet: Fleet, guests: str, *, was_running: bool, off: Sequence[str] = ()) -> ChangePower:
     """Return the procedure of ``guest.start``. With *was_running*, the nodes are read to narrow down the selector."""
+    statements = parse_off_statements(fleet, off, fleet.other_cluster_names)
+    if own := [node for node, _ in statements if node in (entry.name for entry in fleet.entries)]:
+        step = pvefleet_step("", f"{PROGRAM} guest.failover {own[0]} --plan", condition="to start its guests elsewhere")
+        raise UsageError(f"--off {own[0]}: the option is only for nodes of another cluster", hint=step.line)
     if not was_running:
         if not guests:
             raise UsageError("specify the guests to start, or --was-running", hint=f"{PROGRAM} guest.start 100")
-        return change_power(fleet, StartGuests, guests)
+        return replace(change_power(fleet, StartGuests, guests), off=statements)
     parse(guests or ALL_GUESTS)
     facts, on = fleet.facts(*SECTIONS, LAST_SHUTDOWN), fleet.selected_node_names
     if not facts.responding_nodes and (error := facts.nodes[0].error):
@@ -51,4 +73,4 @@ def start_guests(fleet: Fleet, guests: str, *, was_running: bool) -> ChangePower
         if vmids:
             hint = pvefleet_step("start the guests of the other nodes", f"{PROGRAM} guest.start {vmids}").line
         raise Refused(f"cannot tell which guests were running {reasons}", hint=hint)
-    return StartGuests(vmids, on=on, notes=tuple(choice.notes()))
+    return StartGuests(vmids, on=on, notes=tuple(choice.notes()), off=statements)

@@ -29,9 +29,11 @@ from pvefleet.findings.guest_power import (
 from pvefleet.findings.guests import IMPORT_PENDING
 from pvefleet.findings.kind import Kind
 from pvefleet.guest_power import checks
+from pvefleet.guest_power.other_site import held_link
 from pvefleet.guest_power.premise import Action, PowerGuest
 from pvefleet.guests import gates, pending_imports
 from pvefleet.guests.guest_lanes import PROGRAMS
+from pvefleet.guests.hold_findings import held_guests
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.lock_kinds import unlock_advice
 from pvefleet.guests.power_tasks import power_tasks
@@ -159,6 +161,7 @@ class _Judge:
             ha_state=checks.managed_state(self._facts, planned) or "",
             hibernated=guest.lock == _HIBERNATED and guest.state is GuestState.STOPPED,
             instance=(checks.instance_of(self._facts, planned) or "") if self._action is Action.REBOOT else "",
+            link=held_link(self._facts, guest) if self._action is Action.START else None,
         )
 
     def unknown_state(self, guest: Guest, planned: PowerGuest) -> Obstacle | None:
@@ -179,6 +182,8 @@ class _Judge:
         if checks.managed_state(self._facts, planned) is None:
             fix = (pvefleet_step("Show why", "pvefleet ha.status"),)
             return Obstacle(GUEST_STATE_UNKNOWN, self._cluster, "the HA configuration could not be read", fix)
+        if self._action is Action.START and guest.state is GuestState.STOPPED and held_guests(self._facts) is None:
+            return Obstacle(GUEST_STATE_UNKNOWN, node, "the record of held guests could not be read")
         return None
 
     def _fix_for_unreachable_owner(self, guest: Guest, planned: PowerGuest) -> Fix:
@@ -215,7 +220,7 @@ class _Judge:
         running = guest.state is GuestState.RUNNING
         if self._action.powers_off:
             return not running and (planned.ha_state != STARTED or self._is_in_ha_error(planned))
-        if self._action is Action.REBOOT or not running:
+        if self._action is Action.REBOOT or not running or planned.link:
             return False
         if self._action is Action.RESUME:
             return guest.type != "qemu" or checks.qemu_state(self._facts, planned) == RUNNING

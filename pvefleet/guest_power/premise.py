@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from pvefleet.guests.guest_lanes import PlacedGuest
+from pvefleet.guests.other_site import SiteLink
 from pvefleet.guests.startup import Startup
 from pvefleet.guests.state_deviations import GuestPromise
 
@@ -38,6 +39,7 @@ class PowerGuest:
         ha_state: the requested HA state if HA manages the guest; empty if ``qm`` or ``pct`` acts on it directly.
         hibernated: the VM is off and has saved its RAM, which a start restores.
         instance: identifies the guest's process before a reboot.
+        link: set for the start of a guest that is held for another cluster.
     """
 
     vmid: int
@@ -48,6 +50,7 @@ class PowerGuest:
     ha_state: str = ""
     hibernated: bool = False
     instance: str = ""
+    link: SiteLink | None = None
 
     @property
     def place(self) -> PlacedGuest:
@@ -90,9 +93,14 @@ class Premise:
     Attributes:
         ha_node: the node that runs ``ha-manager``; empty if no guest is managed by HA.
         without_overrule: nodes whose ``qm stop`` and ``pct stop`` lack ``--overrule-shutdown``.
+        to_hold, hold_node: the guests that are held for another cluster first, and the node that does it.
+        last_hold: the newest time in an earlier hold of these guests; 0 if there is none.
     """
 
     guests: tuple[PowerGuest, ...]
     blocked: tuple[BlockedGuest, ...] = ()
     ha_node: str = ""
     without_overrule: tuple[str, ...] = ()
+    to_hold: tuple[int, ...] = ()
+    hold_node: str = ""
+    last_hold: int = 0

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar
 
@@ -11,10 +11,12 @@ from pvefleet.cluster.membership import membership
 from pvefleet.cluster.run import CLOSED, RunReport
 from pvefleet.core.advice import native_step, pvefleet_step
 from pvefleet.core.errors import Refused
+from pvefleet.core.evidence import OperatorStatement
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed, named
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure
+from pvefleet.evidence.checks import off_statement
 from pvefleet.facts.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
@@ -25,13 +27,14 @@ from pvefleet.findings import guest_power
 from pvefleet.findings.catalogue import kinds_in
 from pvefleet.findings.guest_power import GUEST_MAY_RUN_ELSEWHERE, GUESTS_NOT_APPLICABLE
 from pvefleet.findings.guests import IMPORT_PENDING
-from pvefleet.guest_power import checks, steps
+from pvefleet.guest_power import checks, other_site, steps
 from pvefleet.guest_power.impact import impact_lines, labels
 from pvefleet.guest_power.obstacles import Assessment, assess, obstacle_findings
 from pvefleet.guest_power.premise import Action, BlockedGuest, PowerGuest, Premise
 from pvefleet.guest_power.timeouts import timeout_findings
-from pvefleet.guests import power_tasks
+from pvefleet.guests import hold, power_tasks
 from pvefleet.guests.findings import outside_guest_findings, outside_owner_findings
+from pvefleet.guests.gates import format_vmids
 from pvefleet.guests.guest_marks import is_lock_timeout
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.next_commands import with_next_commands
@@ -102,6 +105,9 @@ class ChangePower(Procedure[Premise]):
         assessment = assess(facts, selection.guests, self.action, self.accepted)
         if not assessment.pending:
             raise self._no_plan(facts, selection, assessment)
+        return self._premise_of(facts, assessment)
+
+    def _premise_of(self, facts: ClusterFacts, assessment: Assessment) -> Premise:
         blocked = tuple(
             BlockedGuest(guest, obstacle.kind.code, obstacle.reason)
             for guest, (obstacle, *_) in assessment.blocked.items()
@@ -170,11 +176,28 @@ def _are(guests: Sequence[PowerGuest]) -> str:
 
 @dataclass(frozen=True, slots=True)
 class StartGuests(ChangePower):
-    """Start guests. An undo shuts them down again. The selector is empty if ``--was-running`` found no guest."""
+    """Start guests. An undo shuts them down again. The selector is empty if ``--was-running`` found no guest.
+
+    Attributes:
+        off: pairs of a node of another cluster and the operator's reason for knowing that it is powered off.
+    """
 
     name: ClassVar[str] = "guest.start"
     action: ClassVar[Action] = Action.START
-    reads: ClassVar[Reads] = ChangePower.reads | {BLACK_BOX}
+    reads: ClassVar[Reads] = ChangePower.reads | {BLACK_BOX} | other_site.START_READS
+
+    off: tuple[tuple[str, str], ...] = ()
+
+    @property
+    def operator_statements(self) -> Mapping[str, OperatorStatement]:
+        return {node: OperatorStatement(off_statement(node), how) for node, how in self.off}
+
+    def confirmation_text(self, premise: Premise | None) -> str:  # noqa: ARG002
+        return ", ".join(off_statement(node) for node, _ in self.off)
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        yield from ChangePower.findings(self, facts)
+        yield from other_site.start_findings(facts, self.select(facts).guests)
 
     def select(self, facts: ClusterFacts) -> SelectedGuests:
         selection = ChangePower.select(self, facts) if self.guests else SelectedGuests((), (), ())
@@ -190,7 +213,54 @@ class StartGuests(ChangePower):
 
 
 @dataclass(frozen=True, slots=True)
-class ShutDownGuests(ChangePower):
+class _PowerOff(ChangePower):
+    """Switch guests off. With *hold_for*, they are first held for that cluster, even if they are off already."""
+
+    hold_for: str = ""
+
+    @property
+    def reads(self) -> Reads:  # type: ignore[override]
+        reads = _READS if self.action is Action.STOP else ChangePower.reads
+        return reads | hold.READS if self.hold_for else reads
+
+    def detailed_summary(self, premise: Premise) -> str:
+        if not self.hold_for:
+            return ChangePower.detailed_summary(self, premise)
+        return f"{self.action.verb} {format_vmids(premise.to_hold)} and hold for {self.hold_for}"
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        if not self.hold_for:
+            return ChangePower.premise(self, facts)
+        selection = self.select(facts)
+        assessment = assess(facts, selection.guests, self.action, self.accepted)
+        # A blocked guest is held too, so that it does not start when its node returns.
+        others = (*assessment.unchanged, *assessment.blocked)
+        premise = other_site.with_holds(facts, self._premise_of(facts, assessment), others, self.hold_for)
+        if not premise.to_hold:
+            raise self._no_plan(facts, selection, assessment)
+        return premise
+
+    def rescued_guests(self, premise: Premise) -> tuple[int, ...]:
+        return premise.to_hold or ChangePower.rescued_guests(self, premise)
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        lanes = ChangePower.lanes(self, premise)
+        return (
+            other_site.lanes_with_hold(premise, list(lanes), by=self.name, site=self.hold_for)
+            if self.hold_for
+            else lanes
+        )
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+        held = f"held until guest.start finds that {self.hold_for} cannot run them: {format_vmids(premise.to_hold)}"
+        return (
+            *(ChangePower.impact(self, premise, facts) if premise.guests else ()),
+            *([held] if self.hold_for else ()),
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class ShutDownGuests(_PowerOff):
     """Shut guests down cleanly. An undo starts them again."""
 
     name: ClassVar[str] = "guest.shutdown"
@@ -205,15 +275,18 @@ class ShutDownGuests(ChangePower):
 
 
 @dataclass(frozen=True, slots=True)
-class StopGuests(ChangePower):
+class StopGuests(_PowerOff):
     """Stop guests at once, and abort their shutdown tasks. An undo starts them again."""
 
     name: ClassVar[str] = "guest.stop"
     action: ClassVar[Action] = Action.STOP
-    reads: ClassVar[Reads] = _READS
 
     def confirmation_text(self, premise: Premise | None) -> str:
-        return f"cut power to {named([guest.vmid for guest in premise.guests], 'guest')}" if premise else ""
+        return (
+            f"cut power to {named([guest.vmid for guest in premise.guests], 'guest')}"
+            if premise and premise.guests
+            else ""
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -231,4 +304,4 @@ class ResumeGuests(ChangePower):
 
     name: ClassVar[str] = "guest.resume"
     action: ClassVar[Action] = Action.RESUME
-    reads: ClassVar[Reads] = StartGuests.reads
+    reads: ClassVar[Reads] = ChangePower.reads | {BLACK_BOX}

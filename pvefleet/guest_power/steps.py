@@ -20,6 +20,7 @@ from pvefleet.facts.guest_tasks import GUEST_TASKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.guest_power import checks
+from pvefleet.guest_power.other_site import with_release
 from pvefleet.guest_power.premise import Action, BlockedGuest, PowerGuest, Premise
 from pvefleet.guests import gates, guest_state, pending_imports, start_stop
 from pvefleet.guests.leftovers import guest_repairs
@@ -137,7 +138,7 @@ class _StepBuilder:
             return (_delayed(self._start(), delay) if self.guest.hibernated else self._resume(),)
         start = _delayed(self._start(), delay)
         if action is Action.START:
-            return (replace(start, undo=self._shutdown()),)
+            return with_release(replace(start, undo=self._shutdown()), self.guest)
         return (replace(self._shutdown() if action is Action.SHUTDOWN else self._stop(), undo=start),)
 
     def _start(self) -> Step:

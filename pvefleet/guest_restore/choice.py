@@ -1,4 +1,4 @@
-"""Select the guests to restore, and choose a backup for each."""
+"""Choose a backup for each guest to restore."""
 
 from __future__ import annotations
 
@@ -10,22 +10,18 @@ from functools import partial
 
 from parsers.guest_conf import GuestConf, Options
 from pvefleet.core.advice import Fix, manual_step, pvefleet_step, remark
-from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
-from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.archive_configs import ArchiveConfig, ArchiveDisk
 from pvefleet.facts.backup_jobs import BACKUP_JOBS
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.held_guests import HeldGuest
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.restore_points import RESTORE_POINTS, Verification
 from pvefleet.findings.guest_restore import (
     BACKUP_STORAGE_UNLISTED,
     BACKUP_UNREADABLE,
-    DELETED_GUESTS_SKIPPED,
     KEY_MISSING,
     NO_BACKUP,
     NODE_BACKUPS_UNLISTED,
@@ -35,9 +31,7 @@ from pvefleet.guest_restore.options import RestoreOptions, format_time
 from pvefleet.guests import hold
 from pvefleet.guests.backups import job_coverage
 from pvefleet.guests.inventory import guest_inventory
-from pvefleet.guests.listing import selector_scope
-from pvefleet.guests.restore_points import KeyState, RestorePoint, RestorePoints, restore_points
-from pvefleet.guests.selector import Candidate, TermKind, parse, select
+from pvefleet.guests.restore_points import KeyState, RestorePoint, restore_points
 
 READS = frozenset({GUESTS, GUEST_CONFIGS, BACKUP_JOBS, RESTORE_POINTS}) | hold.READS
 _RETRY_FIX = (
@@ -65,6 +59,12 @@ class ChosenBackup:
         options: the options of the backed-up configuration that a plan needs.
         earlier: for a deleted guest, the options in the next older backup, with which its identity is compared.
         copies: the other storages that have a usable copy of the backup.
+        site: the other cluster to which the guest belongs; empty for a guest of this cluster. *vmid*, *options* and
+            *disks* are then those that the guest gets here, and the following attributes apply.
+        source_vmid: the guest's VMID in the other cluster.
+        overrides: the options that differ from those in the backup.
+        merged_disks: the disks of a VM that cannot go to their mapped storage, because it differs from the others.
+        should_run: the other cluster starts the guest at boot or through HA, or did so before it held the guest.
     """
 
     volid: str
@@ -79,6 +79,16 @@ class ChosenBackup:
     disks: tuple[ArchiveDisk, ...] = ()
     earlier: Options = ()
     copies: tuple[str, ...] = ()
+    site: str = ""
+    source_vmid: int = 0
+    overrides: Options = ()
+    merged_disks: tuple[str, ...] = ()
+    should_run: bool = False
+
+    @property
+    def listed_vmid(self) -> int:
+        """The VMID under which the storage lists the backup."""
+        return self.source_vmid or self.vmid
 
     @property
     def config(self) -> ArchiveConfig:
@@ -100,38 +110,28 @@ class Choice:
     remarks: tuple[Finding, ...] = ()
 
 
-def selected_vmids(facts: ClusterFacts, options: RestoreOptions) -> tuple[int, ...]:
-    """Return the guests that the options select. A deleted guest counts if it is named by its VMID, or is held."""
-    inventory, selector, held = guest_inventory(facts), parse(options.guests), hold.held_guests(facts)
-    if not inventory.known or (options.held and held is None):
-        raise Refused("no node returned the list of guests and their holds", hint=f"{PROGRAM} cluster.status")
-    ranges = [term for term in selector.terms if term.kind is TermKind.RANGE]
-    named = {vmid for vmid in restore_points(facts).by_vmid if any(term.first <= vmid <= term.last for term in ranges)}
-    named |= {term.first for term in ranges if term.first == term.last and not term.excludes}
-    nodes = {guest.vmid: guest.node for guest in inventory.guests}
-    deleted = [Candidate(vmid, "", "", False, frozenset(), "") for vmid in {*named, *(held or ())} - nodes.keys()]
-    scope = selector_scope(facts, inventory)
-    vmids = select(selector, replace(scope, guests=(*scope.guests, *deleted))).vmids
-    return tuple(
-        vmid
-        for vmid in vmids
-        if (not options.held or _awaits_restore((held or {}).get(vmid)))
-        and (not options.on or nodes.get(vmid) in (*options.on, None))
-    )
+def points_of(facts: ClusterFacts, options: RestoreOptions, vmid: int) -> list[RestorePoint]:
+    """Return the restore points of one guest, newest first. Another cluster's guest with this VMID is a different one.
 
-
-def _awaits_restore(guest: HeldGuest | None) -> bool:
-    """Return whether a guest is held because of its disks. A restore may keep part of the hold after its success."""
-    return guest is not None and not guest.released
+    Without ``--from``, its backups count only if this cluster has none, or ``--archive`` names one of them.
+    """
+    points = restore_points(facts).by_vmid.get(vmid, ())
+    if options.source:
+        return [point for point in points if point.storage == options.source.backups]
+    foreign = {table.backups for table in options.standby_tables}
+    own = [point for point in points if point.storage not in foreign]
+    if own and options.archive.partition(":")[0] not in foreign:
+        return own
+    return [point for point in points if point.storage in foreign]
 
 
 def newest_points(facts: ClusterFacts, vmids: Sequence[int], options: RestoreOptions) -> dict[int, RestorePoint]:
     """Return each guest's newest restore point that the options allow. A guest without one is omitted."""
-    by_vmid, found = restore_points(facts).by_vmid, {}
+    found = {}
     for vmid in vmids:
         allowed = [
             point
-            for point in by_vmid.get(vmid, ())
+            for point in points_of(facts, options, vmid)
             if (options.before is None or point.taken < options.before) and options.archive in ("", point.volid)
         ]
         if allowed:
@@ -146,8 +146,8 @@ def _rank(facts: ClusterFacts, target: str, point: RestorePoint) -> tuple[int, b
     return -point.taken, not point.is_usable, target not in point.nodes, not is_original
 
 
-def _other_copies(facts: ClusterFacts, point: RestorePoint) -> list[RestorePoint]:
-    points = restore_points(facts).by_vmid[point.vmid]
+def _other_copies(facts: ClusterFacts, options: RestoreOptions, point: RestorePoint) -> list[RestorePoint]:
+    points = points_of(facts, options, point.vmid)
     return [other for other in points if other.taken == point.taken and other.volid != point.volid and other.is_usable]
 
 
@@ -155,12 +155,12 @@ def points_to_read(facts: ClusterFacts, vmids: Sequence[int], options: RestoreOp
     """Yield the restore points whose configuration :func:`choose_backups` needs."""
     existing = {guest.vmid for guest in guest_inventory(facts).guests}
     for vmid, point in newest_points(facts, vmids, options).items():
-        older = None if vmid in existing else _previous_point(facts, point)
+        older = None if vmid in existing and not options.source else _previous_point(facts, options, point)
         yield from (wanted for wanted in (point, older) if wanted and not wanted.lacks_key)
 
 
-def _previous_point(facts: ClusterFacts, point: RestorePoint) -> RestorePoint | None:
-    return next((older for older in restore_points(facts).by_vmid[point.vmid] if older.taken < point.taken), None)
+def _previous_point(facts: ClusterFacts, options: RestoreOptions, point: RestorePoint) -> RestorePoint | None:
+    return next((older for older in points_of(facts, options, point.vmid) if older.taken < point.taken), None)
 
 
 def choose_backups(
@@ -174,11 +174,11 @@ def choose_backups(
     backups, unusable = [], []
     for vmid in vmids:
         if (point := points.get(vmid)) is None:
-            unusable.append(_no_backup_finding(vmid, restore_points(facts), options))
+            unusable.append(_no_backup_finding(facts, vmid, options))
             continue
-        older = _previous_point(facts, point)
+        older = _previous_point(facts, options, point)
         previous = older.taken if older else None
-        copies = _other_copies(facts, point)
+        copies = _other_copies(facts, options, point)
         if point.lacks_key:
             unusable.append(_key_finding(point))
         elif point.verification is Verification.FAILED and (options.verify or not options.archive):
@@ -217,12 +217,13 @@ def _chosen(point: RestorePoint, config: ArchiveConfig, previous: int | None) ->
     )
 
 
-def _no_backup_finding(vmid: int, points: RestorePoints, options: RestoreOptions) -> Finding:
-    cause = "no backup was found"
+def _no_backup_finding(facts: ClusterFacts, vmid: int, options: RestoreOptions) -> Finding:
+    points, of_guest = restore_points(facts), points_of(facts, options, vmid)
+    cause = f"no backup was found{f' on storage {options.source.backups}' if options.source else ''}"
     if options.archive:
         cause = f"{options.archive} was not found among its backups"
-    elif vmid in points.by_vmid and options.before is not None:
-        oldest = format_time(points.by_vmid[vmid][-1].taken)
+    elif of_guest and options.before is not None:
+        oldest = format_time(of_guest[-1].taken)
         cause += f" before {format_time(options.before)}; the oldest is from {oldest}"
     evidence = (
         *(gap.reason for gap in points.gaps),
@@ -281,9 +282,7 @@ def _remarks(facts: ClusterFacts, options: RestoreOptions, vmids: Sequence[int])
     # A node without /etc/pve cannot list its storages, just like a node that is down.
     able = {node.name for node in facts.responding_nodes if node.pmxcfs.value is None or node.pmxcfs.value.mounted}
     for gap in points.gaps if vmids and not options.archive else ():
+        if options.source and gap.storage not in ("", options.source.backups):
+            continue
         kind = BACKUP_STORAGE_UNLISTED if gap.node in able else NODE_BACKUPS_UNLISTED
         yield kind.finding(gap.storage or gap.node, f"newer backups may exist: {gap.reason}")
-    skipped = sorted(points.by_vmid.keys() - {*vmids, *(guest.vmid for guest in guest_inventory(facts).guests)})
-    if skipped and not options.held and parse(options.guests).has_term(TermKind.ALL):
-        message = f"deleted guests have backups, but are restored only if you name their VMIDs: {listed(skipped)}"
-        yield DELETED_GUESTS_SKIPPED.finding(facts.cluster or "cluster", message, guests=",".join(map(str, skipped)))

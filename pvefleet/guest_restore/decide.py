@@ -14,17 +14,18 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.facts.archive_configs import ArchiveDisk, DiskContent
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.guest_restore import TARGET_STORAGE_FULL, VMID_IN_USE
-from pvefleet.guest_restore import checks, originals
+from pvefleet.guest_restore import checks, originals, takeover
 from pvefleet.guest_restore.archive_check import restore_detects_damage
 from pvefleet.guest_restore.choice import Choice, ChosenBackup
 from pvefleet.guest_restore.options import NAME, RestoreOptions, Start
 from pvefleet.guest_restore.placement import Placement, Placer, needs_after_restore, target_storage
 from pvefleet.guest_restore.premise import OldConfig, RestoredGuest
 from pvefleet.guest_restore.vmid_rules import refused_vmid_finding
-from pvefleet.guests import hold
+from pvefleet.guests import hold, other_site
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.needs import Needs, needs_from_config
 from pvefleet.guests.replication_coverage import REPLICABLE, is_shared
+from pvefleet.guests.selector import named_vmids, parse
 from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.guests.startup import start_rank
 from pvefleet.guests.storages import storages_of
@@ -39,12 +40,16 @@ _LACKING = {
 
 @dataclass(slots=True)
 class Decision:
-    """The outcome for all guests, in startup order. *blocked* has the finding that excludes each of the others."""
+    """The outcome for all guests, in startup order. *blocked* has the finding that excludes each of the others.
+
+    *taken_over* are the guests that need nothing, because an earlier takeover has started them.
+    """
 
     guests: list[RestoredGuest] = field(default_factory=list)
     rows: list[GuestMove] = field(default_factory=list)
     findings: list[Finding] = field(default_factory=list)
     blocked: dict[int, Finding] = field(default_factory=dict)
+    taken_over: list[int] = field(default_factory=list)
 
 
 def decide_restore(
@@ -58,6 +63,11 @@ def decide_restore(
     guests = [(needs_after_restore(backup, planner.storages), backup) for backup in choice.backups]
     for needs, backup in sorted(guests, key=lambda pair: (start_rank(pair[0].startup.order), pair[0].vmid)):
         planner.add(backup, needs)
+    started = {
+        guest.link: guest.held_for.taken for guest in decision.guests if guest.start and guest.link and guest.held_for
+    }
+    decision.findings += other_site.start_findings(facts, tuple(started))
+    decision.findings += other_site.newer_data_findings(facts, started)
     existing = guest_inventory(facts).guests
     to_hold = {guest.vmid for guest in decision.guests if guest.needs_hold}
     decision.findings += planner.placer.overcommit_findings(existing)
@@ -106,9 +116,12 @@ class _Planner:
         existing, is_copy = self._guests.get(vmid), vmid != backup.vmid
         receipts = (f"restored-{vmid}-{self._key}",)
         is_restored = existing is not None and checks.has_receipt(facts, node=existing.node, receipts=receipts).met
-        if not is_restored and any(self._blocks(backup, finding) for finding in self._obstacles(backup, vmid)):
+        earlier_key = takeover.earlier_restore_key(facts, backup, existing) if backup.site else ""
+        is_restored |= bool(earlier_key)
+        if not is_restored and self._is_excluded(backup, vmid):
             return
-        start = self._starts(vmid, needs, existing, is_copy=is_copy)
+        start = self._starts(vmid, replace(needs, onboot=needs.onboot or backup.should_run), existing, is_copy=is_copy)
+        start &= not backup.site or self._options.source is not None
         detached = originals.detached_disks(backup, None if is_restored else existing)
         awaits_data = start and bool(detached) and self._options.start is not Start.ALL
         start = start and not awaits_data
@@ -121,6 +134,8 @@ class _Planner:
                 backup, home=self._home(backup.vmid), start=start, allow_full=allow_full, has_devices=has_devices
             )
         if self._blocks(backup, placement.finding):
+            return
+        if not is_restored and self._blocks(backup, originals.replica_target_finding(facts, vmid, placement.node)):
             return
         if awaits_data:
             problem = (
@@ -141,17 +156,37 @@ class _Planner:
             pause=needs.startup.up or 0,
             media=needs.media,
             is_restored=is_restored,
+            earlier_key=earlier_key,
         )
         if not is_copy:
             guest = self._with_hold(guest if is_restored else self._with_original(guest, backup, existing), backup)
         if not (guest.old or guest.volumes or guest.needs_release) and restore_detects_damage(backup.volid):
             guest = replace(guest, skips_verification=True)
+        if backup.site:
+            guest = takeover.held_for_site(facts, guest, backup, existing)
         if not (is_copy or is_restored) and (newer := originals.newer_replica_finding(facts, backup, existing)):
             self.decision.findings.append(newer)
         age = max(0, int(self._view.clock) - backup.taken)
+        lost = takeover.data_loss(facts, backup, age) if backup.site else None
         notes = "; ".join(self._notes(guest, backup, placement))
         self.decision.guests.append(guest)
-        self.decision.rows.append(replace(restore_row(guest, backup), copy_age=age, why=notes))
+        self.decision.rows.append(replace(restore_row(guest, backup), copy_age=age, lost=lost, why=notes))
+
+    def _is_excluded(self, backup: ChosenBackup, vmid: int) -> bool:
+        """Record why the guest is left out, if it is."""
+        facts, options = self._facts, self._options
+        is_released = vmid not in self._held and backup.listed_vmid not in named_vmids(parse(options.guests))
+        if options.source and is_released and takeover.is_taken_over(facts, backup, self._guests.get(vmid)):
+            self.decision.taken_over.append(vmid)
+            return True
+        is_blocked = any(self._blocks(backup, finding) for finding in self._obstacles(backup, vmid))
+        if not (backup.site and self._blocks(backup, takeover.mapping_finding(facts, backup, self.storages, options))):
+            return is_blocked
+        # Report a full storage now, and not only after the mapping was added.
+        placer = Placer(facts, self.storages, to=options.to, storage=options.storage)
+        if (full := placer.place(backup, home="", start=False).finding) and full.code == TARGET_STORAGE_FULL:
+            self.decision.findings.append(full)
+        return True
 
     def _home(self, vmid: int) -> str:
         """Return the guest's node or, without a configuration, the source of its replication job, if any."""
@@ -160,6 +195,8 @@ class _Planner:
         return next((job.source for job in self._view.jobs if job.guest == vmid and job.source), "")
 
     def _obstacles(self, backup: ChosenBackup, vmid: int) -> Iterator[Finding | None]:
+        if backup.site:
+            yield takeover.collision_finding(self._facts, backup, self._guests.get(vmid), self._options)
         if vmid == backup.vmid:
             yield originals.running_finding(self._facts, vmid, self._guests.get(vmid))
             if self._options.held and vmid in self._guests and self._is_held_by_node_restore(vmid):
@@ -171,7 +208,7 @@ class _Planner:
 
     def _is_held_by_node_restore(self, vmid: int) -> bool:
         """Check whether the guest's node was reinstalled, which may also have changed its hardware."""
-        return vmid in self._held and self._held[vmid].by != NAME
+        return vmid in self._held and self._held[vmid].by != NAME and not self._held[vmid].site
 
     def _blocks(self, backup: ChosenBackup, finding: Finding | None) -> bool:
         """Record a finding, and return whether it excludes the guest."""
@@ -180,7 +217,7 @@ class _Planner:
         self.decision.findings.append(finding)
         if f"{finding.code}:{finding.subject}" in self._accepted:
             return False
-        self.decision.blocked[backup.vmid] = finding
+        self.decision.blocked.setdefault(backup.vmid, finding)
         return True
 
     def _ha_state(self, vmid: int) -> str:
@@ -246,6 +283,13 @@ class _Planner:
             yield "already restored"
         elif guest.vmid != guest.original:
             yield f"a copy of guest {guest.original}, with new MAC addresses but the same IP addresses"
+        if backup.listed_vmid != backup.vmid:
+            yield f"guest {backup.listed_vmid} of {backup.site}"
+        if backup.site and self._options.source is None:
+            yield f"not started and held, because the guest belongs to cluster {backup.site}"
+        if backup.merged_disks and not self._options.storage:
+            storage = guest.targets[0][0]
+            yield f"{listed(backup.merged_disks)} is on storage {storage} too, because a VM is restored to one storage"
         yield from map(lacking_disk_note, backup.config.lacking)
         if backup.copies:
             yield f"the backup also exists on storage {listed(backup.copies)}"
@@ -263,7 +307,7 @@ class _Planner:
             yield f"not started: {placement.start_problem}"
         if jobs := [job for job in guest.keep_held if job != hold.KEEP_HA]:
             yield f"replication job {listed(jobs)} stays disabled, to protect old volumes that could not be read"
-        if hold.KEEP_HA in guest.keep_held:
+        if hold.KEEP_HA in guest.keep_held and not guest.stays_held:
             yield "the HA resource stays ignored"
         if guest.enables_ha:
             yield "the HA state becomes started"

@@ -7,9 +7,9 @@ from pvefleet.fleet.fleet import Fleet
 from pvefleet.guest_restore.archive_command import read_archive_configs
 from pvefleet.guest_restore.listing import backup_list, points_to_identify
 from pvefleet.guest_restore.listing_report import GuestBackupsReport
-from pvefleet.guest_restore.restore_points_command import named_vmids, read_restore_points
+from pvefleet.guest_restore.restore_points_command import read_restore_points
 from pvefleet.guests.list_command import sections_for
-from pvefleet.guests.selector import parse
+from pvefleet.guests.selector import named_vmids, parse
 
 
 def list_backups(fleet: Fleet, text: str) -> GuestBackupsReport:

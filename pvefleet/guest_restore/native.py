@@ -13,12 +13,23 @@ def native_commands(backup: ChosenBackup, vmid: int, storage: str) -> tuple[tupl
     """Return the native restore as *vmid*, and the command that completes its configuration, which may be empty.
 
     A copy gets new MAC addresses and does not start at boot, because it has the IP addresses of the original.
+    The guest of another cluster never has ``onboot``, because Proxmox VE writes the overrides with the configuration.
     """
     is_copy, values = vmid != backup.vmid, dict(backup.options)
     unique = ("--unique", "1") if is_copy else ()
     settings = ["--onboot", "0"] if is_copy and "onboot" in values else []
+    overridden = (("onboot", "0"), *backup.overrides) if backup.site else ()
+    overrides = [word for key, value in overridden for word in (f"--{key}", value)]
     if backup.type == "qemu":
-        restore = ("qmrestore", backup.volid, str(vmid), *(("--storage", storage) if storage else ()), *unique)
+        mapped = (disk.target for disk in backup.disks if disk.is_allocated and disk.target not in ("", disk.storage))
+        storage = storage or next(mapped, "")
+        # Unlike qmrestore, qm create accepts overrides.
+        program = (
+            ("qm", "create", str(vmid), "--archive", backup.volid)
+            if overrides
+            else ("qmrestore", backup.volid, str(vmid))
+        )
+        restore = (*program, *(("--storage", storage) if storage else ()), *unique, *overrides)
     else:
         volumes = [disk for disk in backup.disks if disk.is_allocated]
         targets = list(dict.fromkeys(target_storage(disk, storage) for disk in volumes))
@@ -36,7 +47,7 @@ def native_commands(backup: ChosenBackup, vmid: int, storage: str) -> tuple[tupl
                 # Protection would block the bind mounts from being added.
                 layout += ["--protection", "0"]
                 settings += ["--protection", values["protection"]]
-        restore = ("pct", "restore", str(vmid), backup.volid, *layout, *unique)
+        restore = ("pct", "restore", str(vmid), backup.volid, *layout, *unique, *overrides)
     return restore, (PROGRAMS[backup.type], "set", str(vmid), *settings) if settings else ()
 
 

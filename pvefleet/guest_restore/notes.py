@@ -66,11 +66,12 @@ def next_steps(guests: Sequence[RestoredGuest], backups: Mapping[int, ChosenBack
     for guest in guests:
         for disk in backups[guest.original].config.lacking:
             yield f"{guest.label}: {lacking_disk_note(disk)}"
-        if guest.vmid == guest.original:
+        if guest.vmid == guest.original and (guest.old or not guest.link):
             yield from _attach_notes(guest, backups[guest.original])
         if guest.vmid != guest.original:
             yield f"{guest.label} has the IP addresses of guest {guest.original}; change them before both guests run"
-    if jobs := [job for guest in guests for job in guest.keep_held if job != KEEP_HA]:
+    released = [guest for guest in guests if not guest.stays_held]
+    if jobs := [job for guest in released for job in guest.keep_held if job != KEEP_HA]:
         yield (
             pvefleet_step(
                 f"replication job {listed(jobs)} stays disabled, because its target may have old volumes; once "
@@ -78,7 +79,7 @@ def next_steps(guests: Sequence[RestoredGuest], backups: Mapping[int, ChosenBack
                 f"{PROGRAM} replication.enable {jobs[0] if len(jobs) == 1 else 'JOB'}",
             ).line
         )
-    if ignored := [guest.vmid for guest in guests if KEEP_HA in guest.keep_held]:
+    if ignored := [guest.vmid for guest in released if KEEP_HA in guest.keep_held]:
         yield (
             pvefleet_step(
                 f"HA still ignores {format_vmids(ignored)}; once replication works and HA may start the guests",
@@ -147,8 +148,8 @@ def _describe_leftover(guest: RestoredGuest, volume: str) -> tuple[str, str]:
 def command_for_damaged_backup(backup: ChosenBackup, options: RestoreOptions) -> str:
     """Return the command that restores the previous backup or, if there is none, that lists the backup storages."""
     if backup.previous is None:
-        return f"{PROGRAM} guest.backups {backup.vmid}"
-    return options.command_for(backup.vmid, before=backup.taken)
+        return f"{PROGRAM} guest.backups {backup.listed_vmid}"
+    return options.command_for(backup.listed_vmid, before=backup.taken)
 
 
 def held_notes(vmids: Sequence[int]) -> Iterator[str]:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from enum import StrEnum
 
+from pvefleet.core.inventory import Standby
 from pvefleet.core.program import PROGRAM
 
 NAME = "guest.restore"
@@ -39,6 +40,8 @@ class RestoreOptions:
         archive: the volume ID of the backup to use for the only guest; empty to choose by time.
         verify: read each vzdump archive through before an original is changed. Without it, *archive* may also name a
             backup that has failed its verification on the backup server.
+        source: the other cluster whose guests are restored, with the mappings; None for this cluster's guests.
+        standby_tables: this cluster's tables in hosts.toml, which say whose backups a storage has.
     """
 
     guests: str
@@ -53,6 +56,23 @@ class RestoreOptions:
     on: tuple[str, ...] = ()
     archive: str = ""
     verify: bool = True
+    source: Standby | None = None
+    standby_tables: tuple[Standby, ...] = ()
+
+    @property
+    def source_arguments(self) -> tuple[str, ...]:
+        """The arguments for :attr:`source`, without the settings that hosts.toml has."""
+        if (source := self.source) is None:
+            return ()
+        table = next((table for table in self.standby_tables if table.source == source.source), Standby(""))
+        values = {
+            "--from": source.source,
+            "--backups": "" if source.backups == table.backups else source.backups,
+            "--map-storage": ",".join("=".join(pair) for pair in source.storages if pair not in table.storages),
+            "--map-bridge": ",".join("=".join(pair) for pair in source.bridges if pair not in table.bridges),
+            "--config-backup": "" if source.config_backup == table.config_backup else source.config_backup,
+        }
+        return tuple(word for pair in values.items() if pair[1] for word in pair)
 
     def arguments_for(self, vmid: int, *, before: int | None = None, archive: str = "") -> tuple[str, ...]:
         """Return the arguments that restore one guest with these options, but from another backup."""
@@ -65,7 +85,7 @@ class RestoreOptions:
             "--start": "" if self.start is Start.ONBOOT else self.start.value,
         }
         pairs = [*values.items(), *(("--off", f"{node}={how}") for node, how in self.off)]
-        return (str(vmid), *(word for pair in pairs if pair[1] for word in pair))
+        return (str(vmid), *self.source_arguments, *(word for pair in pairs if pair[1] for word in pair))
 
     def command_for(self, vmid: int, *, before: int) -> str:
         """Return the command line for :meth:`arguments_for`."""

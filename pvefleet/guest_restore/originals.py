@@ -25,6 +25,7 @@ from pvefleet.findings.guest_restore import (
     HELD_GUEST_HAS_DISKS,
     ORIGINAL_MAY_RUN,
     REPLICA_IS_NEWER,
+    VOLUME_IS_REPLICA,
 )
 from pvefleet.guest_restore import checks
 from pvefleet.guest_restore.choice import ChosenBackup
@@ -46,6 +47,7 @@ from pvefleet.guests.replication_coverage import (
 from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.guests.unavailable_pools import POOL_IS_LOST, UnavailablePool
 from pvefleet.guests.unreplicated_data import pool_of, unavailable_for_guest
+from pvefleet.snapshots.external_tools import SENDERS, tool_of_snapshot
 
 _VOLUME_NAME = re.compile(r"(?:vm|base|subvol|basevol)-([0-9]+)-[^/,]+")
 _MAC = re.compile(r"=((?:[0-9a-f]{2}:){5}[0-9a-f]{2})")
@@ -308,6 +310,25 @@ def _identities(conf: GuestConf) -> Iterator[tuple[str, frozenset[str]]]:
     cards = " ".join(value for key, value in conf.options if key.startswith("net"))
     yield "MAC address", frozenset(_MAC.findall(cards.lower()))
     yield "name", frozenset(filter(None, [conf.get("name") or conf.get("hostname")]))
+
+
+def replica_target_finding(facts: ClusterFacts, vmid: int, node: str) -> Finding | None:
+    """Return a finding if another tool replicates to a volume of the VMID on the target *node*.
+
+    The sender's snapshots are also on the disks that it sends, and on their replicas of Proxmox VE.
+    """
+    pool = pool_of(facts, node)
+    if pool is None or (checks.owners(facts) or {}).get(vmid) == node:
+        return None
+    for dataset in (dataset for name, dataset in zfs_volumes(facts).get(vmid, ()) if name == node):
+        names = [snapshot.name for snapshot in pool.snapshots.get(dataset, ())]
+        sent = [name for name in names if tool_of_snapshot(name) in SENDERS]
+        if sent and not latest_common_snapshot([set(names)]):
+            tool = tool_of_snapshot(sent[-1])
+            message = f"cannot restore guest {vmid}: {tool} replicates to {dataset} on {node}, and would overwrite it"
+            evidence = [f"the replica may be newer than the backup; its last snapshot from {tool} is {sent[-1]}"]
+            return VOLUME_IS_REPLICA.finding(str(vmid), message, evidence, node=node, dataset=dataset, tool=tool)
+    return None
 
 
 def newer_replica_finding(facts: ClusterFacts, backup: ChosenBackup, guest: Guest | None) -> Finding | None:

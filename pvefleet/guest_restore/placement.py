@@ -36,7 +36,7 @@ _CONTENT = {"qemu": "images", "lxc": "rootdir"}
 
 def target_storage(disk: ArchiveDisk, storage: str) -> str:
     """Return the storage that receives a disk. *storage* is the value of ``--storage``."""
-    return storage or disk.storage or _FALLBACK_STORAGE
+    return storage or disk.target or disk.storage or _FALLBACK_STORAGE
 
 
 def needs_after_restore(backup: ChosenBackup, storages: Mapping[str, Storage]) -> Needs:

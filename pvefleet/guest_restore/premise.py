@@ -6,6 +6,8 @@ from dataclasses import dataclass
 
 from pvefleet.guests.guest_lanes import PlacedGuest
 from pvefleet.guests.guest_marks import TYPE_LABELS
+from pvefleet.guests.hold import HeldFor
+from pvefleet.guests.other_site import SiteLink
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +56,10 @@ class RestoredGuest:
         media: the drives that hold an ISO image, each with the image.
         is_restored: an earlier run with the same options has restored the guest, so only its start and release remain.
         skips_verification: the restore changes no original and finds a damaged archive itself.
+        link: set if the guest belongs to another cluster. It is then held for that cluster until it is started.
+        held_for: the hold of such a guest.
+        is_takeover: the guest is recorded as taken over. A guest that returns to its own cluster is not.
+        earlier_key: the key of the earlier run that has restored the guest, if that was another command.
     """
 
     vmid: int
@@ -76,6 +82,10 @@ class RestoredGuest:
     media: tuple[tuple[str, str], ...] = ()
     is_restored: bool = False
     skips_verification: bool = False
+    link: SiteLink | None = None
+    held_for: HeldFor | None = None
+    is_takeover: bool = False
+    earlier_key: str = ""
 
     @property
     def label(self) -> str:
@@ -96,6 +106,11 @@ class RestoredGuest:
     def needs_release(self) -> bool:
         """Whether the guest is held during its restore."""
         return self.needs_hold or self.was_held
+
+    @property
+    def stays_held(self) -> bool:
+        """Whether the guest remains held for another cluster after its restore."""
+        return self.link is not None and not self.start
 
     @property
     def has_aside_step(self) -> bool:

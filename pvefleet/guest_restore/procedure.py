@@ -25,18 +25,20 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.node_restore import HELD_VOLUMES
 from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.room import ROOM
-from pvefleet.facts.section import Reads
+from pvefleet.facts.section import OtherCluster, Reads
 from pvefleet.facts.separate_storages import SEPARATE_STORAGES
+from pvefleet.facts.takeovers import TAKEOVERS
 from pvefleet.facts.vmid_rules import VMID_RULES
 from pvefleet.facts.zfs import ZFS
 from pvefleet.failover.takeover_steps import EVIDENCE_READS
 from pvefleet.findings import guest_restore
 from pvefleet.findings.catalogue import kinds_in
 from pvefleet.findings.guest_restore import BACKUP_STORAGE_UNLISTED, MEMBER_NOT_CHECKED, THIN_STORAGE_MAY_FILL
+from pvefleet.findings.standby import MAPPING_MISSING, VMID_COLLISION
 from pvefleet.guest_restore import checks, notes, steps
 from pvefleet.guest_restore.choice import Choice, ChosenBackup
 from pvefleet.guest_restore.decide import Decision, decide_restore, restore_row
-from pvefleet.guest_restore.options import NAME, RestoreOptions
+from pvefleet.guest_restore.options import NAME, RestoreOptions, Start
 from pvefleet.guest_restore.premise import Premise, RestoredGuest
 from pvefleet.guest_restore.timeouts import timeout_findings
 from pvefleet.guest_restore.vmid_rules import unknown_rules_notes
@@ -49,7 +51,7 @@ _READS = (
     EVIDENCE_READS
     | hold.READS
     | {GUESTS, GUEST_CONFIGS, REPLICATION, REPLICATION_CONFIG, ZFS, ROOM, SEPARATE_STORAGES, TASKS, BACKUP_JOBS}
-    | {VMID_RULES}
+    | {VMID_RULES, TAKEOVERS}
 )
 
 
@@ -66,7 +68,9 @@ class RestoreGuests(Procedure[Premise]):
     name: ClassVar[str] = NAME
     premise_type: ClassVar[type[Premise]] = Premise
     stops_all: ClassVar[bool] = False
-    per_guest_codes: ClassVar[frozenset[str]] = frozenset(kind.code for kind in kinds_in(guest_restore)) - {
+    per_guest_codes: ClassVar[frozenset[str]] = frozenset(
+        kind.code for kind in (*kinds_in(guest_restore), MAPPING_MISSING, VMID_COLLISION)
+    ) - {
         BACKUP_STORAGE_UNLISTED,
         MEMBER_NOT_CHECKED,
         THIN_STORAGE_MAY_FILL,
@@ -81,16 +85,19 @@ class RestoreGuests(Procedure[Premise]):
 
     @property
     def reads(self) -> Reads:  # type: ignore[override]
-        return _READS | {HELD_VOLUMES} if self.options.held else _READS
+        source, starts = self.options.source, self.options.start is not Start.NONE
+        held: Reads = frozenset({HELD_VOLUMES} if self.options.held else ())
+        return _READS | held | ({OtherCluster(source.source)} if source and starts else set())
 
     @property
     def summary(self) -> str:
         guests = self.options.guests
-        return f"restore {'guest' if guests.isdecimal() else 'the guests'} {guests} from backup"
+        return f"restore {'guest' if guests.isdecimal() else 'the guests'} {guests} from {self._origin}"
 
     def detailed_summary(self, premise: Premise) -> str:
         labels = [guest.label for guest in premise.guests] + [f"guest {vmid}" for vmid, _ in premise.blocked]
-        origin = "backup" if self.options.as_id is None else f"the backup of guest {premise.guests[0].original}"
+        first = premise.guests[0]
+        origin = self._origin if first.vmid == first.original else f"the backup of guest {first.original}"
         return f"restore {named(labels, 'guest')} from {origin}"
 
     @property
@@ -108,8 +115,9 @@ class RestoreGuests(Procedure[Premise]):
     def confirmation_text(self, premise: Premise | None) -> str:
         """Return a text to type if the restore replaces anything, or rests on a statement that a node is off."""
         statements = [off_statement(node) for node, _ in self.options.off]
-        if not statements and (premise is None or not any(map(_replaces, premise.guests))):
-            return ""
+        replaces = premise is not None and any(map(_replaces, premise.guests))
+        if not replaces and (self.options.source or not statements):
+            return ", ".join(statements)
         return ", ".join((*statements, CONFIRMATION))
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
@@ -122,7 +130,7 @@ class RestoreGuests(Procedure[Premise]):
         decision = self._decide(facts)
         vmids = [self.options.as_id or backup.vmid for backup in self.choice.backups]
         yield from timeout_findings(facts, vmids, decision.guests)
-        yield from decision.findings
+        yield from (finding for finding in decision.findings if finding not in self.choice.remarks)
         places = (place for guest in decision.guests for place in steps.volume_places(guest))
         yield from stale_import_findings(facts, places)
 
@@ -133,6 +141,8 @@ class RestoreGuests(Procedure[Premise]):
         if self._is_empty:
             raise NothingToDo("no selected guest is held" if self.options.held else "no guest is selected")
         decision = self._decide(facts)
+        if not (decision.guests or decision.blocked):
+            raise NothingToDo(f"already taken over: {gates.format_vmids(decision.taken_over)}")
         if not decision.guests:
             blocked = list(decision.blocked.values())
             codes = listed(list(dict.fromkeys(finding.code for finding in blocked)))
@@ -147,7 +157,8 @@ class RestoreGuests(Procedure[Premise]):
         return steps.restore_lanes(premise, self._backups, self.options, self.key)
 
     def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
-        ages = {row.guest: row.copy_age or 0 for row in self._decide(facts).rows}
+        decision = self._decide(facts)
+        ages = {row.guest: row.copy_age or 0 for row in decision.rows}
         replaced = [guest.vmid for guest in premise.guests if _replaces(guest)]
         created = [guest.vmid for guest in premise.guests if not (_replaces(guest) or guest.is_restored)]
         started = [guest.vmid for guest in premise.guests if guest.start]
@@ -159,6 +170,12 @@ class RestoreGuests(Procedure[Premise]):
                 "old configurations and disks are kept"
             )
         lines.append(f"started afterwards: {gates.format_vmids(started) if started else 'no guest'}")
+        if held := [guest.vmid for guest in premise.guests if guest.stays_held]:
+            lines[-1] += f"; held, without onboot or HA: {gates.format_vmids(held)}"
+        if decision.taken_over:
+            lines.append(f"already taken over, and not changed: {gates.format_vmids(decision.taken_over)}")
+        if sites := listed(sorted({guest.link.site for guest in premise.guests if guest.link and guest.is_takeover})):
+            lines.append(f"pvefleet cannot stop {sites} from starting its guests when it returns")
         if premise.blocked:
             lines.append(f"not restored: {gates.format_vmids([vmid for vmid, _ in premise.blocked])}")
         return (*lines, *unknown_rules_notes(facts))
@@ -196,6 +213,7 @@ class RestoreGuests(Procedure[Premise]):
             return [guest for guest in premise.guests if any(f"{name}/{guest.vmid}" in acted for name in actions)]
 
         released = {guest.vmid for guest in guests_with("release")}
+        released |= {guest.vmid for guest in guests_with("restore") if guest.stays_held}
         held = [guest.vmid for guest in premise.guests if guest.needs_release and guest.vmid not in released]
         touched = {guest.vmid for guest in guests_with("hold", "aside", "restore")}
         return (
@@ -211,6 +229,10 @@ class RestoreGuests(Procedure[Premise]):
                 "guests that were already restored are kept; check them, and their holds", f"{PROGRAM} cluster.status"
             ).line,
         )
+
+    @property
+    def _origin(self) -> str:
+        return f"the backups of {self.options.source.source}" if self.options.source else "backup"
 
     @property
     def _is_empty(self) -> bool:
@@ -239,4 +261,6 @@ def _replaces(guest: RestoredGuest) -> bool:
 
 def _attempted_and_not_held(premise: Premise, acted: frozenset[str]) -> list[RestoredGuest]:
     attempted = (guest for guest in premise.guests if f"restore/{guest.vmid}" in acted)
-    return [guest for guest in attempted if not guest.needs_release or f"release/{guest.vmid}" in acted]
+    return [
+        guest for guest in attempted if guest.stays_held or not guest.needs_release or f"release/{guest.vmid}" in acted
+    ]

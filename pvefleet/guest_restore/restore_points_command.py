@@ -9,17 +9,9 @@ from pvefleet.facts.restore_points import RESTORE_POINTS, SERVERS_LISTED_ONCE, s
 from pvefleet.facts.section import Section
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.restore_points import has_unlisted_server
-from pvefleet.guests.selector import Selector, TermKind
 
 _MAX_FILTERS = 8
 """Each VMID costs a call of pvesh on every node, so one complete listing is better for more guests."""
-
-
-def named_vmids(selector: Selector) -> frozenset[int]:
-    """Return the VMIDs of a selector that consists only of single VMIDs; otherwise none."""
-    terms = selector.terms
-    is_plain = all(term.kind is TermKind.RANGE and term.first == term.last and not term.excludes for term in terms)
-    return frozenset(term.first for term in terms if is_plain)
 
 
 def read_restore_points(fleet: Fleet, vmids: Collection[int], *sections: Section) -> ClusterFacts:

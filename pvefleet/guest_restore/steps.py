@@ -16,19 +16,20 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.detached import TASKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.replication import REPLICATION
-from pvefleet.facts.section import Reads
+from pvefleet.facts.section import OtherCluster, Reads
+from pvefleet.facts.takeovers import TAKEOVERS
 from pvefleet.facts.zfs import ZFS
 from pvefleet.failover import start_steps as failover_start
 from pvefleet.failover.takeover_checks import is_down_or_rejoined
 from pvefleet.failover.takeover_steps import EVIDENCE_READS
 from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.guest_power.checks import can_start_guests
-from pvefleet.guest_restore import checks
+from pvefleet.guest_restore import checks, takeover
 from pvefleet.guest_restore.choice import ChosenBackup
 from pvefleet.guest_restore.options import NAME, RestoreOptions, format_time
 from pvefleet.guest_restore.premise import Premise, RestoredGuest
 from pvefleet.guest_restore.scripts import TASK_SECONDS, GuestCommands
-from pvefleet.guests import gates, guest_lanes, guest_state, hold, pending_imports, start_stop
+from pvefleet.guests import gates, guest_lanes, guest_state, hold, other_site, pending_imports, start_stop
 from pvefleet.guests.startup import Position, start_waves
 
 _QUEUE_AHEAD = 100
@@ -61,7 +62,7 @@ def restore_lanes(
     lanes_per_node = options.parallel + (_QUEUE_AHEAD if are_small else options.parallel + 1)
     later = []
     for guest in premise.guests:
-        steps = _GuestSteps(GuestCommands(guest, backups[guest.original], options, key))
+        steps = _GuestSteps(GuestCommands(guest, backups[guest.original], options, guest.earlier_key or key))
         wave = numbers.get(guest.vmid, 0)
         pause = guest.pause if wave < len(waves) - 1 else 0
         finish = tuple(steps.finish(pause=pause, queues=per_node[guest.node] > 1))
@@ -123,7 +124,7 @@ class _GuestSteps:
         """Yield the start and the release. The release comes last, because HA ignores the startup order."""
         if self.guest.start:
             yield self._start(pause, queues=queues)
-        if self.guest.needs_release:
+        if self.guest.needs_release and not self.guest.stays_held:
             yield self._release()
 
     def _receipts(self, *kinds: str) -> tuple[str, ...]:
@@ -159,7 +160,7 @@ class _GuestSteps:
         guest, backup = self.guest, self.commands.backup
         advice = ""
         if backup.previous is not None:
-            previous = self.commands.options.command_for(backup.vmid, before=backup.taken)
+            previous = self.commands.options.command_for(backup.listed_vmid, before=backup.taken)
             advice = f"; {lead}restore the previous backup, from {format_time(backup.previous)}: {previous}"
         task = self.commands.task
         return Step(
@@ -186,7 +187,13 @@ class _GuestSteps:
         guest = self.guest
         node_down, evidence = self._old_node_down()
         gate = (self._stopped(), self._owned_by(guest.old.node if guest.old else ""), *node_down)
-        step = hold.hold_step(guest.node, (guest.vmid,), id=f"hold/{guest.vmid}", by=NAME, gate=gate)
+        step = hold.hold_step(
+            guest.node, (guest.vmid,), id=f"hold/{guest.vmid}", by=NAME, gate=gate, site=guest.held_for
+        )
+        if guest.is_takeover:
+            record = takeover.record_command(guest.node, self.commands.backup, self.commands.key)
+            recorded = partial(takeover.is_recorded, vmid=guest.vmid, key=self.commands.key)
+            step = replace(step, act=(record, *step.act), reads=step.reads | {TAKEOVERS}, done=(*step.done, recorded))
         release = hold.release_step(guest.node, (guest.vmid,), id=f"undo-hold/{guest.vmid}", gate=(self._idle(),))
         undo = None if guest.was_held else self._unless_restored(release)
         return replace(step, gate_reads=evidence | {GUESTS}, gate_timeout=_GATE_TIMEOUT, undo=undo)
@@ -225,8 +232,8 @@ class _GuestSteps:
         step = self._task_step("restore", title, self.commands.restore(), self._receipts("restored"), lead)
         gate = (self._writable(), self._stopped(), self._owned_by("", guest.node), *self._still_held(), *step.gate)
         # Take over an earlier hold, so that its holder does not mistake the leftovers of a failure for the guest.
-        takeover = (hold.hold_command(guest.node, (guest.vmid,), by=NAME),)
-        act = (*takeover, *step.act) if guest.needs_release and not guest.needs_hold else step.act
+        hold_again = (hold.hold_command(guest.node, (guest.vmid,), by=NAME),)
+        act = (*hold_again, *step.act) if guest.needs_release and not guest.needs_hold else step.act
         return replace(step, gate=gate, gate_reads=hold.READS | {GUESTS}, act=act)
 
     def _put_back(self) -> Step:
@@ -265,6 +272,7 @@ class _GuestSteps:
             script = f"program=$1 id=$2\n{failover_start.EJECT_MISSING_MEDIA}"
             start = start_stop.start_after_script(guest.place, script, notes=notes, queued=queued)
         offline = [old.node] if old and old.offline else []
+        links = [guest.link] if guest.link else []
         step = start_stop.start_step(
             [start],
             id=f"start/{guest.vmid}",
@@ -274,11 +282,12 @@ class _GuestSteps:
                 self._writable(),
                 self._owned_by(guest.node),
                 *(partial(is_down_or_rejoined, node=node) for node in offline),
+                *(partial(other_site.other_site_cannot_run, link=link) for link in links),
             ),
         )
         return replace(
             step,
-            gate_reads=EVIDENCE_READS if offline else Reads(),
+            gate_reads=(EVIDENCE_READS if offline else Reads()) | {OtherCluster(link.site) for link in links},
             gate_timeout=_GATE_TIMEOUT,
             allow_cached_facts=True,
             # The start shares the node's queue with the restores of other guests.

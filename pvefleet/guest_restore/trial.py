@@ -9,7 +9,7 @@ from typing import ClassVar
 
 from pvefleet.cluster.run import RunReport
 from pvefleet.core.errors import Refused
-from pvefleet.core.finding import Finding
+from pvefleet.core.finding import Finding, Severity
 from pvefleet.core.formatting import duration, listed, named, span
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, Step, Use
@@ -73,10 +73,11 @@ class RunRestoreTests(Procedure[Premise]):
 
     @property
     def next_command(self) -> str:
-        return f"{PROGRAM} runbook.drill"
+        source = self.request.options.source
+        return f"{PROGRAM} runbook.drill{f' --lost {source.source}' if source else ''}"
 
     def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
-        yield from (finding for finding in self.request.choice.remarks if finding.acceptable)
+        yield from (finding for finding in self.request.choice.remarks if finding.severity is not Severity.INFO)
         yield from self._decide(facts).findings
 
     def premise(self, facts: ClusterFacts) -> Premise:

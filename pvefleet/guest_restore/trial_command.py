@@ -32,7 +32,7 @@ def restore_test(fleet: Fleet, options: RestoreOptions, agent_timeout: int) -> R
         raise UsageError(f"{name} cannot be combined with --test", hint=hint)
     if not 1 <= agent_timeout <= _MAX_AGENT_TIMEOUT:
         raise UsageError(f"invalid value {agent_timeout} for --agent-timeout; use 1 to {_MAX_AGENT_TIMEOUT} seconds")
-    facts, choice = find_backups(fleet, options, list_all=True)
+    facts, choice = find_backups(fleet, options, for_test=True)
     more_facts = fleet.facts(VOLUMES, BACKUP_JOBS)
     uses = (*_uses_by_backups_and_pools(facts), *_uses_by_volumes_and_jobs(more_facts))
     used_ids = {vmid: use for vmid, use in uses if vmid >= FIRST_SPARE_ID or vmid == options.as_id}

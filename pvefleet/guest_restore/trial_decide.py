@@ -68,7 +68,7 @@ def decide_tests(facts: ClusterFacts, request: TrialRequest, accepted: Collectio
     decision = TrialDecision([], [*choice.unusable], {int(finding.subject): finding for finding in choice.unusable})
     templates, test_ids = [], set[int]()
     for backup in choice.backups:
-        needs, guest = _isolated_needs(backup, storages), guests.get(backup.vmid)
+        needs, guest = _isolated_needs(backup, storages), None if backup.site else guests.get(backup.vmid)
         if needs.template:
             templates.append(backup.vmid)
             continue

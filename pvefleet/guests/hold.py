@@ -7,7 +7,9 @@ A hold neither stops a running guest nor interrupts a running replication or bac
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
+from dataclasses import asdict, dataclass
 from functools import cache, partial
 from importlib.resources import files
 
@@ -32,6 +34,20 @@ _COMMAND_TIMEOUT = 110.0
 _UNREAD = unmet(f"{RECORD} could not be read")
 
 
+@dataclass(frozen=True, slots=True)
+class HeldFor:
+    """The other cluster for which guests are held.
+
+    Attributes:
+        taken: when the backup was taken from which the guest is restored; 0 if the guests are shut down instead.
+        onboot: the release sets ``onboot``, although the guest has no such setting yet.
+    """
+
+    name: str
+    taken: int = 0
+    onboot: bool = False
+
+
 def _record_on(facts: ClusterFacts, node: str) -> Mapping[int, HeldGuest] | None:
     return next((member[HELD_GUESTS].value for member in facts.responding_nodes if member.name == node), None)
 
@@ -43,6 +59,14 @@ def are_held(facts: ClusterFacts, *, node: str, vmids: Sequence[int], by: str = 
         return _UNREAD
     pending = [vmid for vmid in vmids if vmid not in held or not held[vmid].complete or by not in ("", held[vmid].by)]
     return unmet(f"no hold is recorded for {format_vmids(pending)}") if pending else MET
+
+
+def are_held_for(facts: ClusterFacts, *, node: str, vmids: Sequence[int], site: HeldFor) -> Verdict:
+    """Check that the copy of /etc/pve on *node* records that these guests are held for *site*."""
+    held = _record_on(facts, node) or {}
+    recorded = {vmid: (guest.site, guest.data_time if guest.from_backup else 0) for vmid, guest in held.items()}
+    pending = [vmid for vmid in vmids if recorded.get(vmid) != (site.name, site.taken)]
+    return unmet(f"no hold for {site.name} is recorded for {format_vmids(pending)}") if pending else MET
 
 
 def are_released(facts: ClusterFacts, *, node: str, vmids: Sequence[int], keep: Sequence[str] = ()) -> Verdict:
@@ -79,10 +103,11 @@ def _argv(action: str, detail: str, vmids: Sequence[int]) -> tuple[str, ...]:
     return ("python3", "-I", "-S", "-c", program_text(), "/etc/pve", action, detail, *map(str, vmids))
 
 
-def hold_command(node: str, vmids: Sequence[int], *, by: str) -> Command:
+def hold_command(node: str, vmids: Sequence[int], *, by: str, site: HeldFor | None = None) -> Command:
     """Return the command that holds guests of any node. It can be repeated, and keeps the values recorded first."""
     note = f"disable HA, onboot, replication and backups of {format_vmids(vmids)} (a pool's backup job as a whole)"
-    return Command(node, _argv("hold", by, vmids), _COMMAND_TIMEOUT, note=note)
+    detail = f"{by} {json.dumps(asdict(site))}" if site else by
+    return Command(node, _argv("hold", detail, vmids), _COMMAND_TIMEOUT, note=note)
 
 
 def release_command(node: str, vmids: Sequence[int], keep: Sequence[str] = ()) -> Command:
@@ -92,18 +117,21 @@ def release_command(node: str, vmids: Sequence[int], keep: Sequence[str] = ()) -
     return Command(node, _argv("release", " ".join(keep), vmids), _COMMAND_TIMEOUT, note=note)
 
 
-def hold_step(node: str, vmids: Sequence[int], *, id: str, by: str, gate: Sequence[Check] = ()) -> Step:
+def hold_step(
+    node: str, vmids: Sequence[int], *, id: str, by: str, gate: Sequence[Check] = (), site: HeldFor | None = None
+) -> Step:
     """Return the step that holds guests through the quorate *node*, and waits until HA has dropped them.
 
     *by* is the procedure's name. A guest needs no configuration to be held.
     """
+    for_site = (partial(are_held_for, node=node, vmids=vmids, site=site),) if site else ()
     return Step(
         id=id,
         title=f"disable HA, onboot, replication and backups of {format_vmids(vmids)}",
         reads=READS | {HA},
         gate=(partial(is_pmxcfs_writable, node=node), *gate),
-        act=(hold_command(node, vmids, by=by),),
-        done=(partial(are_held, node=node, vmids=vmids, by=by), partial(are_ignored_by_ha, vmids=vmids)),
+        act=(hold_command(node, vmids, by=by, site=site),),
+        done=(partial(are_held, node=node, vmids=vmids, by=by), *for_site, partial(are_ignored_by_ha, vmids=vmids)),
         timeout=180.0,
         trust_journal=True,
         cfs_locks=LOCKS,

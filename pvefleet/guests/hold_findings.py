@@ -59,7 +59,8 @@ def held_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
     owners = {guest.vmid: names.get(guest.node, guest.node) for owned in lists if owned for guest in owned.guests}
     groups: dict[tuple[str, bool], list[HeldGuest]] = {}
     for vmid, guest in sorted(held.items()):
-        if not _is_released_by_hand(facts, guest):
+        # A guest that exists and is held for another cluster is reported together with that cluster's state.
+        if not (_is_released_by_hand(facts, guest) or (guest.site and vmid in owners)):
             groups.setdefault((owners.get(vmid, ""), not guest.released), []).append(guest)
     for (owner, awaits_disks), guests in groups.items():
         vmids = [guest.vmid for guest in guests]
@@ -73,6 +74,6 @@ def held_guest_findings(facts: ClusterFacts) -> Iterator[Finding]:
             evidence,
             fix=_DELETED if not owner else () if awaits_disks else _PARTLY_HELD,
             affected=vmids,
-            guests=",".join(map(str, vmids)),
+            guests=(",".join(map(str, vmids)), *(("--from", guests[0].site) if guests[0].site else ())),
             node=owner,
         )

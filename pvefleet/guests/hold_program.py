@@ -162,8 +162,12 @@ def _save(files: Files, record: Record) -> None:
     files.edit(RECORD, lambda _: json.dumps(record, sort_keys=True) + "\n" if record["guests"] else "")
 
 
-def hold(files: Files, vmids: Iterable[int], by: str, now: int) -> None:
-    """Disable HA, ``onboot``, replication and backups for these guests. A repeated hold keeps the recorded values."""
+def hold(files: Files, vmids: Iterable[int], by: str, now: int, site: Record | None = None) -> None:
+    """Disable HA, ``onboot``, replication and backups for these guests. A repeated hold keeps the recorded values.
+
+    *site* has the ``name`` of the cluster for which the guests are held. For a restore, it also has the time at which
+    the backup was ``taken``, and whether the release sets ``onboot``.
+    """
     record, configs = _load(files), files.guest_configs()
     guests: dict[str, Record] = {}
     for vmid in map(str, vmids):
@@ -171,6 +175,13 @@ def hold(files: Files, vmids: Iterable[int], by: str, now: int) -> None:
         guest = guests[vmid] = record["guests"].setdefault(vmid, new)
         guest.update(by=by, complete=False, released=False)
         guest["onboot"] |= int(vmid) in configs and _starts_at_boot(files.read(configs[int(vmid)]))
+        if site:
+            guest["onboot"] |= site["onboot"]
+            guest["site"] = {
+                "name": site["name"],
+                "data_time": site["taken"] or now,
+                "from_backup": bool(site["taken"]),
+            }
     for resource in _sections(files.read(_HA)):
         if resource.id in guests and resource.get("state") != "ignored":
             guests[resource.id]["ha_state"] = resource.get("state") or "started"
@@ -230,6 +241,7 @@ def release(files: Files, vmids: Iterable[int], keep: Collection[str] = ()) -> N
     guests = {vmid: record["guests"][vmid] for vmid in map(str, vmids) if vmid in record["guests"]}
     for guest in guests.values():
         guest.update(complete=False, released=True)
+        guest.pop("site", None)
     _save(files, record)
 
     def users(job_id: str, method: str) -> set[str]:
@@ -358,7 +370,11 @@ def _take_cluster_lock(lock: Path) -> None:
 
 
 def main(root: str, action: str, detail: str, *vmids: str) -> None:
-    """Hold or release guests in the /etc/pve at *root*. *detail* is the holder, or what a release keeps held."""
+    """Hold or release guests in the /etc/pve at *root*.
+
+    For a hold, *detail* is the holder, optionally followed by a space and the site as JSON. For a release, it is what
+    stays held.
+    """
     if not Path(root, "nodes").is_dir():
         sys.exit(f"{root} is not mounted")
     files = Mounted(Path(root))
@@ -368,7 +384,8 @@ def main(root: str, action: str, detail: str, *vmids: str) -> None:
             _take_cluster_lock(lock)
             locks.callback(lock.rmdir)
         if action == "hold":
-            hold(files, map(int, vmids), detail, now=int(lock.stat().st_mtime))
+            by, _, site = detail.partition(" ")
+            hold(files, map(int, vmids), by, int(lock.stat().st_mtime), json.loads(site or "null"))
         else:
             release(files, map(int, vmids), detail.split())
 

@@ -138,6 +138,13 @@ def parse(text: str) -> Selector:
     return Selector(text, terms)
 
 
+def named_vmids(selector: Selector) -> frozenset[int]:
+    """Return the VMIDs of a selector that consists only of single VMIDs; otherwise none."""
+    terms = selector.terms
+    is_plain = all(term.kind is TermKind.RANGE and term.first == term.last and not term.excludes for term in terms)
+    return frozenset(term.first for term in terms if is_plain)
+
+
 def select(selector: Selector, universe: SelectorScope) -> Selection:
     """Return the guests that *selector* selects. For several selectors, reuse one :class:`Lookup` instead."""
     return Lookup(universe).select(selector)

@@ -20,6 +20,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
+from pvefleet.facts.held_guests import HELD_GUESTS
 from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.facts.section import Section
 from pvefleet.findings.ha import (
@@ -31,6 +32,7 @@ from pvefleet.guests import guest_state, pending_imports
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import match_guests
 from pvefleet.guests.needs import needs_from_config
+from pvefleet.guests.other_site import site_held_for
 from pvefleet.guests.selector import parse
 from pvefleet.guests.snapshot_disks import cached_replication_view, jobs_of
 from pvefleet.guests.state_deviations import GuestPromise
@@ -57,7 +59,9 @@ class Premise:
 class _ManageGuests(Procedure[Premise]):
     """The base class of procedures that change HA resources. *guests* is a selector, as for ``guest.list``."""
 
-    reads: ClassVar[frozenset[Section]] = frozenset({QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG})
+    reads: ClassVar[frozenset[Section]] = frozenset(
+        {QUORUM, HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, HELD_GUESTS}
+    )
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} ha.status"
 
@@ -161,6 +165,9 @@ class _ManageGuests(Procedure[Premise]):
             sid = f"{_resource_type(guest)}:{guest.vmid}"
             before = resource_steps.settings_of(ha.resources[sid]) if sid in ha.resources else None
             after = self.new_settings(guest, before)
+            if after and after != before and after.state == STARTED and (site := site_held_for(facts, guest.vmid)):
+                step = pvefleet_step("check that cluster and release the guest", f"{PROGRAM} guest.start {guest.vmid}")
+                raise Refused(f"guest {guest.vmid} is held for cluster {site}, which may run it", hint=step.line)
             if after != before:
                 changes.append(ResourceChange(sid, f"{sid} {guest.name or ''}".rstrip(), before, after))
         if ha.all_support_rules is False and any(

@@ -30,6 +30,8 @@ def is_releasable(held: HeldGuest) -> bool:
 def disk_problem(facts: ClusterFacts, node: NodeFacts, vmid: int) -> str:
     """Return why the guest of *node* must stay held, or an empty string if its disks are verified."""
     held = (node[HELD_GUESTS].value or {}).get(vmid)
+    if held and held.site:
+        return f"it is held for cluster {held.site}, which may be running it; guest.start checks that and releases it"
     if held and not is_releasable(held):
         return f"{held.by} has not released it, so its disks may be incomplete"
     files = node[GUEST_CONFIGS].files.value

@@ -82,7 +82,7 @@ def build_premise(situation: Situation, named: Collection[int], accepted: Collec
     guests = [
         PlacedGuest(vmid, kind, members[owner].name)
         for vmid, (owner, kind) in sorted(owners.items())
-        if vmid in candidates and owner in members
+        if vmid in candidates and owner in members and not (vmid in held and held[vmid].site)
     ]
     if not (finishing or added):
         guests = [

@@ -13,6 +13,8 @@ _NAME_PATTERNS = {
     "zrepl": re.compile(r"zrepl_"),  # zrepl_20261121_030001_000
     "zfs-auto-snapshot": re.compile(r"zfs-auto-snap"),  # zfs-auto-snap_daily-2026-11-21-0300
 }
+SENDERS = frozenset({"syncoid", "pve-zsync", "zrepl"})
+"""The tools that replicate, and overwrite whatever has the name of their target volume."""
 
 
 def tool_of_snapshot(name: str) -> str:

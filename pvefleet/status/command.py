@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import replace
 from functools import partial
 
+from pvefleet.app import other_clusters
 from pvefleet.cluster.status_report import StatusReport
-from pvefleet.core.finding import Severity
+from pvefleet.core.finding import Finding, Severity
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.room import STORAGE_STATES
 from pvefleet.facts.section import Section
 from pvefleet.facts.silent_tasks import SILENT_TASKS
+from pvefleet.facts.takeovers import TAKEOVERS
 from pvefleet.findings.guests import IMPORT_PENDING
 from pvefleet.fleet.fanout import start_in_background
 from pvefleet.fleet.fleet import Fleet
@@ -22,6 +25,7 @@ from pvefleet.host.hung_mounts import has_blocked_storage, needs_storage_query
 from pvefleet.host.services import is_status_daemon_running
 from pvefleet.status.clusters_report import ClustersReport, clusters_report
 from pvefleet.status.duplicate_guests import duplicate_findings, suspected_duplicates
+from pvefleet.status.other_sites import linked_sites, other_site_findings, standby_findings
 from pvefleet.status.reports import STATUS_SECTIONS, status_report, urgent_storage_findings
 from pvefleet.status.stale_locks import suspected_locks, without_new_locks
 
@@ -44,6 +48,7 @@ def cluster_status(fleet: Fleet) -> StatusReport:
             facts = replace(fleet, record=None).facts(*STATUS_SECTIONS, *for_storage)
     facts = without_new_locks(facts, locks)
     confirmed = list(duplicate_findings(facts, duplicates & suspected_duplicates(facts))) if duplicates else []
+    confirmed += _other_site_findings(fleet, facts)
     if not for_storage:
         return status_report(facts, rpo_seconds=fleet.policy.rpo_seconds, confirmed=confirmed)
     # The configurations only name the guests at risk. Advice about replication would distract from the fault.
@@ -51,6 +56,14 @@ def cluster_status(fleet: Fleet) -> StatusReport:
     if may_have_lost_disks(cached_replication_view(usual)):
         usual = _without(facts, STORAGE_STATES, SILENT_TASKS)
     return status_report(usual, rpo_seconds=fleet.policy.rpo_seconds, storage_facts=facts, confirmed=confirmed)
+
+
+def _other_site_findings(fleet: Fleet, facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield the findings about the cluster's standby or source. Another cluster is read only for linked guests."""
+    yield from standby_findings(facts, fleet.inventory.standbys_of(fleet.cluster) if fleet.inventory else ())
+    if fleet.nodes and (sites := linked_sites(facts)):
+        own = replace(fleet, record=None).facts(*other_clusters.SECTIONS, TAKEOVERS)
+        yield from other_site_findings(replace(own, other_clusters=other_clusters.read_other_clusters(fleet, sites)))
 
 
 def _storage_sections(facts: ClusterFacts) -> list[Section]:

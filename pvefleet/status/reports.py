@@ -51,6 +51,7 @@ from pvefleet.facts.replication import REPLICATION
 from pvefleet.facts.restore_tests import ACTIVE_RESTORE_TEST
 from pvefleet.facts.room import STORAGE_STATES
 from pvefleet.facts.silent_tasks import SILENT_TASKS
+from pvefleet.facts.takeovers import TAKEOVERS
 from pvefleet.facts.zfs_pools import POOL_STATES
 from pvefleet.findings.config import CONF_FAILS_RESTART
 from pvefleet.findings.guests import IMPORT_PENDING, ONBOOT_START_FAILED, SNAPSHOT_INCOMPLETE, STALE_GUEST_LOCK
@@ -84,7 +85,7 @@ from pvefleet.status.usage_rows import USAGE_SECTIONS, usage_rows
 STATUS_SECTIONS = (
     *(REACH, RUNS, GUESTS, MACHINE_STATES, HA, REPLICATION, NEXT_BOOT, BLACK_BOX, LAST_SHUTDOWN),
     *(POOL_STATES, MOUNTS, *USAGE_SECTIONS, *SERVICE_SECTIONS, ISOLATION, HELD_GUESTS, POOLS_OF_PAUSED_VMS),
-    ACTIVE_RESTORE_TEST,
+    *(ACTIVE_RESTORE_TEST, TAKEOVERS),
 )
 """The sections that ``cluster.status`` always reads."""
 

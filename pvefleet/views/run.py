@@ -237,12 +237,14 @@ def print_moves(guests: Sequence[GuestMove], console: Console) -> None:
 
 def _print_restores(guests: Sequence[GuestMove], console: Console) -> None:
     has_age = any(guest.copy_age is not None for guest in guests)
+    has_loss = any(guest.lost is not None for guest in guests)
     columns = [
         Column("GUEST", shrink_order=2),
         Column("FROM", shrink_order=1),
         Column("TO", shrink_order=1),
         Column("START"),
         Column("BACKUP AGE" if has_age else "", right=True),
+        *([Column("DATA LOSS", right=True)] if has_loss else []),
         Column("BACKUP", shrink_order=3, below=True),
     ]
     rows: list[list[Cell]] = [
@@ -252,6 +254,7 @@ def _print_restores(guests: Sequence[GuestMove], console: Console) -> None:
             guest.target,
             "yes" if guest.starts else "no",
             "" if guest.copy_age is None else span(guest.copy_age),
+            *([_loss_since_backup(guest)] if has_loss else []),
             guest.backup,
         ]
         for guest in guests
@@ -260,6 +263,12 @@ def _print_restores(guests: Sequence[GuestMove], console: Console) -> None:
     for guest in guests:
         if guest.why:
             print_advice(f"{guest.guest}: ", guest.why, console)
+
+
+def _loss_since_backup(guest: GuestMove) -> Cell:
+    if guest.lost is None:
+        return ""
+    return (f"up to {span(guest.lost)}", "warn") if guest.lost else ("none", "good")
 
 
 def _method(how: str) -> str:

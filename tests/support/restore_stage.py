@@ -19,6 +19,7 @@ from pvefleet.facts.observation import Problem, ProblemKind, Seen
 from pvefleet.guest_restore import choice
 from pvefleet.guest_restore.options import RestoreOptions
 from pvefleet.guest_restore.procedure import RestoreGuests
+from pvefleet.guest_restore.selection import selected_vmids
 from tests.support import drain_stage
 from tests.support.drain_stage import ROUND, DrainStage, DrainWorld
 from tests.support.pools import DATA, Volume
@@ -118,7 +119,7 @@ class RestoreWorld(DrainWorld):
     def restore(self, guests: str, **options: Any) -> RestoreGuests:
         """Return the procedure as the command builds it."""
         facts, parsed = self.facts(*choice.READS), RestoreOptions(guests, **options)
-        vmids = choice.selected_vmids(facts, parsed)
+        vmids = selected_vmids(facts, parsed)
         configs = {
             point: Seen("pvesm", parse_archive_config(point.type, text))
             if (text := self.archives[point.volid])

@@ -246,7 +246,7 @@ class UsualAnswers:
     def _backup_list_cached(self, node: WorldNode) -> tuple[int, str, str]:
         return self._backup_list(node)
 
-    _backup_jobs = _backup_keys = _backup_tasks = _vmid_rules = _nothing
+    _backup_jobs = _backup_keys = _backup_tasks = _vmid_rules = _takeovers = _nothing
 
     def _room_mappings(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "", ""

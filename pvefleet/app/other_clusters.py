@@ -1,0 +1,77 @@
+"""Read the guests of other clusters in hosts.toml, and collect the evidence that their nodes are off."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from functools import partial
+
+from pvefleet.core.evidence import OperatorStatement, Proof
+from pvefleet.evidence.checks import evaluate_other_site
+from pvefleet.evidence.evidence_record import build_site_evidence
+from pvefleet.evidence.liveness_monitor import LivenessMonitor
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.held_guests import HELD_GUESTS
+from pvefleet.facts.section import OtherCluster, Reads
+from pvefleet.fleet.fanout import start_in_background
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.fleet.skipped_node import skip_direct_logins
+
+SECTIONS = (GUESTS, GUEST_CONFIGS, HELD_GUESTS)
+"""What is read from another cluster."""
+
+
+def read_other_clusters(fleet: Fleet, names: Iterable[str]) -> tuple[ClusterFacts, ...]:
+    """Return the facts of those of the clusters that hosts.toml lists, without evidence."""
+    others = filter(None, map(fleet.other_cluster, names))
+    polls = [start_in_background(partial(other.facts, *SECTIONS)) for other in others]
+    return tuple(poll() for poll in polls)
+
+
+class OtherClusters:
+    """Adds the other clusters that a procedure reads to each poll of a run."""
+
+    def __init__(self, fleet: Fleet, statements: Mapping[str, OperatorStatement]) -> None:
+        self._fleet, self._statements = fleet, statements
+        self._monitors: dict[str, LivenessMonitor] = {}
+        self._silent: dict[str, list[str]] = {}
+
+    def add_to(self, facts: ClusterFacts, reads: Reads) -> ClusterFacts:
+        """Return *facts* with the other clusters that *reads* requests."""
+        names = {item.name for item in reads if isinstance(item, OtherCluster)}
+        if "" in names:
+            records = (seen.value for node in facts.responding_nodes if (seen := node.get(HELD_GUESTS)))
+            names |= {guest.site for held in records if held for guest in held.values()}
+        others = filter(None, map(self._fleet.other_cluster, sorted(names - {""})))
+        found = tuple(self._read(other, facts) for other in others)
+        return replace(facts, other_clusters=found) if found else facts
+
+    def stop(self) -> None:
+        """Stop probing."""
+        for monitor in self._monitors.values():
+            monitor.stop()
+
+    def _read(self, other: Fleet, own: ClusterFacts) -> ClusterFacts:
+        # The probes would find a node that has returned, so only the first poll waits for its login to time out.
+        facts = skip_direct_logins(other, self._silent.get(other.cluster, ())).facts(*SECTIONS)
+        proofs = self._proofs(other, facts, own)
+        self._silent[other.cluster] = [proof.node for proof in proofs if not proof.alive]
+        return replace(facts, proofs=proofs)
+
+    def _proofs(self, other: Fleet, facts: ClusterFacts, own: ClusterFacts) -> tuple[Proof, ...]:
+        unread = {node.name for node in facts.nodes if not node.responded}
+        # The addresses of corosync links are private to their site, and may belong to other hosts here.
+        entries = [replace(entry, links=()) for entry in other.entries if entry.name in unread]
+        if not entries:
+            return ()
+        monitor = self._monitors.setdefault(other.cluster, LivenessMonitor(self._fleet))
+        with self._fleet.waits.probing(sorted(unread)):
+            observations = monitor.observations(entries, own)
+        return tuple(
+            evaluate_other_site(
+                build_site_evidence(entry, facts, observations[entry.name], self._statements.get(entry.name))
+            )
+            for entry in entries
+        )

@@ -1,0 +1,81 @@
+"""The guests that this cluster has restored from the backups of another cluster."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from dataclasses import asdict, dataclass
+from typing import Any
+
+from pvefleet.facts.boot_files import from_json
+from pvefleet.facts.observation import Seen
+from pvefleet.facts.section import ParsedSection, PollAnswers
+from pvefleet.facts.sources import Source
+
+DIRECTORY = "/etc/pve/pvefleet-takeovers"
+"""Has a file ``VMID.json`` for each guest. The file is written before the restore, and may outlive its guest."""
+
+
+@dataclass(frozen=True, slots=True)
+class Takeover:
+    """Where a guest came from.
+
+    Attributes:
+        source, source_vmid: the other cluster's name in hosts.toml, and the guest's VMID there.
+        identity: distinguishes the guest from a later one with the same VMID.
+        backup, taken: the volume ID of the backup, and its start in seconds since the epoch.
+        key: identifies the restore in the names of its receipts.
+    """
+
+    vmid: int
+    source: str
+    source_vmid: int
+    identity: tuple[str, ...]
+    backup: str
+    taken: int
+    key: str
+
+    @property
+    def text(self) -> str:
+        """The content of the guest's file."""
+        return json.dumps({"format": 1, **asdict(self)}, sort_keys=True)
+
+
+_NAME = "takeovers"
+# The listing proves that the directory does not exist, and starts no process.
+_READ = f"""\
+set -- /etc/pve/*
+case " $* " in
+' /etc/pve/* ') return 3 ;;
+*' {DIRECTORY} '*) find {DIRECTORY} -name '*.json' -exec cat {{}} + ;;
+esac"""
+
+
+def read_records(text: str) -> Mapping[int, Takeover]:
+    """Return the records in the concatenated files, by VMID."""
+    records = (from_json(_NAME, line, _takeover) for line in text.splitlines() if line.strip())
+    return {record.vmid: record for record in records}
+
+
+def _takeover(record: Any) -> Takeover:
+    if record["format"] != 1:
+        raise ValueError(record["format"])
+    return Takeover(
+        vmid=int(record["vmid"]),
+        source=str(record["source"]),
+        source_vmid=int(record["source_vmid"]),
+        identity=tuple(map(str, record["identity"])),
+        backup=str(record["backup"]),
+        taken=int(record["taken"]),
+        key=str(record["key"]),
+    )
+
+
+def _parse(answers: PollAnswers) -> Seen[Mapping[int, Takeover]]:
+    return answers.read(_NAME, DIRECTORY, answers.alike.cached(read_records))
+
+
+TAKEOVERS = ParsedSection(
+    _NAME, (Source(_NAME, _READ, 3, needs_pmxcfs=True, quick=True, inline=True),), _parse, notes_only=True
+)
+"""The records of the whole cluster, by VMID."""

@@ -1,0 +1,88 @@
+"""Hold guests for another cluster when they are shut down, and check that cluster before they start again."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import partial
+
+from pvefleet.cluster.verdict import MET, Verdict, unmet
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine.procedure import Lane, Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import OtherCluster, Reads
+from pvefleet.facts.takeovers import TAKEOVERS
+from pvefleet.guest_power import checks
+from pvefleet.guest_power.premise import PowerGuest, Premise
+from pvefleet.guests import gates, hold, other_site
+from pvefleet.guests.inventory import Guest
+from pvefleet.guests.other_site import SiteLink
+
+START_READS: Reads = hold.READS | {TAKEOVERS, OtherCluster()}
+
+
+def held_link(facts: ClusterFacts, guest: Guest) -> SiteLink | None:
+    """Return the link of a guest that is held for another cluster."""
+    return other_site.link_of(facts, guest) if other_site.site_held_for(facts, guest.vmid) else None
+
+
+def start_findings(facts: ClusterFacts, guests: Sequence[Guest]) -> Iterator[Finding]:
+    """Yield why the other clusters forbid the start of *guests*, or have newer data."""
+    data_times = {link: _data_time(facts, guest) for guest in guests if (link := held_link(facts, guest))}
+    yield from other_site.start_findings(facts, tuple(data_times))
+    yield from other_site.newer_data_findings(facts, data_times)
+
+
+def _data_time(facts: ClusterFacts, guest: Guest) -> int:
+    """Return the time of a held guest's data. An original is outdated once a standby has run the guest."""
+    held = (hold.held_guests(facts) or {})[guest.vmid]
+    return held.data_time if held.from_backup or other_site.takeover_of(facts, guest) else 0
+
+
+def with_release(start: Step, guest: PowerGuest) -> tuple[Step, ...]:
+    """Return the steps that start a guest that is held for another cluster, and then release it."""
+    if guest.link is None:
+        return (start,)
+    check, reads = partial(other_site.other_site_cannot_run, link=guest.link), {OtherCluster(guest.link.site)}
+    release = hold.release_step(guest.node, (guest.vmid,), id=f"release/{guest.vmid}", gate=(check,))
+    return (
+        replace(start, gate=(*start.gate, check), gate_reads=start.gate_reads | reads),
+        replace(release, gate_reads=frozenset(reads), gate_timeout=start.gate_timeout),
+    )
+
+
+def with_holds(facts: ClusterFacts, premise: Premise, stopped: Sequence[PowerGuest], site: str) -> Premise:
+    """Return the premise that also holds its guests for *site*, and the *stopped* ones that are not held for it yet."""
+    held = hold.held_guests(facts)
+    nodes = [node.name for node in facts.responding_nodes if checks.can_start_guests(facts, node=node.name).met]
+    if held is None or not nodes:
+        hint = f"{PROGRAM} -H @{facts.cluster} cluster.status"
+        raise Refused("cannot hold guests: no node is quorate and can read and write /etc/pve", hint=hint)
+    active = {vmid for vmid, guest in other_site.SiteGuests(facts).by_vmid.items() if guest.is_active}
+    complete = {vmid for vmid, guest in held.items() if guest.site == site and guest.complete} - active
+    vmids = [guest.vmid for guest in premise.guests] + [guest.vmid for guest in stopped if guest.vmid not in complete]
+    # HA ignores a held guest, so qm and pct act on it directly.
+    guests = tuple(replace(guest, ha_state="") for guest in premise.guests)
+    last_hold = max((held[vmid].data_time for vmid in vmids if vmid in held), default=0)
+    return replace(
+        premise, guests=guests, ha_node="", to_hold=tuple(sorted(vmids)), hold_node=nodes[0], last_hold=last_hold
+    )
+
+
+def lanes_with_hold(premise: Premise, lanes: Sequence[Lane], *, by: str, site: str) -> Iterator[Lane]:
+    """Yield the hold, and then *lanes*. Nothing is undone, because a start needs evidence about the other cluster."""
+    step = hold.hold_step(premise.hold_node, premise.to_hold, id="hold", by=by, site=hold.HeldFor(site))
+    title = f"hold {gates.format_vmids(premise.to_hold)} for {site}: disable HA, onboot, replication and backups"
+    # A guest that was started in spite of an earlier hold needs a new one, which records when it was shut down.
+    renewed = partial(_was_held_after, vmids=premise.to_hold, time=premise.last_hold)
+    yield Lane((replace(step, title=title, done=(*step.done, renewed)),))
+    for lane in lanes:
+        yield replace(lane, steps=tuple(replace(step, undo=None) for step in lane.steps), wave=lane.wave + 1)
+
+
+def _was_held_after(facts: ClusterFacts, *, vmids: Sequence[int], time: int) -> Verdict:
+    held = hold.held_guests(facts) or {}
+    outdated = [vmid for vmid in vmids if vmid not in held or held[vmid].data_time <= time]
+    return unmet(f"the hold of {gates.format_vmids(outdated)} has not been renewed") if outdated else MET

@@ -1,0 +1,188 @@
+"""What differs if a backup belongs to another cluster: mappings, VMID collisions, the hold and the record."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import replace
+
+from parsers.guest_conf import GuestConf
+from parsers.storage_cfg import Storage
+from pvefleet.cluster.verdict import MET, Verdict, unmet
+from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
+from pvefleet.core.inventory import Standby
+from pvefleet.engine.procedure import Command
+from pvefleet.facts.archive_configs import ArchiveDisk
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.takeovers import DIRECTORY, Takeover
+from pvefleet.findings.standby import MAPPING_MISSING, VMID_COLLISION
+from pvefleet.guest_restore import checks, originals
+from pvefleet.guest_restore.choice import ChosenBackup
+from pvefleet.guest_restore.options import RestoreOptions
+from pvefleet.guest_restore.placement import needs_after_restore, target_storage
+from pvefleet.guest_restore.premise import RestoredGuest
+from pvefleet.guests import hold, other_site
+from pvefleet.guests.inventory import Guest
+from pvefleet.guests.other_site import SiteLink
+from pvefleet.guests.restore_tests import guest_identity
+from pvefleet.guests.target_node import target_node
+
+_NETWORK_DEVICE = re.compile(r"net[0-9]+")
+_BRIDGE = re.compile(r"(?<![^,])bridge=([^,]+)")
+_WRITE_RECORD = """\
+{ mkdir -p "$1" || [ -d "$1" ]; } && printf '%s\\n' "$3" >"$1/$2.new" && mv "$1/$2.new" "$1/$2.json"
+"""
+_HOLD_FIRST = (
+    pvefleet_step(
+        "shut it down and hold it",
+        "pvefleet -H @{here} guest.shutdown {subject} --hold-for {site}",
+        condition="To replace it with the other cluster's backup",
+    ),
+)
+
+
+def mapped_backup(backup: ChosenBackup, standby: Standby, original: GuestConf | None = None) -> ChosenBackup:
+    """Return the backup of a guest of ``standby.source``, with the storages and bridges of this cluster.
+
+    Without a mapping, a guest that returns gets the storages and bridges of its held *original*.
+    """
+    storages, bridges, previous = (
+        dict(standby.storages),
+        dict(standby.bridges),
+        dict(original.options if original else ()),
+    )
+
+    def storage_for(disk: ArchiveDisk) -> str:
+        volume = previous.get(disk.key, "")
+        return storages.get(disk.storage) or (volume.partition(":")[0] if ":" in volume else disk.storage)
+
+    def with_bridge(key: str, value: str) -> str:
+        own = _BRIDGE.search(previous.get(key, ""))
+        return _BRIDGE.sub(lambda old: f"bridge={bridges.get(old[1]) or (own or old)[1]}", value)
+
+    disks = [replace(disk, target=storage_for(disk)) for disk in backup.disks]
+    allocated = [disk for disk in disks if disk.is_allocated]
+    if backup.type == "qemu" and any(disk.target != disk.storage for disk in allocated):
+        # A VM's disks either all keep their storages, or all go to one storage.
+        target = max(allocated, key=lambda disk: disk.size or 0).target
+        merged = tuple(disk.key for disk in allocated if disk.target != target)
+        backup, disks = replace(backup, merged_disks=merged), [replace(disk, target=target) for disk in disks]
+    devices = {key: with_bridge(key, value) for key, value in backup.options if _NETWORK_DEVICE.fullmatch(key)}
+    return replace(
+        backup,
+        site=standby.source,
+        disks=tuple(disks),
+        options=tuple((key, devices.get(key, value)) for key, value in backup.options),
+        overrides=tuple(device for device in devices.items() if device not in backup.options),
+    )
+
+
+def site_link(backup: ChosenBackup) -> SiteLink:
+    """Return how to find the guest of a backup in its own cluster."""
+    config = backup.config
+    return SiteLink(backup.site, backup.listed_vmid, guest_identity(backup.type, config.conf), config.name)
+
+
+def is_taken_over(facts: ClusterFacts, backup: ChosenBackup, existing: Guest | None) -> bool:
+    """Check whether *existing* is the backup's guest, and was restored from the backup's cluster before."""
+    record = other_site.takeover_of(facts, existing) if existing else None
+    return record is not None and record.source == backup.site and not originals.identity_finding(backup, existing)
+
+
+def collision_finding(
+    facts: ClusterFacts, backup: ChosenBackup, existing: Guest | None, options: RestoreOptions
+) -> Finding | None:
+    """Return a finding unless the VMID is unused, or belongs to the same guest and is held or was taken over."""
+    vmid, is_same = backup.vmid, not originals.identity_finding(backup, existing) if existing else True
+    if (is_same and other_site.site_held_for(facts, vmid) == backup.site) or is_taken_over(facts, backup, existing):
+        return None
+    if not (use := originals.use_of_vmid(facts, vmid)):
+        return None
+    prefix = f"cannot restore guest {backup.listed_vmid} of {backup.site}"
+    if (
+        existing
+        and existing.conf
+        and set(site_link(backup).identity) & set(guest_identity(existing.type, existing.conf))
+    ):
+        message = f"{prefix}: the same guest exists on {existing.node}, and is not held for {backup.site}"
+        return VMID_COLLISION.finding(str(vmid), message, fix=_HOLD_FIRST, here=facts.cluster, site=backup.site)
+    evidence = (
+        [f"name in the backup: {backup.config.name or 'none'}; here: {existing.name or 'none'}"] if existing else []
+    )
+    source = options.source or Standby(backup.site)
+    arguments = (*replace(options, as_id=None, source=source).arguments_for(backup.listed_vmid), "--as", "ID")
+    return VMID_COLLISION.finding(str(vmid), f"{prefix}: {use}", evidence, arguments=arguments)
+
+
+def earlier_restore_key(facts: ClusterFacts, backup: ChosenBackup, existing: Guest | None) -> str:
+    """Return the key of the restore that has created *existing* from this backup, if the guest is still held."""
+    held = (hold.held_guests(facts) or {}).get(backup.vmid)
+    record = other_site.takeover_of(facts, existing) if existing else None
+    if not (existing and record and held and held.complete and held.from_backup and record.backup == backup.volid):
+        return ""
+    receipts = (f"restored-{backup.vmid}-{record.key}",)
+    return record.key if checks.has_receipt(facts, node=existing.node, receipts=receipts).met else ""
+
+
+def held_for_site(
+    facts: ClusterFacts, guest: RestoredGuest, backup: ChosenBackup, existing: Guest | None
+) -> RestoredGuest:
+    """Return the plan of *guest* with the hold for its cluster. A guest that returns keeps its own ``onboot``."""
+    is_original = existing is not None and other_site.takeover_of(facts, existing) is None
+    onboot = not is_original and (backup.should_run or needs_after_restore(backup, {}).onboot)
+    return replace(
+        guest,
+        needs_hold=not guest.is_restored,
+        link=site_link(backup),
+        held_for=hold.HeldFor(backup.site, backup.taken, onboot),
+        is_takeover=not is_original,
+    )
+
+
+def data_loss(facts: ClusterFacts, backup: ChosenBackup, age: int) -> int:
+    """Return the seconds of writes that the backup lacks at most. *age* is the age of the backup."""
+    stopped = other_site.stopped_at(facts, site_link(backup))
+    return age if stopped is None else max(0, stopped - backup.taken)
+
+
+def mapping_finding(
+    facts: ClusterFacts, backup: ChosenBackup, storages: Mapping[str, Storage], options: RestoreOptions
+) -> Finding | None:
+    """Return a finding with all storages and bridges of the guest that no possible target node has."""
+    names = [name for name in checks.writable_nodes(facts) if name in backup.nodes and options.to in ("", name)]
+    hosts = [target_node(facts, name).machinery for name in names]
+    bridges = set(needs_after_restore(backup, storages).bridges) if hosts and all(hosts) else set()
+    bridges -= {bridge for host in hosts if host for bridge in host.bridges}
+    targets = {target_storage(disk, options.storage) for disk in backup.disks if disk.is_allocated}
+    missing = [("storage", name) for name in sorted(targets - storages.keys())]
+    missing += [("bridge", name) for name in sorted(bridges)]
+    if not missing:
+        return None
+    source = options.source or Standby(backup.site)
+    mapped_from = {"storage": _inverted(source.storages), "bridge": _inverted(source.bridges)}
+    flags = [word for kind, name in missing for word in (f"--map-{kind}", f"{mapped_from[kind].get(name, name)}=NEW")]
+    lacking = listed([f"{kind} {name}" for kind, name in missing])
+    message = f"cannot restore guest {backup.listed_vmid} of {backup.site}: {facts.cluster} has no {lacking}"
+    return MAPPING_MISSING.finding(str(backup.vmid), message, options=flags, node=names[0] if names else "")
+
+
+def _inverted(mapping: tuple[tuple[str, str], ...]) -> dict[str, str]:
+    return {new: old for old, new in mapping}
+
+
+def record_command(node: str, backup: ChosenBackup, key: str) -> Command:
+    """Return the command that records where the guest comes from."""
+    link = site_link(backup)
+    record = Takeover(backup.vmid, link.site, link.vmid, link.identity, backup.volid, backup.taken, key)
+    argv = ("/bin/sh", "-c", _WRITE_RECORD, "pvefleet-takeover", DIRECTORY, str(backup.vmid), record.text)
+    return Command(node, argv, 30.0, note=f"record the takeover in {DIRECTORY}/{backup.vmid}.json")
+
+
+def is_recorded(facts: ClusterFacts, *, vmid: int, key: str) -> Verdict:
+    """Check that the restore *key* has recorded the guest's takeover."""
+    record = (other_site.takeover_records(facts) or {}).get(vmid)
+    return (
+        MET if record and record.key == key else unmet(f"the takeover of guest {vmid} is not recorded in {DIRECTORY}")
+    )
