@@ -82,7 +82,7 @@ class State:
         reads = step.reads | step.gate_reads
         sections = [section for section in reads if isinstance(section, Section)]
         return replace(
-            self.world.facts(*(sections or [BASE])),
+            self.world.with_other_clusters(self.world.facts(*(sections or [BASE])), reads),
             proofs=self.proofs if EVIDENCE in reads else (),
             logins=tuple(login for login in self.logins if Login(login[0]) in reads),
             qnetd=self.qnetd if QNETD in reads else None,

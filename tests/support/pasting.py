@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from enum import StrEnum
 from pathlib import Path
@@ -106,20 +106,43 @@ def paste(world: World, command: str) -> Pasted:
     - ``policy``: the cluster's policy in hosts.toml.
     - ``inventory``: for each node name, the fields that differ in its hosts.toml entry.
     - ``qnetd_side``: the fields that differ in each node's view of the QNetd server.
+
+    A :class:`tests.support.standby.SiteWorld` adds its other cluster to hosts.toml.
     """
-    depth = depth_of(command)
-    hosts, tokens = _split(command)
+    depth, tokens = depth_of(command), _split(command)[1]
     try:
-        options = dict(ChildCommands(ns).parse(tokens))
-        with _in_memory(world) as base:
-            report = _run_task(base, tokens[0], hosts, options, depth)
+        report = report_of(world, command)
     except PvefleetError as error:
         return Pasted(depth, (error.message,))
     reasons = _refusals_in(report)
-    needs_lease = ns[tokens[0]].changes and not options["plan"]
+    needs_lease = ns[tokens[0]].changes and "--plan" not in tokens
     if needs_lease and any(node.held_run and node.held_run.value for node in world.facts(RUNS).nodes):
         reasons += ("another run holds the lease",)
     return Pasted(depth, reasons, tuple(getattr(report, "findings", ())))
+
+
+def report_of(world: World, command: str) -> Any:
+    """Return the plan or report of the pvefleet *command*, or raise its error. See :func:`paste`."""
+    with task_result(world, command) as (fleet, result, accept):
+        if not ns[_split(command)[1][0]].changes:
+            return result
+        return dispatch_change(fleet, result, ChangeOptions(plan=True, accept=accept, quiet=True))
+
+
+@contextmanager
+def task_result(world: World, command: str) -> Iterator[tuple[Fleet, Any, tuple[str, ...]]]:
+    """Yield the command's fleet, the report or procedure that its task returns, and the values of ``--accept``."""
+    hosts, tokens = _split(command)
+    options = dict(ChildCommands(ns).parse(tokens))
+    with in_memory(selected_world(world, command)) as base:
+        fleet, result = _run_task(base, tokens[0], hosts, options, depth_of(command))
+        yield fleet, result, tuple(options.get("accept") or ())
+
+
+def selected_world(world: World, command: str) -> World:
+    """Return the cluster on which *command* acts: *world*, unless ``-H`` names its other cluster."""
+    other = getattr(world, "other", None)
+    return other if other and _split(command)[0] == f"@{other.name}" else world
 
 
 def _split(command: str) -> tuple[str | None, list[str]]:
@@ -138,24 +161,21 @@ def _refusals_in(report: object) -> tuple[str, ...]:
     return (*final, *report.reasons[len(blocking) :])
 
 
-def _run_task(base: Fleet, name: str, hosts: str | None, options: dict[str, Any], depth: Depth) -> object:
+def _run_task(base: Fleet, name: str, hosts: str | None, options: dict[str, Any], depth: Depth) -> tuple[Fleet, Any]:
     task = ns[name]
     validate_arguments(options)
     task.check_required_options(options)
     selection = Selection(hosts, options[NODE_ARGUMENT] if task.takes_node_argument else "")
     fleet = base if task.targets is Targets.NONE else fleet_for_task(base, task, selection)
     if depth is Depth.PARSED:
-        return None
+        return fleet, None
     consumed = {*_COMMON_OPTIONS, *(_CHANGE_OPTIONS if task.changes else ())}
     if task.takes_node_argument and not task._has_node_parameter:
         consumed.add(NODE_ARGUMENT)
     arguments = {option: value for option, value in options.items() if option not in consumed}
     if name in _PLAN_THEMSELVES:
         arguments["plan"] = True
-    result = task.body(FleetContext(Config(lazy=True), fleet, ChildCommands(ns)), **arguments)
-    if not task.changes:
-        return result
-    return dispatch_change(fleet, result, ChangeOptions(plan=True, accept=tuple(options["accept"] or ()), quiet=True))
+    return fleet, task.body(FleetContext(Config(lazy=True), fleet, ChildCommands(ns)), **arguments)
 
 
 def _entries(world: World) -> tuple[NodeEntry, ...]:
@@ -187,6 +207,33 @@ class _Node(Wired):
         return CommandResult(0, "\n".join(("corosync 3.1.9", *lines)).encode(), b"")
 
 
+@dataclass
+class _OtherNode:
+    """A node of the other cluster. Both clusters have the same host names, so hosts.toml calls it CLUSTER-NODE."""
+
+    name: str
+    node: _Node
+    via: str = ""
+
+    def connect_in_background(self) -> None:
+        pass
+
+    def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
+        return self.node.run(argv, timeout=timeout, stdin=stdin)
+
+    def close(self) -> None:
+        pass
+
+
+def _clusters(world: World) -> Iterator[ClusterEntry]:
+    """Yield the clusters in hosts.toml."""
+    policy = getattr(world, "policy", Policy())
+    yield ClusterEntry(world.name, True, _entries(world), policy, getattr(world, "standby", ()))
+    if other := getattr(world, "other", None):
+        entries = tuple(replace(entry, name=f"{other.name}-{entry.name}") for entry in _entries(other))
+        yield ClusterEntry(other.name, False, entries, standby=other.standby)
+
+
 class _Workstation(WorldEnvironment):
     """A workstation on which every pause outlasts the timeouts, because a world does not change while it waits."""
 
@@ -207,11 +254,21 @@ class _Workstation(WorldEnvironment):
 
 
 @contextmanager
-def _in_memory(world: World) -> Iterator[Fleet]:
+def in_memory(world: World) -> Iterator[Fleet]:
     """Replace SSH, the liveness probes and the QNetd server. Yield the fleet from which a task's fleet is built."""
 
-    def connect(selected: Sequence[NodeEntry], *_: object, **__: object) -> tuple[_Node, ...]:
-        return tuple(_Node(world, entry.name) for entry in selected)
+    other: Any = getattr(world, "other", None)
+
+    def connect(selected: Sequence[NodeEntry], *_: object, **__: object) -> tuple[_Node | _OtherNode, ...]:
+        return tuple(
+            _OtherNode(entry.name, _Node(other, entry.pve_name))
+            if other and entry.cluster == other.name
+            else _Node(world, entry.name)
+            for entry in selected
+        )
+
+    def observations(_monitor: LivenessMonitor, entries: Sequence[NodeEntry], _facts: ClusterFacts) -> object:
+        return {entry.name: other.observations(entry.pve_name) for entry in entries}
 
     def proofs(_fleet: Fleet, facts: ClusterFacts, *_: object) -> tuple[Proof, ...]:
         nodes = (world[name] for name in offline_nodes(facts) if name in world.listed)
@@ -233,7 +290,8 @@ def _in_memory(world: World) -> Iterator[Fleet]:
         patch("pvefleet.facts.qnetd.probe_qnetd", probe_qnetd),
         patch.object(LivenessMonitor, "begin"),
         patch.object(LivenessMonitor, "seconds_until_ready", return_value=0.0),
+        patch.object(LivenessMonitor, "observations", observations) if other else nullcontext(),
     ):
-        cluster = ClusterEntry(world.name, True, _entries(world), getattr(world, "policy", Policy()))
-        inventory = Inventory(Path(directory, "hosts.toml"), (cluster,), (), (), Path(directory, "known_hosts"))
+        clusters = tuple(_clusters(world))
+        inventory = Inventory(Path(directory, "hosts.toml"), clusters, (), (), Path(directory, "known_hosts"))
         yield replace(empty_fleet(_Workstation({"PVEFLEET_STATE": directory}, False)), inventory=inventory)

@@ -16,6 +16,7 @@ from pvefleet.core.node import CommandResult
 from pvefleet.facts.archive_configs import parse_archive_config
 from pvefleet.facts.held_guests import RECORD
 from pvefleet.facts.observation import Problem, ProblemKind, Seen
+from pvefleet.facts.takeovers import DIRECTORY
 from pvefleet.guest_restore import choice
 from pvefleet.guest_restore.options import RestoreOptions
 from pvefleet.guest_restore.procedure import RestoreGuests
@@ -65,6 +66,22 @@ while [ -e "$STAGE_NODE/zfs/vm-$2-disk-$number" ]; do number=$((number + 1)); do
 echo "${1##*/}" >"$STAGE_NODE/zfs/vm-$2-disk-$number"
 sed "/^#/d; s/vm-[0-9]*-disk-0/vm-$2-disk-$number/" "$archive" >"$config"
 """
+_OVERRIDES = """\
+override() {
+  config=$1
+  while [ $# -gt 1 ]; do
+    shift
+    case $1 in --onboot | --net[0-9]) sed -i "/^${1#--}: /d" "$config" && echo "${1#--}: $2" >>"$config" ;; esac
+  done
+}
+"""
+_QM_CREATE = f"""\
+{_OVERRIDES}\
+if [ "$1 $3" = "create --archive" ]; then
+  "${{0%/*}}/qmrestore" "$4" "$2" && override "$STAGE_NODE/../../pve/nodes/$STAGE_NAME/qemu-server/$2.conf" "$@"
+  exit
+fi
+"""
 _PCT_RESTORE = """\
 if [ "$1" = restore ]; then
   cd "$STAGE_NODE/../.." || exit
@@ -74,6 +91,7 @@ if [ "$1" = restore ]; then
   while [ -e "$STAGE_NODE/zfs/subvol-$2-disk-$number" ]; do number=$((number + 1)); done
   echo "${3##*/}" >"$STAGE_NODE/zfs/subvol-$2-disk-$number"
   sed "s/subvol-[0-9]*-disk-0/subvol-$2-disk-$number/" "archives/${3##*/}" >"pve/nodes/$STAGE_NAME/lxc/$2.conf"
+  override "pve/nodes/$STAGE_NAME/lxc/$2.conf" "$@"
   exit
 fi
 """
@@ -136,6 +154,9 @@ class RestoreWorld(DrainWorld):
         )
         return 0, "".join(blocks), ""
 
+    def _archive_configs(self, _node: WorldNode) -> tuple[int, str, str]:
+        return 0, "".join(f"@config {volid}\n{text}" for volid, text in self.archives.items()), ""
+
     def _guest_ha(self, _node: WorldNode) -> tuple[int, str, str]:
         return 0, self.ha.resources, ""
 
@@ -154,12 +175,12 @@ class RestoreStage(DrainStage):
         for name, text in (shims | {"python3": python, "queue": python3()}).items():
             (self.root / "shims" / name).write_text(text)
             (self.root / "shims" / name).chmod(0o755)
-        pct = self.root / "shims" / "pct"
-        pct.write_text(pct.read_text().replace("\n", f"\n{_PCT_RESTORE}", 1))
+        for name, text in (("qm", _QM_CREATE), ("pct", _OVERRIDES + _PCT_RESTORE)):
+            shim = self.root / "shims" / name
+            shim.write_text(shim.read_text().replace("\n", f"\n{text}", 1))
         (self.pve / "firewall").mkdir(parents=True)
         (self.root / "archives").mkdir()
-        for volid, text in self.restores.archives.items():
-            (self.root / "archives" / volid.rpartition("/")[2]).write_text(text or "")
+        self.write_archives()
         for node in self.world.nodes:
             (pool := self.root / "nodes" / node / "zfs").mkdir(parents=True)
             for dataset, volume in self.cluster.pools.volumes.setdefault(node, {}).items():
@@ -172,6 +193,11 @@ class RestoreStage(DrainStage):
         """The world."""
         assert isinstance(self.world, RestoreWorld)
         return self.world
+
+    def write_archives(self) -> None:
+        """Create a file for each backup of the world."""
+        for volid, text in self.restores.archives.items():
+            (self.root / "archives" / volid.rpartition("/")[2]).write_text(text or "")
 
     def truncate(self, volid: str) -> None:
         """Damage a backup behind its configuration."""
@@ -192,6 +218,7 @@ class RestoreStage(DrainStage):
         jobs.write_text(world.cfg or "")
         text = text.replace("/etc/pve/local", f"{self.pve}/nodes/{name}").replace("/proc/net/unix", f"{mine}/sockets")
         text = re.sub(r"/etc/pve(?!/priv/lock)", str(self.pve), text).replace("/run/qemu-server", f"{mine}/pids")
+        text = text.replace("int(lock.stat().st_mtime)", str(int(self.now)))
         result = Stage.run_script(self, name, argv, text)
         world.cfg = jobs.read_text() or None
         if (edited := (self.pve / "ha" / "resources.cfg").read_text()) != resources:
@@ -213,7 +240,9 @@ class RestoreStage(DrainStage):
         confs = {(path.parts[-3], types[path.parts[-2]], int(path.stem)): path.read_text() for path in files}
         self.cluster.shared.confs = confs
         record = self.pve / Path(RECORD).name
+        takeovers = "".join(path.read_text() for path in sorted(self.pve.glob(f"{Path(DIRECTORY).name}/*.json")))
         for node in self.world.nodes.values():
+            node.overrides["takeovers"] = (0, takeovers, "")
             node.overrides["held-guests"] = (0, record.read_text() if record.exists() else "", "")
             node.vms, node.containers = (
                 {vmid: "stopped" for *place, vmid in confs if place == [node.name, kind]}

@@ -235,6 +235,7 @@ class Process:
             self.moment()
         self._looking = True
         facts = facts_of(self.stage.world, frozenset(one for one in reads if isinstance(one, Section)))
+        facts = self.stage.world.with_other_clusters(facts, reads)
         logins = {one.node for one in reads if isinstance(one, Login)}
         facts = replace(facts, logins=tuple(one for one in self.stage.logins if one[0] in logins))
         if QNETD in reads:

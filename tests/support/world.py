@@ -15,7 +15,7 @@ from pvefleet.facts import cluster as cluster_facts
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.corosync import REACH
 from pvefleet.facts.guests import GUESTS
-from pvefleet.facts.section import Section, all_sections
+from pvefleet.facts.section import Reads, Section, all_sections
 from tests.support.device import Device
 from tests.support.usual_answers import UsualAnswers
 from tests.support.usual_usage import UsualUsage
@@ -132,6 +132,10 @@ class World(UsualAnswers, UsualUsage):
     def facts(self, *sections: Section, here: str = "") -> ClusterFacts:
         """Read the cluster through the real facts code; REACH and GUESTS where no section is named."""
         return cluster_facts.assemble(self.look(*sections, here=here))
+
+    def with_other_clusters(self, facts: ClusterFacts, reads: Reads) -> ClusterFacts:
+        """Return *facts* with the other clusters that *reads* requests. This world has none."""
+        return facts
 
     def look(self, *sections: Section, here: str = "") -> cluster_facts.RawFacts:
         """Look at the cluster as the tool does: what the answers are made of."""

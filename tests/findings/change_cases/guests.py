@@ -10,18 +10,13 @@ from tests.support.machine_states import machine_states_answer
 from tests.support.replication_world import DAY
 from tests.support.restore_stage import RestoreWorld, vm_config
 from tests.support.trial_stage import record, result
-from tests.support.world import NOW, WorldNode
+from tests.support.world import NOW
 
 FULL_POOL = "Name Type Status Total Used Available %\nlocal-zfs zfspool active 100 91 9 91.00%\n"
 
 
-class _RestoreWorld(RestoreWorld):
-    def _archive_configs(self, _node: WorldNode) -> tuple[int, str, str]:
-        return 0, "".join(f"@config {volid}\n{text}" for volid, text in self.archives.items()), ""
-
-
 def with_backup(status: str = "stopped") -> RestoreWorld:
-    world = _RestoreWorld()
+    world = RestoreWorld()
     world.vm(100, "pve02", vm_config(100), status=status)
     world.pools.volume("pve02", "vm-100-disk-0")
     world.backup(100, age=DAY)
