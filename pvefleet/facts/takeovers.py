@@ -25,6 +25,7 @@ class Takeover:
         identity: distinguishes the guest from a later one with the same VMID.
         backup, taken: the volume ID of the backup, and its start in seconds since the epoch.
         key: identifies the restore in the names of its receipts.
+        name: the guest's name in the backup.
     """
 
     vmid: int
@@ -34,6 +35,7 @@ class Takeover:
     backup: str
     taken: int
     key: str
+    name: str = ""
 
     @property
     def text(self) -> str:
@@ -68,6 +70,7 @@ def _takeover(record: Any) -> Takeover:
         backup=str(record["backup"]),
         taken=int(record["taken"]),
         key=str(record["key"]),
+        name=str(record.get("name", "")),
     )
 
 

@@ -175,7 +175,7 @@ def _inverted(mapping: tuple[tuple[str, str], ...]) -> dict[str, str]:
 def record_command(node: str, backup: ChosenBackup, key: str) -> Command:
     """Return the command that records where the guest comes from."""
     link = site_link(backup)
-    record = Takeover(backup.vmid, link.site, link.vmid, link.identity, backup.volid, backup.taken, key)
+    record = Takeover(backup.vmid, link.site, link.vmid, link.identity, backup.volid, backup.taken, key, link.name)
     argv = ("/bin/sh", "-c", _WRITE_RECORD, "pvefleet-takeover", DIRECTORY, str(backup.vmid), record.text)
     return Command(node, argv, 30.0, note=f"record the takeover in {DIRECTORY}/{backup.vmid}.json")
 

@@ -152,9 +152,12 @@ def takeover_records(facts: ClusterFacts) -> Mapping[int, Takeover] | None:
 def takeover_of(facts: ClusterFacts, guest: Guest) -> Takeover | None:
     """Return the record of *guest*. The record of an earlier guest with its VMID does not count."""
     record = (takeover_records(facts) or {}).get(guest.vmid)
-    if record is None or guest.conf is None or set(record.identity) & set(guest_identity(guest.type, guest.conf)):
+    if record is None or guest.conf is None:
         return record
-    return None
+    identity = guest_identity(guest.type, guest.conf)
+    # pct set gives a network device a new MAC address unless the operator repeats the old one.
+    has_same_name = guest.type == "lxc" and bool(record.name) and record.name == guest.name
+    return record if has_same_name or set(record.identity) & set(identity) else None
 
 
 def site_held_for(facts: ClusterFacts, vmid: int) -> str:
@@ -168,8 +171,10 @@ def link_of(facts: ClusterFacts, guest: Guest) -> SiteLink | None:
     record = takeover_of(facts, guest)
     if not (site := site_held_for(facts, guest.vmid) or (record.source if record else "")):
         return None
-    vmid = record.source_vmid if record and record.source == site else guest.vmid
-    return SiteLink(site, vmid, guest_identity(guest.type, guest.conf) if guest.conf else (), guest.name or "")
+    identity = guest_identity(guest.type, guest.conf) if guest.conf else ()
+    if record and record.source == site:
+        return SiteLink(site, record.source_vmid, tuple(dict.fromkeys((*record.identity, *identity))), guest.name or "")
+    return SiteLink(site, guest.vmid, identity, guest.name or "")
 
 
 def unknown_site_finding(site: str) -> Finding:
