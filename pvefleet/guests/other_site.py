@@ -100,8 +100,7 @@ class SiteGuests:
             self.by_vmid[guest.vmid] = SiteGuest(
                 guest.vmid, guest.name or "", identity, nodes, starts, holds.get(guest.vmid)
             )
-            # A guest without a UUID or MAC address is known by its name, which other guests may share.
-            for value in (value for value in identity if value.startswith(("uuid=", "mac="))):
+            for value in _unique_values(identity):
                 self._by_identity.setdefault(value, []).append(guest.vmid)
 
     def with_identity(self, identity: Iterable[str]) -> list[SiteGuest]:
@@ -112,9 +111,17 @@ class SiteGuests:
     def counterparts(self, link: SiteLink) -> list[SiteGuest]:
         """Return the guests that may be the linked one. Its VMID counts unless both name and identity differ."""
         found, same_vmid = self.with_identity(link.identity), self.by_vmid.get(link.vmid)
-        if same_vmid and same_vmid not in found and (not same_vmid.identity or same_vmid.name == link.name):
-            found.append(same_vmid)
-        return found
+        if same_vmid is None or same_vmid in found:
+            return found
+        # Two guests without a name differ if both have a UUID or MAC address.
+        are_comparable = _unique_values(same_vmid.identity) and _unique_values(link.identity)
+        differs = same_vmid.name != link.name or (not link.name and are_comparable)
+        return found if same_vmid.identity and link.identity and differs else [*found, same_vmid]
+
+
+def _unique_values(identity: Iterable[str]) -> list[str]:
+    """Return the UUID or MAC addresses. A guest without them is known by its name, which other guests may share."""
+    return [value for value in identity if value.startswith(("uuid=", "mac="))]
 
 
 def _has_onboot(guest: Guest) -> bool:
