@@ -12,12 +12,13 @@ from dataclasses import dataclass
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
+from pvefleet.core.advice import manual_step, pvefleet_step
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import span
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.held_guests import HeldGuest
 from pvefleet.facts.takeovers import TAKEOVERS, Takeover
-from pvefleet.findings.standby import COUNTERPART_IS_NEWER, COUNTERPART_MAY_RUN, SITE_NOT_CHECKED, SITE_UNKNOWN
+from pvefleet.findings.standby import COUNTERPART_IS_NEWER, COUNTERPART_MAY_RUN, SITE_UNKNOWN
 from pvefleet.guests.gates import format_vmids, quorate_nodes
 from pvefleet.guests.hold_findings import held_guests
 from pvefleet.guests.inventory import Guest, guest_inventory
@@ -25,6 +26,10 @@ from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.restore_tests import guest_identity, is_test_guest
 
 _RUNNING_HA_STATES = ("started", "enabled")
+_CHECK_SITE = (
+    manual_step("Repair the nodes of {subject} that cannot be read, or power them off and add --off"),
+    pvefleet_step("Show the cause", "pvefleet -H @{subject} cluster.status"),
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +100,8 @@ class SiteGuests:
             if is_test_guest(guest):
                 self.by_vmid.pop(guest.vmid, None)
                 continue
+            if guest.conf is None:
+                self.problem = self.problem or f"the configuration of its guest {guest.vmid} could not be read"
             identity = guest_identity(guest.type, guest.conf) if guest.conf else ()
             nodes, starts = tuple(running.get(guest.vmid, ())), guest.vmid in by_ha or _has_onboot(guest)
             self.by_vmid[guest.vmid] = SiteGuest(
@@ -197,7 +204,7 @@ def start_findings(facts: ClusterFacts, links: Sequence[SiteLink]) -> Iterator[F
             continue
         yield from (finding for proof in other.proofs for finding in proof.findings)
         if problem := site_problem(facts, site) or _unchecked_node(other):
-            yield SITE_NOT_CHECKED.finding(site, f"cannot check the guests of {site}: {problem}")
+            yield COUNTERPART_MAY_RUN.finding(site, f"cannot check the guests of {site}: {problem}", fix=_CHECK_SITE)
         found = (guest for link in links if link.site == site for guest in counterparts(facts, link))
         if states := {guest.vmid: state for guest in found if (state := _unsafe_state(guest))}:
             vmids = sorted(states)
@@ -230,7 +237,8 @@ def other_site_cannot_run(facts: ClusterFacts, *, link: SiteLink) -> Verdict:
     if (finding := next(start_findings(facts, (link,)), None)) is None:
         return MET
     other = site_facts(facts, link.site)
-    is_known = finding.code == COUNTERPART_MAY_RUN or other is None or any(proof.alive for proof in other.proofs)
+    is_unsafe = finding.code == COUNTERPART_MAY_RUN and not site_problem(facts, link.site)
+    is_known = is_unsafe or other is None or any(proof.alive for proof in other.proofs)
     return failed_permanently(finding.message) if is_known else unmet(finding.message)
 
 
