@@ -206,7 +206,7 @@ def start_findings(facts: ClusterFacts, links: Sequence[SiteLink]) -> Iterator[F
         if problem := site_problem(facts, site) or _unchecked_node(other):
             yield COUNTERPART_MAY_RUN.finding(site, f"cannot check the guests of {site}: {problem}", fix=_CHECK_SITE)
         found = (guest for link in links if link.site == site for guest in counterparts(facts, link))
-        if states := {guest.vmid: state for guest in found if (state := _unsafe_state(guest))}:
+        if states := {guest.vmid: state for guest in found if (state := _unsafe_state(guest, facts.cluster))}:
             vmids = sorted(states)
             yield COUNTERPART_MAY_RUN.finding(
                 site,
@@ -224,12 +224,13 @@ def _unchecked_node(site: ClusterFacts) -> str:
     return name and f"its node {name} is not in hosts.toml, or was not checked for signs of life"
 
 
-def _unsafe_state(guest: SiteGuest) -> str:
+def _unsafe_state(guest: SiteGuest, here: str) -> str:
     if guest.running_on:
         return f"is running on {guest.running_on[0]}"
     if guest.starts_itself:
         return "starts at boot or through HA"
-    return "" if guest.held else "is not held"
+    # The holder of any other hold releases and starts the guest without a check of this cluster.
+    return "" if guest.held and guest.held.site == here else f"is not held for {here}"
 
 
 def other_site_cannot_run(facts: ClusterFacts, *, link: SiteLink) -> Verdict:
