@@ -45,8 +45,13 @@ COUNTERPART_MAY_RUN = Kind(
     "The other cluster responds, and its guests are running or could be started. Two instances would use the same "
     "addresses, and each would get writes that the other lacks.",
     remark("A restore with --start none needs no such evidence"),
+    manual_step(
+        "power off its remaining nodes, and add --off @{subject}='how you know'", condition="If {subject} has no quorum"
+    ),
     pvefleet_step(
-        "Shut down and hold the guests on {subject}", "pvefleet -H @{subject} guest.shutdown {guests} --hold-for {here}"
+        "shut down and hold the guests on {subject}",
+        "pvefleet -H @{subject} guest.shutdown {guests} --hold-for {here}",
+        condition="If {subject} has quorum",
     ),
 )
 
