@@ -31,6 +31,7 @@ from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guest_marks import GUEST_MARKS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
+from pvefleet.facts.held_guests import HELD_GUESTS
 from pvefleet.facts.last_shutdown import LAST_SHUTDOWN, StartState
 from pvefleet.facts.section import Section
 from pvefleet.failover.decide import ha_sid
@@ -40,12 +41,13 @@ from pvefleet.guests.guest_lanes import PlacedGuest
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.locks import unlock_command
+from pvefleet.guests.other_site import site_held_for
 from pvefleet.guests.startup import startup_of
 from pvefleet.ha import disarm_steps
 from pvefleet.ha.disarm import ArmHa
 from pvefleet.ha.resource_steps import IGNORED, STARTED, settings_of
 
-READS = frozenset({GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, TASKS, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS})
+READS = frozenset({GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, HELD_GUESTS, TASKS, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS})
 _HA_START_TIMEOUT = 600.0
 _CEPH_TIMEOUT = 900.0
 _UNLOCK_TIMEOUT = 30.0
@@ -247,7 +249,7 @@ class StartCluster(Procedure[Premise]):
         if self.discard:
             return ()
         if self.ran is not None:
-            return self.ran
+            return tuple(guest for guest in self.ran if not site_held_for(facts, guest.vmid))
         return tuple(
             ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "", startup_of(guest.conf))
             for guest in guest_inventory(facts).guests

@@ -23,6 +23,7 @@ from pvefleet.drain.drain_plan import READS, fails_back
 from pvefleet.drain.guest_verdicts import StoppedGuest
 from pvefleet.engine.procedure import Lane, Procedure, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.held_guests import HELD_GUESTS
 from pvefleet.facts.section import Section
 from pvefleet.failover.decide import ha_sid
 from pvefleet.findings.drain import HA_NOT_PROCESSING_COMMANDS
@@ -31,6 +32,7 @@ from pvefleet.guests.downtime import impact_line, migration_impact
 from pvefleet.guests.fit import doubt_findings
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.other_site import site_held_for
 from pvefleet.ha import resource_steps
 from pvefleet.ha.crm_commands import crm_accepts_commands
 from pvefleet.ha.estimate import estimate_placement
@@ -100,7 +102,7 @@ class Undrain(Procedure[UndrainPlan]):
     """
 
     name: ClassVar[str] = "node.undrain"
-    reads: ClassVar[frozenset[Section]] = READS | ceph_steps.RECOVERY_READS
+    reads: ClassVar[frozenset[Section]] = READS | ceph_steps.RECOVERY_READS | {HELD_GUESTS}
     premise_type: ClassVar[type[UndrainPlan]] = UndrainPlan
     stops_all: ClassVar[bool] = False
 
@@ -152,7 +154,8 @@ class Undrain(Procedure[UndrainPlan]):
         # A drain that failed midway may have left an HA resource ignored, and the guest may have moved since.
         ignored = {resource.vmid for resource in view.resources.values() if resource.state == resource_steps.IGNORED}
         owned = {guest.vmid for guest in inventory.guests if guest.node == self.node}
-        starts = tuple(guest for guest in self.stopped if guest.vmid in owned or (guest.ha and guest.vmid in ignored))
+        stopped = (guest for guest in self.stopped if not site_held_for(facts, guest.vmid))
+        starts = tuple(guest for guest in stopped if guest.vmid in owned or (guest.ha and guest.vmid in ignored))
         ordered = ",".join(str(migration.vmid) for migration in going if migration.ha)
         pve_names = {node.name: node.pve_name for node in facts.nodes}
         return UndrainPlan(

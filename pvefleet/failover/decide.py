@@ -23,6 +23,7 @@ from pvefleet.guests.gates import quorate_nodes
 from pvefleet.guests.inventory import Guest, GuestInventory, guest_inventory
 from pvefleet.guests.listing import selector_scope
 from pvefleet.guests.needs import Needs, needs_from_config
+from pvefleet.guests.other_site import site_held_for
 from pvefleet.guests.replication_jobs import effective_target, quorate_jobs, quorate_view
 from pvefleet.guests.restore_tests import is_test_guest
 from pvefleet.guests.selector import ALL_GUESTS, parse, select
@@ -116,9 +117,11 @@ def decide_failover(
     now = int(cluster_time(facts))
     end = LastWriteBounds(now, now, now) if hypothetical else _last_write_bounds(facts, ha, options)
     all_start, none_starts = options.start is StartPolicy.ALL, options.start is StartPolicy.NONE
-    terms = PlacementTerms(
-        end, options.most_lost, lambda needed: all_start or (needed.onboot and not none_starts), accepted
-    )
+
+    def starts(needed: Needs) -> bool:
+        return (all_start or (needed.onboot and not none_starts)) and not site_held_for(facts, needed.vmid)
+
+    terms = PlacementTerms(end, options.most_lost, starts, accepted)
     targets = candidate_nodes(facts, options)
     for place in targets:
         # HA chooses the targets of its own guests and spreads them, so assume an even share for each node.

@@ -30,6 +30,7 @@ from pvefleet.facts.detached import TASKS
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
+from pvefleet.facts.held_guests import HELD_GUESTS
 from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.facts.mentions import MENTIONS
 from pvefleet.facts.replica_files import REPLICA_FILES
@@ -114,6 +115,7 @@ class Failover(Procedure[Premise]):
             MENTIONS,
             EVIDENCE,
             BLACK_BOX,
+            HELD_GUESTS,
         }
     )
     premise_type: ClassVar[type[Premise]] = Premise

@@ -36,6 +36,7 @@ from pvefleet.guests.guest_lanes import PROGRAMS
 from pvefleet.guests.hold_findings import held_guests
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.lock_kinds import unlock_advice
+from pvefleet.guests.other_site import UNREAD_HOLDS
 from pvefleet.guests.power_tasks import power_tasks
 from pvefleet.guests.startup import startup_of
 from pvefleet.ha.resource_steps import STARTED
@@ -183,7 +184,7 @@ class _Judge:
             fix = (pvefleet_step("Show why", "pvefleet ha.status"),)
             return Obstacle(GUEST_STATE_UNKNOWN, self._cluster, "the HA configuration could not be read", fix)
         if self._action is Action.START and guest.state is GuestState.STOPPED and held_guests(self._facts) is None:
-            return Obstacle(GUEST_STATE_UNKNOWN, node, "the record of held guests could not be read")
+            return Obstacle(GUEST_STATE_UNKNOWN, node, UNREAD_HOLDS)
         return None
 
     def _fix_for_unreachable_owner(self, guest: Guest, planned: PowerGuest) -> Fix:

@@ -38,6 +38,7 @@ from pvefleet.guests.gates import format_vmids
 from pvefleet.guests.guest_marks import is_lock_timeout
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.next_commands import with_next_commands
+from pvefleet.guests.other_site import require_not_held
 from pvefleet.guests.restore_tests import is_test_guest
 from pvefleet.guests.selection import SelectedGuests, select_guests
 from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT
@@ -304,4 +305,10 @@ class ResumeGuests(ChangePower):
 
     name: ClassVar[str] = "guest.resume"
     action: ClassVar[Action] = Action.RESUME
-    reads: ClassVar[Reads] = ChangePower.reads | {BLACK_BOX}
+    reads: ClassVar[Reads] = ChangePower.reads | {BLACK_BOX} | hold.READS
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        premise = ChangePower.premise(self, facts)
+        for guest in (guest for guest in premise.guests if guest.hibernated):
+            require_not_held(facts, guest.vmid)
+        return premise

@@ -13,8 +13,10 @@ from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
 from pvefleet.core.advice import manual_step, pvefleet_step
+from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import span
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.held_guests import HeldGuest
 from pvefleet.facts.takeovers import TAKEOVERS, Takeover
@@ -25,6 +27,7 @@ from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.restore_tests import guest_identity, is_test_guest
 
+UNREAD_HOLDS = "the record of held guests could not be read"
 _RUNNING_HA_STATES = ("started", "enabled")
 _CHECK_SITE = (
     manual_step("Repair the nodes of {subject} that cannot be read, or power them off and add --off"),
@@ -178,6 +181,15 @@ def site_held_for(facts: ClusterFacts, vmid: int) -> str:
     """Return the cluster for which a guest is held; empty if there is none."""
     held = (held_guests(facts) or {}).get(vmid)
     return held.site if held else ""
+
+
+def require_not_held(facts: ClusterFacts, vmid: int) -> None:
+    """Raise Refused if a guest is or may be held for another cluster. *facts* must hold HELD_GUESTS."""
+    if held_guests(facts) is None:
+        raise Refused(UNREAD_HOLDS, hint=f"{PROGRAM} cluster.check")
+    if site := site_held_for(facts, vmid):
+        step = pvefleet_step("check that cluster and release the guest", f"{PROGRAM} guest.start {vmid}")
+        raise Refused(f"guest {vmid} is held for cluster {site}, which may run it", hint=step.line)
 
 
 def link_of(facts: ClusterFacts, guest: Guest) -> SiteLink | None:

@@ -32,7 +32,7 @@ from pvefleet.guests import guest_state, pending_imports
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.listing import match_guests
 from pvefleet.guests.needs import needs_from_config
-from pvefleet.guests.other_site import site_held_for
+from pvefleet.guests.other_site import require_not_held
 from pvefleet.guests.selector import parse
 from pvefleet.guests.snapshot_disks import cached_replication_view, jobs_of
 from pvefleet.guests.state_deviations import GuestPromise
@@ -165,9 +165,8 @@ class _ManageGuests(Procedure[Premise]):
             sid = f"{_resource_type(guest)}:{guest.vmid}"
             before = resource_steps.settings_of(ha.resources[sid]) if sid in ha.resources else None
             after = self.new_settings(guest, before)
-            if after and after != before and after.state == STARTED and (site := site_held_for(facts, guest.vmid)):
-                step = pvefleet_step("check that cluster and release the guest", f"{PROGRAM} guest.start {guest.vmid}")
-                raise Refused(f"guest {guest.vmid} is held for cluster {site}, which may run it", hint=step.line)
+            if after and after.state == STARTED and not (before and before.state == STARTED):
+                require_not_held(facts, guest.vmid)
             if after != before:
                 changes.append(ResourceChange(sid, f"{sid} {guest.name or ''}".rstrip(), before, after))
         if ha.all_support_rules is False and any(

@@ -30,6 +30,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
+from pvefleet.facts.held_guests import HELD_GUESTS
 from pvefleet.facts.replication import REPLICATION as REPLICATION_SECTION
 from pvefleet.facts.section import Section
 from pvefleet.facts.volumes import VOLUMES
@@ -52,6 +53,7 @@ from pvefleet.guests.guest_marks import TYPE_LABELS
 from pvefleet.guests.guest_state import GuestPromise
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.locks import unlock_command
+from pvefleet.guests.other_site import require_not_held
 from pvefleet.guests.pending_imports import blocking_import_findings, with_import_gate
 from pvefleet.guests.selection import select_single_guest
 from pvefleet.guests.snapshot_disks import (
@@ -130,7 +132,7 @@ class RollbackGuest(Procedure[Premise]):
     name: ClassVar[str] = "snapshot.rollback"
     depends_on: ClassVar[tuple[str, ...]] = ("guest_processes",)
     reads: ClassVar[frozenset[Section]] = frozenset(
-        {GUEST_CONFIGS, GUESTS, HA, REPLICATION_SECTION, ZFS, ZFS_REFERENCES, VOLUMES, *READS}
+        {GUEST_CONFIGS, GUESTS, HA, REPLICATION_SECTION, ZFS, ZFS_REFERENCES, VOLUMES, HELD_GUESTS, *READS}
     )
     premise_type: ClassVar[type[Premise]] = Premise
     status_command: ClassVar[str] = f"{PROGRAM} guest.list"
@@ -191,6 +193,8 @@ class RollbackGuest(Procedure[Premise]):
     def premise(self, facts: ClusterFacts) -> Premise:
         guest = select_single_guest(facts, self.guest)
         snapshot = require_snapshot(guest, self.snapshot)
+        # A rollback may start the guest, and restores the snapshot's onboot setting.
+        require_not_held(facts, guest.vmid)
         newer = blocking_snapshots(facts, guest, snapshot)
         # If the HA state is unknown, a finding refuses the rollback.
         wanted = _requested_ha_state(facts, guest) or ""
