@@ -11,6 +11,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
+from pvefleet.facts import takeovers
 from pvefleet.facts.archive_configs import ArchiveDisk, DiskContent
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.guest_restore import TARGET_STORAGE_FULL, VMID_IN_USE
@@ -104,6 +105,9 @@ class _Planner:
         if view.storages is None or view.file is None or held is None or not has_ha:
             unread = "the storages, replication jobs, HA resources or held guests"
             raise Refused(f"cannot restore guests: {unread} could not be read", hint=f"{PROGRAM} cluster.check")
+        if options.source and other_site.takeover_records(facts) is None:
+            unread = f"the records in {takeovers.DIRECTORY} could not be read"
+            raise Refused(f"cannot restore guests: {unread}", hint=f"{PROGRAM} cluster.check")
         self._facts, self._options, self._key, self._accepted = facts, options, key, accepted
         self._view, self._held, self.storages = view, held, view.storages
         self._guests = {guest.vmid: guest for guest in guest_inventory(facts).guests}

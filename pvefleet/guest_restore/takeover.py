@@ -88,14 +88,18 @@ def site_link(backup: ChosenBackup) -> SiteLink:
 def is_taken_over(facts: ClusterFacts, backup: ChosenBackup, existing: Guest | None) -> bool:
     """Check whether *existing* is the backup's guest, and was restored from the backup's cluster before."""
     record = other_site.takeover_of(facts, existing) if existing else None
-    return record is not None and record.source == backup.site and not originals.identity_finding(backup, existing)
+    return record is not None and record.source == backup.site and _is_same_guest(backup, existing)
+
+
+def _is_same_guest(backup: ChosenBackup, guest: Guest | None) -> bool:
+    return guest is not None and guest.conf is not None and not originals.identity_finding(backup, guest)
 
 
 def collision_finding(
     facts: ClusterFacts, backup: ChosenBackup, existing: Guest | None, options: RestoreOptions
 ) -> Finding | None:
     """Return a finding unless the VMID is unused, or belongs to the same guest and is held or was taken over."""
-    vmid, is_same = backup.vmid, not originals.identity_finding(backup, existing) if existing else True
+    vmid, is_same = backup.vmid, existing is None or _is_same_guest(backup, existing)
     if (is_same and other_site.site_held_for(facts, vmid) == backup.site) or is_taken_over(facts, backup, existing):
         return None
     if not (use := originals.use_of_vmid(facts, vmid)):
