@@ -69,6 +69,7 @@ def decide_restore(
     }
     decision.findings += other_site.start_findings(facts, tuple(started))
     decision.findings += other_site.newer_data_findings(facts, started)
+    decision.taken_over.sort()
     existing = guest_inventory(facts).guests
     to_hold = {guest.vmid for guest in decision.guests if guest.needs_hold}
     decision.findings += planner.placer.overcommit_findings(existing)
@@ -179,11 +180,14 @@ class _Planner:
     def _is_excluded(self, backup: ChosenBackup, vmid: int) -> bool:
         """Record why the guest is left out, if it is."""
         facts, options = self._facts, self._options
-        is_released = vmid not in self._held and backup.listed_vmid not in named_vmids(parse(options.guests))
-        if options.source and is_released and takeover.is_taken_over(facts, backup, self._guests.get(vmid)):
-            self.decision.taken_over.append(vmid)
+        own = takeover.own_instance(facts, backup, self._guests) if backup.site else None
+        is_named = backup.listed_vmid in named_vmids(parse(options.guests))
+        is_left_alone = options.source and not is_named and takeover.is_taken_over(facts, backup, own)
+        if own and own.vmid not in self._held and is_left_alone:
+            self.decision.taken_over.append(own.vmid)
             return True
-        is_blocked = any(self._blocks(backup, finding) for finding in self._obstacles(backup, vmid))
+        collision = takeover.collision_finding(facts, backup, own, options) if backup.site else None
+        is_blocked = any(self._blocks(backup, finding) for finding in (collision, *self._obstacles(backup, vmid)))
         if not (backup.site and self._blocks(backup, takeover.mapping_finding(facts, backup, self.storages, options))):
             return is_blocked
         # Report a full storage now, and not only after the mapping was added.
@@ -199,8 +203,6 @@ class _Planner:
         return next((job.source for job in self._view.jobs if job.guest == vmid and job.source), "")
 
     def _obstacles(self, backup: ChosenBackup, vmid: int) -> Iterator[Finding | None]:
-        if backup.site:
-            yield takeover.collision_finding(self._facts, backup, self._guests.get(vmid), self._options)
         if vmid == backup.vmid:
             yield originals.running_finding(self._facts, vmid, self._guests.get(vmid))
             if self._options.held and vmid in self._guests and self._is_held_by_node_restore(vmid):

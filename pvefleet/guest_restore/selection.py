@@ -11,7 +11,6 @@ from pvefleet.core.formatting import listed
 from pvefleet.core.inventory import Standby
 from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.held_guests import HeldGuest
 from pvefleet.facts.restore_points import RESTORE_POINTS
 from pvefleet.findings.guest_restore import DELETED_GUESTS_SKIPPED
 from pvefleet.findings.standby import SOURCE_BACKUPS_MISSING, SOURCE_GUESTS_UNKNOWN
@@ -20,6 +19,7 @@ from pvefleet.guest_restore.options import RestoreOptions
 from pvefleet.guests import hold
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.listing import selector_scope
+from pvefleet.guests.other_site import SiteGuests, link_of
 from pvefleet.guests.restore_points import restore_points
 from pvefleet.guests.selector import Candidate, SelectorScope, TermKind, parse, select
 
@@ -47,12 +47,9 @@ def selected_vmids(
     nodes = {guest.vmid: guest.node for guest in scope.guests}
     deleted = [Candidate(vmid, "", "", False, frozenset(), "") for vmid in named - nodes.keys()]
     vmids = select(selector, replace(scope, guests=(*scope.guests, *deleted))).vmids
-    site = options.source.source if options.source else ""
+    awaited = _awaiting_restore(facts, options, source_guests) if options.held else set(vmids)
     return tuple(
-        vmid
-        for vmid in vmids
-        if (not options.held or _awaits_restore((held or {}).get(vmid), site))
-        and (not options.on or nodes.get(vmid) in (*options.on, None))
+        vmid for vmid in vmids if vmid in awaited and (not options.on or nodes.get(vmid) in (*options.on, None))
     )
 
 
@@ -60,9 +57,19 @@ def _backed_up(facts: ClusterFacts, options: RestoreOptions) -> set[int]:
     return {vmid for vmid in restore_points(facts).by_vmid if points_of(facts, options, vmid)}
 
 
-def _awaits_restore(guest: HeldGuest | None, site: str) -> bool:
-    """Return whether a guest is held for *site*, or else because of its disks. A restore may keep part of a hold."""
-    return guest is not None and not guest.released and guest.site == site
+def _awaiting_restore(facts: ClusterFacts, options: RestoreOptions, source_guests: ClusterFacts | None) -> set[int]:
+    """Return the guests that are held for the source, by their VMIDs there, or else those held because of their disks.
+
+    A restore may keep part of a hold, which does not count.
+    """
+    site, known = options.source.source if options.source else "", source_guests and SiteGuests(source_guests)
+    held = {vmid for vmid, guest in (hold.held_guests(facts) or {}).items() if guest.site == site and not guest.released}
+    renumbered = {}
+    for guest in guest_inventory(facts).guests:
+        if known and guest.vmid in held and (link := link_of(facts, guest)):
+            vmids = [other.vmid for other in known.counterparts(link)]
+            renumbered[guest.vmid] = guest.vmid if guest.vmid in vmids else next(iter(vmids), guest.vmid)
+    return {renumbered.get(vmid, vmid) for vmid in held}
 
 
 def source_storage_finding(facts: ClusterFacts, source: Standby) -> Finding | None:

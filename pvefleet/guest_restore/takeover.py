@@ -41,6 +41,7 @@ _HOLD_FIRST = (
         condition="To replace it with the other cluster's backup",
     ),
 )
+_REPLACE_INSTANCE = (pvefleet_step("", "pvefleet guest.restore {arguments}", condition="To restore it under that VMID"),)
 
 
 def mapped_backup(backup: ChosenBackup, standby: Standby, original: GuestConf | None = None) -> ChosenBackup:
@@ -95,16 +96,44 @@ def _is_same_guest(backup: ChosenBackup, guest: Guest | None) -> bool:
     return guest is not None and guest.conf is not None and not originals.identity_finding(backup, guest)
 
 
+def own_instance(facts: ClusterFacts, backup: ChosenBackup, guests: Mapping[int, Guest]) -> Guest | None:
+    """Return the backup's guest in this cluster, which may have another VMID, or else the guest that has its VMID."""
+    existing, link = guests.get(backup.vmid), site_link(backup)
+    if _is_same_guest(backup, existing):
+        return existing
+    records, held = other_site.takeover_records(facts) or {}, hold.held_guests(facts) or {}
+    # Clones share their UUID, so the VMID at the source or the name must match too.
+    vmids = [vmid for vmid, record in records.items() if (record.source, record.source_vmid) == (link.site, link.vmid)]
+    vmids += [
+        vmid
+        for vmid, guest in held.items()
+        if guest.site == link.site and vmid not in records and vmid in guests and guests[vmid].name == link.name
+    ]
+    return next((guests[vmid] for vmid in vmids if _is_same_guest(backup, guests.get(vmid))), existing)
+
+
+def _arguments_as(backup: ChosenBackup, options: RestoreOptions, vmid: str) -> tuple[str, ...]:
+    options = replace(options, as_id=None, source=options.source or Standby(backup.site))
+    return (*options.arguments_for(backup.listed_vmid), *(() if vmid == str(backup.listed_vmid) else ("--as", vmid)))
+
+
 def collision_finding(
     facts: ClusterFacts, backup: ChosenBackup, existing: Guest | None, options: RestoreOptions
 ) -> Finding | None:
-    """Return a finding unless the VMID is unused, or belongs to the same guest and is held or was taken over."""
+    """Return a finding unless the VMID is unused, or belongs to the same guest and is held or was taken over.
+
+    *existing* is the result of :func:`own_instance`.
+    """
+    prefix = f"cannot restore guest {backup.listed_vmid} of {backup.site}"
+    if existing and existing.vmid != backup.vmid:
+        message = f"{prefix} as {backup.vmid}: the same guest exists here as guest {existing.vmid}"
+        arguments = _arguments_as(backup, options, str(existing.vmid))
+        return VMID_COLLISION.finding(str(backup.vmid), message, fix=_REPLACE_INSTANCE, arguments=arguments)
     vmid, is_same = backup.vmid, existing is None or _is_same_guest(backup, existing)
     if (is_same and other_site.site_held_for(facts, vmid) == backup.site) or is_taken_over(facts, backup, existing):
         return None
     if not (use := originals.use_of_vmid(facts, vmid)):
         return None
-    prefix = f"cannot restore guest {backup.listed_vmid} of {backup.site}"
     if (
         existing
         and existing.conf
@@ -115,8 +144,7 @@ def collision_finding(
     evidence = (
         [f"name in the backup: {backup.config.name or 'none'}; here: {existing.name or 'none'}"] if existing else []
     )
-    source = options.source or Standby(backup.site)
-    arguments = (*replace(options, as_id=None, source=source).arguments_for(backup.listed_vmid), "--as", "ID")
+    arguments = _arguments_as(backup, options, "ID")
     return VMID_COLLISION.finding(str(vmid), f"{prefix}: {use}", evidence, arguments=arguments)
 
 
