@@ -58,6 +58,8 @@ class RestoredGuest:
         skips_verification: the restore changes no original and finds a damaged archive itself.
         link: set if the guest belongs to another cluster. It is then held for that cluster until it is started.
         held_for: the hold of such a guest.
+        interim_hold: the hold of an existing guest until it is replaced; None keeps the one that it has.
+        is_template: the guest cannot run, so it is released without a start.
         is_takeover: the guest is recorded as taken over. A guest that returns to its own cluster is not.
         earlier_key: the key of the earlier run that has restored the guest, if that was another command.
     """
@@ -84,6 +86,8 @@ class RestoredGuest:
     skips_verification: bool = False
     link: SiteLink | None = None
     held_for: HeldFor | None = None
+    interim_hold: HeldFor | None = None
+    is_template: bool = False
     is_takeover: bool = False
     earlier_key: str = ""
 
@@ -110,7 +114,7 @@ class RestoredGuest:
     @property
     def stays_held(self) -> bool:
         """Whether the guest remains held for another cluster after its restore."""
-        return self.link is not None and not self.start
+        return self.link is not None and not (self.start or self.is_template)
 
     @property
     def has_aside_step(self) -> bool:

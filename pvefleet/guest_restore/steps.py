@@ -119,6 +119,8 @@ class _GuestSteps:
         if guest.has_aside_step:
             yield replace(pending_imports.with_import_gate(self._set_aside(), *volume_places(guest)), undo=put_back)
         yield replace(pending_imports.with_import_gate(self._restore(), (guest.node, guest.vmid)), undo=put_back)
+        if guest.link and guest.old:
+            yield self._renew_hold()
 
     def finish(self, *, pause: int, queues: bool) -> Iterator[Step]:
         """Yield the start and the release. The release comes last, because HA ignores the startup order."""
@@ -187,9 +189,8 @@ class _GuestSteps:
         guest = self.guest
         node_down, evidence = self._old_node_down()
         gate = (self._stopped(), self._owned_by(guest.old.node if guest.old else ""), *node_down)
-        step = hold.hold_step(
-            guest.node, (guest.vmid,), id=f"hold/{guest.vmid}", by=NAME, gate=gate, site=guest.held_for
-        )
+        site = guest.interim_hold if guest.old else guest.held_for
+        step = hold.hold_step(guest.node, (guest.vmid,), id=f"hold/{guest.vmid}", by=NAME, gate=gate, site=site)
         if guest.is_takeover:
             record = takeover.record_command(guest.node, self.commands.backup, self.commands.key)
             recorded = partial(takeover.is_recorded, vmid=guest.vmid, key=self.commands.key)
@@ -197,6 +198,13 @@ class _GuestSteps:
         release = hold.release_step(guest.node, (guest.vmid,), id=f"undo-hold/{guest.vmid}", gate=(self._idle(),))
         undo = None if guest.was_held else self._unless_restored(release)
         return replace(step, gate_reads=evidence | {GUESTS}, gate_timeout=_GATE_TIMEOUT, undo=undo)
+
+    def _renew_hold(self) -> Step:
+        """Return the step that records the backup's time. Before the restore, it would describe the old disks."""
+        guest = self.guest
+        gate = (partial(_requires_restore, restored=self._restored(), idle=self._idle()),)
+        step = hold.hold_step(guest.node, (guest.vmid,), id=f"renew/{guest.vmid}", by=NAME, gate=gate, site=guest.held_for)
+        return replace(step, title=f"record the age of the data of {guest.label}", gate_reads=frozenset({TASKS}))
 
     def _set_aside(self) -> Step:
         guest, old = self.guest, self.guest.old

@@ -169,6 +169,7 @@ def held_for_site(
         needs_hold=not guest.is_restored,
         link=site_link(backup),
         held_for=hold.HeldFor(backup.site, backup.taken, onboot),
+        interim_hold=None if other_site.site_held_for(facts, guest.vmid) else hold.HeldFor(backup.site),
         is_takeover=not is_original,
     )
 
