@@ -183,7 +183,7 @@ class _Planner:
         own = takeover.own_instance(facts, backup, self._guests) if backup.site else None
         is_named = backup.listed_vmid in named_vmids(parse(options.guests))
         is_left_alone = options.source and not is_named and takeover.is_taken_over(facts, backup, own)
-        if own and own.vmid not in self._held and is_left_alone:
+        if own and own.vmid not in self._held and (is_left_alone or takeover.is_same_template(backup, own)):
             self.decision.taken_over.append(own.vmid)
             return True
         collision = takeover.collision_finding(facts, backup, own, options) if backup.site else None

@@ -92,6 +92,17 @@ def is_taken_over(facts: ClusterFacts, backup: ChosenBackup, existing: Guest | N
     return record is not None and record.source == backup.site and _is_same_guest(backup, existing)
 
 
+def is_same_template(backup: ChosenBackup, existing: Guest | None) -> bool:
+    """Check whether the backup is that of the template *existing*, whose disks never change."""
+    is_template = existing is not None and existing.conf is not None and existing.conf.get("template") == "1"
+    return is_template and needs_after_restore(backup, {}).template and _shares_identity(backup, existing)
+
+
+def _shares_identity(backup: ChosenBackup, guest: Guest | None) -> bool:
+    identity = guest_identity(guest.type, guest.conf) if guest and guest.conf else ()
+    return bool(set(site_link(backup).identity) & set(identity))
+
+
 def _is_same_guest(backup: ChosenBackup, guest: Guest | None) -> bool:
     return guest is not None and guest.conf is not None and not originals.identity_finding(backup, guest)
 
@@ -134,11 +145,7 @@ def collision_finding(
         return None
     if not (use := originals.use_of_vmid(facts, vmid)):
         return None
-    if (
-        existing
-        and existing.conf
-        and set(site_link(backup).identity) & set(guest_identity(existing.type, existing.conf))
-    ):
+    if existing and _shares_identity(backup, existing):
         message = f"{prefix}: the same guest exists on {existing.node}, and is not held for {backup.site}"
         return VMID_COLLISION.finding(str(vmid), message, fix=_HOLD_FIRST, here=facts.cluster, site=backup.site)
     evidence = (
@@ -163,13 +170,15 @@ def held_for_site(
 ) -> RestoredGuest:
     """Return the plan of *guest* with the hold for its cluster. A guest that returns keeps its own ``onboot``."""
     is_original = existing is not None and other_site.takeover_of(facts, existing) is None
-    onboot = not is_original and (backup.should_run or needs_after_restore(backup, {}).onboot)
+    needs = needs_after_restore(backup, {})
+    onboot = not is_original and (backup.should_run or needs.onboot)
     return replace(
         guest,
         needs_hold=not guest.is_restored,
         link=site_link(backup),
         held_for=hold.HeldFor(backup.site, backup.taken, onboot),
         interim_hold=None if other_site.site_held_for(facts, guest.vmid) else hold.HeldFor(backup.site),
+        is_template=needs.template,
         is_takeover=not is_original,
     )
 

@@ -135,7 +135,8 @@ def _unique_values(identity: Iterable[str]) -> list[str]:
 
 
 def _has_onboot(guest: Guest) -> bool:
-    return guest.conf is not None and needs_from_config(guest.vmid, guest.type, guest.conf, {}).onboot
+    needs = needs_from_config(guest.vmid, guest.type, guest.conf, {}) if guest.conf else None
+    return needs is not None and needs.onboot and not needs.template
 
 
 @cached_per_facts
