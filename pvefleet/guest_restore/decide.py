@@ -113,6 +113,7 @@ class _Planner:
         self._view, self._held, self.storages = view, held, view.storages
         self._guests = {guest.vmid: guest for guest in guest_inventory(facts).guests}
         self.placer = Placer(facts, self.storages, to=options.to, storage=options.storage)
+        self._placer_of_all = Placer(facts, self.storages, to=options.to, storage=options.storage)
         self.decision = Decision()
 
     def add(self, backup: ChosenBackup, needs: Needs) -> None:
@@ -188,11 +189,13 @@ class _Planner:
             return True
         collision = takeover.collision_finding(facts, backup, own, options) if backup.site else None
         is_blocked = any(self._blocks(backup, finding) for finding in (collision, *self._obstacles(backup, vmid)))
-        if not (backup.site and self._blocks(backup, takeover.mapping_finding(facts, backup, self.storages, options))):
+        if not backup.site:
             return is_blocked
         # Report a full storage now, and not only after the mapping was added.
-        placer = Placer(facts, self.storages, to=options.to, storage=options.storage)
-        if (full := placer.place(backup, home="", start=False).finding) and full.code == TARGET_STORAGE_FULL:
+        full = self._placer_of_all.place(backup, home="", start=False).finding
+        if not self._blocks(backup, takeover.mapping_finding(facts, backup, self.storages, options)):
+            return is_blocked
+        if full and full.code == TARGET_STORAGE_FULL:
             self.decision.findings.append(full)
         return True
 
