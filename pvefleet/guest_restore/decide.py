@@ -127,7 +127,7 @@ class _Planner:
         if not is_restored and self._is_excluded(backup, vmid):
             return
         start = self._starts(vmid, replace(needs, onboot=needs.onboot or backup.should_run), existing, is_copy=is_copy)
-        start &= not backup.site or self._options.source is not None
+        start &= self._options.source is not None or not self._owning_site(backup)
         detached = originals.detached_disks(backup, None if is_restored else existing)
         awaits_data = start and bool(detached) and self._options.start is not Start.ALL
         start = start and not awaits_data
@@ -198,6 +198,11 @@ class _Planner:
         if full and full.code == TARGET_STORAGE_FULL:
             self.decision.findings.append(full)
         return True
+
+    def _owning_site(self, backup: ChosenBackup) -> str:
+        """Return the other cluster that a backup is known to belong to. The backup for a copy has no site."""
+        storage = backup.volid.partition(":")[0]
+        return backup.site or next((table.source for table in self._options.standby_tables if table.backups == storage), "")
 
     def _home(self, vmid: int) -> str:
         """Return the guest's node or, without a configuration, the source of its replication job, if any."""
@@ -294,8 +299,8 @@ class _Planner:
             yield f"a copy of guest {guest.original}, with new MAC addresses but the same IP addresses"
         if backup.listed_vmid != backup.vmid:
             yield f"guest {backup.listed_vmid} of {backup.site}"
-        if backup.site and self._options.source is None:
-            yield f"not started and held, because the guest belongs to cluster {backup.site}"
+        if self._options.source is None and (site := self._owning_site(backup)):
+            yield f"not started{' and held' if guest.stays_held else ''}, because the guest belongs to cluster {site}"
         if backup.merged_disks and not self._options.storage:
             storage = guest.targets[0][0]
             yield f"{listed(backup.merged_disks)} is on storage {storage} too, because a VM is restored to one storage"
