@@ -47,7 +47,9 @@ from pvefleet.ha import disarm_steps
 from pvefleet.ha.disarm import ArmHa
 from pvefleet.ha.resource_steps import IGNORED, STARTED, settings_of
 
-READS = frozenset({GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, HELD_GUESTS, TASKS, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS})
+READS = frozenset(
+    {GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, HELD_GUESTS, TASKS, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS}
+)
 _HA_START_TIMEOUT = 600.0
 _CEPH_TIMEOUT = 900.0
 _UNLOCK_TIMEOUT = 30.0
@@ -232,7 +234,7 @@ class StartCluster(Procedure[Premise]):
         return tuple(
             ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "")
             for guest in guest_inventory(facts).guests
-            if guest.vmid in self.kept_off and guest.node in responding
+            if guest.vmid in self.kept_off and guest.node in responding and not site_held_for(facts, guest.vmid)
         )
 
     def _stale_locks(self, facts: ClusterFacts, vmids: set[int]) -> tuple[tuple[PlacedGuest, str], ...]:

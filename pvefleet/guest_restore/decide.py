@@ -189,7 +189,7 @@ class _Planner:
             return True
         collision = takeover.collision_finding(facts, backup, own, options) if backup.site else None
         is_blocked = any(self._blocks(backup, finding) for finding in (collision, *self._obstacles(backup, vmid)))
-        if not backup.site:
+        if not backup.site or (own and own.vmid != vmid):
             return is_blocked
         # Report a full storage now, and not only after the mapping was added.
         full = self._placer_of_all.place(backup, home="", start=False).finding
@@ -202,7 +202,9 @@ class _Planner:
     def _owning_site(self, backup: ChosenBackup) -> str:
         """Return the other cluster that a backup is known to belong to. The backup for a copy has no site."""
         storage = backup.volid.partition(":")[0]
-        return backup.site or next((table.source for table in self._options.standby_tables if table.backups == storage), "")
+        return backup.site or next(
+            (table.source for table in self._options.standby_tables if table.backups == storage), ""
+        )
 
     def _home(self, vmid: int) -> str:
         """Return the guest's node or, without a configuration, the source of its replication job, if any."""

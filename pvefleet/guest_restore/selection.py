@@ -63,7 +63,9 @@ def _awaiting_restore(facts: ClusterFacts, options: RestoreOptions, source_guest
     A restore may keep part of a hold, which does not count.
     """
     site, known = options.source.source if options.source else "", source_guests and SiteGuests(source_guests)
-    held = {vmid for vmid, guest in (hold.held_guests(facts) or {}).items() if guest.site == site and not guest.released}
+    held = {
+        vmid for vmid, guest in (hold.held_guests(facts) or {}).items() if guest.site == site and not guest.released
+    }
     renumbered = {}
     for guest in guest_inventory(facts).guests:
         if known and guest.vmid in held and (link := link_of(facts, guest)):

@@ -203,7 +203,9 @@ class _GuestSteps:
         """Return the step that records the backup's time. Before the restore, it would describe the old disks."""
         guest = self.guest
         gate = (partial(_requires_restore, restored=self._restored(), idle=self._idle()),)
-        step = hold.hold_step(guest.node, (guest.vmid,), id=f"renew/{guest.vmid}", by=NAME, gate=gate, site=guest.held_for)
+        step = hold.hold_step(
+            guest.node, (guest.vmid,), id=f"renew/{guest.vmid}", by=NAME, gate=gate, site=guest.held_for
+        )
         return replace(step, title=f"record the age of the data of {guest.label}", gate_reads=frozenset({TASKS}))
 
     def _set_aside(self) -> Step:

@@ -41,7 +41,9 @@ _HOLD_FIRST = (
         condition="To replace it with the other cluster's backup",
     ),
 )
-_REPLACE_INSTANCE = (pvefleet_step("", "pvefleet guest.restore {arguments}", condition="To restore it under that VMID"),)
+_REPLACE_INSTANCE = (
+    pvefleet_step("", "pvefleet guest.restore {arguments}", condition="To restore it under that VMID"),
+)
 
 
 def mapped_backup(backup: ChosenBackup, standby: Standby, original: GuestConf | None = None) -> ChosenBackup:
