@@ -36,7 +36,7 @@ VMID_COLLISION = Kind(
     "the VMID belongs to a guest of this cluster",
     "A guest of another cluster never replaces a guest of this cluster, or inherits its volumes or settings. The only "
     "exception is the same guest, after it was shut down and held for the other cluster.",
-    pvefleet_step("Replace ID with an unused VMID", "pvefleet guest.restore {arguments}"),
+    pvefleet_step("Restore the guest under an unused VMID", "pvefleet guest.restore {arguments}"),
 )
 
 COUNTERPART_MAY_RUN = Kind(
@@ -120,7 +120,11 @@ HELD_FOR_OTHER_SITE = Kind(
     "guests are held for another cluster",
     "HA, onboot, replication and backups are disabled for these guests, because they also exist in another cluster. "
     "guest.start releases a guest once the other cluster is confirmed off, or has stopped and held its instance.",
-    pvefleet_step("", "pvefleet -H @{here} guest.start {guests} --plan", condition="To run the guests here"),
+    pvefleet_step(
+        "start them here",
+        "pvefleet -H @{here} guest.start {guests} --plan",
+        condition="When {subject} is off or has held the guests",
+    ),
 )
 
 SOURCE_GUESTS_UNKNOWN = Kind(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import replace
+from itertools import count
 
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
@@ -31,6 +32,7 @@ from pvefleet.guests.target_node import target_node
 
 _NETWORK_DEVICE = re.compile(r"net[0-9]+")
 _BRIDGE = re.compile(r"(?<![^,])bridge=([^,]+)")
+_VMID_OFFSET = 10000
 _WRITE_RECORD = """\
 { mkdir -p "$1" || [ -d "$1" ]; } && printf '%s\\n' "$3" >"$1/$2.new" && mv "$1/$2.new" "$1/$2.json"
 """
@@ -42,7 +44,7 @@ _HOLD_FIRST = (
     ),
 )
 _REPLACE_INSTANCE = (
-    pvefleet_step("", "pvefleet guest.restore {arguments}", condition="To restore it under that VMID"),
+    pvefleet_step("restore it under that VMID", "pvefleet guest.restore {arguments}", condition="If it is stopped"),
 )
 
 
@@ -125,9 +127,9 @@ def own_instance(facts: ClusterFacts, backup: ChosenBackup, guests: Mapping[int,
     return next((guests[vmid] for vmid in vmids if _is_same_guest(backup, guests.get(vmid))), existing)
 
 
-def _arguments_as(backup: ChosenBackup, options: RestoreOptions, vmid: str) -> tuple[str, ...]:
+def _arguments_as(backup: ChosenBackup, options: RestoreOptions, vmid: int) -> tuple[str, ...]:
     options = replace(options, as_id=None, source=options.source or Standby(backup.site))
-    return (*options.arguments_for(backup.listed_vmid), *(() if vmid == str(backup.listed_vmid) else ("--as", vmid)))
+    return (*options.arguments_for(backup.listed_vmid), *(() if vmid == backup.listed_vmid else ("--as", str(vmid))))
 
 
 def collision_finding(
@@ -140,7 +142,7 @@ def collision_finding(
     prefix = f"cannot restore guest {backup.listed_vmid} of {backup.site}"
     if existing and existing.vmid != backup.vmid:
         message = f"{prefix} as {backup.vmid}: the same guest exists here as guest {existing.vmid}"
-        arguments = _arguments_as(backup, options, str(existing.vmid))
+        arguments = _arguments_as(backup, options, existing.vmid)
         return VMID_COLLISION.finding(str(backup.vmid), message, fix=_REPLACE_INSTANCE, arguments=arguments)
     vmid, is_same = backup.vmid, existing is None or _is_same_guest(backup, existing)
     if (is_same and other_site.site_held_for(facts, vmid) == backup.site) or is_taken_over(facts, backup, existing):
@@ -153,7 +155,9 @@ def collision_finding(
     evidence = (
         [f"name in the backup: {backup.config.name or 'none'}; here: {existing.name or 'none'}"] if existing else []
     )
-    arguments = _arguments_as(backup, options, "ID")
+    # The offset keeps the suggestions for several guests apart, and away from the other cluster's VMIDs.
+    unused = next(new for new in count(vmid + _VMID_OFFSET, _VMID_OFFSET) if not originals.use_of_vmid(facts, new))
+    arguments = _arguments_as(backup, options, unused)
     return VMID_COLLISION.finding(str(vmid), f"{prefix}: {use}", evidence, arguments=arguments)
 
 
