@@ -91,6 +91,9 @@ PREREQUISITES: Mapping[tuple[str, str], Prerequisite] = {
     ("DRN-E-0001", "node.drain"): Prerequisite("the guests are unlocked and recovered", _clear_drain_blockers),
     ("CRT-W-0001", "cluster.acme-order"): Prerequisite("the certificate came from ACME", _configure_acme),
     ("HLD-W-0001", "guest.restore"): Prerequisite("the guest has a backup", _add_backup),
+    ("SBY-I-0021", "guest.start"): Prerequisite(
+        "the other cluster has held the guest", lambda world: world.other.hold(100, site="dr")
+    ),
     ("DRN-E-0005", "node.shutdown"): Prerequisite("the command runs on another host", set_on("pve02", hostname="")),
     ("REM-W-0006", "cluster.reset"): Prerequisite("the node was removed and has booted again", boot_removed_node),
     ("REM-E-0007", "--dead"): Prerequisite("the node is powered off", kill("pve03")),

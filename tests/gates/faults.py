@@ -80,6 +80,11 @@ def shows_sign_of_life(state: State, node: str) -> None:
     state.proofs = (*(other for other in state.proofs if other.node != node), proof(node, suffices=False))
 
 
+def other_site_runs_guest(state: State, vmid: int) -> None:
+    state.world.other.come_back()
+    state.world.other.set_status("running", vmid)
+
+
 def corosync_starts(state: State, node: str) -> None:
     state.world[node].corosync = "running"
 

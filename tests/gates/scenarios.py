@@ -23,6 +23,7 @@ from tests.support import (
     qdevice_stage,
     restore_stage,
     site_stage,
+    standby,
     stopped_ha_stage,
     trial_stage,
 )
@@ -178,6 +179,16 @@ def _with_surviving_replica(stage: Any) -> None:
     stage.effects = lambda *command: (effects(*command), pvesr(*command))
 
 
+def _at_two_sites(make_world: Callable[[], standby.SiteWorld], arguments: str) -> Scenario:
+    return Scenario(standby.procedure_of(make_world(), arguments), lambda path: standby.staged(path, make_world()))
+
+
+def _with_held_original() -> standby.SiteWorld:
+    world = standby.restored_without_start()
+    world.other.hold(100, site="dr")
+    return world
+
+
 SCENARIOS = {name: variant(name) for name in CHANGES} | {
     "cluster.join, after an incomplete join": variant("cluster.join", _with_incomplete_join),
     "guest.unlock, after a migration": variant("guest.unlock", on=partial(clusters.snapshots, lock="migrate")),
@@ -206,6 +217,13 @@ SCENARIOS = {name: variant(name) for name in CHANGES} | {
     ),
     "guest.restore, dead node": _restore_from_dead_node(),
     "guest.restore, no backup": _without_backup("guest.restore", restore_stage.RestoreWorld.restore),
+    "guest.restore --from": _at_two_sites(standby.site_lost, "guest.restore 100 --from prod"),
+    "guest.restore --from, held guest": _at_two_sites(_with_held_original, "guest.restore 100 --from prod"),
+    "guest.shutdown --hold-for": _at_two_sites(
+        lambda: standby.two_clusters().other, "guest.shutdown 100 --hold-for dr"
+    ),
+    "guest.start, held for another cluster": _at_two_sites(_with_held_original, "guest.start 100"),
+    "guest.stop --hold-for": _at_two_sites(lambda: standby.two_clusters().other, "guest.stop 100 --hold-for dr"),
     "guest.restore --test, no backup": _without_backup("guest.restore --test", trial_stage.trial_of),
     "guest.shutdown, HA guest": variant("guest.shutdown", guests="103"),
     "guest.start, HA guest and locked guest": variant(

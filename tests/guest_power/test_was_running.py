@@ -19,6 +19,7 @@ from pvefleet.facts.black_box import BLACK_BOX, LAST_SEEN, LastGuest, LastSeen, 
 from pvefleet.facts.boot_records import BOOT_RECORDS, TASK_HISTORY
 from pvefleet.facts.observation import Seen
 from pvefleet.failover.decide import StartPolicy
+from pvefleet.facts.section import OtherCluster
 from pvefleet.guest_power.command import start_guests
 from pvefleet.guest_power.was_running import SECTIONS, Choice, Skipped, choose_guests
 from tests.support.fleets import fleet_of
@@ -234,7 +235,7 @@ def test_the_plan_says_what_the_choice_rests_on(tmp_path: Path, records: list[Re
     world = rebooted(tmp_path, records)
     procedure = start_guests(fleet_of(world), "", was_running=True)
 
-    report = planning.plan(procedure, world.facts(*procedure.reads), ()).report
+    report = planning.plan(procedure, world.facts(*procedure.reads - {OtherCluster()}), ()).report
 
     assert (procedure.guests, report.refusals) == (vmids, ())
     assert note in " ".join(report.impact)

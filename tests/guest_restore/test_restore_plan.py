@@ -61,6 +61,11 @@ def enforced_range(world: RestoreWorld) -> None:
         node.overrides["vmid-rules"] = (0, "next-id: enforce=1,lower=200\n", "")
 
 
+def replica_of_other_tool(world: RestoreWorld, snapshot: str = "rep_default_2026-11-21_03:15:01") -> None:
+    del world.shared.confs["pve02", "qemu", 101], world["pve02"].vms[101]
+    world.pools.snapshot("vm-101-disk-0", snapshot, 60, "pve02")
+
+
 BAD_INPUTS: dict[str, tuple[str, Callable[[RestoreWorld], object], dict[str, Any]]] = {
     "running": ("GRS-E-0001", lambda world: world["pve02"].vms.update({101: "running"}), {}),
     "running elsewhere": ("GRS-E-0001", lambda world: world["pve03"].vms.update({101: "running"}), {}),
@@ -76,6 +81,12 @@ BAD_INPUTS: dict[str, tuple[str, Callable[[RestoreWorld], object], dict[str, Any
     "VMID of a volume": ("GRS-E-0005", lambda world: world.pools.volume("pve03", "vm-900-disk-0"), {"as_id": 900}),
     "VMID of a resource": ("GRS-E-0005", lambda world: world.add("vm:900", "pve01", exists=False), {"as_id": 900}),
     "VMID out of range": ("GRS-E-0022", enforced_range, {}),
+    "replica of pve-zsync": ("GRS-E-0023", replica_of_other_tool, {"to": "pve02"}),
+    "replica of syncoid": (
+        "GRS-E-0023",
+        lambda world: replica_of_other_tool(world, "syncoid_dr_2026-11-21:03:15:01-GMT00:00"),
+        {"to": "pve02"},
+    ),
     "foreign storage": ("GRS-E-0006", lambda w: w.backup(101, "scsi0: tank:vm-101-disk-0,size=1G\n", age=60), {}),
     "content type": ("GRS-E-0006", lambda world: None, {"storage": "local"}),
     "archive on another node": ("GRS-E-0006", lambda world: world.backup(101, age=60, node="pve01"), {"to": "pve02"}),
@@ -119,6 +130,22 @@ def test_an_accepted_risk_lets_the_guest_be_restored(case: str) -> None:
     planned = plan(world, "101", Accept(code, "101", "checked"))
 
     assert (planned.report.refusals, list(rows(planned))) == ((), [101])
+
+
+def test_the_source_of_another_tools_replication_is_restored() -> None:
+    world = damaged_world()
+    world.pools.snapshot("vm-101-disk-0", "rep_default_2026-11-21_03:15:01", 60, "pve02")
+
+    assert list(rows(plan(world, "101"))) == [101]
+
+
+def test_a_copy_does_not_touch_another_tools_replica() -> None:
+    world = damaged_world()
+    replica_of_other_tool(world)
+
+    planned = plan(world, "101", as_id=900, to="pve02")
+
+    assert (planned.report.refusals, "zfs rename" in commands(planned)) == ((), False)
 
 
 def test_an_unreadable_backup_offers_the_previous_one() -> None:

@@ -118,3 +118,34 @@ def test_an_interrupted_hold_or_release_can_be_repeated(root: Path, edits: int) 
             operation()
     assert files.edits < 0
     assert settings(contents(root)) == settings(FILES)
+
+
+def hold_for_site(root: Path, vmid: int, *, taken: int = 0, onboot: bool = False) -> None:
+    hold_program.hold(Mounted(root), [vmid], "guest.restore", 500, {"name": "prod", "taken": taken, "onboot": onboot})
+
+
+@pytest.mark.parametrize(("taken", "expected"), [(0, ("prod", 500, False)), (400, ("prod", 400, True))])
+def test_a_hold_for_a_site_records_the_age_of_the_data(root: Path, taken: int, expected: tuple[object, ...]) -> None:
+    hold_for_site(root, 100, taken=taken)
+    hold_program.main(str(root), "hold", "guest.restore", "100")
+
+    held = read_record(contents(root)[RECORD])[100]
+
+    assert (held.site, held.data_time, held.from_backup) == expected
+
+
+def test_the_release_sets_onboot_for_a_guest_that_was_restored_without_it(root: Path) -> None:
+    hold_for_site(root, 102, taken=400, onboot=True)
+    (config := root / "nodes/pve01/lxc/102.conf").write_text("hostname: web\nonboot: 0\n")
+
+    hold_program.main(str(root), "release", "", "102")
+
+    assert (config.read_text(), RECORD in contents(root)) == ("hostname: web\nonboot: 1\n", False)
+
+
+def test_a_partial_release_ends_the_hold_for_the_site(root: Path) -> None:
+    hold_for_site(root, 100)
+
+    hold_program.main(str(root), "release", "100-0", "100")
+
+    assert read_record(contents(root)[RECORD])[100].site == ""

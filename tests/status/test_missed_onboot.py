@@ -9,6 +9,7 @@ import pytest
 from pvefleet.core.finding import Finding
 from pvefleet.engine import planning
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.section import OtherCluster
 from pvefleet.guest_power.procedures import StartGuests
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.reports import STATUS_SECTIONS, status_report
@@ -43,7 +44,8 @@ def test_one_accepted_command_starts_the_guests_of_a_rejoined_node() -> None:
         "onboot guests 101, 104 on pve02 were not started: pve02 joined the cluster after it had booted"
     )
     assert (finding.commands, objection(finding)) == (("fab guest.start 101,104",), "")
-    assert not planning.plan(StartGuests("101,104"), world.facts(*StartGuests.reads), ()).report.refusals
+    facts = world.facts(*StartGuests.reads - {OtherCluster()})
+    assert not planning.plan(StartGuests("101,104"), facts, ()).report.refusals
     assert check_report(world.facts(*checked_sections()), only=("GST",)).findings == (finding,)
 
 

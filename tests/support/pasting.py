@@ -293,5 +293,6 @@ def in_memory(world: World) -> Iterator[Fleet]:
         patch.object(LivenessMonitor, "observations", observations) if other else nullcontext(),
     ):
         clusters = tuple(_clusters(world))
-        inventory = Inventory(Path(directory, "hosts.toml"), clusters, (), (), Path(directory, "known_hosts"))
+        groups = tuple((cluster.name, tuple(node.name for node in cluster.nodes)) for cluster in clusters)
+        inventory = Inventory(Path(directory, "hosts.toml"), clusters, groups, (), Path(directory, "known_hosts"))
         yield replace(empty_fleet(_Workstation({"PVEFLEET_STATE": directory}, False)), inventory=inventory)

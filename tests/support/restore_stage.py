@@ -7,7 +7,7 @@ import re
 import sys
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -20,7 +20,7 @@ from pvefleet.facts.takeovers import DIRECTORY
 from pvefleet.guest_restore import choice
 from pvefleet.guest_restore.options import RestoreOptions
 from pvefleet.guest_restore.procedure import RestoreGuests
-from pvefleet.guest_restore.selection import selected_vmids
+from pvefleet.guest_restore.selection import selected_vmids, source_findings
 from tests.support import drain_stage
 from tests.support.drain_stage import ROUND, DrainStage, DrainWorld
 from tests.support.pools import DATA, Volume
@@ -145,7 +145,9 @@ class RestoreWorld(DrainWorld):
             for point in choice.points_to_read(facts, vmids, parsed)
         }
         down = tuple(node.name for node in self.nodes.values() if node.corosync != "running")
-        return RestoreGuests(parsed, choice.choose_backups(facts, parsed, vmids, configs), KEY, down)
+        chosen = choice.choose_backups(facts, parsed, vmids, configs)
+        remarks = (*chosen.remarks, *source_findings(facts, parsed, vmids, None))
+        return RestoreGuests(parsed, replace(chosen, remarks=remarks), KEY, down)
 
     def _restore_points(self, node: WorldNode) -> tuple[int, str, str]:
         blocks = (

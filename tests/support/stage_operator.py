@@ -33,6 +33,7 @@ from pvefleet.failover import command as failover_command
 from pvefleet.views.headline import headline
 from tests.support.stage import Killed, Process, Stage
 from tests.support.staged_fleet import fleet_on
+from tests.support.standby import SiteWorld, with_other_cluster
 from tests.support.waiting import HANGS
 from tests.support.world import NOW
 
@@ -66,6 +67,8 @@ class StageOperator:
 
     def __post_init__(self) -> None:
         self.fleet = fleet_on(self.stage, self.stage.root / "state")
+        if isinstance(self.stage.world, SiteWorld):
+            self.fleet = with_other_cluster(self.fleet, self.stage.world)
         self.process = self.stage.process("operator")
         for module in (change, runs, run_retry, drain_command):
             self.monkeypatch.setattr(module, "run_context_for", self.context)

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from fabfile import ns
+from pvefleet.app.consent import parse_accepts
 from pvefleet.app.fleet_builder import Selection, fleet_for_task
 from pvefleet.app.other_clusters import OtherClusters
 from pvefleet.cluster.run import RunReport
@@ -18,11 +19,11 @@ from pvefleet.core.evidence import WORKSTATION, OperatorStatement, ProbeMethod, 
 from pvefleet.core.inventory import Standby
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine import planning, runs
-from pvefleet.engine.acceptance import parse_accepts
 from pvefleet.evidence.probe_types import Observations, ProbeRound
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import OtherCluster, Reads
 from pvefleet.facts.takeovers import Takeover
+from pvefleet.fleet.fleet import Fleet
 from tests.support import drain_stage, pasting
 from tests.support.restore_stage import HOUR, KEY, RestoreStage, RestoreWorld, vm_config
 from tests.support.stage import Process
@@ -199,15 +200,29 @@ def codes(report: Any) -> set[str]:
     return {finding.code for finding in report.findings if "-I-" not in finding.code}
 
 
+def with_other_cluster(fleet: Fleet, world: SiteWorld) -> Fleet:
+    """Return the fleet of a stage with the name of *world*, and with the hosts.toml that lists both clusters."""
+    with pasting.task_result(world, f"{PROGRAM} guest.list") as (listed, _, _):
+        other = listed.other_cluster(world.other.name)
+    return replace(fleet, cluster=world.name, inventory=listed.inventory, _open_cluster=lambda _name: other)
+
+
 def procedure_of(world: SiteWorld, arguments: str) -> Any:
     """Return the procedure that a command builds."""
     with pasting.task_result(world, f"{PROGRAM} {arguments}") as (_, procedure, _):
         return procedure
 
 
+def _effects(stage: Any, node: str, argv: list[str]) -> None:
+    if argv[0] in ("qm", "pct") and argv[1] == "stop":
+        stage.shut_down(int(argv[2]), 0, force=True)
+    else:
+        drain_stage.does(stage, node, argv)
+
+
 def staged(directory: Path, world: SiteWorld) -> RestoreStage:
     """Return a stage for one of the clusters, with the holds and records that the world has."""
-    stage = RestoreStage(directory, world, drain_stage.does)
+    stage = RestoreStage(directory, world, _effects)
     if world.holds:
         (stage.pve / "pvefleet-held-guests.json").write_text(str(world.answer("pve01", "held-guests")[1]))
     for line in str(world.answer("pve01", "takeovers")[1]).splitlines():

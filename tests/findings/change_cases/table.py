@@ -1,7 +1,7 @@
 """The cases that a typed command produces: findings of changes, and further variants of advice."""
 
-from tests.findings.change_cases import corosync, failover, guests, hosts, membership, variants
+from tests.findings.change_cases import corosync, failover, guests, hosts, membership, standby, variants
 
 CHANGE_CASES = tuple(
-    case for subject in (corosync, membership, failover, guests, hosts, variants) for case in subject.CASES
+    case for subject in (corosync, membership, failover, guests, hosts, standby, variants) for case in subject.CASES
 )

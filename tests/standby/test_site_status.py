@@ -1,0 +1,150 @@
+"""What ``cluster.status`` reports at both sites, before, during and after a takeover."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+
+import pytest
+
+from pvefleet.app.task import _note_other_default
+from pvefleet.core.errors import UnreachableReason
+from pvefleet.core.finding import Finding
+from tests.support.pasting import task_result
+from tests.support.standby import (
+    OTHER_UUID,
+    SiteWorld,
+    restored_without_start,
+    two_clusters,
+    typed,
+    vm_of,
+)
+
+
+def findings(world: SiteWorld) -> dict[str, Finding]:
+    reported = typed(world, "cluster.status").findings
+    return {finding.code: finding for finding in reported if finding.code.startswith(("SBY", "HLD"))}
+
+
+def taken_over(source_vmid: int = 100, vmid: int = 0) -> SiteWorld:
+    standby = two_clusters()
+    standby.take_over(source_vmid, vmid)
+    return standby
+
+
+def rejects_login(prod: SiteWorld) -> None:
+    prod.lose()
+    prod["pve02"].unreachable = UnreachableReason.HOST_KEY_CHANGED
+
+
+def test_a_standby_and_its_source_report_nothing_before_a_takeover() -> None:
+    standby = two_clusters()
+
+    assert findings(standby) == findings(standby.other) == {}
+
+
+OLD_SITE: dict[str, tuple[Callable[[SiteWorld], object], str]] = {
+    "silent": (lambda prod: prod.lose(), ""),
+    "running": (lambda prod: None, "SBY-E-0006"),
+    "starts at boot": (lambda prod: prod.set_status("stopped", 100), "SBY-E-0006"),
+    "running without quorum": (lambda prod: prod.lose("pve02", "pve03"), "SBY-E-0006"),
+    "held": (lambda prod: prod.hold(100, site="dr"), ""),
+    "rejects the login": (rejects_login, "SBY-W-0012"),
+    "processes unread": (
+        lambda prod: (prod.hold(100, site="dr"), prod.answer_all("guest-processes", "", 124)),
+        "SBY-W-0012",
+    ),
+}
+
+
+@pytest.mark.parametrize("state", OLD_SITE)
+def test_the_standby_names_the_guests_that_it_has_taken_over_and_checks_the_old_site(state: str) -> None:
+    prepare, code = OLD_SITE[state]
+    standby = taken_over()
+    prepare(standby.other)
+
+    found = findings(standby)
+
+    assert found.keys() == {"SBY-I-0020", code} - {""}
+    assert found["SBY-I-0020"].message == "taken over from prod: guest 100"
+
+
+def test_the_advice_stops_the_original_under_its_own_vmid() -> None:
+    standby = taken_over(100, 900)
+    standby.add_guest(100, vm_of(100, uuid=OTHER_UUID))
+
+    finding = findings(standby)["SBY-E-0006"]
+
+    assert "guest 900" in finding.message
+    assert finding.commands[-1].endswith("-H @prod guest.shutdown 100 --hold-for dr")
+
+
+def test_a_container_stays_taken_over_when_its_mac_address_changes() -> None:
+    standby = taken_over(102)
+    standby.edit(102, "BC:24:11", "02:00:00")
+
+    assert "SBY-E-0006" in findings(standby)
+
+
+def test_a_new_guest_does_not_inherit_the_record_of_its_vmid() -> None:
+    standby = taken_over()
+    standby.add_guest(100, f"name: web\n{vm_of(100, uuid=OTHER_UUID)}")
+
+    assert findings(standby) == {}
+
+
+@pytest.mark.parametrize(
+    "sources", [("takeovers",), ("guest-configs", "guest-configs-all")], ids=lambda names: names[0]
+)
+def test_unread_sources_of_the_standby_do_not_hide_a_guest_at_both_sites(sources: tuple[str, ...]) -> None:
+    standby = taken_over()
+    for source in sources:
+        standby.answer_all(source, "", 124)
+
+    assert [finding for finding in typed(standby, "cluster.status").findings if "-I-" not in finding.code]
+
+
+def test_a_held_guest_is_a_warning_only_if_no_site_is_known_to_run_it() -> None:
+    standby = restored_without_start()
+    assert findings(standby).keys() == {"SBY-I-0021"}
+
+    standby.other.lose()
+
+    assert findings(standby).keys() == {"SBY-W-0011"}
+
+
+def test_a_held_guest_that_was_started_by_hand_is_the_one_to_stop() -> None:
+    standby = restored_without_start()
+    standby.set_status("running", 100)
+
+    assert findings(standby)["SBY-E-0006"].commands[-1].endswith("-H @dr guest.shutdown 100 --hold-for prod")
+
+
+def test_a_template_never_runs_at_both_sites() -> None:
+    standby = taken_over()
+    for world in (standby, standby.other):
+        world.set_status("stopped", 100)
+        world.edit(100, r"\Z", "template: 1\n")
+
+    assert findings(standby).keys() == {"SBY-I-0020"}
+
+
+def test_a_silent_cluster_points_to_its_standby() -> None:
+    prod = two_clusters().other
+    prod.lose()
+    assert findings(prod)["SBY-W-0013"].commands[-1].endswith("-H @dr guest.restore @all --from prod")
+
+    rejects_login(prod)
+
+    assert findings(prod) == {}
+
+
+@pytest.mark.parametrize(("cluster", "interactive"), [("prod", True), ("prod", False), ("dr", True)])
+def test_a_terminal_gets_a_note_if_the_advice_would_act_on_another_cluster(
+    cluster: str, interactive: bool, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with task_result(two_clusters(), "fab guest.list") as (fleet, _, _):
+        environment = replace(fleet.environment, interactive=interactive)
+        _note_other_default(replace(fleet, cluster=cluster, environment=environment))
+
+    assert ("PVEFLEET_CLUSTER=prod" in capsys.readouterr().err) == (cluster == "prod" and interactive)
