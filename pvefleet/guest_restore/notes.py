@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import count
 
@@ -150,6 +151,12 @@ def command_for_damaged_backup(backup: ChosenBackup, options: RestoreOptions) ->
     if backup.previous is None:
         return f"{PROGRAM} guest.backups {backup.listed_vmid}"
     return options.command_for(backup.listed_vmid, before=backup.taken)
+
+
+def command_to_start_held(vmids: Sequence[int], options: RestoreOptions) -> str:
+    """Return the command that checks the other cluster again, and then starts and releases the guests."""
+    statements = (f" --off {shlex.quote(f'{node}={how}')}" for node, how in options.off)
+    return f"{PROGRAM} guest.start {_selector(vmids)}{''.join(statements)}"
 
 
 def held_notes(vmids: Sequence[int]) -> Iterator[str]:

@@ -53,6 +53,7 @@ _READS = (
     | {GUESTS, GUEST_CONFIGS, REPLICATION, REPLICATION_CONFIG, ZFS, ROOM, SEPARATE_STORAGES, TASKS, BACKUP_JOBS}
     | {VMID_RULES, TAKEOVERS}
 )
+_BEFORE_START = ("verify", "hold", "aside", "restore")
 
 
 @dataclass(frozen=True, slots=True)
@@ -202,6 +203,13 @@ class RestoreGuests(Procedure[Premise]):
             report = self._without_notes_on(unrestored, report, premise)
         facts = observe(frozenset({TASKS})) if unchanged else None
         damaged = [guest for guest in unchanged if facts and checks.has_damaged_archive(facts, guest)]
+        held = (
+            guest
+            for guest in premise.guests
+            if guest.link and not {f"{name}/{guest.vmid}" for name in _BEFORE_START} & failed
+        )
+        if vmids := [guest.vmid for guest in held if f"start/{guest.vmid}" in failed]:
+            report = with_next_commands(report, [notes.command_to_start_held(vmids, self.options)])
         if report.state is RunState.PARTLY and any(guest not in damaged for guest in unrestored):
             # The guest is held, and may have no configuration or an incomplete one. Only this run can replace that.
             report = with_next_commands(report, [f"{PROGRAM} run.resume {report.id}"])
