@@ -200,8 +200,8 @@ class _Builder:
         if source not in others:
             raise SchemaError(keys, f"no other cluster is named {source!r}", _name_hint(source, others, ""))
         names: list[tuple[Keys, str, re.Pattern[str]]] = [(("backups",), table.backups, STORAGE_ID)]
-        names += [(("storages", old), new, STORAGE_ID) for old, new in table.storages.items()]
-        names += [(("bridges", old), new, BRIDGE_NAME) for old, new in table.bridges.items()]
+        names += [(("storages", pair[0]), name, STORAGE_ID) for pair in table.storages.items() for name in pair]
+        names += [(("bridges", pair[0]), name, BRIDGE_NAME) for pair in table.bridges.items() for name in pair]
         for place, name, pattern in names:
             if not pattern.fullmatch(name):
                 kind = "storage ID" if pattern is STORAGE_ID else "bridge name"
