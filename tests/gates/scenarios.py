@@ -184,7 +184,10 @@ def _at_two_sites(make_world: Callable[[], standby.SiteWorld], arguments: str) -
 
 
 def _with_held_original() -> standby.SiteWorld:
-    world = standby.restored_without_start()
+    """Both sites have shut VM 100 down and hold it."""
+    world = standby.two_clusters()
+    world.take_over(100)
+    world.hold(100, site="prod", age=600)
     world.other.hold(100, site="dr")
     return world
 

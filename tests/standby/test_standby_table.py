@@ -15,10 +15,10 @@ from tests.support.waiting import HANGS
 
 HOSTS = """\
 [clusters.prod.nodes.pve01]
-host = "192.0.2.1"
+address = "192.0.2.1"
 
 [clusters.dr.nodes.dr01]
-host = "198.51.100.1"
+address = "198.51.100.1"
 
 [clusters.dr.standby.prod]
 backups = "offsite"

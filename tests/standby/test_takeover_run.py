@@ -97,6 +97,7 @@ def test_a_site_that_returns_during_the_restore_prevents_the_start(tmp_path: Pat
     report = run(process, f"{ONE} {OFF}")
 
     assert [step.id for step in report.steps if step.phase == "refused"] == ["start/100"]
+    assert " guest.start 100 --off prod-pve01=fire " in report.next_command
     assert (standby.running, "onboot: 0" in standby.config(100), list(standby.holds)) == (set(), True, [100])
 
 
