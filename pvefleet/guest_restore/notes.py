@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import count
 

@@ -18,8 +18,8 @@ from pvefleet.engine import planning
 from pvefleet.facts.black_box import BLACK_BOX, LAST_SEEN, LastGuest, LastSeen, parse_summary
 from pvefleet.facts.boot_records import BOOT_RECORDS, TASK_HISTORY
 from pvefleet.facts.observation import Seen
-from pvefleet.failover.decide import StartPolicy
 from pvefleet.facts.section import OtherCluster
+from pvefleet.failover.decide import StartPolicy
 from pvefleet.guest_power.command import start_guests
 from pvefleet.guest_power.was_running import SECTIONS, Choice, Skipped, choose_guests
 from tests.support.fleets import fleet_of
