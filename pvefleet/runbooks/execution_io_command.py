@@ -24,7 +24,7 @@ from pvefleet.engine.state_machine import Phase
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks import run_view
 from pvefleet.runbooks.execution import StepOutcome, UnmetCondition
-from pvefleet.runbooks.filled import Condition, FilledRunbook, FilledStep
+from pvefleet.runbooks.filled import Condition, FilledRunbook, FilledStep, split_cluster_option
 from pvefleet.runbooks.plain_text import strip_markup
 from pvefleet.runbooks.view import command_line
 
@@ -186,8 +186,9 @@ class ClusterIO:
         return StepOutcome(Phase.DONE)
 
     def _run_pvefleet(self, step: FilledStep, number: int, confirm: str) -> StepOutcome:
-        arguments, begun = step.ours[number], self._runs_started_by(step)
-        task = arguments[0]
+        cluster, arguments = split_cluster_option(step.ours[number])
+        # The journals of another cluster are not read. Its own lease and pre-checks refuse a repeated command.
+        task, begun = arguments[0], [] if cluster else self._runs_started_by(step)
         done = sum(run.header.procedure == task and run_state(run.entries) is RunState.DONE for run in begun)
         if done > sum(command[0] == task for command in step.ours[:number]):
             # The command's own run has finished, although the process that started it did not record that.
@@ -203,8 +204,9 @@ class ClusterIO:
         slow_sources = [text for text in self.options.accept if text.startswith(SLOW_SOURCE_CODES)]
         accepts = [f"--accept={text}" for text in slow_sources if "accept" in task_options and arguments[0] == task]
         arguments = (arguments[0], *accepts, *arguments[1:])
-        run_view.print_command(command_line(arguments))
-        code = self.commands.run(self.fleet, (arguments[0], *extra_options, *arguments[1:]))
+        run_view.print_command(command_line((*cluster, *arguments)))
+        commands = replace(self.commands, options=(*self.commands.options, *cluster))
+        code = commands.run(self.fleet, (arguments[0], *extra_options, *arguments[1:]))
         if code == ExitCode.INTERRUPTED:
             raise KeyboardInterrupt
         if code in _SUCCESS_CODES:
@@ -214,12 +216,12 @@ class ClusterIO:
         if code == ExitCode.REFUSED and "confirm" in task_options and not self.fleet.environment.interactive:
             text = resume_confirmation(stored_procedure(open_run)) if open_run else ""
             if "plan" in task_options:
-                plan = self.commands.run_json(self.fleet, (arguments[0], "--plan", *arguments[1:]))
+                plan = commands.run_json(self.fleet, (arguments[0], "--plan", *arguments[1:]))
                 text = str(plan.get("confirmation") or "") if plan.get("exit_code") == ExitCode.OK else ""
             if text not in ("", confirm):
                 return StepOutcome(Phase.PAUSED, awaiting(text))
         phase = Phase.REFUSED if code in _NOT_STARTED_CODES else Phase.STUCK
-        return StepOutcome(phase, f"{command_line(arguments)} failed with exit code {code}")
+        return StepOutcome(phase, f"{command_line((*cluster, *arguments))} failed with exit code {code}")
 
     def _runs_started_by(self, step: FilledStep) -> list[KnownRun]:
         """Return the runs that earlier attempts at *step* started: by the attempt's owner, while the step ran."""

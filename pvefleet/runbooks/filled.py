@@ -100,6 +100,12 @@ class FilledStep:
     otherwise: str = ""
 
 
+def split_cluster_option(arguments: tuple[str, ...]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Split a pvefleet command line into a leading ``-H @CLUSTER``, if any, and the task with its arguments."""
+    has_option = len(arguments) > 2 and arguments[0] == "-H" and arguments[1].startswith("@")
+    return (arguments[:2], arguments[2:]) if has_option else ((), arguments)
+
+
 @dataclass(frozen=True, slots=True)
 class Setting:
     """A parameter and its value.

@@ -32,7 +32,7 @@ SHIPPED = frozenset(
         *("guest-from-backup", "guest-locked", "ha-failover-test", "join-failed"),
         *("lost-node", "lost-quorum", "lost-quorum-qdevice", "lost-quorum-two-nodes"),
         *("nodes-rebooted", "pmxcfs-hangs", "power-loss", "replace-node", "replication-broken"),
-        *("restore-node", "rolling-reboot", "site-power", "split-brain"),
+        *("restore-node", "rolling-reboot", "site-lost", "site-power", "site-return", "split-brain"),
         *("storage-hangs", "upgrade-8-to-9", "web-interface-down", "pmxcfs-will-not-start"),
         *("firewall-lockout", "no-network", "node-does-not-boot", "pool-degraded", "thin-pool-full"),
     )

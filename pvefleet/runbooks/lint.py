@@ -14,7 +14,7 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.catalogue import CATALOGUE
 from pvefleet.runbooks.checks import CHECK
-from pvefleet.runbooks.filled import FilledRunbook, FilledStep, NativeCommand
+from pvefleet.runbooks.filled import FilledRunbook, FilledStep, NativeCommand, split_cluster_option
 from pvefleet.runbooks.filling import PROGRAMS, applies_to_cluster, fill_runbook, templates_for
 from pvefleet.runbooks.parameters import resolve_parameters
 from pvefleet.runbooks.runbook import Parameter, ParameterKind, Piece, Runbook, RunbookError, WrittenStep
@@ -131,11 +131,13 @@ def command_errors(
     for step in (*filled.steps, last):
         named_nodes = [command.node for command in _native_commands(step)]
         named_guests = [number for command in _native_commands(step) for number in _NATIVE_GUEST.findall(command.line)]
-        for arguments in step.ours:
+        for other_cluster, arguments in map(split_cluster_option, step.ours):
             try:
                 options = parse_options(arguments)
             except UsageError as error:
                 yield f"{step.title}: {error.message}"
+                continue
+            if other_cluster:
                 continue
             keys = [key for key in _NODE_OPTIONS if key != "to" or arguments[0] not in _DIRECTORY_TASKS]
             named_nodes += [name for key in keys for name in (options.get(key) or "").split(",") if name]

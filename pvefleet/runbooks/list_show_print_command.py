@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from pvefleet.app.consent import parse_accepts
-from pvefleet.cluster.report_fields import cluster_name, common_fields
+from pvefleet.cluster.report_fields import cluster_name, common_fields, sort_by_severity
 from pvefleet.core.advice import AdviceLine
 from pvefleet.core.errors import Refused, SourceUnread, UsageError
 from pvefleet.core.finding import Finding
@@ -22,9 +22,10 @@ from pvefleet.runbooks.library_command import in_language, library, named
 from pvefleet.runbooks.parameters import ResolvedParameters, parse_settings, resolve_parameters
 from pvefleet.runbooks.report import GuestRow, NodeAddresses, PaperReport, RunbookListReport, RunbookReport
 from pvefleet.runbooks.runbook import ParameterKind, Runbook
+from pvefleet.runbooks.site_command import site_findings, values_with_sites
 from pvefleet.runbooks.templates import Templates, escape_markdown
 from pvefleet.runbooks.unread_sources import timeout_findings, unread_findings
-from pvefleet.runbooks.values import cluster_values, nodes_with_unread_pools, unread_config_files
+from pvefleet.runbooks.values import nodes_with_unread_pools, unread_config_files
 from pvefleet.status.check_command import run_checks
 from pvefleet.views.translation import _, translator
 from pvefleet.wizards.command import wizard_language
@@ -37,12 +38,13 @@ def list_runbooks(fleet: Fleet, language: str) -> RunbookListReport:
     language = wizard_language(fleet, language)
     files = [in_language(versions, language) for versions in library(fleet.environment).values()]
     facts, check = run_checks(fleet)
-    values = cluster_values(facts, fleet.entries)
+    values = values_with_sites(fleet, facts)
+    findings = sort_by_severity((*check.findings, *site_findings(fleet, facts)))
     rows, unreadable = [], []
     for file in files:
         try:
             runbook = file.read()
-            rows.append(matching.ranked_row(runbook, templates_for(runbook, values, _), check.findings, own=file.own))
+            rows.append(matching.ranked_row(runbook, templates_for(runbook, values, _), findings, own=file.own))
         except UsageError as error:
             unreadable.append(error.message)
     ranked = tuple(row for _rank, row in sorted(rows, key=lambda pair: (pair[0], not pair[1].own)))
@@ -157,7 +159,7 @@ def load_runbook_context(fleet: Fleet, name: str, settings: Sequence[str], langu
     if not fleet.replay and unread_findings(runbook, given, facts):
         # On a busy node, a single timeout is common.
         facts, check = run_checks(fleet, *sections)
-    templates = templates_for(runbook, cluster_values(facts, fleet.entries), translator(runbook.language))
+    templates = templates_for(runbook, values_with_sites(fleet, facts), translator(runbook.language))
     return RunbookContext(runbook, given, facts, check.findings, templates)
 
 

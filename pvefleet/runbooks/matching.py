@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.findings.links import LINK_FLAPPED, RETRANSMITS
+from pvefleet.findings.standby import STANDBY_CAN_TAKE_OVER
 from pvefleet.runbooks.filled import Setting
 from pvefleet.runbooks.filling import applies_to_cluster
 from pvefleet.runbooks.parameters import ResolvedParameters, resolve_parameters
@@ -60,13 +62,28 @@ def ranked_row(
     """Return a runbook's rank and its row. The most severe findings rank first, and findings about the past last."""
     findings = sorted(findings, key=lambda finding: finding.code in HISTORICAL_CODES)
     fits = matching_findings(runbook, templates, findings)
-    command = run_command_line(runbook, resolve_parameters(runbook, templates, {}, findings)) if fits else ""
+    command = _suggested_command(runbook, templates, findings) if fits else ""
     messages = tuple(finding.message for finding in fits)
     position = findings.index(fits[0]) if fits else len(findings)
     effects = (findings.index(finding) for finding in _consequences(runbook, templates.values, fits, findings))
     first = min((position, *effects))
     rank = Rank(first, first == position, position)
     return rank, RunbookRow(runbook.name, runbook.when, runbook.touches, runbook.takes, own, messages, command)
+
+
+def _suggested_command(runbook: Runbook, templates: Templates, findings: Sequence[Finding]) -> str:
+    if (site := runbook.site_parameter) is None:
+        return run_command_line(runbook, resolve_parameters(runbook, templates, {}, findings))
+    here = templates.values["cluster"]
+    for finding in findings:
+        if finding.code == STANDBY_CAN_TAKE_OVER and finding.subject == here:
+            # The other parameters can be resolved only on the standby.
+            standby = dict(finding.placeholders)["standby"]
+            arguments = ("-H", f"@{standby}", "runbook.run", runbook.name, "--set", f"{site.name}={here}")
+            return f"{PROGRAM} {shlex.join(arguments)}"
+    # The named values would read the other cluster's backups.
+    command = run_command_line(runbook, resolve_parameters(replace(runbook, values=()), templates, {}, findings))
+    return f"{PROGRAM} -H {shlex.quote(f'@{here}')}{command.removeprefix(PROGRAM)}"
 
 
 def _consequences(

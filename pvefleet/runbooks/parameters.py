@@ -14,10 +14,16 @@ from pvefleet.core.node_name import same_host, unknown_node_hint
 from pvefleet.core.program import PROGRAM
 from pvefleet.runbooks.filled import Setting
 from pvefleet.runbooks.runbook import Parameter, ParameterKind, Piece, Runbook
+from pvefleet.runbooks.site_values import SiteValue
 from pvefleet.runbooks.templates import Templates
 from pvefleet.runbooks.values import GuestValue, JobValue, NodeValue, VolumeValue
 
-_VALUE_LISTS = {ParameterKind.NODE: "nodes", ParameterKind.GUEST: "guests", ParameterKind.JOB: "jobs"}
+_VALUE_LISTS = {
+    ParameterKind.NODE: "nodes",
+    ParameterKind.GUEST: "guests",
+    ParameterKind.JOB: "jobs",
+    ParameterKind.SITE: "other_sites",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +90,8 @@ def _named_value(expression: Piece, templates: Templates) -> Any:
 def require_all_parameters(runbook: Runbook, resolved: ResolvedParameters) -> None:
     """Raise UsageError if a parameter has no value."""
     for setting in resolved.settings:
-        if not setting.value:
+        # A pasted placeholder would select the guests of a page that is printed in advance.
+        if not setting.value or (runbook.site_parameter and setting.value == setting.name.upper()):
             choices = resolved.choices.get(setting.name, ())
             raise UsageError(
                 f"runbook {runbook.name} requires the parameter {setting.name} ({setting.about})"
@@ -134,6 +141,9 @@ def _invalid_value_error(parameter: Parameter, text: str, values: Mapping[str, A
             message,
             hint=pvefleet_step("check that the backup storage is online", f"{PROGRAM} cluster.check --only STO").line,
         )
+    if parameter.kind is ParameterKind.SITE and text == values["cluster"]:
+        message = f"--set {parameter.name}={text}: the runbook must run on the standby, not on {text} itself"
+        return UsageError(message, hint="select the standby with -H @STANDBY")
     valid = [str(value) for value in values.get(_VALUE_LISTS.get(parameter.kind, ""), ())]
     hint = (
         unknown_node_hint(text, valid)
@@ -164,4 +174,6 @@ def placeholder_for(parameter: Parameter, values: Mapping[str, Any]) -> Any:
             job = JobValue(name, guest("GUEST"), node("TARGET"))
             job.guest.volumes.append(VolumeValue(job.target, "POOL", "VOLUME"))
             return job
+        case ParameterKind.SITE:
+            return SiteValue(name, addresses=(f"{name}_ADDRESS",))
     return name

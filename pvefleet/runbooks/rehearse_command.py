@@ -14,8 +14,10 @@ from pvefleet.app.change import ChangeOptions, run_context_for
 from pvefleet.app.child_commands import ChildCommands
 from pvefleet.app.runs import resume_run
 from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import ExitCode, Refused
 from pvefleet.core.finding import Finding, Severity
+from pvefleet.core.program import PROGRAM
 from pvefleet.engine import journal_copies
 from pvefleet.engine.journal_copies import KnownRun
 from pvefleet.engine.run_context import RunContext
@@ -59,9 +61,12 @@ class InjectedFault:
 
 def rehearse_runbook(fleet: Fleet, commands: ChildCommands, name: str, settings: Sequence[str]) -> RehearsalReport:
     """Rehearse a runbook. The cluster is only read."""
+    file = in_language(named(fleet.environment, name), ENGLISH)
+    if file.read().site_parameter:
+        test = pvefleet_step("test the restores on the standby", f"{PROGRAM} guest.restore @all --from CLUSTER --test")
+        raise Refused(f"cannot rehearse {file.name}: it involves two clusters, but the lab models one", hint=test.line)
     if not sys.platform.startswith("linux"):
         raise Refused("a rehearsal requires Linux namespaces, which this system does not have. Run it in a Linux VM")
-    file = in_language(named(fleet.environment, name), ENGLISH)
     context = load_runbook_context(fleet, name, settings, ENGLISH)
     resolved = context.resolve_parameters()
     if not applies_to_cluster(context.runbook, context.templates):

@@ -46,6 +46,7 @@ class ParameterKind(StrEnum):
     NUMBER = "number"
     TEXT = "text"
     NETWORK_STORAGE = "network-storage"
+    SITE = "site"
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,6 +132,11 @@ class Runbook:
     ignored: tuple[str, ...] = ()
     is_of_0_2: bool = False
     rebuilds: bool = False
+
+    @property
+    def site_parameter(self) -> Parameter | None:
+        """The parameter that names another cluster, if the runbook involves two."""
+        return next((parameter for parameter in self.parameters if parameter.kind is ParameterKind.SITE), None)
 
     def with_max_timeout(self, seconds: float) -> Runbook:
         """Return a copy in which no step has a timeout longer than *seconds*."""

@@ -15,7 +15,9 @@ from pvefleet.cluster.membership import membership, newest_corosync_conf
 from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.finding import Finding
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.held_guests import HELD_GUESTS
 from pvefleet.facts.observation import NOT_KEPT, ProblemKind, Seen
+from pvefleet.facts.takeovers import TAKEOVERS
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.runbooks import RUNBOOK_SAFETY_SOURCE_UNREAD, RUNBOOK_SOURCE_UNREAD
 from pvefleet.guests.inventory import guest_inventory
@@ -202,20 +204,22 @@ _ceph_daemons = _on_every_node(lambda node: node.ceph.daemons if node.ceph else 
 _PLACED = ".target .refuge .destinations .unreplicated .failing_back"
 _CONFIGURED = (
     f".onboot .startup_rank .shutdown_timeout .datasets .parents .storage .unsaved .half_snapshots .lock .stopped "
-    f"{_PLACED}"
+    f".taken_over {_PLACED}"
 )
 _HA = f".ha .failback .ha_group {_PLACED}"
 _REPLICATED = f"jobs .jobs .displaced {_PLACED}"
 _REQUIRED, _OPTIONAL = RUNBOOK_SAFETY_SOURCE_UNREAD, RUNBOOK_SOURCE_UNREAD
 
 _DEPENDENCIES: tuple[tuple[Kind, _Failures, str], ...] = (
-    (_REQUIRED, _on_any_node(lambda node: node.guests_owned), f"guests .guests {_REPLICATED}"),
+    (_REQUIRED, _on_any_node(lambda node: node.guests_owned), f"guests .guests .taken_over {_REPLICATED}"),
     (_REQUIRED, _on_any_node(lambda node: node.guests.files if node.guests else None), _CONFIGURED),
     (_REQUIRED, _on_any_node(lambda node: node.replication.storages if node.replication else None), _CONFIGURED),
     (_REQUIRED, _on_any_node(lambda node: node.replication.jobs if node.replication else None), _REPLICATED),
     (_REQUIRED, _ha_file("resources"), _HA),
     (_REQUIRED, _ha_file("groups"), ".failback .ha_group .failing_back .ha_rules"),
     (_REQUIRED, _ha_file("rules"), ".failing_back .ha_rules"),
+    (_REQUIRED, _on_any_node(lambda node: node.get(TAKEOVERS)), ".taken_over"),
+    (_REQUIRED, _on_any_node(lambda node: node.get(HELD_GUESTS)), ".taken_over"),
     (_REQUIRED, _ceph_in_use, "ceph"),
     (_OPTIONAL, _membership, "nodes"),
     (_OPTIONAL, _quorum_states, ".quorate .side"),
@@ -223,7 +227,7 @@ _DEPENDENCIES: tuple[tuple[Kind, _Failures, str], ...] = (
     (_OPTIONAL, _single_configs, _CONFIGURED),
     (_OPTIONAL, placement_failures, _PLACED),
     (_OPTIONAL, _ha_file("rules"), ".refuge"),
-    (_OPTIONAL, _guest_states, ".running .stopped .was_running"),
+    (_OPTIONAL, _guest_states, ".taken_over .running .stopped .was_running"),
     (_OPTIONAL, _job_states, ".displaced .unreplicated .failing_back"),
     (_OPTIONAL, _ceph_daemons, ".osds .monitors ceph_without"),
     (_OPTIONAL, _ceph_tree, ".osds ceph_without"),

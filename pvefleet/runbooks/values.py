@@ -290,6 +290,7 @@ def cluster_values(facts: ClusterFacts, entries: Sequence[NodeEntry]) -> dict[st
         "guests": list(guests.values()),
         "deleted_guests": list(deleted.values()),
         "jobs": jobs,
+        "other_sites": [],
         "all_imports": ALL_IMPORTS,
         "other_storages": [
             name for name, storage in (replication.storages or {}).items() if storage.type not in _NETWORK_STORAGE_TYPES

@@ -132,7 +132,7 @@ INAPPLICABLE = {
     "nfs": WITH_CEPH | (QUORUM_LOSS - {"lost-quorum"}) | {"replication-broken"},
     "ceph": (QUORUM_LOSS - {"lost-quorum"}) | {"replication-broken", "storage-hangs"},
 }
-"""The runbooks that each profile refuses, besides the upgrade from Proxmox VE 8."""
+"""The runbooks that each profile refuses, besides the upgrade from Proxmox VE 8 and those for two sites."""
 UNREAD = re.compile(r"could not (be )?read|internal error")
 
 
@@ -205,7 +205,7 @@ def test_a_runbook_is_filled_in_or_says_that_it_does_not_apply(profile: str, tmp
         if refusal := reply.stderr if reply.exit_code else reply.document.get("refusal"):
             refusals[name] = refusal
 
-    assert refusals.keys() == INAPPLICABLE[profile] | {"upgrade-8-to-9"}
+    assert refusals.keys() == INAPPLICABLE[profile] | {"upgrade-8-to-9", "site-lost", "site-return"}
     assert [text for text in refusals.values() if not re.search("does not apply|no such job", text)] == []
 
 

@@ -40,7 +40,9 @@ ON_THE_CONSOLE = ("no-network",)
 """Only the node itself can see the fault; tests/system/test_console_runbooks.py checks that it offers them."""
 WITH_CEPH = tuple(name for name in SHIPPED if name.startswith("ceph-"))
 """They need real Ceph, and have tests of their own."""
-OWN_TESTS = (*WITH_CEPH, "cluster-lost")
+WITH_TWO_SITES = ("site-lost", "site-return")
+"""They need two labs; tests/system/test_second_site_runbooks.py follows them."""
+OWN_TESTS = (*WITH_CEPH, *WITH_TWO_SITES, "cluster-lost")
 VARIANTS = {
     # HA recovers the guests of the fenced node, and the disks of the sample's HA guests would stay behind.
     "nodes-rebooted": Variant({"ha": False}, (Guest(200, "pve03", storage=SHARED, ha=True),)),
