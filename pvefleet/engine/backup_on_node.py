@@ -38,6 +38,7 @@ HOST_SETTINGS = (
     *("etc/iscsi/initiatorname.iscsi", "etc/iscsi/iscsid.conf", "etc/vzdump.conf", "etc/subuid", "etc/subgid"),
     *("etc/apt/sources.list", "etc/apt/sources.list.d/*", "etc/frr/*"),
     *("etc/default/pve-ha-manager", "etc/multipath/conf.d/*", "etc/nvme/*"),
+    *("etc/cron.d/pve-zsync", "etc/sanoid/*"),
 )
 """Small files that a reinstalled host needs. One that cannot be read is noted, and does not fail the backup."""
 KEPT = 10

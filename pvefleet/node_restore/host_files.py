@@ -2,6 +2,7 @@
 
 Boot settings, module options and similar files name the old disks, drivers or packages. They could stop the new system
 from booting, so they are only saved on the node for review. /etc/hostid is among them: the new root pool depends on it.
+So are the jobs of pve-zsync and sanoid, which could overwrite or prune the replicas that have survived the node.
 """
 
 from __future__ import annotations
@@ -39,6 +40,8 @@ _REVIEW = (
     "etc/apt/*",
     "etc/network/if-*.d/*",
     "etc/frr/*",
+    "etc/cron.d/pve-zsync",
+    "etc/sanoid/*",
 )
 _HOST_KEY = "etc/ssh/ssh_host_*_key"
 _SYSTEM_MOUNT = re.compile(r"/|/(boot|dev|efi|etc|proc|run|sys|usr)(/.*)?|/(home|opt|root|tmp|var|var/(lib|log|tmp))")

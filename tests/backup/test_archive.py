@@ -132,6 +132,19 @@ def test_a_newer_ha_status_is_not_a_newer_configuration(tmp_path: Path) -> None:
     assert open_backup(own.fetched, passphrase).nodes_with_newer_database == ()
 
 
+def test_the_jobs_of_pve_zsync_and_sanoid_are_saved(tmp_path: Path) -> None:
+    jobs = ("etc/cron.d/pve-zsync", "etc/sanoid/sanoid.conf")
+    install(tmp_path / "pve01")
+    for path in jobs:
+        (tmp_path / "pve01" / path).parent.mkdir()
+        (tmp_path / "pve01" / path).write_text(path)
+
+    report = backup(fleet_of(tmp_path, "pve01"), to=str(tmp_path / "to"), with_secrets=False)
+
+    files = open_backup(report.nodes[0].fetched, passphrase).hosts["pve01"].files
+    assert tuple(files[path].data.decode() for path in jobs) == jobs
+
+
 def test_offline_reports_read_a_file_with_peers(plain: BackupReport) -> None:
     assert offline.load(Path(plain.nodes[0].fetched))[2] == "backup of pve01"
 

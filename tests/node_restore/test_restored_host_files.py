@@ -11,7 +11,7 @@ import pytest
 from pvefleet.backup.contents import BackupFile
 from pvefleet.node_restore import host_files as selection
 from pvefleet.node_restore.network import with_new_names
-from pvefleet.node_restore.node_program import Restore
+from pvefleet.node_restore.node_program import DIRECTORY, Restore
 from tests.support.node_restore_stage import host_files
 
 FSTAB = """\
@@ -60,6 +60,23 @@ def staged(root: Path, run: object, **payload: object) -> Restore:
     empty = {"attempt": "first", "program": "", "lasting": [], "name": "pve02", "fstab": [], "units": {}}
     restore.stage(json.dumps(empty | payload).encode())
     return restore
+
+
+def test_the_jobs_of_pve_zsync_and_sanoid_are_saved_for_review_but_not_reactivated(tmp_path: Path) -> None:
+    jobs = ("etc/cron.d/pve-zsync", "etc/sanoid/sanoid.conf")
+    host = host_files(dict.fromkeys(jobs, "job"))
+    files, review = (
+        dict.fromkeys(group, (base64.b64encode(b"job").decode(), 0o644))
+        for group in (selection.safe_files(host), selection.review_files(host))
+    )
+    restore = staged(tmp_path, lambda *argv: (0, ""), files=files, review=review)
+
+    restore.files()
+
+    for path in jobs:
+        assert not (tmp_path / path).exists()
+        assert (tmp_path / DIRECTORY / "review" / path).read_text() == "job"
+        assert path in "".join(restore.state["notes"])
 
 
 @pytest.mark.parametrize(
