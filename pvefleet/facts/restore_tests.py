@@ -17,7 +17,7 @@ from pvefleet.facts.sources import Source
 FORMAT = 1
 _RECORDS_NAME = "pvefleet-restore-tests"
 RECORDS = f"/etc/pve/{_RECORDS_NAME}"
-"""Holds ``VMID.json`` for each tested guest: one line, with the newest test of each outcome, oldest first."""
+"""Holds ``VMID.json`` for each tested VMID: one line, with each guest's newest test of each outcome, oldest first."""
 FOLDER = f"{_BASE}/restore-test"
 """Holds the program and ``state.json`` of a node's restore test, until the test guest is removed."""
 UNIT = "pvefleet-restore-test"

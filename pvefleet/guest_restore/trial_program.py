@@ -34,6 +34,8 @@ _PLACEHOLDER_SECONDS = 120.0
 _STABLE_SECONDS = 3.0
 """How long a test guest without a guest agent must keep running."""
 _FORMAT = 1
+_MAX_EARLIER_TESTS = 20
+"""Limits the record of a VMID that is reused again and again."""
 _GIB = 2**30
 
 
@@ -260,14 +262,21 @@ def _free_half_restored_guest(host: Host, state: TrialState) -> bool:
 
 
 def _record(host: Host, state: TrialState) -> None:
-    """Add the result to the guest's record, which keeps the newest test of each outcome."""
+    """Add the result to the record of the VMID, which keeps each guest's newest test of each outcome.
+
+    On a standby, its own guest and the guests of other clusters can have the same VMID.
+    """
     plan = state.plan
     path, earlier = host.records / f"{plan.vmid}.json", []
     with suppress(FileNotFoundError, ValueError, LookupError, TypeError):
         record = json.loads(path.read_text())
         if record["format"] > _FORMAT:
             return
-        earlier = [test for test in record["tests"] if test["outcome"] != state.outcome]
+        earlier = [
+            test
+            for test in record["tests"]
+            if test["outcome"] != state.outcome or set(test["identity"]).isdisjoint(plan.identity)
+        ][-_MAX_EARLIER_TESTS:]
     test = {name: getattr(plan, name) for name in ("token", "identity", "archive", "node", "storage")}
     test |= {name: getattr(state, name) for name in ("outcome", "ended", "seconds", "agent_seconds", "reason")}
     record = {"format": _FORMAT, "vmid": plan.vmid, "tests": [*earlier, test | {"leftover": state.leftover}]}

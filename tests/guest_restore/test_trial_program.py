@@ -287,6 +287,16 @@ def test_the_record_keeps_the_newest_test_of_each_outcome(tmp_path: Path) -> Non
     assert [test["outcome"] for test in host.tests] == ["passed", "failed"]
 
 
+def test_two_guests_with_the_same_vmid_keep_their_own_results(tmp_path: Path) -> None:
+    host = armed_host(tmp_path)
+    for identity in ("uuid=1", "uuid=2", "uuid=1"):
+        host.save(TrialState(replace(PLAN, identity=(identity,))))
+        main(host, "test", PLAN.token)
+        host.arm()
+
+    assert [test["identity"] for test in host.tests] == [["uuid=2"], ["uuid=1"]]
+
+
 def test_the_timer_cleans_up_after_a_kill_at_any_point(tmp_path: Path) -> None:
     for point in count():
         host = armed_host(tmp_path / str(point), kill_at=point)
