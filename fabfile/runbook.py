@@ -138,24 +138,37 @@ def rehearse(c, name, set):
 
 @fleet(
     reads=True,
-    needs_cluster=True,
-    standalone_command="guest.restore @all --test --plan",
     pages=True,
-    help={"lost": "Node whose failure is assumed. The default is each node in turn."},
+    iterable=("map_storage", "map_bridge"),
+    help={
+        "lost": "Node whose failure is assumed or, on a standby, the other cluster. The default is each node in turn.",
+        "backups": "For a lost cluster: the storage that has its backups. Default: from hosts.toml.",
+        "map-storage": "For a lost cluster, OLD=NEW: restore the disks of storage OLD to NEW. Can be repeated.",
+        "map-bridge": "For a lost cluster, OLD=NEW: connect the guests to bridge NEW instead of OLD. Can be repeated.",
+        "config-backup": "For a lost cluster: a file or directory from cluster.backup that lists its guests.",
+    },
 )
-def drill(c, lost=""):
-    """Show RPO and RTO for the failure of a node.
+def drill(c, lost="", backups="", map_storage=None, map_bridge=None, config_backup=""):
+    """Show RPO and RTO for the loss of a node or a site.
 
     For each guest, the drill shows the age of its replica or newest backup, the
     node on which it would start, what would block the recovery, the recovery
     time, and when recovery was last tested. Set the objectives with rpo_seconds
-    and rto_seconds in hosts.toml.
+    and rto_seconds in hosts.toml, or with backup_rpo_seconds for a site.
     Exit codes: 0 all objectives are met, 4 an objective is missed, 5 the RPO is
-    exceeded more than twofold or a guest would be lost.
+    exceeded more than twofold, or a guest would be lost or cannot be restored.
 
       pvefleet runbook.drill --lost pve02
       pvefleet runbook.drill --html > drill.html
+      pvefleet -H @dr runbook.drill --lost prod
     """
-    from pvefleet.runbooks.drill_command import run_drill as judge
+    from pvefleet.runbooks.drill_command import run_drill
 
-    return judge(c.fleet, lost)
+    return run_drill(
+        c.fleet,
+        lost,
+        backups=backups,
+        storages=map_storage or (),
+        bridges=map_bridge or (),
+        config_backup=config_backup,
+    )

@@ -5,8 +5,9 @@ from pvefleet.findings.kind import Kind
 
 GUEST_WOULD_BE_LOST = Kind(
     "DRL-E-0001",
-    "guest would be lost if its node failed",
-    "No other node has access to the guest's disks, a replica of the disks, or a backup.",
+    "guest would be lost with its node or site",
+    "No other node has access to the guest's disks, a replica of the disks, or a backup. For the loss of a site, the "
+    "standby has no backup of the guest.",
     pvefleet_step(
         "Back up the guest to a storage that other nodes can access, or replicate it",
         "pvefleet replication.create {subject} {node}",
@@ -16,7 +17,8 @@ GUEST_WOULD_BE_LOST = Kind(
 RPO_EXCEEDED = Kind(
     "DRL-W-0002",
     "data loss would exceed the RPO",
-    "The replica or backup from which the guest would be recovered is older than rpo_seconds in hosts.toml.",
+    "The replica or backup from which the guest would be recovered is older than rpo_seconds in hosts.toml. For the "
+    "loss of a site, the objective is backup_rpo_seconds.",
     manual_step("Replicate or back up the guest more often"),
     pvefleet_step("Check its replication jobs", "pvefleet replication.status {subject}"),
 )
@@ -25,7 +27,7 @@ RPO_EXCEEDED_TWICE = Kind(
     "DRL-E-0003",
     "data loss would exceed twice the RPO",
     "The replica or backup from which the guest would be recovered is more than twice as old as rpo_seconds in "
-    "hosts.toml.",
+    "hosts.toml. For the loss of a site, the objective is backup_rpo_seconds.",
     manual_step("Replicate or back up the guest more often"),
     pvefleet_step("Check its replication jobs", "pvefleet replication.status {subject}"),
 )
@@ -33,8 +35,8 @@ RPO_EXCEEDED_TWICE = Kind(
 RECOVERY_BLOCKED = Kind(
     "DRL-W-0004",
     "recovery of the guest is blocked or uncertain",
-    "If the guest's node failed, an operator would have to remove a blocker or accept a risk before the guest could "
-    "start, or the facts needed to predict the recovery could not be read.",
+    "If the guest's node or site failed, an operator would have to remove a blocker or accept a risk before the guest "
+    "could start, or the facts needed to predict the recovery could not be read.",
     manual_step("Resolve the cause before a node fails"),
     pvefleet_step("Then repeat the drill", "pvefleet runbook.drill --lost {node}"),
 )
@@ -52,4 +54,13 @@ BACKUPS_UNREAD = Kind(
     "backups could not be listed",
     "A backup storage did not respond. Guests may have newer backups than the drill shows.",
     native_step("Check the backup storages on {subject}", "pvesm status --content backup", node="{subject}"),
+)
+
+SITES_SHARE_BACKUP_STORAGE = Kind(
+    "DRL-W-0007",
+    "a backup job of the standby writes to the other cluster's backups",
+    "Backups are identified by their VMID, and both clusters use the same VMIDs. The job can prune the other "
+    "cluster's backups, and a restore can take the backup of the wrong guest.",
+    manual_step("Change the storage of job {subject} to one that has its own directory or namespace"),
+    pvefleet_step("Then repeat the drill", "pvefleet -H @{here} runbook.drill {arguments}"),
 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 
@@ -24,13 +25,21 @@ from pvefleet.guests.selector import named_vmids, parse
 _SNAPSHOT_OWNER = re.compile(r":backup/(?:vm|ct)/([0-9]{3,9})/")
 
 
-def find_backups(fleet: Fleet, options: RestoreOptions, *, for_test: bool = False) -> tuple[ClusterFacts, Choice]:
+def find_backups(
+    fleet: Fleet,
+    options: RestoreOptions,
+    *,
+    for_test: bool = False,
+    reading: Callable[[], ClusterFacts | None] | None = None,
+) -> tuple[ClusterFacts, Choice]:
     """List the backups, choose one for each selected guest, and read its configuration. Also return the poll.
 
-    With *for_test*, the poll is certain to include the backups of the other guests.
+    With *for_test*, the poll is certain to include the backups of the other guests. *reading* returns the result of
+    :func:`read_source_guests`, if the caller has already started that.
     """
     source = options.source
-    reading = start_in_background(partial(read_source_guests, fleet, source)) if source else None
+    if source and not reading:
+        reading = start_in_background(partial(read_source_guests, fleet, source))
     named = named_vmids(parse(options.guests)) or set(map(int, _SNAPSHOT_OWNER.findall(options.archive)))
     facts = read_restore_points(fleet, () if for_test else named, *READS)
     source_guests = reading() if reading else None

@@ -42,7 +42,8 @@ _LACKING = {
 class Decision:
     """The outcome for all guests, in startup order. *blocked* has the finding that excludes each of the others.
 
-    *taken_over* are the guests that need nothing, because an earlier takeover has started them.
+    *taken_over* are the guests that need nothing, because an earlier takeover has started them. *start_problems* says
+    why a guest that should be started does not fit its node.
     """
 
     guests: list[RestoredGuest] = field(default_factory=list)
@@ -50,6 +51,7 @@ class Decision:
     findings: list[Finding] = field(default_factory=list)
     blocked: dict[int, Finding] = field(default_factory=dict)
     taken_over: list[int] = field(default_factory=list)
+    start_problems: dict[int, str] = field(default_factory=dict)
 
 
 def decide_restore(
@@ -137,6 +139,8 @@ class _Planner:
             return
         if not is_restored and self._blocks(backup, originals.replica_target_finding(facts, vmid, placement.node)):
             return
+        if placement.start_problem:
+            self.decision.start_problems[vmid] = placement.start_problem
         if awaits_data:
             problem = (
                 f"the guest would run without the data of {listed(detached)}; to start it anyway, pass --start all"

@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -72,17 +72,23 @@ class Coverage:
         return self.certain and not self.active
 
 
-def newest_backups(facts: ClusterFacts, *, excluded_node: str = "") -> dict[int, tuple[str, Backup]]:
+def newest_backups(
+    facts: ClusterFacts, *, excluded_node: str = "", excluded_storages: Collection[str] = ()
+) -> dict[int, tuple[str, Backup]]:
     """Return the node and the newest backup by VMID. Backups that only the node *excluded_node* lists are ignored.
 
-    So is the backup of a container with the ID of a VM, or the reverse: it belongs to another guest.
+    So are those on *excluded_storages*, and the backup of a container with the ID of a VM, or the reverse: they belong
+    to other guests.
     """
     newest: dict[int, tuple[str, Backup]] = {}
     types = {guest.vmid: guest.type for guest in guest_inventory(facts).guests}
     for node in _cluster_nodes(facts):
         listing = _backups_on(node) if node.name != excluded_node else None
         for backup in listing.found if listing else ():
-            if types.get(backup.vmid, backup.type) != backup.type:
+            if (
+                types.get(backup.vmid, backup.type) != backup.type
+                or backup.volid.partition(":")[0] in excluded_storages
+            ):
                 continue
             if backup.vmid not in newest or backup.taken > newest[backup.vmid][1].taken:
                 newest[backup.vmid] = node.name, backup

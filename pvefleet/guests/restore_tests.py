@@ -54,11 +54,16 @@ def recorded_tests(facts: ClusterFacts) -> TrialRecords | None:
 
 def last_conclusive_test(facts: ClusterFacts, guest: Guest) -> TrialResult | None:
     """Return the guest's newest passed or failed test. The test of an earlier guest with its VMID does not count."""
+    return last_test_of_config(facts, guest.vmid, guest.type, guest.conf) if guest.conf else None
+
+
+def last_test_of_config(facts: ClusterFacts, vmid: int, kind: str, conf: GuestConf) -> TrialResult | None:
+    """Return the newest passed or failed test of the guest with this configuration, which need not exist here."""
     records = recorded_tests(facts)
-    if records is None or guest.conf is None or guest.vmid not in records.results:
+    if records is None or vmid not in records.results:
         return None
-    identity = set(guest_identity(guest.type, guest.conf))
-    results = (result for result in reversed(records.results[guest.vmid]) if identity.intersection(result.identity))
+    identity = set(guest_identity(kind, conf))
+    results = (result for result in reversed(records.results[vmid]) if identity.intersection(result.identity))
     return next((result for result in results if result.outcome is not TrialOutcome.ABORTED), None)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 
@@ -15,6 +15,7 @@ from pvefleet.cluster.report_fields import common_fields
 from pvefleet.cluster.timers import cluster_timers
 from pvefleet.cluster.unreachable_nodes import unreachable_node_findings
 from pvefleet.cluster.vote_advice import missing_votes_fix
+from pvefleet.core.advice import Fix
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import duration, span
 from pvefleet.facts.backups import BACKUPS
@@ -32,6 +33,7 @@ from pvefleet.failover.decision import NotMoved, Relocated
 from pvefleet.failover.start_steps import failover_waves
 from pvefleet.findings import drill as kinds
 from pvefleet.findings.ha import REMAINING_NODES_LOSE_QUORUM
+from pvefleet.findings.kind import PlaceholderValue
 from pvefleet.findings.output import SOURCE_NOT_RECORDED
 from pvefleet.findings.restore_tests import LAST_RESTORE_TEST_FAILED
 from pvefleet.guests.backups import newest_backups
@@ -82,11 +84,18 @@ class Objectives:
 
 
 def predict_recovery(
-    facts: ClusterFacts, lost: str, objectives: Objectives, history: Mapping[int, PastRecovery]
+    facts: ClusterFacts,
+    lost: str,
+    objectives: Objectives,
+    history: Mapping[int, PastRecovery],
+    foreign_storages: Collection[str] = (),
 ) -> DrillReport:
-    """Return the drill for the guests of the node *lost*. If *lost* is empty, assume the loss of each node in turn."""
-    findings = [*unreachable_node_findings(facts, membership(facts)), *_unread_findings(facts)]
-    guests = [guest for guest in guest_inventory(facts).guests if guest.outside is None and _needs_recovery(guest)]
+    """Return the drill for the guests of the node *lost*. If *lost* is empty, assume the loss of each node in turn.
+
+    *foreign_storages* have the backups of other clusters, in which a VMID denotes another guest.
+    """
+    findings = [*unreachable_node_findings(facts, membership(facts)), *unread_findings(facts)]
+    guests = [guest for guest in guest_inventory(facts).guests if guest.outside is None and needs_recovery(guest)]
     tests = {guest.vmid: last_conclusive_test(facts, guest) for guest in guests}
     rows: list[GuestDrill] = []
     doubts: dict[int, Sequence[Doubt]] = {}
@@ -94,8 +103,10 @@ def predict_recovery(
         if not keeps_quorum(facts, frozenset({node})):
             message = f"the cluster would lose quorum if {node} failed"
             findings.append(REMAINING_NODES_LOSE_QUORUM.finding(node, message, fix=missing_votes_fix(facts, node)))
-        node_rows = _drill_node(facts, node, [guest for guest in guests if guest.node == node], doubts)
-        rows += [_with_restore_test(_with_history(row, history.get(row.vmid)), tests[row.vmid]) for row in node_rows]
+        node_rows = _drill_node(
+            facts, node, [guest for guest in guests if guest.node == node], doubts, foreign_storages
+        )
+        rows += [with_restore_test(_with_history(row, history.get(row.vmid)), tests[row.vmid]) for row in node_rows]
     view = replication_view(facts, membership(facts))
     # A source that a recording does not contain is reported once, and does not count as a blocker for any guest.
     sources_not_recorded = any(finding.code == SOURCE_NOT_RECORDED for finding in findings)
@@ -111,11 +122,18 @@ def predict_recovery(
     )
 
 
-def _needs_recovery(guest: Guest) -> bool:
+def needs_recovery(guest: Guest) -> bool:
+    """Check that the guest is neither a template nor the guest of a restore test."""
     return guest.conf is None or not (guest.conf.get("template") == "1" or is_test_guest(guest))
 
 
-def _unread_findings(facts: ClusterFacts) -> Iterator[Finding]:
+def estimated_restore_seconds(size: int) -> int:
+    """Return how long the restore of a backup of *size* bytes is assumed to take."""
+    return _RESTORE_OVERHEAD + round(size / _RESTORE_RATE)
+
+
+def unread_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield a finding for each ZFS listing, backup listing and record of restore tests that could not be read."""
     for node in facts.responding_nodes:
         yield from unread_source_findings(node, pool_failures(node))
         yield from unread_source_findings(node, (node.backups,) if node.backups else ())
@@ -131,7 +149,11 @@ def _all_backups_listed(facts: ClusterFacts, without: str) -> bool:
 
 
 def _drill_node(
-    facts: ClusterFacts, node: str, guests: Sequence[Guest], doubts: dict[int, Sequence[Doubt]]
+    facts: ClusterFacts,
+    node: str,
+    guests: Sequence[Guest],
+    doubts: dict[int, Sequence[Doubt]],
+    foreign_storages: Collection[str],
 ) -> Iterator[GuestDrill]:
     """Yield the drill of each guest of *node*, and add the unread sources that it depends on to *doubts*."""
     storages, now = cluster_storages(facts), int(cluster_time(facts))
@@ -143,7 +165,8 @@ def _drill_node(
         return
     decision = decide_failover(facts, FailoverOptions(node), hypothetical=True)
     going, staying = _start_times(facts, decision.going), {guest.vmid: guest for guest in decision.staying}
-    predictions, backups = predict_ha_guests(facts, node), newest_backups(facts, excluded_node=node)
+    predictions = predict_ha_guests(facts, node)
+    backups = newest_backups(facts, excluded_node=node, excluded_storages=foreign_storages)
     doubts.update(decision.doubts)
     manager = build_ha_model(facts, membership(facts)).manager
     ha_seconds = _HA_SECONDS_CRM_LOST if manager and manager.master_node == node else _HA_SECONDS
@@ -173,7 +196,7 @@ def _drill_node(
             row = GuestDrill(guest.vmid, row.name, node, DrillMethod.UNKNOWN, obstacles=(reason,))
         if row.way is DrillMethod.NONE and guest.vmid in backups:
             backup_node, backup = backups[guest.vmid]
-            seconds = _RESTORE_OVERHEAD + round(backup.size / _RESTORE_RATE)
+            seconds = estimated_restore_seconds(backup.size)
             row = GuestDrill(
                 guest.vmid, row.name, node, DrillMethod.BACKUP, backup_node, backup.taken, backup=backup.volid
             )
@@ -250,7 +273,8 @@ def _with_history(row: GuestDrill, recovery: PastRecovery | None) -> GuestDrill:
     return replace(row, proven_at=recovery.at, recovery_seconds=recovery.seconds, measured=True)
 
 
-def _with_restore_test(row: GuestDrill, result: TrialResult | None) -> GuestDrill:
+def with_restore_test(row: GuestDrill, result: TrialResult | None) -> GuestDrill:
+    """Return *row* with its restore test, whose time replaces the estimate for a restore."""
     if result is None:
         return row
     test = RestoreTest(
@@ -280,15 +304,27 @@ def _guest_findings(row: GuestDrill, objectives: Objectives, view: ReplicationVi
         if row.way is DrillMethod.UNKNOWN:
             message = f"it is unknown whether {guest} would recover from the loss of {row.node}: {row.obstacles[0]}"
         yield kinds.RECOVERY_BLOCKED.finding(subject, message, row.obstacles[1:], node=row.node)
-    if (test := row.restore_test) and not test.passed:
-        message = f"the last restore test of {guest} failed on {test.at[:10]}: {test.reason}"
-        yield LAST_RESTORE_TEST_FAILED.finding(subject, message, (f"backup {test.backup}",))
-    age, seconds, from_backup = row.age_seconds, row.recovery_seconds, row.way is DrillMethod.BACKUP
-    if objectives.rpo is not None and age is not None and age > objectives.rpo:
-        kind = kinds.RPO_EXCEEDED_TWICE if age > 2 * objectives.rpo else kinds.RPO_EXCEEDED
-        message = f"{guest} would lose {span(age)} of data; the RPO is {span(objectives.rpo)}"
-        yield kind.finding(subject, message, fix=BACKUP_TOO_OLD if from_backup else (), node=reachable_node)
+    seconds, from_backup = row.recovery_seconds, row.way is DrillMethod.BACKUP
+    yield from failed_test_findings(row)
+    yield from rpo_findings(row, objectives.rpo, BACKUP_TOO_OLD if from_backup else (), node=reachable_node)
     if objectives.rto is not None and seconds is not None and seconds > objectives.rto:
         message = f"{guest} would take {duration(seconds)} to recover; the RTO is {duration(objectives.rto)}"
         fix, node = replication_fix(view, row.vmid, reachable_node) if from_backup else (START_TOO_LATE, row.node)
         yield kinds.RTO_EXCEEDED.finding(subject, message, fix=fix, node=node)
+
+
+def failed_test_findings(row: GuestDrill, fix: Fix = (), **names: PlaceholderValue) -> Iterator[Finding]:
+    """Yield a finding if the guest's last restore test has failed. *names* fill the placeholders of *fix*."""
+    if (test := row.restore_test) and not test.passed:
+        message = f"the last restore test of guest {row.vmid} failed on {test.at[:10]}: {test.reason}"
+        yield LAST_RESTORE_TEST_FAILED.finding(
+            str(row.vmid), message, (f"backup {test.backup}",), fix=fix, affected=(), **names
+        )
+
+
+def rpo_findings(row: GuestDrill, rpo: float | None, fix: Fix, **names: PlaceholderValue) -> Iterator[Finding]:
+    """Yield a finding if the guest would lose more data than *rpo* allows. *names* fill the placeholders of *fix*."""
+    if rpo is not None and (age := row.age_seconds) is not None and age > rpo:
+        kind = kinds.RPO_EXCEEDED_TWICE if age > 2 * rpo else kinds.RPO_EXCEEDED
+        message = f"guest {row.vmid} would lose {span(age)} of data; the RPO is {span(rpo)}"
+        yield kind.finding(str(row.vmid), message, (), fix=fix, affected=(), **names)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, remark
+from pvefleet.findings import guest_restore, standby
 from pvefleet.guests.replication_coverage import replica_target, replicated_volumes
 from pvefleet.guests.replication_view import ReplicationView
 
@@ -18,6 +19,52 @@ START_TOO_LATE = (
     manual_step("Shorten their startup delays, or raise rto_seconds in hosts.toml"),
     pvefleet_step("Then repeat the drill", "pvefleet runbook.drill --lost {node}"),
 )
+
+# In the fixes for a lost site, {here} is the standby and {site} is the other cluster. {arguments} repeat the drill, and
+# {source} are the corresponding arguments of guest.restore.
+_REPEAT = pvefleet_step("Then repeat the drill", "pvefleet -H @{here} runbook.drill {arguments}")
+_CHECK_BACKUPS = pvefleet_step("Check the backups on the standby", "pvefleet -H @{here} guest.backups {subject}")
+CHECK_STANDBY = (pvefleet_step("Check the standby", "pvefleet -H @{here} cluster.check"),)
+COPY_BACKUPS = (
+    manual_step("Check that a backup job of {site} includes the guest, and that its backups reach storage {storage}"),
+    _CHECK_BACKUPS,
+)
+INCLUDE_DISKS = (
+    manual_step("Set backup=1 on these disks in {site} and back up the guest again, or copy their data separately"),
+    _REPEAT,
+)
+MAKE_GUEST_FIT = (manual_step("Add what is missing to {here}, or change the guest or its startup order"), _REPEAT)
+PROVIDE_GUEST_LIST = (
+    manual_step("Restore access to {site}, or name a file from its cluster.backup with --config-backup PATH"),
+    _REPEAT,
+)
+REPEAT_TEST = (
+    manual_step("Correct the cause or make a new backup"),
+    pvefleet_step("Then repeat the test", "pvefleet -H @{here} guest.restore {subject} {source} --test"),
+)
+SHOW_RESTORE_PLAN = (
+    pvefleet_step(
+        "Show what the restore needs", "pvefleet -H @{here} guest.restore {subject} {source} --start none --plan"
+    ),
+)
+_ADD_SPACE = (manual_step("Free or add space on {here}, or choose another storage with --map-storage"), _REPEAT)
+RESTORE_FIXES: dict[str, Fix] = {
+    guest_restore.KEY_MISSING: (),
+    standby.SITE_UNKNOWN: (),
+    standby.SOURCE_BACKUPS_MISSING: (*standby.SOURCE_BACKUPS_MISSING.fix[:-1], _REPEAT),
+    standby.MAPPING_MISSING: (),
+    standby.VMID_COLLISION: (
+        manual_step("Give one of the two guests another VMID, or plan to restore this guest separately with --as"),
+        pvefleet_step("Show the guests of the standby", "pvefleet -H @{here} guest.list"),
+    ),
+    guest_restore.BACKUP_OF_OTHER_GUEST: COPY_BACKUPS,
+    guest_restore.TARGET_STORAGE_FULL: _ADD_SPACE,
+    guest_restore.THIN_STORAGE_MAY_FILL: _ADD_SPACE,
+}
+"""The fixes in a drill for the findings of a restore, which would otherwise change guests or need its options.
+
+An empty fix keeps that of the finding. All other findings get :data:`SHOW_RESTORE_PLAN`.
+"""
 
 
 def replication_fix(view: ReplicationView, vmid: int, reachable_node: str) -> tuple[Fix, str]:

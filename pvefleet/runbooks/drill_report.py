@@ -9,7 +9,7 @@ from pvefleet.cluster.report import ClusterReport
 
 
 class DrillMethod(StrEnum):
-    """How a guest would be recovered after the loss of its node."""
+    """How a guest would be recovered after the loss of its node or site."""
 
     HA = "ha"
     """HA restarts the guest automatically."""
@@ -49,12 +49,12 @@ class RestoreTest:
 
 @dataclass(frozen=True, slots=True)
 class GuestDrill:
-    """The predicted recovery of one guest after the loss of its node.
+    """The predicted recovery of one guest after the loss of its node or site.
 
     Attributes:
         vmid: the guest's VMID.
         name: the guest's name; empty if it has none.
-        node: the guest's current node.
+        node: the guest's current node; empty if it belongs to a lost site that could not be read.
         way: the recovery method; see :class:`DrillMethod`.
         target: the node on which the guest would start; empty if there is none.
         moment: the time of the replica or backup that the guest would start from, in seconds since the epoch; None on
@@ -63,7 +63,8 @@ class GuestDrill:
         backup: the backup that would be restored; empty for the other methods.
         obstacles: what would block the recovery.
         recovery_seconds: the time from the failure to the guest's start, excluding operator response and boot time;
-            None if the guest would not be started.
+            None if the guest would not be started. For a lost site, this is the sum of the restore times of the guest
+            and of all guests before it.
         measured: True if that time was measured in a rehearsal or a restore test, False if it is an estimate.
         proven_at: when the guest was last recovered by this method, in a failover, a rehearsal or a restore test, UTC
             ISO 8601; empty if never.
@@ -85,14 +86,43 @@ class GuestDrill:
     restore_test: RestoreTest | None = None
 
 
+class GuestListSource(StrEnum):
+    """What shows which guests a lost site has."""
+
+    NODES = "nodes"
+    """The site's own nodes."""
+    CONFIG_BACKUP = "config-backup"
+    """A file from ``cluster.backup``."""
+    BACKUPS = "backups"
+    """Only the guests' backups, so a guest without a backup is not listed."""
+
+
+@dataclass(frozen=True, slots=True)
+class LostSite:
+    """The other cluster that a standby would replace.
+
+    Attributes:
+        backups: the standby's storage with the backups of that cluster; empty if none is named.
+        guests_from: see :class:`GuestListSource`.
+        guests_at: the time of that list of guests, UTC ISO 8601; empty if only the backups are known.
+    """
+
+    backups: str
+    guests_from: GuestListSource
+    guests_at: str = ""
+
+
 @dataclass(frozen=True, slots=True)
 class DrillReport(ClusterReport):
     """The report of ``runbook.drill``.
 
     Attributes:
-        lost: the node that is assumed to be lost; empty if the loss of each node is assumed in turn.
-        rpo_seconds, rto_seconds: the objectives from hosts.toml; None if not set.
-        guests: all guests except templates, grouped by node.
+        lost: the node or cluster that is assumed to be lost; empty if the loss of each node is assumed in turn.
+        rpo_seconds, rto_seconds: the objectives from hosts.toml; None if not set. For a lost cluster, the RPO is its
+            backup_rpo_seconds, and there is no RTO.
+        guests: all guests except templates, grouped by node. The guests of a lost cluster are in startup order,
+            followed by those that cannot be restored.
+        site: None unless *lost* is a cluster.
     """
 
     scope = "recovery"
@@ -101,3 +131,4 @@ class DrillReport(ClusterReport):
     rpo_seconds: float | None
     rto_seconds: float | None
     guests: tuple[GuestDrill, ...]
+    site: LostSite | None = None

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from rich.console import Console
 from rich.text import Text
 
 from pvefleet.core.formatting import duration, span
-from pvefleet.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill
+from pvefleet.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill, GuestListSource, LostSite
 from pvefleet.views.findings import print_findings
 from pvefleet.views.headline import headline
 from pvefleet.views.rows import Cell, Column, print_rows
@@ -21,10 +22,16 @@ _LEGEND = (
 )
 _COLUMNS = (
     *(Column("GUEST", shrink_order=1), Column("NODE"), Column("RECOVERY"), Column("TARGET")),
-    *(Column("RPO", right=True), Column("RTO", right=True), Column("TESTED")),
+    *(Column("RPO", right=True), Column("RTO", right=True), Column("TESTED"), Column("RESTORE TEST")),
     Column("BLOCKERS", shrink_order=2, below=True),
 )
 _RESTORE_LEGEND = "RESTORE TEST: measured time to restore and start the guest from a backup, and the date of the test."
+_NODE_ASSUMPTIONS = "Each row assumes that the guest's own node has failed."
+_SITE_LEGEND = (
+    "RPO: data that would be lost (age of the newest backup on the standby).",
+    "RTO: sum of the restore times up to this guest. ~ includes an estimate.",
+    _RESTORE_LEGEND,
+)
 _TOTALS = (("bad", "unprotected"), ("warn", "at risk"), ("unseen", "unknown"), ("good", "recoverable"))
 """The style and the label of each group of guests, in the order of the page's table."""
 
@@ -90,22 +97,43 @@ def _row(guest: GuestDrill, report: DrillReport) -> _Row:
     return _Row(guest, method, rpo, rto)
 
 
-def _cells(row: _Row, *, with_tests: bool) -> list[Cell]:
+def _cells(row: _Row, columns: Sequence[Column]) -> list[Cell]:
     guest = row.guest
-    return [
-        f"{guest.vmid} {guest.name}".rstrip(),
-        guest.node,
-        row.method,
-        guest.target or "-",
-        (row.rpo.text, row.rpo.style),
-        (row.rto.text, row.rto.style),
-        guest.proven_at[:10] or "never",
-        *([row.restore_test] if with_tests else []),
-        ("; ".join(guest.obstacles), "warn"),
-    ]
+    cells: dict[str, Cell] = {
+        "GUEST": f"{guest.vmid} {guest.name}".rstrip(),
+        "NODE": guest.node,
+        "RECOVERY": row.method,
+        "TARGET": guest.target or "-",
+        "RPO": (row.rpo.text, row.rpo.style),
+        "RTO": (row.rto.text, row.rto.style),
+        "TESTED": guest.proven_at[:10] or "never",
+        "RESTORE TEST": row.restore_test,
+        "BLOCKERS": ("; ".join(guest.obstacles), "warn"),
+    }
+    return [cells[column.name] for column in columns]
+
+
+def _columns(report: DrillReport) -> list[Column]:
+    """Return the columns that apply. The guests of a lost site can be tested only by a restore test."""
+    omitted = ("NODE", "TESTED") if report.site else () if _has_restore_tests(report) else ("RESTORE TEST",)
+    return [column for column in _COLUMNS if column.name not in omitted]
+
+
+def _site_assumptions(report: DrillReport, site: LostSite) -> str:
+    storage = f" from storage {site.backups}" if site.backups else ""
+    guests = {
+        GuestListSource.NODES: "",
+        GuestListSource.CONFIG_BACKUP: f" They are listed as in its configuration backup of {site.guests_at}.",
+        GuestListSource.BACKUPS: " Only guests with a backup are listed.",
+    }
+    return f"If {report.lost} is lost, {report.cluster} restores its guests{storage}.{guests[site.guests_from]}"
 
 
 def _objectives(report: DrillReport) -> str:
+    if report.site and report.rpo_seconds:
+        return f"Objective: RPO {span(report.rpo_seconds)} (backup_rpo_seconds of {report.lost})."
+    if report.site:
+        return f"No objective is set (backup_rpo_seconds of {report.lost} in hosts.toml)."
     if not report.rpo_seconds and not report.rto_seconds:
         return "No objectives are set (rpo_seconds and rto_seconds in hosts.toml)."
     rpo = span(report.rpo_seconds) if report.rpo_seconds else "not set (rpo_seconds in hosts.toml)"
@@ -118,16 +146,19 @@ def _has_restore_tests(report: DrillReport) -> bool:
 
 
 def _legend(report: DrillReport) -> tuple[str, ...]:
+    if report.site:
+        return _SITE_LEGEND
     return (*_LEGEND, _RESTORE_LEGEND) if _has_restore_tests(report) else _LEGEND
 
 
 def print_drill(report: DrillReport, console: Console) -> None:
     """Print the objectives, the guests and the findings."""
+    if report.site:
+        console.print(Text(_site_assumptions(report, report.site)))
     console.print(Text(_objectives(report)))
     if report.guests:
-        with_tests = _has_restore_tests(report)
-        columns = (*_COLUMNS[:-1], Column("RESTORE TEST"), _COLUMNS[-1]) if with_tests else _COLUMNS
-        print_rows(columns, [_cells(_row(guest, report), with_tests=with_tests) for guest in report.guests], console)
+        columns = _columns(report)
+        print_rows(columns, [_cells(_row(guest, report), columns) for guest in report.guests], console)
         for line in _legend(report):
             console.print(Text(line, "unseen"))
     else:
@@ -149,5 +180,10 @@ def drill_page(report: DrillReport) -> str:
         for style, label in _TOTALS
         if counts[style]
     ]
-    texts = {"objectives": _objectives(report), "legend": _legend(report), "with_tests": _has_restore_tests(report)}
+    texts = {
+        "objectives": _objectives(report),
+        "legend": _legend(report),
+        "columns": [column.name for column in _columns(report)],
+    }
+    texts["assumptions"] = _site_assumptions(report, report.site) if report.site else _NODE_ASSUMPTIONS
     return page("drill.html", report=report, head=headline(report), rows=rows, totals=totals, **texts)
