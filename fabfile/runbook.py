@@ -149,7 +149,7 @@ def rehearse(c, name, set):
     },
 )
 def drill(c, lost="", backups="", map_storage=None, map_bridge=None, config_backup=""):
-    """Show RPO and RTO for the loss of a node or a site.
+    """Show RPO and RTO for a lost node or site.
 
     For each guest, the drill shows the age of its replica or newest backup, the
     node on which it would start, what would block the recovery, the recovery

@@ -62,5 +62,5 @@ SITES_SHARE_BACKUP_STORAGE = Kind(
     "Backups are identified by their VMID, and both clusters use the same VMIDs. The job can prune the other "
     "cluster's backups, and a restore can take the backup of the wrong guest.",
     manual_step("Change the storage of job {subject} to one that has its own directory or namespace"),
-    pvefleet_step("Then repeat the drill", "pvefleet -H @{here} runbook.drill {arguments}"),
+    native_step("List the backup jobs on {node}", "pvesh get /cluster/backup", node="{node}"),
 )

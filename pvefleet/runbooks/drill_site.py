@@ -252,16 +252,16 @@ class _SiteDrill:
 
     def _shared_storage_findings(self) -> Iterator[Finding]:
         """Yield a finding for each enabled backup job of the standby that writes to the other cluster's backups."""
-        lists = (node[BACKUP_JOBS].value for node in checks.cluster_nodes(self._facts))
+        readers = [node for node in checks.cluster_nodes(self._facts) if node[BACKUP_JOBS].value is not None]
         storages, theirs = self._view.storages or {}, self.source.backups
-        for job in next((jobs for jobs in lists if jobs is not None), ()):
+        for job in (readers[0][BACKUP_JOBS].value if readers else None) or ():
             if job.enabled and job.storage and _location(storages, job.storage) == _location(storages, theirs):
                 alias = "" if job.storage == theirs else f", under the name {theirs},"
                 message = (
                     f"backup job {job.id} of {self._facts.cluster} writes to storage {job.storage}, which{alias} has "
                     f"the backups of {self.source.source}"
                 )
-                yield kinds.SITES_SHARE_BACKUP_STORAGE.finding(job.id, message, (), fix=(), affected=(), **self._names)
+                yield kinds.SITES_SHARE_BACKUP_STORAGE.finding(job.id, message, node=readers[0].name)
 
 
 def _location(storages: Mapping[str, Storage], name: str) -> tuple[str | None, ...]:
