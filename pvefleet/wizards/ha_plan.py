@@ -18,6 +18,7 @@ from pvefleet.facts.corosync import COROSYNC
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
+from pvefleet.facts.held_guests import HELD_GUESTS
 from pvefleet.facts.replication import REPLICATION_CONFIG
 from pvefleet.facts.room import ROOM
 from pvefleet.guests.inventory import Guest, guest_inventory
@@ -39,7 +40,7 @@ from pvefleet.wizards.simulated_ha import view_of, with_guests, with_members, wi
 
 READS = (
     *(QUORUM, COROSYNC, HA, GUESTS, GUEST_CONFIGS),
-    *(REPLICATION_CONFIG, ROOM),
+    *(REPLICATION_CONFIG, ROOM, HELD_GUESTS),
 )
 POLICIES = ("conditional", "freeze", "failover", "migrate")
 """The HA shutdown policies, which decide what happens to a node's guests on a shutdown or reboot."""
