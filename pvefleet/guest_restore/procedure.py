@@ -203,12 +203,8 @@ class RestoreGuests(Procedure[Premise]):
             report = self._without_notes_on(unrestored, report, premise)
         facts = observe(frozenset({TASKS})) if unchanged else None
         damaged = [guest for guest in unchanged if facts and checks.has_damaged_archive(facts, guest)]
-        held = (
-            guest
-            for guest in premise.guests
-            if guest.link and not {f"{name}/{guest.vmid}" for name in _BEFORE_START} & failed
-        )
-        if vmids := [guest.vmid for guest in held if f"start/{guest.vmid}" in failed]:
+        unstarted = (guest.vmid for guest in premise.guests if guest.link and f"start/{guest.vmid}" in failed)
+        if vmids := [vmid for vmid in unstarted if failed.isdisjoint(f"{name}/{vmid}" for name in _BEFORE_START)]:
             report = with_next_commands(report, [notes.command_to_start_held(vmids, self.options)])
         if report.state is RunState.PARTLY and any(guest not in damaged for guest in unrestored):
             # The guest is held, and may have no configuration or an incomplete one. Only this run can replace that.

@@ -62,10 +62,9 @@ def _awaiting_restore(facts: ClusterFacts, options: RestoreOptions, source_guest
 
     A restore may keep part of a hold, which does not count.
     """
-    site, known = options.source.source if options.source else "", source_guests and SiteGuests(source_guests)
-    held = {
-        vmid for vmid, guest in (hold.held_guests(facts) or {}).items() if guest.site == site and not guest.released
-    }
+    site, holds = options.source.source if options.source else "", hold.held_guests(facts) or {}
+    held = {vmid for vmid, guest in holds.items() if guest.site == site and not guest.released}
+    known = SiteGuests(source_guests) if source_guests else None
     renumbered = {}
     for guest in guest_inventory(facts).guests:
         if known and guest.vmid in held and (link := link_of(facts, guest)):
