@@ -403,7 +403,10 @@ def test_without_from_a_backup_on_the_declared_storage_is_held() -> None:
 
 
 def test_without_from_a_copy_of_another_clusters_guest_is_not_started() -> None:
-    assert starts(typed(two_clusters(), "guest.restore 100 --as 900 --start all")) == {900: False}
+    standby = two_clusters()
+    standby.bridge = "vmbr1"
+
+    assert starts(typed(standby, "guest.restore 100 --as 900 --start all")) == {900: False}
 
 
 def test_without_from_a_guest_that_another_cluster_has_is_held() -> None:
