@@ -11,6 +11,7 @@ from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
+from pvefleet.facts import takeovers
 from pvefleet.facts.archive_configs import ArchiveDisk, DiskContent
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.guest_restore import TARGET_STORAGE_FULL, VMID_IN_USE
@@ -70,6 +71,7 @@ def decide_restore(
     }
     decision.findings += other_site.start_findings(facts, tuple(started))
     decision.findings += other_site.newer_data_findings(facts, started)
+    decision.taken_over.sort()
     existing = guest_inventory(facts).guests
     to_hold = {guest.vmid for guest in decision.guests if guest.needs_hold}
     decision.findings += planner.placer.overcommit_findings(existing)
@@ -106,10 +108,14 @@ class _Planner:
         if view.storages is None or view.file is None or held is None or not has_ha:
             unread = "the storages, replication jobs, HA resources or held guests"
             raise Refused(f"cannot restore guests: {unread} could not be read", hint=f"{PROGRAM} cluster.check")
+        if options.source and other_site.takeover_records(facts) is None:
+            unread = f"the records in {takeovers.DIRECTORY} could not be read"
+            raise Refused(f"cannot restore guests: {unread}", hint=f"{PROGRAM} cluster.check")
         self._facts, self._options, self._key, self._accepted = facts, options, key, accepted
         self._view, self._held, self.storages = view, held, view.storages
         self._guests = {guest.vmid: guest for guest in guest_inventory(facts).guests}
         self.placer = Placer(facts, self.storages, to=options.to, storage=options.storage)
+        self._placer_of_all = Placer(facts, self.storages, to=options.to, storage=options.storage)
         self.decision = Decision()
 
     def add(self, backup: ChosenBackup, needs: Needs) -> None:
@@ -123,7 +129,7 @@ class _Planner:
         if not is_restored and self._is_excluded(backup, vmid):
             return
         start = self._starts(vmid, replace(needs, onboot=needs.onboot or backup.should_run), existing, is_copy=is_copy)
-        start &= not backup.site or self._options.source is not None
+        start &= self._options.source is not None or not self._owning_site(backup)
         detached = originals.detached_disks(backup, None if is_restored else existing)
         awaits_data = start and bool(detached) and self._options.start is not Start.ALL
         start = start and not awaits_data
@@ -179,18 +185,30 @@ class _Planner:
     def _is_excluded(self, backup: ChosenBackup, vmid: int) -> bool:
         """Record why the guest is left out, if it is."""
         facts, options = self._facts, self._options
-        is_released = vmid not in self._held and backup.listed_vmid not in named_vmids(parse(options.guests))
-        if options.source and is_released and takeover.is_taken_over(facts, backup, self._guests.get(vmid)):
-            self.decision.taken_over.append(vmid)
+        own = takeover.own_instance(facts, backup, self._guests) if backup.site else None
+        is_named = backup.listed_vmid in named_vmids(parse(options.guests))
+        is_left_alone = options.source and not is_named and takeover.is_taken_over(facts, backup, own)
+        if own and own.vmid not in self._held and (is_left_alone or takeover.is_same_template(backup, own)):
+            self.decision.taken_over.append(own.vmid)
             return True
-        is_blocked = any(self._blocks(backup, finding) for finding in self._obstacles(backup, vmid))
-        if not (backup.site and self._blocks(backup, takeover.mapping_finding(facts, backup, self.storages, options))):
+        collision = takeover.collision_finding(facts, backup, own, options) if backup.site else None
+        is_blocked = any(self._blocks(backup, finding) for finding in (collision, *self._obstacles(backup, vmid)))
+        if not backup.site or (own and own.vmid != vmid):
             return is_blocked
         # Report a full storage now, and not only after the mapping was added.
-        placer = Placer(facts, self.storages, to=options.to, storage=options.storage)
-        if (full := placer.place(backup, home="", start=False).finding) and full.code == TARGET_STORAGE_FULL:
+        full = self._placer_of_all.place(backup, home="", start=False).finding
+        if not self._blocks(backup, takeover.mapping_finding(facts, backup, self.storages, options)):
+            return is_blocked
+        if full and full.code == TARGET_STORAGE_FULL:
             self.decision.findings.append(full)
         return True
+
+    def _owning_site(self, backup: ChosenBackup) -> str:
+        """Return the other cluster that a backup is known to belong to. The backup for a copy has no site."""
+        storage = backup.volid.partition(":")[0]
+        return backup.site or next(
+            (table.source for table in self._options.standby_tables if table.backups == storage), ""
+        )
 
     def _home(self, vmid: int) -> str:
         """Return the guest's node or, without a configuration, the source of its replication job, if any."""
@@ -199,8 +217,6 @@ class _Planner:
         return next((job.source for job in self._view.jobs if job.guest == vmid and job.source), "")
 
     def _obstacles(self, backup: ChosenBackup, vmid: int) -> Iterator[Finding | None]:
-        if backup.site:
-            yield takeover.collision_finding(self._facts, backup, self._guests.get(vmid), self._options)
         if vmid == backup.vmid:
             yield originals.running_finding(self._facts, vmid, self._guests.get(vmid))
             if self._options.held and vmid in self._guests and self._is_held_by_node_restore(vmid):
@@ -289,8 +305,8 @@ class _Planner:
             yield f"a copy of guest {guest.original}, with new MAC addresses but the same IP addresses"
         if backup.listed_vmid != backup.vmid:
             yield f"guest {backup.listed_vmid} of {backup.site}"
-        if backup.site and self._options.source is None:
-            yield f"not started and held, because the guest belongs to cluster {backup.site}"
+        if self._options.source is None and (site := self._owning_site(backup)):
+            yield f"not started{' and held' if guest.stays_held else ''}, because the guest belongs to cluster {site}"
         if backup.merged_disks and not self._options.storage:
             storage = guest.targets[0][0]
             yield f"{listed(backup.merged_disks)} is on storage {storage} too, because a VM is restored to one storage"

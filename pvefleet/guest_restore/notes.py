@@ -152,6 +152,12 @@ def command_for_damaged_backup(backup: ChosenBackup, options: RestoreOptions) ->
     return options.command_for(backup.listed_vmid, before=backup.taken)
 
 
+def command_to_start_held(vmids: Sequence[int], options: RestoreOptions) -> str:
+    """Return the command that checks the other cluster again, and then starts and releases the guests."""
+    statements = (f" --off {shlex.quote(f'{node}={how}')}" for node, how in options.off)
+    return f"{PROGRAM} guest.start {_selector(vmids)}{''.join(statements)}"
+
+
 def held_notes(vmids: Sequence[int]) -> Iterator[str]:
     """Yield a note on the guests that an unfinished run has left held."""
     if vmids:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from dataclasses import replace
+from itertools import count
 
 from parsers.guest_conf import GuestConf
 from parsers.storage_cfg import Storage
@@ -31,6 +32,7 @@ from pvefleet.guests.target_node import target_node
 
 _NETWORK_DEVICE = re.compile(r"net[0-9]+")
 _BRIDGE = re.compile(r"(?<![^,])bridge=([^,]+)")
+_VMID_OFFSET = 10000
 _WRITE_RECORD = """\
 { mkdir -p "$1" || [ -d "$1" ]; } && printf '%s\\n' "$3" >"$1/$2.new" && mv "$1/$2.new" "$1/$2.json"
 """
@@ -40,6 +42,9 @@ _HOLD_FIRST = (
         "pvefleet -H @{here} guest.shutdown {subject} --hold-for {site}",
         condition="To replace it with the other cluster's backup",
     ),
+)
+_REPLACE_INSTANCE = (
+    pvefleet_step("restore it under that VMID", "pvefleet guest.restore {arguments}", condition="If it is stopped"),
 )
 
 
@@ -88,31 +93,71 @@ def site_link(backup: ChosenBackup) -> SiteLink:
 def is_taken_over(facts: ClusterFacts, backup: ChosenBackup, existing: Guest | None) -> bool:
     """Check whether *existing* is the backup's guest, and was restored from the backup's cluster before."""
     record = other_site.takeover_of(facts, existing) if existing else None
-    return record is not None and record.source == backup.site and not originals.identity_finding(backup, existing)
+    return record is not None and record.source == backup.site and _is_same_guest(backup, existing)
+
+
+def is_same_template(backup: ChosenBackup, existing: Guest | None) -> bool:
+    """Check whether the backup is that of the template *existing*, whose disks never change."""
+    is_template = existing is not None and existing.conf is not None and existing.conf.get("template") == "1"
+    return is_template and needs_after_restore(backup, {}).template and _shares_identity(backup, existing)
+
+
+def _shares_identity(backup: ChosenBackup, guest: Guest | None) -> bool:
+    identity = guest_identity(guest.type, guest.conf) if guest and guest.conf else ()
+    return bool(set(site_link(backup).identity) & set(identity))
+
+
+def _is_same_guest(backup: ChosenBackup, guest: Guest | None) -> bool:
+    return guest is not None and guest.conf is not None and not originals.identity_finding(backup, guest)
+
+
+def own_instance(facts: ClusterFacts, backup: ChosenBackup, guests: Mapping[int, Guest]) -> Guest | None:
+    """Return the backup's guest in this cluster, which may have another VMID, or else the guest that has its VMID."""
+    existing, link = guests.get(backup.vmid), site_link(backup)
+    if _is_same_guest(backup, existing):
+        return existing
+    records, held = other_site.takeover_records(facts) or {}, hold.held_guests(facts) or {}
+    # Clones share their UUID, so the VMID at the source or the name must match too.
+    vmids = [vmid for vmid, record in records.items() if (record.source, record.source_vmid) == (link.site, link.vmid)]
+    vmids += [
+        vmid
+        for vmid, guest in held.items()
+        if guest.site == link.site and vmid not in records and vmid in guests and guests[vmid].name == link.name
+    ]
+    return next((guests[vmid] for vmid in vmids if _is_same_guest(backup, guests.get(vmid))), existing)
+
+
+def _arguments_as(backup: ChosenBackup, options: RestoreOptions, vmid: int) -> tuple[str, ...]:
+    options = replace(options, as_id=None, source=options.source or Standby(backup.site))
+    return (*options.arguments_for(backup.listed_vmid), *(() if vmid == backup.listed_vmid else ("--as", str(vmid))))
 
 
 def collision_finding(
     facts: ClusterFacts, backup: ChosenBackup, existing: Guest | None, options: RestoreOptions
 ) -> Finding | None:
-    """Return a finding unless the VMID is unused, or belongs to the same guest and is held or was taken over."""
-    vmid, is_same = backup.vmid, not originals.identity_finding(backup, existing) if existing else True
+    """Return a finding unless the VMID is unused, or belongs to the same guest and is held or was taken over.
+
+    *existing* is the result of :func:`own_instance`.
+    """
+    prefix = f"cannot restore guest {backup.listed_vmid} of {backup.site}"
+    if existing and existing.vmid != backup.vmid:
+        message = f"{prefix} as {backup.vmid}: the same guest exists here as guest {existing.vmid}"
+        arguments = _arguments_as(backup, options, existing.vmid)
+        return VMID_COLLISION.finding(str(backup.vmid), message, fix=_REPLACE_INSTANCE, arguments=arguments)
+    vmid, is_same = backup.vmid, existing is None or _is_same_guest(backup, existing)
     if (is_same and other_site.site_held_for(facts, vmid) == backup.site) or is_taken_over(facts, backup, existing):
         return None
     if not (use := originals.use_of_vmid(facts, vmid)):
         return None
-    prefix = f"cannot restore guest {backup.listed_vmid} of {backup.site}"
-    if (
-        existing
-        and existing.conf
-        and set(site_link(backup).identity) & set(guest_identity(existing.type, existing.conf))
-    ):
+    if existing and _shares_identity(backup, existing):
         message = f"{prefix}: the same guest exists on {existing.node}, and is not held for {backup.site}"
         return VMID_COLLISION.finding(str(vmid), message, fix=_HOLD_FIRST, here=facts.cluster, site=backup.site)
     evidence = (
         [f"name in the backup: {backup.config.name or 'none'}; here: {existing.name or 'none'}"] if existing else []
     )
-    source = options.source or Standby(backup.site)
-    arguments = (*replace(options, as_id=None, source=source).arguments_for(backup.listed_vmid), "--as", "ID")
+    # The offset keeps the suggestions for several guests apart, and away from the other cluster's VMIDs.
+    unused = next(new for new in count(vmid + _VMID_OFFSET, _VMID_OFFSET) if not originals.use_of_vmid(facts, new))
+    arguments = _arguments_as(backup, options, unused)
     return VMID_COLLISION.finding(str(vmid), f"{prefix}: {use}", evidence, arguments=arguments)
 
 
@@ -131,12 +176,15 @@ def held_for_site(
 ) -> RestoredGuest:
     """Return the plan of *guest* with the hold for its cluster. A guest that returns keeps its own ``onboot``."""
     is_original = existing is not None and other_site.takeover_of(facts, existing) is None
-    onboot = not is_original and (backup.should_run or needs_after_restore(backup, {}).onboot)
+    needs = needs_after_restore(backup, {})
+    onboot = not is_original and (backup.should_run or needs.onboot)
     return replace(
         guest,
         needs_hold=not guest.is_restored,
         link=site_link(backup),
         held_for=hold.HeldFor(backup.site, backup.taken, onboot),
+        interim_hold=None if other_site.site_held_for(facts, guest.vmid) else hold.HeldFor(backup.site),
+        is_template=needs.template,
         is_takeover=not is_original,
     )
 
@@ -175,7 +223,7 @@ def _inverted(mapping: tuple[tuple[str, str], ...]) -> dict[str, str]:
 def record_command(node: str, backup: ChosenBackup, key: str) -> Command:
     """Return the command that records where the guest comes from."""
     link = site_link(backup)
-    record = Takeover(backup.vmid, link.site, link.vmid, link.identity, backup.volid, backup.taken, key)
+    record = Takeover(backup.vmid, link.site, link.vmid, link.identity, backup.volid, backup.taken, key, link.name)
     argv = ("/bin/sh", "-c", _WRITE_RECORD, "pvefleet-takeover", DIRECTORY, str(backup.vmid), record.text)
     return Command(node, argv, 30.0, note=f"record the takeover in {DIRECTORY}/{backup.vmid}.json")
 

@@ -12,19 +12,27 @@ from dataclasses import dataclass
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
+from pvefleet.core.advice import manual_step, pvefleet_step
+from pvefleet.core.errors import Refused
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import span
+from pvefleet.core.program import PROGRAM
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.held_guests import HeldGuest
 from pvefleet.facts.takeovers import TAKEOVERS, Takeover
-from pvefleet.findings.standby import COUNTERPART_IS_NEWER, COUNTERPART_MAY_RUN, SITE_NOT_CHECKED, SITE_UNKNOWN
+from pvefleet.findings.standby import COUNTERPART_IS_NEWER, COUNTERPART_MAY_RUN, SITE_UNKNOWN
 from pvefleet.guests.gates import format_vmids, quorate_nodes
 from pvefleet.guests.hold_findings import held_guests
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.restore_tests import guest_identity, is_test_guest
 
+UNREAD_HOLDS = "the record of held guests could not be read"
 _RUNNING_HA_STATES = ("started", "enabled")
+_CHECK_SITE = (
+    manual_step("Repair the nodes of {subject} that cannot be read, or power them off and add --off"),
+    pvefleet_step("Show the cause", "pvefleet -H @{subject} cluster.status"),
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,13 +103,14 @@ class SiteGuests:
             if is_test_guest(guest):
                 self.by_vmid.pop(guest.vmid, None)
                 continue
+            if guest.conf is None:
+                self.problem = self.problem or f"the configuration of its guest {guest.vmid} could not be read"
             identity = guest_identity(guest.type, guest.conf) if guest.conf else ()
             nodes, starts = tuple(running.get(guest.vmid, ())), guest.vmid in by_ha or _has_onboot(guest)
             self.by_vmid[guest.vmid] = SiteGuest(
                 guest.vmid, guest.name or "", identity, nodes, starts, holds.get(guest.vmid)
             )
-            # A guest without a UUID or MAC address is known by its name, which other guests may share.
-            for value in (value for value in identity if value.startswith(("uuid=", "mac="))):
+            for value in _unique_values(identity):
                 self._by_identity.setdefault(value, []).append(guest.vmid)
 
     def with_identity(self, identity: Iterable[str]) -> list[SiteGuest]:
@@ -112,13 +121,22 @@ class SiteGuests:
     def counterparts(self, link: SiteLink) -> list[SiteGuest]:
         """Return the guests that may be the linked one. Its VMID counts unless both name and identity differ."""
         found, same_vmid = self.with_identity(link.identity), self.by_vmid.get(link.vmid)
-        if same_vmid and same_vmid not in found and (not same_vmid.identity or same_vmid.name == link.name):
-            found.append(same_vmid)
-        return found
+        if same_vmid is None or same_vmid in found:
+            return found
+        # Two guests without a name differ if both have a UUID or MAC address.
+        are_comparable = _unique_values(same_vmid.identity) and _unique_values(link.identity)
+        differs = same_vmid.name != link.name or (not link.name and are_comparable)
+        return found if same_vmid.identity and link.identity and differs else [*found, same_vmid]
+
+
+def _unique_values(identity: Iterable[str]) -> list[str]:
+    """Return the UUID or MAC addresses. A guest without them is known by its name, which other guests may share."""
+    return [value for value in identity if value.startswith(("uuid=", "mac="))]
 
 
 def _has_onboot(guest: Guest) -> bool:
-    return guest.conf is not None and needs_from_config(guest.vmid, guest.type, guest.conf, {}).onboot
+    needs = needs_from_config(guest.vmid, guest.type, guest.conf, {}) if guest.conf else None
+    return needs is not None and needs.onboot and not needs.template
 
 
 @cached_per_facts
@@ -152,9 +170,12 @@ def takeover_records(facts: ClusterFacts) -> Mapping[int, Takeover] | None:
 def takeover_of(facts: ClusterFacts, guest: Guest) -> Takeover | None:
     """Return the record of *guest*. The record of an earlier guest with its VMID does not count."""
     record = (takeover_records(facts) or {}).get(guest.vmid)
-    if record is None or guest.conf is None or set(record.identity) & set(guest_identity(guest.type, guest.conf)):
+    if record is None or guest.conf is None:
         return record
-    return None
+    identity = guest_identity(guest.type, guest.conf)
+    # pct set gives a network device a new MAC address unless the operator repeats the old one.
+    has_same_name = guest.type == "lxc" and bool(record.name) and record.name == guest.name
+    return record if has_same_name or set(record.identity) & set(identity) else None
 
 
 def site_held_for(facts: ClusterFacts, vmid: int) -> str:
@@ -163,13 +184,24 @@ def site_held_for(facts: ClusterFacts, vmid: int) -> str:
     return held.site if held else ""
 
 
+def require_not_held(facts: ClusterFacts, vmid: int) -> None:
+    """Raise Refused if a guest is or may be held for another cluster. *facts* must hold HELD_GUESTS."""
+    if held_guests(facts) is None:
+        raise Refused(UNREAD_HOLDS, hint=f"{PROGRAM} cluster.check")
+    if site := site_held_for(facts, vmid):
+        step = pvefleet_step("check that cluster and release the guest", f"{PROGRAM} guest.start {vmid}")
+        raise Refused(f"guest {vmid} is held for cluster {site}, which may run it", hint=step.line)
+
+
 def link_of(facts: ClusterFacts, guest: Guest) -> SiteLink | None:
     """Return the link of a guest that is held for another cluster, or was taken over from one."""
     record = takeover_of(facts, guest)
     if not (site := site_held_for(facts, guest.vmid) or (record.source if record else "")):
         return None
-    vmid = record.source_vmid if record and record.source == site else guest.vmid
-    return SiteLink(site, vmid, guest_identity(guest.type, guest.conf) if guest.conf else (), guest.name or "")
+    identity = guest_identity(guest.type, guest.conf) if guest.conf else ()
+    if record and record.source == site:
+        return SiteLink(site, record.source_vmid, tuple(dict.fromkeys((*record.identity, *identity))), guest.name or "")
+    return SiteLink(site, guest.vmid, identity, guest.name or "")
 
 
 def unknown_site_finding(site: str) -> Finding:
@@ -185,9 +217,9 @@ def start_findings(facts: ClusterFacts, links: Sequence[SiteLink]) -> Iterator[F
             continue
         yield from (finding for proof in other.proofs for finding in proof.findings)
         if problem := site_problem(facts, site) or _unchecked_node(other):
-            yield SITE_NOT_CHECKED.finding(site, f"cannot check the guests of {site}: {problem}")
+            yield COUNTERPART_MAY_RUN.finding(site, f"cannot check the guests of {site}: {problem}", fix=_CHECK_SITE)
         found = (guest for link in links if link.site == site for guest in counterparts(facts, link))
-        if states := {guest.vmid: state for guest in found if (state := _unsafe_state(guest))}:
+        if states := {guest.vmid: state for guest in found if (state := _unsafe_state(guest, facts.cluster))}:
             vmids = sorted(states)
             yield COUNTERPART_MAY_RUN.finding(
                 site,
@@ -205,12 +237,13 @@ def _unchecked_node(site: ClusterFacts) -> str:
     return name and f"its node {name} is not in hosts.toml, or was not checked for signs of life"
 
 
-def _unsafe_state(guest: SiteGuest) -> str:
+def _unsafe_state(guest: SiteGuest, here: str) -> str:
     if guest.running_on:
         return f"is running on {guest.running_on[0]}"
     if guest.starts_itself:
         return "starts at boot or through HA"
-    return "" if guest.held else "is not held"
+    # The holder of any other hold releases and starts the guest without a check of this cluster.
+    return "" if guest.held and guest.held.site == here else f"is not held for {here}"
 
 
 def other_site_cannot_run(facts: ClusterFacts, *, link: SiteLink) -> Verdict:
@@ -218,7 +251,8 @@ def other_site_cannot_run(facts: ClusterFacts, *, link: SiteLink) -> Verdict:
     if (finding := next(start_findings(facts, (link,)), None)) is None:
         return MET
     other = site_facts(facts, link.site)
-    is_known = finding.code == COUNTERPART_MAY_RUN or other is None or any(proof.alive for proof in other.proofs)
+    is_unsafe = finding.code == COUNTERPART_MAY_RUN and not site_problem(facts, link.site)
+    is_known = is_unsafe or other is None or any(proof.alive for proof in other.proofs)
     return failed_permanently(finding.message) if is_known else unmet(finding.message)
 
 
