@@ -103,6 +103,7 @@ class Undrain(Procedure[UndrainPlan]):
 
     name: ClassVar[str] = "node.undrain"
     reads: ClassVar[frozenset[Section]] = READS | ceph_steps.RECOVERY_READS | {HELD_GUESTS}
+    depends_on: ClassVar[tuple[str, ...]] = ("version",)
     premise_type: ClassVar[type[UndrainPlan]] = UndrainPlan
     stops_all: ClassVar[bool] = False
 

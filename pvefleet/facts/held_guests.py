@@ -32,7 +32,7 @@ class HeldGuest:
         released: a release has started or was partial, so the guest's disks were verified or restored.
         site: the other cluster in which the guest also exists. The hold lasts until that cluster cannot run the guest.
         data_time, from_backup: with *site*, when the guest was shut down or, if it has not run since its restore, when
-            that backup was taken.
+            that backup was taken. The time is 0 until the shutdown has been confirmed.
     """
 
     vmid: int

@@ -112,7 +112,7 @@ GUESTS_TAKEN_OVER = Kind(
     "guests were taken over from another cluster",
     "The guests were restored from the other cluster's backups. pvefleet cannot stop that cluster from starting its "
     "own instances when it returns.",
-    pvefleet_step("", "pvefleet -H @{here} runbook.show site-return", condition="Before the old site is powered on"),
+    pvefleet_step("", "pvefleet -H @{here} runbook.show site-return", condition="To return the guests to the old site"),
 )
 
 HELD_FOR_OTHER_SITE = Kind(

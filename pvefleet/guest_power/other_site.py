@@ -12,15 +12,18 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, Step
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.section import OtherCluster, Reads
 from pvefleet.facts.takeovers import TAKEOVERS
 from pvefleet.guest_power import checks
-from pvefleet.guest_power.premise import PowerGuest, Premise
+from pvefleet.guest_power.premise import Action, PowerGuest, Premise
 from pvefleet.guests import gates, hold, other_site
 from pvefleet.guests.inventory import Guest
 from pvefleet.guests.other_site import SiteLink
 
 START_READS: Reads = hold.READS | {TAKEOVERS, OtherCluster()}
+_INACTIVE_READS = frozenset({GUESTS, GUEST_CONFIGS})
 
 
 def held_link(facts: ClusterFacts, guest: Guest) -> SiteLink | None:
@@ -61,28 +64,50 @@ def with_holds(facts: ClusterFacts, premise: Premise, stopped: Sequence[PowerGue
         hint = f"{PROGRAM} -H @{facts.cluster} cluster.status"
         raise Refused("cannot hold guests: no node is quorate and can read and write /etc/pve", hint=hint)
     active = {vmid for vmid, guest in other_site.SiteGuests(facts).by_vmid.items() if guest.is_active}
-    complete = {vmid for vmid, guest in held.items() if guest.site == site and guest.complete} - active
-    vmids = [guest.vmid for guest in premise.guests] + [guest.vmid for guest in stopped if guest.vmid not in complete]
+    complete = {vmid for vmid, guest in held.items() if guest.site == site and guest.complete and guest.data_time}
+    needs_hold = tuple(sorted(guest.vmid for guest in stopped if guest.vmid not in complete - active))
+    # A blocked guest is held too, so that it does not start when its node returns.
+    may_run = [guest.vmid for guest in premise.guests] + [blocked.guest.vmid for blocked in premise.blocked]
     # HA ignores a held guest, so qm and pct act on it directly.
     guests = tuple(replace(guest, ha_state="") for guest in premise.guests)
-    last_hold = max((held[vmid].data_time for vmid in vmids if vmid in held), default=0)
-    return replace(
-        premise, guests=guests, ha_node="", to_hold=tuple(sorted(vmids)), hold_node=nodes[0], last_hold=last_hold
-    )
+    to_hold = tuple(sorted((*may_run, *needs_hold)))
+    return replace(premise, guests=guests, ha_node="", to_hold=to_hold, stopped=needs_hold, hold_node=nodes[0])
 
 
-def lanes_with_hold(premise: Premise, lanes: Sequence[Lane], *, by: str, site: str) -> Iterator[Lane]:
-    """Yield the hold, and then *lanes*. Nothing is undone, because a start needs evidence about the other cluster."""
-    step = hold.hold_step(premise.hold_node, premise.to_hold, id="hold", by=by, site=hold.HeldFor(site))
-    title = f"hold {gates.format_vmids(premise.to_hold)} for {site}: disable HA, onboot, replication and backups"
-    # A guest that was started in spite of an earlier hold needs a new one, which records when it was shut down.
-    renewed = partial(_was_held_after, vmids=premise.to_hold, time=premise.last_hold)
-    yield Lane((replace(step, title=title, done=(*step.done, renewed)),))
+def lanes_with_hold(premise: Premise, lanes: Sequence[Lane], *, action: Action, by: str, site: str) -> Iterator[Lane]:
+    """Yield the holds, and then *lanes*, each of which ends by recording when its guest was off.
+
+    Nothing is undone, because a start needs evidence about the other cluster.
+    """
+
+    def hold_step(id_: str, vmids: Sequence[int], title: str, *, is_stopped: bool = True) -> Step:
+        held_for = hold.HeldFor(site, is_stopped=is_stopped)
+        step = hold.hold_step(premise.hold_node, vmids, id=id_, by=by, site=held_for)
+        return replace(step, title=title.format(gates.format_vmids(vmids)))
+
+    title = f"hold {{}} for {site}: disable HA, onboot, replication and backups"
+    may_run = [vmid for vmid in premise.to_hold if vmid not in premise.stopped]
+    holds = [hold_step("hold", may_run, title, is_stopped=False)] if may_run else []
+    if premise.stopped:
+        step = hold_step("hold-stopped", premise.stopped, title)
+        # An earlier hold does not count if the guest has got onboot or HA again.
+        holds.append(
+            replace(
+                step,
+                reads=step.reads | _INACTIVE_READS,
+                done=(*step.done, partial(_are_inactive, vmids=premise.stopped)),
+            )
+        )
+    yield Lane(tuple(holds))
+    vmids = {f"{action}/{guest.vmid}": guest.vmid for guest in premise.guests}
     for lane in lanes:
-        yield replace(lane, steps=tuple(replace(step, undo=None) for step in lane.steps), wave=lane.wave + 1)
+        steps = [replace(step, undo=None) for step in lane.steps]
+        if vmid := vmids.get(steps[0].id):
+            steps.append(hold_step(f"stopped/{vmid}", (vmid,), "record when {} was off"))
+        yield replace(lane, steps=tuple(steps), wave=lane.wave + 1)
 
 
-def _was_held_after(facts: ClusterFacts, *, vmids: Sequence[int], time: int) -> Verdict:
-    held = hold.held_guests(facts) or {}
-    outdated = [vmid for vmid in vmids if vmid not in held or held[vmid].data_time <= time]
-    return unmet(f"the hold of {gates.format_vmids(outdated)} has not been renewed") if outdated else MET
+def _are_inactive(facts: ClusterFacts, *, vmids: Sequence[int]) -> Verdict:
+    guests = other_site.SiteGuests(facts).by_vmid
+    active = [vmid for vmid in vmids if vmid in guests and guests[vmid].starts_itself]
+    return unmet(f"onboot or HA is still enabled for {gates.format_vmids(active)}") if active else MET

@@ -94,7 +94,7 @@ class Premise:
         ha_node: the node that runs ``ha-manager``; empty if no guest is managed by HA.
         without_overrule: nodes whose ``qm stop`` and ``pct stop`` lack ``--overrule-shutdown``.
         to_hold, hold_node: the guests that are held for another cluster first, and the node that does it.
-        last_hold: the newest time in an earlier hold of these guests; 0 if there is none.
+        stopped: those of *to_hold* that are off already.
     """
 
     guests: tuple[PowerGuest, ...]
@@ -103,4 +103,4 @@ class Premise:
     without_overrule: tuple[str, ...] = ()
     to_hold: tuple[int, ...] = ()
     hold_node: str = ""
-    last_hold: int = 0
+    stopped: tuple[int, ...] = ()

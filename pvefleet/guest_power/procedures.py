@@ -234,9 +234,7 @@ class _PowerOff(ChangePower):
             return ChangePower.premise(self, facts)
         selection = self.select(facts)
         assessment = assess(facts, selection.guests, self.action, self.accepted)
-        # A blocked guest is held too, so that it does not start when its node returns.
-        others = (*assessment.unchanged, *assessment.blocked)
-        premise = other_site.with_holds(facts, self._premise_of(facts, assessment), others, self.hold_for)
+        premise = other_site.with_holds(facts, self._premise_of(facts, assessment), assessment.unchanged, self.hold_for)
         if not premise.to_hold:
             raise self._no_plan(facts, selection, assessment)
         return premise
@@ -247,7 +245,7 @@ class _PowerOff(ChangePower):
     def lanes(self, premise: Premise) -> Iterator[Lane]:
         lanes = ChangePower.lanes(self, premise)
         return (
-            other_site.lanes_with_hold(premise, list(lanes), by=self.name, site=self.hold_for)
+            other_site.lanes_with_hold(premise, list(lanes), action=self.action, by=self.name, site=self.hold_for)
             if self.hold_for
             else lanes
         )

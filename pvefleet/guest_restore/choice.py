@@ -64,6 +64,7 @@ class ChosenBackup:
         source_vmid: the guest's VMID in the other cluster.
         overrides: the options that differ from those in the backup.
         merged_disks: the disks of a VM that cannot go to their mapped storage, because it differs from the others.
+        at_source: the options of the guest that has the VMID in the other cluster, if that is known.
         should_run: the other cluster starts the guest at boot or through HA, or did so before it held the guest.
     """
 
@@ -83,6 +84,7 @@ class ChosenBackup:
     source_vmid: int = 0
     overrides: Options = ()
     merged_disks: tuple[str, ...] = ()
+    at_source: Options = ()
     should_run: bool = False
 
     @property
@@ -193,13 +195,18 @@ def choose_backups(
             earlier = configs[older].value if older and older in configs else None
             storages = tuple(dict.fromkeys(copy.storage for copy in copies))
             backups.append(
-                replace(_chosen(point, config, previous), earlier=_planning_options(earlier), copies=storages)
+                replace(
+                    _chosen(point, config, previous),
+                    earlier=planning_options(earlier.conf if earlier else None),
+                    copies=storages,
+                )
             )
     return Choice(tuple(backups), tuple(unusable), tuple(_remarks(facts, options, vmids)))
 
 
-def _planning_options(config: ArchiveConfig | None) -> Options:
-    return tuple(option for option in config.conf.options if _PLANNING_OPTION.fullmatch(option[0])) if config else ()
+def planning_options(conf: GuestConf | None) -> Options:
+    """Return the options that a plan needs, and that may be stored in a run journal."""
+    return tuple(option for option in conf.options if _PLANNING_OPTION.fullmatch(option[0])) if conf else ()
 
 
 def _chosen(point: RestorePoint, config: ArchiveConfig, previous: int | None) -> ChosenBackup:
@@ -212,7 +219,7 @@ def _chosen(point: RestorePoint, config: ArchiveConfig, previous: int | None) ->
         nodes=point.nodes,
         is_file="/vzdump-" in point.volid,
         previous=previous,
-        options=_planning_options(config),
+        options=planning_options(config.conf),
         disks=config.disks,
     )
 
@@ -281,7 +288,7 @@ def _remarks(facts: ClusterFacts, options: RestoreOptions, vmids: Sequence[int])
     points = restore_points(facts)
     # A node without /etc/pve cannot list its storages, just like a node that is down.
     able = {node.name for node in facts.responding_nodes if node.pmxcfs.value is None or node.pmxcfs.value.mounted}
-    for gap in points.gaps if vmids and not options.archive else ():
+    for gap in points.gaps if (vmids or options.source) and not options.archive else ():
         if options.source and gap.storage not in ("", options.source.backups):
             continue
         kind = BACKUP_STORAGE_UNLISTED if gap.node in able else NODE_BACKUPS_UNLISTED

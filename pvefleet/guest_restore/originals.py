@@ -283,8 +283,9 @@ def _has_survived(facts: ClusterFacts, guest: Guest, volume: str, storages: Mapp
 
 def identity_finding(backup: ChosenBackup, guest: Guest | None) -> Finding | None:
     """Return a finding if the backup seems to be of another guest. A deleted guest is known by its previous backup."""
+    reference = f"the guest in {backup.site}" if backup.at_source else "the previous backup"
     reference, conf = (
-        ("the guest", guest.conf) if guest else ("the previous backup", GuestConf("", backup.earlier, (), ()))
+        ("the guest", guest.conf) if guest else (reference, GuestConf("", backup.at_source or backup.earlier, (), ()))
     )
     if guest and guest.type != backup.type:
         difference = f"it is the backup of a {TYPE_LABELS[backup.type]}, but the guest is a {TYPE_LABELS[guest.type]}"

@@ -79,10 +79,11 @@ def source_storage_finding(facts: ClusterFacts, source: Standby) -> Finding | No
     names = sorted({listing.storage for value in listings for listing in value.listings})
     if source.backups in names or (source.backups and not listings):
         return None
-    message = f"storage {source.backups} is not an enabled backup storage of {facts.cluster}"
+    message = f"no responding node of {facts.cluster} has an enabled backup storage {source.backups}"
     if not source.backups:
         message = f"hosts.toml does not say which storage of {facts.cluster} has the backups of {source.source}"
-    return SOURCE_BACKUPS_MISSING.finding(source.source, message, [f"backup storages: {listed(names) or 'none'}"])
+    evidence = [f"backup storages: {listed(names) or 'none'}", *(gap.reason for gap in restore_points(facts).gaps)]
+    return SOURCE_BACKUPS_MISSING.finding(source.source, message, evidence)
 
 
 def source_findings(

@@ -147,7 +147,9 @@ def collision_finding(
     vmid, is_same = backup.vmid, existing is None or _is_same_guest(backup, existing)
     if (is_same and other_site.site_held_for(facts, vmid) == backup.site) or is_taken_over(facts, backup, existing):
         return None
-    if not (use := originals.use_of_vmid(facts, vmid)):
+    stopped = checks.runs_nowhere(facts, vmid=vmid)
+    # If the running guests are unknown, originals.running_finding excludes the guest for that reason.
+    if not (stopped.met or stopped.final or existing) or not (use := originals.use_of_vmid(facts, vmid)):
         return None
     if existing and _shares_identity(backup, existing):
         message = f"{prefix}: the same guest exists on {existing.node}, and is not held for {backup.site}"

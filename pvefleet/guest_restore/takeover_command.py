@@ -18,7 +18,7 @@ from pvefleet.facts.cluster import assemble
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.paths import expand_path
-from pvefleet.guest_restore.choice import ChosenBackup
+from pvefleet.guest_restore.choice import ChosenBackup, planning_options
 from pvefleet.guest_restore.options import RestoreOptions
 from pvefleet.guest_restore.takeover import mapped_backup, site_link
 from pvefleet.guests import other_site
@@ -119,6 +119,7 @@ def with_sites(
     guests = {guest.vmid: guest for guest in guest_inventory(facts).guests}
     by_storage = {table.backups: table for table in options.standby_tables}
     known = SiteGuests(source_guests).by_vmid if source_guests else {}
+    configs = {guest.vmid: guest.conf for guest in guest_inventory(source_guests).guests} if source_guests else {}
     others: dict[str, SiteGuests] | None = None
     found = []
     for backup in backups:
@@ -131,8 +132,9 @@ def with_sites(
         if standby is None and not held_for:
             found.append(backup)
             continue
+        at_source = planning_options(configs.get(backup.vmid))
         should_run = backup.vmid in known and known[backup.vmid].should_run
-        backup = replace(backup, vmid=vmid, source_vmid=backup.vmid, should_run=should_run)
+        backup = replace(backup, vmid=vmid, source_vmid=backup.vmid, should_run=should_run, at_source=at_source)
         original = existing.conf if existing and held_for else None
         found.append(mapped_backup(backup, standby or Standby(held_for), original))
     return tuple(found)

@@ -41,11 +41,13 @@ class HeldFor:
     Attributes:
         taken: when the backup was taken from which the guest is restored; 0 if the guests are shut down instead.
         onboot: the release sets ``onboot``, although the guest has no such setting yet.
+        is_stopped: the guests are off, so the hold records the current time as that of their last write.
     """
 
     name: str
     taken: int = 0
     onboot: bool = False
+    is_stopped: bool = True
 
 
 def _record_on(facts: ClusterFacts, node: str) -> Mapping[int, HeldGuest] | None:
@@ -64,8 +66,11 @@ def are_held(facts: ClusterFacts, *, node: str, vmids: Sequence[int], by: str = 
 def are_held_for(facts: ClusterFacts, *, node: str, vmids: Sequence[int], site: HeldFor) -> Verdict:
     """Check that the copy of /etc/pve on *node* records that these guests are held for *site*."""
     held = _record_on(facts, node) or {}
-    recorded = {vmid: (guest.site, guest.data_time if guest.from_backup else 0) for vmid, guest in held.items()}
-    pending = [vmid for vmid in vmids if recorded.get(vmid) != (site.name, site.taken)]
+    recorded = {
+        vmid: (guest.site, guest.data_time if guest.from_backup else 0, bool(guest.data_time))
+        for vmid, guest in held.items()
+    }
+    pending = [vmid for vmid in vmids if recorded.get(vmid) != (site.name, site.taken, site.is_stopped)]
     return unmet(f"no hold for {site.name} is recorded for {format_vmids(pending)}") if pending else MET
 
 

@@ -165,8 +165,8 @@ def _save(files: Files, record: Record) -> None:
 def hold(files: Files, vmids: Iterable[int], by: str, now: int, site: Record | None = None) -> None:
     """Disable HA, ``onboot``, replication and backups for these guests. A repeated hold keeps the recorded values.
 
-    *site* has the ``name`` of the cluster for which the guests are held. For a restore, it also has the time at which
-    the backup was ``taken``, and whether the release sets ``onboot``.
+    *site* has the ``name`` of the cluster for which the guests are held, whether each ``is_stopped``, the time at
+    which the backup for a restore was ``taken``, and whether the release sets ``onboot``.
     """
     record, configs = _load(files), files.guest_configs()
     guests: dict[str, Record] = {}
@@ -179,7 +179,7 @@ def hold(files: Files, vmids: Iterable[int], by: str, now: int, site: Record | N
             guest["onboot"] |= site["onboot"]
             guest["site"] = {
                 "name": site["name"],
-                "data_time": site["taken"] or now,
+                "data_time": site["taken"] or (now if site["is_stopped"] else 0),
                 "from_backup": bool(site["taken"]),
             }
     for resource in _sections(files.read(_HA)):

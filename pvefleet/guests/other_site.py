@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from datetime import datetime
 
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.membership import membership
@@ -257,9 +258,13 @@ def other_site_cannot_run(facts: ClusterFacts, *, link: SiteLink) -> Verdict:
 
 
 def stopped_at(facts: ClusterFacts, link: SiteLink) -> int | None:
-    """Return when the counterpart was shut down and held; None if it is not, or has not run since its restore."""
+    """Return when the counterpart was shut down and held; None if it is not, or has not run since its restore.
+
+    If the shutdown was not confirmed, the guest may have run until now.
+    """
+    now = int(datetime.fromisoformat(facts.taken_at).timestamp())
     holds = (guest.held for guest in counterparts(facts, link) if guest.held and not guest.running_on)
-    return max((held.data_time for held in holds if held.site and not held.from_backup), default=None)
+    return max((held.data_time or now for held in holds if held.site and not held.from_backup), default=None)
 
 
 def newer_data_findings(facts: ClusterFacts, data_times: Mapping[SiteLink, int]) -> Iterator[Finding]:

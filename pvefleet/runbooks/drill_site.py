@@ -216,9 +216,6 @@ class _SiteDrill:
     def _check_content(self, backup: ChosenBackup) -> list[str]:
         """Return what the backup lacks of the guest as it is now, and add the findings."""
         guest, obstacles = self._guests.get(backup.vmid), []
-        if backup.vmid not in self._omitted and (other := originals.identity_finding(backup, guest)):
-            obstacles.append("the backup may belong to a different guest")
-            self._adopt(other)
         lacking = (*(disk.key for disk in backup.config.lacking), *originals.detached_disks(backup, guest))
         if disks := listed(list(dict.fromkeys(lacking))):
             obstacles.append(f"not in the backup: {disks}")

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import asdict
 from pathlib import Path
 
 import pytest
 
 from pvefleet.facts.held_guests import read_record
 from pvefleet.guests import hold_program
+from pvefleet.guests.hold import HeldFor
 from pvefleet.guests.hold_program import RECORD, Mounted
 
 FILES = {
@@ -121,7 +123,7 @@ def test_an_interrupted_hold_or_release_can_be_repeated(root: Path, edits: int) 
 
 
 def hold_for_site(root: Path, vmid: int, *, taken: int = 0, onboot: bool = False) -> None:
-    hold_program.hold(Mounted(root), [vmid], "guest.restore", 500, {"name": "prod", "taken": taken, "onboot": onboot})
+    hold_program.hold(Mounted(root), [vmid], "guest.restore", 500, asdict(HeldFor("prod", taken, onboot)))
 
 
 @pytest.mark.parametrize(("taken", "expected"), [(0, ("prod", 500, False)), (400, ("prod", 400, True))])

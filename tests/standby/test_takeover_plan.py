@@ -32,6 +32,7 @@ from tests.support.standby import (
     typed,
     vm_of,
 )
+from tests.support.world import NOW
 
 TAKEOVER = "guest.restore @all --from prod"
 ONE = "guest.restore 100 --from prod"
@@ -495,3 +496,24 @@ def test_a_template_is_released_at_once_and_is_left_alone_on_the_return() -> Non
 
     assert (takeover.refusals, takeover.steps[-1].id) == ((), "release/103")
     assert (back.refusals, codes(back), back.steps) == ((), set(), ())
+
+
+def test_a_backup_from_during_the_shutdown_of_the_original_is_not_current() -> None:
+    standby = two_clusters()
+    standby.other.hold(100, site="dr", age=int(NOW))
+
+    assert typed(standby, ONE).refusals == ("SBY-W-0010:prod",)
+
+
+def test_the_backup_of_a_vmid_that_the_source_has_reused_is_refused() -> None:
+    standby = two_clusters()
+    standby.other.edit(100, r"uuid=\S+", f"uuid={OTHER_UUID}")
+
+    assert "but that of the guest in prod is" in message(typed(standby, f"{ONE} --start none"), "GRS-W-0010")
+
+
+def test_an_offline_backup_storage_is_not_mistaken_for_an_empty_one() -> None:
+    standby = site_lost()
+    standby.answer_all("restore-points", "storage nas nfs 1\nerror storage 'nas' is not online\n")
+
+    assert typed(standby, TAKEOVER).refusals == ("GRS-W-0012:nas",)
