@@ -15,6 +15,7 @@ from pvefleet.core.errors import ExitCode, UnreachableReason
 from pvefleet.engine import planning
 from pvefleet.facts import split_probe
 from pvefleet.facts.isolation import follow_up_request
+from pvefleet.facts.section import OtherCluster
 from pvefleet.facts.sources import Answer, Answers
 from pvefleet.guest_power.procedures import StartGuests
 from pvefleet.runbooks.list_show_print_command import list_runbooks
@@ -292,7 +293,7 @@ def test_a_refused_start_advises_forced_quorum_only_if_the_missing_node_is_silen
         world.kill("pve02")
     start = StartGuests("100")
 
-    plan = planning.plan(start, world.facts(*start.reads), ()).report
+    plan = planning.plan(start, world.facts(*(start.reads - {OtherCluster()})), ()).report
 
     assert [finding.commands for finding in plan.findings if finding.code == "GST-E-0041"] == [(command,)]
     assert plan.next_command == command

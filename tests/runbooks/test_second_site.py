@@ -195,7 +195,7 @@ def test_the_printed_takeover_names_what_it_could_not_read() -> None:
     sites.prod.vm(104, "pve01", vm(104))
 
     assert "cannot restore guest 104: no backup was found" in " ".join(sites.printed("site-lost").intro)
-    assert "gone is not an enabled backup storage" in " ".join(sites.printed("site-lost", "backups=gone").intro)
+    assert "has an enabled backup storage gone" in " ".join(sites.printed("site-lost", "backups=gone").intro)
 
 
 def test_site_return_touches_only_the_guests_that_have_run_on_the_standby() -> None:
