@@ -14,6 +14,7 @@ from typing import ClassVar
 from pvefleet.cluster import detached_tasks as detached
 from pvefleet.cluster import ssh_trust
 from pvefleet.cluster.membership import membership
+from pvefleet.cluster.releases import release_of
 from pvefleet.cluster.run import GuestMove
 from pvefleet.cluster.verdict import Check, Verdict, first_unmet
 from pvefleet.core.advice import pvefleet_step
@@ -162,7 +163,7 @@ class _MigrationProcedure(Procedure[Premise]):
     def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
         plan, now = self._plan(facts), replication_view(facts, membership(facts)).clock
         return (
-            *map(self._row, plan.migrations),
+            *(_with_unread_version(facts, guest, self._row(guest)) for guest in plan.migrations),
             *(
                 replace(recovery_row(recovery), copy_age=int(now - (recovery.guest.moment or 0)))
                 for recovery in plan.from_replicas
@@ -387,6 +388,15 @@ def _clear_step(guest: Migration) -> Step:
         done=(partial(salvage.datasets_are_absent, node=guest.target, datasets=guest.in_the_way),),
         timeout=STEP_TIMEOUT,
     )
+
+
+def _with_unread_version(facts: ClusterFacts, guest: Migration, row: GuestMove) -> GuestMove:
+    """Return *row* with a note if an unread version keeps the VM's connection states from being migrated."""
+    unread = [node for node in (guest.source, guest.target) if not release_of(facts, node)]
+    if not (unread and guest.type == "qemu" and guest.running and not guest.ha):
+        return row
+    note = f"the version of {unread[0]} could not be read, so the firewall's connection states are not migrated"
+    return replace(row, why="; ".join(filter(None, (row.why, note))))
 
 
 @dataclass(frozen=True, slots=True)

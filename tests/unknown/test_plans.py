@@ -1,4 +1,7 @@
-"""A source that times out leaves a plan unchanged, or the plan names the source and is refused."""
+"""A source that times out leaves a plan unchanged, or the plan names the source and is refused.
+
+A rescue that is safe without the source may go on instead, if the row of each affected guest says what is different.
+"""
 
 from __future__ import annotations
 
@@ -28,6 +31,7 @@ class Result:
     error: str = ""
     guests: frozenset[GuestMove] = frozenset()
     steps: tuple[str, ...] = ()
+    commands: tuple[tuple[str, tuple[str, ...]], ...] = ()
 
 
 def planned(change: Change, site: RunContext, *accepts: Accept) -> Result:
@@ -35,21 +39,25 @@ def planned(change: Change, site: RunContext, *accepts: Accept) -> Result:
         report = planning.plan(change.procedure, site.observe(change.procedure.reads), accepts).report
     except PvefleetError as error:
         return Result(error.exit_code, error.message, error=error.message)
-    steps = [(step.id, [command.partition(": ")[2] for command in step.commands]) for step in report.steps]
+    steps = [(step.id, tuple(command.partition(": ")[2] for command in step.commands)) for step in report.steps]
     content = (steps, report.guests, report.confirmation, report.diff, report.idle, report.refusals)
-    return Result(report.exit_code, content, report.findings, "", frozenset(report.guests), tuple(dict(steps)))
-
-
-def refuses_only_unread_guests(result: Result, complete: Result) -> bool:
-    """Check that a plan refuses some guests because of an unread source, and has the same outcome for the others."""
-    unread = {finding.subject for finding in result.findings if "could not be read" in finding.message}
-    return result.guests < complete.guests and all(
-        str(row.guest) in unread and f"blocked/{row.guest}" in result.steps for row in complete.guests - result.guests
+    return Result(
+        report.exit_code, content, report.findings, "", frozenset(report.guests), tuple(dict(steps)), tuple(steps)
     )
 
 
+def differs_only_for_unread_guests(result: Result, complete: Result) -> bool:
+    """Check that each guest whose outcome differs is refused for an unread source, or has a row that names one."""
+    unread = {finding.subject for finding in result.findings if "could not be read" in finding.message}
+    refused = {vmid for vmid in unread if f"blocked/{vmid}" in result.steps}
+    explained = {str(row.guest) for row in result.guests if "could not be read" in row.why}
+    rows = {str(row.guest) for row in result.guests ^ complete.guests}
+    steps = {step.partition("/")[2] for step, commands in {*result.commands} ^ {*complete.commands} if commands}
+    return bool(rows) and rows | steps <= refused | explained
+
+
 def is_honest(result: Result, complete: Result) -> bool:
-    if result.content == complete.content or refuses_only_unread_guests(result, complete):
+    if result.content == complete.content or differs_only_for_unread_guests(result, complete):
         return True
     says_unknown = names_an_unread_source(result.findings) or re.search("timed out|could not be read", result.error)
     return result.exit_code == ExitCode.REFUSED and bool(says_unknown)
