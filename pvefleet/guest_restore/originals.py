@@ -136,7 +136,8 @@ def _reservation(facts: ClusterFacts, node: str, dataset: str) -> int:
 
 def may_keep_old_volumes(facts: ClusterFacts, backup: ChosenBackup, node: str) -> bool:
     """Return whether *node* may have old volumes of the guest that the restore cannot rename."""
-    is_unread = pool_of(facts, node) is None or node in checks.nodes_without_pmxcfs(facts)
+    is_member = any(member.name == node for member in checks.cluster_nodes(facts))
+    is_unread = not is_member or pool_of(facts, node) is None or node in checks.nodes_without_pmxcfs(facts)
     return is_unread or pool_hiding_volumes(facts, backup, node) is not None
 
 

@@ -324,3 +324,10 @@ def test_replication_to_an_unavailable_pool_stays_disabled() -> None:
 
     assert "ZFS pool rpool on pve02 is SUSPENDED, and may have volumes that are newer than the backup" in notes
     assert "replication job 100-0 stays disabled" in notes
+
+
+def test_replication_stays_disabled_if_the_quorum_of_the_replicas_node_is_unknown() -> None:
+    world = damaged_world()
+    world["pve02"].overrides["quorum"] = (124, "", "")
+
+    assert "replication job 100-0 stays disabled" in rows(plan(world, "100"))[100].why
