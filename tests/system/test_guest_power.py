@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import socket
+from pathlib import Path
+
 import pytest
 
 from lab.client import Lab
+from tests.support.labs import replace_later
 from tests.support.waiting import wait_for_script
-from tests.system.conftest import Operator
+from tests.system.conftest import CHANGE_SECONDS, Operator
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
@@ -75,3 +79,25 @@ def test_onboot_guests_are_named_while_they_wait_for_quorum_and_if_they_fail(ope
     wait_for_script(lab, "pve02", "qm unlock 104 && qm set 101 --delete onboot && qm set 104 --delete onboot")
 
     assert [subject for code, subject in findings if code == "GST-W-0025"] == ["104"]
+
+
+def test_an_ha_guest_that_was_held_for_another_cluster_returns_to_ha(lab: Lab, inventory: Path) -> None:
+    replace_later()
+    wait_for_script(lab, "pve01", "ha-manager add vm:100 --state started")
+    wait_for_script(lab, "pve01", "ha-manager status | grep 'vm:100 (pve01, started)'")
+    with socket.socket() as closed_port:
+        closed_port.bind(("127.0.0.1", 0))
+        standby = f'\n[clusters.dr.nodes.dr01]\naddress = "127.0.0.1:{closed_port.getsockname()[1]}"\n'
+        inventory.write_text(inventory.read_text() + standby)
+
+        def exit_code(*argv: str) -> int:
+            ran = Operator(inventory).fab(*argv, "--yes", seconds=CHANGE_SECONDS)
+            print(ran.out, ran.err)
+            return ran.exit
+
+        assert exit_code("guest.shutdown", "100", "--hold-for", "dr") == 0
+        wait_for_script(lab, "pve01", "qm status 100 | grep stopped && ha-manager config | grep 'state ignored'")
+        assert exit_code("ha.set", "100", "--state", "started") == exit_code("guest.start", "100") == 3
+        assert exit_code("guest.start", "100", "--off", "@dr=unplugged", "--confirm", "dr01 is off") == 0
+
+    wait_for_script(lab, "pve01", "ha-manager status | grep 'vm:100 (pve01, started)' && qm status 100 | grep running")
