@@ -122,19 +122,29 @@ def build_site_evidence(
     probes = [*(probe for probed in observations.probed.values() for probe in probed.results), *observations.signs]
     # An address behind a gateway or proxy may belong to another host in this cluster's network.
     probes = [] if entry.gateway or entry.may_use_proxy else probes
+    # Fabric does not connect to a node without a pinned host key, such as one that was listed only after the loss.
+    is_tried = entry.openssh is not None or not any(
+        is_unpinned(node) for node in facts.nodes if node.name == entry.name
+    )
+    probes += _login(entry, facts) if is_tried else ()
     for peer in facts.responding_nodes:
         probes += [*_corosync(entry, peer, membership(facts)), *_pmxcfs(entry, peer)]
     return Evidence(
         node=entry.name,
         vantages=(),
-        probes=tuple(dict.fromkeys((*_login(entry, facts), *probes))),
+        probes=tuple(dict.fromkeys(probes)),
         power=tuple(checked_reading(reading, entry.pve_name) for reading in observations.power),
         statement=statement,
     )
 
 
+def is_unpinned(node: NodeFacts) -> bool:
+    """Return whether *node* was not read because its SSH host key is not pinned."""
+    return isinstance(node.error, Unreachable) and node.error.reason is UnreachableReason.HOST_KEY_UNKNOWN
+
+
 def has_answered_login(node: NodeFacts) -> bool:
-    """Return whether an SSH server has answered for *node*, even if the node could not be read."""
+    """Return whether an SSH server has answered for *node*, or may have, even if the node could not be read."""
     return not isinstance(node.error, Unreachable) or node.error.reason in _SSH_RESPONDED
 
 

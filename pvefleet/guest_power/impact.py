@@ -23,7 +23,8 @@ def impact_lines(facts: ClusterFacts, premise: Premise, action: Action) -> Itera
     own = _start if action is Action.START else _DESCRIPTIONS[action]
     if line := "; ".join(own(facts, premise.guests)):
         yield line
-    if line := "; ".join((*_through_ha(facts, premise.guests, action), *_disarmed(facts, premise.guests, action))):
+    disarmed = () if premise.to_hold else _disarmed(facts, premise.guests, action)
+    if line := "; ".join((*_through_ha(facts, premise.guests, action), *disarmed)):
         yield line
     if premise.blocked:
         yield f"blocked and left unchanged: {labels([blocked.guest for blocked in premise.blocked])}"

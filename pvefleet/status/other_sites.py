@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
-from pvefleet.evidence.evidence_record import has_answered_login
+from pvefleet.evidence.evidence_record import has_answered_login, is_unpinned
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.standby import (
@@ -96,6 +96,8 @@ def _site_state(facts: ClusterFacts, site: str) -> tuple[str, str]:
     other = other_site.site_facts(facts, site)
     if other is None:
         return f"{site} was not checked, because it is not in hosts.toml", ""
+    if all(map(is_unpinned, other.nodes)):
+        return f"{site} was not checked, because its host keys are not pinned; run cluster.trust when it is back", ""
     unread = [node.name for node in other.nodes if not node.responded and has_answered_login(node)]
     problem = f"{listed(unread)} answered, but could not be read" if unread else other_site.site_problem(facts, site)
     silent = [node.name for node in other.nodes if not has_answered_login(node)]

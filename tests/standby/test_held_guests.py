@@ -143,6 +143,7 @@ def test_hold_for_also_holds_stopped_guests_and_those_of_a_lost_node() -> None:
     titles = [step.title.partition(":")[0] for step in report.steps]
     assert titles[:2] == ["hold guests 100, 101, 103 for dr", "hold guest 102 for dr"]
     steps = [step.id for step in report.steps if step.id.endswith(("/100", "/103"))]
+    assert "disarmed" not in " ".join(report.impact)
     assert steps == ["shutdown/100", "stopped/100", "shutdown/103"]
     assert not [command for step in report.steps for command in step.commands if "ha-manager" in command]
 

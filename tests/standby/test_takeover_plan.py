@@ -517,3 +517,13 @@ def test_an_offline_backup_storage_is_not_mistaken_for_an_empty_one() -> None:
     standby.answer_all("restore-points", "storage nas nfs 1\nerror storage 'nas' is not online\n")
 
     assert typed(standby, TAKEOVER).refusals == ("GRS-W-0012:nas",)
+
+
+@pytest.mark.parametrize(("pinging", "refusals"), [((), ()), (("pve02",), ("EVD-E-0001:prod-pve02",))])
+def test_an_unpinned_host_key_is_no_sign_of_life(pinging: tuple[str, ...], refusals: tuple[str, ...]) -> None:
+    standby = site_lost()
+    standby.other.pinging = set(pinging)
+    for node in standby.other.nodes.values():
+        node.unreachable = UnreachableReason.HOST_KEY_UNKNOWN
+
+    assert typed(standby, TAKEOVER).refusals[:1] == refusals
