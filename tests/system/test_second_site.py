@@ -38,8 +38,13 @@ def test_a_lost_site_is_taken_over_and_returns_with_the_writes_of_the_standby(si
     own_markers, own_config = {(OWN_VMID, "scsi0"): "own"}, sites.config(sites.standby, OWN_VMID)
     assert "SBY-E-0005" in sites.fab("guest.restore", "@all", *FROM_PROD, "--yes", exit_=3).err
     sites.fab("guest.restore", "103", *FROM_PROD, "--test", "--yes")
+    sites.fab("-H", "@prod", "cluster.backup", "--to", str(tmp_path / "saved"))
 
     sites.isolate_prod()
+    drill = ("runbook.drill", "--lost", "prod", "--config-backup", str(tmp_path / "saved"))
+    assert "SBY-E-0004" in sites.fab(*drill, exit_=None).out
+    rows = {row["vmid"]: row for row in sites.fab(*drill, "--json", exit_=None).document["guests"]}
+    assert (rows[100]["node"], rows[100]["way"], rows[103]["restore_test"]["passed"]) == ("pve01", "backup", True)
     assert "EVD-" in sites.fab("guest.restore", "@all", *FROM_PROD, "--yes", exit_=3).err
     sites.fab("guest.restore", "102", *FROM_PROD, "--start", "none", "--yes")
     sites.fab("guest.start", "102", "--yes", exit_=3)
