@@ -61,6 +61,6 @@ SITES_SHARE_BACKUP_STORAGE = Kind(
     "a backup job of the standby writes to the other cluster's backups",
     "Backups are identified by their VMID, and both clusters use the same VMIDs. The job can prune the other "
     "cluster's backups, and a restore can take the backup of the wrong guest.",
-    manual_step("Change the storage of job {subject} to one that has its own directory or namespace"),
+    manual_step("Let job {subject} write to a storage with its own directory or namespace"),
     native_step("List the backup jobs on {node}", "pvesh get /cluster/backup", node="{node}"),
 )

@@ -57,7 +57,7 @@ def with_release(start: Step, guest: PowerGuest) -> tuple[Step, ...]:
 
 
 def with_holds(facts: ClusterFacts, premise: Premise, stopped: Sequence[PowerGuest], site: str) -> Premise:
-    """Return the premise that also holds its guests for *site*, and the *stopped* ones that are not held for it yet."""
+    """Return the premise that also holds its guests for *site*, and each *stopped* guest that lacks such a hold."""
     held = hold.held_guests(facts)
     nodes = [node.name for node in facts.responding_nodes if checks.can_start_guests(facts, node=node.name).met]
     if held is None or not nodes:

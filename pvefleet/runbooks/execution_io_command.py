@@ -188,12 +188,12 @@ class ClusterIO:
     def _run_pvefleet(self, step: FilledStep, number: int, confirm: str) -> StepOutcome:
         cluster, arguments = split_cluster_option(step.ours[number])
         # The journals of another cluster are not read. Its own lease and pre-checks refuse a repeated command.
-        task, begun = arguments[0], [] if cluster else self._runs_started_by(step)
-        done = sum(run.header.procedure == task and run_state(run.entries) is RunState.DONE for run in begun)
+        task, started = arguments[0], [] if cluster else self._runs_started_by(step)
+        done = sum(run.header.procedure == task and run_state(run.entries) is RunState.DONE for run in started)
         if done > sum(command[0] == task for command in step.ours[:number]):
             # The command's own run has finished, although the process that started it did not record that.
             return StepOutcome(Phase.DONE)
-        if open_run := next((run for run in begun if not run.closed), None):
+        if open_run := next((run for run in started if not run.closed), None):
             arguments = ("run.resume", open_run.header.id)
             self.known_runs = [run for run in self.known_runs if run.header.id != open_run.header.id]
         task_options = self.commands.parse(arguments)
