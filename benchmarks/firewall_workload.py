@@ -11,9 +11,9 @@ import time
 from collections.abc import Callable
 from ipaddress import IPv4Address
 
+from pvefleet.diagnosis.host_health.firewall import firewall_findings
 from pvefleet.facts.firewall import FIREWALL
 from pvefleet.facts.network import NETWORK
-from pvefleet.host.firewall import firewall_findings
 from tests.support.guest_world import GuestWorld
 from tests.support.host_network import ENABLED, set_firewall
 

@@ -12,10 +12,10 @@ from benchmarks import worlds
 from benchmarks.plan import Plan
 from benchmarks.report import Findings, Row, Table, at_most, ratio
 from benchmarks.sampling import Sample
-from pvefleet.drain.drain_node import Drain
 from pvefleet.engine import planning
 from pvefleet.failover.decide import FailoverOptions, decide_failover
 from pvefleet.findings.catalogue import kind_by_code
+from pvefleet.maintenance.drain_node import Drain
 from pvefleet.runbooks import drill
 from pvefleet.views.console import console
 from pvefleet.views.findings import print_findings

@@ -8,6 +8,9 @@ from itertools import pairwise
 from pathlib import Path
 
 from pvefleet.core.node import Outcome
+from pvefleet.diagnosis.logs import recording as log_recording
+from pvefleet.diagnosis.logs.command import parse_query
+from pvefleet.diagnosis.logs.journals import LogAnswer, LogPoll
 from pvefleet.facts import recording
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
@@ -15,9 +18,6 @@ from pvefleet.facts.ha import HA, HA_HISTORY
 from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
 from pvefleet.facts.room import ROOM
 from pvefleet.facts.zfs import SNAPSHOT_SIZES
-from pvefleet.logs import recording as log_recording
-from pvefleet.logs.command import parse_query
-from pvefleet.logs.journals import LogAnswer, LogPoll
 from tests.support.drain_stage import DrainWorld, with_storages
 from tests.support.guest_world import GuestWorld
 from tests.support.ha_world import HaWorld

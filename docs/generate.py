@@ -22,10 +22,13 @@ from babel.messages.pofile import read_po
 from pydantic import TypeAdapter
 
 from docs.commands import commands
+from pvefleet.access.discovery.report import DiscoveryReport
+from pvefleet.access.prepare.report import PrepareReport
+from pvefleet.access.shell.report import ExecReport
+from pvefleet.access.trust.report import TrustReport
 from pvefleet.agent.report import AgentReport, AlertTestReport
 from pvefleet.app.completion_scripts import CompletionReport
-from pvefleet.backup.report import BackupReport
-from pvefleet.boot_check.report import BootCheckReport
+from pvefleet.app.help.emergency_and_explain import EmergencyReport, ExplainReport
 from pvefleet.certificates.report import AcmeReport, CertificatesReport
 from pvefleet.cluster.ha_report import HaGroupsReport, HaReport, HaRulesReport
 from pvefleet.cluster.preflight_report import PreflightReport
@@ -45,23 +48,21 @@ from pvefleet.core.program import NAME, PROGRAM
 from pvefleet.core.stored_names import kind_name
 from pvefleet.corosync.report import CorosyncReport
 from pvefleet.corosync.totem_keys import INTERFACE_KEYS, TOTEM_KEYS
-from pvefleet.database.report import DatabaseReport
-from pvefleet.discovery.report import DiscoveryReport
+from pvefleet.diagnosis.boot_check.report import BootCheckReport
+from pvefleet.diagnosis.logs.report import LogsReport
+from pvefleet.diagnosis.reboot_cause.report import RebootCauseReport
 from pvefleet.evidence.power import PowerReport
-from pvefleet.execution.report import ExecReport
 from pvefleet.facts.cluster import assemble
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.recording import load
 from pvefleet.findings.catalogue import CATALOGUE
-from pvefleet.guest_restore.listing_report import GuestBackupsReport
 from pvefleet.guests.report import GuestListReport
 from pvefleet.ha.recover_report import RecoverReport
 from pvefleet.ha.what_if_report import WhatIfReport
-from pvefleet.help.emergency_and_explain import EmergencyReport, ExplainReport
-from pvefleet.joining.qdevice_status import QdeviceReport
-from pvefleet.logs.report import LogsReport
-from pvefleet.prepare.report import PrepareReport
-from pvefleet.reboot_cause.report import RebootCauseReport
+from pvefleet.membership.qdevice_status import QdeviceReport
+from pvefleet.recovery.backup.report import BackupReport
+from pvefleet.recovery.database.report import DatabaseReport
+from pvefleet.recovery.guest_restore.listing_report import GuestBackupsReport
 from pvefleet.runbooks.drill_report import DrillReport
 from pvefleet.runbooks.report import LintReport, PaperReport, RehearsalReport, RunbookListReport, RunbookReport
 from pvefleet.snapshots.report import OrphansReport, SnapshotConfigReport, SnapshotListReport
@@ -69,7 +70,6 @@ from pvefleet.status.check_report import CheckReport
 from pvefleet.status.clusters_report import ClustersReport
 from pvefleet.status.compare import CompareReport
 from pvefleet.status.reports import status_report
-from pvefleet.trust.report import TrustReport
 from pvefleet.views.json_output import VERSION
 from pvefleet.views.translation import LOCALE
 from pvefleet.wizards.cluster_report import WizardReport

@@ -46,7 +46,7 @@ from . import (
 @fleet(targets=Targets.NONE, local=True)
 def emergency(_):
     """List the commands for an emergency."""
-    from pvefleet.help.emergency_and_explain import EmergencyReport
+    from pvefleet.app.help.emergency_and_explain import EmergencyReport
 
     return EmergencyReport()
 
@@ -61,7 +61,7 @@ def explain(_, code):
       pvefleet explain NOD-E-0001
       pvefleet explain QUO
     """
-    from pvefleet.help.emergency_and_explain import explain_code
+    from pvefleet.app.help.emergency_and_explain import explain_code
 
     return explain_code(code)
 
@@ -110,7 +110,7 @@ def parse(_, parser):
       pvefleet parse guest_conf </etc/pve/qemu-server/100.conf
       corosync-quorumtool -s | pvefleet parse corosync_quorumtool
     """
-    from pvefleet.execution.parse_command import parse_stdin
+    from pvefleet.app.parse_command import parse_stdin
 
     return parse_stdin(parser)
 

@@ -26,7 +26,7 @@ def discover(c, address, user="", identity="", gateway="", fingerprint="", plan=
 
       pvefleet cluster.discover 10.0.1.11
     """
-    from pvefleet.discovery.command import discover as discover_cluster
+    from pvefleet.access.discovery.command import discover as discover_cluster
 
     login = {"user": user, "identity": identity, "gateway": gateway, "fingerprint": fingerprint}
     return discover_cluster(c.fleet, address, **login, plan=plan, yes=yes, as_json=c.as_json)
@@ -143,7 +143,7 @@ def logs(c, unit="", since="", grep="", lines="", follow=False):
       pvefleet cluster.logs --since 15m --grep "link|quorum"
       pvefleet cluster.logs pve02 --unit corosync --follow
     """
-    from pvefleet.logs import command as journals
+    from pvefleet.diagnosis.logs import command as journals
 
     query = journals.parse_query(unit=unit, since=since, grep=grep, lines=lines, now=c.fleet.environment.clock())
     return journals.follow_logs(c.fleet, query) if follow else journals.read_logs(c.fleet, query)
@@ -164,7 +164,7 @@ def exec_(c, command="", timeout=""):
 
       pvefleet cluster.exec pve01 pve02 -- uptime -p
     """
-    from pvefleet.execution.exec_command import execute
+    from pvefleet.access.shell.exec_command import execute
 
     return execute(c.fleet, command, timeout)
 
@@ -195,7 +195,7 @@ def expected(c, off, votes="", restore=False, hold=False):
       pvefleet cluster.expected 1 --off pve02=unplugged --off pve03=burnt --plan
       pvefleet cluster.expected --restore
     """
-    from pvefleet.expected_votes.command import build_expected_votes as build_procedure
+    from pvefleet.corosync.expected_votes.command import build_expected_votes as build_procedure
 
     return build_procedure(c.fleet, votes, off=tuple(off), restore=restore, hold=hold)
 
@@ -221,7 +221,7 @@ def create(c, name, address, votes="1"):
 
       pvefleet cluster.create prod pve01 --plan
     """
-    from pvefleet.joining import membership_command as membership
+    from pvefleet.membership import membership_command as membership
 
     return membership.create(c.fleet, name, addresses=tuple(address), votes=votes)
 
@@ -252,7 +252,7 @@ def join(c, address, to="", votes="1", transport="ssh", fingerprint="", redo_qde
       pvefleet cluster.join pve02 pve03 --plan
       pvefleet cluster.join pve04 --to pve01 --transport api --yes < password
     """
-    from pvefleet.joining import membership_command as membership
+    from pvefleet.membership import membership_command as membership
 
     return membership.join(
         c.fleet,
@@ -320,7 +320,7 @@ def backup(c, to="", with_secrets=False, passphrase_file="", keep=""):
       pvefleet cluster.backup --to ~/pve-backups --with-secrets
       pvefleet cluster.backup --to ~/backups --passphrase-file ~/.pass --keep 30
     """
-    from pvefleet.backup.command import backup as back_up
+    from pvefleet.recovery.backup.command import backup as back_up
 
     return back_up(c.fleet, to=to, with_secrets=with_secrets, passphrase_file=passphrase_file, keep=keep)
 
@@ -349,10 +349,10 @@ def shutdown(c, stop_rest=False, emergency=False, deadline="", auto_start=False)
       pvefleet cluster.shutdown --emergency --deadline 300 --confirm prod
     """
     if emergency or deadline:
-        from pvefleet.drain.emergency.command import emergency_request
+        from pvefleet.cluster_power.emergency.command import emergency_request
 
         return emergency_request(c.fleet, emergency=emergency, deadline=deadline, auto_start=auto_start)
-    from pvefleet.drain.cluster_command import shutdown as build_procedure
+    from pvefleet.cluster_power.cluster_command import shutdown as build_procedure
 
     return build_procedure(c.fleet, stop_rest=stop_rest, auto_start=auto_start)
 
@@ -380,11 +380,11 @@ def start(c, accept, wait="30", plan=False, yes=False, discard=False, auto=False
       pvefleet cluster.start
     """
     from pvefleet.app.change import ChangeOptions
-    from pvefleet.drain.cluster_command import start as start_cluster
+    from pvefleet.cluster_power.cluster_command import start as start_cluster
 
     options = ChangeOptions(plan=plan, yes=yes, accept=tuple(accept), as_json=c.as_json)
     if auto:
-        from pvefleet.drain.auto_start_command import start_if_requested
+        from pvefleet.cluster_power.auto_start_command import start_if_requested
 
         return start_if_requested(c.fleet, options, discard=discard)
     return start_cluster(c.fleet, wait, options, discard=discard)

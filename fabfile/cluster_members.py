@@ -47,7 +47,7 @@ def remove(c, off, dead=False, drain=False):
       pvefleet cluster.remove pve02 pve03 --dead \\
         --off pve02=unplugged --off pve03=unplugged
     """
-    from pvefleet.joining.membership_command import remove as build_procedure
+    from pvefleet.membership.membership_command import remove as build_procedure
 
     return build_procedure(c.fleet, dead=dead, off=tuple(off), drain=drain)
 
@@ -64,7 +64,7 @@ def reset(c):
 
       pvefleet cluster.reset pve04 --plan
     """
-    from pvefleet.joining.membership_command import reset as build_procedure
+    from pvefleet.membership.membership_command import reset as build_procedure
 
     return build_procedure(c.fleet)
 
@@ -94,10 +94,10 @@ def trust(c, gateway="", qnetd="", fingerprint="", yes=False, reinstalled=False)
       pvefleet cluster.trust --qnetd 192.0.2.9
     """
     if qnetd:
-        from pvefleet.joining.trust_qnetd_command import trust_qnetd
+        from pvefleet.membership.trust_qnetd_command import trust_qnetd
 
         return trust_qnetd(c.fleet, qnetd, fingerprint=fingerprint, yes=yes)
-    from pvefleet.trust.command import trust as trust_nodes
+    from pvefleet.access.trust.command import trust as trust_nodes
 
     return trust_nodes(c.fleet, gateway=gateway, fingerprint=fingerprint, yes=yes, reinstalled=reinstalled)
 
@@ -123,6 +123,6 @@ def preflight(c, address, to="", with_testinfra=False):
 
       pvefleet cluster.preflight pve02 pve03 --to prod
     """
-    from pvefleet.joining.preflight_command import preflight as run_preflight
+    from pvefleet.membership.preflight_command import preflight as run_preflight
 
     return run_preflight(c.fleet, to=to, addresses=tuple(address), suite=with_testinfra)

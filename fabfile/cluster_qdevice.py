@@ -25,7 +25,7 @@ def qdevice_setup(_c, host, install=False):
 
       pvefleet cluster.qdevice-setup 192.0.2.9 --install --plan
     """
-    from pvefleet.joining.qdevice_command import setup
+    from pvefleet.membership.qdevice_command import setup
 
     return setup(host, install=install)
 
@@ -43,7 +43,7 @@ def qdevice_remove(c, purge_host=False):
 
       pvefleet cluster.qdevice-remove
     """
-    from pvefleet.joining.qdevice_command import remove
+    from pvefleet.membership.qdevice_command import remove
 
     return remove(c.fleet, purge_host=purge_host)
 
@@ -58,6 +58,6 @@ def qdevice_status(c):
 
       pvefleet cluster.qdevice-status
     """
-    from pvefleet.joining.qdevice_command import status
+    from pvefleet.membership.qdevice_command import status
 
     return status(c.fleet)

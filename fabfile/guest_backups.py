@@ -25,6 +25,6 @@ def backups(c, guests="@all"):
       pvefleet guest.backups
       pvefleet guest.backups 100,web* -o wide
     """
-    from pvefleet.guest_restore.listing_command import list_backups
+    from pvefleet.recovery.guest_restore.listing_command import list_backups
 
     return list_backups(c.fleet, guests)

@@ -63,8 +63,8 @@ def restore(
       pvefleet guest.restore @all --held --parallel 4
       pvefleet -H @dr guest.restore @all --from prod --off @prod='fire'
     """
-    from pvefleet.guest_restore import command
-    from pvefleet.guest_restore.takeover_command import parse_source
+    from pvefleet.recovery.guest_restore import command
+    from pvefleet.recovery.guest_restore.takeover_command import parse_source
 
     source = parse_source(
         c.fleet,
@@ -90,7 +90,7 @@ def restore(
         source=source,
     )
     if test:
-        from pvefleet.guest_restore.trial_command import restore_test
+        from pvefleet.recovery.guest_restore.trial_command import restore_test
 
         return restore_test(c.fleet, options, agent_timeout)
     return command.restore(c.fleet, options)

@@ -179,7 +179,7 @@ def maintenance(c, switch):
 
       pvefleet ha.maintenance pve02 on
     """
-    from pvefleet.drain.command import maintenance as build_procedure
+    from pvefleet.maintenance.command import maintenance as build_procedure
 
     return build_procedure(c.fleet, switch)
 

@@ -24,7 +24,7 @@ def prepare(c, key="", plan=False, yes=False):
 
       pvefleet node.prepare pve01 pve02 --plan
     """
-    from pvefleet.prepare.command import prepare as prepare_nodes
+    from pvefleet.access.prepare.command import prepare as prepare_nodes
 
     return prepare_nodes(c.fleet, key_file=key, plan=plan, yes=yes)
 
@@ -160,7 +160,7 @@ def power(c, action, accept, confirm="", plan=False):
       pvefleet node.power pve02 off --plan
       pvefleet node.power pve02 on
     """
-    from pvefleet.power.on_cycle_command import node_power as run_power_action
+    from pvefleet.node_power.on_cycle_command import node_power as run_power_action
 
     return run_power_action(c.fleet, action, confirm=confirm, plan=plan, accept=accept)
 
@@ -177,7 +177,7 @@ def ssh(c, node):
       pvefleet node.ssh pve02
       pvefleet node.ssh pve02 -- uptime -p
     """
-    from pvefleet.execution.ssh_command import open_shell
+    from pvefleet.access.shell.ssh_command import open_shell
 
     return open_shell(c.fleet, node)
 
@@ -206,7 +206,7 @@ def drain(c, stop_rest=False, eject=False, suspend_rules=False):
       pvefleet node.drain pve02 --plan
       pvefleet node.drain pve02 --stop-rest
     """
-    from pvefleet.drain.drain_node import Drain
+    from pvefleet.maintenance.drain_node import Drain
 
     (target,) = c.fleet.targets
     return Drain(target.name, stop_rest=stop_rest, eject=eject, suspend_rules=suspend_rules)
@@ -223,7 +223,7 @@ def undrain(c):
 
       pvefleet node.undrain pve02
     """
-    from pvefleet.drain.command import undrain as build_procedure
+    from pvefleet.maintenance.command import undrain as build_procedure
 
     return build_procedure(c.fleet)
 
@@ -260,7 +260,7 @@ def reboot(c, stop_rest=False, eject=False, update=False, if_needed=False, suspe
       pvefleet node.reboot pve02 --plan
       pvefleet node.reboot pve01 pve02 pve03 --update --if-needed
     """
-    from pvefleet.drain.command import reboot as build_procedure
+    from pvefleet.maintenance.command import reboot as build_procedure
 
     return build_procedure(
         c.fleet, stop_rest=stop_rest, eject=eject, update=update, if_needed=if_needed, suspend_rules=suspend_rules
@@ -281,7 +281,7 @@ def update(c):
 
       pvefleet node.update pve01 pve02 pve03 --plan
     """
-    from pvefleet.drain.update_nodes import Update
+    from pvefleet.maintenance.update_nodes import Update
 
     return Update(tuple(target.name for target in c.fleet.targets))
 
@@ -297,6 +297,6 @@ def shutdown(c, stop_rest=False, eject=False):
 
       pvefleet node.shutdown pve02
     """
-    from pvefleet.drain.command import shutdown as build_procedure
+    from pvefleet.maintenance.command import shutdown as build_procedure
 
     return build_procedure(c.fleet, stop_rest=stop_rest, eject=eject)

@@ -17,6 +17,6 @@ def check_boot(c):
 
       pvefleet node.check-boot pve02
     """
-    from pvefleet.boot_check.report import SECTIONS, boot_check_report
+    from pvefleet.diagnosis.boot_check.report import SECTIONS, boot_check_report
 
     return boot_check_report(c.fleet.facts(*SECTIONS), [target.name for target in c.fleet.targets])

@@ -17,8 +17,8 @@ def check_db(c):
 
       pvefleet node.check-db pve02
     """
-    from pvefleet.database.report import database_report
     from pvefleet.facts.database_check import DATABASE_CHECK
+    from pvefleet.recovery.database.report import database_report
 
     return database_report(c.fleet.facts(DATABASE_CHECK), [target.name for target in c.fleet.targets])
 
@@ -47,6 +47,6 @@ def repair_db(c, off, backup="", salvage=False, passphrase_file=""):
       pvefleet node.repair-db pve02 --plan
       pvefleet node.repair-db pve01 --off pve02=burnt --backup pve01.tar.gz.enc
     """
-    from pvefleet.database.command import build_repair
+    from pvefleet.recovery.database.command import build_repair
 
     return build_repair(c.fleet, backup=backup, salvage=salvage, off=tuple(off), passphrase_file=passphrase_file)

@@ -32,7 +32,7 @@ def restore(c, node, backup="", passphrase_file="", nic=None, keep_network=False
       pvefleet node.restore pve02 pve02.tar.gz.enc --plan
       pvefleet node.restore pve02
     """
-    from pvefleet.node_restore.command import restore_request
+    from pvefleet.recovery.node_restore.command import restore_request
 
     return restore_request(
         c.fleet,

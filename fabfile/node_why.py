@@ -30,6 +30,6 @@ def why(c, last="5", boot="1"):
       pvefleet node.why pve02 --html > outage.html
       pvefleet node.why pve02 --record outage
     """
-    from pvefleet.reboot_cause.command import node_why
+    from pvefleet.diagnosis.reboot_cause.command import node_why
 
     return node_why(c.fleet, last=last, boot=boot)

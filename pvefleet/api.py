@@ -18,6 +18,7 @@ if sys.platform == "win32":
 from invoke import Collection, Task
 
 import pvefleet.parsers  # noqa: F401 - must come first: the other modules import the package that it loads
+from pvefleet.access.shell.report import ExecReport
 from pvefleet.app.change import ChangeOptions
 from pvefleet.app.library import call_task, find_task
 from pvefleet.app.on_node import empty_fleet
@@ -26,7 +27,6 @@ from pvefleet.app.scope import CLUSTER_VARIABLE, default_cluster, with_default_c
 from pvefleet.cluster.run import PlanReport, RunReport
 from pvefleet.cluster.run_list import RunListReport
 from pvefleet.core.errors import ExitCode, PvefleetError, Refused, UsageError
-from pvefleet.execution.report import ExecReport
 from pvefleet.fleet.bundled import import_bundled
 from pvefleet.fleet.environment import current_environment
 from pvefleet.fleet.fleet import Fleet

@@ -10,13 +10,13 @@ from dataclasses import dataclass
 from math import ceil
 from pathlib import Path
 
+from pvefleet.agent.alerts.decision import Decision, after_delivery, decide
+from pvefleet.agent.alerts.outbox import Delivery, Outbox
+from pvefleet.agent.alerts.settings import AlertSettings, load_settings
+from pvefleet.agent.alerts.shared_state import Message, read_shared_state, share_metrics, write_shared_state
+from pvefleet.agent.alerts.snapshot import is_cluster_readable, side_of, take_snapshot
 from pvefleet.agent.black_box_content import writing_order
 from pvefleet.agent.report import AgentReport, AgentRow, AgentState
-from pvefleet.alerts.decision import Decision, after_delivery, decide
-from pvefleet.alerts.outbox import Delivery, Outbox
-from pvefleet.alerts.settings import AlertSettings, load_settings
-from pvefleet.alerts.shared_state import Message, read_shared_state, share_metrics, write_shared_state
-from pvefleet.alerts.snapshot import is_cluster_readable, side_of, take_snapshot
 from pvefleet.cluster.membership import membership
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, Undelivered, UsageError

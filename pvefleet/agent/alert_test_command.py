@@ -9,12 +9,12 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from pvefleet.agent import installation
+from pvefleet.agent.alerts.event import AlertEvent, EventState, event_document
+from pvefleet.agent.alerts.outbox import Outbox
+from pvefleet.agent.alerts.senders import Attempt, send_http
+from pvefleet.agent.alerts.settings import AlertSettings, load_settings
 from pvefleet.agent.record_command import failure_reason
 from pvefleet.agent.report import AlertTestReport, AlertTestRow, AlertTestState
-from pvefleet.alerts.event import AlertEvent, EventState, event_document
-from pvefleet.alerts.outbox import Outbox
-from pvefleet.alerts.senders import Attempt, send_http
-from pvefleet.alerts.settings import AlertSettings, load_settings
 from pvefleet.app.node_inventory import read_local_cluster
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, Unreachable

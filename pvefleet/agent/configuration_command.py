@@ -10,8 +10,8 @@ import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from pvefleet.alerts.settings import AlertSettings, serialize_settings
-from pvefleet.alerts.settings_file import FILE_NAME, read_settings_file
+from pvefleet.agent.alerts.settings import AlertSettings, serialize_settings
+from pvefleet.agent.alerts.settings_file import FILE_NAME, read_settings_file
 from pvefleet.core.formatting import count
 from pvefleet.core.node import CommandResult, Node
 from pvefleet.core.remote_files import run_script

@@ -12,6 +12,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
+from pvefleet.access.prepare import local_key
+from pvefleet.access.prepare.report import PrepareState
 from pvefleet.agent import installation, single_file
 from pvefleet.agent.configuration_command import INSPECT as INSPECT_ALERTS
 from pvefleet.agent.configuration_command import (
@@ -30,8 +32,6 @@ from pvefleet.core.remote_files import run_script
 from pvefleet.facts.black_box import KEY_COMMENT_PREFIX
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.paths import expand_path
-from pvefleet.prepare import local_key
-from pvefleet.prepare.report import PrepareState
 from pvefleet.views.present import present_plan
 
 _SECONDS = 30.0

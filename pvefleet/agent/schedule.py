@@ -5,9 +5,9 @@ Recording and alerting are separate processes with separate turns, so that neith
 
 from __future__ import annotations
 
-from pvefleet.alerts.decision import CHECK_INTERVAL
-from pvefleet.alerts.outbox import RETRY_IS_DUE
-from pvefleet.alerts.shared_state import RUNTIME_DIRECTORY
+from pvefleet.agent.alerts.decision import CHECK_INTERVAL
+from pvefleet.agent.alerts.outbox import RETRY_IS_DUE
+from pvefleet.agent.alerts.shared_state import RUNTIME_DIRECTORY
 from pvefleet.facts.alerts import SETTINGS_FILE
 from pvefleet.facts.black_box import FOLDER, KEY_COMMENT_PREFIX
 from pvefleet.facts.last_shutdown import MARKER_FILE, StartState

@@ -20,7 +20,7 @@ ORIGIN = "pvefleet-restored-from"
 
 @dataclass(frozen=True, slots=True)
 class RestoreState:
-    """What :mod:`pvefleet.node_restore.node_program` has recorded on a node, and what it would find there.
+    """What :mod:`pvefleet.recovery.node_restore.node_program` has recorded on a node, and what it would find there.
 
     Attributes:
         hostname: the kernel's hostname.

@@ -19,11 +19,11 @@ from pvefleet.facts.restore_tests import RESTORE_TESTS
 from pvefleet.facts.section import Section
 from pvefleet.fleet.fanout import start_in_background
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.guest_restore.choice import Choice
-from pvefleet.guest_restore.choice_command import find_backups
-from pvefleet.guest_restore.options import RestoreOptions
-from pvefleet.guest_restore.procedure import RestoreGuests
-from pvefleet.guest_restore.takeover_command import parse_source, read_source_guests
+from pvefleet.recovery.guest_restore.choice import Choice
+from pvefleet.recovery.guest_restore.choice_command import find_backups
+from pvefleet.recovery.guest_restore.options import RestoreOptions
+from pvefleet.recovery.guest_restore.procedure import RestoreGuests
+from pvefleet.recovery.guest_restore.takeover_command import parse_source, read_source_guests
 from pvefleet.runbooks import drill as analysis
 from pvefleet.runbooks.drill_report import DrillReport
 from pvefleet.runbooks.drill_site import predict_site_recovery

@@ -23,11 +23,6 @@ from pvefleet.findings import guest_restore, standby
 from pvefleet.findings.backups import BACKUP_EXEMPTION_IGNORED
 from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.findings.kind import Kind, PlaceholderValue
-from pvefleet.guest_restore import checks, originals
-from pvefleet.guest_restore.choice import Choice, ChosenBackup, newest_points
-from pvefleet.guest_restore.decide import Decision, decide_restore
-from pvefleet.guest_restore.options import RestoreOptions
-from pvefleet.guest_restore.placement import needs_after_restore
 from pvefleet.guests.gates import format_vmids
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.node_fit import can_start
@@ -35,6 +30,11 @@ from pvefleet.guests.restore_points import restore_points
 from pvefleet.guests.restore_tests import last_test_of_config
 from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.guests.target_node import target_node
+from pvefleet.recovery.guest_restore import checks, originals
+from pvefleet.recovery.guest_restore.choice import Choice, ChosenBackup, newest_points
+from pvefleet.recovery.guest_restore.decide import Decision, decide_restore
+from pvefleet.recovery.guest_restore.options import RestoreOptions
+from pvefleet.recovery.guest_restore.placement import needs_after_restore
 from pvefleet.runbooks import drill
 from pvefleet.runbooks import drill_fixes as fixes
 from pvefleet.runbooks.drill_report import DrillMethod, DrillReport, GuestDrill, GuestListSource, LostSite

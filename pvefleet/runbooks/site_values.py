@@ -10,16 +10,16 @@ from parsers.guest_conf import GuestConf
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import NodeEntry, Standby
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.guest_restore.choice import ChosenBackup
-from pvefleet.guest_restore.native import native_commands
-from pvefleet.guest_restore.originals import detached_disks
-from pvefleet.guest_restore.placement import needs_after_restore, target_storage
-from pvefleet.guest_restore.takeover import mapped_backup
 from pvefleet.guests import other_site
 from pvefleet.guests.hold_findings import held_guests
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.restore_tests import guest_identity
 from pvefleet.guests.startup import start_rank
+from pvefleet.recovery.guest_restore.choice import ChosenBackup
+from pvefleet.recovery.guest_restore.native import native_commands
+from pvefleet.recovery.guest_restore.originals import detached_disks
+from pvefleet.recovery.guest_restore.placement import needs_after_restore, target_storage
+from pvefleet.recovery.guest_restore.takeover import mapped_backup
 from pvefleet.runbooks.values import GuestValue, NodeValue
 
 NONE = "none"

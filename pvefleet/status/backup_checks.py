@@ -7,7 +7,6 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 
-from pvefleet.backup.key_checks import unexported_key_findings
 from pvefleet.cluster.node_health import unread_source_findings
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, span
@@ -26,6 +25,7 @@ from pvefleet.snapshots.listing import snapshot_origin
 from pvefleet.snapshots.report import SnapshotOrigin
 from pvefleet.status.guest_objectives import IsWaived, Violation, checked_guests, grouped_findings, guest_label
 from pvefleet.status.health_check import HealthCheck
+from pvefleet.status.key_checks import unexported_key_findings
 
 _OLD_SECONDS = 8 * 86400
 """Without an objective, a backup is old if a weekly job would have replaced it."""

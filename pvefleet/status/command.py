@@ -9,6 +9,8 @@ from functools import partial
 from pvefleet.app import other_clusters
 from pvefleet.cluster.status_report import StatusReport
 from pvefleet.core.finding import Finding, Severity
+from pvefleet.diagnosis.host_health.hung_mounts import has_blocked_storage, needs_storage_query
+from pvefleet.diagnosis.host_health.services import is_status_daemon_running
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.room import STORAGE_STATES
@@ -21,8 +23,6 @@ from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.lost_disks import may_have_lost_disks
 from pvefleet.guests.pending_imports import endangered_guest_findings
 from pvefleet.guests.snapshot_disks import cached_replication_view
-from pvefleet.host.hung_mounts import has_blocked_storage, needs_storage_query
-from pvefleet.host.services import is_status_daemon_running
 from pvefleet.status.clusters_report import ClustersReport, clusters_report
 from pvefleet.status.duplicate_guests import duplicate_findings, suspected_duplicates
 from pvefleet.status.other_sites import linked_sites, other_site_findings, standby_findings

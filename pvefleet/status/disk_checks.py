@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
+from pvefleet.diagnosis.host_health.disks import disk_findings
+from pvefleet.diagnosis.host_health.guests_at_risk import SECTIONS
+from pvefleet.diagnosis.host_health.raid_arrays import raid_findings
+from pvefleet.diagnosis.host_health.san_paths import path_findings
+from pvefleet.diagnosis.host_health.thin_pools import thin_pool_findings
+from pvefleet.diagnosis.host_health.zfs_pools import pool_error_findings
 from pvefleet.facts.device_mapper import ISCSI_SESSIONS, MAPPED_DEVICES
 from pvefleet.facts.disks import DISKS
 from pvefleet.facts.raid_arrays import RAID_ARRAYS
 from pvefleet.facts.zfs_pools import POOL_ERRORS, POOL_STATES
-from pvefleet.host.disks import disk_findings
-from pvefleet.host.guests_at_risk import SECTIONS
-from pvefleet.host.raid_arrays import raid_findings
-from pvefleet.host.san_paths import path_findings
-from pvefleet.host.thin_pools import thin_pool_findings
-from pvefleet.host.zfs_pools import pool_error_findings
 from pvefleet.status.health_check import HealthCheck
 
 CHECKS = (

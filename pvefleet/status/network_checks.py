@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from pvefleet.diagnosis.host_health.firewall import firewall_findings
+from pvefleet.diagnosis.host_health.network import network_findings
 from pvefleet.facts.firewall import FIREWALL
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.network import NETWORK
-from pvefleet.host.firewall import firewall_findings
-from pvefleet.host.network import network_findings
 from pvefleet.status.health_check import HealthCheck
 
 CHECKS = (

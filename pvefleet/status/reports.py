@@ -33,6 +33,17 @@ from pvefleet.cluster.status_report import (
     StatusReport,
 )
 from pvefleet.core.finding import Finding
+from pvefleet.diagnosis.host_health.disk_space import disk_space_findings
+from pvefleet.diagnosis.host_health.hung_mounts import (
+    hung_mount_findings,
+    offline_storage_findings,
+    suspected_storage_findings,
+    suspected_storages,
+)
+from pvefleet.diagnosis.host_health.services import SERVICE_SECTIONS, daemon_findings, stalled_daemon_findings
+from pvefleet.diagnosis.host_health.stalled_tasks import stalled_task_findings
+from pvefleet.diagnosis.host_health.thin_pools import thin_pool_findings, with_thin_pool_as_cause
+from pvefleet.diagnosis.host_health.zfs_pools import pool_state_findings
 from pvefleet.facts.black_box import BLACK_BOX
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.corosync import REACH
@@ -67,17 +78,6 @@ from pvefleet.guests.real_state_findings import missed_onboot_findings, real_sta
 from pvefleet.guests.restore_tests import leftover_test_findings
 from pvefleet.guests.status_rows import guest_rows
 from pvefleet.ha.checks import ha_findings, ha_summary
-from pvefleet.host.disk_space import disk_space_findings
-from pvefleet.host.hung_mounts import (
-    hung_mount_findings,
-    offline_storage_findings,
-    suspected_storage_findings,
-    suspected_storages,
-)
-from pvefleet.host.services import SERVICE_SECTIONS, daemon_findings, stalled_daemon_findings
-from pvefleet.host.stalled_tasks import stalled_task_findings
-from pvefleet.host.thin_pools import thin_pool_findings, with_thin_pool_as_cause
-from pvefleet.host.zfs_pools import pool_state_findings
 from pvefleet.replication.status_and_list import replication_findings, replication_summary
 from pvefleet.status.stale_locks import stale_lock_findings
 from pvefleet.status.usage_rows import USAGE_SECTIONS, usage_rows

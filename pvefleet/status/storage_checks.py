@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from pvefleet.diagnosis.host_health.hung_mounts import offline_storage_findings, suspected_storage_findings
 from pvefleet.facts.mounts import MOUNTS
 from pvefleet.facts.room import ROOM
 from pvefleet.facts.usage import ROOT_DISK
-from pvefleet.host.hung_mounts import offline_storage_findings, suspected_storage_findings
 from pvefleet.status.health_check import HealthCheck
 
 CHECKS = (

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from pvefleet.cluster.status_report import StorageUsage, UsageRow
+from pvefleet.diagnosis.host_health.disk_space import storage_usage
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.usage import MEMORY_USAGE, ROOT_DISK, STATISTICS
-from pvefleet.host.disk_space import storage_usage
 
 USAGE_SECTIONS = (ROOT_DISK, MEMORY_USAGE, STATISTICS)
 

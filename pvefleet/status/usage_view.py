@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from pvefleet.cluster.status_report import UsageRow
 from pvefleet.core.formatting import compact_size
-from pvefleet.host.disk_space import FULL_SHARE
+from pvefleet.diagnosis.host_health.disk_space import FULL_SHARE
 from pvefleet.views.rows import Cell, Column
 
 USAGE_COLUMNS = (

@@ -15,11 +15,11 @@ from pvefleet.cluster.run import PlanReport, RunReport
 from pvefleet.core.errors import ExitCode
 from pvefleet.engine.acceptance import Accept
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.joining import membership_command as membership
-from pvefleet.joining import qdevice_command as qdevice
-from pvefleet.joining import qnetd_checks
-from pvefleet.joining.preflight_command import preflight
-from pvefleet.joining.qdevice import SetUpQdevice
+from pvefleet.membership import membership_command as membership
+from pvefleet.membership import qdevice_command as qdevice
+from pvefleet.membership import qnetd_checks
+from pvefleet.membership.preflight_command import preflight
+from pvefleet.membership.qdevice import SetUpQdevice
 from pvefleet.status.design_checks import single_link_findings
 from pvefleet.wizards import cluster_plan as rules
 from pvefleet.wizards.cluster_questions_view import ClusterPrompter

@@ -38,7 +38,7 @@ from pvefleet.findings.preflight import (
     PVE_VERSION_MISMATCH,
     SSH_PORT_CLOSED,
 )
-from pvefleet.joining.candidates import NO_LINK
+from pvefleet.membership.candidates import NO_LINK
 from pvefleet.wizards.cluster_report import Answers, NodeLinks, Point, Stage, StageKind, Topic
 
 MAX_LINKS = 8

@@ -125,7 +125,7 @@ class MemoryBackend:
                 patch("pvefleet.app.executor.current_environment", lambda: self.environment),
                 patch("pvefleet.app.executor.set_exit_code"),
                 patch("pvefleet.fleet.ssh.connect.ssh_nodes", connect),
-                patch("pvefleet.trust.command._fetch_host_key", fetch_host_key),
+                patch("pvefleet.access.trust.command._fetch_host_key", fetch_host_key),
                 patch("socket.getaddrinfo", refuse_network),
                 patch("socket.socket.connect", refuse_network),
                 patch("socket.socket.connect_ex", refuse_network),

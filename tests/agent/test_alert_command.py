@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from pvefleet.agent import alert_command
+from pvefleet.agent.alerts import state_on_node
+from pvefleet.agent.alerts.settings import AlertSettings, HttpTarget, serialize_settings
 from pvefleet.agent.report import AgentReport
-from pvefleet.alerts import state_on_node
-from pvefleet.alerts.settings import AlertSettings, HttpTarget, serialize_settings
 from pvefleet.core.errors import Refused
 from pvefleet.core.node import CommandResult
 from tests.support.alert_receiver import Receiver, local_receiver

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from pvefleet.agent.alerts.shared_state import RUNTIME_DIRECTORY
 from pvefleet.agent.schedule import if_due_script
-from pvefleet.alerts.shared_state import RUNTIME_DIRECTORY
 from tests.support.waiting import HANGS
 
 pytestmark = pytest.mark.clocked

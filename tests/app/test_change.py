@@ -11,8 +11,8 @@ import pytest
 from pvefleet.app.change import ChangeOptions, run_change
 from pvefleet.cluster.run import PlanReport
 from pvefleet.core.errors import Refused
+from pvefleet.corosync.expected_votes.procedure import RestoreExpectedVotes
 from pvefleet.corosync.restart_corosync import RestartCorosync
-from pvefleet.expected_votes.procedure import RestoreExpectedVotes
 from pvefleet.fleet.fleet import Fleet
 from tests.support.stage import Stage, restarts
 from tests.support.staged_fleet import fleet_on

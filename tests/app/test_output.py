@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 from invoke.config import Config
 
+from pvefleet.access.shell.report import ExecReport
 from pvefleet.app.context import FleetContext
 from pvefleet.app.on_node import empty_fleet
 from pvefleet.app.task import run_and_print
 from pvefleet.core.errors import ExitCode
-from pvefleet.execution.report import ExecReport
 from pvefleet.facts import recording
 from pvefleet.facts.section import all_sections
 from pvefleet.fleet.environment import current_environment

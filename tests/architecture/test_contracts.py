@@ -15,27 +15,12 @@ from tests.support.waiting import HANGS
 ROOT = Path(__file__).parents[2]
 CONTRACTS = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"]
 
-ROOMS = (
-    *(
-        "core",
-        "findings",
-        "facts",
-        "cluster",
-        "fleet",
-        "fleet.ssh",
-        "views",
-        "engine",
-        "evidence",
-        "app",
-        "ha",
-        "guests",
-    ),
-    *("replication", "snapshots", "corosync", "failover", "drain", "certificates", "status", "joining"),
-    *("agent", "wizards", "runbooks", "discovery", "backup", "execution", "help", "logs", "prepare", "trust"),
-    *("migration", "expected_votes", "power", "alerts", "guest_power", "host", "boot_check", "reboot_cause"),
-    *("database", "guest_restore", "node_restore"),
+PACKAGES = (
+    "fabfile",
+    "lab",
+    "parsers",
+    *(".".join(path.parent.relative_to(ROOT).parts) for path in ROOT.glob("pvefleet/**/__init__.py")),
 )
-PACKAGES = ("fabfile", "lab", "parsers", "pvefleet", *(f"pvefleet.{room}" for room in ROOMS))
 
 FORBIDDEN = [
     ("parsers", "pvefleet.core"),
@@ -67,15 +52,15 @@ FORBIDDEN = [
     ("pvefleet.snapshots", "pvefleet.corosync"),
     ("pvefleet.corosync", "pvefleet.failover"),
     ("pvefleet.failover", "pvefleet.migration"),
-    ("pvefleet.migration", "pvefleet.drain"),
-    ("pvefleet.drain", "pvefleet.certificates"),
+    ("pvefleet.migration", "pvefleet.maintenance"),
+    ("pvefleet.maintenance", "pvefleet.cluster_power"),
     ("pvefleet.failover", "pvefleet.fleet.ssh"),
     ("pvefleet.certificates", "pvefleet.status"),
-    ("pvefleet.logs", "pvefleet.backup"),
-    ("pvefleet.status", "pvefleet.discovery"),
-    ("pvefleet.discovery", "pvefleet.joining"),
-    ("pvefleet.joining", "pvefleet.alerts"),
-    ("pvefleet.alerts", "pvefleet.agent"),
+    ("pvefleet.diagnosis.logs", "pvefleet.recovery.backup"),
+    ("pvefleet.status", "pvefleet.access.discovery"),
+    ("pvefleet.access.discovery", "pvefleet.membership"),
+    ("pvefleet.membership", "pvefleet.agent.alerts"),
+    ("pvefleet.recovery.backup", "pvefleet.recovery.database"),
     ("pvefleet.agent", "pvefleet.wizards"),
     ("pvefleet.wizards", "pvefleet.runbooks"),
     ("pvefleet.runbooks", "lab"),
@@ -98,7 +83,7 @@ ALLOWED = [
     ("pvefleet.app", "pvefleet.engine"),
     ("pvefleet.app", "pvefleet.fleet.ssh"),
     ("pvefleet.snapshots", "pvefleet.app"),
-    ("pvefleet.joining", "pvefleet.corosync"),
+    ("pvefleet.membership", "pvefleet.corosync"),
     ("fabfile", "pvefleet.app"),
     ("fabfile", "pvefleet.snapshots"),
 ]

@@ -21,7 +21,7 @@ OURS = ("fabfile", "parsers", "pvefleet", "lab", "tasks")
 LIBRARIES = {
     "benchmarks": ("tasks",),
     "docs": ("tasks",),
-    "cryptography": ("pvefleet.backup.encryption",),
+    "cryptography": ("pvefleet.recovery.backup.encryption",),
     "fabric": ("pvefleet.fleet.ssh", "pvefleet.app.ssh_program", "pvefleet.app.mounted_executor"),
     "invoke": (
         "pvefleet.fleet.ssh",
@@ -59,10 +59,10 @@ ONLY_IN_BODIES = {
     "fabfile": ("pvefleet",),
     "pvefleet.fleet.ssh": (
         "pvefleet.app",
-        "pvefleet.discovery",
-        "pvefleet.execution",
-        "pvefleet.trust",
-        "pvefleet.joining",
+        "pvefleet.access.discovery",
+        "pvefleet.access.shell",
+        "pvefleet.access.trust",
+        "pvefleet.membership",
         "pvefleet.status",
         "pvefleet.runbooks",
         "fabfile",
@@ -115,9 +115,22 @@ PURE = (
     "parsers",
     *("pvefleet.cluster", "pvefleet.findings", "pvefleet.ha", "pvefleet.guests", "pvefleet.replication"),
     *("pvefleet.snapshots", "pvefleet.corosync", "pvefleet.failover", "pvefleet.certificates", "pvefleet.status"),
-    *("pvefleet.joining", "pvefleet.evidence", "pvefleet.wizards", "pvefleet.drain", "pvefleet.agent"),
-    *("pvefleet.runbooks", "pvefleet.backup", "pvefleet.discovery", "pvefleet.execution", "pvefleet.expected_votes"),
-    *("pvefleet.help", "pvefleet.logs", "pvefleet.migration", "pvefleet.power", "pvefleet.prepare", "pvefleet.trust"),
+    *("pvefleet.membership", "pvefleet.evidence", "pvefleet.wizards", "pvefleet.maintenance", "pvefleet.agent"),
+    *(
+        "pvefleet.runbooks",
+        "pvefleet.recovery.backup",
+        "pvefleet.access.discovery",
+        "pvefleet.access.shell",
+        "pvefleet.corosync.expected_votes",
+    ),
+    *(
+        "pvefleet.app.help",
+        "pvefleet.diagnosis.logs",
+        "pvefleet.migration",
+        "pvefleet.node_power",
+        "pvefleet.access.prepare",
+        "pvefleet.access.trust",
+    ),
 )
 """They judge, and touch nothing of the world: neither files nor clocks, processes or the terminal."""
 TOUCHING = ("command", VIEW, "program")
@@ -126,8 +139,8 @@ NAMED = frozenset(
     {
         *("pvefleet.evidence.bmc", "pvefleet.evidence.liveness_monitor", "pvefleet.evidence.watch"),
         *("pvefleet.agent.black_box_on_node", "pvefleet.agent.single_file"),
-        *("pvefleet.backup.encryption", "pvefleet.logs.recording", "pvefleet.evidence.local_probe"),
-        "pvefleet.backup.archive",
+        *("pvefleet.recovery.backup.encryption", "pvefleet.diagnosis.logs.recording", "pvefleet.evidence.local_probe"),
+        "pvefleet.recovery.backup.archive",
     }
 )
 """And those that are called otherwise."""
@@ -321,7 +334,7 @@ def test_views_alone_print_and_ask() -> None:
     [
         ("pvefleet.facts.links", "import fabric"),
         ("pvefleet.fleet.local", "from paramiko.client import SSHClient"),
-        ("pvefleet.joining.join", "def act():\n    import invoke"),
+        ("pvefleet.membership.join", "def act():\n    import invoke"),
         ("pvefleet.app.report", "from rich.table import Table"),
         ("pvefleet.facts.cluster_facts", "import platformdirs"),
         ("parsers.qm_list", "def read(text):\n    import jc"),
@@ -356,7 +369,7 @@ def test_a_misplaced_import_is_found(module: str, source: str) -> None:
         ("pvefleet.app.task", "def nodes():\n    from pvefleet.fleet.ssh import connect"),
         ("pvefleet.views.table", "import rich"),
         ("parsers.jcbridge", "def parse(name, text):\n    import jc"),
-        ("fabfile.cluster", "from pvefleet.app import task\ndef join(c):\n    from pvefleet.joining import join"),
+        ("fabfile.cluster", "from pvefleet.app import task\ndef join(c):\n    from pvefleet.membership import join"),
         ("fabfile.cluster", "if TYPE_CHECKING:\n    from pvefleet.facts import cluster_facts"),
         (COMMAND, "def tasks():\n    import fabfile\n    from lab.cli import ns"),
         ("tasks", "import fabfile\nfrom lab.cli import ns\ndef demo(c):\n    import lab.demo"),

@@ -9,10 +9,10 @@ import pytest
 from pvefleet.cluster import ceph_health
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.finding import Finding
-from pvefleet.drain import ceph_steps
-from pvefleet.drain.reboot_nodes import Reboot
 from pvefleet.engine.acceptance import Accept
 from pvefleet.facts.ceph import CEPH
+from pvefleet.maintenance import ceph_steps
+from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.status.check import check_report
 from tests.support.drain_stage import DrainStage, DrainWorld, does
 from tests.support.recorded_ceph import degraded_with_all_osds_up, edited, recorded, with_other_error, without_quorum

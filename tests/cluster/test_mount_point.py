@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pvefleet.host.services import SERVICE_SECTIONS
+from pvefleet.diagnosis.host_health.services import SERVICE_SECTIONS
 from pvefleet.status.reports import status_report
 from tests.support.world import NOW, World
 

@@ -13,13 +13,13 @@ from types import ModuleType
 import jsonschema
 import pytest
 
+from pvefleet.access.shell.report import ExecReport
+from pvefleet.app.help.emergency_and_explain import EmergencyReport
 from pvefleet.app.registry import VIEWS
 from pvefleet.cluster.run import PlanReport, RunNoteReport, RunState, ShownRun
 from pvefleet.core.errors import ExitCode
-from pvefleet.execution.report import ExecReport
+from pvefleet.diagnosis.logs.report import LogsReport
 from pvefleet.findings.catalogue import CATALOGUE
-from pvefleet.help.emergency_and_explain import EmergencyReport
-from pvefleet.logs.report import LogsReport
 from pvefleet.status.reports import links_report, nodes_report, status_report
 from tests.support.presented import present
 from tests.support.world import World

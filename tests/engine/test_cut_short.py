@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 
 from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.corosync.expected_votes.procedure import SetExpectedVotes
 from pvefleet.corosync.refresh_node import RefreshNode
 from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.corosync.test_link import TestLink as LinkTest
 from pvefleet.engine import planning, runs
 from pvefleet.engine.procedure import Procedure
-from pvefleet.expected_votes.procedure import SetExpectedVotes
 from pvefleet.migration.ha_migrate import MigrateGuest
 from pvefleet.snapshots.delete_and_prune import PruneSnapshots
 from pvefleet.snapshots.retention import Keep

@@ -17,12 +17,12 @@ from pathlib import Path
 import pytest
 
 import parsers
+from pvefleet.app.parse_command import parse_stdin
 from pvefleet.core.errors import NotUnderstood, UsageError
-from pvefleet.execution.parse_command import parse_stdin
+from pvefleet.diagnosis.logs import recording as log_recording
+from pvefleet.diagnosis.logs.journals import LogQuery
 from pvefleet.facts import offline, recording
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
-from pvefleet.logs import recording as log_recording
-from pvefleet.logs.journals import LogQuery
 from tests.support.guest_world import GuestWorld
 
 NESTED = "[" * 200_000

@@ -6,10 +6,10 @@ from collections.abc import Callable, Sequence
 
 import pytest
 
+from pvefleet.cluster_power.shutdown_cluster import ShutdownCluster
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.finding import Finding
 from pvefleet.corosync.restart_corosync import RestartCorosync
-from pvefleet.drain.shutdown_cluster import ShutdownCluster
 from pvefleet.engine import planning
 from pvefleet.facts.held_run import RUNS
 from pvefleet.ha.what_if import Scenario, simulate_scenario

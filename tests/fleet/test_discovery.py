@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from pvefleet.access.discovery.command import discover
+from pvefleet.access.discovery.report import DiscoveryReport, DiscoveryState, Listed
 from pvefleet.app.on_node import empty_fleet
 from pvefleet.core.errors import PvefleetError
-from pvefleet.discovery.command import discover
-from pvefleet.discovery.report import DiscoveryReport, DiscoveryState, Listed
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.inventory import load_inventory
 from pvefleet.fleet.ssh.hostkeys import HostKey

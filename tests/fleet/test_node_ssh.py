@@ -11,10 +11,10 @@ from pathlib import Path
 import paramiko
 import pytest
 
+from pvefleet.access.shell.ssh_command import open_shell
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.core.node import CommandResult
-from pvefleet.execution.ssh_command import open_shell
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from tests.fleet.conftest import Site

@@ -11,13 +11,13 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from pvefleet.access.trust.command import verify_and_pin
 from pvefleet.app.on_node import empty_fleet
 from pvefleet.core.errors import InventoryError, UsageError
 from pvefleet.core.inventory import Inventory
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.paths import project_root, require_hosts_toml
 from pvefleet.fleet.ssh.hostkeys import HostKey
-from pvefleet.trust.command import verify_and_pin
 
 NOBODY = 65534
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.alerts.settings_file import read_settings_file
+from pvefleet.agent.alerts.settings_file import read_settings_file
 from pvefleet.core.errors import UsageError
 from pvefleet.fleet.hosts_schema import decode
 from pvefleet.fleet.toml_file import read_toml, unquote_number

@@ -7,12 +7,12 @@ from dataclasses import replace
 import paramiko
 import pytest
 
+from pvefleet.access.trust.command import trust
+from pvefleet.access.trust.report import TrustReport, TrustState
 from pvefleet.app.on_node import empty_fleet
 from pvefleet.core.errors import ExitCode
 from pvefleet.core.inventory import ClusterEntry, Inventory, Policy
 from pvefleet.fleet.environment import Environment
-from pvefleet.trust.command import trust
-from pvefleet.trust.report import TrustReport, TrustState
 from tests.fleet.conftest import Site
 from tests.fleet.ssh_server import SshServer
 

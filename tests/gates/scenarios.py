@@ -8,10 +8,10 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from pvefleet.drain.ceph_steps import CephBefore
-from pvefleet.drain.emergency.procedure import EmergencyShutdown
+from pvefleet.cluster_power.emergency.procedure import EmergencyShutdown
 from pvefleet.findings.failover import HA_NOT_RECOVERING, UNREPLICATED_DATA
 from pvefleet.guests.replication_jobs import JobSettings
+from pvefleet.maintenance.ceph_steps import CephBefore
 from pvefleet.replication.declared_jobs import Declaration
 from tests.gates import faults
 from tests.gates.capture import RUN, Scenario

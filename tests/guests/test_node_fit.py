@@ -13,7 +13,6 @@ import pytest
 
 from pvefleet.cluster.report import ClusterReport
 from pvefleet.cluster.run import PlanReport
-from pvefleet.drain.drain_node import Drain
 from pvefleet.engine import planning
 from pvefleet.facts.cluster import assemble
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
@@ -27,6 +26,7 @@ from pvefleet.ha.forecast import OutcomeKind
 from pvefleet.ha.manage_groups import AddGroup
 from pvefleet.ha.manage_rules import AddRule
 from pvefleet.ha.what_if import Scenario, simulate_scenario
+from pvefleet.maintenance.drain_node import Drain
 from pvefleet.migration.ha_migrate import MigrateGuest
 from pvefleet.migration.migrate import Migrate
 from pvefleet.runbooks import drill

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from pvefleet.drain.cluster_steps import start_step
-from pvefleet.drain.startup_order import ClusterGuest, shutdown_groups, start_groups
+from pvefleet.cluster_power.cluster_steps import start_step
+from pvefleet.cluster_power.startup_order import ClusterGuest, shutdown_groups, start_groups
 from pvefleet.guests.startup import Startup
 from tests.support.restore_plans import plan
 from tests.support.restore_stage import RestoreWorld, vm_config

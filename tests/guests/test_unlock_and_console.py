@@ -8,10 +8,10 @@ from unittest.mock import Mock
 
 import pytest
 
+from pvefleet.access.shell import console_command, ssh_command
 from pvefleet.cluster.run import RunState
 from pvefleet.core.errors import Refused, Unreachable
 from pvefleet.engine import planning, runs
-from pvefleet.execution import console_command, ssh_command
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guests import GUESTS
 from pvefleet.fleet.fleet import Fleet

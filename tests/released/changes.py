@@ -15,20 +15,14 @@ from pvefleet.certificates.acme import AddAcmePlugin, OrderCertificate, Register
 from pvefleet.certificates.custom_certificate import DeleteCertificate, SetCertificate
 from pvefleet.certificates.renew_certificates import RenewCertificates
 from pvefleet.cluster.preflight_report import Candidate
+from pvefleet.cluster_power.shutdown_cluster import ShutdownCluster
+from pvefleet.cluster_power.start_cluster import StartCluster
 from pvefleet.corosync.change_links import AddLink, ChangeLink, RemoveLink
+from pvefleet.corosync.expected_votes.procedure import RestoreExpectedVotes, SetExpectedVotes
 from pvefleet.corosync.refresh_node import RefreshNode
 from pvefleet.corosync.restart_corosync import RestartCorosync
 from pvefleet.corosync.set_totem import SetTotem
 from pvefleet.corosync.test_link import TestLink
-from pvefleet.database.repair import RepairDatabase
-from pvefleet.drain.drain_node import Drain
-from pvefleet.drain.reboot_nodes import Reboot
-from pvefleet.drain.shutdown_cluster import ShutdownCluster
-from pvefleet.drain.shutdown_node import Shutdown
-from pvefleet.drain.start_cluster import StartCluster
-from pvefleet.drain.undrain_node import Undrain
-from pvefleet.drain.update_nodes import Update
-from pvefleet.expected_votes.procedure import RestoreExpectedVotes, SetExpectedVotes
 from pvefleet.facts.acme import STAGING
 from pvefleet.failover.decide import FailoverOptions
 from pvefleet.failover.procedure import Failover
@@ -42,14 +36,20 @@ from pvefleet.ha.manage_resources import AddGuests, DisableGuests, EnableGuests,
 from pvefleet.ha.manage_rules import AddRule, RemoveRule, SetRule
 from pvefleet.ha.recover import RecoverGuest
 from pvefleet.ha.rule_request import RuleRequest
-from pvefleet.joining.create import CreateCluster
-from pvefleet.joining.join import JoinCluster
-from pvefleet.joining.qdevice import RemoveQdevice, SetUpQdevice
-from pvefleet.joining.remove import RemoveNode
-from pvefleet.joining.reset import ResetNode
+from pvefleet.maintenance.drain_node import Drain
+from pvefleet.maintenance.reboot_nodes import Reboot
+from pvefleet.maintenance.shutdown_node import Shutdown
+from pvefleet.maintenance.undrain_node import Undrain
+from pvefleet.maintenance.update_nodes import Update
+from pvefleet.membership.create import CreateCluster
+from pvefleet.membership.join import JoinCluster
+from pvefleet.membership.qdevice import RemoveQdevice, SetUpQdevice
+from pvefleet.membership.remove import RemoveNode
+from pvefleet.membership.reset import ResetNode
 from pvefleet.migration.ha_migrate import MigrateGuest, RelocateGuest
 from pvefleet.migration.migrate import Failback, Migrate, Switchover
-from pvefleet.node_restore.procedure import RestoreNode
+from pvefleet.recovery.database.repair import RepairDatabase
+from pvefleet.recovery.node_restore.procedure import RestoreNode
 from pvefleet.replication.apply import ApplyJobs
 from pvefleet.replication.create import CreateJob
 from pvefleet.replication.declared_jobs import Declaration

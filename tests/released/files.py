@@ -16,14 +16,14 @@ from typing import Any
 
 import pytest
 
-from pvefleet.alerts.settings_file import read_settings_file
+from pvefleet.agent.alerts.settings_file import read_settings_file
 from pvefleet.app.change import ChangeOptions
-from pvefleet.backup.open_command import open_backup, passphrase_source
-from pvefleet.backup.retention import INDEX, read_index
 from pvefleet.core.fingerprint import ClusterFingerprint
 from pvefleet.fleet.environment import current_environment
 from pvefleet.fleet.inventory import load_inventory
 from pvefleet.ha.suspended_rules import split_comment
+from pvefleet.recovery.backup.open_command import open_backup, passphrase_source
+from pvefleet.recovery.backup.retention import INDEX, read_index
 from pvefleet.replication.jobs_command import apply
 from pvefleet.runbooks.recovery_history_command import last_rehearsals
 from pvefleet.status.waivers_command import load_waivers

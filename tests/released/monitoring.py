@@ -9,9 +9,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from pvefleet.alerts.event import AlertEvent, EventState, event_document
-from pvefleet.alerts.senders import run_hook
-from pvefleet.alerts.settings import Hook
+from pvefleet.agent.alerts.event import AlertEvent, EventState, event_document
+from pvefleet.agent.alerts.senders import run_hook
+from pvefleet.agent.alerts.settings import Hook
 from pvefleet.findings.links import LINK_DOWN
 from pvefleet.findings.node import NODE_DOWN
 from pvefleet.status.check import check_report, checked_sections

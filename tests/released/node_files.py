@@ -9,12 +9,12 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
 
-from pvefleet.alerts.settings import load_settings
-from pvefleet.alerts.state import parse_state
-from pvefleet.alerts.state_on_node import serve
+from pvefleet.agent.alerts.settings import load_settings
+from pvefleet.agent.alerts.state import parse_state
+from pvefleet.agent.alerts.state_on_node import serve
+from pvefleet.cluster_power.emergency.record import RECORDS, read_records
+from pvefleet.cluster_power.emergency.restore import as_shutdown_premise
 from pvefleet.core.inventory import Policy
-from pvefleet.drain.emergency.record import RECORDS, read_records
-from pvefleet.drain.emergency.restore import as_shutdown_premise
 from pvefleet.engine.announcement import read_announcement
 from pvefleet.engine.codec import encode
 from pvefleet.engine.journal import read_entries, read_header
@@ -27,8 +27,8 @@ from pvefleet.facts.node_restore import RESTORE_STATE
 from pvefleet.facts.section import ParsedSection, PollAnswers
 from pvefleet.facts.sources import ParseCache
 from pvefleet.fleet.objectives import objectives_of, with_installed_objectives
-from pvefleet.guest_restore.trial_host_program import Host
 from pvefleet.guests import hold_program
+from pvefleet.recovery.guest_restore.trial_host_program import Host
 from pvefleet.status.waivers_command import load_waivers
 from tests.support import sources
 from tests.support.waiting import HANGS

@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from pvefleet.alerts.outbox import Outbox
-from pvefleet.alerts.senders import Attempt
-from pvefleet.alerts.settings import load_settings
-from pvefleet.backup.retention import INDEX, read_index
-from pvefleet.backup.store_command import remove_expired
+from pvefleet.agent.alerts.outbox import Outbox
+from pvefleet.agent.alerts.senders import Attempt
+from pvefleet.agent.alerts.settings import load_settings
 from pvefleet.facts.alerts import ALERTS_DIRECTORY, SETTINGS_FILE
 from pvefleet.facts.database_check_program import node_report, read_files
+from pvefleet.recovery.backup.retention import INDEX, read_index
+from pvefleet.recovery.backup.store_command import remove_expired
 from tests.released.database_swap import SWAP, load_swap, repair
 from tests.released.files import KEPT, releases_with
 from tests.released.node_files import NODE_READERS, below, copy_node, node_meaning

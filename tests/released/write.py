@@ -18,11 +18,11 @@ from pathlib import Path
 from lab.pve.pmxcfs.memdb import Change as Put
 from lab.pve.pmxcfs.memdb import Memdb
 from lab.pve.pmxcfs.store import Store
+from pvefleet.diagnosis.logs import command as logs
 from pvefleet.engine.backups import backup_program
 from pvefleet.facts import recording
 from pvefleet.facts.guests import GUESTS
 from pvefleet.ha.suspended_rules import SuspendedRule
-from pvefleet.logs import command as logs
 from pvefleet.runbooks import recovery_history_command
 from pvefleet.runbooks.drill import PastRecovery
 from tests.released import offered

@@ -17,7 +17,7 @@ from pvefleet.engine.acceptance import Accept
 from pvefleet.engine.procedure import Procedure
 from pvefleet.failover.salvage import Salvage
 from pvefleet.guests.replication_jobs import JobSettings
-from pvefleet.joining.remove import RemoveNode
+from pvefleet.membership.remove import RemoveNode
 from pvefleet.migration.migrate import Failback, Migrate, Switchover
 from pvefleet.replication.apply import ApplyJobs
 from pvefleet.replication.create import CreateJob

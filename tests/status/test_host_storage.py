@@ -7,8 +7,8 @@ from collections.abc import Sequence
 
 import pytest
 
-from pvefleet.alerts.causes import explains
-from pvefleet.alerts.snapshot import take_snapshot
+from pvefleet.agent.alerts.causes import explains
+from pvefleet.agent.alerts.snapshot import take_snapshot
 from pvefleet.cluster.status_report import StatusReport
 from pvefleet.core.finding import Finding
 from pvefleet.facts.guest_configs import GUEST_CONFIGS

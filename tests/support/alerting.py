@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
-from pvefleet.alerts.decision import after_delivery, decide
-from pvefleet.alerts.event import AlertEvent
-from pvefleet.alerts.run_silence import AnnouncementCopy
-from pvefleet.alerts.snapshot import Snapshot, take_snapshot
-from pvefleet.alerts.state import AlertState, parse_state, serialize_state
-from pvefleet.alerts.stopped_runbooks import RunbookCopy
+from pvefleet.agent.alerts.decision import after_delivery, decide
+from pvefleet.agent.alerts.event import AlertEvent
+from pvefleet.agent.alerts.run_silence import AnnouncementCopy
+from pvefleet.agent.alerts.snapshot import Snapshot, take_snapshot
+from pvefleet.agent.alerts.state import AlertState, parse_state, serialize_state
+from pvefleet.agent.alerts.stopped_runbooks import RunbookCopy
 from pvefleet.core.finding import Finding
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.check_report import Waiver

@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from pvefleet.boot_check.report import SECTIONS, BootCheckReport, boot_check_report
 from pvefleet.core.finding import Finding
+from pvefleet.diagnosis.boot_check.report import SECTIONS, BootCheckReport, boot_check_report
 from tests.support.world import World
 
 FIXTURES = Path(__file__).parents[1] / "fixtures/boot/captured"

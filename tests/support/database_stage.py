@@ -19,8 +19,8 @@ from lab.database_faults import damage
 from lab.pve.pmxcfs.load_check import CannotLoad
 from lab.pve.pmxcfs.memdb import Change, Memdb
 from lab.pve.pmxcfs.store import Store
-from pvefleet.database.swap_program import EXIT_UNCHANGED, UNDO, Swap, SwapOrder, Unchanged
 from pvefleet.facts.database_check_program import DATABASE_FILE, HOST_COROSYNC_CONF, REPAIRS, node_report
+from pvefleet.recovery.database.swap_program import EXIT_UNCHANGED, UNDO, Swap, SwapOrder, Unchanged
 from tests.support.stage import Stage
 from tests.support.world import NOW, World
 

@@ -9,8 +9,8 @@ from pvefleet.cluster.preflight_report import Candidate
 from pvefleet.cluster.run import RunReport
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.joining.connectivity_participants import select_participants, supplement_from_facts
-from pvefleet.joining.join import JoinCluster
+from pvefleet.membership.connectivity_participants import select_participants, supplement_from_facts
+from pvefleet.membership.join import JoinCluster
 from tests.support.join_stage import JoinStage, joins, staged
 from tests.support.network import Network
 from tests.support.stage import Killed, Process

@@ -1,6 +1,6 @@
 """Kernel messages, pressure and silent tasks for the cluster in memory.
 
-The messages follow logs that operators have published; the tests in tests/field name their sources. They pass through
+The messages follow logs that operators have published; the tests in tests/diagnosis/incident_reports name their sources. They pass through
 the real shell source, with a function in the place of journalctl.
 """
 
@@ -13,13 +13,13 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 
 from pvefleet.core.finding import Finding
+from pvefleet.diagnosis.host_health import guests_at_risk
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.kernel_log import KERNEL_LOG
 from pvefleet.facts.machine_states import MACHINE_STATES
 from pvefleet.facts.network import NETWORK
 from pvefleet.facts.pressure import PRESSURE
 from pvefleet.facts.silent_tasks import SILENT_TASKS
-from pvefleet.host import guests_at_risk
 from pvefleet.status.check import check_report
 from tests.support import sources
 from tests.support.replication_world import ReplicationWorld

@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from pvefleet.cluster.preflight_report import Pairs, Participant
 from pvefleet.core.errors import NodeError, Unreachable, UnreachableReason
 from pvefleet.core.node import CommandResult, Outcome
-from pvefleet.joining import connectivity
+from pvefleet.membership import connectivity
 
 T = TypeVar("T")
 NOW = 1_795_000_000.0

@@ -9,13 +9,13 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from pvefleet.backup.contents import INTERFACES, Backup, BackupFile, HostFiles
 from pvefleet.core.fingerprint import ClusterFingerprint
 from pvefleet.core.node import CommandResult
 from pvefleet.guests import hold_program
-from pvefleet.node_restore.node_program import DIRECTORY, Restore
-from pvefleet.node_restore.procedure import RestoreNode
-from pvefleet.node_restore.situation import Inputs
+from pvefleet.recovery.backup.contents import INTERFACES, Backup, BackupFile, HostFiles
+from pvefleet.recovery.node_restore.node_program import DIRECTORY, Restore
+from pvefleet.recovery.node_restore.procedure import RestoreNode
+from pvefleet.recovery.node_restore.situation import Inputs
 from tests.support.replication_world import STORAGES, ReplicationWorld
 from tests.support.stage import Stage
 from tests.support.world import NOW, WorldNode

@@ -10,11 +10,11 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from pvefleet.core.inventory import BmcEntry
+from pvefleet.diagnosis.reboot_cause import sources
+from pvefleet.diagnosis.reboot_cause.command import node_why
+from pvefleet.diagnosis.reboot_cause.report import RebootCauseReport, Verdict
 from pvefleet.facts.kernel_messages import KEYWORDS
 from pvefleet.fleet.environment import Environment
-from pvefleet.reboot_cause import sources
-from pvefleet.reboot_cause.command import node_why
-from pvefleet.reboot_cause.report import RebootCauseReport, Verdict
 from tests.support.fleets import fleet_of
 from tests.support.guest_world import GuestWorld
 from tests.support.world import NOW

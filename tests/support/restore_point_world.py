@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from pvefleet.core.finding import Finding
-from pvefleet.guest_restore.listing_command import list_backups
+from pvefleet.recovery.guest_restore.listing_command import list_backups
 from tests.support.backup_world import HOUR, POLLED
 from tests.support.fleets import fleet_of
 from tests.support.guest_world import GuestWorld

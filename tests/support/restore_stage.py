@@ -17,10 +17,10 @@ from pvefleet.facts.archive_configs import parse_archive_config
 from pvefleet.facts.held_guests import RECORD
 from pvefleet.facts.observation import Problem, ProblemKind, Seen
 from pvefleet.facts.takeovers import DIRECTORY
-from pvefleet.guest_restore import choice
-from pvefleet.guest_restore.options import RestoreOptions
-from pvefleet.guest_restore.procedure import RestoreGuests
-from pvefleet.guest_restore.selection import selected_vmids, source_findings
+from pvefleet.recovery.guest_restore import choice
+from pvefleet.recovery.guest_restore.options import RestoreOptions
+from pvefleet.recovery.guest_restore.procedure import RestoreGuests
+from pvefleet.recovery.guest_restore.selection import selected_vmids, source_findings
 from tests.support import drain_stage
 from tests.support.drain_stage import ROUND, DrainStage, DrainWorld
 from tests.support.pools import DATA, Volume

@@ -26,10 +26,10 @@ from pvefleet.cluster.run import CLOSED, PASSED, PlanReport, RunNoteReport, RunR
 from pvefleet.core.advice import Fix, fix_text, steps_of
 from pvefleet.core.errors import PvefleetError
 from pvefleet.core.program import PROGRAM
-from pvefleet.drain import command as drain_command
 from pvefleet.engine.run_context import RunContext
 from pvefleet.facts import held_run
 from pvefleet.failover import command as failover_command
+from pvefleet.maintenance import command as drain_command
 from pvefleet.views.headline import headline
 from tests.support.stage import Killed, Process, Stage
 from tests.support.staged_fleet import fleet_on

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from pvefleet.core.node import CommandResult
-from pvefleet.guest_restore.trial import RunRestoreTests
-from pvefleet.guest_restore.trial_decide import TrialRequest
+from pvefleet.recovery.guest_restore.trial import RunRestoreTests
+from pvefleet.recovery.guest_restore.trial_decide import TrialRequest
 from tests.support.restore_stage import RestoreWorld, vm_config
 from tests.support.stage import Stage
 

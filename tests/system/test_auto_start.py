@@ -7,7 +7,7 @@ import time
 import pytest
 
 from lab.client import Lab
-from pvefleet.drain.emergency.order import STATE_DIRECTORY
+from pvefleet.cluster_power.emergency.order import STATE_DIRECTORY
 from tests.support.corosync_lab import sh
 from tests.support.labs import replace_later
 from tests.support.scenarios.lab_ha import Ha, ha, is_well, lab_cluster

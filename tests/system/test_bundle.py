@@ -12,7 +12,7 @@ import pytest
 from lab.client import Lab
 from lab.launch import free_block
 from pvefleet.agent import single_file
-from pvefleet.backup.encryption import DECRYPT
+from pvefleet.recovery.backup.encryption import DECRYPT
 from tests.support.console import typed
 from tests.support.corosync_lab import sh
 from tests.support.labs import replace_later, shared

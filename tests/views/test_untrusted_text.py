@@ -14,12 +14,12 @@ from typing import Any
 
 import pytest
 
+from pvefleet.access.shell.report import ExecReport, Execution
 from pvefleet.cluster.run import PlannedStep, PlanReport, RunEvent, RunReport, RunState, RunStep, TakenRisk
 from pvefleet.cluster.run_list import RunListReport, RunRow
 from pvefleet.core.errors import ExitCode
-from pvefleet.execution.report import ExecReport, Execution
+from pvefleet.diagnosis.logs.report import LogLine, LogSource, LogsReport
 from pvefleet.findings.catalogue import kind_by_code
-from pvefleet.logs.report import LogLine, LogSource, LogsReport
 from pvefleet.status.check_report import CheckReport
 from pvefleet.views.console import print_error
 from pvefleet.views.present import present_note

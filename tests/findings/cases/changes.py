@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from pvefleet.cluster_power.emergency.procedure import EmergencyShutdown
+from pvefleet.cluster_power.shutdown_cluster import ShutdownCluster
 from pvefleet.core.finding import Finding
 from pvefleet.core.release import VERSION
-from pvefleet.drain.emergency.procedure import EmergencyShutdown
-from pvefleet.drain.reboot_nodes import Reboot
-from pvefleet.drain.shutdown_cluster import ShutdownCluster
-from pvefleet.drain.shutdown_node import Shutdown
 from pvefleet.facts.last_shutdown import LAST_SHUTDOWN
 from pvefleet.facts.next_boot import NEXT_BOOT
+from pvefleet.maintenance.reboot_nodes import Reboot
+from pvefleet.maintenance.shutdown_node import Shutdown
 from pvefleet.migration.ha_migrate import MigrateGuest
 from pvefleet.status.reports import status_report
 from tests.findings.cases.case import Case, Fault

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from pvefleet.alerts.stopped_runbooks import RunbookCopy, stopped_runbook_findings
+from pvefleet.agent.alerts.stopped_runbooks import RunbookCopy, stopped_runbook_findings
 from pvefleet.core.errors import ProcessingFailure, UnreachableReason
 from pvefleet.core.finding import Finding
 from pvefleet.engine.journal import Entry

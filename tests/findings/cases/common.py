@@ -6,13 +6,13 @@ from collections.abc import Sequence
 
 from pvefleet.core.errors import UnreachableReason
 from pvefleet.core.finding import Finding
-from pvefleet.drain.reboot_nodes import Reboot
 from pvefleet.facts.ceph import CEPH
 from pvefleet.facts.certificates import CERTIFICATES
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.health import HEALTH
 from pvefleet.facts.room import ROOM
 from pvefleet.ha.checks import ha_report
+from pvefleet.maintenance.reboot_nodes import Reboot
 from pvefleet.status.check import check_report
 from tests.findings.cases.case import Fault
 from tests.support.drain_stage import DrainWorld

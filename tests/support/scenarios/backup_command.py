@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/backup/test_backup_command.py shares with other tests."""
+"""Setup and helpers that tests/recovery/backup/test_backup_command.py shares with other tests."""
 
 from __future__ import annotations
 

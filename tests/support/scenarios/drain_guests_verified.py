@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/drain/test_guests_verified.py shares with other tests."""
+"""Setup and helpers that tests/maintenance/test_guests_verified.py shares with other tests."""
 
 from __future__ import annotations
 

@@ -1,10 +1,10 @@
-"""Setup and helpers that tests/drain/test_shutdown_cluster.py shares with other tests."""
+"""Setup and helpers that tests/cluster_power/test_shutdown_cluster.py shares with other tests."""
 
 from __future__ import annotations
 
-from pvefleet.drain.cluster_command import last_shutdown, start_from_shutdown
-from pvefleet.drain.shutdown_cluster import ShutdownCluster
-from pvefleet.drain.start_cluster import StartCluster
+from pvefleet.cluster_power.cluster_command import last_shutdown, start_from_shutdown
+from pvefleet.cluster_power.shutdown_cluster import ShutdownCluster
+from pvefleet.cluster_power.start_cluster import StartCluster
 from pvefleet.engine import journal_copies
 from tests.support.site_stage import SiteStage
 

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/evidence/test_expected_votes.py shares with other tests."""
+"""Setup and helpers that tests/corosync/expected_votes/test_expected_votes.py shares with other tests."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from pathlib import Path
 
 from pvefleet.cluster.run import RunReport
 from pvefleet.core.evidence import Level, Proof
+from pvefleet.corosync.expected_votes.procedure import SetExpectedVotes
 from pvefleet.engine import planning, runs
-from pvefleet.expected_votes.procedure import SetExpectedVotes
 from pvefleet.findings.catalogue import kind_by_code
 from tests.support.stage import Process, Stage
 from tests.support.world import World

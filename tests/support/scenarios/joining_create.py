@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/joining/test_create.py shares with other tests."""
+"""Setup and helpers that tests/membership/test_create.py shares with other tests."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pvefleet.cluster.preflight_report import Candidate
 from pvefleet.cluster.run import RunReport
 from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
-from pvefleet.joining.create import CreateCluster
+from pvefleet.membership.create import CreateCluster
 from tests.support.stage import Process, Stage
 from tests.support.world import World
 

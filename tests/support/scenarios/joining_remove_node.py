@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/joining/test_remove_node.py shares with other tests."""
+"""Setup and helpers that tests/membership/test_remove_node.py shares with other tests."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pvefleet.cluster.run import RunReport
 from pvefleet.core.evidence import Level, Proof
 from pvefleet.engine import planning, runs
 from pvefleet.findings.catalogue import kind_by_code
-from pvefleet.joining.remove import RemoveNode
+from pvefleet.membership.remove import RemoveNode
 from tests.support.device import Device
 from tests.support.member_stage import MemberStage
 from tests.support.stage import Process, Stage

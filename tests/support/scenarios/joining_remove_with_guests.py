@@ -1,11 +1,11 @@
-"""Setup and helpers that tests/joining/test_remove_with_guests.py shares with other tests."""
+"""Setup and helpers that tests/membership/test_remove_with_guests.py shares with other tests."""
 
 from __future__ import annotations
 
 from functools import partial
 from pathlib import Path
 
-from pvefleet.joining.remove import RemoveNode
+from pvefleet.membership.remove import RemoveNode
 from tests.support.drain_stage import DrainStage, does, inhabited
 from tests.support.replication_stage import copied
 from tests.support.scenarios.joining_remove_node import proof

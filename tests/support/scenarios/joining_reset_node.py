@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/joining/test_reset_node.py shares with other tests."""
+"""Setup and helpers that tests/membership/test_reset_node.py shares with other tests."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 from pvefleet.cluster.run import RunReport
 from pvefleet.engine import planning, runs
-from pvefleet.joining.reset import ResetNode
+from pvefleet.membership.reset import ResetNode
 from tests.support.device import Device
 from tests.support.member_stage import MemberStage
 from tests.support.stage import Process, Stage

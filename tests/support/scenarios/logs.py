@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/logs/test_logs.py shares with other tests."""
+"""Setup and helpers that tests/diagnosis/logs/test_logs.py shares with other tests."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from dataclasses import dataclass, field
 from pvefleet.core.errors import Unreachable, UnreachableReason
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.core.node import CommandResult, Node
+from pvefleet.diagnosis.logs.command import parse_query
+from pvefleet.diagnosis.logs.journals import LogQuery
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.logs.command import parse_query
-from pvefleet.logs.journals import LogQuery
 
 NOW = 1_795_000_000.0
 

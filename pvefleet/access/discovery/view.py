@@ -1,0 +1,59 @@
+"""Print the result of ``cluster.discover``: the nodes, the file, and then the status."""
+
+from __future__ import annotations
+
+from rich.console import Console
+from rich.table import Table
+from rich.text import Text
+
+from pvefleet.access.discovery.report import DiscoveryReport, DiscoveryState, Listed
+from pvefleet.status.view import print_status
+from pvefleet.views.heading import print_headline, print_next
+from pvefleet.views.headline import headline
+
+_STYLE = {Listed.NEW: "good", Listed.CHANGED: "warn", Listed.NO_MEMBER: "warn"}
+_LABEL = {Listed.SAME: "unchanged", Listed.NO_MEMBER: "not a member"}
+_FILE = {
+    DiscoveryState.WOULD: "Proposed content for {}:",
+    DiscoveryState.WRITTEN: "Wrote {}.",
+    DiscoveryState.SAME: "{} is already up to date.",
+}
+
+_KEYS_ALONE = "{} is already up to date; the SSH host keys above would be trusted."
+
+
+def print_discovery(report: DiscoveryReport, console: Console) -> None:
+    """Print the discovery report. The file's content is shown only before it is written."""
+    if report.state is not DiscoveryState.WRITTEN:
+        _print_nodes(report, console)
+        console.print()
+    only_keys = report.state is DiscoveryState.WOULD and not report.lines
+    template = _KEYS_ALONE if only_keys else _FILE[report.state]
+    console.print(Text(template.format(report.path)), soft_wrap=True)
+    if report.state is DiscoveryState.WOULD and report.lines:
+        console.print()
+        for line in report.lines:
+            console.print(Text(line), soft_wrap=True)
+    if report.status and (head := headline(report.status)):
+        console.print()
+        print_headline(head, console)
+        console.print()
+        print_status(report.status, console)
+        if head.next:
+            console.print()
+            print_next(head, console)
+
+
+def _print_nodes(report: DiscoveryReport, console: Console) -> None:
+    table = Table(box=None, pad_edge=False, header_style="title", padding=(0, 2, 0, 0))
+    for name in ("NODE", "HOSTS.TOML", "REACHED AT"):
+        table.add_column(name, no_wrap=True)
+    table.add_column("HOST KEY", overflow="fold")
+    for node in report.nodes:
+        reached = Text(node.address) if node.address else Text("-", "unseen")
+        listed = Text(_LABEL.get(node.listed, node.listed.value), _STYLE.get(node.listed, ""))
+        table.add_row(Text(node.name), listed, reached, Text(node.fingerprint or "-"))
+    console.print(table)
+    for node in report.nodes:
+        if node.note:
+            console.print(Text(f"{node.name}: {node.note}"), soft_wrap=True)

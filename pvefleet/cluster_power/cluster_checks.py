@@ -1,0 +1,166 @@
+"""Checks for shutting down and starting the whole cluster: which nodes are off or back, and what is running.
+
+Quorum is lost during the shutdown, so no quorate view of a node's state exists. A node counts as off if it does not
+respond and no responding node has it in its membership. A node with a new boot ID has been off.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+
+from pvefleet.cluster import cluster_health
+from pvefleet.cluster.detached_tasks import task_on
+from pvefleet.cluster.links import link_rows
+from pvefleet.cluster.membership import is_standalone_host, membership
+from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
+from pvefleet.cluster_power.startup_order import ClusterGuest
+from pvefleet.core.formatting import count, listed
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.guests.guest_marks import TYPE_LABELS
+from pvefleet.maintenance import checks
+
+BootIds = Mapping[str, str]
+"""Each node's boot ID before the shutdown."""
+
+
+def were_powered_off(facts: ClusterFacts, *, nodes: Collection[str], boots: BootIds) -> Verdict:
+    """Check that these nodes are off, or have been off since the shutdown began."""
+    for name in nodes:
+        node = _node(facts, name)
+        if node is None:
+            viewers = membership(facts).seen_by(name)
+            if viewers:
+                return unmet(f"{name} is unreachable but still in the corosync membership of {viewers[0]}")
+        elif node.machine.value is None or node.machine.value.boot_id == boots[name]:
+            return unmet(f"{name} is still reachable")
+    return MET
+
+
+def passes_or_powered_off(
+    facts: ClusterFacts, *, checks: tuple[Check, ...], nodes: Collection[str], boots: BootIds
+) -> Verdict:
+    """Check a step that precedes the power-off of *nodes*. The step counts as done once they have been off."""
+    return MET if were_powered_off(facts, nodes=nodes, boots=boots).met else first_unmet(checks, facts)
+
+
+def all_nodes_respond(facts: ClusterFacts, *, nodes: Collection[str]) -> Verdict:
+    """Check that all of these nodes respond. It is unknown what is running on a node that does not."""
+    unreachable = next((name for name in nodes if _node(facts, name) is None), "")
+    return unmet(f"{unreachable} is unreachable") if unreachable else MET
+
+
+def nothing_runs(facts: ClusterFacts, *, nodes: Collection[str], boots: BootIds) -> Verdict:
+    """Check that no guest and no task is running on these nodes. Nodes that are off pass."""
+    for name in nodes:
+        verdict = checks.nothing_runs(facts, node=name)
+        if not (verdict.met or were_powered_off(facts, nodes=(name,), boots=boots).met):
+            return verdict
+    return MET
+
+
+def watchdogs_released(facts: ClusterFacts) -> Verdict:
+    """Check that no responding node has an armed watchdog, which would reset the node when quorum is lost."""
+    released = cluster_health.nodes_with_released_watchdog(facts)
+    armed = next((node.name for node in facts.responding_nodes if node.name not in released), "")
+    return unmet(cluster_health.describe_watchdog(facts, armed)) if armed else MET
+
+
+def guests_are_off(facts: ClusterFacts, *, guests: Sequence[ClusterGuest], boots: BootIds) -> Verdict:
+    """Check that all of these guests are off. Failed shutdowns are reported once the other guests are off."""
+    waiting, failed = [], []
+    for guest in guests:
+        if were_powered_off(facts, nodes=(guest.node,), boots=boots).met:
+            continue
+        runs = _runs(facts, guest)
+        if runs is None:
+            return unmet(f"the running guests on {guest.node} could not be read")
+        if not runs:
+            continue
+        task = task_on(facts, node=guest.node, task=f"guest-{guest.vmid}")
+        if task is not None and task.failure:
+            failed.append(f"{guest_label(guest)} did not shut down: {task.failure}")
+        else:
+            waiting.append(guest.vmid)
+    if waiting:
+        return unmet(f"{count(len(waiting), 'guest')} still running: {listed(waiting)}")
+    return failed_permanently("; ".join(failed)) if failed else MET
+
+
+def started_or_failed(facts: ClusterFacts, *, guests: Sequence[ClusterGuest], key: str) -> Verdict:
+    """Check that each guest is running or has failed to start, so that the next group can start."""
+    return _running(facts, guests, key, strict=False)
+
+
+def all_guests_running(facts: ClusterFacts, *, guests: Sequence[ClusterGuest], key: str) -> Verdict:
+    """Check that all of these guests are running."""
+    return _running(facts, guests, key, strict=True)
+
+
+def _running(facts: ClusterFacts, guests: Sequence[ClusterGuest], key: str, *, strict: bool) -> Verdict:
+    waiting, failed = [], []
+    for guest in guests:
+        runs = _runs(facts, guest)
+        if runs is None:
+            return unmet(f"the running guests on {guest.node} could not be read")
+        if runs:
+            continue
+        task = task_on(facts, node=guest.node, task=start_task_name(guest, key))
+        if task is not None and task.failure:
+            failed.append(f"{guest_label(guest)} failed to start: {task.failure}")
+        else:
+            waiting.append(guest.vmid)
+    if waiting:
+        return unmet(f"{count(len(waiting), 'guest')} not running yet: {listed(waiting)}")
+    return failed_permanently("; ".join(failed)) if failed and strict else MET
+
+
+def start_task_name(guest: ClusterGuest, key: str) -> str:
+    """Return the name of a guest's start task. *key* separates it from failed tasks of other runs."""
+    return f"start-{guest.vmid}{key and '-'}{key}"
+
+
+def guest_label(guest: ClusterGuest) -> str:
+    """Return a guest's label in messages: ``VM 100 on pve01``."""
+    return f"{TYPE_LABELS[guest.type]} {guest.vmid} on {guest.node}"
+
+
+def cluster_has_formed(facts: ClusterFacts, *, except_nodes: Collection[str] = ()) -> Verdict:
+    """Check that all nodes except *except_nodes* respond, form one quorate and connected membership, and can write
+    /etc/pve. A standalone host only needs its /etc/pve.
+    """
+    if is_standalone_host(facts):
+        return cluster_health.is_pmxcfs_writable(facts, node=facts.nodes[0].name)
+    members = membership(facts)
+    everyone = {peer.nodeid for peer in members.peers if peer.name not in except_nodes}
+    if not everyone:
+        return unmet("corosync.conf could not be read on any node")
+    for peer in members.peers:
+        if peer.name in except_nodes:
+            continue
+        node = _node(facts, peer.name)
+        if node is None:
+            return unmet(f"{peer.name} is not reachable yet")
+        status = node.quorum.value
+        missing = sorted(everyone - {member.nodeid for member in status.members}) if status else []
+        if status is None:
+            return unmet(f"corosync on {peer.name} is not responding yet")
+        if missing:
+            return unmet(f"{members.name_of(missing[0])} is not in the corosync membership of {peer.name} yet")
+        if not status.quorate:
+            return unmet(f"{peer.name} is not quorate yet")
+        writable = cluster_health.is_pmxcfs_writable(facts, node=peer.name)
+        if not writable.met:
+            return writable
+    rows = (row for row in link_rows(facts, members) if not {row.source, row.target} & set(except_nodes))
+    return cluster_health.are_links_connected(rows)
+
+
+def _node(facts: ClusterFacts, name: str) -> NodeFacts | None:
+    return next((node for node in facts.responding_nodes if node.name == name), None)
+
+
+def _runs(facts: ClusterFacts, guest: ClusterGuest) -> bool | None:
+    """Return whether the guest is running on its node, or None if that is unknown."""
+    node = _node(facts, guest.node)
+    found = node.guest_processes.value if node and node.guest_processes else None
+    return None if found is None else guest.vmid in found.of_type(guest.type)

@@ -1,0 +1,181 @@
+"""Steps that shut down and start the whole cluster: guests group by group on all nodes in parallel, then nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+
+from pvefleet.cluster import cluster_health
+from pvefleet.cluster.run import RunState
+from pvefleet.cluster.verdict import Check
+from pvefleet.cluster_power import cluster_checks
+from pvefleet.cluster_power.cluster_checks import BootIds
+from pvefleet.cluster_power.startup_order import ClusterGuest, StartGroup, describe_order, group_name
+from pvefleet.core.formatting import count, listed
+from pvefleet.engine import expected_findings
+from pvefleet.engine.guard import BASE, CLUSTER_LOCK
+from pvefleet.engine.journal import Entry
+from pvefleet.engine.procedure import Command, Step
+from pvefleet.facts.guest_marks import GUEST_MARKS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.guests import start_stop
+from pvefleet.guests.guest_lanes import PlacedGuest
+from pvefleet.maintenance import node_outage
+
+OFF_READS = frozenset({GUESTS, HA, GUEST_MARKS})
+_TIMEOUT = 600.0
+_TASK_WAIT_SECONDS = 900.0
+"""Seconds to wait for a task that is still running on a node."""
+_SECONDS = 15.0
+_STABLE_SECONDS = 5.0
+"""Seconds for which the nodes must stay unresponsive after a power-off, or the membership stable after a start."""
+
+# The run's lock would survive the power-off in /etc/pve, and it cannot be removed without quorum.
+_UNLOCK = f"""\
+IFS='\t' read -r run _ <{BASE}/lease && [ "$(timeout 3 cat {CLUSTER_LOCK}/owner 2>/dev/null)" = "$run" ] || exit 0
+timeout 5 rm -f {CLUSTER_LOCK}/owner
+timeout 5 rmdir {CLUSTER_LOCK}
+"""
+
+
+# After the last node is off, no node can be told that the run has ended. So the last node records the end in its own
+# journal.
+_END = Entry(0, 10**6, "AT", "", RunState.DONE, "the last node went off").line.replace(":0,", ":'$epoch',", 1)
+_CLOSE = f"""\
+IFS='\t' read -r run epoch _ <{BASE}/lease || exit 0
+echo '{_END}' | sed "s/AT/$(date -u +%FT%TZ)/" >>"{BASE}/runs/$run/journal"
+"""
+
+
+def shutdown_step(group: StartGroup, boots: BootIds, *, force: bool, gate: Sequence[Check], key: str) -> Step:
+    """Return the step that shuts a group down. Its undo starts the group again.
+
+    Args:
+        group: the guests.
+        boots: each node's boot ID.
+        force: stop a guest that does not shut down within its timeout.
+        gate: additional gates.
+        key: distinguishes the tasks of the undo from those of other runs.
+    """
+    guests = group.guests
+    step = start_stop.stop_step(
+        {_place(guest): guest.startup.shutdown_timeout for guest in guests},
+        id=f"down/{group_name(group)}",
+        title=f"shut down {_shown(group)}",
+        reads=frozenset({HA}),
+        gate=gate,
+        force=force,
+        done=(partial(cluster_checks.guests_are_off, guests=guests, boots=boots),),
+    )
+    return replace(step, parallel=True, undo=start_step(group, key=key), temporary=True)
+
+
+def start_step(group: StartGroup, *, key: str, last: bool = False) -> Step:
+    """Return the step that starts a group. A guest that fails to start does not block the others.
+
+    Args:
+        group: the guests.
+        key: distinguishes the step's tasks from those of other runs.
+        last: no group follows, so the ``up=`` delay is skipped.
+    """
+    guests = group.guests
+    step = start_stop.start_step(
+        [
+            start_stop.start_after_boot(_place(guest), task=cluster_checks.start_task_name(guest, key))
+            for guest in guests
+        ],
+        id=f"up/{group_name(group)}",
+        title=f"start {_shown(group)}",
+        gate=(partial(cluster_checks.all_nodes_respond, nodes=sorted({guest.node for guest in guests})),),
+        check_earlier_tasks=False,
+        done=(partial(cluster_checks.started_or_failed, guests=guests, key=key),),
+    )
+    return replace(
+        step,
+        parallel=True,
+        timeout=start_stop.BOOT_TIMEOUT + step.timeout,
+        stable_for=0.0 if last else float(group.delay),
+        atomic=True,
+    )
+
+
+def _shown(group: StartGroup) -> str:
+    return f"{count(len(group.guests), 'guest')} {describe_order(group)}"
+
+
+def _place(guest: ClusterGuest) -> PlacedGuest:
+    return PlacedGuest(guest.vmid, guest.type, guest.node)
+
+
+def idle_step(boots: BootIds) -> Step:
+    """Return the final check of all nodes. After it, an unresponsive node may be one that this run has powered off."""
+    idle = (
+        partial(cluster_checks.all_nodes_respond, nodes=tuple(boots)),
+        partial(cluster_checks.nothing_runs, nodes=tuple(boots), boots=boots),
+        cluster_checks.watchdogs_released,
+    )
+    return Step(
+        id="idle",
+        title="verify that all nodes are reachable and no guest or task is running",
+        reads=OFF_READS,
+        gate=idle,
+        gate_timeout=_TASK_WAIT_SECONDS,
+        act=(),
+        done=idle,
+        timeout=_TIMEOUT,
+        trust_journal=True,
+    )
+
+
+def power_off_step(name: str, nodes: Sequence[str], still_on: Sequence[str], boots: BootIds) -> Step:
+    """Return the step that powers off *nodes* in parallel.
+
+    Args:
+        name: the part of the step id after ``off/``.
+        nodes: the nodes to power off.
+        still_on: all nodes that are still on before the step, including *nodes*.
+        boots: each node's boot ID.
+    """
+    stay = tuple(node for node in still_on if node not in nodes)
+    all_respond = (partial(cluster_checks.all_nodes_respond, nodes=stay),) if len(still_on) == len(boots) else ()
+    note = "record the end of the run in its journal"
+    end = Command(nodes[-1], ("/bin/sh", "-c", _CLOSE, "pvefleet-close"), _SECONDS, note=note)
+    return Step(
+        id=f"off/{name}",
+        title=f"power off {listed(nodes)}",
+        reads=OFF_READS,
+        gate=(
+            *all_respond,
+            partial(cluster_checks.nothing_runs, nodes=still_on, boots=boots),
+            cluster_checks.watchdogs_released,
+        ),
+        gate_timeout=_TASK_WAIT_SECONDS,
+        parallel=True,
+        act=(
+            Command(nodes[0], ("/bin/sh", "-c", _UNLOCK, "pvefleet-unlock"), _SECONDS, note=f"rmdir {CLUSTER_LOCK}"),
+            *(node_outage.power_off(node) for node in nodes),
+            *((end,) if len(still_on) == len(nodes) else ()),
+        ),
+        done=(partial(cluster_checks.were_powered_off, nodes=nodes, boots=boots),),
+        timeout=_TIMEOUT,
+        expects=expected_findings.cluster_shutdown(*nodes),
+        stable_for=_STABLE_SECONDS,
+    )
+
+
+def wait_for_cluster_step(excluded: Sequence[str]) -> Step:
+    """Return the step that waits until all nodes except *excluded* are connected members with a writable /etc/pve."""
+    return Step(
+        id="together",
+        title="wait for quorum, the corosync links and a writable /etc/pve",
+        gate=(),
+        act=(),
+        done=(partial(cluster_checks.cluster_has_formed, except_nodes=excluded),),
+        steady=cluster_health.ring_ids,
+        timeout=_TIMEOUT,
+        expects=expected_findings.CLUSTER_START,
+        stable_for=_STABLE_SECONDS,
+        atomic=True,
+    )

@@ -1,0 +1,310 @@
+"""``cluster.shutdown --emergency``: every node receives a job that powers it off before a deadline.
+
+Only the first step has commands. The jobs carry out the other steps and write their journal entries.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import ClassVar
+
+from pvefleet.cluster import ceph_health, cluster_health
+from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.node_standing import without_unjoined_nodes
+from pvefleet.cluster.releases import lacks_disarm_command
+from pvefleet.cluster.verdict import MET, Verdict, unmet
+from pvefleet.cluster_power import shutdown_marker
+from pvefleet.cluster_power.emergency.bundle import bundle_for
+from pvefleet.cluster_power.emergency.guest_stopper import start_times
+from pvefleet.cluster_power.emergency.order import (
+    HA_STEP,
+    HAND_OVER_STEP,
+    RECEIVE,
+    WATCHDOG_SECONDS,
+    Order,
+    Timetable,
+    guests_step,
+    off_step,
+)
+from pvefleet.cluster_power.emergency.record import PROCEDURE, GuestRecord
+from pvefleet.core.advice import next_steps, pvefleet_step
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count, listed
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine import planning
+from pvefleet.engine.procedure import Command, Lane, Procedure, Step
+from pvefleet.facts.black_box import BLACK_BOX
+from pvefleet.facts.ceph import CEPH
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.guest_marks import GUEST_MARKS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.held_run import RUNS
+from pvefleet.facts.section import Section
+from pvefleet.findings.config import NODE_OF_ANOTHER_CLUSTER
+from pvefleet.findings.emergency import (
+    EMERGENCY_INTERRUPTS_TASKS,
+    EMERGENCY_NODE_LEFT_OUT,
+    EMERGENCY_OVERRIDES_RUN,
+    EMERGENCY_WATCHDOG_RESET,
+)
+from pvefleet.findings.node import HOSTNAME_MISMATCH
+from pvefleet.guests.inventory import CONSOLE_TASKS
+from pvefleet.guests.startup import startup_of
+
+HAND_OVER_TIMEOUT = 20.0
+
+
+@dataclass(frozen=True, slots=True)
+class Premise:
+    """The nodes that take part. Each node records its own guests, because they may change until the last moment.
+
+    Attributes:
+        hostnames: the host name of every cluster node, including unreachable ones, by its name in hosts.toml. A
+            member that hosts.toml does not list has its host name as the key, and gets the job from the other nodes.
+        boots: the boot ID of each node that has responded.
+        authkey: the digest of the cluster's authkey.
+        supports_disarm: no node is known to lack the ``disarm-ha`` command.
+        ceph_nodes: the nodes that are known to run Ceph services.
+    """
+
+    cluster: str
+    hostnames: Mapping[str, str]
+    boots: Mapping[str, str]
+    authkey: str = ""
+    supports_disarm: bool = True
+    ceph_nodes: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class EmergencyShutdown(Procedure[Premise]):
+    """Power off the cluster within *deadline* seconds, whatever its state.
+
+    Attributes:
+        nodes: all nodes in hosts.toml.
+        run: the ID of the run, under which the nodes store their records.
+    """
+
+    name: ClassVar[str] = PROCEDURE
+    reads: ClassVar[frozenset[Section]] = frozenset({GUESTS, GUEST_MARKS, HA, RUNS, CEPH, BLACK_BOX})
+    premise_type: ClassVar[type[Premise]] = Premise
+    members_only: ClassVar[bool] = True
+
+    nodes: tuple[str, ...] = ()
+    deadline: int = 0
+    auto_start: bool = False
+    run: str = ""
+
+    @property
+    def summary(self) -> str:
+        return f"shut down all guests and power off all nodes within {self.deadline} s"
+
+    def confirmation_text(self, premise: Premise | None) -> str:
+        return premise.cluster if premise else ""
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        leases = [node.held_run.value for node in facts.responding_nodes if node.held_run and node.held_run.value]
+        for lease in {lease.run: lease for lease in leases if lease.procedure != self.name}.values():
+            command = f" ({lease.procedure})" if lease.procedure else ""
+            yield EMERGENCY_OVERRIDES_RUN.finding(lease.run, f"run {lease.run}{command} of {lease.owner} is overridden")
+        for node in facts.nodes:
+            if not node.responded:
+                message = f"{node.name} is left out unless it responds before the power-off"
+                yield EMERGENCY_NODE_LEFT_OUT.finding(node.name, message, [node.error.message] if node.error else [])
+                continue
+            if _will_be_reset(node):
+                reason = "it has no quorum" if node.pmxcfs.value else "its /etc/pve does not respond"
+                message = f"the watchdog resets {node.name} within {WATCHDOG_SECONDS} s, because {reason}"
+                yield EMERGENCY_WATCHDOG_RESET.finding(node.name, message)
+            tasks = node.marks.tasks.value if node.marks else None
+            if busy := sorted({task.upid.type for task in tasks or () if task.upid.type not in CONSOLE_TASKS}):
+                yield EMERGENCY_INTERRUPTS_TASKS.finding(
+                    node.name, f"tasks on {node.name} are interrupted: {listed(busy)}"
+                )
+        if self.auto_start:
+            yield from shutdown_marker.auto_start_findings(facts)
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        boots = {node.name: node.machine.value.boot_id for node in facts.responding_nodes if node.machine.value}
+        if not facts.responding_nodes:
+            raise Refused("no node is reachable")
+        versions = [node.version.value.version for node in facts.responding_nodes if node.version.value]
+        return Premise(
+            cluster=facts.cluster,
+            hostnames={
+                **{peer.name: peer.name for peer in membership(facts).peers if not peer.listed},
+                **{node.name: node.pve_name for node in facts.nodes},
+            },
+            boots=boots,
+            authkey=facts.fingerprint.authkey,
+            supports_disarm=not any(map(lacks_disarm_command, versions)),
+            ceph_nodes=tuple(name for name in boots if _runs_ceph(facts, name)),
+        )
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+        processes = [node.guest_processes.value for node in facts.responding_nodes if node.guest_processes]
+        vmids = sorted(vmid for found in processes if found for vmid in (*found.vms, *found.containers))
+        others = [name for name in premise.hostnames if name not in premise.boots]
+        also = f"; also {listed(others)}, if another node can connect" if others else ""
+        reset = [node.name for node in facts.responding_nodes if _will_be_reset(node)]
+        sooner = f" (on {listed(reset)}: before the watchdog expires)" if reset else ""
+        force_at = Timetable(0, self.deadline).force_guests
+        return (
+            *((f"shut down until cluster.start: {count(len(vmids), 'guest')} ({listed(vmids)})",) if vmids else ()),
+            f"guests that are still running after about {force_at:.0f} s{sooner} are forced off and may lose data",
+            *_describe_limits(_running_guests(facts), force_at),
+            f"powered off: {listed(tuple(premise.boots))}{also}",
+            "this cannot be canceled: the nodes continue without this command",
+        )
+
+    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:  # noqa: ARG002
+        if self.auto_start:
+            return (
+                pvefleet_step(
+                    "after power-on, the agent starts the cluster; to start it yourself, run", self.next_command
+                ).line,
+            )
+        return (pvefleet_step("to start the cluster again, power on the nodes and run", self.next_command).line,)
+
+    def notes_from_journal(self, premise: Premise, results: Mapping[str, Sequence[str]]) -> tuple[str, ...]:
+        notes = []
+        for node in sorted(premise.hostnames):
+            notes += [f"{node}: {text}" for text in results.get(guests_step(node), ())]
+            if node not in premise.boots and guests_step(node) not in results:
+                notes.append(f"{node}: left out, because it did not respond or failed the identity check")
+        return tuple(notes)
+
+    @property
+    def next_command(self) -> str:
+        return f"{PROGRAM} cluster.start"
+
+    @property
+    def optional_for_undo(self) -> tuple[str, ...]:
+        return self.nodes
+
+    @property
+    def switched_off(self) -> tuple[str, ...]:
+        return self.nodes
+
+    def order(self, premise: Premise) -> Order:
+        """Return the instructions for the nodes, without the start of the run journal."""
+        mark = shutdown_marker.mark_argv(self.run, auto_start=self.auto_start)
+        return Order(self.run, premise.hostnames, premise.boots, premise.authkey, premise.supports_disarm, mark)
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        """Yield one lane. Its steps count as done once the nodes have been off, so a resume then closes the run."""
+        order = self.order(premise)
+        note = "systemd-run --unit=pvefleet-emergency (a job that carries out the following steps)"
+        commands = tuple(
+            Command(node, RECEIVE, HAND_OVER_TIMEOUT, stdin=bundle_for(node, order, self.deadline), note=note)
+            for node in premise.boots
+        )
+        were_off = partial(_have_been_off, boots=premise.boots)
+        hand_over = Step(
+            id=HAND_OVER_STEP,
+            title=f"hand the shutdown over to {listed(tuple(premise.boots))}",
+            gate=(),
+            parallel=True,
+            act=commands,
+            done=(were_off,),
+            timeout=float(self.deadline),
+        )
+        method = "disarm HA" if premise.supports_disarm else "disarm HA by stopping its services"
+        ha = Step(
+            id=HA_STEP,
+            title=method,
+            reads=frozenset({HA}),
+            gate=(),
+            act=(),
+            done=(partial(_is_ha_irrelevant, boots=premise.boots),),
+            timeout=float(self.deadline),
+            is_cleanup=True,
+        )
+        guests = [
+            self._node_step(guests_step(node), f"stop the guests on {node} in reverse startup order", node, premise)
+            for node in premise.hostnames
+        ]
+        off = [self._node_step(off_step(node), _off_title(node, premise), node, premise) for node in premise.hostnames]
+        yield Lane((hand_over, ha, *guests, *off))
+
+    def _node_step(self, id: str, title: str, node: str, premise: Premise) -> Step:
+        """Return a step of one node's job. For a node that has not responded, it is shown only if the node acts."""
+        is_listed = node in premise.boots
+        done = (partial(_have_been_off, boots={node: premise.boots[node]}),) if is_listed else ()
+        return Step(
+            id=id, title=title, gate=(), act=(), done=done, timeout=float(self.deadline), is_cleanup=not is_listed
+        )
+
+
+def plan_emergency(procedure: EmergencyShutdown, facts: ClusterFacts) -> planning.Planned:
+    """Return the plan, which only a wrong identity refuses. A member that hosts.toml does not list is not one."""
+    planned = planning.plan(procedure, without_unjoined_nodes(facts), ())
+    report = planned.report
+    wrong = [finding for finding in report.findings if finding.code in (HOSTNAME_MISMATCH, NODE_OF_ANOTHER_CLUSTER)]
+    if wrong:
+        refusals = tuple(f"{finding.code}:{finding.subject}" for finding in wrong)
+        explain = f"{PROGRAM} explain {wrong[0].code}"
+        report = replace(report, refusals=refusals, advice=next_steps(wrong[0].advice), next_command=explain)
+    else:
+        report = replace(
+            report, refusals=(), advice=(), next_command="", impact=procedure.impact(planned.premise, planned.facts)
+        )
+    return replace(planned, report=report)
+
+
+def _running_guests(facts: ClusterFacts) -> list[GuestRecord]:
+    guests = []
+    for node in facts.responding_nodes:
+        processes = node.guest_processes.value if node.guest_processes else None
+        for guest in (node.marks.guests.value if node.marks else None) or ():
+            if processes and guest.vmid in processes.of_type(guest.type):
+                startup = startup_of(guest.conf)
+                guests.append(GuestRecord(guest.vmid, guest.type, order=startup.order, down=startup.down))
+    return sorted(guests, key=lambda guest: guest.vmid)
+
+
+def _describe_limits(guests: Sequence[GuestRecord], force_at: float) -> Iterator[str]:
+    """Yield when each later startup order begins to shut down, and which guests have a shorter limit of their own."""
+    if later := list(start_times(guests, 0.0, force_at).items())[1:]:
+        times = ", ".join(f"order {order} after about {seconds:.0f} s" for order, seconds in later)
+        yield f"later startup orders begin to shut down at the latest: {times}"
+    if limits := [f"{guest.label} after {guest.down} s" for guest in guests if guest.down and guest.down < force_at]:
+        yield f"forced off sooner, counted from the shutdown request (down=): {listed(limits)}"
+
+
+def _off_title(node: str, premise: Premise) -> str:
+    if node in premise.ceph_nodes:
+        return f"set noout, and power off {node} when all guests of the cluster have stopped"
+    return f"power off {node}"
+
+
+def _runs_ceph(facts: ClusterFacts, name: str) -> bool:
+    node = next(node for node in facts.nodes if node.name == name)
+    return bool(node.ceph and node.ceph.daemons.value) and ceph_health.runs_ceph_daemons(facts, name)
+
+
+def _will_be_reset(node: NodeFacts) -> bool:
+    watchdog = node.ha.watchdog.value if node.ha else None
+    return bool(watchdog and watchdog.armed) and not (node.pmxcfs.value and node.pmxcfs.value.writable)
+
+
+def _have_been_off(facts: ClusterFacts, *, boots: Mapping[str, str]) -> Verdict:
+    """Check that these nodes are off or have rebooted. The regular shutdown's checks take too long to import."""
+    for node in (node for node in facts.nodes if node.name in boots):
+        if node.responded and (node.machine.value is None or node.machine.value.boot_id == boots[node.name]):
+            return unmet(f"{node.name} is still reachable")
+        if not node.responded and membership(facts).seen_by(node.name):
+            return unmet(f"{node.name} is unreachable but still in the corosync membership")
+    return MET
+
+
+def _is_ha_irrelevant(facts: ClusterFacts, *, boots: Mapping[str, str]) -> Verdict:
+    """Check that HA is not in use, or that the nodes have been powered off."""
+    if _have_been_off(facts, boots=boots).met:
+        return MET
+    is_used = build_ha_model(facts, membership(facts)).has_resources or cluster_health.armed_nodes(facts)
+    return unmet("HA is in use") if is_used else MET

@@ -1,0 +1,335 @@
+"""``cluster.shutdown``: power off the whole cluster in order. ``cluster.start`` reverses this from the journal.
+
+HA is disarmed first, because the watchdog would otherwise reset the nodes that lose quorum during the shutdown, and
+they would boot again. The HA guests are then shut down like other guests. The run's lock in /etc/pve is removed before
+the first node is powered off, because no node could remove it later.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import ClassVar
+
+from pvefleet.cluster import ceph_health
+from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster_power import autostart, cluster_checks, cluster_steps, shutdown_marker
+from pvefleet.cluster_power.startup_order import ClusterGuest, shutdown_groups
+from pvefleet.core.advice import manual_step, pvefleet_step
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count, listed
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.facts.black_box import BLACK_BOX
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guest_marks import GUEST_MARKS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.last_shutdown import LAST_SHUTDOWN
+from pvefleet.facts.section import Section
+from pvefleet.failover.decide import ha_sid
+from pvefleet.findings.site import (
+    SITE_CEPH_UNHEALTHY,
+    SITE_GUEST_LOCKED,
+    SITE_HA_FROZEN,
+    SITE_HA_RESOURCE_IN_ERROR,
+    SITE_NODE_UNREACHABLE,
+    SITE_TASKS_RUNNING,
+)
+from pvefleet.guests import guest_state
+from pvefleet.guests.downtime import impact_line
+from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.guests.inventory import CONSOLE_TASKS, Guest, guest_inventory
+from pvefleet.guests.lock_kinds import unlock_advice
+from pvefleet.guests.startup import startup_of
+from pvefleet.ha import disarm_steps
+from pvefleet.ha.disarm import DisarmHa
+from pvefleet.ha.resource_steps import IGNORED, STARTED, settings_of
+from pvefleet.maintenance import ceph_steps
+from pvefleet.maintenance.ceph_steps import CephBefore
+from pvefleet.maintenance.guest_verdicts import SHUT_DOWN
+
+READS = frozenset({GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, TASKS, BLACK_BOX, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS})
+
+
+@dataclass(frozen=True, slots=True)
+class Premise:
+    """The facts that the shutdown plan depends on.
+
+    Attributes:
+        cluster: the cluster's name.
+        through: the node that runs ``ha-manager``; empty if HA does not need to be disarmed.
+        guests: the running guests, which ``cluster.start`` starts again.
+        boots: the boot ID of each node that is powered off.
+        turns: the nodes in power-off order. The nodes of one turn are powered off in parallel.
+        monitors: the nodes that run Ceph monitors.
+        ceph: Ceph's state before the shutdown; None without Ceph.
+        services: the nodes whose HA services are stopped, in this order, if the CRM has no disarm command.
+        kept_off: the stopped HA guests whose ``onboot`` option is cleared until ``cluster.start``.
+        offline: the nodes that were already offline.
+        marks_nodes: whether the run leaves a marker on the nodes. Runs of older releases did not.
+        hostnames: the Proxmox VE name of each node, by its name in hosts.toml.
+    """
+
+    cluster: str
+    through: str
+    guests: tuple[ClusterGuest, ...]
+    boots: Mapping[str, str]
+    turns: tuple[tuple[str, ...], ...]
+    monitors: tuple[str, ...]
+    ceph: CephBefore | None = None
+    services: tuple[str, ...] = ()
+    kept_off: tuple[ClusterGuest, ...] = ()
+    offline: tuple[str, ...] = ()
+    marks_nodes: bool = False
+    hostnames: Mapping[str, str] = field(default_factory=dict)
+
+    def with_node_names(self, names: Mapping[str, str]) -> Premise:
+        """Return the premise for another inventory. *names* has its node names, by their Proxmox VE names."""
+
+        def name(node: str) -> str:
+            return names.get(self.hostnames.get(node, ""), node)
+
+        return replace(
+            self,
+            through=name(self.through),
+            guests=tuple(replace(guest, node=name(guest.node)) for guest in self.guests),
+            boots={name(node): boot_id for node, boot_id in self.boots.items()},
+            turns=tuple(tuple(map(name, turn)) for turn in self.turns),
+            monitors=tuple(map(name, self.monitors)),
+            ceph=self.ceph and replace(self.ceph, through=tuple(map(name, self.ceph.through))),
+            services=tuple(map(name, self.services)),
+            kept_off=tuple(replace(guest, node=name(guest.node)) for guest in self.kept_off),
+            offline=tuple(map(name, self.offline)),
+            hostnames={name(node): hostname for node, hostname in self.hostnames.items()},
+        )
+
+
+@dataclass(frozen=True, slots=True)
+class ShutdownCluster(Procedure[Premise]):
+    """Shut down all guests and power off all nodes.
+
+    Attributes:
+        nodes: all nodes in hosts.toml.
+        stop_rest: force-stop the guests that do not shut down within their timeout.
+        here: the name of the host that pvefleet runs on.
+        key: distinguishes this run's tasks from those of other runs.
+        auto_start: ask the agent to run ``cluster.start`` once the cluster is back.
+    """
+
+    name: ClassVar[str] = "cluster.shutdown"
+    depends_on: ClassVar[tuple[str, ...]] = ("version", "guest_processes")
+    reads: ClassVar[frozenset[Section]] = READS
+    premise_type: ClassVar[type[Premise]] = Premise
+    members_only: ClassVar[bool] = True
+
+    nodes: tuple[str, ...] = ()
+    stop_rest: bool = False
+    here: str = ""
+    key: str = ""
+    accepted: tuple[str, ...] = ()
+    auto_start: bool = False
+
+    @property
+    def summary(self) -> str:
+        return "shut down all guests and power off all nodes"
+
+    def detailed_summary(self, premise: Premise) -> str:
+        return f"shut down {count(len(premise.guests), 'guest')} and power off {count(len(premise.boots), 'node')}"
+
+    def confirmation_text(self, premise: Premise | None) -> str:
+        """Return the cluster's name, because an operator who is not on site may be unable to power it on again."""
+        if premise is None:
+            return ""
+        return premise.cluster
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Return the guests and nodes that go down."""
+        forced = self.stop_rest and premise.guests
+        return (
+            *impact_line("shut down until cluster.start", premise.guests),
+            *(("guests that do not shut down in time are force-stopped and may lose data",) if forced else ()),
+            f"powered off: {listed(tuple(premise.boots))}",
+        )
+
+    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
+        first = f" (first the Ceph monitor nodes: {listed(premise.monitors)})" if premise.monitors else ""
+        if self.auto_start:
+            return (f"power on all nodes{first}; the agent then starts the cluster",)
+        return (
+            pvefleet_step(f"to start the cluster again, power on the nodes{first} and run", self.next_command).line,
+        )
+
+    @property
+    def next_command(self) -> str:
+        return f"{PROGRAM} cluster.start"
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        view = build_ha_model(facts, membership(facts))
+        for node in facts.nodes:
+            if not node.responded:
+                yield SITE_NODE_UNREACHABLE.finding(node.name, f"{node.name} is unreachable")
+            tasks = node.marks.tasks.value if node.marks else None
+            if busy := sorted({task.upid.type for task in tasks or () if task.upid.type not in CONSOLE_TASKS}):
+                yield SITE_TASKS_RUNNING.finding(
+                    node.name, f"tasks are still running on {node.name}: {', '.join(busy)}"
+                )
+        if self.auto_start:
+            yield from shutdown_marker.auto_start_findings(facts, blocking=True)
+        if view.manager and view.manager.disarm and view.manager.disarm.mode != "ignore":
+            message = "HA is disarmed in freeze mode, so the HA guests cannot be shut down"
+            yield SITE_HA_FROZEN.finding(facts.cluster or "cluster", message)
+        ceph = next(
+            (node.name for node in facts.responding_nodes if ceph_health.runs_ceph_daemons(facts, node.name)), ""
+        )
+        if ceph and not (verdict := ceph_health.is_ceph_healthy(facts)).met:
+            yield SITE_CEPH_UNHEALTHY.finding((*ceph_health.monitor_nodes(facts), ceph)[0], verdict.why)
+        for guest in _running(facts):
+            if guest.lock and guest.has_running_task is False:
+                message = f"guest {guest.vmid} is locked ({guest.lock}) and cannot be shut down"
+                emergency = manual_step("add --emergency, which ignores locks", condition="In a power failure")
+                fix = (emergency, *unlock_advice(facts, guest).fix())
+                yield SITE_GUEST_LOCKED.finding(str(guest.vmid), message, fix=fix)
+        for service in view.services.values():
+            if service.state == "error":
+                yield SITE_HA_RESOURCE_IN_ERROR.finding(service.sid, f"HA resource {service.sid} is in the error state")
+
+    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
+        """Return the rows of the guests in the order in which they are shut down."""
+        groups = shutdown_groups(_cluster_guests(facts))
+        rows = (
+            GuestMove(guest.vmid, guest.name, guest.node, "", None, None, False, "", (), how=SHUT_DOWN)
+            for group in groups
+            for guest in group.guests
+        )
+        return (*rows, *autostart.plan_rows(facts))
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        boots = {node.name: node.machine.value.boot_id for node in facts.responding_nodes if node.machine.value}
+        unknown = next((node.name for node in facts.responding_nodes if node.name not in boots), "")
+        if unknown or not boots:
+            raise Refused(f"the boot ID could not be read on {unknown or 'any node'}")
+        if not guest_inventory(facts).known:
+            raise Refused("the guest list could not be read")
+        ha = DisarmHa("ignore").premise(facts)
+        disarms = ha.used and not ha.disarmed
+        if disarms and not ha.through:
+            raise Refused(
+                "cannot disarm HA because pmxcfs (/etc/pve) is not writable on any node; armed watchdogs would reset "
+                "the nodes during the shutdown"
+            )
+        monitors = ceph_health.monitor_nodes(facts)
+        return Premise(
+            cluster=facts.cluster,
+            through=ha.through if disarms else "",
+            services=ha.service_nodes if disarms else (),
+            guests=_cluster_guests(facts),
+            boots=boots,
+            turns=_turns(tuple(boots), monitors, self._local_node(facts)),
+            monitors=monitors,
+            ceph=ceph_steps.state_before(facts, tuple(boots)),
+            kept_off=autostart.guests_to_keep_off(facts),
+            offline=ha.offline,
+            marks_nodes=True,
+            hostnames={node.name: node.pve_name for node in facts.nodes},
+        )
+
+    def _local_node(self, facts: ClusterFacts) -> str:
+        """Return the node that pvefleet runs on, or an empty string."""
+        hosts = {node.machine.value.hostname: node.name for node in facts.responding_nodes if node.machine.value}
+        return hosts.get(self.here, "")
+
+    @property
+    def optional_for_undo(self) -> tuple[str, ...]:
+        """All nodes, because they are powered off one after another."""
+        return self.nodes
+
+    @property
+    def switched_off(self) -> tuple[str, ...]:
+        """All nodes. Each has released its lease."""
+        return self.nodes
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        """Yield one lane: HA, the guests in the reverse of their startup order, the nodes."""
+        onboot = [_done_once_off(autostart.clear_step(premise.kept_off), premise)] if premise.kept_off else []
+        mark = shutdown_marker.mark_step(tuple(premise.boots), auto_start=self.auto_start)
+        guests = tuple(self._guests(premise))
+        if guests and not premise.through:
+            # A plan checks only the gate of its first step.
+            mark = replace(mark, gate=guests[0].gate, reads=mark.reads | guests[0].reads)
+        prepare = (*self._ha(premise), *([_done_once_off(mark, premise)] if premise.marks_nodes else []))
+        first, *rest = (*prepare, *guests, *onboot, *self._ceph(premise), *self._off(premise))
+        if first.undo is not None:
+            # An undo ends with the first step, so that one verifies that all guests run again.
+            started = (guest for guest in premise.guests if guest.ha is None or guest.ha.state == STARTED)
+            promises = [GuestPromise(guest.vmid, guest.type, True) for guest in started]
+            first = replace(first, undo=guest_state.with_verification(first.undo, promises))
+        yield Lane((first, *rest))
+
+    def _ha(self, premise: Premise) -> Iterator[Step]:
+        if premise.through:
+            back = disarm_steps.arm_step(premise.through, start_services_on=premise.services)
+            step = _disarm_step(premise)
+            yield _done_once_off(replace(step, temporary=True, undo=back), premise)
+
+    def _ceph(self, premise: Premise) -> Iterator[Step]:
+        """Yield the step that sets ``noout``, which runs once no guest uses Ceph any more."""
+        if premise.ceph is not None and not premise.ceph.noout:
+            yield _done_once_off(ceph_steps.noout_step(premise.ceph.through, by=self.name), premise)
+
+    def _guests(self, premise: Premise) -> Iterator[Step]:
+        gate = _disarm_step(premise).done if any(guest.ha for guest in premise.guests) else ()
+        for group in shutdown_groups(premise.guests):
+            yield cluster_steps.shutdown_step(group, premise.boots, force=self.stop_rest, gate=gate, key=self.key)
+
+    def _off(self, premise: Premise) -> Iterator[Step]:
+        yield _done_once_off(cluster_steps.idle_step(premise.boots), premise)
+        remaining = [name for turn in premise.turns for name in turn]
+        for number, turn in enumerate(premise.turns, 1):
+            yield cluster_steps.power_off_step(str(number), turn, tuple(remaining), premise.boots)
+            remaining = [name for name in remaining if name not in turn]
+
+
+def _disarm_step(premise: Premise) -> Step:
+    return disarm_steps.disarm_step(
+        premise.through, "ignore", stop_services_on=premise.services, offline=premise.offline
+    )
+
+
+def _done_once_off(step: Step, premise: Premise) -> Step:
+    """Return *step* so that it counts as done once the first nodes are off."""
+    done = partial(cluster_checks.passes_or_powered_off, checks=step.done, nodes=premise.turns[0], boots=premise.boots)
+    return replace(step, done=(done,))
+
+
+def _running(facts: ClusterFacts) -> tuple[Guest, ...]:
+    return tuple(guest for guest in guest_inventory(facts).guests if guest.state is GuestState.RUNNING)
+
+
+def _cluster_guests(facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
+    """Return the running guests, each with its HA settings."""
+    resources = build_ha_model(facts, membership(facts)).resources or {}
+    found = []
+    for guest in _running(facts):
+        resource = resources.get(ha_sid(guest))
+        ha = settings_of(resource) if resource is not None and resource.state != IGNORED else None
+        found.append(ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "", startup_of(guest.conf), ha))
+    return tuple(found)
+
+
+def _turns(nodes: tuple[str, ...], monitors: tuple[str, ...], here: str) -> tuple[tuple[str, ...], ...]:
+    """Return the nodes in power-off order: Ceph monitors late, and one node alone at the very end.
+
+    The last node is the one that pvefleet runs on, if any. It confirms that the other nodes have left the cluster.
+    """
+    last = here or (monitors or nodes)[-1]
+    others = tuple(name for name in nodes if name not in (*monitors, last))
+    monitor_nodes = tuple(name for name in nodes if name in monitors and name != last)
+    return tuple(filter(None, (others, monitor_nodes, (last,))))

@@ -1,0 +1,354 @@
+"""``cluster.start``: after the nodes are powered on, start the guests that were running before, and arm HA.
+
+HA starts its guests once it is armed, and the nodes start the guests with ``onboot: 1`` while they boot. This run
+starts the rest, in startup order. Each step is complete by itself, so a new run can retry whatever has failed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import ClassVar
+
+from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.last_shutdown import marked_shutdown
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.status_report import GuestState
+from pvefleet.cluster_power import autostart, cluster_checks, cluster_steps, shutdown_marker
+from pvefleet.cluster_power.startup_order import ClusterGuest, start_groups
+from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import count, listed
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guest_marks import GUEST_MARKS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.held_guests import HELD_GUESTS
+from pvefleet.facts.last_shutdown import LAST_SHUTDOWN, StartState
+from pvefleet.facts.section import Section
+from pvefleet.failover.decide import ha_sid
+from pvefleet.findings.site import SITE_NODE_UNREACHABLE, SITE_SHUTDOWN_NOT_RECORDED
+from pvefleet.guests import gates, guest_marks, guest_state, pending_imports, start_stop
+from pvefleet.guests.guest_lanes import PlacedGuest
+from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.locks import unlock_command
+from pvefleet.guests.other_site import site_held_for
+from pvefleet.guests.startup import startup_of
+from pvefleet.ha import disarm_steps
+from pvefleet.ha.disarm import ArmHa
+from pvefleet.ha.resource_steps import IGNORED, STARTED, settings_of
+from pvefleet.maintenance import ceph_steps
+from pvefleet.maintenance.ceph_steps import CephBefore
+
+READS = frozenset(
+    {GUESTS, GUEST_CONFIGS, GUEST_MARKS, HA, HELD_GUESTS, TASKS, LAST_SHUTDOWN, *ceph_steps.RECOVERY_READS}
+)
+_HA_START_TIMEOUT = 600.0
+_CEPH_TIMEOUT = 900.0
+_UNLOCK_TIMEOUT = 30.0
+_LOCAL_LOCKS = frozenset({"backup", "disk", "fstrim", "snapshot", "snapshot-delete"})
+"""Locks that leave a guest's disks intact if their task dies, and whose task runs on the guest's own node."""
+_CROSS_NODE_LOCKS = frozenset({"clone", "migrate"})
+
+
+@dataclass(frozen=True, slots=True)
+class Premise:
+    """The facts that the start plan depends on.
+
+    Attributes:
+        through: the node that runs ``ha-manager`` to arm HA; empty if HA is armed or was disarmed before the shutdown.
+        guests: the guests that this run starts, unless they are running by then.
+        by_ha: the guests that HA starts.
+        ceph: Ceph's state before the shutdown; None without Ceph.
+        services: the nodes whose stopped HA services are started to arm HA.
+        kept_off: the guests whose ``onboot`` option is restored.
+        nodes: the nodes whose shutdown marker is updated.
+        locked: the guests whose stale lock is removed, each with that lock.
+    """
+
+    through: str
+    guests: tuple[ClusterGuest, ...]
+    by_ha: tuple[ClusterGuest, ...]
+    ceph: CephBefore | None = None
+    services: tuple[str, ...] = ()
+    kept_off: tuple[ClusterGuest, ...] = ()
+    nodes: tuple[str, ...] = ()
+    locked: tuple[tuple[PlacedGuest, str], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class StartCluster(Procedure[Premise]):
+    """Start the guests that were running before the cluster was shut down.
+
+    Attributes:
+        ran: those guests, from the journal of ``cluster.shutdown``; None if there is no journal.
+        since: when that shutdown began.
+        arms: arm HA at the end. False if HA was already disarmed before the shutdown.
+        through: the node through which the shutdown disarmed HA. It is used while the nodes are booting and none
+            accepts HA commands yet.
+        services: the nodes whose HA services the shutdown has stopped.
+        ceph: Ceph's state before the shutdown; None without Ceph.
+        key: distinguishes this run's tasks from those of other runs.
+        kept_off: the guests whose ``onboot`` option the shutdown has cleared.
+        shutdown: the shutdown's run, if the nodes have its marker.
+        requires_state: for a start by the agent, the state that the shutdown's marker must still have.
+        discard: start nothing and leave HA as it is; only restore ``onboot`` and ``noout``, and close the marker.
+        unrecorded: the nodes that missed the shutdown, and for which it is unknown what was running.
+    """
+
+    name: ClassVar[str] = "cluster.start"
+    reads: ClassVar[frozenset[Section]] = READS
+    premise_type: ClassVar[type[Premise]] = Premise
+    members_only: ClassVar[bool] = True
+
+    ran: tuple[ClusterGuest, ...] | None = None
+    since: str = ""
+    arms: bool = True
+    through: str = ""
+    services: tuple[str, ...] = ()
+    ceph: CephBefore | None = None
+    key: str = ""
+    accepted: tuple[str, ...] = ()
+    kept_off: tuple[int, ...] = ()
+    shutdown: str = ""
+    requires_state: str = ""
+    discard: bool = False
+    unrecorded: tuple[str, ...] = ()
+
+    @property
+    def summary(self) -> str:
+        if self.discard:
+            return "discard the record of the cluster shutdown; start no guest, and leave HA as it is"
+        if self.ran is None:
+            return "start the guests that have onboot enabled"
+        return f"start the guests that were running before the cluster shutdown{self.since and f' at {self.since}'}"
+
+    @property
+    def nothing_to_do_reason(self) -> str:
+        if self.discard:
+            return "no cluster shutdown is waiting for a start"
+        return (
+            "the cluster is quorate, all guests that were running before are running, and HA is in its previous state"
+        )
+
+    def including(self, earlier: StartCluster) -> StartCluster:
+        """Return a start that also reverses an *earlier* shutdown, after which the cluster was never fully started."""
+        guests = {guest.vmid: guest for guest in (*(self.ran or ()), *(earlier.ran or ()))}
+        return replace(
+            self,
+            ran=tuple(guests.values()),
+            arms=self.arms or earlier.arms,
+            through=self.through or earlier.through,
+            services=self.services or earlier.services,
+            ceph=earlier.ceph or self.ceph,
+            kept_off=tuple(dict.fromkeys((*self.kept_off, *earlier.kept_off))),
+            unrecorded=tuple(dict.fromkeys((*self.unrecorded, *earlier.unrecorded))),
+        )
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Yield the unreachable nodes, the pending imports, and a finding if no shutdown is recorded."""
+        if self.discard:
+            return
+        for node in facts.nodes:
+            if not node.responded:
+                yield SITE_NODE_UNREACHABLE.finding(node.name, f"{node.name} is unreachable")
+        owners = gates.guest_owners(facts) or {}
+        yield from pending_imports.blocking_import_findings(facts, ((node, vmid) for vmid, node in owners.items()))
+        if self.ran is None:
+            message = "no cluster.shutdown run is recorded, so only guests with onboot enabled are started"
+            yield SITE_SHUTDOWN_NOT_RECORDED.finding(facts.cluster or "cluster", message)
+        for name in self.unrecorded:
+            message = (
+                f"{name} missed the shutdown and has no recent black box record, so only HA and onboot start its guests"
+            )
+            fix = (
+                pvefleet_step("Check for other guests", "pvefleet guest.start --was-running @node-{subject} --plan"),
+            )
+            yield SITE_SHUTDOWN_NOT_RECORDED.finding(name, message, fix=fix)
+
+    @property
+    def _excluded_nodes(self) -> tuple[str, ...]:
+        """The unreachable nodes that the operator has accepted to leave out."""
+        keys = (key.partition(":") for key in self.accepted)
+        return tuple(subject for code, _, subject in keys if code == SITE_NODE_UNREACHABLE.code)
+
+    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
+        places = {guest.vmid: guest for guest in guest_inventory(facts).guests}
+        managed = self._managed(facts)
+        rows = []
+        for guest in self._wanted(facts):
+            current = places.get(guest.vmid)
+            why = how = ""
+            if current is None:
+                why = "the guest no longer exists"
+            elif current.node != guest.node and guest.vmid not in managed:
+                why = f"the guest was moved to {current.node} after the shutdown"
+            elif current.state is GuestState.RUNNING:
+                how = "runs already"
+            else:
+                how = "started by HA" if guest.vmid in managed else "started"
+            rows.append(GuestMove(guest.vmid, guest.name, guest.node, "", None, None, False, why, (), how=how))
+        return tuple(rows)
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        """Return which guests this run and HA start. Run states are left out, because they change while nodes boot."""
+        nodes = tuple(node.name for node in facts.responding_nodes) if self.shutdown else ()
+        if self.discard:
+            return Premise("", (), (), ceph=self.ceph, kept_off=self._kept_off(facts), nodes=nodes)
+        marked = marked_shutdown(facts)
+        # This is checked again under the lease, so only one of several agents gets past it.
+        if self.requires_state and not (marked and (marked.run, marked.state) == (self.shutdown, self.requires_state)):
+            raise Refused("the automatic start is no longer requested", hint=f"{PROGRAM} cluster.start")
+        inventory = guest_inventory(facts)
+        if not inventory.known:
+            raise Refused("the guest list could not be read", hint=f"{PROGRAM} cluster.status")
+        ha = ArmHa().premise(facts)
+        places, managed = {guest.vmid: guest.node for guest in inventory.guests}, self._managed(facts)
+        present = [
+            guest
+            for guest in self._wanted(facts)
+            if guest.vmid in places and places[guest.vmid] not in self._excluded_nodes
+        ]
+        # If the shutdown has disarmed HA, arm it regardless of what a node that is still booting reports.
+        arms = self.arms and (ha.disarmed or self.ran is not None)
+        return Premise(
+            through=(ha.through or self.through) if arms else "",
+            services=(ha.service_nodes or self.services) if arms else (),
+            guests=tuple(guest for guest in present if guest.vmid not in managed and places[guest.vmid] == guest.node),
+            by_ha=tuple(guest for guest in present if managed.get(guest.vmid) == STARTED),
+            ceph=self.ceph,
+            nodes=nodes,
+            kept_off=self._kept_off(facts),
+            locked=self._stale_locks(facts, {guest.vmid for guest in present} if self.ran else set()),
+        )
+
+    def _kept_off(self, facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
+        responding = {node.name for node in facts.responding_nodes}
+        return tuple(
+            ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "")
+            for guest in guest_inventory(facts).guests
+            if guest.vmid in self.kept_off and guest.node in responding and not site_held_for(facts, guest.vmid)
+        )
+
+    def _stale_locks(self, facts: ClusterFacts, vmids: set[int]) -> tuple[tuple[PlacedGuest, str], ...]:
+        """Return the locks that no task holds. A node without quorum or power could not remove them."""
+        removable = _LOCAL_LOCKS if self._excluded_nodes else _LOCAL_LOCKS | _CROSS_NODE_LOCKS
+        return tuple(
+            (PlacedGuest(guest.vmid, guest.type, guest.node), guest.lock)
+            for guest in guest_inventory(facts).guests
+            if guest.vmid in vmids and guest.lock and guest.lock in removable and guest.has_running_task is False
+        )
+
+    def _wanted(self, facts: ClusterFacts) -> tuple[ClusterGuest, ...]:
+        """Return the guests that were running before or, if that is unknown, the guests with ``onboot: 1``."""
+        if self.discard:
+            return ()
+        if self.ran is not None:
+            return tuple(guest for guest in self.ran if not site_held_for(facts, guest.vmid))
+        return tuple(
+            ClusterGuest(guest.vmid, guest.type, guest.node, guest.name or "", startup_of(guest.conf))
+            for guest in guest_inventory(facts).guests
+            if autostart.starts_with_node(guest)
+        )
+
+    def _managed(self, facts: ClusterFacts) -> Mapping[int, str]:
+        """Return the guests that HA manages once it is armed, each with its requested state.
+
+        If the HA services were stopped, the resources are ``ignored`` until then, so their recorded states are used.
+        """
+        if not self.arms and ArmHa().premise(facts).disarmed:
+            return {}
+        before = {guest.vmid: guest.ha.state for guest in self.ran or () if guest.ha is not None}
+        resources = build_ha_model(facts, membership(facts)).resources or {}
+        found = {guest.vmid: resources.get(ha_sid(guest)) for guest in guest_inventory(facts).guests}
+        states = {vmid: settings_of(resource).state for vmid, resource in found.items() if resource is not None}
+        now = {vmid: before.get(vmid, IGNORED) if state == IGNORED else state for vmid, state in states.items()}
+        return {vmid: state for vmid, state in now.items() if state != IGNORED}
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        """Yield one lane: wait for the cluster to form, start the guests in startup order, and arm HA."""
+        steps = tuple(self._restore_settings(premise) if self.discard else self._steps(premise))
+        if premise.nodes:
+            advance = partial(shutdown_marker.advance_step, self.shutdown, nodes=premise.nodes)
+            begin = (
+                advance(StartState.CANCELLED, title="cancel any automatic start")
+                if self.discard
+                else advance(StartState.BEGUN, title="record on the nodes that the start has begun")
+            )
+            close = advance(StartState.DONE, title="close the record of the shutdown")
+            steps = (begin, *steps, close) if steps else (close,)
+        if steps:
+            yield Lane(steps)
+
+    def _restore_settings(self, premise: Premise) -> Iterator[Step]:
+        if premise.ceph is not None:
+            yield replace(ceph_steps.unset_noout_step(premise.ceph.through), atomic=True)
+        if premise.kept_off:
+            yield autostart.restore_step(premise.kept_off)
+
+    def _ceph(self, premise: Premise) -> Iterator[Step]:
+        """Yield the steps that make Ceph usable: wait for its OSDs, and unset ``noout`` if the shutdown has set it."""
+        if premise.ceph is None:
+            return
+        yield Step(
+            id="ceph",
+            title="wait for the Ceph monitor quorum and for the OSDs to come up",
+            reads=ceph_steps.RECOVERY_READS,
+            gate=(),
+            act=(),
+            done=ceph_steps.node_return_checks(premise.ceph),
+            timeout=_CEPH_TIMEOUT,
+            atomic=True,
+        )
+        yield replace(ceph_steps.unset_noout_step(premise.ceph.through), atomic=True)
+
+    def _steps(self, premise: Premise) -> Iterator[Step]:
+        yield cluster_steps.wait_for_cluster_step(self._excluded_nodes)
+        yield from self._ceph(premise)
+        if premise.locked:
+            yield _unlock_step(premise.locked)
+        groups = start_groups(premise.guests)
+        for number, group in enumerate(groups, 1):
+            yield cluster_steps.start_step(group, key=self.key, last=number == len(groups))
+        if premise.through:
+            yield replace(disarm_steps.arm_step(premise.through, start_services_on=premise.services), atomic=True)
+        if premise.kept_off:
+            yield autostart.restore_step(premise.kept_off)
+        if guests := (*premise.guests, *premise.by_ha):
+            promises = tuple(GuestPromise(guest.vmid, guest.type, True) for guest in guests)
+            yield Step(
+                id="all",
+                title=f"verify that {count(len(guests), 'guest')} {'is' if len(guests) == 1 else 'are'} running again",
+                reads=start_stop.READS | guest_state.READS,
+                gate=(),
+                act=(),
+                done=(
+                    partial(cluster_checks.all_guests_running, guests=premise.guests, key=self.key),
+                    partial(guest_state.guests_as_promised, promises=promises),
+                ),
+                timeout=_HA_START_TIMEOUT,
+                atomic=True,
+            )
+
+
+def _unlock_step(locked: Sequence[tuple[PlacedGuest, str]]) -> Step:
+    """Return the step that removes stale locks. Its command checks on the node that no task is using the guest."""
+    return Step(
+        id="unlock",
+        title=f"remove the stale lock of {listed([f'{guest.label} ({lock})' for guest, lock in locked])}",
+        reads=frozenset({GUEST_MARKS}),
+        gate=(),
+        parallel=True,
+        act=tuple(unlock_command(guest, (lock,)) for guest, lock in locked),
+        done=tuple(partial(guest_marks.is_unlocked, node=guest.node, vmid=guest.vmid) for guest, _ in locked),
+        timeout=_UNLOCK_TIMEOUT,
+        atomic=True,
+    )

@@ -1,0 +1,78 @@
+"""Decide whether the agent may start the cluster now, must wait, or must leave the start to the operator."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from functools import partial
+
+from pvefleet.cluster.last_shutdown import marker_of
+from pvefleet.cluster.verdict import MET, Verdict, first_unmet, unmet
+from pvefleet.cluster_power import cluster_checks, missed_shutdown
+from pvefleet.cluster_power.start_cluster import StartCluster
+from pvefleet.cluster_power.startup_order import ClusterGuest
+from pvefleet.engine.journal import step_history
+from pvefleet.engine.journal_copies import KnownRun
+from pvefleet.facts.boot_records import TASK_HISTORY
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.room import STORAGES
+from pvefleet.facts.separate_storages import SEPARATE_STORAGES
+from pvefleet.guests.fit import Doubt
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.node_fit import needs_of
+from pvefleet.maintenance import ceph_steps
+
+READS = StartCluster.reads | {STORAGES, SEPARATE_STORAGES, REPLICATION, TASK_HISTORY, *missed_shutdown.READS}
+_SCHEDULED = ("snapshot.create", "snapshot.prune", "cluster.backup")
+"""Procedures that timers run. They do not show that an operator is present."""
+_STOP_TASKS = ("qmstop", "qmshutdown", "vzstop", "vzshutdown")
+_START_TASKS = ("qmstart", "vzstart")
+
+
+def is_ready(facts: ClusterFacts, start: StartCluster) -> Verdict:
+    """Check that all nodes, quorum, Ceph and the storages of the guests are back."""
+    storages = partial(_are_storages_active, vmids={guest.vmid for guest in start.ran or ()})
+    return first_unmet((cluster_checks.cluster_has_formed, *ceph_steps.node_return_checks(start.ceph), storages), facts)
+
+
+def _are_storages_active(facts: ClusterFacts, *, vmids: set[int]) -> Verdict:
+    inventory = guest_inventory(facts)
+    if not inventory.known:
+        return unmet("the guest list could not be read")
+    storages = {node.name: node[STORAGES].storages.value for node in facts.responding_nodes}
+    for guest in (guest for guest in inventory.guests if guest.vmid in vmids):
+        needs, found = needs_of(facts, guest), storages.get(guest.node)
+        if isinstance(needs, Doubt) or found is None:
+            return unmet(f"the storages of guest {guest.vmid} on {guest.node} could not be read")
+        if missing := needs.storages - {storage.name for storage in found if storage.status == "active"}:
+            return unmet(f"storage {min(missing)} is not active on {guest.node}")
+    return MET
+
+
+def has_operator_acted(known: Iterable[KnownRun], shutdown: str) -> bool:
+    """Return whether an operator has made a change with pvefleet since the run *shutdown*."""
+    return any(
+        run.header.id > shutdown
+        and run.header.procedure not in (*_SCHEDULED, StartCluster.name)
+        and step_history(run.entries).acted
+        for run in known
+    )
+
+
+def without_stopped_guests(facts: ClusterFacts, guests: Sequence[ClusterGuest]) -> tuple[ClusterGuest, ...]:
+    """Return *guests* without those that were started and stopped again since power has returned."""
+    stopped: set[str] = set()
+    for node in facts.responding_nodes:
+        machine, history, marker = node.machine.value, node[TASK_HISTORY].value, marker_of(node)
+        if machine is None or history is None:
+            continue
+        since = max(machine.clock - machine.uptime, marker.written if marker else 0)
+        started: set[str] = set()
+        # The start time decides, because a task that the power-off interrupted is closed after the boot.
+        for task in (task.upid for task in history.tasks if task.upid.starttime > since):
+            if task.type in _START_TASKS:
+                started.add(task.id)
+                stopped.discard(task.id)
+            elif task.type in _STOP_TASKS and task.id in started:
+                stopped.add(task.id)
+    return tuple(guest for guest in guests if str(guest.vmid) not in stopped)

@@ -1,0 +1,84 @@
+"""A root disk that is full, out of inodes or read-only, and storages that are full."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import size
+from pvefleet.diagnosis.host_health.guests_at_risk import AtRisk, node_storages, on_mount, on_storage
+from pvefleet.diagnosis.host_health.thin_pools import storages_with_thin_pool_finding
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.mounts import MOUNTS, mount_of
+from pvefleet.facts.usage import ROOT_DISK, STATISTICS, Usage
+from pvefleet.findings.storage import DISK_FULL, ROOT_READ_ONLY
+from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.guests.storages import uses_volume_chain
+
+FULL_SHARE = 0.95
+"""The used share from which a disk or storage counts as full. The runbook disk-full uses the same limit."""
+_MIN_FREE_BYTES = 100 * 2**20
+"""The minimum free space on a node's root disk."""
+_READ_ONLY_OPTIONS = frozenset({"ro", "emergency_ro", "shutdown"})
+"""Recent kernels keep ``rw`` when ext4 stops writing after an error, and add one of the other options."""
+
+
+def disk_space_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield a finding for each node with a read-only root disk, and one for each node that lacks space or inodes."""
+    for node in facts.responding_nodes:
+        yield from _read_only_findings(facts, node)
+        root = list(_root_problems(node))
+        full = {name: usage for name, usage in storage_usage(facts, node).items() if usage.share >= FULL_SHARE}
+        for name in storages_with_thin_pool_finding(facts, node) | _preallocated_storages(facts, node):
+            full.pop(name, None)
+        if problems := [*root, *(f"storage {name} is {usage.share:.0%} full" for name, usage in full.items())]:
+            at_risk = (on_mount(facts, node, "/") if root else AtRisk()) | on_storage(facts, node, *full)
+            yield DISK_FULL.finding(node.name, f"{node.name}: {problems[0]}", [*problems[1:], at_risk.evidence])
+
+
+def storage_usage(facts: ClusterFacts, node: NodeFacts) -> dict[str, Usage]:
+    """Return the usage of a node's active storages: from ``pvesm status`` if it was read, otherwise from pvestatd."""
+    if node.room and node.room.storages.value is not None:
+        rows = node.room.storages.value
+        return {row.name: Usage(row.total * 1024, (row.total - row.available) * 1024) for row in rows if row.total}
+    seen, configured = node.get(STATISTICS), cached_replication_view(facts).storages
+    published = seen.value.storages if seen and seen.value else {}
+    # pmxcfs keeps the last value of a storage for some minutes after it was removed or disabled.
+    return {
+        name: usage
+        for name, usage in sorted(published.items())
+        if usage.total and (configured is None or (name in configured and not configured[name].disabled))
+    }
+
+
+def _preallocated_storages(facts: ClusterFacts, node: NodeFacts) -> set[str]:
+    """Return the thick LVM storages, on which no guest can run out of space. Only ``cluster.check`` reports them."""
+    if node.room and node.room.storages.value is not None:
+        return set()
+    storages = node_storages(facts, node)
+    return {storage.id for storage in storages if storage.type == "lvm" and not uses_volume_chain(storage)}
+
+
+def _root_problems(node: NodeFacts) -> Iterator[str]:
+    seen = node.get(ROOT_DISK)
+    disk = seen.value if seen else None
+    if disk is None:
+        free = node.preflight.free.value if node.preflight else None
+        if free is not None and free < _MIN_FREE_BYTES:
+            yield f"the root disk has only {size(free)} free"
+        return
+    if disk.space.free < _MIN_FREE_BYTES or disk.space.share >= FULL_SHARE:
+        yield f"the root disk has only {size(disk.space.free)} free ({disk.space.share:.0%} full)"
+    if disk.inodes.share >= FULL_SHARE:
+        left = f"only {disk.inodes.free}" if disk.inodes.free else "no"
+        yield f"the root disk has {left} free inodes ({disk.inodes.share:.0%} used)"
+
+
+def _read_only_findings(facts: ClusterFacts, node: NodeFacts) -> Iterator[Finding]:
+    seen = node.get(MOUNTS)
+    root = mount_of("/", seen.value or ()) if seen else None
+    if root is not None and (options := root.options & _READ_ONLY_OPTIONS):
+        at_risk = on_mount(facts, node, "/")
+        evidence = [f"{root.device} ({root.type}) has the mount option {min(options)}", at_risk.evidence]
+        message = f"the root file system of {node.name} is read-only"
+        yield ROOT_READ_ONLY.finding(node.name, message, evidence, affected=at_risk.vmids)

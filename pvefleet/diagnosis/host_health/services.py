@@ -1,0 +1,67 @@
+"""The daemons behind the web interface: pvedaemon, pveproxy and pvestatd."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pvefleet.cluster.overload import overload_findings
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import span
+from pvefleet.diagnosis.host_health.hung_mounts import has_blocked_storage, hung_storages, suspected_storages
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.health import HEALTH
+from pvefleet.facts.services import STOPPED_DAEMONS, UNIT_JOURNALS
+from pvefleet.facts.usage import STATISTICS
+from pvefleet.findings.health import SERVICE_DOWN, STATUS_DAEMON_STALLED
+
+SERVICE_SECTIONS = (STOPPED_DAEMONS, UNIT_JOURNALS)
+_BOOT_SECONDS = 300
+"""For so long after a boot, a daemon may still wait for the units before it."""
+_STALLED_SECONDS = 120
+_EFFECTS = {
+    "pvedaemon": "logins to the web interface and changes through the API fail on this node",
+    "pveproxy": "the web interface and the API of this node are unavailable",
+    "pvestatd": "the web interface shows question marks for this node and its guests",
+}
+
+
+def daemon_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield a finding for each stopped daemon, unless the health section, which has its exact state, reports it."""
+    for node in facts.responding_nodes:
+        stopped, health = node.get(STOPPED_DAEMONS), node.get(HEALTH)
+        states = dict(health.units.value or ()) if health else {}
+        for unit in (stopped.value or ()) if stopped else ():
+            if unit not in states and not _may_be_queued(node, unit):
+                message = f"service {unit} is not running on {node.name}"
+                yield SERVICE_DOWN.finding(node.name, message, [_EFFECTS[unit]], affected=(unit,), unit=unit)
+
+
+def stalled_daemon_findings(facts: ClusterFacts) -> Iterator[Finding]:
+    """Yield a finding for each running pvestatd that publishes nothing, unless its cause has a finding."""
+    for node in facts.responding_nodes:
+        seen = node.get(STATISTICS)
+        seconds = (seen.value.silent_seconds or 0) if seen and seen.value else 0
+        if seconds < _STALLED_SECONDS or not is_status_daemon_running(node):
+            continue
+        if overload := tuple(overload_findings(node)):
+            yield from overload
+        elif not any(
+            node.name in nodes for nodes in (*hung_storages(facts).values(), *suspected_storages(facts).values())
+        ):
+            message = f"pvestatd on {node.name} has published no status for at least {span(seconds)}"
+            cause = [f"a storage of {node.name} does not respond"] if has_blocked_storage(node) else []
+            cause += [f"{node.name} is overloaded"] if node.load and node.load.is_overloaded else []
+            yield STATUS_DAEMON_STALLED.finding(node.name, message, [*cause, _EFFECTS["pvestatd"]])
+
+
+def is_status_daemon_running(node: NodeFacts) -> bool:
+    """Check that pvestatd is known to be running on *node*."""
+    stopped = node.get(STOPPED_DAEMONS)
+    return stopped is not None and stopped.value is not None and "pvestatd" not in stopped.value
+
+
+def _may_be_queued(node: NodeFacts, unit: str) -> bool:
+    """Check that the node has just booted, and that systemd has not tried to start *unit* yet."""
+    journals, machine = node.get(UNIT_JOURNALS), node.machine.value
+    has_logged = bool(journals and journals.value and journals.value.get(unit))
+    return machine is not None and machine.uptime < _BOOT_SECONDS and not has_logged

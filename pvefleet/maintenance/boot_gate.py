@@ -1,0 +1,94 @@
+"""The boot check in ``node.reboot`` and ``node.update``: a certain failure stops a reboot, and a risk is reported."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import replace
+from functools import partial
+
+from pvefleet.cluster.node_health import unread_source_findings
+from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
+from pvefleet.core.finding import Finding, Severity
+from pvefleet.core.program import PROGRAM
+from pvefleet.diagnosis.boot_check import checks
+from pvefleet.engine.procedure import Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.observation import ProblemKind
+from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD
+
+READS = checks.READS
+_GATE_TIMEOUT = 120.0
+
+
+def findings(facts: ClusterFacts, nodes: Collection[str]) -> Iterator[Finding]:
+    """Yield the findings about the next boot of *nodes*. Certain failures and timeouts are acceptable, so they block.
+
+    The guests are left out, because a reboot by pvefleet brings them back.
+    """
+    for node in (member for member in facts.responding_nodes if member.name in nodes):
+        outcomes = checks.boot_checks(facts, node)
+        yield from checks.findings_of(outcomes)
+        unread = checks.unread_of(outcomes)
+        if timed_out := [seen for seen in unread if seen.kind is ProblemKind.TIMED_OUT]:
+            message = f"the boot check of {node.name} depends on {timed_out[0].source}, which timed out"
+            yield REQUIRED_SOURCE_UNREAD.finding(f"boot/{node.name}", message)
+        failed = unread_source_findings(node, (seen for seen in unread if seen not in timed_out))
+        yield from (replace(finding, severity=Severity.WARNING, acceptable=False) for finding in failed)
+
+
+def has_no_known_boot_failure(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) -> Verdict:
+    """Check that the next boot of *node* has no certain failure that the operator has not accepted."""
+    if not any(member.name == node and member.sections >= READS for member in facts.responding_nodes):
+        return unmet(f"the boot configuration of {node} could not be read")
+    blocking = {
+        key: finding
+        for finding in findings(facts, (node,))
+        if finding.acceptable and (key := f"{finding.code}:{finding.subject}") not in accepted
+    }
+    if not blocking:
+        return MET
+    options = " ".join(f"--accept {key}=REASON" for key in blocking)
+    why = (
+        f"{'; '.join(finding.message for finding in blocking.values())}. "
+        f"Fix the cause ({PROGRAM} node.check-boot {node}) and resume the run, or add {options} to run.resume"
+    )
+    certain = any(finding.severity is Severity.CRITICAL for finding in blocking.values())
+    return failed_permanently(why) if certain else unmet(why)
+
+
+def check_step(node: str, accepted: Sequence[str]) -> Step:
+    """Return the step that checks the next boot after an upgrade, and journals the risks that it finds."""
+    passes = partial(has_no_known_boot_failure, node=node, accepted=accepted)
+    return Step(
+        id=f"check-boot/{node}",
+        title=f"check the next boot of {node}",
+        reads=READS,
+        gate=(passes,),
+        gate_timeout=_GATE_TIMEOUT,
+        act=(),
+        done=(passes,),
+        timeout=_GATE_TIMEOUT,
+        trust_journal=True,
+        # The step is never skipped, but only a decision journals its reason.
+        skip_if=partial(_remaining_risks, node=node),
+    )
+
+
+def _remaining_risks(facts: ClusterFacts, *, node: str) -> Verdict:
+    return unmet("; ".join(f"note: {finding.message} ({finding.code})" for finding in findings(facts, (node,))))
+
+
+def with_boot_problems(report: RunReport, facts: ClusterFacts, nodes: Collection[str]) -> RunReport:
+    """Return the report of an upgrade with a note for each failure and risk of the next boot of *nodes*."""
+    problems = [
+        (node, finding)
+        for node in sorted(nodes)
+        for finding in findings(facts, (node,))
+        if finding.severity is not Severity.INFO
+    ]
+    report = replace(report, notes=(*report.notes, *(f"{found.message} ({found.code})" for _, found in problems)))
+    if not problems or report.state is not RunState.DONE:
+        return report
+    command = f"{PROGRAM} node.check-boot {' '.join(dict.fromkeys(node for node, _ in problems))}"
+    return replace(report, next=(*report.next, command), next_command=command)

@@ -1,0 +1,117 @@
+"""``node.reboot``, ``node.shutdown``, ``node.undrain`` and ``ha.maintenance``: build the procedure.
+
+An undrain is built from the journals of earlier runs.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable
+
+from pvefleet.app.change import run_context_for
+from pvefleet.cluster.run import RunState
+from pvefleet.core.errors import UsageError
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine import journal_copies
+from pvefleet.engine.codec import decode
+from pvefleet.engine.journal import run_state
+from pvefleet.engine.journal_copies import KnownRun
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.maintenance.drain_node import Drain
+from pvefleet.maintenance.drain_plan import DrainPlan
+from pvefleet.maintenance.guest_verdicts import StoppedGuest
+from pvefleet.maintenance.reboot_nodes import Premise as RebootPremise
+from pvefleet.maintenance.reboot_nodes import Reboot
+from pvefleet.maintenance.shutdown_node import Shutdown
+from pvefleet.maintenance.undrain_node import Undrain, UndrainPlan
+
+_DRAINING = (Drain.name, Shutdown.name)
+"""The procedures that leave a node drained."""
+_RETURNING = (Undrain.name, Reboot.name)
+"""The procedures that return a node's guests to it when they complete."""
+
+
+def reboot(
+    fleet: Fleet,
+    *,
+    stop_rest: bool,
+    eject: bool,
+    update: bool = False,
+    if_needed: bool = False,
+    suspend_rules: bool = False,
+) -> Reboot:
+    """Return the procedure that reboots the selected nodes."""
+    nodes = tuple(target.name for target in fleet.targets)
+    return Reboot(
+        nodes,
+        stop_rest=stop_rest,
+        eject=eject,
+        here=fleet.environment.hostname(),
+        update=update,
+        if_needed=if_needed,
+        suspend_rules=suspend_rules,
+    )
+
+
+def shutdown(fleet: Fleet, *, stop_rest: bool, eject: bool) -> Shutdown:
+    """Return the procedure that powers off the selected node."""
+    (target,) = fleet.targets
+    return Shutdown(target.name, stop_rest=stop_rest, eject=eject, here=fleet.environment.hostname())
+
+
+def undrain(fleet: Fleet) -> Undrain:
+    """Return the procedure that brings back the guests that were drained from the selected node."""
+    (target,) = fleet.targets
+    return undrain_from_journals(journal_copies.read_runs(run_context_for(fleet)).runs, target.name)
+
+
+def maintenance(fleet: Fleet, switch: str) -> Drain | Undrain:
+    """Return the procedure that enables or disables maintenance mode on the selected node."""
+    if switch not in ("on", "off"):
+        raise UsageError(
+            f"maintenance mode must be on or off, not {switch!r}",
+            hint=f"{PROGRAM} ha.maintenance {fleet.targets[0].name} on",
+        )
+    return Drain(fleet.targets[0].name) if switch == "on" else undrain(fleet)
+
+
+def undrain_from_journals(known: Iterable[KnownRun], node: str) -> Undrain:
+    """Return the procedure that brings back the guests of *node*, based on the *known* runs, newest first.
+
+    All drains since the node last got its guests back are combined, because one drain may have continued where another
+    failed.
+    """
+    away: dict[int, str] = {}
+    stopped: dict[int, StoppedGuest] = {}
+    evacuated: set[int] = set()
+    for run in known:
+        options, completed = json.loads(run.header.options), run_state(run.entries) is RunState.DONE
+        concerns_node = node in (options.get("node"), *options.get("nodes", ()))
+        if not concerns_node or run.header.procedure not in (*_DRAINING, *_RETURNING):
+            continue
+        if completed and run.header.procedure == Undrain.name:
+            break
+        if completed and run.header.procedure == Reboot.name:
+            # A completed reboot has returned the guests that it moved itself, but not those of an earlier drain.
+            continue
+        if run.header.procedure == Undrain.name:
+            # HA does not retry a migration back that has failed.
+            away = dict(decode(UndrainPlan, json.loads(run.header.premise)).by_ha) | away
+        for premise in _drain_plans(run):
+            if premise.node == node:
+                away = {migration.vmid: migration.target for migration in premise.migrations} | away
+                evacuated.update(premise.by_ha)
+                for guest in premise.stops:
+                    # A later drain takes a resource that an earlier one left ignored for a non-HA guest.
+                    if guest.vmid not in stopped or (guest.ha and not stopped[guest.vmid].ha):
+                        stopped[guest.vmid] = guest
+    starts = tuple(stopped[vmid] for vmid in sorted(stopped))
+    return Undrain(node, tuple(sorted(away.items())), starts, tuple(sorted(evacuated)))
+
+
+def _drain_plans(run: KnownRun) -> tuple[DrainPlan, ...]:
+    """Return the drain plans in a run's premise."""
+    premise = json.loads(run.header.premise)
+    if run.header.procedure == Reboot.name:
+        return tuple(turn.emptied for turn in decode(RebootPremise, premise).turns)
+    return (decode(DrainPlan, premise),) if run.header.procedure in _DRAINING else ()

@@ -1,0 +1,111 @@
+"""``node.drain``: move all running guests off a node and leave it in maintenance mode.
+
+Maintenance mode moves the HA guests, while Proxmox VE's own migration moves the others in parallel. A failed guest does
+not block the others. The run journal records which guests were moved or shut down, and ``node.undrain`` uses it to
+bring them back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from typing import ClassVar
+
+from pvefleet.cluster.run import GuestMove
+from pvefleet.core.advice import native_step, pvefleet_step
+from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine.procedure import Lane, Procedure
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.section import Section
+from pvefleet.maintenance import node_steps, stop_steps
+from pvefleet.maintenance.drain_plan import READS, DrainPlan, drain_findings, drain_impact, plan_drain, plan_rows
+from pvefleet.maintenance.guest_verdicts import guest_verdicts
+from pvefleet.maintenance.options import DrainOptions
+from pvefleet.migration.migrate import migration_row
+
+
+@dataclass(frozen=True, slots=True)
+class Drain(Procedure[DrainPlan]):
+    """Drain a node and leave it in maintenance mode. The options are those of :class:`DrainOptions`."""
+
+    name: ClassVar[str] = "node.drain"
+    depends_on: ClassVar[tuple[str, ...]] = ("quorum", "version", "guest_processes")
+    reads: ClassVar[frozenset[Section]] = READS
+    premise_type: ClassVar[type[DrainPlan]] = DrainPlan
+    stops_all: ClassVar[bool] = False
+
+    node: str
+    stop_rest: bool = False
+    eject: bool = False
+    suspend_rules: bool = False
+
+    @property
+    def summary(self) -> str:
+        return f"drain {self.node}"
+
+    @property
+    def drain_options(self) -> DrainOptions:
+        """The operator's drain options."""
+        return DrainOptions(self.stop_rest, self.eject, suspend_rules=self.suspend_rules)
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        yield from drain_findings(facts, self.node, self.drain_options)
+
+    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
+        return plan_rows(facts, (self.node,), self.drain_options)
+
+    def premise(self, facts: ClusterFacts) -> DrainPlan:
+        return plan_drain(facts, self.node, guest_verdicts(facts, self.node, self.drain_options))
+
+    def lanes(self, premise: DrainPlan) -> Iterator[Lane]:
+        """Yield the lanes that empty the node, and then verify its guests."""
+        yield from node_steps.then_verify(self._lanes(premise), premise.promises, self.node)
+
+    def _lanes(self, premise: DrainPlan) -> Iterator[Lane]:
+        """Yield one lane for the HA steps, which ends when the HA guests have left, and one for each non-HA guest."""
+        node, through = premise.node, premise.through
+        media = node_steps.media_by_guest(premise.media)
+        first = [
+            node_steps.eject_step(guest_media, node) for vmid, guest_media in media.items() if vmid not in premise.going
+        ]
+        first += [step for guest in premise.stops if guest.ha for step in stop_steps.stop_steps(guest, premise)]
+        first += node_steps.suspend_steps(premise)
+        if not premise.without_maintenance:
+            first.append(node_steps.maintenance_step(node, premise.pve_names[node], through))
+        yield Lane((*first, node_steps.wait_for_ha_step(premise)))
+        for stopped in premise.stops:
+            if stopped.ha is None:
+                yield Lane(stop_steps.stop_steps(stopped, premise))
+        for migration in premise.migrations:
+            lane = node_steps.migration_lane(migration, premise.pve_names)
+            before = (node_steps.eject_step(media[migration.vmid], node),) if migration.vmid in media else ()
+            yield replace(lane, steps=(*before, *lane.steps))
+
+    def impact(self, premise: DrainPlan, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Return the downtime of the node's guests."""
+        return drain_impact((premise,), until="node.undrain")
+
+    def moved(self, premise: DrainPlan) -> tuple[GuestMove, ...]:
+        return tuple(map(migration_row, premise.migrations))
+
+    def follow_up_notes(self, premise: DrainPlan) -> tuple[str, ...]:
+        """Return how to end the maintenance, and how to reinsert ejected ISO images."""
+        media = (f"qm set {medium.vmid} --{medium.drive} {medium.name},media=cdrom" for medium in premise.media)
+        state = f"{self.node} stays in maintenance mode and receives no guests until you run"
+        if premise.without_maintenance:
+            state = f"HA is not in use, so {self.node} is not in maintenance mode. To bring its guests back, run"
+        return (
+            pvefleet_step(state, f"{PROGRAM} node.undrain {self.node}").line,
+            *(f"{rule.label} stays suspended until then" for rule in premise.suspended),
+            *(
+                native_step(
+                    f"an ISO image was ejected; to insert it again, run on {self.node}", command, node=self.node
+                ).line
+                for command in media
+            ),
+        )
+
+    def recovery(self, premise: DrainPlan, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
+        """Name the guests that the run has stopped, and the command that starts them."""
+        return stop_steps.recovery((premise,), acted)

@@ -1,0 +1,210 @@
+"""The plan for draining a node: which guests move where, which are shut down, and what blocks the drain."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+from pvefleet.cluster import ssh_trust
+from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.verdict import MET, Verdict, unmet
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.findings.drain import HA_NOT_PROCESSING_COMMANDS
+from pvefleet.guests.downtime import impact_line, migration_impact
+from pvefleet.guests.gates import guest_owners, has_quorum
+from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.pending_imports import stale_import_findings
+from pvefleet.guests.startup import shutdown_timeout
+from pvefleet.ha import resource_steps
+from pvefleet.ha.crm_commands import crm_accepts_commands
+from pvefleet.ha.node_selection import placement_constraints
+from pvefleet.ha.suspended_rules import SuspendedRule
+from pvefleet.maintenance.blocked_guests import blocked_guests_findings
+from pvefleet.maintenance.checks import crm_cannot_wake
+from pvefleet.maintenance.guest_verdicts import GuestVerdicts, Medium, StoppedGuest, guest_verdicts
+from pvefleet.maintenance.options import DrainOptions
+from pvefleet.migration import destination
+from pvefleet.migration.destination import Migration
+
+READS = destination.READS
+_MAX_NAMED = 5
+_MIN_HA_TIMEOUT = 1800.0
+_MIN_MIGRATION_RATE = 50 * 2**20
+"""The lowest rate, in bytes of memory per second, at which HA is assumed to migrate."""
+
+
+@dataclass(frozen=True, slots=True)
+class DrainPlan:
+    """The plan for draining one node. A guest's target may change with every poll, which does not invalidate it.
+
+    Attributes:
+        through: the node that runs ``ha-manager``.
+        going: the guests that are migrated. *migrations* has the details.
+        pve_names: the cluster's name for each node.
+        within: the timeout in seconds for HA to move its guests.
+        by_ha: the guests that HA moves.
+        without_failback: the guests of *by_ha* that HA does not bring back.
+        shutdown_timeouts: the seconds that each guest of *stops* gets, by guest ID.
+        promises: the state of the guests once the node is empty. The stop steps verify the HA guests of *stops*,
+            because HA may move those away first.
+        suspended: the HA rules that are suspended while the node is drained.
+        without_maintenance: the cluster has no CRM that could put the node into maintenance mode.
+    """
+
+    node: str
+    through: str
+    going: tuple[int, ...]
+    stops: tuple[StoppedGuest, ...]
+    media: tuple[Medium, ...]
+    migrations: tuple[Migration, ...] = field(compare=False)
+    pve_names: Mapping[str, str] = field(compare=False)
+    within: float = field(compare=False)
+    by_ha: tuple[int, ...] = field(default=(), compare=False)
+    without_failback: tuple[int, ...] = field(default=(), compare=False)
+    shutdown_timeouts: Mapping[str, int] = field(default_factory=dict)
+    promises: tuple[GuestPromise, ...] = field(default=(), compare=False)
+    suspended: tuple[SuspendedRule, ...] = ()
+    without_maintenance: bool = False
+
+
+def plan_drain(facts: ClusterFacts, node: str, verdicts: GuestVerdicts) -> DrainPlan:
+    """Return the plan for draining *node*, based on the verdicts on its guests."""
+    if not (member := has_quorum(facts, node=node)).met:
+        raise Refused(member.why, hint=f"{PROGRAM} cluster.status")
+    through = resource_steps.ha_manager_node(facts, build_ha_model(facts, membership(facts)))
+    if not through:
+        raise Refused("cannot send commands to HA: pmxcfs (/etc/pve) is not writable on any node")
+    stopped = {guest.vmid for guest, _ in verdicts.stops}
+    return DrainPlan(
+        node=node,
+        through=through,
+        going=tuple(migration.vmid for migration in verdicts.migrations),
+        stops=tuple(guest for guest, _ in verdicts.stops),
+        media=verdicts.media,
+        migrations=verdicts.migrations,
+        pve_names={node_facts.name: node_facts.pve_name for node_facts in facts.nodes},
+        within=_MIN_HA_TIMEOUT + verdicts.memory / _MIN_MIGRATION_RATE,
+        by_ha=tuple(migration.vmid for migration in verdicts.by_ha),
+        without_failback=tuple(_without_failback(facts, verdicts)),
+        shutdown_timeouts={
+            str(guest.vmid): shutdown_timeout(guest.conf)
+            for guest in guest_inventory(facts).guests
+            if guest.vmid in stopped
+        },
+        promises=(
+            *(GuestPromise(move.vmid, move.type, move.running) for move in (*verdicts.migrations, *verdicts.by_ha)),
+            *(GuestPromise(guest.vmid, guest.type, False) for guest, _ in verdicts.stops if guest.ha is None),
+        ),
+        suspended=verdicts.suspended,
+        without_maintenance=crm_cannot_wake(facts),
+    )
+
+
+def fails_back(view: HaModel) -> frozenset[str]:
+    """Return the HA resources that return to a node after its maintenance. A group overrides the resource's option."""
+    by_group = placement_constraints(view).failback
+    resources = (view.resources or {}).items()
+    return frozenset(sid for sid, resource in resources if by_group.get(sid, resource.failback is not False))
+
+
+def _without_failback(facts: ClusterFacts, verdicts: GuestVerdicts) -> dict[int, str]:
+    """Return the guests that stay where HA moves them, each with that node. A restored rule overrides failback."""
+    returning = {sid.partition(":")[2] for sid in fails_back(build_ha_model(facts, membership(facts)))}
+    returning |= set(map(str, verdicts.by_suspending))
+    return {move.vmid: move.target for move in verdicts.by_ha if str(move.vmid) not in returning}
+
+
+def verdicts_in_turn(
+    facts: ClusterFacts, nodes: Iterable[str], options: DrainOptions
+) -> Iterator[tuple[str, GuestVerdicts]]:
+    """Judge nodes that are emptied one after another. Guests without failback count where earlier turns leave them."""
+    relocated: dict[int, str] = {}
+    for node in nodes:
+        verdicts = guest_verdicts(facts, node, options, relocated)
+        yield node, verdicts
+        relocated = relocated | _without_failback(facts, verdicts)
+
+
+def plan_rows(facts: ClusterFacts, nodes: Iterable[str], options: DrainOptions) -> tuple[GuestMove, ...]:
+    """Return the plan's row for each guest of *nodes*, turn by turn."""
+    rows = []
+    for node, verdicts in verdicts_in_turn(facts, nodes, options):
+        staying = _without_failback(facts, verdicts)
+        for row in verdicts.rows(node):
+            note = (
+                f"the guest does not return to {node} because HA failback is disabled" if row.guest in staying else ""
+            )
+            rows.append(replace(row, why="; ".join(filter(None, (row.why, note)))))
+    return tuple(rows)
+
+
+def drain_impact(drains: Sequence[DrainPlan], *, until: str, and_back: bool = False) -> tuple[str, ...]:
+    """Return the downtime that *drains* cause. Guests that are shut down stay off *until* an event."""
+    promises = (promise for drain in drains for promise in drain.promises)
+    stops = (guest for drain in drains for guest in drain.stops)
+    lines = (*migration_impact(promises, and_back=and_back), *impact_line(f"shut down until {until}", stops))
+    if rules := list(dict.fromkeys(rule.label for drain in drains for rule in drain.suspended)):
+        lines += (f"suspended until {until}: {listed(rules)}",)
+    return lines or ("no running guest is affected",)
+
+
+def can_be_drained(
+    facts: ClusterFacts, *, planned: DrainPlan, options: DrainOptions, accepted: Collection[str]
+) -> Verdict:
+    """Check again that every running guest can leave the node, except those that the plan shuts down."""
+    node = planned.node
+    try:
+        verdicts = guest_verdicts(facts, node, options)
+    except Refused as unread:
+        return unmet(unread.message)
+    allowed = {guest.vmid for guest in planned.stops}
+    blocked = [(guest.vmid, guest.why) for guest in verdicts.blocked]
+    blocked += [(guest.vmid, why) for guest, why in verdicts.stops if guest.vmid not in allowed]
+    if blocked:
+        return unmet("; ".join(f"cannot migrate guest {vmid} off {node}: {why}" for vmid, why in blocked[:_MAX_NAMED]))
+    if unplanned := [rule.label for rule in verdicts.suspended if rule not in planned.suspended]:
+        return unmet(f"{listed(unplanned)} now keeps guests from leaving {node}, but the plan does not suspend it")
+    for finding in verdicts.unknown_findings(node):
+        if f"{finding.code}:{finding.subject}" not in accepted:
+            return unmet(finding.message)
+    return MET
+
+
+def drain_findings(facts: ClusterFacts, node: str, options: DrainOptions) -> Iterator[Finding]:
+    """Yield the findings that block the drain of *node*."""
+    return findings_in_turn(facts, (node,), options, ("node.drain", node))
+
+
+def findings_in_turn(
+    facts: ClusterFacts, nodes: Sequence[str], options: DrainOptions, command: Sequence[str], idle: Collection[str] = ()
+) -> Iterator[Finding]:
+    """Yield the findings that block emptying *nodes* one after another.
+
+    Args:
+        command: the task and its arguments, without the options of *options*, for fixes that repeat it.
+        idle: nodes that are expected to be skipped, so that their guests may be unable to leave.
+    """
+    orders = crm_accepts_commands(facts)
+    if not orders.met:
+        yield HA_NOT_PROCESSING_COMMANDS.finding(facts.cluster or "cluster", orders.why)
+    for node, verdicts in verdicts_in_turn(facts, nodes, options):
+        yield from verdicts.unknown_findings(node)
+        yield from ssh_trust.target_host_key_findings(facts, {migration.target for migration in verdicts.migrations})
+    # HA chooses the targets of its guests, so every node counts.
+    leaving = [vmid for vmid, owner in (guest_owners(facts) or {}).items() if owner in nodes]
+    yield from stale_import_findings(facts, ((node.name, vmid) for node in facts.responding_nodes for vmid in leaving))
+    yield from blocked_guests_findings(facts, partial(_verdicts_by_node, facts, nodes, idle), options, command)
+
+
+def _verdicts_by_node(
+    facts: ClusterFacts, nodes: Sequence[str], idle: Collection[str], options: DrainOptions
+) -> dict[str, GuestVerdicts]:
+    return {node: verdicts for node, verdicts in verdicts_in_turn(facts, nodes, options) if node not in idle}

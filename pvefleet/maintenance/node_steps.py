@@ -1,0 +1,241 @@
+"""Steps that drain a node and reverse the drain: maintenance mode, migrations and ejected ISO images."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+
+from pvefleet.cluster import cluster_health
+from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet, unmet
+from pvefleet.engine import expected_findings
+from pvefleet.engine.procedure import Command, Lane, Step, Use
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guest_tasks import GUEST_TASKS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.room import ROOM
+from pvefleet.guests import gates, guest_state
+from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.pending_imports import no_stale_import
+from pvefleet.ha.crm_commands import crm_accepts_commands
+from pvefleet.maintenance import checks, rule_steps
+from pvefleet.maintenance.drain_plan import DrainPlan
+from pvefleet.maintenance.guest_verdicts import Medium
+from pvefleet.maintenance.stop_steps import stop_steps
+from pvefleet.migration import migrate
+from pvefleet.migration.destination import Migration
+from pvefleet.migration.migrate import Migrate
+from pvefleet.replication.steps import REPLICA_READS
+
+HA_READS = frozenset({HA})
+_FITS = frozenset({GUESTS, HA, ROOM, *REPLICA_READS})
+_ORDER_SECONDS = 30.0
+"""The timeout of each ``ha-manager`` call, which waits up to 10 s for its lock."""
+_HA_TIMEOUT = 120.0
+"""HA works in rounds of 10 s, and an idle CRM has to become active first."""
+_GATE_TIMEOUT = 900.0
+
+
+def maintenance_step(node: str, pve_name: str, through: str) -> Step:
+    """Return the step that enables maintenance mode, which lasts until it is explicitly disabled."""
+    return Step(
+        id=f"maintenance/{node}",
+        title=f"enable maintenance mode on {node}, so that HA migrates its guests away",
+        reads=HA_READS,
+        gate=(
+            crm_accepts_commands,
+            partial(cluster_health.is_pmxcfs_writable, node=through),
+            partial(no_stale_import_on_targets, node=node),
+        ),
+        gate_reads=frozenset({GUESTS, REPLICATION, GUEST_CONFIGS}),
+        act=(_order(through, "enable", pve_name),),
+        done=(partial(checks.in_maintenance, node=node),),
+        timeout=_HA_TIMEOUT,
+        expects=expected_findings.maintenance(node, until=f"service/{node}"),
+        undo=end_maintenance_step(node, pve_name, through),
+        temporary=True,
+    )
+
+
+def no_stale_import_on_targets(facts: ClusterFacts, *, node: str) -> Verdict:
+    """Check every node to which HA could migrate a guest of *node*. In a rolling run, the plan may be hours old."""
+    leaving = [vmid for vmid, owner in (gates.guest_owners(facts) or {}).items() if owner == node]
+    targets = (member.name for member in gates.quorate_nodes(facts) if member.name != node)
+    return no_stale_import(facts, places=((target, vmid) for target in targets for vmid in leaving))
+
+
+def end_maintenance_step(node: str, pve_name: str, through: str) -> Step:
+    """Return the step that disables maintenance mode. HA then brings back the guests that it has moved away."""
+    return Step(
+        id=f"service/{node}",
+        title=f"disable maintenance mode on {node}, so that HA migrates its guests back",
+        reads=HA_READS,
+        gate=(crm_accepts_commands, partial(cluster_health.is_pmxcfs_writable, node=through)),
+        act=(_order(through, "disable", pve_name),),
+        done=(partial(checks.in_service, node=node),),
+        timeout=_HA_TIMEOUT,
+        expects=expected_findings.maintenance(node),
+    )
+
+
+def wait_for_ha_step(premise: DrainPlan) -> Step:
+    """Return the step that waits until HA has moved its own guests."""
+    return Step(
+        id=f"left/{premise.node}",
+        title=f"wait until the HA guests have left {premise.node} and its watchdog is released",
+        reads=HA_READS | {GUEST_TASKS},
+        gate=(),
+        act=(),
+        done=(partial(checks.ha_guests_have_left, node=premise.node),),
+        timeout=premise.within,
+    )
+
+
+def suspend_steps(premise: DrainPlan) -> tuple[Step, ...]:
+    """Return the steps that suspend the HA rules that block the drain."""
+    node, pve_name = premise.node, premise.pve_names[premise.node]
+    return tuple(
+        rule_steps.suspend_step(rule, node, pve_name, premise.through, premise.within) for rule in premise.suspended
+    )
+
+
+def restore_steps(premise: DrainPlan) -> tuple[Step, ...]:
+    """Return the steps that revert :func:`suspend_steps`."""
+    node, pve_name = premise.node, premise.pve_names[premise.node]
+    return tuple(
+        step
+        for rule in premise.suspended
+        for step in rule_steps.restore_steps(rule, node, pve_name, premise.through, premise.within)
+    )
+
+
+def _order(through: str, verb: str, pve_name: str) -> Command:
+    argv = ("ha-manager", "crm-command", "node-maintenance", verb, pve_name)
+    return Command(through, argv, _ORDER_SECONDS)
+
+
+def migration_lane(migration: Migration, pve_names: Mapping[str, str]) -> Lane:
+    """Return the lane that migrates a guest. Its undo migrates the guest back."""
+    lane = _lane(migration, pve_names)
+    *before, move = lane.steps
+    return replace(
+        lane, steps=(*before, replace(move, undo=migrate_back_step(migration, pve_names, allow_maintenance=True)))
+    )
+
+
+def migrate_back_step(migration: Migration, pve_names: Mapping[str, str], *, allow_maintenance: bool = False) -> Step:
+    """Return the step that migrates a guest back. A replication job to its new node has been reversed by then.
+
+    With *allow_maintenance*, the original node may still be in maintenance mode, because undoing a drain disables that
+    last.
+    """
+    home = replace(migration, source=migration.target, target=migration.source, in_the_way=(), tight="")
+    return replace(_lane(home, pve_names, allow_maintenance=allow_maintenance).steps[-1], id=f"home/{migration.vmid}")
+
+
+def _lane(migration: Migration, pve_names: Mapping[str, str], *, allow_maintenance: bool = False) -> Lane:
+    """Return a guest's migration lane, with a final check that the guest still fits on its target."""
+    (lane,) = Migrate(migration.target, str(migration.vmid)).lanes(
+        migrate.Premise(pve_names[migration.target], (migration,))
+    )
+    *before, move = lane.steps
+    gate = (
+        *(() if allow_maintenance else (partial(checks.accepts_guests, node=migration.target),)),
+        partial(checks.still_fits, vmid=migration.vmid, node=migration.target, unverified=migration.unverified),
+    )
+    settled = (partial(_arrived_or_rolled_back, checks=move.settled, migration=migration),)
+    move = replace(
+        move, gate=(*move.gate, *gate), gate_reads=move.gate_reads | _FITS, gate_timeout=_GATE_TIMEOUT, settled=settled
+    )
+    return replace(lane, steps=(*before, move))
+
+
+def _arrived_or_rolled_back(facts: ClusterFacts, *, checks: tuple[Check, ...], migration: Migration) -> Verdict:
+    """Check a migration. A failed one that left the guest unlocked and as it was needs no manual intervention."""
+    verdict = first_unmet(checks, facts)
+    if not verdict.final:
+        return verdict
+    unchanged = gates.arrived_on_target(
+        facts, guest=replace(migration, target=migration.source), runs=migration.running
+    )
+    return replace(verdict, undone=unchanged.met)
+
+
+def drain_steps(premise: DrainPlan, *, in_maintenance: bool) -> Iterator[Step]:
+    """Yield the steps that drain a node in sequence. *in_maintenance* means that it is already in maintenance mode."""
+    node, through = premise.node, premise.through
+    yield from (eject_step(media, node) for media in media_by_guest(premise.media).values())
+    yield from (step for guest in premise.stops for step in stop_steps(guest, premise))
+    yield from suspend_steps(premise)
+    if not (in_maintenance or premise.without_maintenance):
+        yield maintenance_step(node, premise.pve_names[node], through)
+    for migration in premise.migrations:
+        yield from migration_lane(migration, premise.pve_names).steps
+
+
+def media_by_guest(media: Iterable[Medium]) -> Mapping[int, tuple[Medium, ...]]:
+    """Group *media* by the VM whose drives hold them."""
+    found: dict[int, tuple[Medium, ...]] = {}
+    for medium in media:
+        found[medium.vmid] = (*found.get(medium.vmid, ()), medium)
+    return found
+
+
+def eject_step(media: Sequence[Medium], node: str) -> Step:
+    """Return the step that ejects *media* from the drives of one VM."""
+    vmid = media[0].vmid
+    return Step(
+        id=f"eject/{vmid}",
+        title=f"eject the local ISO image {', '.join(medium.name for medium in media)} from VM {vmid}",
+        reads=frozenset({GUEST_CONFIGS}),
+        gate=(partial(cluster_health.is_pmxcfs_writable, node=node),),
+        act=tuple(
+            Command(node, ("qm", "set", str(vmid), f"--{medium.drive}", "none,media=cdrom"), _ORDER_SECONDS)
+            for medium in media
+        ),
+        done=(
+            partial(checks.passes_or_guest_left, checks=(partial(_ejected, media=tuple(media)),), node=node, vmid=vmid),
+        ),
+        timeout=_HA_TIMEOUT,
+    )
+
+
+def _ejected(facts: ClusterFacts, *, media: Sequence[Medium]) -> Verdict:
+    confs = {guest.vmid: guest.conf for guest in guest_inventory(facts).guests}
+    for medium in media:
+        conf = confs.get(medium.vmid)
+        if conf is None:
+            return unmet(f"the configuration of guest {medium.vmid} could not be read")
+        if (conf.get(medium.drive) or "").startswith(medium.name):
+            return unmet(f"{medium.name} is still in drive {medium.drive} of VM {medium.vmid}")
+    return MET
+
+
+def then_verify(
+    lanes: Iterable[Lane],
+    promises: Sequence[GuestPromise],
+    node: str,
+    *,
+    before: Sequence[Step] = (),
+    give_up: Sequence[Check] = (),
+) -> Iterator[Lane]:
+    """Yield *lanes*, and a last lane that verifies *promises* after all of them have ended.
+
+    Unlike a ``final`` lane it also runs after a failure: a failed migration must not hide an HA guest that is down.
+
+    Args:
+        before: steps that the last lane runs first.
+        give_up: checks that fail permanently if waiting for *promises* cannot help.
+    """
+    uses = []
+    for number, lane in enumerate(lanes):
+        # Each lane holds a use of its own. The last lane needs them all, so it cannot begin earlier.
+        uses.append(Use(f"lane:{number}"))
+        yield replace(lane, uses=(*lane.uses, uses[-1]))
+    verify = guest_state.verification_step(promises, id=f"verify/{node}")
+    if steps := (*before, *(replace(step, done=(*give_up, *step.done)) for step in verify)):
+        yield Lane(steps, tuple(uses))

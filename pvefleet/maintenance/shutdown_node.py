@@ -1,0 +1,141 @@
+"""``node.shutdown``: drain a node and power it off. After its next boot, ``node.undrain`` returns its guests."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import ClassVar
+
+from pvefleet.cluster import ceph_health, cluster_health
+from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet
+from pvefleet.core.advice import AdviceLine, pvefleet_step, remark
+from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine import expected_findings
+from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guest_marks import GUEST_MARKS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.section import Reads, Section
+from pvefleet.guests import guest_state
+from pvefleet.maintenance import ceph_steps, checks, node_outage, node_steps, stop_steps
+from pvefleet.maintenance.drain_plan import READS, DrainPlan, drain_impact, plan_drain, plan_rows
+from pvefleet.maintenance.guest_verdicts import guest_verdicts
+from pvefleet.maintenance.options import DrainOptions
+
+_POWER_OFF_TIMEOUT = 600.0
+
+
+@dataclass(frozen=True, slots=True)
+class Shutdown(Procedure[DrainPlan]):
+    """Drain a node and power it off. The options are those of :class:`pvefleet.maintenance.reboot_nodes.Reboot`."""
+
+    name: ClassVar[str] = "node.shutdown"
+    depends_on: ClassVar[tuple[str, ...]] = ("quorum", "version", "guest_processes")
+    reads: ClassVar[frozenset[Section]] = READS | ceph_steps.READS
+    premise_type: ClassVar[type[DrainPlan]] = DrainPlan
+    members_only: ClassVar[bool] = True
+
+    node: str
+    stop_rest: bool = False
+    eject: bool = False
+    here: str = ""
+    accepted: tuple[str, ...] = ()
+
+    @property
+    def summary(self) -> str:
+        return f"drain and power off {self.node}"
+
+    @property
+    def drain_options(self) -> DrainOptions:
+        """The operator's drain options."""
+        return DrainOptions(self.stop_rest, self.eject)
+
+    @property
+    def optional_for_undo(self) -> tuple[str, ...]:
+        """The node, because it is off at the end."""
+        return (self.node,)
+
+    @property
+    def switched_off(self) -> tuple[str, ...]:
+        """The node. It has released its lease."""
+        return (self.node,)
+
+    def follow_up_notes(self, premise: DrainPlan) -> tuple[str, ...]:  # noqa: ARG002
+        return (
+            pvefleet_step(
+                f"{self.node} stays in maintenance mode; after you power it on, run",
+                f"{PROGRAM} node.undrain {self.node}",
+            ).line,
+        )
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        yield from node_outage.findings(
+            facts, (self.node,), self.drain_options, here=self.here, command=(self.name, self.node)
+        )
+
+    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
+        return plan_rows(facts, (self.node,), self.drain_options)
+
+    def premise(self, facts: ClusterFacts) -> DrainPlan:
+        return plan_drain(facts, self.node, guest_verdicts(facts, self.node, self.drain_options))
+
+    def lanes(self, premise: DrainPlan) -> Iterator[Lane]:
+        """Yield one lane, which powers the node off once all guests have left."""
+        by = f"{self.name} {self.node}"
+        noout = ceph_steps.node_noout_step(self.node, premise.through, by=by, accepted=self.accepted)
+        stops = {f"stop/{guest.vmid}" for guest in premise.stops}
+        emptying = (
+            replace(step, done=(partial(_holds_or_off, checks=step.done, node=self.node),))
+            if step.id in stops
+            else step
+            for step in node_steps.drain_steps(premise, in_maintenance=False)
+        )
+        running = [promise for promise in premise.promises if promise.running]
+        verify = guest_state.verification_step(running, id=f"verify/{self.node}")
+        yield Lane((*emptying, noout, self._off(premise), *verify))
+
+    def impact(self, premise: DrainPlan, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        """Return the downtime of the node's guests."""
+        return drain_impact((premise,), until="node.undrain")
+
+    def recovery(self, premise: DrainPlan, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
+        """Name the guests that the run has stopped, and the command that starts them."""
+        return stop_steps.recovery((premise,), acted)
+
+    def measure_result(self, premise: DrainPlan, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:  # noqa: ARG002
+        """Return a note that ``noout`` stays set, if this run has set it."""
+        return tuple(
+            AdviceLine(remark(finding.message), *finding.advice)
+            for finding in ceph_health.noout_findings(observe(ceph_steps.RECOVERY_READS))
+        )
+
+    def _off(self, premise: DrainPlan) -> Step:
+        return Step(
+            id=f"off/{self.node}",
+            title=f"shut down {self.node}",
+            reads=frozenset({HA, GUESTS, GUEST_MARKS}),
+            gate_reads=ceph_steps.READS | guest_state.READS,
+            gate=(
+                cluster_health.all_nodes_are_members,
+                cluster_health.all_links_connected,
+                partial(node_outage.cluster_can_spare, node=self.node, accepted=self.accepted),
+                partial(checks.ha_guests_have_left, node=self.node),
+                partial(guest_state.guests_as_promised, promises=premise.promises, open_run=True),
+                partial(checks.nothing_runs, node=self.node),
+                *ceph_steps.node_stop_gates(self.node, accepted=self.accepted),
+            ),
+            gate_timeout=premise.within,
+            act=(node_outage.power_off(self.node),),
+            done=(partial(node_outage.is_offline, node=self.node),),
+            timeout=_POWER_OFF_TIMEOUT,
+            expects=expected_findings.outage(self.node),
+        )
+
+
+def _holds_or_off(facts: ClusterFacts, *, checks: tuple[Check, ...], node: str) -> Verdict:
+    """Check that a guest was shut down. A resumed run cannot read that from a node that is already off."""
+    return MET if node_outage.is_offline(facts, node=node).met else first_unmet(checks, facts)

@@ -1,0 +1,285 @@
+"""``node.update``: upgrade the packages of one node at a time, while its guests keep running on it.
+
+The packages restart their own services: corosync, pmxcfs, sshd, the API daemons, and the CRM and LRM. The LRM stops
+only after an active CRM has frozen its resources, so HA must be working. The next node follows once all are back.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import ClassVar
+
+from pvefleet.cluster import cluster_health, qdevice, votes
+from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.membership import is_standalone_host, membership
+from pvefleet.cluster.package_report import NodePackages
+from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.cluster.timers import cluster_timers
+from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet, unmet
+from pvefleet.cluster.vote_advice import missing_votes_fix
+from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
+from pvefleet.core.program import PROGRAM
+from pvefleet.corosync import restart_corosync
+from pvefleet.engine.expected_findings import Expected
+from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.corosync import COROSYNC, COROSYNC_START
+from pvefleet.facts.guest_marks import GUEST_MARKS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.packages import SERVICES, node_value
+from pvefleet.facts.section import Reads
+from pvefleet.findings.drain import HA_NOT_PROCESSING_COMMANDS
+from pvefleet.findings.ha import NO_CRM_MASTER
+from pvefleet.findings.node import UNREACHABLE_BUT_MEMBER
+from pvefleet.findings.quorum import QUORUM_LOST
+from pvefleet.findings.restart import RESTART_LOSES_QUORUM, RESTART_WATCHDOG_ARMED
+from pvefleet.guests import guest_state
+from pvefleet.guests.guest_state import GuestPromise
+from pvefleet.guests.inventory import CONSOLE_TASKS, guest_inventory
+from pvefleet.ha import disarm_steps
+from pvefleet.ha.crm_commands import crm_accepts_commands
+from pvefleet.maintenance import boot_gate, update_need, update_packages
+
+_GATE_TIMEOUT = 900.0
+"""Seconds to wait for a backup or a migration to end."""
+_SERVICES_TIMEOUT = 180.0
+_MIN_STABLE_SECONDS = 3.0
+_SAFE_LINKS = 2
+"""With fewer corosync links, a restart under an armed watchdog is refused even if the risk is accepted."""
+_DRAIN_FIX = (pvefleet_step("Upgrade the node without its guests", "pvefleet node.reboot {subject} --update"),)
+_HEALTHY = (cluster_health.is_complete_or_standalone, cluster_health.all_links_connected, cluster_health.is_ha_settled)
+
+
+@dataclass(frozen=True, slots=True)
+class UpdateTurn:
+    """One node's turn.
+
+    Attributes:
+        lists: how many times pvefleet had run ``apt-get update`` on the node before.
+        services: the services that are active, and must be active again afterwards.
+        promises: the guests that are running, and must still be running afterwards.
+    """
+
+    node: str
+    lists: int
+    services: tuple[str, ...] = field(compare=False)
+    promises: tuple[GuestPromise, ...] = field(compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class UpdatePremise:
+    """The turns in order, whether a QDevice votes, and for how long the cluster must be stable after an upgrade."""
+
+    turns: tuple[UpdateTurn, ...]
+    qdevice: bool
+    stable_for: float = field(compare=False)
+    is_standalone: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Update(Procedure[UpdatePremise]):
+    """Upgrade the packages of nodes, one after another, without a reboot."""
+
+    name: ClassVar[str] = "node.update"
+    depends_on: ClassVar[tuple[str, ...]] = ("quorum", "guest_processes", "ha.watchdog")
+    reads: ClassVar[Reads] = update_need.READS | guest_state.READS | {COROSYNC, SERVICES}
+    premise_type: ClassVar[type[UpdatePremise]] = UpdatePremise
+    members_only: ClassVar[bool] = True
+
+    nodes: tuple[str, ...]
+    accepted: tuple[str, ...] = ()
+
+    @property
+    def summary(self) -> str:
+        return f"upgrade the packages on {', '.join(self.nodes)}"
+
+    @property
+    def optional_for_undo(self) -> tuple[str, ...]:
+        """All selected nodes: a node that has failed must not prevent aborting the run."""
+        return self.nodes
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        yield from update_packages.findings(facts, self.nodes)
+        if not (crm := crm_accepts_commands(facts)).met:
+            yield HA_NOT_PROCESSING_COMMANDS.finding(facts.cluster or "cluster", crm.why)
+        for node in self._armed_restarts(facts):
+            message = f"the upgrade restarts corosync, and {cluster_health.describe_watchdog(facts, node)}"
+            yield RESTART_WATCHDOG_ARMED.finding(node, message, fix=_DRAIN_FIX)
+        restarts = any(update_need.restarts_corosync(facts, node) for node in self.nodes)
+        if restarts and restart_corosync.is_two_node_without_qdevice(facts):
+            message = "the upgrade restarts corosync, so the two-node cluster briefly loses quorum"
+            yield RESTART_LOSES_QUORUM.finding(facts.cluster or "cluster", message, fix=missing_votes_fix(facts))
+
+    def premise(self, facts: ClusterFacts) -> UpdatePremise:
+        if not (healthy := first_unmet(_HEALTHY, facts)).met:
+            raise Refused(healthy.why, hint=self.status_command)
+        if (armed := self._armed_restarts(facts)) and cluster_health.link_count(facts) < _SAFE_LINKS:
+            raise Refused(
+                "with only one corosync link, the risk of an armed watchdog cannot be accepted",
+                hint=f"{PROGRAM} node.reboot {' '.join(armed)} --update",
+            )
+        if is_standalone_host(facts):
+            return UpdatePremise((_turn_of(facts, self.nodes[0]),), False, _MIN_STABLE_SECONDS, is_standalone=True)
+        timers = cluster_timers(facts)
+        if timers is None:
+            raise Refused("the corosync timeouts could not be read on any node")
+        turns = tuple(_turn_of(facts, node) for node in votes.corosync_restart_order(facts, self.nodes))
+        stable_for = max(_MIN_STABLE_SECONDS, 2 * (timers.worst_case - timers.token))
+        return UpdatePremise(turns, qdevice.is_qdevice_voting(facts).met, stable_for)
+
+    def planned_packages(self, facts: ClusterFacts) -> tuple[NodePackages, ...]:
+        return tuple(update_need.pending_packages(facts, node) for node in self.nodes)
+
+    def impact(self, premise: UpdatePremise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        lines = ["guests keep running on their nodes; upgraded services restart, which can close open consoles"]
+        if armed := [node for node in self.nodes if node in cluster_health.armed_nodes(facts)]:
+            lines.append(f"worst case: if corosync or pmxcfs does not restart, HA fences the node ({listed(armed)})")
+        return tuple(lines)
+
+    def lanes(self, premise: UpdatePremise) -> Iterator[Lane]:
+        steps = [update_packages.apt_update_step({turn.node: turn.lists for turn in premise.turns})]
+        for turn in premise.turns:
+            # The new lists may bring a corosync upgrade. Stop for that before the first node is upgraded.
+            decision = update_need.decision_step(turn.node, turn.lists, reboots=False)
+            steps.append(
+                replace(
+                    decision, gate=(*decision.gate, self._corosync_gate(turn)), gate_reads=frozenset({HA, COROSYNC})
+                )
+            )
+        for turn in premise.turns:
+            steps += update_need.only_if_needed(self._turn(turn, premise), turn.node)
+        yield Lane(tuple(steps))
+
+    def _armed_restarts(self, facts: ClusterFacts) -> list[str]:
+        """Return the nodes on which the upgrade would restart corosync while the HA watchdog is armed."""
+        armed = cluster_health.armed_nodes(facts)
+        return [node for node in self.nodes if node in armed and update_need.restarts_corosync(facts, node)]
+
+    def _corosync_gate(self, turn: UpdateTurn) -> Check:
+        return partial(_corosync_risk_is_accepted, node=turn.node, accepted=self.accepted)
+
+    def _turn(self, turn: UpdateTurn, premise: UpdatePremise) -> Iterator[Step]:
+        node = turn.node
+        gate = (
+            *_HEALTHY,
+            partial(cluster_health.is_pmxcfs_writable, node=node),
+            crm_accepts_commands,
+            disarm_steps.no_resource_in_transition,
+            partial(restart_corosync.no_guest_migrating, accepted=()),
+            partial(_no_task_runs, node=node),
+            self._corosync_gate(turn),
+            partial(_corosync_would_restart, node=node),
+        )
+        lists, upgrade = update_packages.upgrade_steps(node, turn.lists, _GATE_TIMEOUT, gate=gate)
+        yield lists
+        loses_quorum = any(risk.startswith(f"{RESTART_LOSES_QUORUM}:") for risk in self.accepted)
+        expects = (
+            *upgrade.expects,
+            Expected((UNREACHABLE_BUT_MEMBER,), node),
+            Expected((NO_CRM_MASTER, *((QUORUM_LOST,) if loses_quorum else ()))),
+        )
+        yield replace(
+            upgrade,
+            reads=upgrade.reads | {HA},
+            gate_reads=upgrade.gate_reads | {COROSYNC, COROSYNC_START, GUEST_MARKS},
+            settled=(*upgrade.settled, *_HEALTHY, *((qdevice.is_qdevice_voting,) if premise.qdevice else ())),
+            steady=cluster_health.ring_ids,
+            stable_for=premise.stable_for,
+            expects=expects,
+        )
+        yield Step(
+            id=f"services/{node}",
+            title=f"wait until the services on {node} are running and HA manages its guests again",
+            reads=frozenset({HA, SERVICES}),
+            gate=(),
+            act=(),
+            done=(
+                partial(_services_are_active, node=node, services=turn.services),
+                partial(_lrm_has_resumed, node=node),
+                *_HEALTHY,
+            ),
+            timeout=_SERVICES_TIMEOUT,
+            trust_journal=True,
+            expects=expects,
+        )
+        yield from guest_state.verification_step(turn.promises, id=f"verify/{node}")
+
+    def amend_report(
+        self, report: RunReport, premise: UpdatePremise, observe: Callable[[Reads], ClusterFacts]
+    ) -> RunReport:
+        report = update_need.with_package_results(report, {turn.node: turn.lists for turn in premise.turns}, observe)
+        pending = sorted(row.node for row in report.packages if row.needs_reboot)
+        if pending and report.state is RunState.DONE:
+            reboot = "cluster.exec {} -- systemctl reboot" if premise.is_standalone else "node.reboot {}"
+            command = f"{PROGRAM} {reboot.format(' '.join(pending))}"
+            report = replace(report, next=(*report.next, command), next_command=command)
+        return boot_gate.with_boot_problems(report, observe(boot_gate.READS), self.nodes)
+
+    def alternatives(self, step: str) -> tuple[str, ...]:
+        verb, _, node = step.partition("/")
+        return update_packages.apt_log_hint("upgrade" if verb == "services" else verb, (node,) if node else self.nodes)
+
+
+def _turn_of(facts: ClusterFacts, node: str) -> UpdateTurn:
+    lists, services = update_packages.apt_update_count(facts, node), node_value(facts, node, SERVICES)
+    if lists is None or services is None:
+        raise Refused(f"the {'package' if lists is None else 'service'} status of {node} could not be read")
+    promises = guest_state.promise_unchanged(guest for guest in guest_inventory(facts).guests if guest.node == node)
+    return UpdateTurn(node, lists, services, tuple(promise for promise in promises if promise.running))
+
+
+def _corosync_risk_is_accepted(facts: ClusterFacts, *, node: str, accepted: Sequence[str]) -> Verdict:
+    """Check the rules of ``cluster.restart-corosync`` for the watchdog and quorum, if corosync is upgraded."""
+    if not update_need.restarts_corosync(facts, node):
+        return MET
+    if not (healthy := first_unmet(_HEALTHY, facts)).met:
+        return healthy
+    rules = (restart_corosync.watchdog_allows_restart, restart_corosync.quorum_allows_restart)
+    verdict = first_unmet(tuple(partial(rule, node=node, accepted=accepted) for rule in rules), facts)
+    if verdict.met:
+        return MET
+    return failed_permanently(
+        f"the upgrade of {node} restarts corosync, but {verdict.why}. "
+        f"Show the options: {PROGRAM} node.update {node} --plan"
+    )
+
+
+def _corosync_would_restart(facts: ClusterFacts, *, node: str) -> Verdict:
+    """Check that corosync would start and rejoin the cluster, if it is upgraded."""
+    checks = (cluster_health.is_config_valid, cluster_health.has_cluster_authkey, cluster_health.has_space_for_corosync)
+    if not update_need.restarts_corosync(facts, node):
+        return MET
+    return first_unmet((cluster_health.all_run_same_config, *(partial(check, node=node) for check in checks)), facts)
+
+
+def _no_task_runs(facts: ClusterFacts, *, node: str) -> Verdict:
+    """Check that no task runs on *node*. A task that ends while pmxcfs restarts can leave its guest locked."""
+    marks = next((member.marks for member in facts.responding_nodes if member.name == node), None)
+    if marks is None or marks.tasks.value is None:
+        return unmet(f"the running tasks on {node} could not be read")
+    busy = [task.upid.type for task in marks.tasks.value if task.upid.type not in CONSOLE_TASKS]
+    return unmet(f"a task is still running on {node}: {busy[0]}") if busy else MET
+
+
+def _services_are_active(facts: ClusterFacts, *, node: str, services: Sequence[str]) -> Verdict:
+    active = node_value(facts, node, SERVICES)
+    if active is None:
+        return unmet(f"the service status of {node} could not be read")
+    down = [service for service in services if service not in active]
+    return unmet(f"services are not running on {node} after the upgrade: {', '.join(down)}") if down else MET
+
+
+def _lrm_has_resumed(facts: ClusterFacts, *, node: str) -> Verdict:
+    """Check that the LRM has restarted, and that the CRM has unfrozen the node's HA resources."""
+    model = build_ha_model(facts, membership(facts))
+    if model.has_resources and any(
+        lrm.name == node and lrm.status and lrm.status.mode == "restart" for lrm in model.lrms
+    ):
+        return unmet(f"the HA LRM on {node} is still restarting")
+    frozen = [service.sid for service in model.services.values() if service.node == node and service.state == "freeze"]
+    return unmet(f"HA resources on {node} are still frozen: {listed(frozen)}") if frozen else MET

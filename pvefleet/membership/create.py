@@ -1,0 +1,92 @@
+"""``cluster.create``: create a cluster on one node, which keeps its guests and its configuration."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import partial
+from typing import ClassVar
+
+from pvefleet.cluster.detached_tasks import is_not_running
+from pvefleet.cluster.preflight_report import Candidate
+from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine import detached
+from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.preflight import PREFLIGHT
+from pvefleet.facts.section import Section
+from pvefleet.membership import join_checks as joining
+from pvefleet.membership import preflight
+from pvefleet.membership.join_scripts import member_options
+
+_TASK = "create"
+_TIMEOUT = 90.0
+"""Timeout of ``pvecm create``. It normally takes 5 s, mostly for restarting corosync and pmxcfs."""
+
+
+@dataclass(frozen=True, slots=True)
+class CreatePremise:
+    """The name of the new cluster."""
+
+    cluster: str
+
+
+@dataclass(frozen=True, slots=True)
+class CreateCluster(Procedure[CreatePremise]):
+    """Create a cluster whose only member is ``founder``."""
+
+    name: ClassVar[str] = "cluster.create"
+    reads: ClassVar[frozenset[Section]] = frozenset({PREFLIGHT, TASKS})
+    keeps_backup: ClassVar[bool] = True
+    premise_type: ClassVar[type[CreatePremise]] = CreatePremise
+
+    founder: Candidate
+
+    @property
+    def summary(self) -> str:
+        return f"create a cluster on {self.founder.name}"
+
+    def detailed_summary(self, premise: CreatePremise) -> str:
+        return f"create cluster {premise.cluster} on {self.founder.name}"
+
+    @property
+    def next_command(self) -> str:
+        return f"{PROGRAM} cluster.preflight"
+
+    def follow_up_notes(self, premise: CreatePremise) -> tuple[str, ...]:  # noqa: ARG002
+        return (
+            pvefleet_step("", f"{PROGRAM} -H NODE cluster.join", condition="To add another node to the cluster").line,
+        )
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        yield from preflight.create_findings(facts, founder=self.founder)
+
+    def premise(self, facts: ClusterFacts) -> CreatePremise:
+        return CreatePremise(facts.cluster)
+
+    def lanes(self, premise: CreatePremise) -> Iterator[Lane]:
+        node = self.founder.name
+        native = ("pvecm", "create", premise.cluster, *member_options(self.founder))
+        yield Lane(
+            (
+                Step(
+                    id=f"create/{node}",
+                    title=f"create cluster {premise.cluster} on {node}",
+                    reads=frozenset({TASKS}),
+                    gate=(partial(is_not_running, node=node, task=_TASK),),
+                    # The start command checks again that no earlier task is still running.
+                    allow_cached_facts=True,
+                    act=(detached.start(node, _TASK, native, seconds=_TIMEOUT),),
+                    done=(partial(joining.is_admitted, node=node, task=_TASK),),
+                    settled=(
+                        partial(joining.is_full_member, node=node),
+                        partial(is_not_running, node=node, task=_TASK),
+                    ),
+                    watch=(detached.watch_task(node, _TASK, writable=True),),
+                    timeout=_TIMEOUT,
+                ),
+            )
+        )

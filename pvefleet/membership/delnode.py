@@ -1,0 +1,154 @@
+"""The step that removes a node from the corosync nodelist, used by every removal and by the undo of a join.
+
+``pvecm delnode`` needs quorum, and its reload recalculates expected votes from the new nodelist. If more nodes are
+down, quorum is lost again immediately. Proxmox VE then cannot release its corosync.conf lock, which blocks the next
+delnode for two minutes. The script therefore lowers expected votes again right afterwards and releases the lock. It
+identifies the lock by its mtime; without quorum, no other process can have acquired it.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from functools import partial
+
+from pvefleet.cluster import detached_tasks as detached
+from pvefleet.cluster import removal
+from pvefleet.cluster.verdict import Check
+from pvefleet.core.formatting import count
+from pvefleet.corosync.rollback_timer import LOCK_FUNCTIONS
+from pvefleet.engine import expected_findings
+from pvefleet.engine.procedure import REFUSED, Command, Step
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.preflight import PREFLIGHT
+from pvefleet.facts.section import Section
+from pvefleet.membership import join_checks as joining
+
+_TIMEOUT = 240.0
+"""Timeout of the script. A delnode takes up to 18 s, and another process's stale lock expires within two minutes."""
+
+_DELNODE = f"""\
+set -u
+umask 077
+{LOCK_FUNCTIONS}name=$1 votes=$2
+writable() {{ [ "$(timeout 5 stat -c %A /etc/pve/local 2>/dev/null)" = lrwxr-xr-x ]; }}
+read_only() {{ [ "$(timeout 5 stat -c %A /etc/pve/local 2>/dev/null)" = lr-xr-xr-x ]; }}
+locked() {{ timeout 5 test -d "$lock"; }}
+listed() {{ timeout 5 grep -q "^[[:space:]]*name:[[:space:]]*$name\\$" /etc/pve/corosync.conf; }}
+enough() {{
+  # If requested and the node is not quorate, lower expected votes to the votes that are present.
+  [ "$votes" -gt 0 ] || return 0
+  timeout 5 corosync-quorumtool -s >/dev/null 2>&1 || timeout 5 corosync-quorumtool -e "$votes"
+  tries=40
+  until writable; do
+    tries=$((tries - 1))
+    [ "$tries" -gt 0 ] || return 0
+    sleep 0.5
+  done
+}}
+enough
+# Release a lock left behind by an earlier delnode that was killed.
+release
+tries=130
+while locked && [ "$tries" -gt 0 ]; do
+  # Another process holds the lock. Request expiry of a stale lock, as Proxmox VE does.
+  timeout 5 touch -d @0 "$lock" 2>/dev/null
+  tries=$((tries - 1))
+  sleep 1
+done
+pvecm delnode "$name"
+said=$?
+if [ "$said" -ne 0 ] && [ "$votes" -eq 0 ] && listed; then exit {REFUSED}; fi
+if locked && read_only; then timeout 5 stat -c %Y "$lock" >"$mine"; fi
+enough
+release
+exit "$said"
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class LeavingNode:
+    """A node to remove from the nodelist, and the member that removes it.
+
+    Attributes:
+        through: the member that runs ``pvecm``.
+        staying: the members that must keep running without the node.
+        votes: the expected votes to set whenever the remaining members lack quorum; 0 never changes them. Use a nonzero
+            value only with a gate that proves that no other partition can be quorate.
+        before: total votes with the node in the nodelist; 0 if not calculated.
+        after: total votes without the node.
+    """
+
+    node: str
+    pve_name: str
+    through: str
+    staying: tuple[str, ...]
+    votes: int = 0
+    before: int = 0
+    after: int = 0
+
+
+def delnode_step(
+    leaving: LeavingNode,
+    *,
+    gate: tuple[Check, ...],
+    timeout: float,
+    reads: frozenset[Section] = frozenset(),
+) -> Step:
+    """Return the step that removes a node from the nodelist.
+
+    *gate* must prove that this is safe: the node is powered off, or never became a member.
+    """
+    name, votes = leaving.pve_name, leaving.votes
+    native = f"pvecm delnode {name}"
+    expect = f"corosync-quorumtool -e {votes}"
+    quorum = leaving.after // 2 + 1
+    counted = f" (new total: {count(leaving.after, 'vote')} instead of {leaving.before}, quorum: {quorum})"
+    return Step(
+        id=f"delnode/{leaving.node}",
+        title=f"remove {leaving.node} from the corosync nodelist{counted if leaving.before else ''}",
+        reads=reads,
+        gate=gate,
+        act=(
+            Command(
+                leaving.through,
+                ("/bin/sh", "-c", _DELNODE, "pvefleet-delnode", name, str(votes)),
+                _TIMEOUT,
+                note=f"{expect}; {native}; {expect}" if votes else native,
+                may_refuse=True,
+            ),
+        ),
+        done=(partial(removal.is_removed_from_nodelist, pve_name=name, staying=leaving.staying),),
+        settled=(partial(removal.are_remaining_nodes_healthy, staying=leaving.staying),),
+        timeout=timeout,
+        expects=expected_findings.nodelist_change(leaving.node),
+    )
+
+
+def clear_stale_entry_step(leaving: LeavingNode, *, timeout: float) -> Step:
+    """Return the step that removes the stale nodelist entry of an incomplete join, so that the node can join again.
+
+    The node itself must report that it is in no cluster, which proves that it cannot be part of any quorum.
+    """
+    node = leaving.node
+    step = delnode_step(
+        leaving,
+        reads=frozenset({PREFLIGHT, TASKS}),
+        gate=(
+            partial(detached.is_not_running, node=node, task=joining.JOIN_TASK),
+            partial(joining.has_stale_entry, node=node),
+            partial(joining.members_see_each_other, others=leaving.staying),
+        ),
+        timeout=timeout,
+    )
+    title = f"remove the stale nodelist entry of {node}"
+    done = (partial(joining.has_no_stale_entry, node=node),)
+    return replace(step, id=f"clear/{node}", title=title, done=done, is_cleanup=True, allow_cached_facts=True)
+
+
+def clear_for_qdevice_step(leaving: LeavingNode, *, timeout: float) -> Step:
+    """Return a :func:`clear_stale_entry_step` that unblocks removing a QDevice.
+
+    Without a QDevice, the join clears the entry.
+    """
+    done = (partial(joining.allows_qdevice_removal, node=leaving.node, members=leaving.staying),)
+    return replace(clear_stale_entry_step(leaving, timeout=timeout), id=f"unlist/{leaving.node}", done=done)

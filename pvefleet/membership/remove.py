@@ -1,0 +1,371 @@
+"""``cluster.remove``: permanently remove one running node, or several dead nodes together.
+
+A running node is emptied and shut down first. ``pvecm delnode`` checks neither for guests nor whether the node is
+alive, so this procedure does. Before anything is deleted, the configuration that refers to the node is backed up on
+every other node.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import ClassVar
+
+from pvefleet.cluster import expected_votes as expected
+from pvefleet.cluster import removal, votes
+from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.membership import membership, newest_corosync_conf
+from pvefleet.cluster.run import GuestMove
+from pvefleet.cluster.timers import cluster_timers
+from pvefleet.cluster.verdict import Check
+from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.errors import Refused
+from pvefleet.core.evidence import OperatorStatement
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.remote_files import SINGLE_READ
+from pvefleet.engine import expected_findings
+from pvefleet.engine.procedure import Command, Lane, Procedure, Step
+from pvefleet.engine.special_hosts import SpecialHosts
+from pvefleet.evidence.checks import off_statement
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.memberships import EVIDENCE
+from pvefleet.facts.mentions import MENTIONS
+from pvefleet.facts.section import Section
+from pvefleet.findings.removal import LEAVING_NODE_HAS_GUESTS
+from pvefleet.guests import guest_state, last_copy
+from pvefleet.maintenance.checks import ha_guests_have_left
+from pvefleet.maintenance.drain_plan import READS, drain_findings, drain_impact, plan_drain
+from pvefleet.maintenance.guest_verdicts import guest_verdicts
+from pvefleet.maintenance.node_outage import power_off
+from pvefleet.membership import remove_findings
+from pvefleet.membership.delnode import LeavingNode, delnode_step
+from pvefleet.membership.qdevice_steps import remove_qdevice_step, restore_qdevice_step, setup_precheck_commands
+from pvefleet.membership.remove_drain import (
+    ALL_GUESTS,
+    drain_for_removal_steps,
+    end_maintenance_step,
+    reversed_job_groups,
+)
+from pvefleet.membership.remove_premise import RemovePremise, deferred_qdevice_note
+from pvefleet.migration.migrate import migration_row
+from pvefleet.replication.steps import REPLICA_READS
+
+_SHUTDOWN_TIMEOUT = 300.0
+"""Seconds allowed for a node without guests to shut down and be confirmed off."""
+_POLL_TIMEOUT = 15.0
+_EVIDENCE_READS = frozenset({HA, EVIDENCE})
+
+_CLEAN_UP = f"""\
+set -u
+umask 077
+name=$1 folder=/etc/pve/nodes/$1
+if [ -d "$folder" ]; then
+  guests=$(find "$folder" -name '*.conf' '(' -path '*/qemu-server/*' -o -path '*/lxc/*' ')') || exit 1
+  if [ -z "$guests" ]; then
+    # rmdir fails on a non-empty directory, which protects a guest configuration that has appeared since the check.
+    for inner in "$folder/qemu-server" "$folder/lxc"; do
+      [ ! -d "$inner" ] || {{ find "$inner" -type f ! -name '*.conf' -delete; rmdir "$inner"; }} || exit 1
+    done
+    rm -r "$folder"
+  else
+    echo "$folder was kept because it contains guest configurations"
+  fi
+fi
+without() {{
+  # without FILE PROGRAM: filter FILE through an awk program. FILE is replaced atomically, or left unchanged.
+  [ -f "$1" ] || return 0
+  all=$(timeout 5 {SINGLE_READ} if="$1") && [ -n "$all" ] || return 1
+  printf '%s\\n' "$all" | awk -v name="$name" "$2" >"$1.pvefleet" && [ -s "$1.pvefleet" ] ||
+    {{ rm -f "$1.pvefleet"; return 1; }}
+  if cmp -s "$1" "$1.pvefleet"; then rm -f "$1.pvefleet"; else mv -T "$1.pvefleet" "$1"; fi
+}}
+without /etc/pve/priv/authorized_keys '$NF != "root@" name'
+# The IP address of the node has a separate line with the same key. Keep that line if a cloned node shares the key.
+without /etc/pve/priv/known_hosts '
+  function own(all,   names, i) {{
+    split(all, names, ",")
+    for (i in names) if (tolower(names[i]) == tolower(name)) return 1
+    return 0
+  }}
+  {{ line[NR] = $0; who[NR] = $1; key[NR] = $2 " " $3 }}
+  own($1) {{ gone[$2 " " $3] = 1; next }}
+  $1 !~ /^[0-9A-Fa-f]*[.:][0-9A-Fa-f.:]*$/ {{ shared[$2 " " $3] = 1 }}
+  END {{
+    for (i = 1; i <= NR; i++)
+      if (!own(who[i]) && !(gone[key[i]] && !shared[key[i]])) {{ print line[i]; left = 1 }}
+    if (!left) print ""
+  }}'
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class RemoveNode(Procedure[RemovePremise]):
+    """Remove nodes from the cluster.
+
+    Attributes:
+        nodes: the nodes to remove. Several are allowed only if they are dead.
+        dead: whether the nodes are permanently down. Otherwise, the single node is shut down first.
+        provable: whether every node has a BMC that can confirm that it is powered off.
+        off: pairs of a node and how the operator knows that it is off, for nodes that no BMC can confirm.
+        drain: whether to migrate the node's guests to other nodes first.
+    """
+
+    name: ClassVar[str] = "cluster.remove"
+    reads: ClassVar[frozenset[Section]] = _EVIDENCE_READS | {MENTIONS} | READS
+    keeps_backup: ClassVar[bool] = True
+    premise_type: ClassVar[type[RemovePremise]] = RemovePremise
+
+    nodes: tuple[str, ...]
+    dead: bool = False
+    provable: bool = False
+    off: tuple[tuple[str, str], ...] = ()
+    drain: bool = field(default=False, kw_only=True)
+
+    @property
+    def summary(self) -> str:
+        return f"remove {', '.join(self.nodes)} from the cluster"
+
+    @property
+    def next_command(self) -> str:
+        return f"{PROGRAM} cluster.status"
+
+    @property
+    def operator_statements(self) -> Mapping[str, OperatorStatement]:
+        return {node: OperatorStatement(off_statement(node), how) for node, how in self.off}
+
+    @property
+    def special_hosts(self) -> SpecialHosts:
+        """The nodes that leave before the run ends, and therefore hold neither the lease nor the run journal.
+
+        A node that is drained first needs both for the drain. It releases the lease when it shuts down.
+        """
+        return SpecialHosts(departing=() if self.drain else self.nodes)
+
+    @property
+    def optional_for_undo(self) -> tuple[str, ...]:
+        """The drained node, which may already be powered off."""
+        return self.nodes if self.drain else ()
+
+    @property
+    def switched_off(self) -> tuple[str, ...]:
+        """The drained node, which the run powers off."""
+        return self.optional_for_undo
+
+    def confirmation_text(self, premise: RemovePremise | None) -> str:  # noqa: ARG002
+        """Return the statements that the nodes are off or, without such statements, the nodes to remove."""
+        return ", ".join(off_statement(node) for node, _ in self.off) or f"remove {', '.join(self.nodes)}"
+
+    @property
+    def general_notes(self) -> tuple[str, ...]:
+        """The follow-up notes that do not depend on the premise."""
+        return (
+            *(
+                pvefleet_step(
+                    f"Keep {node} powered off: it must not boot on this network with its current installation. To "
+                    "reuse the node, wipe its disk, or boot it and reset it",
+                    f"{PROGRAM} -H {node} cluster.reset",
+                ).line
+                for node in self.nodes
+            ),
+            f"Remove {', '.join(self.nodes)} from hosts.toml, unless you plan to join it again.",
+            *(
+                f"The local settings of {node} are in this run's backup; its RESTORE file explains how to restore "
+                f"them. To add the node again: {PROGRAM} -H {node} cluster.reset; {PROGRAM} -H {node} cluster.join"
+                for node in self.nodes
+            ),
+        )
+
+    def follow_up_notes(self, premise: RemovePremise) -> tuple[str, ...]:
+        """Return the general notes, plus notes on a QDevice that is not yet removed and on deleted replication jobs."""
+        jobs = [job.id for group in premise.jobs for job in group]
+        deleted_jobs_note = pvefleet_step(
+            f"Replication jobs that targeted {self.nodes[0]} after the migration were deleted (possibly "
+            f"{', '.join(jobs)}). Check the remaining jobs",
+            f"{PROGRAM} replication.status",
+        ).line
+        return (*self.general_notes, *deferred_qdevice_note(premise), *((deleted_jobs_note,) if jobs else ()))
+
+    @property
+    def after_undo(self) -> tuple[str, ...]:
+        """How to bring back a node that was shut down or removed from the nodelist."""
+        names = ",".join(self.nodes)
+        return (
+            f"If you want {names} back in the cluster, power it on. A node that was already removed from the nodelist "
+            f"must be reset and joined again: {PROGRAM} -H {names} cluster.reset; "
+            f"{PROGRAM} -H {names} cluster.join",
+        )
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Yield the blockers of the removal, and the settings that refer to the nodes."""
+        found = remove_findings.removal_findings(facts, self.nodes, dead=self.dead, provable=self.provable)
+        if not self._needs_drain(facts):
+            yield from found
+            return
+        yield from (finding for finding in found if finding.code != LEAVING_NODE_HAS_GUESTS)
+        yield from drain_findings(facts, self.nodes[0], ALL_GUESTS)
+
+    def impact(self, premise: RemovePremise, facts: ClusterFacts) -> tuple[str, ...]:
+        action = "powered off and permanently removed" if premise.is_member else "permanently removed"
+        nodes = f"{action} from the cluster: {listed(self.nodes)}"
+        if premise.emptied:
+            return (nodes, *drain_impact((premise.emptied,), until="started manually"))
+        stranded = sorted(
+            vmid for leaving in premise.leaving for vmid, _ in removal.guests_owned_by(facts, leaving.pve_name)
+        )
+        return (nodes, f"guests that stay down until they are recovered: {listed(stranded)}") if stranded else (nodes,)
+
+    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
+        node = self.nodes[0]
+        return tuple(guest_verdicts(facts, node, ALL_GUESTS).rows(node)) if self._needs_drain(facts) else ()
+
+    def moved(self, premise: RemovePremise) -> tuple[GuestMove, ...]:
+        return tuple(map(migration_row, premise.emptied.migrations)) if premise.emptied else ()
+
+    def _needs_drain(self, facts: ClusterFacts) -> bool:
+        return self.drain and removal.needs_shutdown(facts, self.nodes, dead=self.dead)
+
+    def premise(self, facts: ClusterFacts) -> RemovePremise:
+        """Return the leaving and remaining nodes, and the votes needed for quorum during the removal."""
+        record, timers = newest_corosync_conf(facts), cluster_timers(facts)
+        staying = tuple(name for name in expected.online_nodes(facts) if name not in self.nodes)
+        if record is None or timers is None or not staying:
+            raise Refused("the corosync membership could not be read from any node that would remain in the cluster")
+        through = votes.corosync_restart_order(facts, staying)[0]
+        runs = removal.needs_shutdown(facts, self.nodes, dead=self.dead)
+        lowered_votes = removal.expected_votes_for_removal(facts, self.nodes, with_qdevice=not runs)
+        pve_names = {node.name: node.pve_name for node in facts.nodes}
+        vote_totals = removal.votes_after_each_removal(facts, self.nodes, with_qdevice=not runs)
+        verdicts = guest_verdicts(facts, self.nodes[0], ALL_GUESTS) if self._needs_drain(facts) else None
+        manager = build_ha_model(facts, membership(facts)).manager
+        return RemovePremise(
+            leaving=tuple(
+                LeavingNode(node, pve_names[node], through, staying, lowered_votes, before, after)
+                for node, before, after in zip(self.nodes, vote_totals, vote_totals[1:], strict=False)
+            ),
+            addresses={node: removal.cluster_address(facts, node) for node in self.nodes},
+            away=tuple(name for name in expected.offline_nodes(facts) if name not in self.nodes),
+            is_member=runs,
+            device=removal.qdevice_to_remove(facts, self.nodes, leaving_node_runs=runs),
+            timeout=timers.rejoin,
+            emptied=plan_drain(facts, self.nodes[0], verdicts) if verdicts else None,
+            jobs=tuple(reversed_job_groups(verdicts)) if verdicts else (),
+            in_maintenance=runs and manager is not None and self.nodes[0] in manager.maintenance_requested,
+        )
+
+    def lanes(self, premise: RemovePremise) -> Iterator[Lane]:
+        """Yield one lane that removes all nodes from the nodelist, since quorum may depend on that, then cleans up."""
+        steps: list[Step] = []
+        for index, leaving in enumerate(premise.leaving):
+            if premise.is_member:
+                steps.append(self._power_off_step(leaving, premise))
+            if premise.emptied or premise.in_maintenance:
+                steps.append(end_maintenance_step(leaving))
+            steps.append(self._delnode_step(leaving, premise, others=self.nodes[index + 1 :]))
+        steps.append(self._cleanup_step(premise.leaving))
+        first, in_maintenance = premise.leaving[0], premise.in_maintenance
+        before = (
+            drain_for_removal_steps(first, premise.emptied, premise.jobs, in_maintenance=in_maintenance)
+            if premise.emptied
+            else ()
+        )
+        # Verify the guests while they can still be moved back to the node, and again after the node is removed.
+        promises = premise.emptied.promises if premise.emptied else ()
+        before = (*before, *guest_state.verification_step(promises, id=f"verify/{first.node}"))
+        removing = self._with_qdevice_steps(steps, premise) if premise.device else steps
+        yield Lane((*before, *removing, *guest_state.verification_step(promises)))
+
+    def _with_qdevice_steps(self, steps: list[Step], premise: RemovePremise) -> tuple[Step, ...]:
+        """Return *steps* plus the removal of the QDevice: first if the node is running, last if the nodes are down.
+
+        After a running node is removed, the QDevice is set up again if an even number of nodes remains.
+        """
+        staying, through, timeout = premise.leaving[0].staying, premise.leaving[0].through, premise.timeout
+        if not premise.is_member:
+            last = () if deferred_qdevice_note(premise) else (remove_qdevice_step(through, staying, timeout=timeout),)
+            return (*steps, *last)
+        title = f"remove the QDevice on {premise.device} (new total: {premise.leaving[0].before} votes)"
+        drop = remove_qdevice_step(through, (*staying, *self.nodes), timeout=timeout, title=title)
+        if len(staying) % 2:
+            return (drop, *steps)
+        restore = restore_qdevice_step(through, premise.device, timeout=timeout)
+        restore = replace(restore, title=f"{restore.title} (new total: {premise.leaving[-1].after + 1} votes)")
+        drop = replace(
+            drop, act=(*setup_precheck_commands(through, staying, premise.device), *drop.act), restored_by=restore.id
+        )
+        return (drop, *steps, restore)
+
+    def _power_off_step(self, leaving: LeavingNode, premise: RemovePremise) -> Step:
+        node, name = leaving.node, leaving.pve_name
+        known_hosts = f"/etc/pve/nodes/{name}/ssh_known_hosts /etc/ssh/ssh_known_hosts"
+        options = ("BatchMode=yes", "ConnectTimeout=10", f"HostKeyAlias={name}", f"UserKnownHostsFile={known_hosts}")
+        argv = (
+            "ssh",
+            *(argument for option in options for argument in ("-o", option)),
+            f"root@{premise.addresses[node]}",
+        )
+        step = Step(
+            id=f"off/{node}",
+            title=f"shut down {node} and verify that it is powered off",
+            reads=_EVIDENCE_READS | {GUESTS},
+            gate_reads=REPLICA_READS,
+            gate=(
+                partial(removal.has_no_guests, node=node, pve_name=name),
+                partial(removal.are_remaining_nodes_healthy, staying=leaving.staying),
+                partial(last_copy.data_survives_node_removal, nodes=(node,)),
+            ),
+            act=(
+                Command(leaving.through, (*argv, "systemctl", "poweroff"), 30.0, note=f"ssh {name} systemctl poweroff"),
+            ),
+            done=(partial(removal.is_down_or_removed, node=node),),
+            timeout=_SHUTDOWN_TIMEOUT,
+            expects=expected_findings.nodelist_change(node),
+        )
+        if premise.emptied is None:
+            return step
+        return replace(step, gate=(partial(ha_guests_have_left, node=node), *step.gate), act=(power_off(node),))
+
+    def _delnode_step(self, leaving: LeavingNode, premise: RemovePremise, *, others: tuple[str, ...]) -> Step:
+        node, staying = leaving.node, leaving.staying
+        gate: tuple[Check, ...] = (
+            partial(removal.are_down_or_unconfigured, names=(node,)),
+            partial(expected.are_nodes_quorate, names=staying),
+        )
+        if leaving.votes:
+            must_be_down = (node, *others, *premise.away)
+            gate = (
+                partial(removal.are_down_or_unconfigured, names=must_be_down),
+                partial(expected.has_exact_members, names=staying),
+            )
+        if not self.dead:
+            gate = (partial(removal.has_no_guests, node=node, pve_name=leaving.pve_name), *gate)
+        step = delnode_step(leaving, gate=gate, timeout=premise.timeout, reads=_EVIDENCE_READS)
+        # The remaining nodes may still be forming their new membership when the node's power-off is confirmed.
+        return replace(step, gate_timeout=premise.timeout) if premise.is_member else step
+
+    def _cleanup_step(self, removed: tuple[LeavingNode, ...]) -> Step:
+        staying, names = removed[0].staying, [leaving.pve_name for leaving in removed]
+        return Step(
+            id="tidy",
+            title=f"clean up /etc/pve for {listed(self.nodes)}: remove SSH keys and node directories without guests",
+            reads=frozenset({MENTIONS}),
+            gate=(
+                *(partial(removal.is_removed_from_nodelist, pve_name=name, staying=staying) for name in names),
+                partial(removal.are_remaining_nodes_healthy, staying=staying),
+            ),
+            act=tuple(
+                Command(
+                    removed[0].through,
+                    ("/bin/sh", "-c", _CLEAN_UP, "pvefleet-tidy", name),
+                    30.0,
+                    note=f"rm -r /etc/pve/nodes/{name}; remove root@{name} from authorized_keys and known_hosts",
+                )
+                for name in names
+            ),
+            done=tuple(partial(removal.is_node_cleaned_up, pve_name=name, staying=staying) for name in names),
+            timeout=_POLL_TIMEOUT,
+        )

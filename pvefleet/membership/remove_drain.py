@@ -1,0 +1,81 @@
+"""Steps of ``cluster.remove --drain``: migrate all guests off the node and delete replication jobs that target it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from functools import partial
+
+from pvefleet.cluster import removal
+from pvefleet.cluster.verdict import MET, Check, Verdict, first_unmet
+from pvefleet.engine.procedure import Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.guests.replication_jobs import effective_target, quorate_view
+from pvefleet.maintenance.drain_plan import DrainPlan
+from pvefleet.maintenance.guest_verdicts import GuestVerdicts
+from pvefleet.maintenance.node_outage import is_offline
+from pvefleet.maintenance.node_steps import drain_steps, wait_for_ha_step
+from pvefleet.maintenance.node_steps import end_maintenance_step as service_step
+from pvefleet.maintenance.options import DrainOptions
+from pvefleet.membership.delnode import LeavingNode
+from pvefleet.replication.steps import OldJob, RemovalMode, delete_step
+
+ALL_GUESTS = DrainOptions(include_stopped=True)
+_CRM_ELECTION_TIMEOUT = 300.0
+"""Seconds for HA to elect a new CRM master if the powered-off node was the master."""
+
+JobGroup = tuple[OldJob, ...]
+
+
+def reversed_job_groups(verdicts: GuestVerdicts) -> Iterator[JobGroup]:
+    """Yield groups of replication jobs that will reverse direction and target the node after the migration.
+
+    Jobs for which this is certain form one group. Each job of a guest that HA places is a group of its own.
+    """
+    certain = tuple(OldJob(migration.job, migration.off) for migration in verdicts.migrations if migration.job)
+    yield from ((certain,) if certain else ())
+    yield from ((OldJob(migration.job, migration.off),) for migration in verdicts.by_ha if migration.job)
+
+
+def drain_for_removal_steps(
+    leaving: LeavingNode, emptied: DrainPlan, jobs: Sequence[JobGroup], *, in_maintenance: bool
+) -> Iterator[Step]:
+    """Yield the steps that drain the leaving node. *in_maintenance* is true if it is already in HA maintenance mode."""
+    for step in drain_steps(emptied, in_maintenance=in_maintenance):
+        if step.id == f"maintenance/{leaving.node}":
+            yield replace(step, restored_by=end_maintenance_step(leaving).id, undo=None, temporary=False)
+        else:
+            yield step
+    left = wait_for_ha_step(emptied)
+    yield replace(left, done=(partial(_passes_or_node_off, checks=left.done, leaving=leaving),))
+    for group in jobs:
+        step = delete_step(group, RemovalMode.DELETE, through=leaving.through)
+        ids = tuple(job.id for job in group)
+        yield replace(
+            step, done=(partial(_passes_or_not_targeted, checks=step.done, jobs=ids, node=leaving.node),), atomic=False
+        )
+
+
+def _passes_or_node_off(facts: ClusterFacts, *, checks: tuple[Check, ...], leaving: LeavingNode) -> Verdict:
+    """Check that *checks* pass, or that the node is already off and owns no guests. Its maintenance is over by then."""
+    off = (
+        partial(is_offline, node=leaving.node),
+        partial(removal.has_no_guests, node=leaving.node, pve_name=leaving.pve_name),
+    )
+    return MET if first_unmet(off, facts).met else first_unmet(checks, facts)
+
+
+def _passes_or_not_targeted(
+    facts: ClusterFacts, *, checks: tuple[Check, ...], jobs: Sequence[str], node: str
+) -> Verdict:
+    """Check that *checks* pass, or that none of *jobs* targets *node*: HA may have chosen an unexpected node."""
+    view = quorate_view(facts)
+    targets_node = view is None or any(job.id in jobs and effective_target(view, job) == node for job in view.jobs)
+    return first_unmet(checks, facts) if targets_node else MET
+
+
+def end_maintenance_step(leaving: LeavingNode) -> Step:
+    """Return the step that disables HA maintenance mode, which is impossible once the node has left the nodelist."""
+    step = service_step(leaving.node, leaving.pve_name, leaving.through)
+    title = f"disable HA maintenance mode for {leaving.node} before it leaves the nodelist"
+    return replace(step, title=title, gate_timeout=_CRM_ELECTION_TIMEOUT)

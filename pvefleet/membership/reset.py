@@ -1,0 +1,155 @@
+"""``cluster.reset``: remove the cluster configuration from a node that is not a member, so that it can join again."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import ClassVar
+
+from pvefleet.cluster import detached_tasks as detached
+from pvefleet.cluster import removal
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.stored_names import stored_as
+from pvefleet.engine import expected_findings
+from pvefleet.engine.detached import watch_task
+from pvefleet.engine.procedure import Lane, Procedure, Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.preflight import PREFLIGHT
+from pvefleet.facts.section import Login, Section
+from pvefleet.membership import reset_checks
+from pvefleet.membership.remove import RemoveNode
+from pvefleet.membership.remove_premise import RemovePremise, deferred_qdevice_note
+from pvefleet.membership.reset_script import RESET_TIMEOUT, start_reset
+
+_READS = frozenset({GUESTS, HA, PREFLIGHT, TASKS})
+_POLL_TIMEOUT = 20.0
+
+
+@dataclass(frozen=True, slots=True)
+class ResetPremise:
+    """The facts on which the plan of a reset depends.
+
+    Attributes:
+        storages: the node's storages that the cluster also uses.
+        removal: the premise for removing the node from the nodelist; None if this run does not remove it.
+        deletable_guests: other nodes' guests whose configuration may be deleted from the node, because the cluster has
+            it too.
+        isolated: true if the reset runs on the node's console and no other node can be notified.
+    """
+
+    storages: tuple[str, ...]
+    removal: RemovePremise | None
+    deletable_guests: tuple[int, ...] = field(default=(), metadata=stored_as("elsewhere"))
+    isolated: bool = field(default=False, metadata=stored_as("untold"))
+
+
+@dataclass(frozen=True, slots=True)
+class ResetNode(Procedure[ResetPremise]):
+    """Remove the cluster configuration from a node and make it standalone.
+
+    Attributes:
+        accepted: the accepted risks, as ``CODE:SUBJECT``.
+        login_keys: the public keys, in base64, that pvefleet may log in with. They stay authorized even if they belong
+            to a member. None if they are unknown: then /etc/pve/priv/authorized_keys is left unchanged.
+    """
+
+    name: ClassVar[str] = "cluster.reset"
+    reads: ClassVar[frozenset[Section]] = _READS | RemoveNode.reads
+    keeps_backup: ClassVar[bool] = True
+    premise_type: ClassVar[type[ResetPremise]] = ResetPremise
+
+    node: str
+    accepted: tuple[str, ...] = ()
+    login_keys: tuple[str, ...] | None = None
+
+    @property
+    def summary(self) -> str:
+        return f"separate {self.node} from its cluster"
+
+    @property
+    def next_command(self) -> str:
+        return f"{PROGRAM} -H {self.node} cluster.join"
+
+    def confirmation_text(self, premise: ResetPremise | None) -> str:  # noqa: ARG002
+        return f"reset {self.node}"
+
+    @property
+    def general_notes(self) -> tuple[str, ...]:
+        """The follow-up notes that do not depend on the premise."""
+        keys = f"The other members' root SSH keys were removed from {self.node}, except any key used for this login."
+        if self.login_keys is None:
+            keys = (
+                f"{self.node} still accepts the root SSH keys of the cluster members. "
+                "Remove them from /etc/pve/priv/authorized_keys on that node."
+            )
+        return (f"{self.node} is now a standalone node and can join a cluster.", keys)
+
+    def follow_up_notes(self, premise: ResetPremise) -> tuple[str, ...]:
+        """Return the general notes, plus a note on a nodelist entry or QDevice that could not be removed yet."""
+        if premise.isolated:
+            remove = f"{PROGRAM} cluster.remove {self.node}"
+            return (
+                *self.general_notes,
+                f"If {self.node} is still in the cluster's nodelist, run on a member: {remove}",
+            )
+        return (*self.general_notes, *(deferred_qdevice_note(premise.removal) if premise.removal else ()))
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        """Yield the blockers of the reset, and the configuration that the node loses."""
+        yield from reset_checks.reset_findings(facts, self.node)
+
+    def premise(self, facts: ClusterFacts) -> ResetPremise:
+        """Return the storages to disable on the node, and how to remove the node from the nodelist."""
+        removal_premise = None
+        in_nodelist = removal.is_in_nodelist(facts, self.node) and not reset_checks.is_last_node(facts, self.node)
+        cut_off = reset_checks.is_isolated_local_node(facts, self.node)
+        if in_nodelist and not cut_off:
+            # No shutdown is needed: once it is standalone, the node can no longer act as a member.
+            removal_premise = replace(RemoveNode((self.node,)).premise(facts), is_member=False)
+        return ResetPremise(
+            reset_checks.shared_storages(facts, self.node),
+            removal_premise,
+            reset_checks.deletable_guests(facts, self.node, self.accepted),
+            isolated=in_nodelist and cut_off,
+        )
+
+    def impact(self, premise: ResetPremise, facts: ClusterFacts) -> tuple[str, ...]:
+        """Return what is deleted from the node, and which storages it stops using."""
+        lines = [f"the cluster, HA and replication configuration is deleted from {self.node}"]
+        proven = reset_checks.guests_found_elsewhere(facts, self.node)
+        if only_copies := [vmid for vmid in premise.deletable_guests if vmid not in proven]:
+            lines.append(f"guest configurations deleted with no known copy on another node: {listed(only_copies)}")
+        if premise.storages:
+            lines.append(f"shared storages disabled on {self.node}: {listed(premise.storages)}")
+        return tuple(lines)
+
+    def lanes(self, premise: ResetPremise) -> Iterator[Lane]:
+        """Yield one lane that resets the node first, so that it cannot be part of a quorum when it is unlisted."""
+        node = self.node
+        separate_step = Step(
+            id=f"separate/{node}",
+            title=f"remove the cluster configuration from {node}",
+            reads=_READS | {Login(node)},
+            gate=(
+                partial(reset_checks.is_safe_to_reset, node=node),
+                partial(reset_checks.watchdog_released, node=node),
+                partial(detached.is_not_running, node=node, task=reset_checks.RESET_TASK),
+            ),
+            act=(start_reset(node, premise.storages, premise.deletable_guests, self.login_keys),),
+            done=(partial(reset_checks.is_standalone, node=node),),
+            settled=(partial(reset_checks.reset_has_finished, node=node, storages=premise.storages),),
+            watch=(watch_task(node, reset_checks.RESET_TASK),),
+            timeout=RESET_TIMEOUT + _POLL_TIMEOUT,
+            expects=expected_findings.nodelist_change(node),
+        )
+        steps = [separate_step]
+        if premise.removal is not None:
+            (lane,) = RemoveNode((node,)).lanes(premise.removal)
+            steps += lane.steps
+        yield Lane(tuple(steps))

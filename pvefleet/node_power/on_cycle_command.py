@@ -1,0 +1,137 @@
+"""``node.power on`` and ``cycle``: power a node on only if its return is safe.
+
+A cycle includes a normal power-off with all its checks. The checks for the node's return come first, so that a node is
+never powered off only to find that it must stay off.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from pvefleet.app.change import run_context_for
+from pvefleet.app.consent import parse_accepts, require_confirmation_text
+from pvefleet.app.registry import view_of
+from pvefleet.core.advice import AdviceLine
+from pvefleet.core.bmc import Power
+from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.formatting import listed
+from pvefleet.core.inventory import NodeEntry
+from pvefleet.engine import journal_copies
+from pvefleet.engine.acceptance import Accept, assess_risks, require_valid_accepts
+from pvefleet.evidence import power as rules
+from pvefleet.evidence import power_off, power_on_checks
+from pvefleet.evidence.bmc import require_bmc
+from pvefleet.evidence.power import PowerOutcome, PowerReport
+from pvefleet.evidence.power_log import log_power_action
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.node_power.status_off_command import read_or_power_off
+from pvefleet.views.present import present_plan
+
+_ACTIONS = ("status", "on", "off", "cycle")
+
+
+def node_power(fleet: Fleet, action: str, *, confirm: str, plan: bool, accept: Sequence[str] = ()) -> PowerReport:
+    """Read or switch the power of the target node. *accept* applies only to ``on`` and ``cycle``."""
+    if action not in _ACTIONS:
+        raise UsageError(f"invalid action {action!r}: the actions of node.power are {listed(_ACTIONS)}")
+    if action in ("status", "off"):
+        if accept:
+            hint = "the action off requires a typed confirmation instead; --plan shows the text"
+            raise UsageError("--accept only applies to the actions on and cycle", hint=hint)
+        return read_or_power_off(fleet, action, confirm=confirm, plan=plan)
+    (entry,) = fleet.targets
+    status = read_or_power_off(fleet, "status", confirm="", plan=False)
+    accepts = parse_accepts(accept)
+    if action == "cycle":
+        return _cycle(fleet, entry, status, accepts, confirm=confirm, plan=plan)
+    if status.power is Power.ON:
+        return replace(status, outcome=PowerOutcome.ALREADY_ON)
+    checked = _check_return(fleet, entry, status, accepts, PowerOutcome.WOULD_ON)
+    if plan:
+        return checked.report
+    present_plan(checked.report, view_of)
+    _refuse_if_blocked(checked.report)
+    _confirm_power_on(fleet, entry, confirm)
+    # Check again: the operator may have taken an hour to answer.
+    checked = _check_return(fleet, entry, status, accepts, PowerOutcome.WOULD_ON)
+    _refuse_if_blocked(checked.report)
+    return _power_on(fleet, entry, checked)
+
+
+@dataclass(frozen=True, slots=True)
+class _CheckedPlan:
+    """A plan to power a node on, and the facts on which it is based."""
+
+    report: PowerReport
+    facts: ClusterFacts
+
+
+def _check_return(
+    fleet: Fleet, entry: NodeEntry, status: PowerReport, accepts: Sequence[Accept], outcome: PowerOutcome
+) -> _CheckedPlan:
+    facts = fleet.facts(*power_on_checks.READS)
+    findings = (
+        *status.findings,
+        *power_on_checks.power_on_findings(facts, entry, journal_copies.read_runs(run_context_for(fleet))),
+    )
+    acceptance = assess_risks(findings, accepts, always=power_on_checks.BLOCKING_CODES)
+    require_valid_accepts(acceptance)
+    report = replace(
+        status,
+        outcome=outcome,
+        guests=rules.guests_of(facts, entry),
+        confirmation=entry.name,
+        findings=findings,
+        refusals=tuple(f"{finding.code}:{finding.subject}" for finding in acceptance.blocking),
+        accepted=acceptance.accepted,
+    )
+    return _CheckedPlan(report, facts)
+
+
+def _cycle(
+    fleet: Fleet, entry: NodeEntry, status: PowerReport, accepts: Sequence[Accept], *, confirm: str, plan: bool
+) -> PowerReport:
+    checked = _check_return(fleet, entry, status, accepts, PowerOutcome.WOULD_CYCLE)
+    if plan:
+        off_report = read_or_power_off(fleet, "off", confirm="", plan=True)
+        return replace(
+            checked.report,
+            readings=off_report.readings,
+            member=off_report.member,
+            note=off_report.note,
+            confirmation=off_report.confirmation or entry.name,
+            findings=tuple(dict.fromkeys((*off_report.findings, *checked.report.findings))),
+        )
+    if checked.report.refusals:
+        present_plan(checked.report, view_of)
+        _refuse_if_blocked(checked.report)
+    off_report = read_or_power_off(fleet, "off", confirm=confirm, plan=False)
+    if off_report.outcome is PowerOutcome.ALREADY:
+        _confirm_power_on(fleet, entry, confirm)
+    elif off_report.outcome is not PowerOutcome.OFF:
+        return off_report
+    return _power_on(fleet, entry, replace(checked, report=replace(checked.report, readings=off_report.readings)))
+
+
+def _refuse_if_blocked(report: PowerReport) -> None:
+    """Raise Refused if a finding blocks the plan."""
+    blockers = [finding for finding in report.findings if f"{finding.code}:{finding.subject}" in report.refusals]
+    if blockers:
+        raise Refused(f"refused, no changes were made: {blockers[0].message}", hint=AdviceLine(*blockers[0].advice))
+
+
+def _confirm_power_on(fleet: Fleet, entry: NodeEntry, confirm: str) -> None:
+    require_confirmation_text(entry.name, f"power on {entry.name}", confirm=confirm, environment=fleet.environment)
+
+
+def _power_on(fleet: Fleet, entry: NodeEntry, checked: _CheckedPlan) -> PowerReport:
+    report, facts, environment = checked.report, checked.facts, fleet.environment
+    accepted_text = "".join(f"; accepted {risk.code}:{risk.subject}: {risk.reason}" for risk in report.accepted)
+    log_power_action(fleet, facts, entry.name, f"powering on {entry.pve_name} through its BMC{accepted_text}")
+    bmc = require_bmc(fleet, entry)
+    result = power_off.switch_and_verify(bmc, bmc.on, Power.ON, clock=environment.monotonic, pause=environment.pause)
+    log_power_action(fleet, facts, entry.name, f"powering on {entry.pve_name}: {result.outcome.value}")
+    readings = (*report.readings, *result.readings)
+    return replace(report, outcome=result.outcome, readings=readings, confirmation="", note=result.note)

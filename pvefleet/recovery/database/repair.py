@@ -1,0 +1,264 @@
+"""``node.repair-db``: replace a node's damaged pmxcfs database."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from inspect import getsource
+from typing import ClassVar
+
+from pvefleet.cluster import detached_tasks
+from pvefleet.cluster.verdict import Check
+from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.errors import Refused
+from pvefleet.core.evidence import OperatorStatement
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine import detached, expected_findings
+from pvefleet.engine.procedure import Command, Lane, NothingToDo, Procedure, Step
+from pvefleet.evidence.checks import off_statement
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.database_check import DATABASE_CHECK, program_source
+from pvefleet.facts.database_check_program import REPAIRS
+from pvefleet.facts.database_tree_program import replacement_version
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.memberships import EVIDENCE
+from pvefleet.facts.section import Section
+from pvefleet.recovery.database import differences, files_program, gates, sources, swap_program
+from pvefleet.recovery.database.backup_file_command import read_planned_database
+from pvefleet.recovery.database.decision import Decision, Method, SourceRequest, decide
+from pvefleet.recovery.database.swap_program import SwapOrder
+
+_STEP_READS = frozenset({DATABASE_CHECK, TASKS})
+_TASK_SECONDS = 2 * swap_program.HA_STOP_SECONDS + swap_program.START_SECONDS + 210.0
+_UPLOAD_SECONDS = 120.0
+_BACKUP_SECRET = "config.db of the backup"
+_UPLOAD = """\
+set -eu
+umask 077
+mkdir -p "$1"
+cat >"$1/$2.new"
+mv -T "$1/$2.new" "$1/$2"
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class RepairPremise:
+    """The facts on which the plan of a repair depends. The version is not among them: a running pmxcfs raises it.
+
+    Attributes:
+        defects: the kind of each defect.
+        changes: the lines that show the defects and what differs afterwards.
+        peers: the nodes that supply the database, by their names in the cluster.
+        backup: the path of the backup, on the node or on the workstation.
+        needs_memory: the running pmxcfs supplies the files that are lost on the disk.
+    """
+
+    method: Method
+    pve_name: str
+    defects: tuple[str, ...]
+    changes: tuple[str, ...]
+    is_clustered: bool
+    was_running: bool
+    peers: tuple[str, ...] = ()
+    backup: str = ""
+    backup_version: int = 0
+    needs_memory: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class RepairDatabase(Procedure[RepairPremise]):
+    """Replace config.db with the other nodes' copy, a repaired copy or a backup.
+
+    Attributes:
+        repair_id: the name of the directory on the node that keeps everything that is set aside.
+        off: pairs of a node and how the operator knows that it is powered off.
+    """
+
+    name: ClassVar[str] = "node.repair-db"
+    reads: ClassVar[frozenset[Section]] = _STEP_READS | {EVIDENCE, GUESTS, HA}
+    premise_type: ClassVar[type[RepairPremise]] = RepairPremise
+
+    node: str
+    repair_id: str
+    source: SourceRequest = field(default_factory=SourceRequest)
+    off: tuple[tuple[str, str], ...] = ()
+    passphrase_file: str = ""
+
+    @property
+    def summary(self) -> str:
+        return f"repair the pmxcfs database of {self.node}"
+
+    @property
+    def next_command(self) -> str:
+        return f"{PROGRAM} cluster.status"
+
+    @property
+    def operator_statements(self) -> Mapping[str, OperatorStatement]:
+        return {node: OperatorStatement(off_statement(node), how) for node, how in self.off}
+
+    @property
+    def secret_readers(self) -> Mapping[str, Callable[[bool], bytes]]:
+        file = self.source.file
+        return {_BACKUP_SECRET: partial(read_planned_database, file, self.passphrase_file, self.node)} if file else {}
+
+    @property
+    def _directory(self) -> str:
+        return f"/{REPAIRS}/{self.repair_id}"
+
+    def confirmation_text(self, premise: RepairPremise | None) -> str:
+        """Return no text if the other nodes supply the database, because the cluster's /etc/pve stays the same."""
+        if premise is None or premise.method is Method.PEERS:
+            return ""
+        return ", ".join(off_statement(node) for node, _ in self.off) or f"repair {self.node}"
+
+    def _decide(self, facts: ClusterFacts) -> Decision:
+        return decide(facts, gates.node_named(facts, self.node), self.source)
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        yield from self._decide(facts).findings
+
+    def premise(self, facts: ClusterFacts) -> RepairPremise:
+        node, decision = gates.node_named(facts, self.node), self._decide(facts)
+        check, backup = node[DATABASE_CHECK].value, decision.backup
+        if decision == Decision():
+            raise NothingToDo(f"the database of {self.node} is intact")
+        if check is None or decision.method is None:
+            raise Refused(f"no new database can be planned for {self.node}")
+        changes = differences.defect_lines(check.copy, with_repairs=decision.method is Method.COPY)
+        if decision.needs_memory:
+            changes += ("+ the files that are lost on the disk are taken from the running pmxcfs",)
+        if backup and backup.copy:
+            changes += differences.backup_lines(check.copy, backup.copy)
+        names = {peer.name: peer.pve_name for peer in facts.nodes}
+        return RepairPremise(
+            decision.method,
+            node.pve_name,
+            tuple(defect.kind for defect in check.copy.defects),
+            changes,
+            sources.is_clustered(facts, node),
+            sources.is_mounted(node),
+            tuple(names.get(peer, peer) for peer in decision.peers),
+            backup.path if backup else "",
+            backup.copy.version if backup and backup.copy else 0,
+            decision.needs_memory,
+        )
+
+    def diff(self, premise: RepairPremise) -> tuple[str, ...]:
+        return premise.changes
+
+    def impact(self, premise: RepairPremise, facts: ClusterFacts) -> tuple[str, ...]:
+        lines = [f"guests keep running; new SSH logins to {self.node} may fail until pmxcfs has started"]
+        node = gates.node_named(facts, self.node)
+        check, backup, quorum = node[DATABASE_CHECK].value, self._decide(facts).backup, node.quorum.value
+        if check and premise.method is not Method.PEERS:
+            source, before = backup.copy if backup and backup.copy else check.copy, check.copy.version
+            if after := replacement_version(source.version, source.entries, before):
+                lines.append(f"database version: at most {after} (before: {before or 'unreadable'})")
+        if premise.method is not Method.PEERS and (not premise.is_clustered or (quorum and quorum.quorate)):
+            lines.append("HA and scheduled jobs act on the new database as soon as pmxcfs has started")
+        return tuple(lines)
+
+    def follow_up_notes(self, premise: RepairPremise) -> tuple[str, ...]:
+        notes = [
+            f"{self._directory} on {self.node} has the old database (original), its readable content (files) and any "
+            "entries that were set aside (lost+found). It contains secrets; delete it when you no longer need it."
+        ]
+        if premise.method is not Method.PEERS and premise.is_clustered:
+            notes.append(
+                pvefleet_step(
+                    "When another node returns, the database with the higher version replaces the other one. "
+                    f"Before you change /etc/pve on {self.node} alone, read",
+                    f"{PROGRAM} runbook.show lost-quorum",
+                ).line
+            )
+        if not premise.was_running:
+            notes.append(
+                pvefleet_step(
+                    f"Check that the guests of {self.node} have started", f"{PROGRAM} -H {self.node} guest.list"
+                ).line
+            )
+        return tuple(notes)
+
+    def lanes(self, premise: RepairPremise) -> Iterator[Lane]:
+        """Yield one step, because SSH logins may fail between stopping and starting pmxcfs."""
+        order = SwapOrder(
+            name=self.repair_id,
+            method=premise.method.value,
+            node=premise.pve_name,
+            defects=premise.defects,
+            backup="" if self.source.file else premise.backup,
+            backup_version=premise.backup_version,
+            peer=next(iter(premise.peers), ""),
+            needs_memory=premise.needs_memory,
+        )
+        title, action = {
+            Method.PEERS: (f"get a new database from {listed(premise.peers)}", "remove config.db"),
+            Method.COPY: ("replace the database with a repaired copy", "repair, verify and install a copy"),
+            Method.BACKUP: (f"replace the database with the backup {premise.backup}", "verify and install the backup"),
+        }[premise.method]
+        note = (
+            f"stop the HA services and pve-cluster; copy config.db to {self._directory}; {action}; start the services, "
+            "or put the old database back if pmxcfs does not start"
+        )
+        uploads = [self._upload(swap_program.UPLOADED_BACKUP, secret=_BACKUP_SECRET)] if self.source.file else []
+        # The old file would only stop a pmxcfs that was running, or that has the cluster's current database.
+        can_undo = premise.method is not Method.PEERS and not premise.was_running
+        yield Lane(
+            (
+                Step(
+                    id=f"replace/{self.node}",
+                    title=title,
+                    reads=_STEP_READS,
+                    gate_reads=frozenset({HA} if premise.method is Method.PEERS else {HA, EVIDENCE}),
+                    gate=self._gate(premise),
+                    act=(*uploads, *self._commands(order, note)),
+                    done=(partial(gates.is_repaired, node=self.node, repair=self.repair_id),),
+                    settled=(partial(gates.is_intact, node=self.node),),
+                    watch=(detached.watch_task(self.node, gates.TASK),),
+                    timeout=_TASK_SECONDS,
+                    expects=expected_findings.service_restarts(self.node),
+                    undo=self._undo_step(premise) if can_undo else None,
+                ),
+            )
+        )
+
+    def _gate(self, premise: RepairPremise) -> tuple[Check, ...]:
+        source = gates.has_supplying_peer if premise.method is Method.PEERS else gates.has_no_other_source
+        return (
+            partial(detached_tasks.is_not_running, node=self.node, task=gates.TASK),
+            partial(gates.can_stop_pmxcfs, node=self.node),
+            partial(source, node=self.node),
+        )
+
+    def _undo_step(self, premise: RepairPremise) -> Step:
+        order = SwapOrder(self.repair_id, swap_program.UNDO, premise.pve_name)
+        return Step(
+            id=f"put-back/{self.node}",
+            title="put the old database back",
+            reads=_STEP_READS,
+            gate_reads=frozenset({HA, EVIDENCE}),
+            gate=self._gate(premise),
+            act=self._commands(order, "stop the HA services and pve-cluster; put the old config.db back"),
+            done=(partial(gates.has_old_database, node=self.node, repair=self.repair_id),),
+            watch=(detached.watch_task(self.node, gates.TASK),),
+            timeout=_TASK_SECONDS,
+            expects=expected_findings.service_restarts(self.node),
+        )
+
+    def _commands(self, order: SwapOrder, note: str) -> tuple[Command, ...]:
+        program = program_source(getsource(files_program), getsource(swap_program), "sys.exit(main())\n")
+        argv = ("python3", "-I", "-S", f"{self._directory}/repair.py", json.dumps(order).replace("$", "\\u0024"))
+        return (
+            self._upload("repair.py", content=program.encode()),
+            detached.start(self.node, gates.TASK, argv, seconds=_TASK_SECONDS, note=note),
+        )
+
+    def _upload(self, name: str, *, content: bytes = b"", secret: str = "") -> Command:
+        argv = ("/bin/sh", "-c", _UPLOAD, "pvefleet-upload", self._directory, name)
+        return Command(self.node, argv, _UPLOAD_SECONDS, content, f"upload {name}", stdin_prompt=secret)

@@ -1,0 +1,333 @@
+"""Decide what a restore does with each guest, or why it excludes the guest."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, field, replace
+
+from parsers.storage_cfg import Storage
+from pvefleet.cluster.run import GuestMove
+from pvefleet.core.errors import Refused
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts import takeovers
+from pvefleet.facts.archive_configs import ArchiveDisk, DiskContent
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.findings.guest_restore import TARGET_STORAGE_FULL, VMID_IN_USE
+from pvefleet.guests import hold, other_site
+from pvefleet.guests.inventory import Guest, guest_inventory
+from pvefleet.guests.needs import Needs, needs_from_config
+from pvefleet.guests.replication_coverage import REPLICABLE, is_shared
+from pvefleet.guests.selector import named_vmids, parse
+from pvefleet.guests.snapshot_disks import cached_replication_view
+from pvefleet.guests.startup import start_rank
+from pvefleet.guests.storages import storages_of
+from pvefleet.recovery.guest_restore import checks, originals, takeover
+from pvefleet.recovery.guest_restore.archive_check import restore_detects_damage
+from pvefleet.recovery.guest_restore.choice import Choice, ChosenBackup
+from pvefleet.recovery.guest_restore.options import NAME, RestoreOptions, Start
+from pvefleet.recovery.guest_restore.placement import Placement, Placer, needs_after_restore, target_storage
+from pvefleet.recovery.guest_restore.premise import OldConfig, RestoredGuest
+from pvefleet.recovery.guest_restore.vmid_rules import refused_vmid_finding
+
+_RUNNING_STATES = ("started", "enabled")
+_LACKING = {
+    DiskContent.DROPPED: "is left out; an old volume that the node can access becomes an unused disk",
+    DiskContent.EMPTY: "is restored empty",
+    DiskContent.REFERENCED: "still refers to {volume}",
+}
+
+
+@dataclass(slots=True)
+class Decision:
+    """The outcome for all guests, in startup order. *blocked* has the finding that excludes each of the others.
+
+    *taken_over* are the guests that need nothing, because an earlier takeover has started them. *start_problems* says
+    why a guest that should be started does not fit its node.
+    """
+
+    guests: list[RestoredGuest] = field(default_factory=list)
+    rows: list[GuestMove] = field(default_factory=list)
+    findings: list[Finding] = field(default_factory=list)
+    blocked: dict[int, Finding] = field(default_factory=dict)
+    taken_over: list[int] = field(default_factory=list)
+    start_problems: dict[int, str] = field(default_factory=dict)
+
+
+def decide_restore(
+    facts: ClusterFacts, options: RestoreOptions, choice: Choice, *, key: str, accepted: Collection[str] = ()
+) -> Decision:
+    """Return the decision. *accepted* risks are ``CODE:SUBJECT``, and remain among the findings."""
+    planner = _Planner(facts, options, key, accepted)
+    decision = planner.decision
+    decision.findings += choice.unusable
+    decision.blocked |= {int(finding.subject): finding for finding in choice.unusable}
+    guests = [(needs_after_restore(backup, planner.storages), backup) for backup in choice.backups]
+    for needs, backup in sorted(guests, key=lambda pair: (start_rank(pair[0].startup.order), pair[0].vmid)):
+        planner.add(backup, needs)
+    started = {
+        guest.link: guest.held_for.taken for guest in decision.guests if guest.start and guest.link and guest.held_for
+    }
+    decision.findings += other_site.start_findings(facts, tuple(started))
+    decision.findings += other_site.newer_data_findings(facts, started)
+    decision.taken_over.sort()
+    existing = guest_inventory(facts).guests
+    to_hold = {guest.vmid for guest in decision.guests if guest.needs_hold}
+    decision.findings += planner.placer.overcommit_findings(existing)
+    decision.findings += originals.disabled_backup_jobs_findings(
+        facts, [guest for guest in existing if guest.vmid in to_hold]
+    )
+    return decision
+
+
+def _parent_dataset(storage: Storage) -> str:
+    return (storage.get("pool") or "") if storage.type == REPLICABLE else ""
+
+
+def restore_row(guest: RestoredGuest, backup: ChosenBackup) -> GuestMove:
+    """Return the guest's row in a report."""
+    source = guest.old.node if guest.old else ""
+    return GuestMove(
+        guest.vmid, backup.config.name, source, guest.node, None, None, guest.start, "", (), backup=backup.volid
+    )
+
+
+def lacking_disk_note(disk: ArchiveDisk) -> str:
+    """Return what becomes of a disk that is not in the backup."""
+    return f"{disk.key} is not in the backup and {_LACKING[disk.content].format(volume=disk.volume)}"
+
+
+class _Planner:
+    def __init__(self, facts: ClusterFacts, options: RestoreOptions, key: str, accepted: Collection[str]) -> None:
+        view, held, nodes = cached_replication_view(facts), hold.held_guests(facts), checks.cluster_nodes(facts)
+        hint = f"{PROGRAM} cluster.status"
+        if why := checks.why_cluster_is_not_ready(facts):
+            raise Refused(f"cannot restore guests: {why}", hint=hint)
+        has_ha = any(node.guests and node.guests.ha.value is not None for node in nodes)
+        if view.storages is None or view.file is None or held is None or not has_ha:
+            unread = "the storages, replication jobs, HA resources or held guests"
+            raise Refused(f"cannot restore guests: {unread} could not be read", hint=f"{PROGRAM} cluster.check")
+        if options.source and other_site.takeover_records(facts) is None:
+            unread = f"the records in {takeovers.DIRECTORY} could not be read"
+            raise Refused(f"cannot restore guests: {unread}", hint=f"{PROGRAM} cluster.check")
+        self._facts, self._options, self._key, self._accepted = facts, options, key, accepted
+        self._view, self._held, self.storages = view, held, view.storages
+        self._guests = {guest.vmid: guest for guest in guest_inventory(facts).guests}
+        self.placer = Placer(facts, self.storages, to=options.to, storage=options.storage)
+        self._placer_of_all = Placer(facts, self.storages, to=options.to, storage=options.storage)
+        self.decision = Decision()
+
+    def add(self, backup: ChosenBackup, needs: Needs) -> None:
+        """Plan one guest, or record why it is excluded."""
+        facts, vmid = self._facts, self._options.as_id or backup.vmid
+        existing, is_copy = self._guests.get(vmid), vmid != backup.vmid
+        receipts = (f"restored-{vmid}-{self._key}",)
+        is_restored = existing is not None and checks.has_receipt(facts, node=existing.node, receipts=receipts).met
+        earlier_key = takeover.earlier_restore_key(facts, backup, existing) if backup.site else ""
+        is_restored |= bool(earlier_key)
+        if not is_restored and self._is_excluded(backup, vmid):
+            return
+        start = self._starts(vmid, replace(needs, onboot=needs.onboot or backup.should_run), existing, is_copy=is_copy)
+        start &= self._options.source is not None or not self._owning_site(backup)
+        detached = originals.detached_disks(backup, None if is_restored else existing)
+        awaits_data = start and bool(detached) and self._options.start is not Start.ALL
+        start = start and not awaits_data
+        if existing and is_restored:
+            placement = Placement(existing.node)
+        else:
+            allow_full = f"{TARGET_STORAGE_FULL}:{backup.vmid}" in self._accepted
+            has_devices = not self._is_held_by_node_restore(vmid) and originals.has_same_devices(backup, existing)
+            placement = self.placer.place(
+                backup, home=self._home(backup.vmid), start=start, allow_full=allow_full, has_devices=has_devices
+            )
+        if self._blocks(backup, placement.finding):
+            return
+        if not is_restored and self._blocks(backup, originals.replica_target_finding(facts, vmid, placement.node)):
+            return
+        if placement.start_problem:
+            self.decision.start_problems[vmid] = placement.start_problem
+        if awaits_data:
+            problem = (
+                f"the guest would run without the data of {listed(detached)}; to start it anyway, pass --start all"
+            )
+            placement = replace(placement, start_problem=problem)
+        names = {target_storage(disk, self._options.storage) for disk in backup.disks if disk.is_allocated}
+        used = {name: self.storages[name] for name in sorted(names) if name in self.storages}
+        guest = RestoredGuest(
+            vmid=vmid,
+            original=backup.vmid,
+            type=backup.type,
+            node=placement.node,
+            targets=tuple((name, _parent_dataset(storage)) for name, storage in used.items()),
+            shared=tuple(name for name, storage in used.items() if is_shared(storage)),
+            start=start and not placement.start_problem,
+            order=needs.startup.order,
+            pause=needs.startup.up or 0,
+            media=needs.media,
+            is_restored=is_restored,
+            earlier_key=earlier_key,
+        )
+        if not is_copy:
+            guest = self._with_hold(guest if is_restored else self._with_original(guest, backup, existing), backup)
+        if not (guest.old or guest.volumes or guest.needs_release) and restore_detects_damage(backup.volid):
+            guest = replace(guest, skips_verification=True)
+        if backup.site:
+            guest = takeover.held_for_site(facts, guest, backup, existing)
+        if not (is_copy or is_restored) and (newer := originals.newer_replica_finding(facts, backup, existing)):
+            self.decision.findings.append(newer)
+        age = max(0, int(self._view.clock) - backup.taken)
+        lost = takeover.data_loss(facts, backup, age) if backup.site else None
+        notes = "; ".join(self._notes(guest, backup, placement))
+        self.decision.guests.append(guest)
+        self.decision.rows.append(replace(restore_row(guest, backup), copy_age=age, lost=lost, why=notes))
+
+    def _is_excluded(self, backup: ChosenBackup, vmid: int) -> bool:
+        """Record why the guest is left out, if it is."""
+        facts, options = self._facts, self._options
+        own = takeover.own_instance(facts, backup, self._guests) if backup.site else None
+        is_named = backup.listed_vmid in named_vmids(parse(options.guests))
+        is_left_alone = options.source and not is_named and takeover.is_taken_over(facts, backup, own)
+        if own and own.vmid not in self._held and (is_left_alone or takeover.is_same_template(backup, own)):
+            self.decision.taken_over.append(own.vmid)
+            return True
+        collision = takeover.collision_finding(facts, backup, own, options) if backup.site else None
+        is_blocked = any(self._blocks(backup, finding) for finding in (collision, *self._obstacles(backup, vmid)))
+        if not backup.site or (own and own.vmid != vmid):
+            return is_blocked
+        # Report a full storage now, and not only after the mapping was added.
+        full = self._placer_of_all.place(backup, home="", start=False).finding
+        if not self._blocks(backup, takeover.mapping_finding(facts, backup, self.storages, options)):
+            return is_blocked
+        if full and full.code == TARGET_STORAGE_FULL:
+            self.decision.findings.append(full)
+        return True
+
+    def _owning_site(self, backup: ChosenBackup) -> str:
+        """Return the other cluster that a backup is known to belong to. The backup for a copy has no site."""
+        storage = backup.volid.partition(":")[0]
+        return backup.site or next(
+            (table.source for table in self._options.standby_tables if table.backups == storage), ""
+        )
+
+    def _home(self, vmid: int) -> str:
+        """Return the guest's node or, without a configuration, the source of its replication job, if any."""
+        if vmid in self._guests:
+            return self._guests[vmid].node
+        return next((job.source for job in self._view.jobs if job.guest == vmid and job.source), "")
+
+    def _obstacles(self, backup: ChosenBackup, vmid: int) -> Iterator[Finding | None]:
+        if vmid == backup.vmid:
+            yield originals.running_finding(self._facts, vmid, self._guests.get(vmid))
+            if self._options.held and vmid in self._guests and self._is_held_by_node_restore(vmid):
+                yield originals.surviving_disks_finding(self._facts, self._guests[vmid], self.storages)
+        elif use := originals.use_of_vmid(self._facts, vmid):
+            yield VMID_IN_USE.finding(str(vmid), f"cannot restore guest {backup.vmid} as {vmid}: {use}")
+        yield refused_vmid_finding(self._facts, backup.vmid, vmid)
+        yield originals.identity_finding(backup, self._guests.get(backup.vmid))
+
+    def _is_held_by_node_restore(self, vmid: int) -> bool:
+        """Check whether the guest's node was reinstalled, which may also have changed its hardware."""
+        return vmid in self._held and self._held[vmid].by != NAME and not self._held[vmid].site
+
+    def _blocks(self, backup: ChosenBackup, finding: Finding | None) -> bool:
+        """Record a finding, and return whether it excludes the guest."""
+        if finding is None:
+            return False
+        self.decision.findings.append(finding)
+        if f"{finding.code}:{finding.subject}" in self._accepted:
+            return False
+        self.decision.blocked.setdefault(backup.vmid, finding)
+        return True
+
+    def _ha_state(self, vmid: int) -> str:
+        """Return the HA state that the guest has after its release; empty if HA does not manage it."""
+        state = originals.ha_states(self._facts).get(vmid, "")
+        if state != "ignored":
+            return state
+        return self._held[vmid].ha_state if vmid in self._held else ""
+
+    def _starts(self, vmid: int, needs: Needs, existing: Guest | None, *, is_copy: bool) -> bool:
+        policy = self._options.start
+        if needs.template or policy is Start.NONE:
+            return False
+        if policy is Start.ALL or is_copy:
+            return policy is Start.ALL
+        if state := self._ha_state(vmid):
+            return state in _RUNNING_STATES
+        if needs.onboot or (vmid in self._held and self._held[vmid].onboot):
+            return True
+        return bool(existing and existing.conf and needs_from_config(vmid, existing.type, existing.conf, {}).onboot)
+
+    def _with_original(self, guest: RestoredGuest, backup: ChosenBackup, existing: Guest | None) -> RestoredGuest:
+        volumes = originals.volumes_to_rename(
+            self._facts, backup, target=guest.node, key=self._key, storages=self.storages
+        )
+        guest = replace(guest, volumes=volumes, unsaved=tuple(originals.unsaved_disks(backup, existing).items()))
+        if existing is None:
+            return guest
+        pve_name = next((node.pve_name for node in self._facts.nodes if node.name == existing.node), existing.node)
+        old = OldConfig(existing.node, pve_name, existing.type, existing.owner_down)
+        used = storages_of(existing.conf) if existing.conf else frozenset[str]()
+        others = sorted(name for name in used if name in self.storages and self.storages[name].type != REPLICABLE)
+        return replace(guest, old=old, other_storages=tuple(others))
+
+    def _with_hold(self, guest: RestoredGuest, backup: ChosenBackup) -> RestoredGuest:
+        held, state = self._held.get(guest.vmid), self._ha_state(guest.vmid)
+        jobs = [job for job in self._view.jobs if job.guest == guest.vmid]
+        # The operator may have enabled something since the hold was recorded.
+        is_active = originals.ha_states(self._facts).get(guest.vmid, "ignored") != "ignored"
+        is_active |= any(not job.disabled for job in jobs)
+        needs_hold = not guest.is_restored and (is_active or (not held.complete if held else guest.old is not None))
+        # An unread node or pool may have old volumes, which a replication run or an HA migration would delete.
+        unread = [
+            job
+            for job in jobs
+            if (peer := job.source if job.target == guest.node else job.target)
+            and originals.may_keep_old_volumes(self._facts, backup, peer)
+        ]
+        keep = [job.id for job in unread if not job.disabled or (held and job.id in held.replication_jobs)]
+        has_stale_copy = bool(unread or (jobs and guest.old and guest.old.offline))
+        if state and (has_stale_copy or (state in _RUNNING_STATES and not guest.start)):
+            keep.append(hold.KEEP_HA)
+        return replace(
+            guest,
+            needs_hold=needs_hold,
+            was_held=held is not None,
+            keep_held=tuple(keep),
+            enables_ha=bool(state) and state not in _RUNNING_STATES and guest.start and not has_stale_copy,
+        )
+
+    def _notes(self, guest: RestoredGuest, backup: ChosenBackup, placement: Placement) -> Iterator[str]:
+        if guest.is_restored:
+            yield "already restored"
+        elif guest.vmid != guest.original:
+            yield f"a copy of guest {guest.original}, with new MAC addresses but the same IP addresses"
+        if backup.listed_vmid != backup.vmid:
+            yield f"guest {backup.listed_vmid} of {backup.site}"
+        if self._options.source is None and (site := self._owning_site(backup)):
+            yield f"not started{' and held' if guest.stays_held else ''}, because the guest belongs to cluster {site}"
+        if backup.merged_disks and not self._options.storage:
+            storage = guest.targets[0][0]
+            yield f"{listed(backup.merged_disks)} is on storage {storage} too, because a VM is restored to one storage"
+        yield from map(lacking_disk_note, backup.config.lacking)
+        if backup.copies:
+            yield f"the backup also exists on storage {listed(backup.copies)}"
+        known = {disk.key for disk in backup.disks}
+        if added := [key for key, _ in guest.unsaved if key not in known]:
+            yield f"the backup does not have {listed(added)}, so the restored guest lacks that data"
+        if guest.vmid == guest.original:
+            peers = (node for job in self._view.jobs if job.guest == guest.vmid for node in (job.source, job.target))
+            for node in dict.fromkeys((self._home(guest.vmid), *peers)):
+                if node and (unavailable := originals.pool_hiding_volumes(self._facts, backup, node)):
+                    yield f"{unavailable.why}, and may have volumes that are newer than the backup"
+        if placement.tight:
+            yield f"at their full size, the disks exceed the free space on storage {listed(placement.tight)}"
+        if placement.start_problem:
+            yield f"not started: {placement.start_problem}"
+        if jobs := [job for job in guest.keep_held if job != hold.KEEP_HA]:
+            yield f"replication job {listed(jobs)} stays disabled, to protect old volumes that could not be read"
+        if hold.KEEP_HA in guest.keep_held and not guest.stays_held:
+            yield "the HA resource stays ignored"
+        if guest.enables_ha:
+            yield "the HA state becomes started"

@@ -1,0 +1,172 @@
+"""What the report of a restore tells the operator: where the originals are, and what remains to do."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import count
+
+from pvefleet.cluster.detached_tasks import task_on
+from pvefleet.core.advice import native_step, pvefleet_step
+from pvefleet.core.formatting import listed
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.archive_configs import DiskContent
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.detached import TASKS
+from pvefleet.guests.gates import format_vmids
+from pvefleet.guests.guest_lanes import PROGRAMS
+from pvefleet.guests.hold import KEEP_HA
+from pvefleet.recovery.guest_restore.choice import ChosenBackup
+from pvefleet.recovery.guest_restore.decide import lacking_disk_note
+from pvefleet.recovery.guest_restore.options import RestoreOptions
+from pvefleet.recovery.guest_restore.premise import RestoredGuest
+from pvefleet.recovery.guest_restore.scripts import ASIDE, LEFTOVERS
+
+
+def kept_notes(guests: Sequence[RestoredGuest], key: str) -> Iterator[str]:
+    """Yield where the configurations and volumes of the originals are."""
+    if any(guest.old for guest in guests):
+        yield f"the old configurations are in {ASIDE}/{key}"
+    if nodes := sorted({volume.node for guest in guests for volume in guest.volumes}):
+        yield (
+            native_step(
+                f"the old ZFS volumes and replicas on {listed(nodes)} are renamed, and keep using space until "
+                "you destroy them. List them",
+                f"zfs list | grep /old-{key}",
+                node=nodes[0],
+            ).line
+        )
+    for guest in guests:
+        for option, volume in guest.unsaved:
+            name = volume.partition(":")[2].rpartition("/")[2]
+            renamed = [f"{old.aside} on {old.node}" for old in guest.volumes if old.dataset.endswith(f"/{name}")]
+            is_renamed = any(old.node == guest.node and old.dataset.endswith(f"/{name}") for old in guest.volumes)
+            moved = guest.old is not None and guest.old.node != guest.node
+            place = listed(renamed) if renamed and (is_renamed or moved) else volume
+            if guest.old or renamed:
+                yield f"do not destroy {place}: it holds {option} of {guest.label}, which is not in the backup"
+    if others := [guest.vmid for guest in guests if guest.old and guest.other_storages]:
+        storages = sorted({name for guest in guests if guest.old for name in guest.other_storages})
+        yield (
+            native_step(
+                f"old volumes of {format_vmids(others)} on {listed(storages)}, if any, keep their names; a VM "
+                "lists them as unused disks. List them",
+                "pvesm list STORAGE --vmid VMID",
+                node="",
+            ).line
+        )
+    for node in sorted({guest.old.node for guest in guests if guest.old and guest.old.offline}):
+        yield pvefleet_step(
+            f"the old volumes on {node} are unchanged; when it is back, save them", f"{PROGRAM} guest.salvage {node}"
+        ).line
+
+
+def next_steps(guests: Sequence[RestoredGuest], backups: Mapping[int, ChosenBackup]) -> Iterator[str]:
+    """Yield what the operator must check or do for these restored guests."""
+    for guest in guests:
+        for disk in backups[guest.original].config.lacking:
+            yield f"{guest.label}: {lacking_disk_note(disk)}"
+        if guest.vmid == guest.original and (guest.old or not guest.link):
+            yield from _attach_notes(guest, backups[guest.original])
+        if guest.vmid != guest.original:
+            yield f"{guest.label} has the IP addresses of guest {guest.original}; change them before both guests run"
+    released = [guest for guest in guests if not guest.stays_held]
+    if jobs := [job for guest in released for job in guest.keep_held if job != KEEP_HA]:
+        yield (
+            pvefleet_step(
+                f"replication job {listed(jobs)} stays disabled, because its target may have old volumes; once "
+                "they are saved",
+                f"{PROGRAM} replication.enable {jobs[0] if len(jobs) == 1 else 'JOB'}",
+            ).line
+        )
+    if ignored := [guest.vmid for guest in released if KEEP_HA in guest.keep_held]:
+        yield (
+            pvefleet_step(
+                f"HA still ignores {format_vmids(ignored)}; once replication works and HA may start the guests",
+                f"{PROGRAM} ha.set {_selector(ignored)} --state started",
+            ).line
+        )
+    templates = {vmid for vmid, backup in backups.items() if ("template", "1") in backup.options}
+    if stopped := [guest.vmid for guest in guests if not guest.start and guest.original not in templates]:
+        yield pvefleet_step(
+            "", f"{PROGRAM} guest.start {_selector(stopped)}", condition="to start the guests that are stopped"
+        ).line
+
+
+def _attach_notes(guest: RestoredGuest, backup: ChosenBackup) -> Iterator[str]:
+    """Yield the commands that attach each old volume whose data is not in the backup."""
+    values, node, program = dict(backup.options), guest.node, PROGRAMS[guest.type]
+    own = {volume.dataset.rpartition("/")[2]: volume for volume in guest.volumes if volume.node == node}
+    # The restore takes the lowest free disk numbers.
+    numbers = count(len(backup.disks) + len(own) + len(guest.unsaved))
+    for disk in (disk for disk in backup.config.lacking if disk.content is not DiskContent.REFERENCED):
+        volume, steps = dict(guest.unsaved).get(disk.key, disk.volume), []
+        condition = f"if the old {disk.key} of {guest.label} has survived as {volume}, and is not another disk now"
+        storage, _, name = volume.partition(":")
+        if old := own.get(name):
+            name = f"{name.partition('-')[0]}-{guest.vmid}-disk-{next(numbers)}"
+            rename = shlex.join(("zfs", "rename", old.aside, f"{old.dataset.rpartition('/')[0]}/{name}"))
+            text = f"give the old {disk.key} of {guest.label} a volume name on {node}"
+            volume, condition = f"{storage}:{name}", ""
+            steps.append(native_step(text, rename, node=node))
+        value = values.get(disk.key, disk.volume).replace(disk.volume, volume, 1)
+        attach = shlex.join((program, "set", str(guest.vmid), f"--{disk.key}", value))
+        steps.append(native_step(f"attach the volume on {node}", attach, node=node, condition=condition))
+        yield from (step.line for step in steps)
+
+
+def leftover_notes(facts: ClusterFacts, guests: Sequence[RestoredGuest], key: str) -> Iterator[str]:
+    """Yield a note for each volume that a failed restore has left. *facts* must hold TASKS."""
+    read = {node.name for node in facts.responding_nodes if node[TASKS].value is not None}
+    if unread := sorted({guest.node for guest in guests} - read):
+        yield (
+            native_step(
+                f"the tasks on {listed(unread)} could not be read, so it is unknown whether a failed restore "
+                "has left incomplete volumes; list them",
+                "pvesm list STORAGE --vmid VMID",
+                node=unread[0],
+            ).line
+        )
+    for guest in guests:
+        record = task_on(facts, node=guest.node, task=f"{LEFTOVERS}-{guest.vmid}-{key}")
+        for volume in dict.fromkeys(filter(None, record.last_line.split(",") if record else ())):
+            text, command = _describe_leftover(guest, volume)
+            text = f"a failed restore of {guest.label} on {guest.node} {text}"
+            yield native_step(text, command, node=guest.node).line
+
+
+def _describe_leftover(guest: RestoredGuest, volume: str) -> tuple[str, str]:
+    """Return what is left, and the command that lists or deletes it."""
+    if volume.endswith(":"):
+        return "may have left incomplete volumes; list them", f"pvesm list {volume[:-1]} --vmid {guest.vmid}"
+    left = "has left a volume that may be incomplete"
+    if any(parent and volume.startswith(f"{parent}/") for _, parent in guest.targets):
+        return f"{left}; to delete the volume", f"zfs destroy -r {shlex.quote(volume)}"
+    return f"{left}; remove the volume as an unused disk of the guest, or else with", f"pvesm free {volume}"
+
+
+def command_for_damaged_backup(backup: ChosenBackup, options: RestoreOptions) -> str:
+    """Return the command that restores the previous backup or, if there is none, that lists the backup storages."""
+    if backup.previous is None:
+        return f"{PROGRAM} guest.backups {backup.listed_vmid}"
+    return options.command_for(backup.listed_vmid, before=backup.taken)
+
+
+def command_to_start_held(vmids: Sequence[int], options: RestoreOptions) -> str:
+    """Return the command that checks the other cluster again, and then starts and releases the guests."""
+    statements = (f" --off {shlex.quote(f'{node}={how}')}" for node, how in options.off)
+    return f"{PROGRAM} guest.start {_selector(vmids)}{''.join(statements)}"
+
+
+def held_notes(vmids: Sequence[int]) -> Iterator[str]:
+    """Yield a note on the guests that an unfinished run has left held."""
+    if vmids:
+        yield (
+            f"HA, onboot, replication and backups stay disabled for {format_vmids(vmids)}, including the whole backup "
+            "job of a pool; "
+            "run.resume continues with the missing steps, and run.undo puts back the guests that are not restored"
+        )
+
+
+def _selector(vmids: Sequence[int]) -> str:
+    return ",".join(map(str, sorted(vmids)))

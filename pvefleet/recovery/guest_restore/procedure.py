@@ -1,0 +1,270 @@
+"""``guest.restore``: restore guests from their backups, without overwriting or freeing anything of the originals."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import ClassVar
+
+from pvefleet.cluster.run import CLOSED, GuestMove, RunReport, RunState
+from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.errors import Refused
+from pvefleet.core.evidence import OperatorStatement
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed, named, span
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine.procedure import Lane, NothingToDo, Procedure
+from pvefleet.engine.special_hosts import SpecialHosts
+from pvefleet.engine.state_machine import Phase
+from pvefleet.evidence.checks import off_statement
+from pvefleet.facts.backup_jobs import BACKUP_JOBS
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.node_restore import HELD_VOLUMES
+from pvefleet.facts.replication import REPLICATION, REPLICATION_CONFIG
+from pvefleet.facts.room import ROOM
+from pvefleet.facts.section import OtherCluster, Reads
+from pvefleet.facts.separate_storages import SEPARATE_STORAGES
+from pvefleet.facts.takeovers import TAKEOVERS
+from pvefleet.facts.vmid_rules import VMID_RULES
+from pvefleet.facts.zfs import ZFS
+from pvefleet.failover.takeover_steps import EVIDENCE_READS
+from pvefleet.findings import guest_restore
+from pvefleet.findings.catalogue import kinds_in
+from pvefleet.findings.guest_restore import BACKUP_STORAGE_UNLISTED, MEMBER_NOT_CHECKED, THIN_STORAGE_MAY_FILL
+from pvefleet.findings.standby import MAPPING_MISSING, VMID_COLLISION
+from pvefleet.guests import gates, hold
+from pvefleet.guests.next_commands import with_next_commands
+from pvefleet.guests.pending_imports import stale_import_findings
+from pvefleet.recovery.guest_restore import checks, notes, steps
+from pvefleet.recovery.guest_restore.choice import Choice, ChosenBackup
+from pvefleet.recovery.guest_restore.decide import Decision, decide_restore, restore_row
+from pvefleet.recovery.guest_restore.options import NAME, RestoreOptions, Start
+from pvefleet.recovery.guest_restore.premise import Premise, RestoredGuest
+from pvefleet.recovery.guest_restore.timeouts import timeout_findings
+from pvefleet.recovery.guest_restore.vmid_rules import unknown_rules_notes
+
+CONFIRMATION = "reset to backup"
+_READS = (
+    EVIDENCE_READS
+    | hold.READS
+    | {GUESTS, GUEST_CONFIGS, REPLICATION, REPLICATION_CONFIG, ZFS, ROOM, SEPARATE_STORAGES, TASKS, BACKUP_JOBS}
+    | {VMID_RULES, TAKEOVERS}
+)
+_BEFORE_START = ("verify", "hold", "aside", "restore")
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreGuests(Procedure[Premise]):
+    """Restore guests. A guest that is blocked or fails stops no other guest.
+
+    Attributes:
+        choice: the backups, which are listed only once, because that can take minutes.
+        key: when the command was started. It is part of the names of receipts, and of everything that is set aside.
+        down: the offline nodes that own a selected guest.
+    """
+
+    name: ClassVar[str] = NAME
+    premise_type: ClassVar[type[Premise]] = Premise
+    stops_all: ClassVar[bool] = False
+    per_guest_codes: ClassVar[frozenset[str]] = frozenset(
+        kind.code for kind in (*kinds_in(guest_restore), MAPPING_MISSING, VMID_COLLISION)
+    ) - {
+        BACKUP_STORAGE_UNLISTED,
+        MEMBER_NOT_CHECKED,
+        THIN_STORAGE_MAY_FILL,
+    }
+    status_command: ClassVar[str] = f"{PROGRAM} guest.list"
+
+    options: RestoreOptions
+    choice: Choice
+    key: str
+    down: tuple[str, ...] = ()
+    accepted: tuple[str, ...] = ()
+
+    @property
+    def reads(self) -> Reads:  # type: ignore[override]
+        source, starts = self.options.source, self.options.start is not Start.NONE
+        held: Reads = frozenset({HELD_VOLUMES} if self.options.held else ())
+        return _READS | held | ({OtherCluster(source.source)} if source and starts else set())
+
+    @property
+    def summary(self) -> str:
+        guests = self.options.guests
+        return f"restore {'guest' if guests.isdecimal() else 'the guests'} {guests} from {self._origin}"
+
+    def detailed_summary(self, premise: Premise) -> str:
+        labels = [guest.label for guest in premise.guests] + [f"guest {vmid}" for vmid, _ in premise.blocked]
+        first = premise.guests[0]
+        origin = self._origin if first.vmid == first.original else f"the backup of guest {first.original}"
+        return f"restore {named(labels, 'guest')} from {origin}"
+
+    @property
+    def next_command(self) -> str:
+        return f"{PROGRAM} guest.list"
+
+    @property
+    def operator_statements(self) -> Mapping[str, OperatorStatement]:
+        return {node: OperatorStatement(off_statement(node), how) for node, how in self.options.off}
+
+    @property
+    def special_hosts(self) -> SpecialHosts:
+        return SpecialHosts(presumed_down=self.down)
+
+    def confirmation_text(self, premise: Premise | None) -> str:
+        """Return a text to type if the restore replaces anything, or rests on a statement that a node is off."""
+        statements = [off_statement(node) for node, _ in self.options.off]
+        replaces = premise is not None and any(map(_replaces, premise.guests))
+        if not replaces and (self.options.source or not statements):
+            return ", ".join(statements)
+        return ", ".join((*statements, CONFIRMATION))
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        yield from self.choice.remarks
+        if self._is_empty:
+            return
+        for member in gates.unresponsive_members(facts):
+            message = f"{member} is a cluster member but is unreachable, so its guests and backups are unknown"
+            yield MEMBER_NOT_CHECKED.finding(member, message)
+        decision = self._decide(facts)
+        vmids = [self.options.as_id or backup.vmid for backup in self.choice.backups]
+        yield from timeout_findings(facts, vmids, decision.guests)
+        yield from (finding for finding in decision.findings if finding not in self.choice.remarks)
+        places = (place for guest in decision.guests for place in steps.volume_places(guest))
+        yield from stale_import_findings(facts, places)
+
+    def guest_moves(self, facts: ClusterFacts) -> tuple[GuestMove, ...]:
+        return () if self._is_empty else tuple(self._decide(facts).rows)
+
+    def premise(self, facts: ClusterFacts) -> Premise:
+        if self._is_empty:
+            raise NothingToDo("no selected guest is held" if self.options.held else "no guest is selected")
+        decision = self._decide(facts)
+        if not (decision.guests or decision.blocked):
+            raise NothingToDo(f"already taken over: {gates.format_vmids(decision.taken_over)}")
+        if not decision.guests:
+            blocked = list(decision.blocked.values())
+            codes = listed(list(dict.fromkeys(finding.code for finding in blocked)))
+            raise Refused(f"blocked by {codes}")
+        excluded = tuple((vmid, finding.code) for vmid, finding in sorted(decision.blocked.items()))
+        return Premise(tuple(decision.guests), excluded)
+
+    def rescued_guests(self, premise: Premise) -> tuple[int, ...]:
+        return tuple(guest.vmid for guest in premise.guests)
+
+    def lanes(self, premise: Premise) -> Iterator[Lane]:
+        return steps.restore_lanes(premise, self._backups, self.options, self.key)
+
+    def impact(self, premise: Premise, facts: ClusterFacts) -> tuple[str, ...]:
+        decision = self._decide(facts)
+        ages = {row.guest: row.copy_age or 0 for row in decision.rows}
+        replaced = [guest.vmid for guest in premise.guests if _replaces(guest)]
+        created = [guest.vmid for guest in premise.guests if not (_replaces(guest) or guest.is_restored)]
+        started = [guest.vmid for guest in premise.guests if guest.start]
+        lines = [f"newly created: {gates.format_vmids(created)}"] if created else []
+        if replaced:
+            age = f"{'up to ' * (len(replaced) > 1)}{span(max(ages[vmid] for vmid in replaced))}"
+            lines.append(
+                f"reset to the state of {age} ago, without snapshots: {gates.format_vmids(replaced)}; "
+                "old configurations and disks are kept"
+            )
+        lines.append(f"started afterwards: {gates.format_vmids(started) if started else 'no guest'}")
+        if held := [guest.vmid for guest in premise.guests if guest.stays_held]:
+            lines[-1] += f"; held, without onboot or HA: {gates.format_vmids(held)}"
+        if decision.taken_over:
+            lines.append(f"already taken over, and not changed: {gates.format_vmids(decision.taken_over)}")
+        if sites := listed(sorted({guest.link.site for guest in premise.guests if guest.link and guest.is_takeover})):
+            lines.append(f"pvefleet cannot stop {sites} from starting its guests when it returns")
+        if premise.blocked:
+            lines.append(f"not restored: {gates.format_vmids([vmid for vmid, _ in premise.blocked])}")
+        return (*lines, *unknown_rules_notes(facts))
+
+    def moved(self, premise: Premise) -> tuple[GuestMove, ...]:
+        backups = self._backups
+        return tuple(restore_row(guest, backups[guest.original]) for guest in premise.guests)
+
+    def follow_up_notes(self, premise: Premise) -> tuple[str, ...]:
+        return (*notes.kept_notes(premise.guests, self.key), *notes.next_steps(premise.guests, self._backups))
+
+    def leftover_notes(self, premise: Premise, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:
+        return tuple(notes.leftover_notes(observe(frozenset({TASKS})), premise.guests, self.key))
+
+    def amend_report(self, report: RunReport, premise: Premise, observe: Callable[[Reads], ClusterFacts]) -> RunReport:
+        """Lead to the previous backup if an archive is damaged, and to a retry if a restore has failed otherwise."""
+        if report.state not in CLOSED:
+            return report
+        failed = {step.id for step in report.steps if step.phase in (Phase.STUCK, Phase.REFUSED)}
+        unrestored = [guest for guest in premise.guests if f"restore/{guest.vmid}" in failed]
+        unchanged = [guest for guest in premise.guests if f"verify/{guest.vmid}" in failed]
+        unchanged += [guest for guest in unrestored if guest.skips_verification]
+        if unrestored and report.state is RunState.PARTLY:
+            report = self._without_notes_on(unrestored, report, premise)
+        facts = observe(frozenset({TASKS})) if unchanged else None
+        damaged = [guest for guest in unchanged if facts and checks.has_damaged_archive(facts, guest)]
+        unstarted = (guest.vmid for guest in premise.guests if guest.link and f"start/{guest.vmid}" in failed)
+        if vmids := [vmid for vmid in unstarted if failed.isdisjoint(f"{name}/{vmid}" for name in _BEFORE_START)]:
+            report = with_next_commands(report, [notes.command_to_start_held(vmids, self.options)])
+        if report.state is RunState.PARTLY and any(guest not in damaged for guest in unrestored):
+            # The guest is held, and may have no configuration or an incomplete one. Only this run can replace that.
+            report = with_next_commands(report, [f"{PROGRAM} run.resume {report.id}"])
+        commands = [notes.command_for_damaged_backup(self._backups[guest.original], self.options) for guest in damaged]
+        return with_next_commands(report, commands) if commands else report
+
+    def recovery(self, premise: Premise, acted: frozenset[str]) -> tuple[tuple[str, ...], str]:
+        def guests_with(*actions: str) -> Sequence[RestoredGuest]:
+            return [guest for guest in premise.guests if any(f"{name}/{guest.vmid}" in acted for name in actions)]
+
+        released = {guest.vmid for guest in guests_with("release")}
+        released |= {guest.vmid for guest in guests_with("restore") if guest.stays_held}
+        held = [guest.vmid for guest in premise.guests if guest.needs_release and guest.vmid not in released]
+        touched = {guest.vmid for guest in guests_with("hold", "aside", "restore")}
+        return (
+            *notes.kept_notes(guests_with("aside", "restore"), self.key),
+            *notes.next_steps(_attempted_and_not_held(premise, acted), self._backups),
+            *notes.held_notes([vmid for vmid in held if vmid in touched]),
+        ), ""
+
+    @property
+    def after_undo(self) -> tuple[str, ...]:
+        return (
+            pvefleet_step(
+                "guests that were already restored are kept; check them, and their holds", f"{PROGRAM} cluster.status"
+            ).line,
+        )
+
+    @property
+    def _origin(self) -> str:
+        return f"the backups of {self.options.source.source}" if self.options.source else "backup"
+
+    @property
+    def _is_empty(self) -> bool:
+        return not (self.choice.backups or self.choice.unusable)
+
+    @property
+    def _backups(self) -> dict[int, ChosenBackup]:
+        return {backup.vmid: backup for backup in self.choice.backups}
+
+    def _without_notes_on(self, unrestored: Sequence[RestoredGuest], report: RunReport, premise: Premise) -> RunReport:
+        """Remove the advice to start or complete guests whose restore has failed."""
+        acted = frozenset(step.id for step in report.steps if step.phase in (Phase.DONE, Phase.STUCK))
+        attempted = _attempted_and_not_held(premise, acted)
+        restored = [guest for guest in attempted if guest not in unrestored]
+        outdated = set(notes.next_steps(attempted, self._backups))
+        lines = (*notes.next_steps(restored, self._backups), *(line for line in report.next if line not in outdated))
+        return replace(report, next=tuple(dict.fromkeys(lines)))
+
+    def _decide(self, facts: ClusterFacts) -> Decision:
+        return decide_restore(facts, self.options, self.choice, key=self.key, accepted=self.accepted)
+
+
+def _replaces(guest: RestoredGuest) -> bool:
+    return guest.old is not None or bool(guest.volumes)
+
+
+def _attempted_and_not_held(premise: Premise, acted: frozenset[str]) -> list[RestoredGuest]:
+    attempted = (guest for guest in premise.guests if f"restore/{guest.vmid}" in acted)
+    return [
+        guest for guest in attempted if guest.stays_held or not guest.needs_release or f"release/{guest.vmid}" in acted
+    ]

@@ -1,0 +1,331 @@
+"""The lanes of a restore. Each guest is verified, held, set aside, restored, started and released, in that order."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+
+from pvefleet.cluster import detached_tasks
+from pvefleet.cluster.expected_votes import are_confirmed_down
+from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, first_unmet
+from pvefleet.engine import detached
+from pvefleet.engine.procedure import Command, Lane, Queued, Step, Use
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.section import OtherCluster, Reads
+from pvefleet.facts.takeovers import TAKEOVERS
+from pvefleet.facts.zfs import ZFS
+from pvefleet.failover import start_steps as failover_start
+from pvefleet.failover.takeover_checks import is_down_or_rejoined
+from pvefleet.failover.takeover_steps import EVIDENCE_READS
+from pvefleet.findings.catalogue import kind_by_code
+from pvefleet.guest_power.checks import can_start_guests
+from pvefleet.guests import gates, guest_lanes, guest_state, hold, other_site, pending_imports, start_stop
+from pvefleet.guests.startup import Position, start_waves
+from pvefleet.recovery.guest_restore import checks, takeover
+from pvefleet.recovery.guest_restore.choice import ChosenBackup
+from pvefleet.recovery.guest_restore.options import NAME, RestoreOptions, format_time
+from pvefleet.recovery.guest_restore.premise import Premise, RestoredGuest
+from pvefleet.recovery.guest_restore.scripts import TASK_SECONDS, GuestCommands
+
+_QUEUE_AHEAD = 100
+_SMALL_BACKUP = 256 * 2**20
+"""Restores of this size end faster than polls can follow, so a node gets many of them in advance. Otherwise its queue
+is kept short, because starts wait in the same queue."""
+_GATE_TIMEOUT = 30.0
+"""Seconds. The nodes briefly disagree about the guests' owners while any guest is created."""
+_SYNC_TIMEOUT = 1800.0
+"""Seconds to wait for a replication run that began before the hold."""
+_STEP_TIMEOUT = 30.0
+
+
+def restore_lanes(
+    premise: Premise, backups: Mapping[int, ChosenBackup], options: RestoreOptions, key: str
+) -> Iterator[Lane]:
+    """Yield a lane for each guest, and later waves for the starts that must wait for other guests.
+
+    The guests that come first in the startup order start as soon as they are restored.
+    """
+    started = (guest for guest in premise.guests if guest.start)
+    waves = start_waves(started, lambda guest: Position(guest.vmid, guest.node, guest.order, guest.pause))
+    numbers = {guest.vmid: number for number, wave in enumerate(waves) for guest in wave.guests}
+    per_node = Counter(guest.node for guest in premise.guests)
+    writers: dict[str, set[str]] = defaultdict(set)
+    for guest in premise.guests:
+        for storage in guest.shared:
+            writers[storage].add(guest.node)
+    are_small = sum(backup.size for backup in backups.values()) < _SMALL_BACKUP * len(backups)
+    lanes_per_node = options.parallel + (_QUEUE_AHEAD if are_small else options.parallel + 1)
+    later = []
+    for guest in premise.guests:
+        steps = _GuestSteps(GuestCommands(guest, backups[guest.original], options, guest.earlier_key or key))
+        wave = numbers.get(guest.vmid, 0)
+        pause = guest.pause if wave < len(waves) - 1 else 0
+        finish = tuple(steps.finish(pause=pause, queues=per_node[guest.node] > 1))
+        if wave:
+            later.append(Lane(finish, queued=True, wave=wave))
+        # A node's queue limits its own restores, so only a storage that several nodes write to needs a further limit.
+        uses = [Use(f"storage:{name}", options.parallel) for name in guest.shared if len(writers[name]) > 1]
+        if first := (*steps.replace_guest(), *(() if wave else finish)):
+            yield Lane(first, (Use(f"node:{guest.node}", lanes_per_node), *uses), queued=True)
+    yield from sorted(later, key=lambda lane: lane.wave)
+    for vmid, code in premise.blocked:
+        never = (partial(checks.is_blocked, reason=f"{kind_by_code(code).name} ({code})"),)
+        title = f"restore guest {vmid} (blocked)"
+        step = Step(id=f"blocked/{vmid}", title=title, gate=never, act=(), done=never, timeout=0.0)
+        yield Lane((replace(step, allow_cached_facts=True),))
+    promises = [guest_state.GuestPromise(guest.vmid, guest.type, True) for guest in premise.guests if guest.start]
+    if verification := guest_state.verification_step(promises, id="health"):
+        yield Lane(verification, final=True)
+
+
+def volume_places(guest: RestoredGuest) -> Iterator[pending_imports.Place]:
+    """Yield the nodes on which the restore creates or renames volumes of *guest*."""
+    return ((node, guest.vmid) for node in dict.fromkeys((guest.node, *(volume.node for volume in guest.volumes))))
+
+
+def _is_restored_or(facts: ClusterFacts, *, restored: Check, otherwise: Sequence[Check]) -> Verdict:
+    return MET if restored(facts).met else first_unmet(tuple(otherwise), facts)
+
+
+def _requires_restore(facts: ClusterFacts, *, restored: Check, idle: Check) -> Verdict:
+    """Check that the restore has succeeded. If its task has ended without success, waiting does not help."""
+    verdict = restored(facts)
+    return failed_permanently("the guest was not restored") if not verdict.met and idle(facts).met else verdict
+
+
+@dataclass(frozen=True, slots=True)
+class _GuestSteps:
+    commands: GuestCommands
+
+    @property
+    def guest(self) -> RestoredGuest:
+        return self.commands.guest
+
+    def replace_guest(self) -> Iterator[Step]:
+        """Yield the steps up to the restore."""
+        guest = self.guest
+        if guest.is_restored:
+            return
+        put_back = self._put_back()
+        if self.commands.backup.is_file and self.commands.options.verify and not guest.skips_verification:
+            yield self._verify()
+        if guest.needs_hold:
+            yield self._hold()
+        if guest.has_aside_step:
+            yield replace(pending_imports.with_import_gate(self._set_aside(), *volume_places(guest)), undo=put_back)
+        yield replace(pending_imports.with_import_gate(self._restore(), (guest.node, guest.vmid)), undo=put_back)
+        if guest.link and guest.old:
+            yield self._renew_hold()
+
+    def finish(self, *, pause: int, queues: bool) -> Iterator[Step]:
+        """Yield the start and the release. The release comes last, because HA ignores the startup order."""
+        if self.guest.start:
+            yield self._start(pause, queues=queues)
+        if self.guest.needs_release and not self.guest.stays_held:
+            yield self._release()
+
+    def _receipts(self, *kinds: str) -> tuple[str, ...]:
+        return tuple(f"{kind}-{self.guest.vmid}-{self.commands.key}" for kind in kinds)
+
+    def _restored(self) -> Check:
+        return partial(checks.has_receipt, node=self.guest.node, receipts=self._receipts("restored"))
+
+    def _idle(self) -> Check:
+        return partial(detached_tasks.is_not_running, node=self.guest.node, task=self.commands.task)
+
+    def _owned_by(self, *nodes: str) -> Check:
+        return partial(checks.is_owned_by, vmid=self.guest.vmid, nodes=nodes)
+
+    def _stopped(self) -> Check:
+        return partial(checks.runs_nowhere, vmid=self.guest.vmid)
+
+    def _writable(self) -> Check:
+        return partial(can_start_guests, node=self.guest.node)
+
+    def _still_held(self) -> tuple[Check, ...]:
+        guest = self.guest
+        return (partial(hold.are_held, node=guest.node, vmids=(guest.vmid,)),) if guest.needs_release else ()
+
+    def _old_node_down(self) -> tuple[tuple[Check, ...], Reads]:
+        old = self.guest.old
+        if old is None or not old.offline:
+            return (), Reads()
+        return (partial(are_confirmed_down, names=(old.node,)),), EVIDENCE_READS
+
+    def _task_step(self, action: str, title: str, command: Command, receipts: Sequence[str], lead: str) -> Step:
+        """Return a step that runs the guest's queued task. *lead* introduces the command for the previous backup."""
+        guest, backup = self.guest, self.commands.backup
+        advice = ""
+        if backup.previous is not None:
+            previous = self.commands.options.command_for(backup.listed_vmid, before=backup.taken)
+            advice = f"; {lead}restore the previous backup, from {format_time(backup.previous)}: {previous}"
+        task = self.commands.task
+        return Step(
+            id=f"{action}/{guest.vmid}",
+            title=title,
+            reads=frozenset({TASKS}),
+            allow_cached_facts=True,
+            gate=(self._idle(),),
+            gate_timeout=_GATE_TIMEOUT,
+            act=(command,),
+            done=(partial(checks.task_succeeded, node=guest.node, task=task, receipts=receipts, advice=advice),),
+            watch=(detached.watch_queue(guest.node),),
+            timeout=TASK_SECONDS,
+            trust_journal=True,
+        )
+
+    def _verify(self) -> Step:
+        title, receipts = f"verify the backup of {self.guest.label}", self._receipts("verified", "restored")
+        step = self._task_step("verify", title, self.commands.verify(), receipts, "")
+        unchanged = Step(id=f"undo-verify/{self.guest.vmid}", title=title, gate=(), act=(), done=(), timeout=0.0)
+        return replace(step, atomic=True, undo=replace(unchanged, is_cleanup=True))
+
+    def _hold(self) -> Step:
+        guest = self.guest
+        node_down, evidence = self._old_node_down()
+        gate = (self._stopped(), self._owned_by(guest.old.node if guest.old else ""), *node_down)
+        site = guest.interim_hold if guest.old else guest.held_for
+        step = hold.hold_step(guest.node, (guest.vmid,), id=f"hold/{guest.vmid}", by=NAME, gate=gate, site=site)
+        if guest.is_takeover:
+            record = takeover.record_command(guest.node, self.commands.backup, self.commands.key)
+            recorded = partial(takeover.is_recorded, vmid=guest.vmid, key=self.commands.key)
+            step = replace(step, act=(record, *step.act), reads=step.reads | {TAKEOVERS}, done=(*step.done, recorded))
+        release = hold.release_step(guest.node, (guest.vmid,), id=f"undo-hold/{guest.vmid}", gate=(self._idle(),))
+        undo = None if guest.was_held else self._unless_restored(release)
+        return replace(step, gate_reads=evidence | {GUESTS}, gate_timeout=_GATE_TIMEOUT, undo=undo)
+
+    def _renew_hold(self) -> Step:
+        """Return the step that records the backup's time. Before the restore, it would describe the old disks."""
+        guest = self.guest
+        gate = (partial(_requires_restore, restored=self._restored(), idle=self._idle()),)
+        step = hold.hold_step(
+            guest.node, (guest.vmid,), id=f"renew/{guest.vmid}", by=NAME, gate=gate, site=guest.held_for
+        )
+        return replace(step, title=f"record the age of the data of {guest.label}", gate_reads=frozenset({TASKS}))
+
+    def _set_aside(self) -> Step:
+        guest, old = self.guest, self.guest.old
+        node_down, evidence = self._old_node_down()
+        zfs = Reads({ZFS} if guest.volumes else ())
+        replicates = old is not None and not old.offline and bool(guest.volumes)
+        idle = (partial(checks.is_not_replicating, vmid=guest.vmid, node=old.node),) if old and replicates else ()
+        parts = (*(["configuration"] if old else []), *(["ZFS volumes"] if guest.volumes else []))
+        return Step(
+            id=f"aside/{guest.vmid}",
+            title=f"set aside the old {' and '.join(parts)} of {guest.label}",
+            reads=zfs,
+            gate_reads=evidence | hold.READS | {GUESTS} | ({REPLICATION} if replicates else set()),
+            gate=(
+                self._writable(),
+                self._stopped(),
+                _final(self._owned_by("", old.node if old else "")),
+                *map(_final, (*self._still_held(), *node_down)),
+                *idle,
+            ),
+            gate_timeout=_SYNC_TIMEOUT if replicates else _GATE_TIMEOUT,
+            act=tuple(self.commands.set_aside()),
+            done=(self._owned_by(""), partial(checks.volumes_are_renamed, volumes=guest.volumes)),
+            timeout=_STEP_TIMEOUT,
+            trust_journal=True,
+        )
+
+    def _restore(self) -> Step:
+        guest = self.guest
+        source = "" if guest.vmid == guest.original else f" as a copy of guest {guest.original}"
+        title = f"restore {guest.label} on {guest.node}{source}"
+        lead = "if the backup is damaged, "
+        step = self._task_step("restore", title, self.commands.restore(), self._receipts("restored"), lead)
+        gate = (self._writable(), self._stopped(), self._owned_by("", guest.node), *self._still_held(), *step.gate)
+        # Take over an earlier hold, so that its holder does not mistake the leftovers of a failure for the guest.
+        hold_again = (hold.hold_command(guest.node, (guest.vmid,), by=NAME),)
+        act = (*hold_again, *step.act) if guest.needs_release and not guest.needs_hold else step.act
+        return replace(step, gate=gate, gate_reads=hold.READS | {GUESTS}, act=act)
+
+    def _put_back(self) -> Step:
+        guest = self.guest
+        owner = guest.old.node if guest.old else ""
+        step = Step(
+            id=f"undo-aside/{guest.vmid}",
+            title=f"put back the previous state of {guest.label}",
+            reads=Reads({ZFS} if guest.volumes else ()),
+            gate=(self._writable(), self._idle(), self._owned_by("", guest.node, owner)),
+            gate_timeout=_GATE_TIMEOUT,
+            act=tuple(self.commands.put_back()),
+            done=(
+                partial(checks.has_receipt, node=guest.node, receipts=self._receipts("returned")),
+                self._owned_by(owner),
+                partial(checks.volumes_are_renamed, volumes=guest.volumes, back=True),
+            ),
+            timeout=_STEP_TIMEOUT,
+        )
+        renamed = ((volume.node, guest.vmid) for volume in guest.volumes)
+        return self._unless_restored(pending_imports.with_import_gate(step, *renamed))
+
+    def _unless_restored(self, step: Step) -> Step:
+        """Return an undo step that skips a restored guest, which may already have new data."""
+        done = partial(_is_restored_or, restored=self._restored(), otherwise=step.done)
+        return replace(step, title=f"{step.title}, unless it was restored", reads=step.reads | {TASKS}, done=(done,))
+
+    def _start(self, pause: int, *, queues: bool) -> Step:
+        guest, old = self.guest, self.guest.old
+        start = start_stop.plain_start(guest.place)
+        if guest.media:
+            queued = Queued(guest.place.task, guest_lanes.TASK_SECONDS, start_stop.MAX_PARALLEL)
+            notes = [
+                f"if {iso} is missing: qm set {guest.vmid} --{drive} none,media=cdrom" for drive, iso in guest.media
+            ]
+            script = f"program=$1 id=$2\n{failover_start.EJECT_MISSING_MEDIA}"
+            start = start_stop.start_after_script(guest.place, script, notes=notes, queued=queued)
+        offline = [old.node] if old and old.offline else []
+        links = [guest.link] if guest.link else []
+        step = start_stop.start_step(
+            [start],
+            id=f"start/{guest.vmid}",
+            title=f"start {guest.place.label}",
+            gate=(
+                partial(_requires_restore, restored=self._restored(), idle=self._idle()),
+                self._writable(),
+                self._owned_by(guest.node),
+                *(partial(is_down_or_rejoined, node=node) for node in offline),
+                *(partial(other_site.other_site_cannot_run, link=link) for link in links),
+            ),
+        )
+        return replace(
+            step,
+            gate_reads=(EVIDENCE_READS if offline else Reads()) | {OtherCluster(link.site) for link in links},
+            gate_timeout=_GATE_TIMEOUT,
+            allow_cached_facts=True,
+            # The start shares the node's queue with the restores of other guests.
+            timeout=TASK_SECONDS if queues else step.timeout,
+            settled=(partial(checks.is_online, node=guest.node), *step.settled),
+            stable_for=float(pause),
+            trust_journal=True,
+        )
+
+    def _release(self) -> Step:
+        guest = self.guest
+        gate = (partial(_requires_restore, restored=self._restored(), idle=self._idle()),)
+        step = hold.release_step(guest.node, (guest.vmid,), id=f"release/{guest.vmid}", gate=gate, keep=guest.keep_held)
+        # The release keeps an HA state that has changed since the hold.
+        enable = Command(guest.node, ("ha-manager", "set", guest.sid, "--state", "started"), _STEP_TIMEOUT)
+        return replace(
+            step,
+            act=(enable, *step.act) if guest.enables_ha else step.act,
+            gate_reads=frozenset({TASKS}),
+            allow_cached_facts=True,
+        )
+
+
+def _final(check: Check) -> Check:
+    """Return *check* for a gate that waits long for another reason. Two failures in a row end the wait."""
+    return partial(_without_waiting, check=check)
+
+
+def _without_waiting(facts: ClusterFacts, *, check: Check) -> Verdict:
+    verdict = check(facts)
+    return verdict if verdict.met or verdict is gates.OWNERS_DISAGREE else replace(verdict, final=True, transient=False)

@@ -1,0 +1,280 @@
+"""The steps of one restore test: arm the cleanup timer, then run the test program on the node."""
+
+from __future__ import annotations
+
+import io
+import shlex
+import zipfile
+from dataclasses import replace
+from functools import cache, partial
+from inspect import getsource
+from pathlib import PurePosixPath
+
+from pvefleet.cluster.detached_tasks import is_not_running, task_on
+from pvefleet.cluster.verdict import MET, Verdict, failed_permanently, unmet
+from pvefleet.core import failure_reason
+from pvefleet.engine import detached
+from pvefleet.engine.procedure import REFUSED, Command, Step
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.detached import UNIT as TASK_UNIT
+from pvefleet.facts.restore_tests import (
+    ACTIVE_RESTORE_TEST,
+    FOLDER,
+    RECORDS,
+    RESTORE_TESTS,
+    UNIT,
+    ActiveTrial,
+    TrialOutcome,
+    TrialRecords,
+    TrialResult,
+)
+from pvefleet.guest_power.checks import can_start_guests
+from pvefleet.recovery.guest_restore import (
+    archive_check,
+    trial_config,
+    trial_host_program,
+    trial_program,
+    volume_listing,
+)
+from pvefleet.recovery.guest_restore.checks import is_online, is_owned_by
+from pvefleet.recovery.guest_restore.progress import describe_progress
+from pvefleet.recovery.guest_restore.trial_config import TrialPlan
+from pvefleet.recovery.guest_restore.trial_host_program import TrialState
+from pvefleet.recovery.guest_restore.trial_program import COMMAND_SECONDS, LOCK, RESTORE_SECONDS
+
+READS = frozenset({ACTIVE_RESTORE_TEST, RESTORE_TESTS, TASKS})
+TASK = "restore-test"
+_PROGRAM = ("/usr/bin/python3", "-ISB", f"{FOLDER}/program.zip")
+_UNITS = "/etc/systemd/system"
+_ARM_SECONDS = 90.0
+
+_MAIN = f"""\
+import sys
+from pathlib import Path
+
+from pvefleet.recovery.guest_restore.trial_program import Host, main
+
+sys.exit(main(Host(Path({FOLDER!r}), Path({RECORDS!r}), {UNIT!r}), *sys.argv[1:]))
+"""
+
+# The state is written last. Without it, the timer only removes itself.
+_ARM = f"""\
+set -eu
+umask 022
+exec 8>>/{LOCK}
+flock -w 20 8 || {{ echo "another restore test is running"; exit {REFUSED}; }}
+if [ -e {FOLDER}/state.json ] && [ "$(cat {FOLDER}/state.json)" != "$1" ]; then
+  echo "another restore test has not been cleaned up yet"
+  exit {REFUSED}
+fi
+mkdir -p {FOLDER}
+cat >{FOLDER}/program.new
+sync {FOLDER}/program.new
+mv -T {FOLDER}/program.new {FOLDER}/program.zip
+cat >{_UNITS}/{UNIT}.service <<'end of the unit'
+[Unit]
+Description=Remove the test guest of an interrupted restore test
+After=pve-cluster.service
+
+[Service]
+Type=oneshot
+ExecStart={" ".join(_PROGRAM)} cleanup
+end of the unit
+cat >{_UNITS}/{UNIT}.timer <<'end of the unit'
+[Unit]
+Description=Cleanup timer of a restore test
+
+[Timer]
+OnActiveSec=30
+OnUnitInactiveSec=60
+AccuracySec=1
+
+[Install]
+WantedBy=timers.target
+end of the unit
+sync {FOLDER} {_UNITS}/{UNIT}.service {_UNITS}/{UNIT}.timer {_UNITS}
+systemctl daemon-reload 8>&-
+systemctl -q enable --now {UNIT}.timer 8>&-
+sync {_UNITS}/timers.target.wants
+printf '%s\\n' "$1" >{FOLDER}/state.new
+sync {FOLDER}/state.new
+mv -T {FOLDER}/state.new {FOLDER}/state.json
+sync {FOLDER} {FOLDER.rpartition("/")[0]}
+"""
+_REMOVE = f"systemctl stop {TASK_UNIT}{TASK} 2>/dev/null\nexec {' '.join(_PROGRAM)} remove\n"
+
+
+@cache
+def program_archive() -> bytes:
+    """Return the test program as a zip file that python3 can run."""
+    files = {"__main__.py": _MAIN}
+    for module in (failure_reason, archive_check, volume_listing, trial_config, trial_host_program, trial_program):
+        path = module.__name__.replace(".", "/")
+        files |= {f"{package}/__init__.py": "" for package in PurePosixPath(path).parents[:-1]}
+        files[f"{path}.py"] = getsource(module)
+    content = io.BytesIO()
+    with zipfile.ZipFile(content, "w") as archive:
+        for name, text in files.items():
+            archive.writestr(zipfile.ZipInfo(name), text, zipfile.ZIP_DEFLATED)
+    return content.getvalue()
+
+
+def trial_steps(plan: TrialPlan) -> tuple[Step, ...]:
+    """Return the steps of one test. They are atomic, because the node cleans up by itself after any failure."""
+    node, seconds = plan.node, 2 * RESTORE_SECONDS + plan.agent_timeout + 6 * COMMAND_SECONDS
+    has_quorum = partial(can_start_guests, node=node)
+    remove = Step(
+        id=f"remove/{plan.vmid}",
+        title=f"stop the restore test of {plan.label} and remove test guest {plan.test_id}",
+        reads=READS,
+        gate=(has_quorum,),
+        act=(Command(node, ("/bin/sh", "-c", _REMOVE), 3 * COMMAND_SECONDS, note=f"remove guest {plan.test_id}"),),
+        done=(partial(is_cleaned_up, plan=plan),),
+        timeout=30.0,
+    )
+    arm_argv = ("/bin/sh", "-c", _ARM, "pvefleet-arm", TrialState(plan).line)
+    arm_note = (
+        f"{UNIT}.timer: if the test is interrupted, remove guest {plan.test_id} while it carries this run's marker"
+    )
+    arm = Step(
+        id=f"arm/{plan.vmid}",
+        title=f"arm the cleanup timer for test guest {plan.test_id} on {node}",
+        reads=READS,
+        gate=(partial(node_is_idle, plan=plan), partial(_no_test_runs_elsewhere, plan=plan), has_quorum),
+        gate_timeout=seconds,
+        act=(Command(node, arm_argv, _ARM_SECONDS, program_archive(), arm_note, may_refuse=True),),
+        done=(partial(is_armed, plan=plan),),
+        timeout=15.0,
+        atomic=True,
+        temporary=True,
+        undo=remove,
+    )
+    restore = shlex.join(plan.restore_argv[:-2])
+    verification = "verify the archive; " if plan.verify else ""
+    note = f"{verification}{restore} --description MARKER; isolate, start, stop and destroy guest {plan.test_id}"
+    test = Step(
+        id=f"test/{plan.vmid}",
+        title=f"restore {plan.label} as test guest {plan.test_id}, start it without a network, and remove it",
+        reads=READS,
+        gate=(
+            *(has_quorum, partial(_is_still_armed, plan=plan), partial(is_owned_by, vmid=plan.test_id, nodes=("",))),
+            partial(is_not_running, node=node, task=TASK),
+        ),
+        act=(detached.start(node, TASK, (*_PROGRAM, "test", plan.token), seconds=seconds, note=note),),
+        done=(partial(has_passed, plan=plan),),
+        watch=(detached.watch_task(node, TASK),),
+        timeout=seconds,
+        atomic=True,
+        temporary=True,
+        undo=remove,
+    )
+    return arm, test
+
+
+def result_of(facts: ClusterFacts, plan: TrialPlan) -> TrialResult | None:
+    """Return the newest result that this run has recorded for the guest, or None."""
+    records = _records(facts, plan)
+    results = records.results.get(plan.vmid, ()) if records else ()
+    return next((result for result in reversed(results) if result.token == plan.token), None)
+
+
+def _records(facts: ClusterFacts, plan: TrialPlan) -> TrialRecords | None:
+    seen = next((node.get(RESTORE_TESTS) for node in facts.nodes if node.name == plan.node), None)
+    return seen.value if seen else None
+
+
+def _was_read(facts: ClusterFacts, plan: TrialPlan) -> Verdict:
+    if not (online := is_online(facts, node=plan.node)).met:
+        return replace(online, why=f"{online.why}; when it returns, its timer removes any test guest")
+    seen = next((node.get(ACTIVE_RESTORE_TEST) for node in facts.nodes if node.name == plan.node), None)
+    if seen is None or seen.problem is not None:
+        return unmet(f"the state of the restore test on {plan.node} could not be read")
+    return MET
+
+
+def _active_test(facts: ClusterFacts, node_name: str) -> ActiveTrial | None:
+    seen = next((node.get(ACTIVE_RESTORE_TEST) for node in facts.nodes if node.name == node_name), None)
+    return seen.value if seen else None
+
+
+def _own_test(facts: ClusterFacts, plan: TrialPlan) -> ActiveTrial | None:
+    test = _active_test(facts, plan.node)
+    return test if test and (test.token, test.vmid) == (plan.token, plan.vmid) else None
+
+
+def _is_running(facts: ClusterFacts, node: str) -> bool:
+    task = task_on(facts, node=node, task=TASK)
+    return task is not None and task.running
+
+
+def _cleanup_failure(test: ActiveTrial, node: str) -> str:
+    return f"test guest {test.test_id} on {node} has not been cleaned up: {test.problem}; its timer keeps trying"
+
+
+def node_is_idle(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
+    """Check that the node has no other test, and no leftovers of an earlier attempt at this test."""
+    if not (read := _was_read(facts, plan)).met:
+        return read
+    test = _active_test(facts, plan.node)
+    if test is None or (_own_test(facts, plan) and not test.started):
+        return MET
+    if test.problem:
+        return failed_permanently(_cleanup_failure(test, plan.node))
+    if not test.timer_active:
+        reason = f"the cleanup timer of test guest {test.test_id} is not running on {plan.node}"
+        return replace(failed_permanently(reason), needs_second_poll=True)
+    return unmet(f"waiting until test guest {test.test_id} is removed from {plan.node}")
+
+
+def _no_test_runs_elsewhere(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
+    busy = [node.name for node in facts.responding_nodes if node.name != plan.node and _is_running(facts, node.name)]
+    return unmet(f"waiting for the restore test on {busy[0]}") if busy else MET
+
+
+def is_armed(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
+    """Check that the timer guards a test that can start or is running, or that the test has passed."""
+    result, test = result_of(facts, plan), _own_test(facts, plan)
+    if result is not None and result.outcome is TrialOutcome.PASSED:
+        return MET
+    if test and test.timer_active and (not test.started or _is_running(facts, plan.node)):
+        return MET
+    return unmet(f"the cleanup timer is not armed on {plan.node}")
+
+
+def _is_still_armed(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
+    """Like :func:`is_armed`. If a resumed run has waited for a test that then failed, give the reason for that."""
+    armed, result = is_armed(facts, plan=plan), result_of(facts, plan)
+    return unmet(result.reason) if not armed.met and result and _own_test(facts, plan) is None else armed
+
+
+def is_cleaned_up(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
+    """Check that the node has finished with the test guest and has removed its timer."""
+    if not (read := _was_read(facts, plan)).met:
+        return read
+    if (test := _own_test(facts, plan)) is None:
+        return MET
+    return failed_permanently(_cleanup_failure(test, plan.node)) if test.problem else unmet(test.progress or "starting")
+
+
+def has_passed(facts: ClusterFacts, *, plan: TrialPlan) -> Verdict:
+    """Check that the test has passed and has left nothing behind."""
+    result, cleaned_up = result_of(facts, plan), is_cleaned_up(facts, plan=plan)
+    if cleaned_up.met and result is not None and result.outcome is TrialOutcome.PASSED and not result.leftover:
+        return MET
+    if not (read := _was_read(facts, plan)).met:
+        return read
+    if _records(facts, plan) is None:
+        return unmet(f"the results of restore tests could not be read on {plan.node}")
+    test = _own_test(facts, plan)
+    if not is_not_running(facts, node=plan.node, task=TASK).met:
+        return unmet(describe_progress(test.progress if test else "") or f"the test is running on {plan.node}")
+    if cleaned_up.final:
+        reason = cleaned_up.why
+    elif test is not None:
+        reason = f"the test was interrupted on {plan.node}; its timer removes test guest {plan.test_id}"
+    elif result is not None:
+        reason = "; ".join(filter(None, (result.reason, result.leftover)))
+    else:
+        reason = f"the test has recorded no result on {plan.node}"
+    return replace(failed_permanently(reason), needs_second_poll=True)

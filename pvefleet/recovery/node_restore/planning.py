@@ -1,0 +1,207 @@
+"""Derive the premise of ``node.restore`` from the situation."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+
+from parsers import storage_cfg
+from parsers.errors import ParseError
+from pvefleet.core.advice import pvefleet_step
+from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.node_name import node_name
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.cluster_facts import NodeFacts
+from pvefleet.facts.held_guests import HELD_GUESTS, HeldGuest
+from pvefleet.facts.replication import REPLICATION_CONFIG
+from pvefleet.guests.gates import format_vmids
+from pvefleet.guests.guest_lanes import PlacedGuest
+from pvefleet.guests.unreplicated_data import pool_of, unavailable_for_guest
+from pvefleet.recovery.node_restore import host_files
+from pvefleet.recovery.node_restore.disks import disk_problem, is_releasable
+from pvefleet.recovery.node_restore.premise import RestorePremise, corosync_files
+from pvefleet.recovery.node_restore.situation import (
+    Mode,
+    Situation,
+    addresses_on,
+    awaits_quorum,
+    ip_addresses,
+    state_of,
+)
+
+
+def identity_of(node: NodeFacts) -> str:
+    """Return a text that changes with the corosync.conf or the authkey of a member."""
+    file = node.conf_cluster_file.value
+    return f"{file.digest if file else ''}:{node.fingerprint.authkey}"
+
+
+def guests_to_add(situation: Situation, named: Collection[int]) -> tuple[int, ...]:
+    """Return the guests whose configurations come from the backup although the cluster is running.
+
+    A guest that is missing was usually deleted on purpose, unless the node's whole directory is missing.
+    """
+    if unknown := sorted(set(named) - situation.guests_in_backup.keys()):
+        raise UsageError(f"--guests: the backup does not have {format_vmids(unknown)} on {situation.node.name}")
+    source = situation.source
+    if source is None or not situation.will_have_quorum:
+        return ()
+    directories = source.folders.value if source.folders else None
+    lost_all = directories is not None and situation.node.pve_name not in directories
+    wanted = situation.guests_in_backup if lost_all else named
+    return tuple(sorted(vmid for vmid in wanted if vmid not in situation.owners))
+
+
+def _held(situation: Situation) -> Mapping[int, HeldGuest]:
+    return (situation.source[HELD_GUESTS].value if situation.source else None) or {}
+
+
+def _members_afterwards(situation: Situation) -> dict[str, NodeFacts]:
+    """Return the responding nodes that share the node's /etc/pve after the run, by their name in the cluster."""
+    status = situation.source.quorum.value if situation.source else None
+    nodeids = {member.nodeid for member in status.members} if status else set()
+    others = [node for node in situation.members if node.quorum.value and node.quorum.value.nodeid in nodeids]
+    return {node.pve_name: node for node in (*others, situation.node)}
+
+
+def unverified_guests(situation: Situation) -> dict[int, str]:
+    """Return why each held guest of a node that is already restored must stay held."""
+    if situation.mode is not Mode.FINISH or not situation.has_quorum:
+        return {}
+    node = situation.node
+    own = [vmid for vmid in sorted(_held(situation)) if situation.owners.get(vmid, ("",))[0] == node.pve_name]
+    return {vmid: problem for vmid in own if (problem := disk_problem(situation.facts, node, vmid))}
+
+
+def build_premise(situation: Situation, named: Collection[int], accepted: Collection[int]) -> RestorePremise:
+    """Return the premise. *named* are the guests of ``--guests``, and *accepted* are released without verification."""
+    node, mode, host, source = situation.node, situation.mode, situation.host, situation.source
+    is_fresh, held, added = mode is not Mode.FINISH, _held(situation), guests_to_add(situation, named)
+    members = _members_afterwards(situation) if situation.will_have_quorum else {}
+    finishing = [member for member in members.values() if awaits_quorum(member) or (member is node and is_fresh)]
+    owners = dict(situation.owners) | {
+        vmid: (node.pve_name, "lxc" if "/lxc/" in situation.guests_in_backup[vmid] else "qemu") for vmid in added
+    }
+    # Guests that are held already keep their holder, so that a failed guest.restore is not mistaken for complete.
+    restored = {member.pve_name for member in finishing}
+    kept = {vmid for vmid, guest in held.items() if not guest.released}
+    hold = [vmid for vmid, (owner, _) in owners.items() if (owner in restored or vmid in added) and vmid not in kept]
+    candidates = {*hold, *(vmid for vmid, guest in held.items() if is_releasable(guest)), *accepted}
+    guests = [
+        PlacedGuest(vmid, kind, members[owner].name)
+        for vmid, (owner, kind) in sorted(owners.items())
+        if vmid in candidates and owner in members and not (vmid in held and held[vmid].site)
+    ]
+    if not (finishing or added):
+        guests = [
+            guest
+            for guest in guests
+            if guest.node == node.name
+            and (guest.vmid in accepted or not disk_problem(situation.facts, node, guest.vmid))
+        ]
+    network = situation.network[0] if is_fresh else None
+    silent = situation.silent_addresses if is_fresh else {}
+    return RestorePremise(
+        mode=mode,
+        pve_name=node.pve_name,
+        source=source.name if source and mode is Mode.JOIN else "",
+        fingerprint=identity_of(source) if source and mode is Mode.JOIN else "",
+        is_clustered=situation.conf is not None,
+        has_quorum=situation.has_quorum,
+        will_have_quorum=situation.will_have_quorum,
+        peers=tuple(peer.name for peer in situation.peers.values() if peer),
+        old_addresses=silent.get(node.name, ()),
+        peer_addresses=tuple(address for name, found in silent.items() if name != node.name for address in found),
+        restores_host_keys=is_fresh and host is not None and bool(host_files.host_keys(host)),
+        network=network,
+        restores_hosts=is_fresh and _does_hosts_file_fit(situation),
+        pools=_pools(situation) if is_fresh else (),
+        mounts=_mounts(situation) if is_fresh else (),
+        starts_qdevice=is_fresh and _has_qdevice(situation) and not _why_no_qdevice(situation),
+        jobs=_jobs_to_disable(situation, finishing),
+        added=added,
+        hold=() if mode is Mode.REBUILD else tuple(sorted(hold)),
+        finishing=tuple(member.name for member in finishing),
+        guests=tuple(guests),
+        notes=tuple(_notes(situation)) if is_fresh else (),
+        routing=host_files.routing_packages(host, situation.backup.pve_files) if is_fresh and situation.backup else (),
+    )
+
+
+def _jobs_to_disable(situation: Situation, restored: Sequence[NodeFacts]) -> tuple[str, ...]:
+    """Return the enabled jobs that replicate to a *restored* node on which the guest's old disks may have survived.
+
+    Any of these guests may have moved to that node after the backup was made, and been recovered elsewhere later.
+    """
+    source, targets = situation.source, {node.pve_name: node for node in restored}
+    if source is None or not targets:
+        return ()
+    jobs = source[REPLICATION_CONFIG].jobs.value
+    if jobs is None:
+        raise Refused(f"the replication jobs could not be read on {source.name}", hint=f"{PROGRAM} cluster.check")
+    return tuple(
+        job.id
+        for job in jobs.jobs
+        if not job.disabled
+        and job.target in targets
+        and situation.owners.get(job.guest, (job.target,))[0] != job.target
+        and _may_have_disks(situation, targets[job.target], job.guest)
+    )
+
+
+def _may_have_disks(situation: Situation, node: NodeFacts, vmid: int) -> bool:
+    if node is situation.node and situation.is_fresh and _pools(situation):
+        return True
+    pool = pool_of(situation.facts, node.name)
+    if pool is None or unavailable_for_guest(situation.facts, node.name, vmid):
+        return True
+    return any(f"-{vmid}-" in name for name in pool.datasets)
+
+
+def _does_hosts_file_fit(situation: Situation) -> bool:
+    """Check that the old /etc/hosts resolves the node's name to one of its addresses. pmxcfs depends on that."""
+    file, plan = situation.host.files.get("etc/hosts") if situation.host else None, situation.network[0]
+    lines = [line.partition("#")[0].split() for line in file.data.decode("latin-1").splitlines()] if file else []
+    named = ip_addresses(fields[0] for fields in lines if situation.node.pve_name in map(node_name, fields[1:]))
+    return bool(set(named) & set(ip_addresses(plan.addresses) if plan else addresses_on(situation.node)))
+
+
+def _pools(situation: Situation) -> tuple[str, ...]:
+    text = situation.backup.pve_files.get("storage.cfg", b"") if situation.backup else b""
+    try:
+        storages = storage_cfg.read(text.decode("utf-8", "replace"))
+    except ParseError:
+        storages = ()
+    return host_files.data_pools(situation.host, storages, situation.node.pve_name)
+
+
+def _mounts(situation: Situation) -> tuple[str, ...]:
+    if situation.host is None:
+        return ()
+    points = (line.split()[1] for line in host_files.data_fstab_lines(situation.host))
+    return (*points, *(path.rpartition("/")[2] for path in host_files.data_mount_units(situation.host)))
+
+
+def _has_qdevice(situation: Situation) -> bool:
+    return situation.mode is not Mode.HOST_ONLY and situation.conf is not None and situation.conf.qdevice is not None
+
+
+def _why_no_qdevice(situation: Situation) -> str:
+    files, state = corosync_files(situation.inputs, situation.mode, situation.node.pve_name), state_of(situation.node)
+    if not any(path.startswith("etc/corosync/qdevice/") for path in files):
+        return f"its certificates are missing. Set it up again: {PROGRAM} cluster.qdevice-setup"
+    if state is None or "corosync-qdevice" not in state.programs:
+        return "it is not installed. On the node: apt install corosync-qdevice"
+    return ""
+
+
+def _notes(situation: Situation) -> Iterator[str]:
+    name = situation.node.name
+    if _has_qdevice(situation) and (reason := _why_no_qdevice(situation)):
+        yield f"The QDevice client of {name} was not started, because {reason}"
+    if situation.backup and "ceph.conf" in situation.backup.pve_files:
+        yield pvefleet_step(
+            f"Ceph was not restored on {name}. For the steps", f"{PROGRAM} runbook.show restore-node --set node={name}"
+        ).line
+    if situation.unreachable_peers:
+        names = ", ".join(peer.name for peer in situation.unreachable_peers)
+        yield f"Do not boot the old system of {names}: its /etc/pve could replace the restored one. Reinstall it first."

@@ -1,0 +1,250 @@
+"""``node.restore``: turn a fresh installation into a lost node, and release the guests whose disks are verified."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import ClassVar
+
+from pvefleet.core.advice import AdviceLine, manual_step, native_step, pvefleet_step, remark
+from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.evidence import OperatorStatement
+from pvefleet.core.finding import Finding
+from pvefleet.core.formatting import listed
+from pvefleet.core.program import PROGRAM
+from pvefleet.core.stored_names import NOT_STORED
+from pvefleet.engine.procedure import Lane, NothingToDo, Procedure, SafetyCritical
+from pvefleet.engine.special_hosts import ReinstalledHost, SpecialHosts
+from pvefleet.evidence.checks import off_statement
+from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.detached import TASKS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.held_guests import HELD_GUESTS
+from pvefleet.facts.network import NETWORK
+from pvefleet.facts.node_restore import DIRECTORY, RESTORE_STATE
+from pvefleet.facts.replication import REPLICATION_CONFIG
+from pvefleet.facts.section import Reads
+from pvefleet.findings.node_restore import DISKS_NOT_VERIFIED
+from pvefleet.guests.gates import format_vmids
+from pvefleet.guests.pending_imports import blocking_import_findings, imports_into
+from pvefleet.recovery.node_restore import disks, replication_jobs
+from pvefleet.recovery.node_restore.checks import restore_findings
+from pvefleet.recovery.node_restore.planning import build_premise, guests_to_add, unverified_guests
+from pvefleet.recovery.node_restore.premise import RestorePremise, payload
+from pvefleet.recovery.node_restore.situation import Inputs, Mode, Situation, state_of
+from pvefleet.recovery.node_restore.steps import RestoreSteps, guest_lane
+
+_MOVE_TO_NEWER_COPY = (
+    remark("A release would let replication overwrite the copy on {node}"),
+    native_step(
+        "move it on {node}", "mv -n {file} {directory}", node="{node}", condition="If the guest last ran there"
+    ),
+    pvefleet_step("Then verify it there", "pvefleet node.restore {node}"),
+)
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreNode(Procedure[RestorePremise]):
+    """Restore a node from a configuration backup.
+
+    Attributes:
+        backup: the time of the backup; empty to only finish an earlier restore and release guests.
+        authorities: the digest of the CA in the backup.
+        attempt: identifies the files that this run stages on the node.
+        began: seconds since the epoch.
+        nics: the operator's choice of a NIC for each old NIC name.
+        off: how the operator knows that the old server or a peer is off, by node.
+        confirmed_off: the peers whose BMC has reported that they are off.
+        guests: guests to take from the backup although the cluster no longer has them.
+        accepted: the accepted risks, as ``CODE:SUBJECT``.
+    """
+
+    name: ClassVar[str] = disks.HOLDER
+    reads: ClassVar[Reads] = disks.READS | {RESTORE_STATE, NETWORK, TASKS, HA, GUESTS}
+    premise_type: ClassVar[type[RestorePremise]] = RestorePremise
+    depends_on: ClassVar[tuple[str, ...]] = tuple(
+        map(SafetyCritical, ("quorum", "links", "members", "pmxcfs", "conf_cluster_file", "guests_owned", "folders"))
+    )
+    keeps_backup: ClassVar[bool] = True
+    per_guest_codes: ClassVar[frozenset[str]] = frozenset({DISKS_NOT_VERIFIED})
+
+    node: str
+    backup: str = ""
+    authorities: tuple[str, ...] = ()
+    attempt: str = ""
+    began: int = 0
+    nics: Mapping[str, str] = field(default_factory=dict)
+    keep_network: bool = False
+    off: Mapping[str, str] = field(default_factory=dict)
+    confirmed_off: tuple[str, ...] = ()
+    guests: tuple[int, ...] = ()
+    accepted: tuple[str, ...] = ()
+    inputs: Inputs = field(default_factory=Inputs, metadata=NOT_STORED, repr=False, compare=False)
+
+    @property
+    def summary(self) -> str:
+        if self.backup:
+            return f"restore {self.node} from the backup of {self.backup}"
+        return f"release the guests of {self.node} whose disks are verified"
+
+    @property
+    def next_command(self) -> str:
+        return f"{PROGRAM} cluster.status"
+
+    @property
+    def special_hosts(self) -> SpecialHosts:
+        return SpecialHosts(reinstalled=ReinstalledHost(self.node, self.authorities) if self.backup else None)
+
+    @property
+    def operator_statements(self) -> Mapping[str, OperatorStatement]:
+        return {
+            name: OperatorStatement(off_statement(name), how) for name, how in self.off.items() if name != self.node
+        }
+
+    def confirmation_text(self, premise: RestorePremise | None) -> str:  # noqa: ARG002
+        return f"restore {self.node}" if self.backup else ""
+
+    def situation(self, facts: ClusterFacts) -> Situation:
+        """Return what *facts* mean for this restore."""
+        situation = Situation(facts, self.node, self.inputs, nics=self.nics, keep_network=self.keep_network)
+        if situation.is_fresh and not self.backup:
+            raise UsageError(
+                f"{self.node} is a fresh installation, so a backup is required",
+                hint=f"{PROGRAM} node.restore {self.node} BACKUP",
+            )
+        if unread := next(situation.unread_sources(), ""):
+            raise Refused(f"cannot restore {self.node}: {unread}", hint=f"{PROGRAM} cluster.check")
+        return situation
+
+    def findings(self, facts: ClusterFacts) -> Iterator[Finding]:
+        situation = self.situation(facts)
+        if self.backup:
+            yield from restore_findings(situation, stated_off=self.off, added=guests_to_add(situation, self.guests))
+        for vmid, problem in unverified_guests(situation).items():
+            other = disks.node_with_other_data(facts, situation.node, vmid)
+            directory = "lxc" if situation.owners[vmid][1] == "lxc" else "qemu-server"
+            yield DISKS_NOT_VERIFIED.finding(
+                str(vmid),
+                f"guest {vmid} stays held: {problem}",
+                fix=_MOVE_TO_NEWER_COPY if other else (),
+                node=other.name if other else "",
+                file=f"/etc/pve/nodes/{situation.node.pve_name}/{directory}/{vmid}.conf",
+                directory=f"/etc/pve/local/{directory}/",
+            )
+        yield from self._import_findings(situation)
+
+    def _import_findings(self, situation: Situation) -> Iterator[Finding]:
+        """Yield the imports that would stop a release. Unread imports only fail the gate: the node comes first."""
+        try:
+            guests = build_premise(situation, self.guests, self._accepted_guests).guests
+        except Refused:
+            return  # premise() reports the refusal.
+        affected = (guest for guest in guests if imports_into(situation.facts, guest.node, (guest.vmid,)))
+        yield from blocking_import_findings(situation.facts, ((guest.node, guest.vmid) for guest in affected))
+
+    @property
+    def _accepted_guests(self) -> frozenset[int]:
+        risks = (risk.partition(":") for risk in self.accepted)
+        return frozenset(int(subject) for code, _, subject in risks if code == DISKS_NOT_VERIFIED)
+
+    def premise(self, facts: ClusterFacts) -> RestorePremise:
+        situation = self.situation(facts)
+        premise = build_premise(situation, self.guests, self._accepted_guests)
+        if premise.mode is not Mode.FINISH or premise.added or premise.finishing or premise.guests:
+            return premise
+        if not premise.has_quorum:
+            raise Refused(
+                f"/etc/pve on {self.node} is not writable, so its guests cannot be released",
+                hint=pvefleet_step(
+                    "restore more nodes until the cluster has quorum, or see", f"{PROGRAM} cluster.status"
+                ).line,
+            )
+        raise NothingToDo(f"{self.node} has no held guest that can be released")
+
+    def lanes(self, premise: RestorePremise) -> Iterator[Lane]:
+        content = payload(premise, self.inputs, attempt=self.attempt, now=self.began)
+        off = (*self.off, *self.confirmed_off)
+        if steps := tuple(
+            RestoreSteps(self.node, premise, attempt=self.attempt, payload=content, off=off).main_steps()
+        ):
+            yield Lane(steps)
+        for guest in premise.guests:
+            yield guest_lane(guest, is_accepted=guest.vmid in self._accepted_guests)
+        for job in premise.jobs:
+            yield replication_jobs.enable_lane(self.node, job)
+
+    def impact(self, premise: RestorePremise, facts: ClusterFacts) -> tuple[str, ...]:  # noqa: ARG002
+        lines = []
+        if premise.mode is Mode.REBUILD:
+            lines.append(f"all of /etc/pve returns to its state of {self.backup}; later changes are lost")
+        if premise.network:
+            lines.append(f"{self.node} gets the addresses {listed(premise.network.addresses)}")
+        if premise.routing:
+            packages = listed(premise.routing)
+            lines.append(f"FRR routes and SDN DHCP are missing until you install {packages} and reload the network")
+        if premise.mode in (Mode.JOIN, Mode.REBUILD):
+            lines.append("guests get no HA, onboot, replication or backups until their disks are verified")
+        if premise.guests:
+            lines.append("HA starts its resources among the guests that are released")
+        return tuple(lines)
+
+    def follow_up_notes(self, premise: RestorePremise) -> tuple[str, ...]:
+        notes, again = list(premise.notes), f"{PROGRAM} node.restore {self.node}"
+        if premise.routing:
+            text = (
+                f"Guests and Ceph may depend on routes or DHCP that were not restored. On {self.node}, install "
+                f"{listed(premise.routing)}, and copy your own FRR files from {DIRECTORY}/review/etc/frr. Then "
+                "generate the SDN configuration"
+            )
+            notes.append(native_step(text, f"pvesh set /nodes/{premise.pve_name}/network", node=self.node).line)
+        if premise.mode is not Mode.FINISH:
+            notes.append(f"The replaced files are in {DIRECTORY}/replaced on {self.node}.")
+        if premise.mode is Mode.HOST_ONLY:
+            notes.append(
+                pvefleet_step(f"{self.node} is standalone. To join it", f"{PROGRAM} cluster.join {self.node}").line
+            )
+        elif not premise.will_have_quorum:
+            notes.append(
+                AdviceLine(
+                    remark(f"{self.node} has no quorum yet, so its guest services stay off"),
+                    manual_step("Restore the next node"),
+                    pvefleet_step("run", again, condition="If quorum returns in another way"),
+                )
+            )
+        return tuple(notes)
+
+    def measure_result(self, premise: RestorePremise, observe: Callable[[Reads], ClusterFacts]) -> tuple[str, ...]:
+        facts = observe(frozenset({RESTORE_STATE, HELD_GUESTS, REPLICATION_CONFIG}))
+        node = next(node for node in facts.nodes if node.name == self.node)
+        state, held = state_of(node), node[HELD_GUESTS].value
+        notes = list(state.notes if state and state.attempt == self.attempt else ())
+        config = node[REPLICATION_CONFIG].jobs.value
+        enabled = {job.id for job in config.jobs if not job.disabled} if config else set()
+        if disabled := [job for job in premise.jobs if job not in enabled]:
+            target = premise.finishing[0] if len(premise.finishing) == 1 else "NODE"
+            notes.append(
+                pvefleet_step(
+                    f"Replication {'stays' if config else 'may still be'} disabled for {listed(disabled)}, "
+                    "because the old disks on the target may have unreplicated data. Save it before you enable "
+                    "these jobs",
+                    f"{PROGRAM} guest.salvage {target}",
+                ).line
+            )
+        if held is None or not premise.guests:
+            return tuple(notes)
+        if released := [guest.vmid for guest in premise.guests if guest.vmid not in held]:
+            notes.append(
+                pvefleet_step(
+                    f"Released {format_vmids(released)}. Start non-HA guests with", f"{PROGRAM} guest.start GUESTS"
+                ).line
+            )
+        if kept := [guest.vmid for guest in premise.guests if guest.vmid in held]:
+            notes.append(
+                pvefleet_step(
+                    f"Still held: {format_vmids(kept)}. To verify the disks again: {PROGRAM} node.restore NODE. "
+                    "To restore the guests from backups",
+                    f"{PROGRAM} guest.restore {','.join(map(str, kept))}",
+                ).line
+            )
+        return tuple(notes)

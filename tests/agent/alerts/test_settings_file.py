@@ -1,0 +1,207 @@
+"""alerts.toml, and how ``node.install`` copies it, the waivers and the objectives."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from pvefleet.agent.alerts.settings import (
+    AlertSettings,
+    Hook,
+    HttpTarget,
+    Mail,
+    WebhookFormat,
+    load_settings,
+    serialize_settings,
+)
+from pvefleet.agent.alerts.settings_file import read_settings_file
+from pvefleet.agent.configuration_command import AgentConfiguration, describe_configuration
+from pvefleet.core.errors import UsageError
+from pvefleet.core.inventory import Policy
+from pvefleet.fleet.environment import Environment
+from pvefleet.fleet.objectives import objectives_of, with_installed_objectives
+from tests.support.alert_receiver import CANARY
+from tests.support.tls import write_self_signed
+
+URL = f"https://chat.invalid/{CANARY}"
+WEBHOOK = f'[webhook]\nurl = "{URL}"\n'
+
+
+def read(directory: Path, text: str, clusters: tuple[str, ...] = ("prod",), mode: int = 0o600) -> AlertSettings | None:
+    (file := directory / "alerts.toml").write_text(text)
+    file.chmod(mode)
+    return read_settings_file(file, "prod", clusters, Environment({"PING": f"{URL}/ping"}, False))
+
+
+def test_every_setting_reaches_the_node_but_no_private_key_does(tmp_path: Path) -> None:
+    write_self_signed(tmp_path / "ca.pem")
+    text = f"""
+        [heartbeat]
+        url = {{ env = "PING" }}
+        {WEBHOOK}
+        headers.Authorization = {{ command = ["/bin/echo", "Bearer {CANARY}"] }}
+        cafile = "ca.pem"
+        [command]
+        run = ["/usr/bin/logger", "{CANARY}"]
+        timeout_seconds = 30
+        [prometheus]
+        file = "/srv/pvefleet.prom"
+    """
+    settings = read(tmp_path, text)
+    assert settings
+    assert settings.webhook
+    (stored := tmp_path / "settings.json").write_bytes(serialize_settings(settings))
+
+    webhook = HttpTarget(URL, (("Authorization", f"Bearer {CANARY}"),), settings.webhook.ca_pem)
+    hook = Hook(("/usr/bin/logger", CANARY), 30)
+    assert load_settings(stored) == AlertSettings(HttpTarget(f"{URL}/ping"), webhook, hook, "/srv/pvefleet.prom")
+    assert ("BEGIN CERTIFICATE" in webhook.ca_pem, "PRIVATE" in webhook.ca_pem) == (True, False)
+    assert CANARY not in repr(settings)
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ('mail.to = " root "', AlertSettings(mail=Mail(("root",)))),
+        (
+            '[mail]\nto = ["root", "o\'neil+pve@example.net", "root"]\nfrom = "pve@example.net"\ntimeout_seconds = 5',
+            AlertSettings(mail=Mail(("root", "o'neil+pve@example.net"), "pve@example.net", 5)),
+        ),
+        (f'{WEBHOOK}format = "Teams"', AlertSettings(webhook=HttpTarget(URL), webhook_format=WebhookFormat.TEAMS)),
+        (
+            f'{WEBHOOK}format = "telegram"\nchat_id = -100123',
+            AlertSettings(webhook=HttpTarget(URL), webhook_format=WebhookFormat.TELEGRAM, chat_id="-100123"),
+        ),
+    ],
+)
+def test_settings_that_an_older_agent_would_ignore_use_format_2(
+    tmp_path: Path, text: str, expected: AlertSettings
+) -> None:
+    assert read(tmp_path, text) == expected
+    (stored := tmp_path / "settings.json").write_bytes(serialize_settings(expected))
+
+    assert (json.loads(stored.read_text())["format"], load_settings(stored)) == (2, expected)
+
+
+def test_format_1_is_written_unchanged_so_that_a_node_keeps_its_delivery_history() -> None:
+    released = Path(__file__).parents[2] / "fixtures/released/d05f0d38/node/var/lib/pvefleet/alerts/settings.json"
+    settings = load_settings(released)
+
+    assert settings
+    assert serialize_settings(settings) == released.read_bytes()
+
+
+def test_a_plan_runs_no_command_from_the_file(tmp_path: Path) -> None:
+    (file := tmp_path / "alerts.toml").touch(0o600)
+    file.write_text(f'heartbeat.url.command = ["touch", "{tmp_path}/ran"]')
+
+    settings = read_settings_file(file, "prod", ("prod",), Environment({}, False), plan=True)
+
+    assert settings
+    assert (settings.channels, (tmp_path / "ran").exists()) == (("heartbeat",), False)
+
+
+def test_only_an_explicit_setting_switches_alerts_off(tmp_path: Path) -> None:
+    assert read_settings_file(tmp_path / "alerts.toml", "prod", ("prod",), Environment({}, False)) is None
+    assert read(tmp_path, f'clusters.test.webhook.url = "{URL}"', ("prod", "test")) is None
+    assert read(tmp_path, f"enabled = false\n{WEBHOOK}") == AlertSettings()
+
+
+def test_each_of_several_clusters_needs_its_own_heartbeat(tmp_path: Path) -> None:
+    own = read(tmp_path, f'{WEBHOOK}[clusters.prod.heartbeat]\nurl = "{URL}/1"', ("prod", "test"))
+
+    assert own == AlertSettings(HttpTarget(f"{URL}/1"), HttpTarget(URL))
+    with pytest.raises(UsageError, match="heartbeat is shared by all clusters"):
+        read(tmp_path, f'[heartbeat]\nurl = "{URL}"', ("prod", "test"))
+
+
+def test_a_file_that_other_users_can_read_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(UsageError, match="other users can access"):
+        read(tmp_path, WEBHOOK, mode=0o640)
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ("", "configures no alerts"),
+        (f"[webhook]\nurl = {URL}", "line 2: invalid TOML"),
+        (f"[webhook]\nurl = “{URL}”", "line 2: invalid TOML"),
+        (f'[webhook]\n"{URL}" = 1\n"{URL}" = 2', "defined twice"),
+        (f'[webhook]\n"{URL}" = 1', "webhook.*** is not a known key"),
+        (f'webhook = "{URL}"', "webhook must be a table, written as [webhook]"),
+        (f'[webhooks]\nurl = "{URL}"', "did you mean webhook?"),
+        (f'[clusters.prd.webhook]\nurl = "{URL}"', "did you mean prod?"),
+        ("[webhook]", "webhook.url is missing"),
+        (f'[webhook]\nurl = "chat.invalid/{CANARY}"', "webhook.url is not a valid URL"),
+        (f'[webhook]\nurl = "https://chat.invalid:{CANARY}/"', "webhook.url is not a valid URL"),
+        (f'[webhook]\nurl = "{URL}\u200b"', "invisible character"),
+        (f'[webhook]\nurl = {{ env = "{URL}" }}', "must be the name of an environment variable"),
+        ('[webhook]\nurl = { env = "UNSET" }', "UNSET is not set"),
+        (f'{WEBHOOK}headers.Authorization = "a\\n{CANARY}"', "must be one line"),
+        (f'{WEBHOOK}headers."Authorization: {CANARY}" = ""', "invalid name"),
+        (f'{WEBHOOK}cafile = "alerts.toml"', "has no certificate"),
+        (f"{WEBHOOK}timeout_seconds = nan", "at most 30"),
+        (f'[command]\nrun = "curl {URL}"', "must be a list"),
+        (f'[command]\nrun = ["/usr/bin/curl {URL}"]', "absolute path"),
+        ('[command]\nrun = ["/etc/pve/hook"]', "outside /etc/pve"),
+        ('[prometheus]\nfile = "/etc/passwd"', "ends in .prom"),
+        (f'{WEBHOOK}format = "{CANARY}"', "must be one of default, gotify, teams, telegram"),
+        (f'{WEBHOOK}format = "telegram"', "webhook.chat_id is missing"),
+        (f'{WEBHOOK}format = "telegram"\nchat_id = "123:{CANARY}"', "chat_id must be a number"),
+        (f"{WEBHOOK}chat_id = 1", 'requires format = "telegram"'),
+        ('[email]\nto = "root"', "did you mean mail?"),
+        ("[mail]", "mail.to is missing"),
+        ("mail.to = []", "mail.to is empty"),
+        ("mail.to = [1]", "mail.to contains an invalid mail address"),
+        ('mail.to = "a@example.net, b@example.net"', "each address in its own quotes"),
+        ('mail.to = "-t"', "invalid mail address"),
+        ('mail.to = "|/bin/true"', "invalid mail address"),
+        ('mail.to = "root"\nmail.from = "root\\nBcc: x"', "mail.from contains an invalid mail address"),
+    ],
+)
+def test_an_error_names_the_cause_but_no_secret(tmp_path: Path, text: str, reason: str) -> None:
+    with pytest.raises(UsageError) as raised:
+        read(tmp_path, text)
+
+    shown = f"{raised.value.message} {raised.value.hint}".replace(str(tmp_path), "")
+    assert reason in shown
+    assert CANARY not in shown
+
+
+@pytest.mark.parametrize(("text", "reason"), [(f'{{"{URL}', "damaged"), ('{"format": 3}', "newer version")])
+def test_unusable_settings_on_a_node_are_an_error(tmp_path: Path, text: str, reason: str) -> None:
+    (file := tmp_path / "settings.json").write_text(text)
+
+    with pytest.raises(UsageError, match=reason):
+        load_settings(file)
+
+
+@pytest.mark.parametrize(
+    ("alerts", "installed", "text"),
+    [
+        (AlertSettings(webhook=HttpTarget(URL)), "heartbeat webhook", "alerts: webhook; switched off: heartbeat"),
+        (None, "", "alerts: none, unlike other nodes, because alerts.toml is not on this host"),
+    ],
+)
+def test_the_plan_names_channels_that_a_node_will_lack(alerts: AlertSettings | None, installed: str, text: str) -> None:
+    assert describe_configuration(AgentConfiguration(alerts), installed, others_alert=True) == text
+
+
+def test_installed_objectives_apply_unless_the_nodes_own_hosts_toml_sets_them(tmp_path: Path) -> None:
+    (file := tmp_path / "objectives.json").write_text(
+        '{"rpo_seconds": 900, "rto_seconds": 60, "backup_exempt": "100", "parallel": 1}'
+    )
+
+    policy = with_installed_objectives(Policy(rto_seconds=5), file)
+
+    assert policy == Policy(rpo_seconds=900, rto_seconds=5, backup_exempt="100")
+    assert objectives_of(policy) == {"rpo_seconds": 900, "rto_seconds": 5, "backup_exempt": "100"}
+
+
+def test_a_secret_file_may_begin_with_a_byte_order_mark(tmp_path: Path) -> None:
+    (file := tmp_path / "url.txt").write_text(f"{URL}\n", encoding="utf-8-sig")
+    file.chmod(0o600)
+
+    assert read(tmp_path, f'[webhook]\nurl = {{ file = "{file}" }}\n') == read(tmp_path, WEBHOOK)

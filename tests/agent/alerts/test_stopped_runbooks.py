@@ -1,0 +1,58 @@
+"""A runbook run holds no lease, so the agent reads its journal. The journal here was written by release 0.2.0."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import time
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from pvefleet.agent.alerts import state_on_node
+from pvefleet.agent.alerts.stopped_runbooks import RunbookCopy, stopped_runbook_findings
+from pvefleet.engine.codec import decode
+from pvefleet.engine.journal import Entry
+from tests.support.alerting import Watcher
+from tests.support.world import World
+
+STORED = Path(__file__).parents[2] / "fixtures/released/82c1e515/runbook-run"
+HOUR = 3600
+
+
+def read_copy(node: Path, step: str, phase: str, *, age: float = 0, epoch: int = 9) -> list[RunbookCopy]:
+    """Return what the agent reads from a node whose journal ends with this entry and a truncated line."""
+    run = node / "runs/run1"
+    shutil.copytree(STORED, run)
+    with (run / "journal").open("a") as journal:
+        journal.write(f'\n{Entry(epoch, 1, "2026-11-21T03:21:04Z", step, phase).line}\n{{"epoch":')
+    os.utime(run / "journal", (time.time() - age,) * 2)
+    (node / "alerts").mkdir()
+    (node / "alerts/settings.json").touch()
+    response = json.loads(json.dumps(state_on_node.serve(node / "alerts", node / "run", {})))
+    return [decode(RunbookCopy, data) for data in response["runbooks"]]
+
+
+@pytest.mark.parametrize("state", ["stopped", "stuck", "paused"])
+def test_a_stopped_runbook_is_an_alert_until_it_is_closed(tmp_path: Path, state: str) -> None:
+    stopped = read_copy(tmp_path / "pve01", "", state)
+    agent = Watcher(World(3), runbooks=stopped)
+    assert agent.settle() == [("firing", "RUN-W-0004", "run1")]
+
+    agent.runbooks = [*read_copy(tmp_path / "pve02", "", "done", epoch=10), *stopped]
+    assert agent.settle() == [("resolved", "RUN-W-0004", "run1")]
+
+
+def test_a_killed_runbook_is_an_alert_an_hour_after_the_timeout_of_its_step(tmp_path: Path) -> None:
+    (copy,) = read_copy(tmp_path, "1", "intent")
+    late = replace(copy, age=copy.step_timeout + HOUR + 1)
+
+    assert not list(stopped_runbook_findings([replace(copy, age=HOUR + 1)], has_open_run=False))
+    assert not list(stopped_runbook_findings([late], has_open_run=True))
+    assert [finding.code for finding in stopped_runbook_findings([late], has_open_run=False)] == ["RUN-W-0004"]
+
+
+def test_a_journal_that_is_older_than_a_week_is_ignored(tmp_path: Path) -> None:
+    assert read_copy(tmp_path, "", "stuck", age=8 * 24 * HOUR) == []

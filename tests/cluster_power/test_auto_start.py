@@ -1,0 +1,361 @@
+"""The agent starts the cluster once after a shutdown that has asked for it, and the status names a pending start."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import replace
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from pvefleet.app.change import ChangeOptions, run_change, run_context_for
+from pvefleet.cluster.run import PlanReport, RunReport, RunState
+from pvefleet.cluster_power import auto_start_command, cluster_command, shutdown_marker
+from pvefleet.cluster_power.emergency import record
+from pvefleet.cluster_power.shutdown_cluster import ShutdownCluster
+from pvefleet.core.errors import Refused, UsageError
+from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine import journal_copies
+from pvefleet.engine.journal import FORMAT, Entry, Header, run_state
+from pvefleet.facts.black_box import LastGuest, LastSeen
+from pvefleet.facts.last_shutdown import MARKER_FILE, MAX_WAIT_HOURS
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.ha.disarm import ArmHa
+from pvefleet.status.reports import STATUS_SECTIONS, status_report
+from tests.support.alerting import Watcher
+from tests.support.ceph_model import Ceph
+from tests.support.drain_stage import CONF, DrainWorld
+from tests.support.scenarios.drain import plan, running
+from tests.support.scenarios.drain_shutdown_cluster import HOME, NODES
+from tests.support.site_stage import SiteStage, site, site_back
+from tests.support.stage import Killed
+from tests.support.staged_fleet import StageEnvironment, fleet_on
+from tests.support.world import NOW
+
+YES = ChangeOptions(yes=True)
+UPTIME = 600.5
+
+
+class _Environment(StageEnvironment):
+    def timestamp(self) -> str:
+        """Return the stage's time, so that run IDs sort as they would on a cluster."""
+        return f"{datetime.fromtimestamp(self.stage.now, UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
+def host(stage: SiteStage, node: str = "") -> Fleet:
+    """Return the cluster as the agent on *node* sees it, or else as a workstation does."""
+    stage.pass_time(1)
+    fleet = fleet_on(stage, stage.root / f"state-{node}")
+    environment = _Environment(fleet.environment.variables, False)
+    for name, value in (("stage", stage), ("set_by", 0.0)):
+        object.__setattr__(environment, name, value)
+    return replace(fleet, environment=environment, origin_node=node)
+
+
+def with_agents(stage: SiteStage) -> SiteStage:
+    for name in NODES:
+        directory = stage.root / "nodes" / name / "pvefleet"
+        (directory / "agent").mkdir(parents=True, exist_ok=True)
+        (directory / "agent" / "if-due").write_text(str(directory / Path(MARKER_FILE).name))
+    return stage
+
+
+@pytest.fixture(autouse=True)
+def wait_reason(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setattr(auto_start_command, "WAIT_REASON_FILE", str(tmp_path / "reason"))
+    return tmp_path / "reason"
+
+
+@pytest.fixture
+def stage(tmp_path: Path) -> SiteStage:
+    return with_agents(site(tmp_path / "stage"))
+
+
+def shut_down(stage: SiteStage, *, auto_start: bool = True) -> None:
+    fleet = host(stage)
+    options = replace(YES, confirm="lab", accept=("SIT-W-0021=tested",) if auto_start else (), quiet=True)
+    report = run_change(fleet, cluster_command.shutdown(fleet, stop_rest=False, auto_start=auto_start), options)
+    assert isinstance(report, RunReport)
+    assert report.state is RunState.DONE
+
+
+def power_on(stage: SiteStage, *names: str, uptime: float = UPTIME) -> None:
+    stage.switch_on(*names)
+    for name in names or NODES:
+        stage.world[name].uptime = uptime
+    stage.pass_time(5)
+
+
+def poll(stage: SiteStage, node: str = "pve01") -> RunState | str:
+    """Run the agent's command. Return the state of its run, or why it has started none."""
+    try:
+        report = auto_start_command.start_if_requested(host(stage, node), ChangeOptions())
+    except Refused as refused:
+        return refused.message
+    assert isinstance(report, RunReport)
+    return report.state
+
+
+def findings(stage: SiteStage) -> dict[str, Finding]:
+    return {finding.code: finding for finding in status_report(stage.world.facts(*STATUS_SECTIONS)).findings}
+
+
+def starts(stage: SiteStage) -> list[RunState]:
+    known = journal_copies.read_runs(run_context_for(host(stage))).runs
+    return [run_state(run.entries) for run in reversed(known) if run.header.procedure == "cluster.start"]
+
+
+def agent_polls(stage: SiteStage, node: str) -> bool:
+    """Return whether the timer on *node* would still run the agent's command."""
+    _, state, boot_id, *_ = (stage.root / "nodes" / node / "pvefleet" / "last-shutdown").read_text().split()
+    return state in ("requested", "begun") and boot_id not in str(stage.world.answer(node, "machine")[1])
+
+
+def reboot(stage: SiteStage, node: str) -> None:
+    lease = stage.root / "nodes" / node / "pvefleet" / "lease"
+    held = lease.read_text() if lease.exists() else ""
+    stage.goes_down(node, again=False)
+    if held:
+        lease.write_text(held)
+    power_on(stage, node)
+
+
+@pytest.mark.slow
+def test_the_agents_wait_for_all_nodes_and_storages_and_start_the_cluster_once(
+    stage: SiteStage, wait_reason: Path
+) -> None:
+    shut_down(stage)
+    power_on(stage, "pve01", "pve02")
+    assert poll(stage) == wait_reason.read_text().strip() == "pve03 is not in the corosync membership of pve01 yet"
+    assert ("firing", "SIT-E-0020", "lab") in Watcher(stage.world).settle()
+
+    power_on(stage, "pve03")
+    status, storages, _ = stage.world["pve02"].overrides["room-storages"]
+    stage.world["pve02"].overrides["room-storages"] = (0, str(storages).replace("nfs active", "nfs inactive"), "")
+    assert poll(stage) == "storage nas is not active on pve02"
+    assert (running(stage), starts(stage)) == ({104: "pve03"}, [])
+
+    stage.world["pve02"].overrides["room-storages"] = (status, storages, "")
+    assert [poll(stage, "pve02"), poll(stage)] == [RunState.DONE, "no automatic start is requested"]
+    assert (running(stage), starts(stage)) == (HOME, [RunState.DONE])
+    assert not findings(stage).keys() & {"SIT-E-0020", "HAV-W-0008"}
+    reboot(stage, "pve01")
+    assert not agent_polls(stage, "pve01")
+
+
+@pytest.mark.slow
+def test_an_agent_that_was_ready_at_the_same_time_starts_nothing(
+    stage: SiteStage, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shut_down(stage)
+    power_on(stage)
+    stage.fails(100)
+    close_shutdown = cluster_command.close_shutdown
+
+    def overtaken(*_arguments: object) -> None:
+        monkeypatch.setattr(cluster_command, "close_shutdown", close_shutdown)
+        assert poll(stage, "pve02") is RunState.PARTLY
+
+    monkeypatch.setattr(cluster_command, "close_shutdown", overtaken)
+
+    assert "the automatic start is no longer requested" in poll(stage)
+    assert "cluster.start has not completed" in findings(stage)["SIT-E-0020"].message
+
+    reboot(stage, "pve02")
+    assert agent_polls(stage, "pve02")
+    assert poll(stage, "pve02") == "the start has already begun"
+    assert (agent_polls(stage, "pve02"), starts(stage)) == (False, [RunState.PARTLY])
+
+
+@pytest.mark.slow
+def test_without_the_request_the_status_leads_to_cluster_start(stage: SiteStage) -> None:
+    shut_down(stage, auto_start=False)
+    power_on(stage)
+
+    assert poll(stage) == "no automatic start is requested"
+    found = findings(stage)
+    assert found["SIT-E-0020"].commands == found["HAV-W-0008"].commands == (f"{PROGRAM} cluster.start",)
+    alerts = [code for _, code, _ in Watcher(stage.world).settle()]
+    assert ("SIT-E-0020" in alerts, "HAV-W-0008" in alerts) == (True, False)
+
+    run_change(host(stage), ArmHa(), YES)
+    assert "SIT-E-0020" in findings(stage)
+    cluster_command.start(host(stage), "0", YES)
+    assert "SIT-E-0020" not in findings(stage)
+
+
+def test_the_request_blocks_only_a_regular_shutdown_if_no_node_has_the_agent(tmp_path: Path) -> None:
+    stage = site(tmp_path)
+
+    assert plan(stage, ShutdownCluster(NODES, auto_start=True)).refusals == ("SIT-W-0021:lab",)
+    (finding,) = shutdown_marker.auto_start_findings(stage.world.facts(*ShutdownCluster.reads))
+    assert not finding.acceptable
+
+
+@pytest.mark.slow
+def test_the_request_ends_after_a_change_or_after_too_long(stage: SiteStage) -> None:
+    shut_down(stage)
+    power_on(stage, uptime=MAX_WAIT_HOURS * 3600 + 1)
+    markers = {path: path.read_text() for path in stage.root.glob("nodes/*/pvefleet/last-shutdown")}
+
+    assert poll(stage) == "no automatic start is requested"
+    assert "expired after 12 hours" in findings(stage)["SIT-E-0020"].message
+
+    for path, text in markers.items():
+        path.write_text(text)
+    power_on(stage)
+    run_change(host(stage), ArmHa(), YES)
+
+    assert poll(stage) == "no automatic start is requested"
+    assert "cancelled by a later change" in findings(stage)["SIT-E-0020"].message
+    assert (starts(stage), agent_polls(stage, "pve02")) == ([], False)
+
+
+@pytest.mark.slow
+def test_a_guest_that_was_stopped_since_the_boot_stays_off(stage: SiteStage) -> None:
+    shut_down(stage)
+    power_on(stage)
+    # Proxmox VE closes the task of guest 102, which the power-off has interrupted, after the boot.
+    tasks = "".join(
+        f"UPID:pve02:00001000:00002000:{int(NOW - age):08X}:{kind}:{vmid}:root@pam: {int(NOW) - 10:08X} OK\n"
+        for kind, vmid, age in (
+            ("vzstart", 102, 3 * UPTIME),
+            ("vzshutdown", 102, 2 * UPTIME),
+            ("qmstart", 100, 90),
+            ("qmshutdown", 100, 60),
+        )
+    )
+    stage.world["pve02"].overrides["task-history"] = (0, f"complete\n{tasks}", "")
+
+    assert poll(stage) is RunState.DONE
+    assert running(stage).keys() == HOME.keys() - {100}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_automatic", [True, False])
+def test_only_the_agent_that_a_reboot_has_interrupted_retries_its_start(
+    stage: SiteStage, is_automatic: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shut_down(stage)
+    power_on(stage)
+
+    def crash(_: _Environment, seconds: float) -> None:
+        if 110 in running(stage):
+            raise Killed
+        stage.pass_time(seconds)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(_Environment, "pause", crash)
+        with pytest.raises(Killed):
+            poll(stage) if is_automatic else cluster_command.start(host(stage, "pve01"), "0", YES)
+    for name in NODES:
+        reboot(stage, name)
+
+    assert poll(stage, "pve02") == "the start has already begun"
+    assert agent_polls(stage, "pve01")
+    assert "SIT-E-0020" in findings(stage)
+    if is_automatic:
+        assert poll(stage) is RunState.DONE
+        assert (running(stage), starts(stage)) == (HOME, [RunState.CLEANED, RunState.DONE])
+    else:
+        assert poll(stage) == "the start has already begun"
+
+
+@pytest.mark.slow
+def test_a_second_power_failure_before_the_start_loses_no_guest(stage: SiteStage) -> None:
+    shut_down(stage)
+    power_on(stage)
+    shut_down(stage)
+    power_on(stage)
+
+    assert poll(stage) is RunState.DONE
+    assert (running(stage), "disarm" in stage.manager) == (HOME, False)
+
+
+@pytest.mark.slow
+def test_discarding_cancels_the_request_and_restores_onboot_and_noout(stage: SiteStage) -> None:
+    assert isinstance(stage.world, DrainWorld)
+    stage.world.ceph = ceph = Ceph(list(NODES), {str(number): NODES[number // 2] for number in range(6)})
+    stage.cluster.vm(105, "pve03", f"{CONF.format(105)}onboot: 1\n", status="stopped")
+    stage.cluster.add("vm:105", "pve03", state="stopped", wanted="stopped", running=False)
+    configs = dict(stage.cluster.shared.confs)
+    shut_down(stage)
+    power_on(stage)
+    assert "noout" in ceph.flags
+
+    cluster_command.start(host(stage), "0", YES, discard=True)
+
+    assert poll(stage) == "no automatic start is requested"
+    assert (running(stage), stage.cluster.shared.confs, "noout" in ceph.flags) == ({104: "pve03"}, configs, False)
+    assert findings(stage)["HAV-W-0008"].commands == (f"{PROGRAM} ha.arm",)
+
+
+def test_the_agents_option_is_refused_with_plan_and_on_a_workstation(stage: SiteStage) -> None:
+    with pytest.raises(UsageError, match="cannot be combined"):
+        auto_start_command.start_if_requested(host(stage, "pve01"), ChangeOptions(plan=True))
+    with pytest.raises(UsageError, match="only on a cluster node"):
+        auto_start_command.start_if_requested(host(stage), ChangeOptions())
+
+
+def after_emergency(folder: Path, *, record_age: float) -> SiteStage:
+    """Return a site that is on again. pve02 missed an emergency shutdown, whose caller had other node names."""
+    stage = with_agents(site_back(folder))
+    started, earlier = datetime.fromtimestamp(NOW - 1000, UTC), "20260101-000000-0001"
+    run, at = f"{started:%Y%m%d-%H%M%S}-0001", f"{started:%Y-%m-%dT%H:%M:%SZ}"
+    premise = json.dumps({"hostnames": {f"prod-{name}": name for name in NODES}})
+    fingerprint = stage.world.facts(*STATUS_SECTIONS).fingerprint
+    header = Header(
+        format=FORMAT,
+        id=run,
+        procedure=record.PROCEDURE,
+        cluster="lab",
+        options="{}",
+        premise=premise,
+        nodes=("prod-pve01", "prod-pve03"),
+        owner="ups@office",
+        started=at,
+        fingerprint=fingerprint,
+    )
+    last_guests = tuple(LastGuest(vmid, "", "running", ()) for vmid in (100, 102, 103))
+    last_seen = LastSeen("pve02", NOW - 1000 - record_age, "", last_guests, boot_id="old")
+    for name, vmid in (("pve01", 110), ("pve03", 104)):
+        directory = stage.root / "nodes" / name / "pvefleet"
+        journal_copies.write_header(directory / "runs", header)
+        journal_copies.append_entries(directory / "runs", run, [Entry(1, 1, at, "", RunState.DONE)])
+        guests = (record.GuestRecord(vmid, "qemu"),)
+        node_record = record.NodeRecord(run, f"prod-{name}", "old", guests=guests, disarmed_by="command")
+        (directory / "runs" / run / record.RECORDS).mkdir()
+        (directory / "runs" / run / record.RECORDS / f"{name}.json").write_text(node_record.line)
+        (directory / "last-shutdown").write_text(f"{run} requested old 0\n")
+        stage.world[name].overrides["last-shutdown"] = (0, f"{run} requested old 0\n", "")
+        stage.world[name].overrides["boot-records"] = (0, last_seen.line, "")
+    (stage.root / "nodes/pve02/pvefleet/lease").write_text(f"{earlier}\t1\tsomebody\n")
+    stage.cluster.shared.confs["pve01", "qemu", 110] += "lock: backup\n"
+    power_on(stage)
+    return stage
+
+
+@pytest.mark.slow
+def test_after_an_emergency_neither_a_lock_nor_the_node_that_missed_it_keeps_a_guest_off(tmp_path: Path) -> None:
+    stage = after_emergency(tmp_path / "stage", record_age=300)
+    stage.world["pve02"].overrides["task-history"] = (124, "", "")
+    assert "timed out on pve02" in poll(stage)
+    stage.world["pve02"].overrides["task-history"] = (0, "complete\n", "")
+
+    assert poll(stage) is RunState.DONE
+    assert (running(stage), "disarm" in stage.manager) == (HOME, False)
+    assert "lock" not in stage.cluster.shared.confs["pve01", "qemu", 110]
+
+
+def test_the_plan_keeps_a_held_lock_and_names_a_node_that_was_offline_for_long(tmp_path: Path) -> None:
+    stage = after_emergency(tmp_path / "stage", record_age=7200)
+    stage.cluster.task("pve01", "vzdump", 110)
+
+    planned = cluster_command.start(host(stage), "0", ChangeOptions(plan=True))
+
+    assert isinstance(planned, PlanReport)
+    assert [row.guest for row in planned.guests] == [104, 110]
+    assert [(finding.code, finding.subject) for finding in planned.findings] == [("SIT-I-0006", "pve02")]
+    assert "unlock" not in [step.id for step in planned.steps]

@@ -1,0 +1,39 @@
+"""The plan of ``cluster.expected`` names the guests that start as soon as quorum is forced."""
+
+from __future__ import annotations
+
+from pvefleet.corosync.expected_votes.pending_starts import describe_pending_starts
+from pvefleet.corosync.expected_votes.procedure import SetExpectedVotes
+from tests.support.ha_world import HaWorld
+from tests.support.machine_states import machine_states_answer
+
+
+def lines(world: HaWorld) -> list[str]:
+    world.kill("pve02")
+    world.kill("pve03")
+    return list(describe_pending_starts(world.facts(*SetExpectedVotes.reads), ("pve01",)))
+
+
+def test_plan_names_waiting_onboot_guests_and_what_ha_starts_or_recovers() -> None:
+    world = HaWorld(3)
+    world["pve01"].vms |= {100: "stopped", 101: "running"}
+    world.add("vm:102", "pve01", running=False)
+    world.add("vm:103", "pve01")
+    world.add("vm:104", "pve02")
+    world.add("vm:105", "pve02", state="stopped", wanted="stopped", running=False)
+    world.add("vm:106", "pve02", state="error", running=False)
+    world.add("vm:107", "pve03", state="freeze")
+    world["pve01"].overrides["machine-states"] = machine_states_answer({}, startall="waiting", waiting=[100, 101, 102])
+
+    assert lines(world) == [
+        "onboot guests that will start on pve01 as soon as it has quorum: 100",
+        "HA will start on pve01: 102",
+        "HA will fence pve02 and recover its guests on a node that their rules allow: 104",
+    ]
+
+
+def test_plan_does_not_promise_that_nothing_starts_if_the_tasks_are_unread() -> None:
+    world = HaWorld(3)
+    world["pve01"].overrides["machine-states"] = (124, "", "")
+
+    assert lines(world) == ["unknown which onboot guests will start on pve01: its tasks or guests could not be read"]

@@ -1,0 +1,32 @@
+"""An answer that Ceph does not give never hides a refusal that it does give."""
+
+from __future__ import annotations
+
+import pytest
+
+from pvefleet.maintenance import ceph_steps
+from tests.support.drain_stage import with_ceph
+from tests.support.recorded_ceph import ok_to_stop
+
+
+@pytest.mark.parametrize(
+    ("osds", "monitors", "findings", "passes_if_accepted"),
+    [
+        ("healthy", "healthy", [], True),
+        ("mgr-down", "mgr-down", ["DRN-W-0004"], True),
+        ("mgr-and-mon-down", "mgr-and-mon-down", ["CEP-E-0001"], False),
+        ("osd-down", None, ["CEP-E-0001"], False),
+    ],
+)
+def test_only_a_missing_answer_can_be_accepted(
+    osds: str, monitors: str | None, findings: list[str], *, passes_if_accepted: bool
+) -> None:
+    world = with_ceph()
+    world["pve01"].overrides["ceph-stop-osds"] = ok_to_stop(osds, "osds")
+    world["pve01"].overrides["ceph-stop-monitors"] = ok_to_stop(monitors, "monitors") if monitors else (124, "", "")
+    facts = world.facts(*ceph_steps.READS)
+
+    (gate,) = ceph_steps.node_stop_gates("pve01", accepted=["DRN-W-0004:pve01"])
+
+    assert [finding.code for finding in ceph_steps.findings(facts, ["pve01"])] == findings
+    assert gate(facts).met is passes_if_accepted

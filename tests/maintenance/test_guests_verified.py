@@ -1,0 +1,114 @@
+"""Drains and reboots verify their guests, and account for HA guests that do not fail back."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pvefleet.cluster.run import RunState
+from pvefleet.maintenance.drain_node import Drain
+from pvefleet.maintenance.reboot_nodes import Reboot
+from pvefleet.maintenance.shutdown_node import Shutdown
+from tests.support.drain_stage import DrainStage, DrainWorld, cluster, does, with_storages
+from tests.support.scenarios.drain import big, plan, run, running
+from tests.support.scenarios.drain_guests_verified import failures
+from tests.support.scenarios.drain_reboot import boots
+
+GIB = 2**30
+
+
+def with_ha_container(folder: Path) -> DrainStage:
+    stage = cluster(folder)
+    stage.cluster.add("ct:102", "pve02")
+    return stage
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "procedure", [Drain("pve02"), Reboot(("pve02", "pve01")), Shutdown("pve02")], ids=lambda procedure: procedure.name
+)
+def test_an_ha_guest_that_starts_on_no_other_node_fails_the_run(tmp_path: Path, procedure: Any) -> None:
+    stage = with_ha_container(tmp_path)
+    stage.fails(102)
+
+    report = run(stage, procedure)
+
+    assert report.exit_code != 0
+    assert "CT 102" in failures(report)
+    assert "fab ha.recover 102" in failures(report)
+    assert "could not be read" not in failures(report)
+    assert not [line for _, line in stage.asked if line.startswith("systemd-run")]
+
+
+def test_a_rolling_reboot_stops_when_a_guest_does_not_start_after_its_return(tmp_path: Path) -> None:
+    stage = with_ha_container(tmp_path)
+    boots_again = stage.boots_again
+
+    def boot_without_the_container(node: str) -> None:
+        boots_again(node)
+        stage.fails(102)
+
+    stage.boots_again = boot_without_the_container  # type: ignore[method-assign]
+
+    report = run(stage, Reboot(("pve02", "pve01")))
+
+    assert boots(stage) == {"pve01": 1, "pve02": 2, "pve03": 1}
+    assert report.exit_code != 0
+    assert "CT 102" in failures(report)
+
+
+def with_large_vm(folder: Path, **options: Any) -> DrainStage:
+    """The 30 GiB HA VM 105 is on pve02. pve01 has the CRM, and is rebooted last."""
+    world = with_storages(DrainWorld())
+    world.vm(105, "pve02", big(30), status="running")
+    world.add("vm:105", "pve02", **options)
+    return DrainStage(folder, world, does)
+
+
+@pytest.mark.parametrize("options", [{"failback": "0"}, {"group": "sticky"}], ids=["failback 0", "nofailback group"])
+def test_the_plan_follows_a_guest_without_failback_from_node_to_node(tmp_path: Path, options: Any) -> None:
+    stage = with_large_vm(tmp_path, **options)
+    if "group" in options:
+        stage.cluster.group("sticky", "pve01,pve02,pve03", more="\tnofailback 1\n")
+
+    planned = plan(stage, Reboot(("pve02", "pve01")))
+
+    assert [(row.source, row.target) for row in planned.guests] == [("pve02", "pve01"), ("pve01", "pve02")]
+    assert "does not return to pve02" in planned.guests[0].why
+    assert "except 105" in {step.id: step.title for step in planned.steps}["service/pve02"]
+
+
+def test_the_plan_refuses_a_later_turn_that_a_guest_without_failback_overfills(tmp_path: Path) -> None:
+    """VM 105 stays on pve01 and could return to pve02. HA prefers pve03, which has fewer guests and no memory."""
+    stage = with_large_vm(tmp_path, failback="0")
+    for vmid in (120, 121):
+        stage.cluster.vm(vmid, "pve02", "memory: 512\n", status="running")
+    stage.cluster.vm(130, "pve03", "memory: 512\n", status="running")
+    stage.world["pve03"].memory = 8 * GIB
+
+    planned = plan(stage, Reboot(("pve02", "pve01")))
+
+    assert planned.refusals == ("DRN-E-0001:pve01",)
+    assert "not enough capacity on pve03" in planned.guests[-1].why
+
+
+def test_capacity_is_checked_again_before_each_node(tmp_path: Path) -> None:
+    stage = with_large_vm(tmp_path)
+    stage.cluster.vm(110, "pve01", big(30), status="running")
+    stage.cluster.add("vm:110", "pve01")
+    stage.cluster.node_affinity("apart", "vm:105", "pve02,pve03", strict=True)
+    boots_again = stage.boots_again
+
+    def boot_with_less_memory(node: str) -> None:
+        boots_again(node)
+        stage.world["pve02"].memory = stage.world["pve03"].memory = 8 * GIB
+
+    stage.boots_again = boot_with_less_memory  # type: ignore[method-assign]
+
+    report = run(stage, Reboot(("pve02", "pve01")))
+
+    assert (running(stage)[110], boots(stage)["pve01"]) == ("pve01", 1)
+    assert report.state is RunState.STOPPED
+    assert "not enough capacity" in failures(report)

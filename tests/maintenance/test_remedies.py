@@ -1,0 +1,85 @@
+"""The refusal of a drain names the remedy for each guest's own obstacle."""
+
+from __future__ import annotations
+
+import pytest
+
+from pvefleet.core.finding import Finding
+from pvefleet.maintenance.drain_plan import READS, drain_findings
+from pvefleet.maintenance.options import DrainOptions
+from pvefleet.migration.ha_migrate import MigrateGuest
+from tests.support.drain_stage import CONF, DrainWorld, inhabited
+from tests.support.fixes import objection
+
+BRIDGE = "net0: virtio=BC:24:11:00:00:01,bridge=vmbr7\n"
+DEVICE = "hostpci0: 0000:01:00.0\n"
+
+
+def refusal(world: DrainWorld) -> Finding:
+    (finding,) = drain_findings(world.facts(*READS), "pve02", DrainOptions())
+    assert objection(finding) == ""
+    return finding
+
+
+@pytest.mark.parametrize(
+    ("lines", "commands"),
+    [
+        ("memory: 4000000\n", ["fab -H pve01 guest.list"]),
+        (BRIDGE, ["ifreload -a"]),
+        ("cores: 512\n", ["qm set 105 --sockets 1 --cores 16"]),
+        ("cpu: host\n", ["qm set 105 --cpu kvm64"]),
+        ("machine: pc-q35-99.0\n", ["fab node.update pve01 --plan"]),
+        (DEVICE, ["qm set 105 --delete hostpci0"]),
+        ("hostpci0: mapping=gpu\n", ["pvesh get /cluster/mapping/pci/gpu"]),
+        ("scsi1: /dev/sdb\n", ["qm config 105"]),
+        ("scsi1: local:900/base-900-disk-0.qcow2/105/vm-105-disk-1.qcow2\n", ["pvesm status"]),
+        ("hookscript: local:snippets/hook\n", ["pvesm path local:snippets/hook"]),
+        ("lock: backup\n", ["fab guest.unlock 105"]),
+        (
+            DEVICE + "ide2: local:iso/a.iso,media=cdrom\n",
+            ["qm set 105 --delete hostpci0", "qm set 105 --ide2 none,media=cdrom"],
+        ),
+    ],
+    ids=lambda value: value.partition("\n")[0] if isinstance(value, str) else "",
+)
+def test_each_obstacle_has_its_own_remedy(lines: str, commands: list[str]) -> None:
+    world = inhabited()
+    world.models["pve02"] = "Xeon 2"
+    world.vm(105, "pve02", "scsi0: nas:105/vm-105-disk-0.qcow2,size=4G\n" + lines, status="running")
+
+    assert list(refusal(world).commands[:-1]) == commands
+
+
+def test_guests_with_the_same_obstacle_share_one_remedy() -> None:
+    world = inhabited()
+    for node in ("pve01", "pve03"):
+        world[node].overrides["room-storages"] = (0, "Name Type Status Total Used Available %\n", "")
+
+    finding = refusal(world)
+
+    assert "Make storage nas available on pve01 for VM 100, CT 102, VM 103." in finding.fix
+    assert finding.commands[:-1] == ("pvesm status --storage nas",)
+
+
+def test_an_ha_guest_in_the_error_state_leads_to_ha_recover() -> None:
+    world = inhabited()
+    world.ha.manager["service_status"]["vm:103"]["state"] = "error"
+
+    assert refusal(world).commands == ("fab ha.recover 103", "fab node.drain pve02 --plan")
+
+
+def test_an_ha_guest_that_ha_would_send_to_an_unfit_node_leads_to_ha_migrate() -> None:
+    world = inhabited()
+    world.models["pve03"] = "Xeon 2"
+    world.vm(103, "pve02", CONF.format(103) + "cpu: host\n", status="running")
+
+    assert refusal(world).commands[0] == "fab ha.migrate 103 pve01"
+
+
+def test_ha_migrate_names_the_same_remedy() -> None:
+    world = inhabited()
+    world.vm(103, "pve02", CONF.format(103) + DEVICE, status="running")
+
+    (finding,) = MigrateGuest("103", "pve03").findings(world.facts(*MigrateGuest.reads))
+
+    assert (finding.commands, objection(finding)) == (("qm set 103 --delete hostpci0",), "")

@@ -1,0 +1,174 @@
+"""``--stop-rest`` shuts guests down within their own timeout, and never by force."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pvefleet.cluster.run import RunState
+from pvefleet.engine import journal_copies, planning, runs
+from pvefleet.engine.run_report import build_run_report
+from pvefleet.maintenance.command import undrain_from_journals
+from pvefleet.maintenance.drain_node import Drain
+from pvefleet.maintenance.reboot_nodes import Reboot
+from pvefleet.maintenance.shutdown_node import Shutdown
+from tests.support import branches
+from tests.support.drain_stage import CONF, DrainStage, DrainWorld, cluster, does, with_storages
+from tests.support.scenarios.drain import run, running
+from tests.support.stage import Killed, Process
+from tests.support.takeover import take_up
+
+DRAIN = Drain("pve02", stop_rest=True)
+DEVICE = "hostpci0: 0000:01:00.0\n"
+
+
+def with_slow_vm(folder: Path, *, managed: bool = True, seconds: int = 400) -> DrainStage:
+    """VM 106 is alone on pve02, cannot leave, and has ``down=600``."""
+    world = with_storages(DrainWorld())
+    world.vm(106, "pve02", f"{CONF.format(106)}{DEVICE}startup: down=600\n", status="running")
+    world.vm(110, "pve01", CONF.format(110), status="running")
+    world.add("vm:110", "pve01")
+    if managed:
+        world.add("vm:106", "pve02")
+    stage = DrainStage(folder, world, does)
+    stage.shuts_down_in(106, seconds)
+    return stage
+
+
+def begin(process: Process, procedure: Any = DRAIN) -> None:
+    planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    runs.start(planned, process.site(), "20261121-032104-0001")
+
+
+def kill_after(stage: DrainStage, procedure: Any, step: str) -> None:
+    process = stage.process("one")
+
+    def die(_moment: int) -> None:
+        if any((event.step, event.phase) == (step, "done") for event in process.events):
+            process.die()
+
+    process.at_moment = die
+    with pytest.raises(Killed):
+        begin(process, procedure)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("procedure", "managed"),
+    [(DRAIN, False), (DRAIN, True), (Reboot(("pve02",), stop_rest=True), True), (Shutdown("pve02", True), True)],
+    ids=["drain without HA", "drain", "reboot", "shutdown"],
+)
+def test_a_slow_vm_gets_its_down_timeout_and_is_not_killed(tmp_path: Path, procedure: Any, managed: bool) -> None:
+    stage = with_slow_vm(tmp_path, managed=managed)
+
+    report = run(stage, procedure)
+
+    assert (stage.killed, stage.down_with) == ([], [])
+    assert ("pve02", "qm shutdown 106 --timeout 600") in stage.asked
+    assert report.state is RunState.DONE, report.steps
+    restarted = isinstance(procedure, Reboot)
+    assert (106 in running(stage)) is restarted
+    if managed:
+        assert stage.ha_options("vm:106")["state"] == ("started" if restarted else "stopped")
+
+
+def test_a_slow_ha_container_does_not_end_in_error(tmp_path: Path) -> None:
+    stage = with_slow_vm(tmp_path, managed=False, seconds=0)
+    stage.cluster.ct(107, "pve02", "rootfs: nas:107/vm-107-disk-0.raw,size=4G\ndev0: /dev/fuse\n", status="running")
+    stage.cluster.add("ct:107", "pve02")
+    stage.shuts_down_in(107, 120)
+
+    report = run(stage, DRAIN)
+
+    assert report.state is RunState.DONE, report.steps
+    assert stage.manager["service_status"]["ct:107"]["state"] == "stopped"  # type: ignore[index]
+
+
+def test_an_ha_vm_that_misses_its_timeout_keeps_running_under_ha(tmp_path: Path) -> None:
+    stage = with_slow_vm(tmp_path, seconds=10**6)
+
+    report = run(stage, DRAIN)
+    stage.pass_time(120)
+
+    assert stage.killed == []
+    assert report.exit_code != 0
+    assert "got timeout" in {step.id: step.why for step in report.steps}["shutdown/106"]
+    assert (running(stage)[106], stage.ha_options("vm:106")["state"]) == ("pve02", "started")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("procedure", [DRAIN, Reboot(("pve02",), stop_rest=True)], ids=["drain", "reboot"])
+@pytest.mark.parametrize("how", [runs.undo, runs.clean], ids=["undo", "clean"])
+def test_an_aborted_run_returns_the_guest_to_ha(tmp_path: Path, procedure: Any, how: Any) -> None:
+    stage = with_slow_vm(tmp_path, seconds=0)
+    kill_after(stage, procedure, "shutdown/106")
+    assert stage.ha_options("vm:106")["state"] == "ignored"
+
+    report = take_up(stage.process("two"), type(procedure), how, sweep="undone" if how is runs.undo else "cleaned")
+
+    assert report is not None
+    assert report.exit_code == 0, report.steps
+    assert (running(stage)[106], stage.ha_options("vm:106")["state"]) == ("pve02", "started")
+
+
+@pytest.mark.slow
+def test_undrain_returns_a_guest_to_ha_that_an_earlier_drain_left_ignored(tmp_path: Path) -> None:
+    stage = with_slow_vm(tmp_path, seconds=0)
+    stage.refuses("qm shutdown 106")
+    run(stage, DRAIN)
+    stage.cluster.obey(["ha-manager", "set", "vm:106", "--state", "ignored"])
+    stage.pass_time(30)
+    stage.refuses("nothing")
+    assert run(stage, DRAIN, 2).state is RunState.DONE
+
+    report = run(stage, undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02"), 3)
+
+    assert report.state is RunState.DONE, report.steps
+    assert (running(stage)[106], stage.ha_options("vm:106")["state"]) == ("pve02", "started")
+
+
+def test_a_node_shutdown_resumes_after_the_node_with_the_stopped_guest_is_off(tmp_path: Path) -> None:
+    stage = with_slow_vm(tmp_path, managed=False, seconds=0)
+    process = stage.process("one")
+    process.at_moment = lambda _moment: process.die() if "poweroff" in str(stage.asked) else None
+    with pytest.raises(Killed):
+        begin(process, Shutdown("pve02", stop_rest=True))
+    stage.pass_time(30)
+
+    report = take_up(stage.process("two"), Shutdown)
+
+    assert report is not None
+    assert report.state is RunState.DONE, report.steps
+
+
+@pytest.mark.slow
+def test_a_drain_that_fails_midway_names_the_stopped_guests_and_undrain(tmp_path: Path) -> None:
+    stage = cluster(tmp_path)
+    stage.cluster.vm(105, "pve02", CONF.format(105) + DEVICE, status="running")
+    stage.refuses("pct migrate 102")
+
+    report = run(stage, DRAIN)
+
+    (known,) = journal_copies.read_runs(stage.process("later").site()).runs
+    shown = build_run_report(known.header, known.entries, runs.lanes_of(known.header, DRAIN), DRAIN)
+    for seen in (report, shown):
+        assert (seen.state, seen.exit_code) == (RunState.PARTLY, 20)
+        assert seen.next_command == "fab node.undrain pve02"
+        assert any("VM 105" in note for note in seen.next)
+    assert run(stage, undrain_from_journals([known], "pve02"), 2).state is RunState.DONE
+    assert running(stage)[105] == "pve02"
+
+
+@pytest.mark.sweep
+def test_a_drain_killed_at_any_moment_never_forces_the_ha_vm(tmp_path: Path) -> None:
+    def check(stage: DrainStage, moment: int) -> None:
+        report = take_up(stage.process("two"), Drain)
+        assert stage.killed == [], moment
+        assert report is None or report.state is RunState.DONE, (moment, report)
+        state = stage.ha_options("vm:106")["state"]
+        untouched = report is None and not stage.asked
+        assert (state, 106 in running(stage)) == (("started", True) if untouched else ("stopped", False)), moment
+
+    branches.sweep(tmp_path, lambda folder: with_slow_vm(folder, seconds=90), begin, check)

@@ -1,0 +1,245 @@
+"""``--suspend-rules`` suspends only the HA rules that block a drain, reports them, and restores them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from lab.pve.ha import section
+from pvefleet.cluster.run import RunState
+from pvefleet.engine import planning, runs
+from pvefleet.ha.checks import ha_report
+from pvefleet.maintenance.drain_node import Drain
+from pvefleet.maintenance.reboot_nodes import Reboot
+from pvefleet.maintenance.shutdown_node import Shutdown
+from pvefleet.maintenance.undrain_node import Undrain
+from pvefleet.views.finding_groups import group_findings
+from tests.support import branches
+from tests.support.drain_stage import CONF, DrainStage, cluster
+from tests.support.fixes import objection
+from tests.support.scenarios.drain import plan, run, running
+from tests.support.scenarios.drain_guests_verified import failures
+from tests.support.stage import Killed, Process
+from tests.support.takeover import take_up
+
+SPREAD = "resource-affinity: spread\n\taffinity negative\n\tresources vm:103,vm:110,vm:120\n\tcomment %C5%81 1%25\n\n"
+PINNED = "node-affinity: pinned\n\tnodes pve02\n\tstrict 1\n\tresources vm:103\n\n"
+HARMLESS = "node-affinity: anywhere\n\tnodes pve01,pve02,pve03\n\tresources vm:103\n\n"
+NODES = ("pve01", "pve02", "pve03")
+DRAIN, REBOOT = Drain("pve02", suspend_rules=True), Reboot(("pve02",), suspend_rules=True)
+
+
+def kept_apart(directory: Path) -> DrainStage:
+    """Three HA guests are kept apart on three nodes."""
+    stage = cluster(directory)
+    stage.cluster.vm(120, "pve03", CONF.format(120), status="running")
+    stage.cluster.add("vm:110", "pve01")
+    stage.cluster.add("vm:120", "pve03")
+    stage.cluster.ha.rules = SPREAD
+    return stage
+
+
+@pytest.fixture
+def stage(tmp_path: Path) -> DrainStage:
+    return kept_apart(tmp_path / "stage")
+
+
+def rules(stage: DrainStage) -> dict[str, dict[str, str]]:
+    return {name: dict(rule.options) for name, rule in section.parse(stage.cluster.ha.rules or "").items()}
+
+
+def suspended(stage: DrainStage, procedure: Any) -> list[str]:
+    return [step.id.rpartition("/")[2] for step in plan(stage, procedure).steps if step.id.startswith("suspend/")]
+
+
+def warnings(stage: DrainStage) -> list[tuple[str, ...]]:
+    findings = ha_report(stage.cluster.ha_facts()).findings
+    return [finding.commands for finding in findings if finding.code == "DRN-W-0010"]
+
+
+@pytest.mark.parametrize(
+    ("procedure", "task"),
+    [(Drain("pve02"), "node.drain"), (Reboot(("pve02",)), "node.reboot"), (Shutdown("pve02"), "node.drain")],
+)
+def test_the_refusal_offers_suspend_rules_before_stop_rest(stage: DrainStage, procedure: Any, task: str) -> None:
+    (finding,) = plan(stage, procedure).blocking_findings
+
+    assert finding.commands == (f"fab {task} pve02 --suspend-rules --plan",)
+    assert finding.fix.index("HA rule spread") < finding.fix.index("--stop-rest")
+    assert objection(finding) == ""
+
+
+def test_a_refusal_for_several_nodes_has_one_fix_with_the_options_of_all(stage: DrainStage) -> None:
+    stage.cluster.vm(111, "pve01", CONF.format(111) + "ide2: local:iso/a.iso,media=cdrom\n", status="running")
+    stage.cluster.vm(121, "pve03", CONF.format(121) + "hostpci0: 0000:01:00.0\n", status="running")
+
+    (group,) = group_findings(plan(stage, Reboot(NODES)).blocking_findings)
+
+    assert group.number == 3
+    assert group.finding.commands == (
+        "qm set 121 --delete hostpci0",
+        "fab node.reboot pve01 pve02 pve03 --suspend-rules --eject --stop-rest --plan",
+    )
+    assert objection(group.finding) == ""
+    assert plan(stage, Reboot(NODES, suspend_rules=True, eject=True, stop_rest=True)).refusals == ()
+
+
+def test_a_rule_that_does_not_block_the_drain_stays_enabled(stage: DrainStage) -> None:
+    stage.cluster.ha.rules = HARMLESS + SPREAD
+
+    assert suspended(stage, DRAIN) == ["spread"]
+
+
+def test_a_rule_is_suspended_in_preference_to_a_shutdown(stage: DrainStage) -> None:
+    steps = plan(stage, Drain("pve02", stop_rest=True, suspend_rules=True)).steps
+
+    assert "suspend/pve02/spread" in {step.id for step in steps}
+    assert "stop/103" not in {step.id for step in steps}
+
+
+def test_a_suspended_rule_is_reported_until_an_undrain_without_journals_restores_it(stage: DrainStage) -> None:
+    before = rules(stage)
+
+    assert run(stage, DRAIN).state is RunState.DONE
+    assert rules(stage)["spread"]["disable"] == "1"
+    assert warnings(stage) == [("fab node.undrain pve02",)]
+
+    assert run(stage, Undrain("pve02"), 2).state is RunState.DONE
+    assert (rules(stage), warnings(stage), running(stage)[103]) == (before, [], "pve02")
+
+
+def test_an_undrain_leaves_a_rule_that_the_operator_has_disabled(stage: DrainStage) -> None:
+    stage.cluster.ha.rules = SPREAD.replace("\tcomment", "\tdisable 1\n\tcomment")
+    run(stage, DRAIN)
+
+    run(stage, Undrain("pve02"), 2)
+
+    assert rules(stage)["spread"]["disable"] == "1"
+
+
+@pytest.mark.slow
+def test_a_rolling_reboot_separates_the_guests_again_before_the_next_node(stage: DrainStage) -> None:
+    stage.cluster.obey(["ha-manager", "set", "vm:103", "--failback", "0"])
+    before = rules(stage)
+
+    report = run(stage, Reboot(("pve02", "pve03"), suspend_rules=True))
+
+    assert report.state is RunState.DONE, report.steps
+    assert (rules(stage), stage.down_with) == (before, [])
+    assert {running(stage)[vmid] for vmid in (103, 110, 120)} == set(NODES)
+
+
+@pytest.mark.slow
+def test_a_resumed_reboot_leaves_the_rule_suspended_for_the_node_in_turn(stage: DrainStage) -> None:
+    before, process = rules(stage), stage.process("one")
+    procedure = Reboot(("pve02", "pve03"), suspend_rules=True)
+
+    def die(_moment: int) -> None:
+        if running(stage).get(120, "pve03") != "pve03":
+            process.die()
+
+    planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    process.at_moment = die
+    with pytest.raises(Killed):
+        runs.start(planned, process.site(), "20261121-032104-0001")
+    resumer = stage.process("two")
+
+    report = take_up(resumer, Reboot)
+
+    assert (report and report.state, rules(stage)) == (RunState.DONE, before)
+    assert [event.step for event in resumer.events if event.phase == "intent" and "/spread" in event.step] == [
+        "restore/pve03/spread"
+    ]
+
+
+@pytest.mark.slow
+def test_a_rule_stays_suspended_if_it_would_send_a_guest_to_an_unfit_node(stage: DrainStage) -> None:
+    stage.cluster.obey(["ha-manager", "set", "vm:103", "--failback", "0"])
+    run(stage, DRAIN)
+    stage.world["pve02"].overrides["room-storages"] = (0, "Name Type Status Total Used Available %\n", "")
+
+    report = run(stage, Undrain("pve02"), 2)
+
+    assert "HA rule spread stays suspended" in failures(report)
+    assert warnings(stage) == [("fab node.undrain pve02",)]
+
+
+@pytest.mark.sweep
+@pytest.mark.parametrize("procedure", [DRAIN, REBOOT], ids=["drain", "reboot"])
+def test_a_killed_and_resumed_run_never_loses_the_rule(tmp_path: Path, procedure: Any) -> None:
+    def begin(process: Process) -> None:
+        planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
+        runs.start(planned, process.site(), "20261121-032104-0001")
+
+    def check(stage: DrainStage, moment: int) -> None:
+        report = take_up(stage.process("two"), type(procedure))
+        assert report is None or report.state is RunState.DONE, (moment, report.steps)
+        if procedure is DRAIN and running(stage)[103] != "pve02":
+            assert warnings(stage), moment
+            if report is None:
+                return  # The drain had finished.
+            assert run(stage, Undrain("pve02"), 2).state is RunState.DONE, moment
+        assert rules(stage) == {"spread": dict(section.parse(SPREAD)["spread"].options)}, moment
+        assert (running(stage)[103], stage.down_with) == ("pve02", []), moment
+
+    branches.sweep(tmp_path, kept_apart, begin, check)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("procedure", [DRAIN, REBOOT], ids=["drain", "reboot"])
+@pytest.mark.parametrize(("how", "sweep"), [(runs.undo, "undone"), (runs.clean, "cleaned")])
+def test_an_aborted_run_restores_the_rule_after_the_guest_is_back(
+    stage: DrainStage, procedure: Any, how: Any, sweep: str
+) -> None:
+    before, process = rules(stage), stage.process("one")
+
+    def die(_moment: int) -> None:
+        if running(stage).get(103, "pve02") != "pve02":
+            process.die()
+
+    planned = planning.plan(procedure, process.site().observe(procedure.reads), ())
+    process.at_moment = die
+    with pytest.raises(Killed):
+        runs.start(planned, process.site(), "20261121-032104-0001")
+
+    take_up(stage.process("two"), type(procedure), how, sweep=sweep)
+
+    assert (rules(stage), running(stage)[103]) == (before, "pve02")
+
+
+def test_a_strict_rule_is_suspended_only_if_its_guest_can_start_everywhere(stage: DrainStage) -> None:
+    stage.cluster.ha.rules = PINNED
+    assert suspended(stage, DRAIN) == ["pinned"]
+
+    stage.cluster.vm(103, "pve02", "memory: 512\nscsi0: local:103/vm-103-disk-0.qcow2,size=4G\n", status="running")
+    assert plan(stage, DRAIN).refusals == ("DRN-E-0001:pve02",)
+    assert "--suspend-rules" not in plan(stage, Drain("pve02")).blocking_findings[0].fix
+
+
+def test_a_restricted_group_of_proxmox_ve_8_is_suspended_and_restored(stage: DrainStage) -> None:
+    for node in stage.world.nodes.values():
+        node.version = "8.4.1"
+    stage.cluster.ha.rules, stage.cluster.ha.groups = None, "group: only\n\tnodes pve02\n\trestricted 1\n\n"
+    stage.cluster.obey(["ha-manager", "set", "vm:103", "--group", "only"])
+
+    assert run(stage, DRAIN).state is RunState.DONE
+    assert "restricted 0" in stage.cluster.ha.groups
+
+    assert run(stage, Undrain("pve02"), 2).state is RunState.DONE
+    assert stage.cluster.ha.groups == "group: only\n\tnodes pve02\n\trestricted 1\n\n"
+
+
+def test_a_suspended_group_that_has_become_a_rule_is_made_strict_again(stage: DrainStage) -> None:
+    stage.cluster.ha.rules = PINNED.replace("strict 1", "comment [unrestricted by pvefleet for pve02]")
+    assert warnings(stage) == [("fab node.undrain pve02",)]
+
+    assert run(stage, Undrain("pve02")).state is RunState.DONE
+    assert rules(stage) == {"pinned": {"nodes": "pve02", "resources": "vm:103", "strict": "1"}}
+
+
+def test_the_rule_of_a_removed_node_is_restored_by_hand(stage: DrainStage) -> None:
+    stage.cluster.ha.rules = SPREAD.replace("\tcomment", "\tdisable 1\n\tcomment [suspended by pvefleet for pve09]")
+
+    assert warnings(stage) == [("fab ha.set-rule spread --on",)]

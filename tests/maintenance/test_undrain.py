@@ -1,0 +1,107 @@
+"""``node.undrain`` exits 0 only when every guest is back, and the next one finishes what is left."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from pvefleet.cluster.run import RunState
+from pvefleet.core.errors import UnreachableReason
+from pvefleet.engine import journal_copies
+from pvefleet.guests import guest_state
+from pvefleet.maintenance.command import undrain_from_journals
+from pvefleet.maintenance.drain_node import Drain
+from pvefleet.maintenance.undrain_node import Undrain
+from tests.support.drain_stage import DrainStage, cluster
+from tests.support.scenarios.drain import plan, run, running
+from tests.support.scenarios.drain_guests_verified import failures
+
+HOME = {100: "pve02", 102: "pve02", 103: "pve02", 110: "pve01"}
+
+
+@pytest.fixture
+def stage(tmp_path: Path) -> DrainStage:
+    return cluster(tmp_path / "stage")
+
+
+def undrain(stage: DrainStage) -> Undrain:
+    return undrain_from_journals(journal_copies.read_runs(stage.process("later").site()).runs, "pve02")
+
+
+@pytest.mark.slow
+def test_undrain_waits_until_ha_has_migrated_its_guests_back(stage: DrainStage) -> None:
+    run(stage, Drain("pve02"))
+    stage.ha_migration_seconds = 300.0
+
+    report = run(stage, undrain(stage), 2)
+
+    assert report.state is RunState.DONE, report.steps
+    assert running(stage) == HOME
+
+
+@pytest.mark.slow
+def test_a_guest_on_an_unreachable_node_is_not_forgotten(stage: DrainStage) -> None:
+    run(stage, Drain("pve02"))
+    stage.world["pve01"].unreachable = UnreachableReason.TIMEOUT
+
+    report = run(stage, undrain(stage), 2)
+
+    assert report.exit_code == 20
+    assert "pve01" in {step.id: step.why for step in report.steps}["return/100"]
+    assert plan(stage, undrain(stage)).exit_code == 3
+
+    stage.world["pve01"].unreachable = None
+    assert run(stage, undrain(stage), 3).state is RunState.DONE
+    assert running(stage) == HOME
+
+
+@pytest.mark.slow
+def test_a_guest_without_failback_stays_and_the_plan_says_so(stage: DrainStage) -> None:
+    stage.cluster.obey(["ha-manager", "set", "vm:103", "--failback", "0"])
+    run(stage, Drain("pve02"))
+
+    assert "failback" in {row.guest: row.why for row in plan(stage, undrain(stage)).guests}[103]
+    assert run(stage, undrain(stage), 2).state is RunState.DONE
+    assert running(stage)[103] != "pve02"
+
+
+@pytest.mark.slow
+def test_a_guest_that_the_drain_left_in_ha_error_fails_the_undrain(stage: DrainStage) -> None:
+    stage.cluster.add("ct:102", "pve02")
+    stage.fails(102)
+    run(stage, Drain("pve02"))
+
+    report = run(stage, undrain(stage), 2)
+
+    assert report.exit_code != 0
+    assert "fab ha.recover 102" in failures(report)
+    assert running(stage)[100] == "pve02"
+
+
+@pytest.mark.slow
+def test_the_next_undrain_orders_ha_to_repeat_a_failed_migration(stage: DrainStage) -> None:
+    """HA forgets the maintenance node when it begins the migration, and does not try again."""
+    run(stage, Drain("pve02"))
+    service = stage.manager["service_status"]["vm:103"]
+    stage.later(5.0, lambda: service.pop("maintenance_node"))  # type: ignore[attr-defined]
+
+    report = run(stage, undrain(stage), 2)
+
+    assert report.exit_code != 0
+    assert "VM 103" in failures(report)
+    commands = [command for step in plan(stage, undrain(stage)).steps for command in step.commands]
+    assert commands == ["pve01: ha-manager crm-command migrate vm:103 pve02"]
+
+
+def test_the_verification_does_not_wait_for_a_node_that_is_still_in_maintenance(stage: DrainStage) -> None:
+    run(stage, Drain("pve02"))
+    procedure = undrain(stage)
+    facts = stage.process("plan").site().observe(procedure.reads | guest_state.READS)
+    *_, last = procedure.lanes(procedure.premise(facts))
+    (verify,) = last.steps
+
+    verdict = verify.done[0](facts)
+
+    assert verdict.final
+    assert "VM 103" in verdict.why

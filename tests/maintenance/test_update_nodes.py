@@ -1,0 +1,230 @@
+"""``node.update`` upgrades nodes with their guests, and ``node.reboot --if-needed`` skips idle nodes."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from parsers.apt_get_s import PackageChange
+from pvefleet.cluster.run import RunState
+from pvefleet.engine import runs
+from pvefleet.ha.recover import RecoverGuest
+from pvefleet.maintenance import node_outage, update_packages
+from pvefleet.maintenance.reboot_nodes import Reboot
+from pvefleet.maintenance.update_nodes import Update
+from tests.support import branches
+from tests.support.scenarios.drain import plan, run, running
+from tests.support.scenarios.drain_guests_verified import failures
+from tests.support.scenarios.drain_reboot import HOME, boots
+from tests.support.scenarios.engine_gates import RUN, planned
+from tests.support.stage import Process
+from tests.support.takeover import take_up
+from tests.support.update_stage import MINOR, UpdateStage, cluster
+
+NODES = ("pve02", "pve03")
+MANAGER = (PackageChange("pve-manager", "9.2.11", "9.2.12"),)
+PENDING_KERNEL = (0, "running 6.8.12-9-pve\ninstalled 6.14.8-2-pve\n", "")
+COROSYNC = "Inst corosync [3.1.9-pve1] (3.1.9-pve2 Proxmox:stable [amd64])\n"
+KERNEL = "Inst proxmox-kernel-99.0.1-1-pve-signed (99.0.1-1 Proxmox:stable [amd64])\n"
+IF_NEEDED = Reboot(NODES, update=True, if_needed=True)
+
+
+@pytest.fixture
+def stage(tmp_path: Path) -> UpdateStage:
+    return cluster(tmp_path / "stage")
+
+
+def set_apt(stage: UpdateStage, node: str, **files: str) -> None:
+    for name, text in files.items():
+        (stage.own(node) / "apt" / name).write_text(text)
+    stage.mirror(node)
+
+
+@pytest.mark.slow
+def test_update_leaves_guests_in_place_and_reports_packages_and_reboots(stage: UpdateStage) -> None:
+    set_apt(stage, "pve03", mirror="", held="lvm2")
+    stage.world["pve02"].overrides["next-boot"] = PENDING_KERNEL
+    assert [(row.changes, row.lists_age) for row in plan(stage, Update(NODES)).packages] == [(MANAGER, 7200)] * 2
+
+    report = run(stage, Update(NODES))
+
+    assert report.state is RunState.DONE, report.steps
+    assert {row.node: (row.changes, row.held_back, row.needs_reboot) for row in report.packages} == {
+        "pve02": (MANAGER, (), True),
+        "pve03": ((), ("lvm2",), False),
+    }
+    assert (stage.running, boots(stage)["pve02"]) == ({"pve02": [100, 103]}, 1)
+    assert report.next_command == "fab node.reboot pve02"
+    assert "skipped, because there was nothing to do: pve03" in report.notes
+
+
+def test_a_running_upgrade_shows_its_progress_instead_of_partially_installed_packages(stage: UpdateStage) -> None:
+    overrides = stage.world["pve02"].overrides
+    overrides["packages"] = (0, "half pve-manager\n", "")
+    overrides["detached-tasks"] = (0, "task upgrade\nunit active\nsaid Unpacking pve-manager\n", "")
+    facts = stage.process("one").site().observe(update_packages.READS)
+
+    assert update_packages.is_upgraded(facts, node="pve02", number=2).why == "pve02: Unpacking pve-manager"
+
+
+@pytest.mark.slow
+def test_a_reboot_into_the_old_kernel_is_reported_instead_of_advising_another_reboot(stage: UpdateStage) -> None:
+    stage.world["pve02"].overrides["next-boot"] = PENDING_KERNEL
+    set_apt(stage, "pve02", mirror="")
+
+    report = run(stage, Reboot(("pve02",), update=True, if_needed=True))
+
+    assert (report.state, report.next_command, boots(stage)["pve02"]) == (RunState.DONE, "", 2)
+    assert report.next[-1].startswith("pve02 did not boot kernel 6.14.8-2-pve")
+
+
+@pytest.mark.slow
+def test_update_stops_at_a_service_that_does_not_return(stage: UpdateStage) -> None:
+    stage.later(30.0, lambda: stage.world["pve03"].overrides.update({"upgraded-services": (0, "failed\n" * 7, "")}))
+
+    report = run(stage, Update(("pve03", "pve01")))
+
+    assert "services are not running on pve03" in failures(report)
+    assert (stage.upgrades("pve03"), stage.upgrades("pve01")) == (1, 0)
+    assert [(row.node, row.pending) for row in report.packages] == [("pve01", 1), ("pve03", 0)]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("attempts", "state"), [(20, RunState.DONE), (21, RunState.PARTLY)])
+def test_apt_update_waits_five_minutes_for_the_lock_of_the_lists(
+    stage: UpdateStage, attempts: int, state: RunState
+) -> None:
+    set_apt(stage, "pve02", mirror="", locked="\n" * attempts)
+
+    report = run(stage, Update(("pve02",)))
+
+    assert report.state is state
+    assert ("It is held by process 694" in failures(report)) is (state is RunState.PARTLY)
+
+
+@pytest.mark.slow
+def test_the_next_node_is_not_upgraded_while_a_member_is_missing(stage: UpdateStage) -> None:
+    process = stage.process("one")
+
+    def stop_corosync(_moment: int) -> None:
+        if any(event.step == "lists/pve02" for event in process.events):
+            stage.world["pve01"].corosync = "stopped"
+
+    process.at_moment = stop_corosync
+    report = runs.start(planned(process, Update(NODES)), process.site(), RUN)
+
+    assert [step.id for step in report.steps if step.phase == "refused"] == ["upgrade/pve02"]
+    assert (stage.upgrades("pve03"), stage.upgrades("pve02")) == (1, 0)
+
+
+@pytest.mark.sweep
+@pytest.mark.parametrize(("procedure", "boot"), [(Update(NODES), 1), (IF_NEEDED, 2)], ids=["update", "if-needed"])
+def test_a_killed_run_resumes_upgrades_once_and_leaves_the_idle_node_alone(
+    tmp_path: Path, procedure: Update | Reboot, boot: int
+) -> None:
+    def fresh(folder: Path) -> UpdateStage:
+        stage = cluster(folder)
+        set_apt(stage, "pve02", mirror="")
+        return stage
+
+    def begin(process: Process) -> None:
+        runs.start(planned(process, procedure), process.site(), RUN)
+
+    def check(stage: UpdateStage, moment: int) -> None:
+        report = take_up(stage.process("two"), type(procedure))
+        if report is not None:
+            assert report.state is RunState.DONE, (moment, report.steps)
+            assert [row.changes for row in report.packages] == [(), MANAGER], moment
+            assert [stage.upgrades(node) for node in NODES] == [0, 1], moment
+            assert (boots(stage), running(stage)) == ({"pve01": 1, "pve02": 1, "pve03": boot}, HOME), moment
+
+    branches.sweep(tmp_path, fresh, begin, check)
+
+
+def test_a_corosync_upgrade_under_an_armed_watchdog_stops_before_the_first_node(stage: UpdateStage) -> None:
+    stage.cluster.armed.add("pve02")
+    set_apt(stage, "pve02", mirror=COROSYNC)
+
+    assert run(stage, Update(NODES)).state is RunState.PARTLY
+    assert stage.running == {}
+    assert plan(stage, Update(NODES)).refusals[0] == "RST-W-0001:pve02"
+
+
+@pytest.mark.slow
+def test_if_needed_decides_from_the_new_lists_and_keeps_the_decision_on_resume(stage: UpdateStage) -> None:
+    set_apt(stage, "pve02", mirror="")
+    set_apt(stage, "pve03", lists="", broken="")
+    assert run(stage, IF_NEEDED).state is RunState.STUCK
+    (stage.own("pve03") / "apt/broken").unlink()
+    set_apt(stage, "pve02", lists=MINOR)
+
+    report = take_up(stage.process("two"), Reboot)
+
+    assert report is not None
+    assert report.state is RunState.DONE, report.steps
+    assert boots(stage) == {"pve01": 1, "pve02": 1, "pve03": 2}
+    assert not [line for _, line in stage.asked if " migrate " in line or line.endswith("enable pve02")]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("mirror", "state"), [("", RunState.DONE), (MINOR, RunState.PARTLY)])
+def test_a_guest_that_cannot_leave_blocks_only_a_node_that_is_not_skipped(
+    stage: UpdateStage, mirror: str, state: RunState
+) -> None:
+    stage.cluster.vm(104, "pve02", "memory: 512\nhostpci0: 0000:01:00.0\n", status="running")
+    set_apt(stage, "pve02", lists="", mirror=mirror)
+    advice = plan(stage, Reboot(("pve02",), update=True)).findings[0]
+    assert advice.fix.endswith("fab node.reboot pve02 --update --if-needed")
+
+    reboot = Reboot(("pve02",), update=True, if_needed=True)
+    assert [line.partition(",")[0] for line in plan(stage, reboot).impact] == ["skipped"]
+    assert run(stage, reboot).state is state
+    assert (running(stage), boots(stage)["pve02"]) == (HOME | {104: "pve02"}, 1)
+
+
+@pytest.mark.parametrize(
+    ("lists", "advised"),
+    [(MINOR, True), (f"Remv proxmox-ve [9.1.0]\n{MINOR}", False), (COROSYNC, False), (KERNEL, False)],
+)
+def test_reboot_advises_node_update_only_if_that_suffices(stage: UpdateStage, lists: str, advised: bool) -> None:
+    set_apt(stage, "pve02", lists=lists)
+
+    findings = plan(stage, Reboot(("pve02",), update=True)).findings
+
+    assert any(finding.fix.endswith("fab node.update pve02") for finding in findings) is advised
+
+
+def test_if_needed_without_update_goes_by_the_kernel_and_refuses_an_unknown_one(stage: UpdateStage) -> None:
+    reboot = Reboot(NODES, if_needed=True)
+    assert plan(stage, reboot).idle == "no kernel is pending on pve02, pve03"
+    stage.world["pve03"].overrides["next-boot"] = PENDING_KERNEL
+    assert [step.id for step in plan(stage, reboot).steps if step.id.startswith("reboot/")] == ["reboot/pve03"]
+    stage.world["pve02"].overrides["next-boot"] = (124, "", "")
+    assert plan(stage, reboot).refusals
+
+
+@pytest.mark.slow
+def test_guests_return_to_a_node_that_was_already_in_maintenance(stage: UpdateStage) -> None:
+    stage.maintain("pve02", begins=True)
+    stage.pass_time(30)
+
+    assert run(stage, Reboot(("pve02",))).state is RunState.DONE
+    assert running(stage)[100] == "pve02"
+
+
+def test_the_timers_for_reboot_and_power_off_are_accurate() -> None:
+    for command in (node_outage.reboot("pve02"), node_outage.power_off("pve02")):
+        assert "--timer-property=AccuracySec=100ms" in command.argv
+
+
+@pytest.mark.slow
+def test_an_open_reboot_advises_run_clean_before_ha_recover(stage: UpdateStage) -> None:
+    stage.cluster.add("ct:102", "pve02")
+    stage.fails(102)
+
+    assert "fab run.clean && fab ha.recover 102" in failures(run(stage, Reboot(("pve02",))))
+    cleaned = take_up(stage.process("two"), Reboot, runs.clean, sweep="cleaned")
+    assert cleaned is not None
+    assert cleaned.state is RunState.CLEANED
+    assert plan(stage, RecoverGuest("102", "stop")).refusals == ()

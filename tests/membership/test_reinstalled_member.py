@@ -1,0 +1,190 @@
+"""A member that was reinstalled under its old name: how it is reported, and that the advice leads to its guests."""
+
+from __future__ import annotations
+
+import shlex
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from pvefleet.cluster.preflight_report import Candidate, Pairs
+from pvefleet.cluster.run import RunEvent, RunState
+from pvefleet.core.finding import Finding
+from pvefleet.core.program import PROGRAM
+from pvefleet.engine import planning, runs
+from pvefleet.engine.acceptance import Accept
+from pvefleet.membership.join import JoinCluster
+from pvefleet.membership.join_premise import InheritedGuests
+from pvefleet.membership.preflight_report import preflight_report
+from pvefleet.runbooks.list_show_print_command import list_runbooks
+from pvefleet.status.check import check_report, checked_sections
+from pvefleet.status.command import cluster_status
+from tests.support.device import Device
+from tests.support.fleets import fleet_of
+from tests.support.join_stage import staged
+from tests.support.joining import RUN, WORKSTATION_KEY, left_by, planned
+from tests.support.reinstalled import ClusterWithHa, reinstall, with_guests_on_pve02
+from tests.support.replication_stage import copied
+
+PVE02 = Candidate("pve02", ((0, "10.77.0.2"), (1, "10.78.0.2")))
+PREFLIGHT = f"{PROGRAM} -H pve02 cluster.preflight"
+
+
+@pytest.fixture
+def world() -> ClusterWithHa:
+    world = with_guests_on_pve02()
+    reinstall(world)
+    return world
+
+
+def preflight(world: ClusterWithHa) -> dict[str, Finding]:
+    report = preflight_report(world.facts(*JoinCluster.reads), [PVE02], Pairs(()))
+    return {finding.code: finding for finding in report.findings}
+
+
+def plan_advised_join(world: ClusterWithHa) -> planning.Planned:
+    """Plan the last command of the preflight's first finding."""
+    arguments = shlex.split(next(iter(preflight(world).values())).commands[-1])
+    assert arguments[1:4] == ["-H", "pve02", "cluster.join"]
+    key, _, reason = arguments[arguments.index("--accept") + 1].partition("=")
+    code, _, subject = key.partition(":")
+    join = JoinCluster((PVE02,), login=WORKSTATION_KEY, redo_qdevice="--redo-qdevice" in arguments)
+    return planning.plan(join, world.facts(*join.reads), [Accept(code, subject, reason)])
+
+
+def test_status_names_the_guests_and_their_disks_in_one_finding(world: ClusterWithHa) -> None:
+    world.vm(106, "pve02", "scsi0: local-lvm:vm-106-disk-0,size=4G\n")
+
+    (finding,) = cluster_status(fleet_of(world)).findings
+
+    assert (finding.code, finding.subject, finding.commands[0]) == ("CLU-E-0002", "pve02", PREFLIGHT)
+    assert finding.evidence[1:] == (
+        "guests of pve02: 101, 104, 106",
+        "ZFS disks exist on pve02 for: 101, 104",
+        "no ZFS disk on pve02 for: 106 (imported pools: rpool)",
+    )
+
+
+def test_a_replication_job_identifies_a_reinstalled_member_without_guests() -> None:
+    world = ClusterWithHa(3)
+    reinstall(world)
+    before = [finding.code for finding in cluster_status(fleet_of(world)).findings]
+    world.job("100-0", "pve02")
+
+    assert before == ["CLU-W-0001"]
+    assert [finding.code for finding in cluster_status(fleet_of(world)).findings] == ["CLU-E-0002"]
+
+
+def test_check_does_not_advise_removing_the_member_as_dead(world: ClusterWithHa) -> None:
+    findings = check_report(world.facts(*checked_sections())).findings
+
+    assert [finding.commands[0] for finding in findings if finding.code == "GST-W-0010"] == [PREFLIGHT]
+
+
+def test_quorum_that_the_reinstallation_has_cost_is_restored_by_the_join() -> None:
+    world = with_guests_on_pve02(2)
+    reinstall(world)
+
+    findings = cluster_status(fleet_of(world)).findings
+
+    assert {finding.code: finding.commands[0] for finding in findings} == dict.fromkeys(
+        ("QUO-E-0001", "CLU-E-0002"), PREFLIGHT
+    )
+    assert plan_advised_join(world).report.refusals == ()
+
+
+@pytest.mark.slow
+def test_runbook_list_offers_restore_node_and_not_join_failed(world: ClusterWithHa) -> None:
+    offered = {row.name: row.command for row in list_runbooks(fleet_of(world), "en").runbooks if row.command}
+
+    assert offered == {"restore-node": f"{PROGRAM} runbook.run restore-node --set node=pve02"}
+
+
+def test_preflight_confirms_the_disks_and_advises_a_join_that_is_accepted(world: ClusterWithHa) -> None:
+    findings = preflight(world)
+
+    assert "was reinstalled" in findings["PFL-E-0006"].message
+    assert findings["PFL-W-0012"].message.endswith("all their disks exist")
+    assert plan_advised_join(world).report.refusals == ()
+
+
+def test_the_advised_join_handles_a_qdevice() -> None:
+    world = with_guests_on_pve02(2)
+    world.device = Device()
+    reinstall(world)
+
+    assert plan_advised_join(world).report.refusals == ()
+
+
+def test_preflight_reports_one_missing_disk_of_several(world: ClusterWithHa) -> None:
+    world.vm(106, "pve02", "scsi0: local-zfs:vm-106-disk-0\nscsi1: local-zfs:vm-106-disk-1\nonboot: 1\n")
+    world.pools.volume("pve02", "vm-106-disk-0")
+
+    finding = preflight(world)["PFL-W-0012"]
+
+    assert finding.message.endswith("disks are missing for guest 106")
+    assert finding.evidence[0] == "guest 106: rpool/data/vm-106-disk-1 not found on pve02"
+
+
+def test_preflight_advises_importing_a_pool_before_the_join(world: ClusterWithHa) -> None:
+    world.pools.unavailable["pve02", "rpool"] = ""
+
+    assert preflight(world)["PFL-E-0006"].commands[:2] == ("zpool import rpool", PREFLIGHT)
+
+
+def test_the_join_warns_before_replication_overwrites_the_volume_of_a_recovered_guest(world: ClusterWithHa) -> None:
+    before = preflight(world)
+    world.job("105-0", "pve02", synced=None)
+    copied(world, 105, "pve01", "pve02")
+
+    report = plan_advised_join(world).report
+
+    assert "JOI-W-0004" not in before
+    assert [finding.commands for finding in report.findings if finding.code == "JOI-W-0004"] == [
+        ("zfs rename rpool/data/vm-105-disk-0 rpool/data/old-vm-105-disk-0",)
+    ]
+
+
+def test_only_non_ha_guests_with_verified_disks_are_offered_for_a_start(world: ClusterWithHa) -> None:
+    world.vm(106, "pve02", "scsi0: local-lvm:vm-106-disk-0\nonboot: 1\n")
+    world.vm(107, "pve02", "scsi0: local-zfs:vm-107-disk-0\nonboot: 1\n")
+    world.vm(108, "pve02", "scsi0: ceph:vm-108-disk-0\nonboot: 1\n")
+    world.vm(109, "pve02", "scsi0: ceph:vm-109-disk-0\nonboot: 1\ntemplate: 1\n")
+    world.vm(110, "pve02", "scsi0: ceph:vm-110-disk-0\nonboot: 1\n")
+    world.add("vm:110", "pve02")
+
+    (newcomer,) = plan_advised_join(world).premise.newcomers
+
+    assert newcomer.guests == InheritedGuests(onboot=(104, 108), others=(101,), unverified=(106, 107))
+
+
+@pytest.mark.slow
+def test_the_join_ends_with_the_command_that_starts_the_onboot_guests(tmp_path: Path) -> None:
+    process = staged(tmp_path / "stage", 2, "pve03").process("one")
+    plan = planned(process, "pve03")
+    newcomer = replace(plan.premise.newcomers[0], guests=InheritedGuests(onboot=(104, 108), others=(101,)))
+    report = runs.start(plan, process.site(), RUN)
+
+    amended = plan.procedure.amend_report(report, replace(plan.premise, newcomers=(newcomer,)), process.site().observe)
+
+    assert report.next_command == f"{PROGRAM} cluster.status"
+    assert amended.next_command == f"{PROGRAM} guest.start 104,108"
+    assert amended.next[0].endswith(f"{PROGRAM} guest.start 101")
+
+
+@pytest.mark.slow
+def test_the_progress_counts_the_cleanup_step_that_the_plan_shows(tmp_path: Path) -> None:
+    stage = left_by(tmp_path / "stage", "request")
+    process = stage.process("one")
+    join = replace(planned(process, "pve03").procedure, redo_qdevice=True)  # type: ignore[type-var]
+    plan = planning.plan(join, process.site().observe(join.reads), ())
+    events: list[RunEvent] = []
+
+    report = runs.start(plan, replace(process.site(), on_event=events.append), RUN)
+
+    finished = [event for event in events if event.event == "step" and event.phase in ("done", "already")]
+    total = len(plan.report.steps)
+    assert report.state is RunState.DONE
+    assert events[0].count == total
+    assert [(event.number, event.count) for event in finished] == [(number, total) for number in range(1, total + 1)]

@@ -1,0 +1,232 @@
+"""What speaks against taking a node out: one finding for each thing that is wrong, none where all is well."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from pvefleet.core.evidence import Level, Proof
+from pvefleet.core.finding import Finding
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.guests import GUESTS
+from pvefleet.facts.ha import HA
+from pvefleet.facts.mentions import MENTIONS
+from pvefleet.facts.replication import REPLICATION
+from pvefleet.facts.zfs import ZFS
+from pvefleet.findings import removal
+from pvefleet.findings.catalogue import kind_by_code, kinds_in
+from pvefleet.membership.remove_findings import removal_findings
+from tests.support.device import Device
+from tests.support.guest_world import archive
+from tests.support.ha_world import HaWorld
+from tests.support.replication_world import STORAGES
+
+SECTIONS = (
+    HA,
+    GUESTS,
+    MENTIONS,
+    REPLICATION,
+    GUEST_CONFIGS,
+    ZFS,
+)
+ALWAYS = {"REM-W-0006"}
+"""What a removal of a node that has the cluster's files says in any case."""
+
+Spoil = Callable[[HaWorld], object]
+
+
+def judged(world: HaWorld, *names: str, dead: bool = False, provable: bool = True) -> list[Finding]:
+    away = [name for name, node in world.nodes.items() if node.unreachable]
+    proofs = tuple(Proof(name, False, Level.E4, Level.E4, True, (), ()) for name in away)
+    facts = replace(world.facts(*SECTIONS), proofs=proofs)
+    return list(removal_findings(facts, names or ("pve04",), dead=dead, provable=provable))
+
+
+def codes(found: list[Finding]) -> set[str]:
+    return {one.code for one in found} - ALWAYS
+
+
+def gone(world: HaWorld) -> None:
+    """pvecm delnode was typed by hand, and everything cleaned up."""
+    world.kill("pve04")
+    world.alone.add("pve04")
+
+
+def sends_to_it(world: HaWorld) -> None:
+    world.named.append(("replication.cfg", "local: 100-0", "target pve04"))
+
+
+def storage(world: HaWorld) -> None:
+    world.named.append(("storage.cfg", "nfs: backup", "nodes pve01,pve04"))
+
+
+def has_ceph(world: HaWorld) -> None:
+    world["pve01"].overrides["ceph-services"] = (0, "mon/ceph-pve01\nosd/ceph-1\n", "")
+
+
+def had_the_last_copy(world: HaWorld) -> None:
+    """The disk of guest 100 is gone from its own node, and its copy was on the one that died."""
+    conf = "name: web\nscsi0: local-zfs:vm-100-disk-0,size=4G\n"
+    for name in ("pve01", "pve02"):
+        world[name].overrides["guest-configs"] = (
+            0,
+            b"everything pve01\n" + archive([(("pve01", "qemu", 100), conf)]),
+            "",
+        )
+    for node in world.nodes.values():
+        node.overrides["replication-storages"] = (0, STORAGES, "")
+        node.overrides["replication-cfg"] = (0, "1795000000\nlocal: 100-0\n\ttarget pve04\n\tsource pve01\n\n", "")
+    world["pve01"].vms |= {100: "stopped"}
+    world.kill("pve04")
+
+
+def under_watchdog(world: HaWorld) -> None:
+    """So many are away that quorum goes with the next one, and HA has a guest."""
+    world.kill("pve05")
+    world.kill("pve03")
+    world.add("vm:100", "pve01")
+
+
+CASES: list[tuple[str, Spoil, dict[str, Any]]] = [
+    ("REM-E-0001", gone, {"dead": True}),
+    ("REM-E-0002", lambda world: world["pve04"].vms.update({104: "running"}), {}),
+    ("REM-E-0003", sends_to_it, {}),
+    ("REM-E-0004", lambda world: world["pve04"].overrides.update({"ceph-services": (0, "osd/ceph-3\n", "")}), {}),
+    ("REM-W-0005", storage, {}),
+    ("REM-E-0007", lambda _world: None, {"provable": False}),
+    ("REM-E-0008", lambda world: world.kill("pve04"), {}),
+    ("REM-E-0009", lambda _world: None, {"dead": True}),
+    ("REM-W-0010", lambda world: world["pve04"].vms.update({104: "running"}) or world.kill("pve04"), {"dead": True}),
+    ("REM-W-0011", lambda world: setattr(world, "device", Device()), {}),
+    ("REM-W-0012", lambda world: world.kill("pve03"), {}),
+    ("REM-E-0013", lambda _world: None, {"names": tuple(HaWorld(5).nodes), "dead": True}),
+    ("REM-E-0014", under_watchdog, {}),
+    ("REM-W-0015", lambda world: has_ceph(world) or world.kill("pve04"), {"dead": True}),
+    ("REM-W-0016", had_the_last_copy, {"dead": True}),
+]
+
+
+def test_every_finding_about_removals_has_a_case() -> None:
+    assert {code for code, _, _ in CASES} | ALWAYS == set(kinds_in(removal))
+
+
+def test_where_all_is_well_only_the_danger_of_booting_it_again_is_named() -> None:
+    world = HaWorld(4)
+    assert codes(judged(world)) == set()
+    assert {one.code for one in judged(world)} == ALWAYS
+    world.kill("pve04")
+    assert codes(judged(world, dead=True)) == set()
+
+
+@pytest.mark.parametrize(("code", "spoil", "how"), CASES, ids=[code for code, _, _ in CASES])
+def test_one_thing_that_is_wrong_is_one_finding(code: str, spoil: Spoil, how: dict[str, Any]) -> None:
+    world = HaWorld(5)
+    spoil(world)
+    more = {name: value for name, value in how.items() if name != "names"}
+    assert codes(judged(world, *how.get("names", ()), **more)) == {code}
+
+
+def test_dead_is_not_advised_for_a_node_that_still_responds() -> None:
+    world = HaWorld(5)
+    world["pve04"].corosync = "stopped"
+
+    (finding,) = (one for one in judged(world) if one.code == "REM-E-0008")
+
+    assert finding.commands == ("fab cluster.status",)
+
+
+def test_guests_come_with_the_commands_that_move_them() -> None:
+    world = HaWorld(4)
+    world.add("vm:100", "pve04")
+    world["pve04"].vms |= {104: "running", 105: "running", 106: "stopped"}
+    world["pve04"].containers = {204: "running"}
+
+    (found,) = [one for one in judged(world) if one.code == "REM-E-0002"]
+
+    assert found.evidence == (
+        "ha-manager crm-command migrate vm:100 pve01",
+        "on pve04: for id in 104 105; do qm migrate $id pve01 --online 1 --with-local-disks 1; done",
+        "on pve04: for id in 106; do qm migrate $id pve01; done",
+        "on pve04: for id in 204; do pct migrate $id pve01 --restart 1; done",
+    )
+
+
+def test_what_names_the_node_comes_with_the_command_that_changes_it() -> None:
+    world = HaWorld(4)
+    world.named += [
+        ("storage.cfg", "nfs: backup", "nodes pve01,pve04"),
+        ("storage.cfg", "dir: scratch", "nodes pve04"),
+        ("ha/rules.cfg", "node-affinity: web", "nodes pve01:2,pve04:1"),
+        ("jobs.cfg", "vzdump: nightly", "node pve04"),
+        ("replication.cfg", "local: 100-0", "target pve04"),
+        ("replication.cfg", "local: 104-0", "source pve04"),
+        ("mapping/pci.cfg", "gpu", "map id=10de:1,node=pve04,path=0000:01:00.0"),
+        ("storage.cfg", "nfs: other", "server pve04-nas"),
+    ]
+    world.kill("pve04")
+
+    (found,) = [one for one in judged(world, dead=True) if one.code == "REM-W-0005"]
+
+    assert found.evidence == (
+        "/etc/pve/storage.cfg, nfs: backup: pvesm set backup --nodes pve01",
+        "/etc/pve/storage.cfg, dir: scratch: pvesm remove scratch",
+        "/etc/pve/ha/rules.cfg, node-affinity: web: ha-manager rules set node-affinity web --nodes pve01:2",
+        "/etc/pve/jobs.cfg, vzdump: nightly: pvesh set /cluster/backup/nightly --node pve01",
+        "/etc/pve/replication.cfg, local: 100-0: pvesr delete 100-0 --force 1",
+        "/etc/pve/replication.cfg, local: 104-0: the job continues from the next node that runs guest 104; "
+        "to delete the job: pvesr delete 104-0 --force 1",
+        "/etc/pve/mapping/pci.cfg, gpu: map id=10de:1,node=pve04,path=0000:01:00.0",
+    )
+
+
+def test_replication_from_a_node_that_lives_is_part_of_the_inventory() -> None:
+    world = HaWorld(4)
+    world.named.append(("replication.cfg", "local: 104-0", "source pve04"))
+
+    (found,) = [one for one in judged(world) if one.code == "REM-W-0005"]
+
+    assert found.evidence == (
+        "/etc/pve/replication.cfg, local: 104-0: the job continues from the next node that runs guest 104; "
+        "to delete the job: pvesr delete 104-0",
+    )
+
+
+def test_of_a_dead_nodes_guests_it_is_said_which_ones_ha_moves() -> None:
+    world = HaWorld(4)
+    world.add("vm:100", "pve04")
+    world.add("vm:101", "pve04", wanted="ignored")
+    world["pve04"].vms |= {104: "running"}
+    world["pve04"].containers = {204: "running"}
+    world.kill("pve04")
+
+    (found,) = [one for one in judged(world, dead=True) if one.code == "REM-W-0010"]
+
+    assert found.evidence == ("guests that HA recovers: 100", "guests that need manual recovery: 101, 104, 204")
+
+
+def test_a_dead_nodes_part_of_ceph_comes_with_the_commands_that_take_it_out() -> None:
+    world = HaWorld(4)
+    has_ceph(world)
+    world.named.append(("ceph.conf", "[mon.pve04]", "[mon.pve04]"))
+    world.kill("pve04")
+
+    (found,) = [one for one in judged(world, dead=True) if one.code == "REM-W-0015"]
+
+    assert [line.split()[:3] for line in found.evidence] == [
+        ["ceph", "mon", "remove"],
+        ["ceph", "osd", "out"],
+        ["for", "id", "in"],
+        ["ceph", "osd", "crush"],
+    ]
+
+
+def test_a_node_that_may_live_is_what_its_evidence_says() -> None:
+    world = HaWorld(4)
+    world.kill("pve04")
+    alive = kind_by_code("EVD-E-0001").finding("pve04", "pve04 is not down")
+    facts = replace(world.facts(*SECTIONS), proofs=(Proof("pve04", True, Level.E0, Level.E4, False, (), (alive,)),))
+
+    assert alive in list(removal_findings(facts, ("pve04",), dead=True, provable=True))

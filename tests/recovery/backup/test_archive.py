@@ -1,0 +1,286 @@
+"""One downloaded file restores every node, and a file that cannot be used gives one clear error."""
+
+from __future__ import annotations
+
+import gzip
+import hashlib
+import io
+import json
+import shutil
+import subprocess
+import tarfile
+import tracemalloc
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from pvefleet.core.errors import ExitCode, UsageError
+from pvefleet.core.fingerprint import UNKNOWN_FINGERPRINT
+from pvefleet.facts import file_limits, offline
+from pvefleet.recovery.backup import encryption
+from pvefleet.recovery.backup.archive import read_archive
+from pvefleet.recovery.backup.command import backup
+from pvefleet.recovery.backup.contents import INTERFACES, BackupFile, HostFiles, Nic
+from pvefleet.recovery.backup.open_command import open_backup, passphrase_source
+from pvefleet.recovery.backup.report import BackupReport
+from tests.support.config_backups import PBS_KEY, fleet_of, install
+from tests.support.disk import SECRET, STORAGE
+from tests.support.presented import present
+
+RELEASED = Path(__file__).parents[2] / "fixtures/released"
+HOST_KEY = "etc/ssh/ssh_host_ed25519_key"
+
+
+def passphrase() -> bytes:
+    return b"correct horse"
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """pve01 and pve02 form a cluster, in which pve02 has the newer database. pve09 belongs to another cluster."""
+    directory = tmp_path_factory.mktemp("site")
+    install(directory / "pve01")
+    install(directory / "pve02", extra=("user.cfg",))
+    install(directory / "pve09", authkey=b"another key", extra=("user.cfg", "jobs.cfg"))
+    (directory / "passphrase").write_bytes(passphrase() + b"\r\n")
+    return directory
+
+
+@pytest.fixture(scope="module")
+def plain(site: Path) -> BackupReport:
+    report = backup(fleet_of(site, "pve01", "pve02", "pve09"), to=str(site / "plain"), with_secrets=False)
+    assert not (site / "pve01/var/lib/pvefleet/exported-keys").exists()
+    return report
+
+
+@pytest.fixture(scope="module")
+def encrypted(site: Path, plain: BackupReport) -> Path:
+    fleet = fleet_of(site, "pve01", "pve02")
+    report = backup(fleet, to=str(site / "secret"), with_secrets=False, passphrase_file=str(site / "passphrase"))
+    assert report.exit_code is ExitCode.OK, report
+    return Path(report.nodes[0].fetched)
+
+
+@pytest.mark.slow
+def test_one_file_has_the_host_files_and_secrets_of_every_member(encrypted: Path) -> None:
+    opened = open_backup(str(encrypted), passphrase)
+
+    assert (opened.node, sorted(opened.hosts), opened.missing_secrets_of("pve02")) == ("pve01", ["pve01", "pve02"], ())
+    assert opened.database is not None
+    assert opened.pve_files["priv/storage/pbs.enc"] == PBS_KEY
+    assert opened.fingerprint.authkey == hashlib.sha256(SECRET).hexdigest()
+    peer = opened.hosts["pve02"]
+    assert peer.files[HOST_KEY] == BackupFile(SECRET + b"pve02", 0o600)
+    assert {"etc/fstab", "usr/local/lib/systemd/network/50-pve-nic0.link", "layout/mounts.txt"} <= peer.files.keys()
+    assert (peer.links, peer.has_host_settings) == ({"etc/modules": "/etc/pve/modules"}, True)
+    assert SECRET.decode() not in repr(opened)
+
+
+def test_download_with_secrets_records_the_exported_key_on_each_node(site: Path, encrypted: Path) -> None:
+    for node in ("pve01", "pve02"):
+        record = (site / node / "var/lib/pvefleet/exported-keys").read_text()
+        assert record == f"{hashlib.sha256(PBS_KEY).hexdigest()} pbs\n"
+
+
+@pytest.mark.slow
+def test_download_to_a_nodes_own_disk_is_no_export(site: Path, tmp_path: Path) -> None:
+    fleet = replace(fleet_of(site, "pve09"), origin_node="pve09")
+
+    report = backup(fleet, to=str(tmp_path), with_secrets=True, passphrase_file=str(site / "passphrase"))
+
+    assert "still only on this cluster's disks" in report.notes[0]
+    assert not (site / "pve09/var/lib/pvefleet/exported-keys").exists()
+
+
+def test_download_without_secrets_says_what_a_restore_lacks(plain: BackupReport) -> None:
+    file = Path(plain.nodes[0].fetched)
+    opened = open_backup(str(file), passphrase)
+    present(plain, as_json=False, out=(out := io.StringIO()), width=400)
+
+    assert SECRET not in gzip.decompress(file.read_bytes())
+    assert set(opened.missing_secrets_of("pve02")) == {
+        *("config.db", "etc/corosync/authkey", "etc/pve/priv/storage/pbs.enc", HOST_KEY),
+        "etc/systemd/network/wg0.netdev",
+    }
+    assert "the corosync key, the encryption keys of backup storages, SSH host keys" in out.getvalue()
+
+
+def test_file_has_nothing_from_another_cluster(plain: BackupReport) -> None:
+    assert [row.peers for row in plain.nodes] == [("pve02",), ("pve01",), ()]
+
+
+def test_directory_of_a_run_gives_the_newest_database_of_the_nodes_cluster(plain: BackupReport) -> None:
+    file = Path(plain.nodes[0].fetched)
+
+    assert open_backup(str(file), passphrase).nodes_with_newer_database == ("pve02",)
+    assert plain.notes == ("The file of pve01 has an outdated /etc/pve. Keep the file of pve02 instead.",)
+    assert open_backup(str(file.parent), passphrase, node="pve01").node == "pve02"
+    assert list(open_backup(str(file.parent), passphrase, node="pve09").hosts) == ["pve09"]
+    with pytest.raises(UsageError, match="is not a backup") as raised:
+        open_backup(str(file.parent.parent), passphrase)
+    assert str(file.parent) in raised.value.hint
+
+
+def test_a_newer_ha_status_is_not_a_newer_configuration(tmp_path: Path) -> None:
+    install(tmp_path / "pve01")
+    install(tmp_path / "pve02", extra=("ha/manager_status",))
+
+    own, peer = backup(fleet_of(tmp_path, "pve01", "pve02"), to=str(tmp_path / "to"), with_secrets=False).nodes
+
+    assert peer.database_version > own.database_version
+    assert open_backup(own.fetched, passphrase).nodes_with_newer_database == ()
+
+
+def test_the_jobs_of_pve_zsync_and_sanoid_are_saved(tmp_path: Path) -> None:
+    jobs = ("etc/cron.d/pve-zsync", "etc/sanoid/sanoid.conf")
+    install(tmp_path / "pve01")
+    for path in jobs:
+        (tmp_path / "pve01" / path).parent.mkdir()
+        (tmp_path / "pve01" / path).write_text(path)
+
+    report = backup(fleet_of(tmp_path, "pve01"), to=str(tmp_path / "to"), with_secrets=False)
+
+    files = open_backup(report.nodes[0].fetched, passphrase).hosts["pve01"].files
+    assert tuple(files[path].data.decode() for path in jobs) == jobs
+
+
+def test_offline_reports_read_a_file_with_peers(plain: BackupReport) -> None:
+    assert offline.load(Path(plain.nodes[0].fetched))[2] == "backup of pve01"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_library", [True, False])
+def test_wrong_passphrase_and_truncated_file_are_told_apart(
+    encrypted: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_library: bool
+) -> None:
+    if not has_library:
+        monkeypatch.setattr(encryption, "find_spec", lambda _name: None)
+    (tmp_path / "cut").write_bytes(encrypted.read_bytes()[:-101])
+
+    with pytest.raises(UsageError, match="wrong passphrase"):
+        open_backup(str(encrypted), lambda: b"wrong")
+    with pytest.raises(UsageError, match="the file is truncated"):
+        open_backup(str(tmp_path / "cut"), passphrase)
+
+
+def test_archive_is_refused_wherever_it_is_cut(plain: BackupReport) -> None:
+    data = Path(plain.nodes[0].fetched).read_bytes()
+
+    for length in (*range(0, len(data), len(data) // 20), len(data) - 1):
+        with pytest.raises(UsageError, match="truncated"):
+            read_archive(data[:length], "FILE")
+
+
+@pytest.mark.parametrize(
+    ("command", "error"),
+    [
+        ("echo x >>peers/pve02/etc/fstab", "peers/pve02/etc/fstab does not match its checksum"),
+        ("rm etc/pve/storage.cfg", "etc/pve/storage.cfg is missing"),
+        ("echo [] >manifest.json", "manifest.json is not valid"),
+        ('sed -i \'s/"format": 1/"format": 2/\' manifest.json', "created by a newer pvefleet"),
+    ],
+)
+def test_unpacked_backup_is_checked_against_its_manifest(
+    plain: BackupReport, tmp_path: Path, command: str, error: str
+) -> None:
+    subprocess.run(["tar", "-xzf", plain.nodes[0].fetched, "--strip-components=1"], cwd=tmp_path, check=True)
+    assert open_backup(str(tmp_path), passphrase).pve_files["storage.cfg"] == STORAGE
+    subprocess.run(["/bin/sh", "-c", command], cwd=tmp_path, check=True)
+
+    with pytest.raises(UsageError, match=error):
+        open_backup(str(tmp_path), passphrase)
+
+
+@pytest.mark.parametrize("release", ["3c29f6f", "82c1e515"])
+def test_backup_of_an_earlier_release_opens(release: str, tmp_path: Path) -> None:
+    file = shutil.make_archive(str(tmp_path / "pve02"), "gztar", RELEASED / release, "backup")
+
+    opened = open_backup(file, passphrase)
+
+    assert (opened.made_at, opened.database_version) == ("2026-11-21T03:21:04Z", 8)
+    assert (opened.hosts["pve02"].has_host_settings, opened.hosts["pve02"].nics) == (False, None)
+
+
+@pytest.mark.slow
+def test_file_that_reads_back_wrong_is_deleted(site: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(
+        "pvefleet.recovery.backup.store_command.encrypt", lambda data, _key: encryption.encrypt(data, b"other")
+    )
+
+    report = backup(
+        fleet_of(site, "pve09"), to=str(tmp_path), with_secrets=True, passphrase_file=str(site / "passphrase")
+    )
+
+    assert "failed verification" in report.nodes[0].error
+    assert (report.exit_code, list((tmp_path / report.name).iterdir())) == (ExitCode.STOPPED_MIDWAY, [])
+    assert not (site / "pve09/var/lib/pvefleet/exported-keys").exists()
+
+
+@pytest.mark.parametrize("content", [b"", b"\nsecond line", "word".encode("utf-16"), b"x" * 2000])
+def test_unusable_passphrase_file_is_refused(tmp_path: Path, content: bytes) -> None:
+    (tmp_path / "file").write_bytes(content)
+
+    with pytest.raises(UsageError, match="passphrase file"):
+        passphrase_source(interactive=False, file=str(tmp_path / "file"))()
+
+
+def test_member_of_a_bond_has_its_permanent_mac_address() -> None:
+    entry = {"ifname": "nic1", "link_type": "ether", "address": "aa:00", "permaddr": "AA:01", "master": "bond0"}
+    files = {INTERFACES: BackupFile(json.dumps([{"ifname": "lo", "link_type": "loopback"}, entry]).encode())}
+
+    host = HostFiles("pve01", "", UNKNOWN_FINGERPRINT, 1, files, {}, (), {}, True)
+
+    assert host.nics == (Nic("nic1", "aa:01", master="bond0"),)
+
+
+def test_hidden_files_in_the_directory_of_a_run_are_ignored(plain: BackupReport, tmp_path: Path) -> None:
+    run = shutil.copytree(Path(plain.nodes[0].fetched).parent, tmp_path / "run")
+    (run / "._pve01.tar.gz").write_bytes(b"\0\5\26\7 Mac OS X")
+
+    assert open_backup(str(run), passphrase, node="pve01").node == "pve02"
+
+
+def test_a_damaged_file_of_a_run_leads_to_an_intact_one(plain: BackupReport, tmp_path: Path) -> None:
+    run = shutil.copytree(Path(plain.nodes[0].fetched).parent, tmp_path / "run")
+    (run / "pve01.tar.gz").write_bytes((run / "pve01.tar.gz").read_bytes()[:-99])
+
+    with pytest.raises(UsageError, match="truncated") as raised:
+        open_backup(str(run), passphrase, node="pve01")
+
+    assert "pve01" in open_backup(raised.value.hint.rpartition(" ")[2], passphrase).hosts
+
+
+def test_an_uncompressed_archive_gets_the_command_that_compresses_it(plain: BackupReport, tmp_path: Path) -> None:
+    (file := tmp_path / "pve01.tar").write_bytes(gzip.decompress(Path(plain.nodes[0].fetched).read_bytes()))
+
+    with pytest.raises(UsageError, match="is not compressed") as raised:
+        open_backup(str(file), passphrase)
+
+    subprocess.run(raised.value.hint.partition(": ")[2].split(), check=True)
+    assert open_backup(f"{file}.gz", passphrase).node == "pve01"
+
+
+def test_offline_says_that_a_file_is_encrypted(encrypted: Path) -> None:
+    with pytest.raises(UsageError, match="is encrypted"):
+        offline.load(encrypted)
+
+
+def test_memory_is_in_proportion_to_the_file_and_not_to_the_limit(plain: BackupReport, tmp_path: Path) -> None:
+    with gzip.open(tmp_path / "zeros.tar.gz", "wb", compresslevel=1) as zeros:
+        zeros.writelines(bytes(1_000_000) for _ in range(301))
+    tracemalloc.start()
+    try:
+        open_backup(plain.nodes[0].fetched, passphrase)
+        with pytest.raises(UsageError, match="exceeds the limit of 300 MB"):
+            open_backup(str(tmp_path / "zeros.tar.gz"), passphrase)
+        assert tracemalloc.get_traced_memory()[1] < 20_000_000
+    finally:
+        tracemalloc.stop()
+
+
+def test_an_archive_with_too_many_members_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(file_limits, "MAX_FILES", 10)
+
+    with pytest.raises(UsageError, match="exceeds the limit of 10 files"):
+        read_archive(gzip.compress(tarfile.TarInfo("backup/empty").tobuf() * 11), "FILE")

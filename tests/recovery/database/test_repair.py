@@ -1,0 +1,311 @@
+"""node.repair-db in memory: which source it chooses, what it refuses, and a run that is killed at any moment."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from lab.database_faults import damage
+from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.core.errors import Refused, UnreachableReason
+from pvefleet.engine import planning, runs
+from pvefleet.engine.acceptance import Accept
+from pvefleet.facts.database_check import DatabaseBackup
+from pvefleet.facts.database_check_program import read_files
+from pvefleet.recovery.database.check import check_database
+from pvefleet.recovery.database.decision import SourceRequest
+from pvefleet.recovery.database.repair import RepairDatabase
+from tests.support import branches
+from tests.support.database_stage import (
+    FILES,
+    NODE,
+    REPAIR_ID,
+    STANDALONE_FILES,
+    DatabaseStage,
+    files_in,
+    load,
+    plain_files,
+    staged,
+    write_database,
+)
+from tests.support.failover_stage import proof
+from tests.support.fixes import objection
+from tests.support.stage import Killed, Process
+from tests.support.takeover import give_up_stray_leases, take_up
+
+REPAIR = RepairDatabase(NODE, REPAIR_ID)
+BACKUP = "20261101-000000-aaaa"
+
+
+def alone(folder: Path, fault: str = "duplicate-file") -> DatabaseStage:
+    """Return a cluster in which both other nodes are confirmed down."""
+    stage = staged(folder, fault)
+    stage.proofs = (proof("pve01"), proof("pve03"))
+    stage.world.kill("pve01")
+    stage.world.kill("pve03")
+    return stage
+
+
+def plan(stage: DatabaseStage, source: SourceRequest | None = None, *accepted: str) -> planning.Planned:
+    stage.mirror()
+    procedure = replace(REPAIR, source=source or SourceRequest())
+    facts = stage.process("planner").site().observe(procedure.reads)
+    planned = planning.plan(procedure, facts, [Accept(code, "", "checked") for code in accepted])
+    assert not any(map(objection, planned.report.findings))
+    return planned
+
+
+def codes(planned: planning.Planned) -> list[str]:
+    return [finding.code for finding in planned.report.findings]
+
+
+def run(stage: DatabaseStage, planned: planning.Planned) -> RunReport:
+    assert planned.report.refusals == ()
+    return runs.start(planned, stage.process("one").site(), "20261121-032104-0001")
+
+
+def start(process: Process) -> RunReport:
+    planned = planning.plan(REPAIR, process.site().observe(REPAIR.reads), ())
+    assert planned.report.refusals == ()
+    return runs.start(planned, process.site(), f"20261121-032104-{process.folder.name}")
+
+
+def test_an_intact_database_is_left_alone(tmp_path: Path) -> None:
+    report = plan(staged(tmp_path, "")).report
+
+    assert (report.steps, report.refusals, report.idle) == ((), (), "the database of pve02 is intact")
+
+
+def test_a_member_gets_its_database_from_healthy_peers(tmp_path: Path) -> None:
+    stage = staged(tmp_path, "bad-page")
+    planned = plan(stage)
+
+    assert (planned.premise.method, planned.report.confirmation) == ("peers", "")
+    assert run(stage, planned).state is RunState.DONE
+    assert files_in(stage.host.database) == plain_files(FILES)
+
+
+@pytest.mark.parametrize("source", [SourceRequest(salvage=True), SourceRequest(backup="newest")])
+def test_an_older_copy_never_replaces_the_database_of_a_live_cluster(source: SourceRequest, tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    stage.host.back_up(BACKUP, FILES)
+
+    assert codes(plan(stage, source)) == ["CDB-E-0006"]
+
+
+def test_members_that_cannot_be_read_supply_the_database_at_the_operators_risk(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    stage.world["pve01"].unreachable = stage.world["pve03"].unreachable = UnreachableReason.TIMEOUT
+
+    assert plan(stage).report.refusals == ("CDB-W-0009:pve02",)
+    assert codes(plan(stage, SourceRequest(salvage=True))) == ["CDB-E-0006"]
+    assert run(stage, plan(stage, None, "CDB-W-0009")).state is RunState.DONE
+
+
+def test_guests_that_only_the_damaged_database_has_are_a_risk(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    del stage.world[NODE].containers[200]
+
+    (finding,) = plan(stage).report.findings
+
+    assert (finding.code, finding.evidence) == ("CDB-W-0009", ("guests that only the damaged database has: 200",))
+
+
+def test_a_copy_is_repaired_only_if_all_peers_are_confirmed_down(tmp_path: Path) -> None:
+    stage = alone(tmp_path)
+    planned = plan(stage, None, "CDB-W-0009")
+    assert (planned.premise.method, planned.report.confirmation) == ("copy", "repair pve02")
+    assert planned.report.diff[0].startswith("! storage.cfg: 2 entries have this name; the latest write")
+
+    stage.proofs = (proof("pve01"),)
+    assert "CDB-E-0006:pve03" in plan(stage).report.refusals
+
+
+def test_a_peer_with_a_stopped_pmxcfs_must_be_started_unless_it_is_damaged_too(tmp_path: Path) -> None:
+    stage = staged(tmp_path, "root-name")
+    stage.world["pve01"].pmxcfs = stage.world["pve03"].pmxcfs = "stopped"
+    assert plan(stage).report.refusals == ("CDB-E-0006:pve01", "CDB-E-0006:pve03")
+
+    for name in ("pve01", "pve03"):
+        stage.world[name].overrides["database-check"] = stage.world[NODE].overrides["database-check"]
+    assert plan(stage).report.refusals == ("CDB-W-0012:pve02",)
+
+
+def test_a_peer_that_returns_after_the_plan_stops_the_repair(tmp_path: Path) -> None:
+    stage = alone(tmp_path, "root-name")
+    planned = plan(stage)
+    (gate,) = [check for check in planned.lanes[0].steps[0].gate if "other_source" in repr(check)]
+    stage.world["pve01"].unreachable = None
+
+    assert gate(planned.facts).met
+    assert not gate(plan(stage).facts).met
+    with pytest.raises(Refused, match="changed since the plan"):
+        run(stage, planned)
+
+
+def test_an_armed_watchdog_is_released_or_refuses_the_repair(tmp_path: Path) -> None:
+    stage = staged(tmp_path, "low-version")
+    stage.host.watchdog.mkdir()
+    assert codes(plan(stage)) == ["CDB-E-0004"]
+
+    stage.host.start_pmxcfs()
+    assert run(stage, plan(stage)).state is RunState.DONE
+
+
+def test_a_member_needs_corosync(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    stage.world[NODE].corosync = "stopped"
+    assert codes(plan(stage)) == ["CDB-E-0005"]
+
+    stage.world[NODE].corosync = "absent"
+    assert codes(plan(stage)) == ["CDB-E-0005"]
+
+
+def test_lost_rows_select_the_newest_backup_and_the_plan_lists_what_differs(tmp_path: Path) -> None:
+    stage = alone(tmp_path, "bad-page")
+    moved = {path.replace("pve03/qemu-server/101", "pve01/qemu-server/101"): data for path, data in FILES.items()}
+    stage.host.back_up("20261102-000000-bbbb", FILES, at=1_780_000_000)
+    stage.host.back_up(BACKUP, moved, at=1_790_000_000)
+
+    refused = plan(stage)
+    planned = plan(stage, None, "CDB-W-0009", "CDB-W-0010")
+
+    assert refused.report.refusals == ("CDB-W-0009:pve02", "CDB-W-0010:pve02")
+    assert "guest 101 belongs to pve03, but to pve01 in the backup" in refused.report.findings[1].evidence
+    assert {
+        "- nodes/pve03/qemu-server/101.conf: not in the backup",
+        "+ nodes/pve01/qemu-server/101.conf: only in the backup",
+    } <= set(planned.report.diff)
+    assert plan(stage, SourceRequest(salvage=True)).premise.method == "copy"
+    assert run(stage, planned).state is RunState.DONE
+    assert files_in(stage.host.database) == plain_files(moved)
+
+
+def test_a_running_guest_that_would_lose_its_configuration_is_a_risk(tmp_path: Path) -> None:
+    stage = alone(tmp_path, "directory-loop")
+    stage.world[NODE].vms[100] = "running"
+
+    evidence = plan(stage).report.findings[-1].evidence
+
+    assert evidence == ("guest 100 is running on pve02, but will have no configuration",)
+
+
+def test_a_backup_of_another_cluster_is_refused(tmp_path: Path) -> None:
+    stage = alone(tmp_path)
+    other = stage.host.back_up(BACKUP, {**FILES, "pve-root-ca.pem": b"other CA"}, authkey="b" * 64)
+    without_authkey = DatabaseBackup("/backups/pve02.tar.gz", check_database((other / "config.db").read_bytes()))
+
+    assert codes(plan(stage, SourceRequest(backup=BACKUP))) == ["CDB-E-0008"]
+    assert codes(plan(stage, SourceRequest(file=without_authkey))) == ["CDB-E-0008"]
+    assert codes(plan(stage, SourceRequest(backup="newest"))) == ["CDB-E-0007"]
+    assert codes(plan(stage, SourceRequest(backup="20250101"))) == ["CDB-E-0007"]
+
+
+def test_a_standalone_node_can_use_the_dump_of_a_join(tmp_path: Path) -> None:
+    stage = staged(tmp_path, "empty", clustered=False)
+    assert codes(plan(stage)) == ["CDB-E-0007"]
+
+    stage.host.dump(STANDALONE_FILES)
+    assert codes(plan(stage))[0] == "CDB-W-0011"
+    assert run(stage, plan(stage, None, "CDB-W-0009", "CDB-W-0010", "CDB-W-0011")).state is RunState.DONE
+    assert files_in(stage.host.database) == plain_files(STANDALONE_FILES)
+
+
+BLANK = {"nodes/pve02/qemu-server/": b"", "pve-root-ca.pem": b"new CA"}
+"""What Proxmox VE writes into an empty database when the node boots."""
+
+
+def test_a_standalone_node_that_has_started_on_an_empty_file_gets_its_backup(tmp_path: Path) -> None:
+    stage = staged(tmp_path, "empty", clustered=False)
+    write_database(stage.host.database, BLANK)
+    stage.world[NODE].authority = "e" * 64
+    stage.host.start_pmxcfs()
+    assert plan(stage).report.idle == "the database of pve02 is intact"
+
+    stage.host.back_up(BACKUP, STANDALONE_FILES, authkey="", at=1_790_000_000)
+    stage.host.back_up("20261120-000000-bbbb", BLANK, authkey="")
+    planned = plan(stage, None, "CDB-W-0009", "CDB-W-0010", "CDB-W-0011")
+
+    assert (planned.premise.defects, planned.premise.backup[-20:]) == (("recreated",), BACKUP)
+    assert run(stage, planned).state is RunState.DONE
+    assert files_in(stage.host.database) == plain_files(STANDALONE_FILES)
+
+
+def test_a_standalone_node_without_defects_takes_the_backup_that_the_operator_names(tmp_path: Path) -> None:
+    stage = staged(tmp_path, "empty", clustered=False)
+    write_database(stage.host.database, BLANK)
+    stage.world[NODE].authority = "e" * 64
+    dump = stage.host.dump(STANDALONE_FILES)
+
+    planned = plan(stage, SourceRequest(backup=dump.name), "CDB-W-0009", "CDB-W-0010", "CDB-W-0011")
+
+    assert run(stage, planned).state is RunState.DONE
+    assert files_in(stage.host.database) == plain_files(STANDALONE_FILES)
+
+
+def test_a_database_from_local_mode_is_a_risk_and_cannot_outrank_the_cluster(tmp_path: Path) -> None:
+    stage = alone(tmp_path, "empty")
+    write_database(stage.host.database, BLANK)
+    assert codes(plan(stage)) == ["CDB-E-0007"]
+
+    for _ in range(20):
+        write_database(stage.host.database, {"nodes/pve02/qemu-server/100.conf": b"name: new"})
+    (finding,) = plan(stage).report.findings
+    assert finding.code == "CDB-W-0009"
+    assert finding.evidence[-1].startswith("a returning node with a lower version loses the same data")
+    assert run(stage, plan(stage, None, "CDB-W-0009")).state is RunState.DONE
+    assert load(stage.host.database).version == 6
+
+
+def test_a_repair_that_was_rolled_back_closes_its_run(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    stage.host.peers_supply = False
+    before = read_files(stage.host.database)
+
+    report = run(stage, plan(stage))
+
+    assert report.state is RunState.REFUSED
+    assert "the old database is back in place" in report.steps[0].why
+    assert read_files(stage.host.database) == before
+
+
+def test_undo_of_an_interrupted_run_puts_the_old_database_back(tmp_path: Path) -> None:
+    stage = alone(tmp_path, "root-name")
+    before = read_files(stage.host.database)
+    process = stage.process("one", at_moment=lambda _: process.die() if stage.asked else None)
+    with pytest.raises(Killed):
+        start(process)
+    stage.pass_time(10)
+    assert read_files(stage.host.database) != before
+
+    report = take_up(stage.process("two"), RepairDatabase, runs.undo, sweep="undone")
+
+    assert report is not None
+    assert (report.state, read_files(stage.host.database)) == (RunState.UNDONE, before)
+
+
+def test_the_database_of_the_peers_is_never_replaced_by_an_undo(tmp_path: Path) -> None:
+    assert plan(staged(tmp_path)).lanes[0].steps[0].undo is None
+
+
+@pytest.mark.sweep
+@pytest.mark.parametrize("stage_for", [staged, alone])
+def test_a_run_that_is_killed_at_any_moment_is_resumed(stage_for, tmp_path: Path) -> None:
+    def fresh(folder: Path) -> DatabaseStage:
+        stage: DatabaseStage = stage_for(folder, "")
+        damage("root-name", stage.host.database)
+        stage.mirror()
+        return stage
+
+    def check(stage: DatabaseStage, _moment: int) -> None:
+        report = take_up(stage.process("two"), RepairDatabase)
+        if report is None and "pve-cluster" not in stage.host.active:
+            give_up_stray_leases(stage.process("two"))
+            report = start(stage.process("three"))
+        assert report is None or report.state is RunState.DONE
+        assert files_in(stage.host.database) == plain_files(FILES)
+        assert [line for _, line in stage.asked].count("systemd-run repair") == 1
+
+    branches.sweep(tmp_path, fresh, start, check)

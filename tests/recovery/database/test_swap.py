@@ -1,0 +1,559 @@
+"""The program that replaces config.db: what it installs and keeps, and what a kill at any write leaves behind."""
+
+from __future__ import annotations
+
+import ast
+import errno
+import fcntl
+import json
+import signal
+import sqlite3
+import subprocess
+from contextlib import closing, suppress
+from inspect import getsource
+from itertools import count
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from lab.database_faults import FAULTS, damage
+from lab.pve.pmxcfs.load_check import CannotLoad
+from pvefleet.facts.database_check import program_source
+from pvefleet.facts.database_check_program import HOST_COROSYNC_CONF, check_node, read_backup, read_files
+from pvefleet.recovery.database import files_program, swap_program
+from pvefleet.recovery.database.swap_program import SwapOrder, Unchanged
+from tests.support.database_stage import (
+    CONF,
+    FILES,
+    NODE,
+    REPAIR_ID,
+    WRITTEN_AT,
+    Host,
+    files_in,
+    load,
+    plain_files,
+    write_database,
+)
+from tests.support.durability import record_syncs
+from tests.support.stage import Killed
+from tests.support.waiting import HANGS
+
+LOSSY = ("bad-page", "truncated", "directory-loop", "duplicate-vmid", "empty")
+HA_UNITS = {"pve-ha-lrm", "pve-ha-crm"}
+
+
+def order_for(host: Host, method: str = "copy", backup: Path | None = None) -> SwapOrder:
+    kinds = tuple(defect.kind for defect in check_node(host.root, read_files(host.database)).defects)
+    version = read_backup(backup)[0].version if backup else 0
+    return SwapOrder(REPAIR_ID, method, NODE, kinds, str(backup or ""), version)
+
+
+def execute(host: Host, statements: str) -> None:
+    with closing(sqlite3.connect(host.database)) as connection:
+        connection.executescript(statements)
+
+
+@pytest.mark.parametrize("fault", [fault for fault in FAULTS if fault != "empty"])
+def test_a_repaired_copy_loads_and_never_has_a_higher_version(fault: str, tmp_path: Path) -> None:
+    host = Host.install(tmp_path)
+    # Some faults are a write of their own, and one lowers the version.
+    highest = load(host.database).version + 1
+    damage(fault, host.database)
+    damaged = host.database.read_bytes()
+    with suppress(sqlite3.Error, TypeError), closing(sqlite3.connect(host.database)) as connection:
+        (highest,) = connection.execute("SELECT version FROM tree WHERE inode = 0").fetchone()
+
+    host.carry_out(order_for(host))
+
+    memdb, files = load(host.database), files_in(host.database)
+    assert max(entry.inode for entry in memdb.entries()) <= memdb.version <= highest
+    assert memdb.root.mtime < WRITTEN_AT
+    assert files == plain_files(FILES) or fault in LOSSY
+    assert set(files.values()) <= set(FILES.values())
+    assert (host.work / "original/config.db").read_bytes() == damaged
+    assert host.active == HA_UNITS | {"pve-cluster"}
+
+
+def test_the_later_duplicate_wins_and_the_other_is_kept(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "duplicate-file")
+    execute(host, "UPDATE tree SET data = x'4e' WHERE inode = (SELECT max(inode) FROM tree)")
+
+    host.carry_out(order_for(host))
+
+    (loser,) = (host.work / "lost+found").iterdir()
+    assert files_in(host.database)["storage.cfg"] == b"N"
+    assert (loser.name.partition("-")[2], loser.read_bytes()) == ("storage.cfg", FILES["storage.cfg"])
+
+
+def test_guests_of_an_unknown_owner_are_set_aside(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "missing-directory")
+    execute(host, "DELETE FROM tree WHERE inode = (SELECT parent FROM tree WHERE name = '101.conf')")
+
+    host.carry_out(order_for(host))
+
+    kept = {path.read_bytes() for path in (host.work / "lost+found").iterdir()}
+    assert len(kept) == 20
+    assert kept | set(files_in(host.database).values()) == set(plain_files(FILES).values())
+
+
+@pytest.mark.parametrize("fault", ["bad-page", "empty"])
+def test_a_running_pmxcfs_supplies_what_the_disk_has_lost(fault: str, tmp_path: Path) -> None:
+    host = Host.install(tmp_path)
+    host.start_pmxcfs()
+    host.watchdog.mkdir()
+    damage(fault, host.database)
+
+    host.carry_out(order_for(host))
+
+    assert files_in(host.database) == plain_files(FILES)
+    assert host.active == HA_UNITS | {"pve-cluster"}
+
+
+def test_the_copy_from_memory_survives_a_kill_after_pmxcfs_has_stopped(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host = Host.install(tmp_path)
+    host.start_pmxcfs()
+    damage("bad-page", host.database)
+    order = order_for(host)
+
+    def die(*_arguments: object) -> None:
+        raise Killed
+
+    with monkeypatch.context() as patch:
+        patch.setattr(swap_program, "extract_files", die)
+        with pytest.raises(Killed):
+            host.carry_out(order)
+    host.carry_out(order)
+
+    assert files_in(host.database) == plain_files(FILES)
+
+
+def test_the_copy_from_memory_wins_against_the_blank_database_of_a_reboot(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    host = Host.install(tmp_path)
+    host.start_pmxcfs()
+    damage("empty", host.database)
+    order = order_for(host)._replace(needs_memory=True)
+
+    def die(*_arguments: object) -> None:
+        raise Killed
+
+    with monkeypatch.context() as patch:
+        patch.setattr(swap_program, "extract_files", die)
+        with pytest.raises(Killed):
+            host.carry_out(order)
+    host.database.unlink()
+    write_database(host.database, {f"nodes/{NODE}/config": b""})
+    host.start_pmxcfs()
+
+    host.carry_out(order)
+
+    assert files_in(host.database) == plain_files(FILES)
+
+
+def test_a_plan_that_relies_on_a_running_pmxcfs_is_refused_once_it_has_stopped(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "bad-page")
+
+    with pytest.raises(Unchanged, match="pmxcfs has stopped"):
+        host.carry_out(order_for(host)._replace(needs_memory=True))
+
+
+def test_nothing_is_stopped_if_reading_etc_pve_times_out(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "bad-page")
+
+    with pytest.raises(Unchanged, match="unknown whether pmxcfs is running"):
+        swap_program.Swap(order_for(host), tmp_path, lambda *_, **__: (False, swap_program.TIMED_OUT)).repair()
+
+
+def test_nothing_is_stopped_on_a_nearly_full_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    host = Host.install(tmp_path, "bad-page")
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=100_000))
+
+    with pytest.raises(Unchanged, match="MiB of free space"):
+        host.carry_out(order_for(host))
+
+    assert not [command for command in host.commands if " stop " in command]
+
+
+def test_pmxcfs_keeps_running_if_the_watchdog_stays_armed(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "low-version")
+    host.start_pmxcfs()
+    host.watchdog.mkdir()
+    host.lrm_releases_watchdog = False
+
+    with pytest.raises(Unchanged, match="watchdog is still armed"):
+        host.carry_out(order_for(host))
+
+    assert "systemctl stop pve-cluster" not in host.commands
+    assert host.active == HA_UNITS | {"pve-cluster"}
+
+
+def test_a_backup_gets_the_running_corosync_conf_and_no_higher_version(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "root-name")
+    before = check_node(host.root, read_files(host.database)).version
+    more = {f"file-{number}.cfg": b"x" for number in range(9)}
+    backup = host.back_up("20261101-000000-aaaa", {**FILES, **more, "corosync.conf": CONF + b"# old\n"})
+    order = order_for(host, "backup", backup)
+
+    host.carry_out(order)
+
+    assert order.backup_version > before == load(host.database).version
+    assert files_in(host.database) == plain_files(FILES) | more
+    assert (host.work / "files/storage.cfg").read_bytes() == FILES["storage.cfg"]
+
+
+@pytest.mark.parametrize("method", ["copy", "peers"])
+def test_the_old_database_and_its_wal_come_back_if_the_new_one_does_not_work(method: str, tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "duplicate-file")
+    host.database.with_name("config.db-wal").write_bytes(b"old WAL")
+    host.refuses_to_start, host.peers_supply = method == "copy", False
+    before = read_files(host.database)
+
+    with pytest.raises(Unchanged, match="the old database is back in place"):
+        host.carry_out(order_for(host, method))
+
+    assert (read_files(host.database), host.active) == (before, HA_UNITS)
+
+
+def test_a_database_with_other_defects_than_planned_is_left_alone(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "duplicate-file")
+    order = order_for(host)
+    damage("bad-page", host.database)
+
+    with pytest.raises(Unchanged, match="changed since the plan"):
+        host.carry_out(order)
+
+
+def test_services_that_failed_without_pmxcfs_are_started(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "no-name")
+    host.active, host.failed = set(), {"pvestatd", "pve-ha-lrm"}
+
+    host.carry_out(order_for(host, "peers"))
+
+    assert host.active == {"pve-cluster", "pvestatd", "pve-ha-lrm"}
+
+
+def test_undo_restores_the_old_file_unless_the_configuration_has_changed(tmp_path: Path) -> None:
+    undo = SwapOrder(REPAIR_ID, "undo", NODE)
+    first, second = (Host.install(tmp_path / name, "no-name") for name in ("first", "second"))
+    before = read_files(first.database)
+    for host, path in ((first, "nodes/pve02/lrm_status"), (second, "nodes/pve02/qemu-server/300.conf")):
+        host.carry_out(order_for(host))
+        write_database(host.database, {path: b"new"})
+
+    first.carry_out(undo)
+    with pytest.raises(Unchanged, match=r"300\.conf was changed"):
+        second.carry_out(undo)
+
+    assert read_files(first.database) == before
+    assert "nodes/pve02/qemu-server/300.conf" in files_in(second.database)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("method", ["copy", "peers"])
+def test_a_kill_at_any_write_leaves_no_mixture_and_can_be_resumed(
+    method: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write = files_program.write_durably
+    for kill_at in count():
+        host, writes = Host.install(tmp_path / str(kill_at)), count()
+        # Only the WAL has the defect, so pmxcfs would start on the old file alone, with an outdated storage.cfg.
+        with closing(sqlite3.connect(host.database, isolation_level=None)) as connection:
+            connection.execute("UPDATE tree SET data = x'4e', type = 3 WHERE name = 'storage.cfg'")
+            original = read_files(host.database)
+        files_program.save_files(original, host.database.parent)
+        expected = plain_files(FILES) | ({"storage.cfg": b"N"} if method == "copy" else {})
+        order = order_for(host, method)
+
+        def write_or_die(*arguments: Any, writes: Any = writes, kill_at: int = kill_at) -> None:
+            if next(writes) >= kill_at:
+                raise Killed
+            write(*arguments)
+
+        with monkeypatch.context() as patch, suppress(Killed):
+            for module in (files_program, swap_program):
+                patch.setattr(module, "write_durably", write_or_die)
+            host.carry_out(order)
+            break
+        if host.database.exists():
+            with suppress(CannotLoad):
+                assert files_in(host.database) == expected
+
+        host.carry_out(order)
+
+        assert (files_in(host.database), (host.work / "state").read_text()) == (expected, "done")
+        assert read_files(host.work / "original/config.db") == original
+    assert kill_at > 6
+
+
+def test_the_modules_of_the_program_define_no_name_twice() -> None:
+    """They share one namespace on the node."""
+    module = ast.parse(program_source(getsource(files_program), getsource(swap_program)))
+    names = [node.name for node in module.body if isinstance(node, ast.FunctionDef | ast.ClassDef)]
+    assignments = [node.targets[0] for node in module.body if isinstance(node, ast.Assign)]
+    names += [name.id for target in assignments for name in ast.walk(target) if isinstance(name, ast.Name)]
+
+    assert len(names) == len(set(names))
+
+
+def running_host(root: Path, fault: str = "bad-page") -> Host:
+    """Return a node whose database was damaged while pmxcfs was running."""
+    host = Host.install(root)
+    host.start_pmxcfs()
+    damage(fault, host.database)
+    return host
+
+
+def kill_before(method: str, host: Host, order: SwapOrder) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(swap_program.Swap, method, Mock(side_effect=Killed))
+        with pytest.raises(Killed):
+            host.carry_out(order)
+
+
+def assert_refused_with_pmxcfs_running(host: Host, order: SwapOrder, reason: str) -> None:
+    before = read_files(host.database)
+    with pytest.raises(Unchanged, match=reason):
+        host.carry_out(order)
+    assert "systemctl stop pve-cluster" not in host.commands
+    assert (read_files(host.database), host.active) == (before, HA_UNITS | {"pve-cluster"})
+
+
+@pytest.mark.parametrize(("failing", "reason"), [("systemctl stop pve-ha-lrm", "did not stop"), ("cp", "cannot copy")])
+def test_pmxcfs_keeps_running_if_a_preparation_fails(tmp_path: Path, failing: str, reason: str) -> None:
+    host = running_host(tmp_path)
+    host.failing = (failing,)
+
+    assert_refused_with_pmxcfs_running(host, order_for(host), reason)
+
+
+def test_a_node_without_corosync_conf_does_not_get_an_empty_database(tmp_path: Path) -> None:
+    host = running_host(tmp_path)
+    (tmp_path / HOST_COROSYNC_CONF).unlink()
+
+    assert_refused_with_pmxcfs_running(host, order_for(host, "peers"), "local mode")
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"), [({"backup_version": 1}, "backup differs"), ({"node": "pve09"}, "no directory")]
+)
+def test_a_wrong_backup_is_not_installed(tmp_path: Path, change: dict[str, Any], reason: str) -> None:
+    host = running_host(tmp_path)
+    order = order_for(host, "backup", host.back_up("20261101-000000-aaaa", FILES))
+
+    assert_refused_with_pmxcfs_running(host, order._replace(**change), reason)
+
+
+def test_a_new_database_that_lacks_a_guest_is_not_installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    host, write = running_host(tmp_path), files_program.database_content
+    monkeypatch.setattr(
+        swap_program, "database_content", lambda rows: write([row for row in rows if row.name != "200.conf"])
+    )
+
+    assert_refused_with_pmxcfs_running(host, order_for(host), "failed its verification")
+
+
+def test_the_database_is_not_replaced_under_a_pmxcfs_that_was_started_by_hand(tmp_path: Path) -> None:
+    host = running_host(tmp_path, "low-version")
+    before, pauses = read_files(host.database), []
+
+    with host.database.with_name(".pmxcfs.lockfile").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        with pytest.raises(Unchanged, match=r"still running.*not changed"):
+            swap_program.Swap(order_for(host), tmp_path, host.run, pauses.append).repair()
+
+    assert (read_files(host.database), sum(pauses)) == (before, 5)
+
+
+def test_a_pmxcfs_that_stays_down_is_not_reported_as_unchanged(tmp_path: Path) -> None:
+    host = running_host(tmp_path)
+    host.refuses_to_start = True
+
+    with pytest.raises(RuntimeError, match=r"does not start on the new database: no reason.*pmxcfs is not running"):
+        host.carry_out(order_for(host))
+
+
+def test_a_database_that_the_peer_has_not_filled_is_rolled_back(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "no-name")
+
+    with pytest.raises(Unchanged, match=r"pve04 did not appear.*back in place"):
+        host.carry_out(order_for(host, "peers")._replace(peer="pve04"))
+
+
+def test_memory_and_disk_are_saved_before_pmxcfs_stops_and_again_by_a_second_attempt(tmp_path: Path) -> None:
+    host, path = running_host(tmp_path), f"nodes/{NODE}/qemu-server/300.conf"
+    order = order_for(host)._replace(needs_memory=True)
+    kill_before("_replace", host, order)
+    assert read_files(host.work / "before-stop/config.db") == read_files(host.database)
+    assert f"sync -f {host.work}/mounted.incomplete" in host.commands
+    (tmp_path / "etc/pve" / path).write_bytes(b"new")
+
+    host.carry_out(order)
+
+    assert files_in(host.database) == plain_files(FILES) | {path: b"new"}
+
+
+def test_changes_to_the_old_database_between_two_attempts_are_kept(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "low-version")
+    first, order = read_files(host.database), order_for(host)
+    kill_before("_start_and_verify", host, order)
+    files_program.save_files(first, host.database.parent)
+    execute(host, "UPDATE tree SET data = x'4e' WHERE name = '200.conf'")
+
+    host.carry_out(order)
+
+    assert files_in(host.database)["nodes/pve02/lxc/200.conf"] == b"N"
+    assert read_files(host.work / "original.2/config.db") == first
+
+
+def test_changes_to_the_new_database_between_two_attempts_are_kept(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "no-name")
+    order = order_for(host)
+    kill_before("_start_and_verify", host, order)
+    execute(host, "UPDATE tree SET data = x'4e' WHERE name = '200.conf'")
+
+    host.carry_out(order)
+
+    assert files_in(host.database)["nodes/pve02/lxc/200.conf"] == b"N"
+
+
+def test_a_resumed_repair_keeps_a_damaged_database_from_the_peers(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "no-name")
+    order = order_for(host, "peers")
+    kill_before("_start_and_verify", host, order)
+    host.database.write_bytes(b"partial")
+    host.database.with_name("config.db-shm").touch()
+
+    kill_before("_start_and_verify", host, order)
+
+    assert (host.work / "interrupted/config.db").read_bytes() == b"partial"
+    assert list(host.database.parent.glob("config.db*")) == []
+
+
+def test_undo_of_a_repair_that_never_swapped_keeps_the_database(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "no-name")
+    before = read_files(host.database)
+
+    host.carry_out(SwapOrder(REPAIR_ID, "undo", NODE))
+
+    assert (read_files(host.database), host.commands) == (before, [])
+
+
+def test_a_full_disk_stops_an_undo_but_not_a_rollback(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def save(files: Any, directory: Path) -> None:
+        if directory.name == "rejected":
+            raise OSError(errno.ENOSPC, "disk full")
+        files_program.save_files(files, directory)
+
+    monkeypatch.setattr(swap_program, "save_files", save)
+    host = Host.install(tmp_path, "no-name")
+    host.refuses_to_start = True
+    with pytest.raises(Unchanged, match="back in place"):
+        host.carry_out(order_for(host))
+    host.refuses_to_start = False
+    host.carry_out(order_for(host))
+
+    with pytest.raises(OSError, match="disk full"):
+        host.carry_out(SwapOrder(REPAIR_ID, "undo", NODE))
+
+    assert files_in(host.database) == plain_files(FILES)
+
+
+def test_versions_from_local_mode_do_not_outrank_the_cluster(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, clustered=False)
+    (tmp_path / HOST_COROSYNC_CONF).write_bytes(CONF)
+    execute(host, "UPDATE tree SET version = 90000 WHERE inode = 0")
+
+    host.carry_out(order_for(host))
+
+    assert load(host.database).version < 100
+
+
+def test_a_copy_keeps_its_own_corosync_conf_and_services_can_start_again(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "no-name")
+    (tmp_path / HOST_COROSYNC_CONF).write_bytes(b"outdated")
+
+    host.carry_out(order_for(host))
+
+    assert files_in(host.database)["corosync.conf"] == CONF
+    assert {"systemctl reset-failed pve-cluster", "systemctl reset-failed pve-ha-lrm pve-ha-crm"} <= set(host.commands)
+    assert not (host.work / "stopped-units").exists()
+
+
+def test_the_database_stays_if_its_files_cannot_be_extracted(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "duplicate-file")
+    files_program.write_durably(host.work / "lost+found", b"not a directory")
+
+    with pytest.raises(Unchanged, match="the database was not changed"):
+        host.carry_out(order_for(host))
+
+
+def test_a_saved_file_and_its_new_directories_survive_a_power_loss(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    synced = record_syncs(monkeypatch)
+
+    files_program.write_durably(tmp_path / "repair/original/config.db", b"data")
+
+    assert synced == [b"data", ["config.db"], ["original"], ["repair"]]
+
+
+def test_a_native_command_reports_success_failure_or_a_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert swap_program.run_native("echo", "active", seconds=HANGS) == (True, "active")
+    assert swap_program.run_native("false", seconds=HANGS) == (False, "")
+    monkeypatch.setattr("subprocess.run", Mock(side_effect=subprocess.TimeoutExpired("true", 1)))
+    assert swap_program.run_native("true") == (False, swap_program.TIMED_OUT)
+
+
+@pytest.mark.parametrize(
+    ("method", "action", "error", "status"),
+    [
+        ("undo", "undo", None, 0),
+        ("copy", "repair", Unchanged, swap_program.EXIT_UNCHANGED),
+        ("copy", "repair", OSError, 1),
+    ],
+)
+def test_the_entry_point_reports_the_outcome_and_turns_sigterm_into_an_error(
+    monkeypatch: pytest.MonkeyPatch, method: str, action: str, error: type[Exception] | None, status: int
+) -> None:
+    swap, system, handlers = Mock(repair=Mock(side_effect=error)), Mock(), {}
+    monkeypatch.setattr(swap_program, "Swap", lambda *_: swap)
+    monkeypatch.setattr(swap_program, "os", system)
+    monkeypatch.setattr(swap_program, "signal", Mock(SIGTERM=signal.SIGTERM, signal=handlers.__setitem__))
+    monkeypatch.setattr("sys.argv", ["-c", json.dumps(SwapOrder(REPAIR_ID, method, NODE))])
+
+    assert swap_program.main() == status
+
+    getattr(swap, action).assert_called_once()
+    system.umask.assert_called_once_with(0o077)
+    with pytest.raises(TimeoutError):
+        handlers[signal.SIGTERM](signal.SIGTERM, None)
+
+
+def test_the_space_needed_grows_with_the_database(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    host = running_host(tmp_path, "low-version")
+    execute(host, "UPDATE tree SET data = zeroblob(500000) WHERE name = 'storage.cfg'")
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=4_000_000))
+
+    assert_refused_with_pmxcfs_running(host, order_for(host), "MiB of free space")
+
+
+def test_the_chosen_backup_wins_against_a_running_pmxcfs(tmp_path: Path) -> None:
+    host, files = running_host(tmp_path, "empty"), {**FILES, "storage.cfg": b"from the backup"}
+
+    host.carry_out(order_for(host, "backup", host.back_up("20261101-000000-aaaa", files)))
+
+    assert files_in(host.database) == plain_files(files)
+
+
+def test_a_newer_backup_does_not_outrank_the_last_write_of_the_cluster(tmp_path: Path) -> None:
+    host = Host.install(tmp_path, "no-name")
+
+    host.carry_out(order_for(host, "backup", host.back_up("20261101-000000-aaaa", FILES, at=WRITTEN_AT + 500)))
+
+    assert load(host.database).root.mtime < WRITTEN_AT

@@ -1,0 +1,190 @@
+"""``guest.backups`` lists the restore points of existing and deleted guests, and never hides what it could not read."""
+
+from __future__ import annotations
+
+import io
+import time
+
+import pytest
+
+from pvefleet.core.errors import ExitCode
+from pvefleet.facts.restore_points import SERVERS_LISTED_ONCE
+from pvefleet.fleet.fleet import Fleet
+from pvefleet.guests.restore_points import KeyState
+from pvefleet.guests.selector import SelectorError
+from pvefleet.recovery.guest_restore.listing_command import list_backups
+from pvefleet.recovery.guest_restore.listing_report import GuestBackupsReport
+from pvefleet.recovery.guest_restore.listing_view import print_guest_backups
+from pvefleet.views.console import console
+from pvefleet.views.untrusted_text import sanitized
+from tests.support.backup_world import DAY
+from tests.support.fleets import fleet_of
+from tests.support.restore_point_world import KEY, OTHER_KEY, RestorePointWorld, with_restore_point
+
+NODES = ("pve01", "pve02", "pve03")
+
+
+@pytest.fixture
+def world() -> RestorePointWorld:
+    """VM 100 has two backups and VM 101 has none. Guests 200 to 202 are deleted."""
+    world = with_restore_point()
+    world.vm(101, "pve02", name="new")
+    world.add_backup("pve01", 100, age=DAY, protected=1, notes="before upgrade")
+    world.add_backup("pbs", 200, container=True, config="hostname: files\ntags: prod\n", notes="monthly")
+    world.add_backup("pve03", 201, notes="mail")
+    world.add_backup("pve03", 202, notes="do not delete")
+    return world
+
+
+def listed(world: RestorePointWorld, selector: str = "@all", *on: str) -> GuestBackupsReport:
+    return list_backups(fleet_of(world, *on), selector)
+
+
+def screen(report: GuestBackupsReport) -> str:
+    output = io.StringIO()
+    print_guest_backups(report, console(output, 100))
+    return "\n".join(" ".join(line.split()) for line in output.getvalue().splitlines())
+
+
+def test_each_restore_point_is_listed_once_with_the_nodes_that_read_it(world: RestorePointWorld) -> None:
+    report = listed(world, "100")
+
+    assert (report.exit_code, report.complete) == (ExitCode.OK, True)
+    assert [(backup.storage, backup.nodes) for backup in report.guests[0].backups] == [
+        ("pbs", NODES),
+        ("local", ("pve01",)),
+    ]
+
+
+def test_a_deleted_guest_is_named_by_its_archive_or_else_by_its_notes(world: RestorePointWorld) -> None:
+    assert [(guest.vmid, guest.type, guest.name, guest.deleted) for guest in listed(world).guests] == [
+        (100, "qemu", "web", False),
+        (101, "qemu", "new", False),
+        (200, "lxc", "files", True),
+        (201, "qemu", "mail", True),
+        (202, "qemu", None, True),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("selector", "vmids"),
+    [("files", [200]), ("@tag-prod", [200]), ("101-201", [101, 200, 201]), ("@node-pve01", [100]), ("ma*", [201])],
+)
+def test_a_selector_also_matches_deleted_guests(world: RestorePointWorld, selector: str, vmids: list[int]) -> None:
+    assert [guest.vmid for guest in listed(world, selector).guests] == vmids
+
+
+def test_named_nodes_limit_the_list_to_what_they_can_read(world: RestorePointWorld) -> None:
+    assert {volid.partition(":")[0] for volid in listed(world, "@all", "pve02").names} == {"pbs"}
+
+
+def test_the_table_marks_deleted_guests_and_guests_without_a_backup(world: RestorePointWorld) -> None:
+    text = screen(listed(world))
+
+    assert "101 new pve02 no backup" in text
+    assert "200 files deleted 2026-11-21 02:21" in text
+    assert "local on pve01 protected" in text
+    assert "5 restore points of 4 guests (3 deleted); 1 guest without a backup" in text
+
+
+def test_one_node_is_enough_to_list_a_shared_storage(world: RestorePointWorld) -> None:
+    world.offline.add(("pve01", "pbs"))
+
+    report = listed(world, "100")
+
+    assert (report.complete, report.guests[0].backups[0].nodes) == (True, NODES[1:])
+
+
+def test_an_offline_storage_is_unknown_and_not_empty(world: RestorePointWorld) -> None:
+    world.offline |= {(node, "pbs") for node in NODES}
+    world.server_secrets = "no-password"
+
+    report = listed(world)
+
+    (finding,) = report.findings
+    assert (report.exit_code, report.complete) == (ExitCode.WARNING, False)
+    assert "pbs.pw is missing" in finding.message
+    assert "no backup" not in screen(report)
+    with pytest.raises(SelectorError) as error:
+        listed(world, "200")
+    assert "storage pbs could not be listed" in error.value.hint
+
+
+def test_a_dead_node_may_have_further_backups(world: RestorePointWorld) -> None:
+    world.kill("pve03")
+
+    report = listed(world)
+
+    assert not report.complete
+    (finding,) = (finding for finding in report.findings if finding.code == "BKP-W-0020")
+    assert (finding.subject, finding.commands) == ("pve03", ("fab cluster.nodes",))
+
+
+@pytest.mark.parametrize(
+    ("secrets", "encrypted", "state"),
+    [
+        (f"key {KEY}", KEY, KeyState.PRESENT),
+        (f"key {KEY}", KEY[:23], KeyState.PRESENT),
+        (f"key {KEY}", "1", KeyState.PRESENT),
+        (f"key {KEY}", "", KeyState.NOT_NEEDED),
+        (f"key {OTHER_KEY}", KEY, KeyState.DIFFERENT),
+        ("", KEY, KeyState.MISSING),
+        ("expects-key", "", KeyState.MISSING),
+    ],
+)
+def test_the_key_of_a_backup_is_compared_with_that_of_its_storage(
+    secrets: str, encrypted: str, state: KeyState
+) -> None:
+    world = RestorePointWorld()
+    world.server_secrets = secrets
+    world.add_backup("pbs", 100, encrypted=encrypted)
+
+    report = listed(world)
+
+    assert report.guests[0].backups[0].key_state is state
+    is_usable = state in (KeyState.PRESENT, KeyState.NOT_NEEDED)
+    assert [finding.code for finding in report.findings] == ([] if is_usable else ["BKP-W-0021"])
+
+
+def test_a_renamed_archive_is_reported_but_never_passes_for_the_newest(world: RestorePointWorld) -> None:
+    world.add_backup("pve01", 100, age=1, volid="local:backup/vzdump-qemu-100-keep.vma.zst")
+
+    report = listed(world, "100")
+
+    assert len(report.guests[0].backups) == 2
+    assert [finding.code for finding in report.findings] == ["BKP-I-0023"]
+    assert listed(world, "101").findings == ()
+
+
+@pytest.mark.parametrize("lister_fails", [False, True])
+def test_a_backup_server_is_listed_once_unless_that_listing_fails(
+    monkeypatch: pytest.MonkeyPatch, lister_fails: bool
+) -> None:
+    world, poll, polls = with_restore_point(), Fleet.facts, []
+    world.offline |= {("pve01", "pbs")} if lister_fails else set()
+
+    def poll_with_delegation(fleet, *sections):
+        polls.append(SERVERS_LISTED_ONCE in sections)
+        for name in ("pve02", "pve03"):
+            world[name].overrides = {"restore-points": (0, "storage pbs pbs 1\ndelegated\n", "")} if polls[-1] else {}
+        return poll(fleet, *sections)
+
+    monkeypatch.setattr(Fleet, "facts", poll_with_delegation)
+
+    (guest,) = list_backups(fleet_of(world), "@all").guests
+
+    assert polls == ([True, False] if lister_fails else [True])
+    assert guest.backups[0].nodes == ("pve01", "pve02", "pve03")[lister_fails:]
+
+
+def test_the_heading_names_the_zone_of_the_times(world: RestorePointWorld) -> None:
+    try:
+        with pytest.MonkeyPatch.context() as monkeypatch:
+            monkeypatch.setenv("TZ", "JST-9")
+            time.tzset()
+            text = screen(sanitized(listed(world, "100")))
+    finally:
+        time.tzset()
+
+    assert "TAKEN (JST)" in text
+    assert "2026-11-21 09:21 " in text

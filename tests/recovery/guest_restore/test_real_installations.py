@@ -1,0 +1,249 @@
+"""Restores with surviving disks, dead storages, host devices and backup servers."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from pvefleet.core.advice import command_of
+from pvefleet.engine.acceptance import Accept
+from pvefleet.recovery.guest_restore.options import Start
+from tests.support.fixes import objection
+from tests.support.restore_plans import GIB, free_space, held_by_node_restore, plan, rows
+from tests.support.restore_stage import HOUR, KEY, RestoreWorld, damaged_world, vm_config
+from tests.support.world import NOW
+
+TWO_DISKS = "memory: 512\nscsi0: {0}:vm-101-disk-0,size=4G\nscsi1: {0}:vm-101-disk-1,size=4G\n"
+
+
+def with_vm(config: str) -> RestoreWorld:
+    world = RestoreWorld()
+    world.vm(101, "pve02", config)
+    world.backup(101, f"name: vm101\n{config}")
+    return world
+
+
+def findings(planned) -> dict[str, Any]:
+    return {finding.code: finding for finding in planned.report.findings}
+
+
+def notes(planned) -> tuple[str, ...]:
+    return planned.procedure.follow_up_notes(planned.premise)
+
+
+@pytest.mark.parametrize("storage", ["local-lvm", "nas", "san"])
+@pytest.mark.parametrize(
+    ("listing", "evidence"),
+    [
+        ("storage {0}\nvolume {0}:vm-101-disk-0\nvolume {0}:vm-101-disk-1\n", ("exists", "exists")),
+        ("storage {0}\nvolume {0}:vm-101-disk-1\n", ("is missing", "exists")),
+        ("", ("could not be listed", "could not be listed")),
+    ],
+)
+def test_a_held_guest_is_not_reset_if_a_disk_may_have_survived(storage: str, listing: str, evidence: tuple) -> None:
+    world = with_vm(TWO_DISKS.format(storage))
+    held_by_node_restore(world, 101)
+    world["pve02"].overrides["held-volumes"] = (0, listing.format(storage), "")
+
+    planned = plan(world, "@all", held=True)
+
+    assert planned.report.refusals
+    assert all(map(str.endswith, findings(planned)["GRS-W-0017"].evidence, evidence))
+    assert not plan(world, "@all", Accept("GRS-W-0017", "101", "older"), held=True, storage="local-zfs").report.refusals
+
+
+@pytest.mark.parametrize("replicate", ["", "replicate=0,"])
+def test_one_surviving_zfs_disk_blocks_the_reset(replicate: str) -> None:
+    world = with_vm(TWO_DISKS.format("local-zfs").replace("size", f"{replicate}size"))
+    held_by_node_restore(world, 101)
+    assert not plan(world, "@all", held=True).report.refusals
+
+    world.pools.volume("pve02", "vm-101-disk-1")
+
+    assert findings(plan(world, "@all", held=True))["GRS-W-0017"].evidence == (
+        "local-zfs:vm-101-disk-0 is missing",
+        "local-zfs:vm-101-disk-1 exists",
+    )
+
+
+def test_a_held_guest_whose_disks_are_all_missing_is_restored() -> None:
+    world = with_vm(TWO_DISKS.format("local-lvm"))
+    held_by_node_restore(world, 101)
+    world["pve02"].overrides["held-volumes"] = (0, "storage local-lvm\n", "")
+
+    assert not plan(world, "@all", held=True).report.refusals
+
+
+def test_a_storage_that_hangs_is_named_and_blocks_only_a_restore_to_it() -> None:
+    world = with_vm(TWO_DISKS.format("san"))
+    table = "Name Type Status Total Used Available %\nsan rbd unresponsive 0 0 0 -\n"
+    table += f"local-zfs zfspool active 1 0 {2**30} -\n"
+    for node in world.nodes.values():
+        node.overrides["room-storages"] = (0, table, "")
+
+    assert findings(plan(world, "101"))["GRS-E-0006"].message.endswith("storage san does not respond on pve02")
+    assert not plan(world, "101", storage="local-zfs").report.refusals
+
+
+class ServerWorld(RestoreWorld):
+    """VM 101 has one snapshot, which a sync job has copied from ``pbs`` to ``pbs-offsite``."""
+
+    def __init__(self, config: str = vm_config(101), size: int = GIB) -> None:
+        super().__init__()
+        self.vm(101, "pve02", config)
+        self.copies: dict[str, dict[str, Any]] = {"pbs": {}, "pbs-offsite": {}}
+        self.keys: dict[str, str] = {}
+        self._snapshot = {"vmid": 101, "subtype": "qemu", "format": "pbs-vm", "ctime": int(NOW) - HOUR, "size": size}
+        for storage in self.copies:
+            self.archives[self.volid(storage)] = f"name: vm101\n{config}#qmdump#map:scsi0:drive-scsi0:x:raw:\n"
+        for node in self.nodes.values():
+            node.overrides["backup-jobs"] = (0, "job nightly\nall 1\nstorage pbs\n", "")
+
+    @property
+    def fingerprint(self) -> str:
+        return f"{super().fingerprint} {self.copies} {self.keys}"
+
+    @staticmethod
+    def volid(storage: str) -> str:
+        return f"{storage}:backup/vm/101/2026-11-21T02:21:04Z"
+
+    def _restore_points(self, _node) -> tuple[int, str, str]:
+        blocks = []
+        for storage, listed in self.copies.items():
+            key = f"key {self.keys[storage]}\n" if storage in self.keys else ""
+            content = json.dumps([self._snapshot | {"volid": self.volid(storage)} | listed])
+            blocks.append(f"storage {storage} pbs 1\n{key}content {content}\n")
+        return 0, "".join(blocks), ""
+
+
+def test_the_copy_on_the_storage_of_the_backup_job_is_preferred() -> None:
+    row = rows(plan(ServerWorld(), "101"))[101]
+
+    assert (row.backup, row.why) == (ServerWorld.volid("pbs"), "the backup also exists on storage pbs-offsite")
+
+
+@pytest.mark.parametrize("fault", [{"verification": {"state": "failed"}}, {"encrypted": "ab:cd"}])
+def test_a_usable_copy_is_preferred(fault: dict[str, Any]) -> None:
+    world = ServerWorld()
+    world.copies["pbs"] = fault
+
+    assert rows(plan(world, "101"))[101].backup == world.volid("pbs-offsite")
+
+
+def test_an_unreadable_copy_leads_to_the_other_copy() -> None:
+    world = ServerWorld()
+    world.archives[world.volid("pbs")] = None
+
+    finding = findings(plan(world, "101"))["GRS-E-0003"]
+
+    assert finding.commands[-1].endswith(f"guest.restore 101 --archive {world.volid('pbs-offsite')}")
+
+
+def test_a_different_key_is_never_overwritten() -> None:
+    world = ServerWorld()
+    world.copies, world.keys = {"pbs": {"encrypted": "ab:cd"}}, {"pbs": "ef:01"}
+
+    finding = findings(plan(world, "101"))["GRS-E-0004"]
+
+    assert finding.fix.startswith("Do not replace /etc/pve/priv/storage/pbs.enc")
+    assert [command.split()[:4] for command in finding.commands] == [["pvesm", "add", "pbs", "pbs-old"]]
+    world.copies["pbs-offsite"], world.keys["pbs-offsite"] = {"encrypted": "ab:cd"}, "ab:cd"
+    assert not plan(world, "101").report.refusals
+
+
+def test_a_failed_verification_is_overridden_only_for_a_named_archive() -> None:
+    world = ServerWorld()
+    world.copies = {"pbs": {"verification": {"state": "failed"}}}
+
+    finding = findings(plan(world, "101", verify=False))["GRS-E-0003"]
+
+    assert finding.commands[-1].endswith(f"guest.restore 101 --archive {world.volid('pbs')} --no-verify")
+    assert objection(finding) == ""
+    assert plan(world, "101", archive=world.volid("pbs")).report.refusals
+    assert not plan(world, "101", archive=world.volid("pbs"), verify=False).report.refusals
+
+
+def test_the_size_of_a_server_snapshot_is_only_an_upper_limit_on_thin_storage() -> None:
+    world = ServerWorld("memory: 512\nscsi0: local-lvm:vm-101-disk-0,size=2T\n", size=2048 * GIB)
+    free_space(world, 1536 * GIB)
+
+    planned = plan(world, "101")
+
+    assert not planned.report.refusals
+    assert "exceed the free space on storage local-lvm" in rows(planned)[101].why
+
+
+def test_an_accepted_full_storage_still_warns_about_its_running_guests() -> None:
+    world = damaged_world()
+    free_space(world, GIB // 2)
+    world.vm(110, "pve02", "scsi0: local-lvm:vm-110-disk-0,size=4G\n", status="running")
+
+    planned = plan(world, "101", Accept("GRS-W-0011", "101", "fits"), storage="local-lvm", to="pve02")
+
+    assert "GRS-W-0015" in findings(planned)
+    assert planned.report.refusals
+
+
+def test_a_vm_without_its_data_disk_stays_stopped_and_gets_the_command_that_attaches_it() -> None:
+    disk = "nas:101/vm-101-disk-1.raw,backup=0,size=9G"
+    world = with_vm(vm_config(101, f"onboot: 1\nscsi1: {disk}\n"))
+
+    planned = plan(world, "101")
+
+    assert not rows(planned)[101].starts
+    assert "would run without the data of scsi1" in rows(planned)[101].why
+    assert list(filter(None, map(command_of, notes(planned))))[-2:] == [
+        f"qm set 101 --scsi1 {disk}",
+        "fab guest.start 101",
+    ]
+    assert rows(plan(world, "101", start=Start.ALL))[101].starts
+
+
+def test_a_container_gets_the_commands_that_attach_its_renamed_mount_point() -> None:
+    world = RestoreWorld()
+    config = (
+        "onboot: 1\nrootfs: local-zfs:subvol-105-disk-0,size=1G\nmp0: local-zfs:subvol-105-disk-1,mp=/data,size=1G\n"
+    )
+    world.ct(105, "pve02", config)
+    world.pools.volume("pve02", "subvol-105-disk-1")
+    world.backup(105, f"hostname: ct105\n{config}")
+
+    planned = plan(world, "105")
+
+    assert not rows(planned)[105].starts
+    assert list(filter(None, map(command_of, notes(planned))))[-3:-1] == [
+        f"zfs rename rpool/data/old-{KEY}-subvol-105-disk-1 rpool/data/subvol-105-disk-4",
+        "pct set 105 --mp0 local-zfs:subvol-105-disk-4,mp=/data,size=1G",
+    ]
+
+
+def test_a_bind_mount_does_not_keep_a_container_stopped() -> None:
+    world = RestoreWorld()
+    world.backup(105, "onboot: 1\nrootfs: local-zfs:subvol-105-disk-0,size=1G\nmp0: /srv,mp=/srv\n")
+
+    assert rows(plan(world, "105"))[105].starts
+
+
+def test_a_vm_with_a_host_device_starts_only_on_its_unchanged_node() -> None:
+    config = vm_config(101, "hostpci0: 0000:01:00.0\nonboot: 1\n")
+    world, changed, reinstalled = with_vm(config), with_vm(config), with_vm(config)
+    changed.vm(101, "pve02", config.replace("01:00", "02:00"))
+    held_by_node_restore(reinstalled, 101)
+
+    assert rows(plan(world, "101"))[101].starts
+    assert not rows(plan(world, "101", to="pve01"))[101].starts
+    assert not rows(plan(changed, "101"))[101].starts
+    assert not rows(plan(reinstalled, "101"))[101].starts
+
+
+def test_a_finding_behind_an_accepted_risk_is_shown_and_can_be_accepted() -> None:
+    world = with_vm(vm_config(101, "smbios1: uuid=1111\n"))
+    world.backup(101, "name: vm101\n" + vm_config(101, "smbios1: uuid=2222\n"), age=60)
+    world.pools.volume("pve02", "vm-101-disk-0")
+    held_by_node_restore(world, 101)
+    first, second = (Accept(code, "101", "checked") for code in ("GRS-W-0017", "GRS-W-0010"))
+
+    assert "GRS-W-0010" in findings(plan(world, "101", first, held=True))
+    assert not plan(world, "101", first, second, held=True).report.refusals

@@ -1,0 +1,338 @@
+"""guest.restore keeps all old data, whether it succeeds, fails, or is killed and then resumed or undone."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.engine import journal_copies, planning, runs
+from pvefleet.guests import hold_program
+from pvefleet.recovery.guest_restore.options import Start
+from pvefleet.recovery.guest_restore.procedure import RestoreGuests
+from tests.support.cut_short import cut_short
+from tests.support.failover_stage import proof
+from tests.support.kill_points import KillPoints
+from tests.support.pools import DATA
+from tests.support.restore_stage import KEY, RestoreStage, damaged_world, staged
+from tests.support.stage import Killed, Process
+from tests.support.swept import moments
+from tests.support.takeover import take_up
+
+OLD = f"old-{KEY}-vm-100-disk-0"
+
+
+def run(process: Process, procedure: RestoreGuests) -> RunReport:
+    site = process.site()
+    planned = planning.plan(procedure, site.observe(procedure.reads), ())
+    assert planned.report.refusals == ()
+    return runs.start(planned, site, f"20261121-032104-{process.folder.name}")
+
+
+def restore(stage: RestoreStage, guests: str = "100-102", name: str = "one", **options: Any) -> RunReport:
+    return run(stage.process(name), stage.restores.restore(guests, **options))
+
+
+def asked(stage: RestoreStage, prefix: str) -> list[int]:
+    return [int(line.split()[2]) for _, line in stage.asked if line.startswith(prefix)]
+
+
+def state(stage: RestoreStage) -> tuple[object, ...]:
+    """Return the guests' configurations and volumes, their settings in the cluster, and the holds."""
+    world = stage.cluster
+    data = {node: stage.data(node) for node in world.nodes}
+    return dict(world.shared.confs), data, world.ha.resources, world.cfg, (stage.pve / hold_program.RECORD).exists()
+
+
+def hold_as_node_restore(stage: RestoreStage, vmid: int) -> None:
+    stage.run_script("pve01", ["/bin/sh"], ":")
+    hold_program.hold(hold_program.Mounted(stage.pve), [vmid], "node.restore", 0)
+    stage.read_cluster()
+
+
+def interrupt_next_restore(stage: RestoreStage, failure: str = "kill -9 $PPID; exit") -> None:
+    """Run *failure* in the next native restore, after it has created its volume."""
+    native = stage.root / "shims" / "qmrestore"
+    native.write_text(native.read_text().replace('sed "', f'if mkdir failed 2>/dev/null; then {failure}; fi; sed "'))
+
+
+def leftovers(report: RunReport) -> list[str]:
+    """Return the command in each note on a failed restore."""
+    return [note.rpartition(": ")[2] for note in report.notes if note.startswith("a failed restore")]
+
+
+def assert_vm_100_is_restored(stage: RestoreStage) -> None:
+    world = stage.cluster
+    assert stage.runs[100] == "pve01"
+    volume = world.shared.confs["pve01", "qemu", 100].partition("local-zfs:")[2].partition(",")[0]
+    assert stage.data("pve01")[volume].startswith("vzdump-qemu-100-")
+    assert [stage.data(node)[OLD] for node in ("pve01", "pve02")] == [f"vm-100-disk-0 of pve0{n}" for n in (1, 2)]
+    assert (stage.pve / "pvefleet-replaced" / KEY / "100.conf").read_text().startswith("name: vm100")
+    assert (world.ha.resources, world.cfg) == (damaged_world().ha.resources, damaged_world().cfg)
+    assert not (stage.pve / hold_program.RECORD).exists()
+
+
+@pytest.mark.slow
+def test_guests_are_restored_and_start_in_their_order(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+
+    report = restore(stage)
+
+    assert report.state is RunState.DONE, report.steps
+    assert_vm_100_is_restored(stage)
+    assert asked(stage, "qm start") == [102, 100, 101]
+    assert "onboot: 1" in stage.cluster.shared.confs["pve02", "qemu", 101]
+    assert report.notes == ()
+    assert f"pvefleet-replaced/{KEY}" in report.next[0]
+    assert f"/old-{KEY}" in report.next[1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("vmid", "verify"),
+    [(100, True), (101, True), (102, True), (102, False)],
+    ids=["with volumes", "held", "deleted", "deleted and not verified"],
+)
+def test_a_truncated_archive_changes_nothing(tmp_path: Path, vmid: int, verify: bool) -> None:
+    world = damaged_world()
+    newest = world.backup(vmid, age=60)
+    stage = staged(tmp_path, world)
+    stage.truncate(newest)
+    hold_as_node_restore(stage, 101)
+    (firewall := stage.pve / "firewall" / f"{vmid}.fw").write_text("current\n")
+    before = state(stage)
+
+    report = restore(stage, str(vmid), verify=verify)
+
+    is_verified = verify and vmid != 102
+    assert asked(stage, "qmrestore") == ([] if is_verified else [vmid])
+    assert (report.state, state(stage), firewall.read_text()) == (RunState.REFUSED, before, "current\n")
+    (failure,) = [step.why for step in report.steps if step.why]
+    assert ("the archive is damaged or unreadable" if is_verified else "short vma extent") in failure
+    assert f"guest.restore {vmid} --before " in failure
+    if verify:
+        assert report.next == (report.next_command,)
+        assert failure.endswith(f": {report.next_command}")
+
+
+def test_a_damaged_archive_without_an_older_backup_leads_to_the_backup_storages(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    stage.truncate(stage.restores.restore("101").choice.backups[0].volid)
+
+    assert restore(stage, "101").next_command.endswith(" guest.backups 101")
+
+
+@pytest.mark.slow
+def test_a_bad_archive_stops_no_other_guest_and_a_retry_restores_only_its_guest(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    procedure = stage.restores.restore("100-102", start=Start.NONE)
+    stage.truncate(procedure.choice.backups[1].volid)
+
+    assert run(stage.process("one"), procedure).state is RunState.PARTLY
+    assert sorted(asked(stage, "qmrestore")) == [100, 102]
+    next(stage.root.glob("archives/*.damaged")).unlink()
+
+    report = run(stage.process("two"), procedure)
+
+    assert (report.state, asked(stage, "qmrestore")[2:], stage.runs) == (RunState.DONE, [101], {})
+    assert "state ignored" in stage.cluster.ha.resources
+    assert any("HA still ignores guest 100" in line for line in report.next)
+    assert stage.restores.restore("@all", held=True).choice.backups == ()
+
+
+@pytest.mark.slow
+def test_a_held_guest_is_restored_and_released(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    hold_as_node_restore(stage, 101)
+
+    report = restore(stage, "@all", held=True)
+
+    assert [step.id for step in report.steps] == ["verify/101", "restore/101", "start/101", "release/101", "health"]
+    assert (report.state, stage.runs) == (RunState.DONE, {101: "pve02"})
+    assert not (stage.pve / hold_program.RECORD).exists()
+
+
+@pytest.mark.slow
+def test_a_dead_nodes_old_volumes_stay_protected_from_replication_and_ha(tmp_path: Path) -> None:
+    world = damaged_world()
+    world.kill("pve01")
+    world.ha.manager["master_node"] = "pve02"
+    stage = staged(tmp_path, world)
+    stage.proofs = (proof("pve01"),)
+
+    report = restore(stage, "100", to="pve02")
+
+    assert (report.state, stage.runs) == (RunState.DONE, {100: "pve02"}), report.steps
+    assert stage.data("pve02")[OLD] == "vm-100-disk-0 of pve02"
+    assert "disable 1" in (world.cfg or "")
+    assert "state ignored" in world.ha.resources
+
+
+def test_a_guest_that_is_started_during_the_run_is_not_replaced(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+
+    def start_once_held(_moment: int) -> None:
+        if (stage.pve / hold_program.RECORD).exists():
+            stage.world["pve02"].vms[101] = "running"
+
+    report = run(stage.process("one", at_moment=start_once_held), stage.restores.restore("101"))
+
+    assert (report.state, asked(stage, "qmrestore"), stage.places[101]) == (RunState.PARTLY, [], "pve02")
+
+
+@pytest.mark.slow
+def test_a_guest_whose_start_fails_stays_held(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    stage.fails(100)
+
+    report = restore(stage)
+
+    assert (report.state, sorted(stage.runs)) == (RunState.PARTLY, [101, 102])
+    assert any("stay disabled for guest 100," in line for line in report.next)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("vmid", [100, 101], ids=["with volumes", "without volumes"])
+def test_undo_returns_the_original_after_a_restore_was_killed_on_the_node(tmp_path: Path, vmid: int) -> None:
+    stage = staged(tmp_path)
+    configs, _, resources, *_ = state(stage)
+    interrupt_next_restore(stage)
+    assert restore(stage, str(vmid)).state is RunState.PARTLY
+    assert "memory: 128\n" in stage.cluster.shared.confs.values()
+    site = stage.process("two").site()
+    (known,) = journal_copies.read_runs(site).runs
+
+    report = runs.undo(known, runs.procedure_of(known.header, RestoreGuests), site, 2, list(site.nodes.values()))
+
+    assert (report.state, stage.cluster.shared.confs, stage.cluster.ha.resources) == (
+        RunState.UNDONE,
+        configs,
+        resources,
+    )
+    assert stage.data("pve01")["vm-100-disk-0"] == "vm-100-disk-0 of pve01"
+    assert leftovers(report) == [f"zfs destroy -r {DATA}/failed-{KEY}-vm-{vmid}-disk-0"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("key", [KEY, "20261122000000"], ids=["retry", "new run"])
+def test_a_later_run_tells_the_volume_of_an_interrupted_restore_from_the_original(tmp_path: Path, key: str) -> None:
+    stage = staged(tmp_path)
+    procedure = stage.restores.restore("100")
+    interrupt_next_restore(stage)
+    assert run(stage.process("one"), procedure).state is RunState.PARTLY
+
+    report = run(stage.process("two"), replace(procedure, key=key))
+
+    assert report.state is RunState.DONE, report.steps
+    (partial,) = [command.rpartition("/")[2] for command in leftovers(report)]
+    assert stage.data("pve01")[partial].startswith("vzdump-qemu-100-")
+    assert stage.data("pve01")[OLD] == "vm-100-disk-0 of pve01"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("failure", "command"),
+    [
+        ("exit 137", "pvesm free nas:vm-102-disk-0"),
+        (': >"$STAGE_NODE/offline"; exit 255', "pvesm list nas --vmid 102"),
+    ],
+    ids=["volume left", "storage offline"],
+)
+def test_a_failed_native_restore_reports_only_the_volumes_that_it_has_created(
+    tmp_path: Path, failure: str, command: str
+) -> None:
+    stage = staged(tmp_path)
+    (stage.root / "nodes" / "pve03" / "other-volumes").write_text("vm-102-disk-7\n")
+    interrupt_next_restore(stage, failure)
+
+    report = restore(stage, "102", storage="nas", start=Start.NONE)
+
+    assert (report.state, leftovers(report)) == (RunState.PARTLY, [command])
+    assert 102 not in stage.places
+    assert not any("guest.start" in line for line in report.next)
+
+
+def test_incomplete_volumes_are_reported_as_unknown_if_the_last_poll_times_out() -> None:
+    world = damaged_world()
+    procedure = world.restore("100")
+    premise = procedure.premise(world.facts(*procedure.reads))
+    assert procedure.leftover_notes(premise, lambda reads: world.facts(*reads)) == ()
+
+    world["pve01"].overrides["detached-tasks"] = (124, "", "")
+
+    (note,) = procedure.leftover_notes(premise, lambda reads: world.facts(*reads))
+    assert "pve01 could not be read, so it is unknown" in note
+
+
+@pytest.mark.sweep
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize("undo", [False, True], ids=["resume", "undo"])
+def test_a_run_that_is_killed_anywhere_is_resumed_or_undone(tmp_path: Path, undo: bool) -> None:
+    calm = staged(tmp_path / "calm")
+    procedure, points, before = calm.restores.restore("100"), KillPoints(calm), state(calm)
+    run(points.process, procedure)
+    for moment in points.each():
+        stage = staged(tmp_path / str(moment))
+        with suppress(Killed):
+            run(stage.process("one", kill_at=moment), procedure)
+        report = take_up(stage.process("two"), RestoreGuests, runs.undo if undo else runs.resume)
+        if report is None:
+            continue
+        assert report.state is (RunState.UNDONE if undo else RunState.DONE), (moment, report.steps)
+        if not undo:
+            assert_vm_100_is_restored(stage)
+            assert asked(stage, "qmrestore") == [100]
+        elif not asked(stage, "qmrestore"):
+            assert state(stage) == before, moment
+
+
+@pytest.mark.sweep
+@pytest.mark.timeout(1800)
+def test_scripts_that_are_cut_short_lose_no_data_and_a_new_run_succeeds(tmp_path: Path) -> None:
+    calm = staged(tmp_path / "calm")
+    count = cut_short(calm, "pve01")
+    procedure = calm.restores.restore("100")
+    run(calm.process("one"), procedure)
+    for at in moments(len(count.read_text()), 3):
+        stage = staged(tmp_path / str(at))
+        cut_short(stage, "pve01", at=at + 1)
+        if run(stage.process("one"), procedure).state is not RunState.DONE:
+            assert run(stage.process("two"), procedure).state is RunState.DONE, at
+        assert_vm_100_is_restored(stage)
+
+
+@pytest.mark.slow
+def test_a_thick_original_releases_its_reservation_until_it_is_put_back(tmp_path: Path) -> None:
+    world = damaged_world()
+    world.pools.volume("pve02", "vm-100-disk-0", reservation=4096)
+    stage = staged(tmp_path, world)
+    interrupt_next_restore(stage)
+    restore(stage, "100")
+    site = stage.process("two").site()
+    (known,) = journal_copies.read_runs(site).runs
+
+    runs.undo(known, runs.procedure_of(known.header, RestoreGuests), site, 2, list(site.nodes.values()))
+
+    changes = (stage.root / "nodes/pve02/properties").read_text().splitlines()
+    assert changes == [f"refreservation=none {OLD}", f"refreservation=4096 {OLD}"]
+
+
+@pytest.mark.slow
+def test_undo_does_not_return_the_configuration_while_the_pool_is_unavailable(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    interrupt_next_restore(stage)
+    restore(stage, "100")
+    zfs = stage.root / "shims" / "zfs"
+    zfs.write_text(zfs.read_text().replace("case $1", '[ "$STAGE_NAME" != pve02 ] || exit 1\ncase $1'))
+    stage.cluster.pools.unavailable["pve02", "rpool"] = "SUSPENDED"
+    site = stage.process("two").site()
+    (known,) = journal_copies.read_runs(site).runs
+
+    report = runs.undo(known, runs.procedure_of(known.header, RestoreGuests), site, 2, list(site.nodes.values()))
+
+    assert report.state is not RunState.UNDONE
+    assert ("pve01", "qemu", 100) not in stage.cluster.shared.confs

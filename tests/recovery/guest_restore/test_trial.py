@@ -1,0 +1,279 @@
+"""guest.restore --test: its plan, its run, and how other commands treat its test guests and results."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pvefleet.agent import black_box_content
+from pvefleet.cluster.membership import membership
+from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.core.errors import Refused, UsageError
+from pvefleet.engine import planning, runs
+from pvefleet.engine.acceptance import Accept
+from pvefleet.failover.decide import FailoverOptions, decide_failover
+from pvefleet.guest_power.procedures import StartGuests
+from pvefleet.guests.restore_tests import marker
+from pvefleet.recovery.guest_restore.options import RestoreOptions, Start
+from pvefleet.recovery.guest_restore.trial import RunRestoreTests
+from pvefleet.recovery.guest_restore.trial_command import restore_test
+from pvefleet.runbooks.drill import DRILL_SECTIONS, Objectives, predict_recovery
+from pvefleet.runbooks.drill_report import DrillMethod, DrillReport
+from pvefleet.runbooks.drill_view import drill_page
+from pvefleet.status.reports import STATUS_SECTIONS, status_findings
+from tests.support.fixes import objection
+from tests.support.fleets import fleet_of
+from tests.support.kill_points import KillPoints
+from tests.support.presented import present
+from tests.support.restore_point_world import with_restore_point
+from tests.support.restore_stage import RestoreWorld, vm_config
+from tests.support.stage import Killed, Process
+from tests.support.takeover import take_up
+from tests.support.trial_stage import TEST_SECONDS, TOKEN, backed_up_world, record, result, staged, trial_of
+from tests.support.world import NOW
+
+GIB = 2**30
+
+
+def plan(world: RestoreWorld, guests: str = "100", *accepts: Accept, **options: Any) -> planning.Planned:
+    procedure = trial_of(world, guests, **options)
+    planned = planning.plan(procedure, world.facts(*procedure.reads), accepts)
+    assert not any(map(objection, planned.report.findings))
+    return planned
+
+
+def codes(planned: planning.Planned) -> list[str]:
+    return [finding.code for finding in planned.report.findings]
+
+
+def run(process: Process, guests: str) -> RunReport:
+    site, procedure = process.site(), trial_of(backed_up_world(), guests)
+    return runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
+
+
+def test_a_running_guest_is_tested_on_its_own_node_with_the_memory_reserve() -> None:
+    planned = plan(backed_up_world(), "100,101")
+
+    places = [(test.test_id, test.node, test.storage) for test in planned.premise.tests]
+    assert places == [(1000100, "pve01", "local-zfs"), (1000101, "pve02", "local-zfs")]
+    assert planned.premise.tests[0].memory > 3 * GIB
+    assert (planned.report.refusals, planned.report.confirmation) == ((), "")
+
+
+@pytest.mark.parametrize(
+    "occupy",
+    [
+        lambda world: world.vm(1000100, "pve03"),
+        lambda world: setattr(world.ha, "resources", "vm: 1000100\n\tstate started\n"),
+        lambda world: world.job("1000100-0", "pve02"),
+    ],
+    ids=["guest", "HA resource", "replication job"],
+)
+def test_a_used_id_is_skipped_or_refused(occupy: Callable[[RestoreWorld], None]) -> None:
+    world = backed_up_world()
+    occupy(world)
+
+    assert [test.test_id for test in plan(world, "100,101").premise.tests] == [1000101, 1000102]
+    refused = plan(world, as_id=1000100)
+    assert (codes(refused), refused.report.exit_code) == (["GRS-E-0005"], 3)
+
+
+def test_ids_with_backups_jobs_or_leftover_volumes_are_not_spare() -> None:
+    world = with_restore_point()
+    world.add_backup("pbs", 1000100)
+    world["pve02"].overrides["volumes"] = (0, "storage\tnas\tnfs\nname\t1000101/vm-1000101-disk-0.raw\nwhole\n", "")
+    world["pve02"].overrides["backup-jobs"] = (0, "job nightly\nvmid 100,1000102\n", "")
+
+    request = restore_test(fleet_of(world), RestoreOptions("100"), 300).request
+    procedure = trial_of(backed_up_world(), "100")
+    procedure = replace(procedure, request=replace(procedure.request, used_ids=request.used_ids))
+
+    assert procedure.premise(backed_up_world().facts(*procedure.reads)).tests[0].test_id == 1000103
+
+
+@pytest.mark.parametrize(("options", "timeout"), [({"start": Start.NONE}, 300), ({"parallel": 4}, 300), ({}, 0)])
+def test_options_that_do_not_apply_are_rejected(options: dict[str, Any], timeout: int) -> None:
+    with pytest.raises(UsageError):
+        restore_test(fleet_of(with_restore_point()), RestoreOptions("100", **options), timeout)
+
+
+def test_a_node_without_spare_memory_is_avoided_or_refused() -> None:
+    world = backed_up_world()
+    world["pve01"].memory = 3 * GIB
+
+    assert plan(world).premise.tests[0].node == "pve02"
+    refused = plan(world, to="pve01")
+    assert (codes(refused), refused.report.exit_code) == (["GRT-E-0003"], 3)
+
+
+def test_disks_that_could_fill_the_storage_need_an_accepted_risk() -> None:
+    world = backed_up_world()
+    world.backup(100, "name: vm100\nscsi0: local-zfs:vm-100-disk-0,size=8000G\n", age=60)
+
+    assert (codes(plan(world)), plan(world).report.exit_code) == (["GRT-W-0004"], 3)
+    assert plan(world, "100", Accept("GRT-W-0004", "100", "mostly empty")).report.refusals == ()
+
+
+def test_devices_and_bridges_that_the_test_removes_are_not_required() -> None:
+    world = backed_up_world()
+    world.backup(100, "name: vm100\n" + vm_config(100, "hostpci0: 01:00\nnet0: virtio,bridge=vmbr9\n"), age=60)
+
+    assert plan(world).report.refusals == ()
+
+
+def test_the_plan_names_a_backup_job_that_would_include_the_test_guest() -> None:
+    world = with_restore_point()
+    world["pve01"].overrides["backup-jobs"] = (0, "job nightly\nall 1\njob off\nall 1\nenabled 0\n", "")
+    jobs = restore_test(fleet_of(world), RestoreOptions("100"), 300).request.jobs_for_all_guests
+    procedure = trial_of(backed_up_world(), "100")
+    procedure = replace(procedure, request=replace(procedure.request, jobs_for_all_guests=jobs))
+
+    impact = planning.plan(procedure, backed_up_world().facts(*procedure.reads), ()).report.impact
+
+    assert impact[-1].startswith("backup job nightly selects all guests")
+
+
+def test_a_container_is_restored_without_the_mac_addresses_of_the_original() -> None:
+    world = backed_up_world()
+    world.backup(300, "net2: name=eth0,bridge=vnet,hwaddr=BC:24:11:00:00:01\nrootfs: local-zfs:subvol-300-disk-0\n")
+
+    assert "--net2 name=eth2 " in " ".join(plan(world, "300").premise.tests[0].restore_argv)
+
+
+def test_a_template_is_skipped() -> None:
+    world = backed_up_world()
+    world.backup(100, "name: vm100\n" + vm_config(100, "template: 1\n"), age=60)
+
+    planned = plan(world, "100,101")
+
+    assert (codes(planned), [test.vmid for test in planned.premise.tests]) == (["GRT-I-0005"], [101])
+
+
+def test_a_record_of_a_newer_format_is_not_overwritten() -> None:
+    world = backed_up_world()
+    record(world, {100: []}, version=2)
+
+    with pytest.raises(Refused, match="a newer pvefleet"):
+        plan(world)
+
+
+def test_a_failed_test_closes_the_run_and_does_not_stop_the_next_test(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    stage.failing.add(100)
+
+    report = run(stage.process("one"), "100,101")
+
+    assert (report.state, report.exit_code, stage.tested) == (RunState.PARTLY, 21, [100, 101])
+    assert [step.why for step in report.steps if step.phase == "stuck"] == ["the guest agent did not answer"]
+    assert "VM 101: test passed; restored and started in 42 s" in report.notes[-1]
+
+
+def test_the_run_ends_and_releases_the_cluster_if_the_node_dies_during_a_test(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+    stage.later(TEST_SECONDS / 2, lambda: stage.world.kill("pve01"))
+
+    report = run(stage.process("one"), "100")
+
+    assert (report.state, stage.now < NOW + 600) == (RunState.PARTLY, True)
+    assert report.steps[-1].why == "pve01 has left the cluster; when it returns, its timer removes any test guest"
+
+
+def test_a_guest_without_a_backup_fails_the_run_but_the_others_are_tested(tmp_path: Path) -> None:
+    stage = staged(tmp_path)
+
+    report = run(stage.process("one"), "100,555")
+
+    assert (report.exit_code, stage.tested) == (20, [100])
+
+
+@pytest.mark.sweep
+@pytest.mark.parametrize("abort", [False, True], ids=["resume", "abort"])
+def test_a_run_that_is_killed_anywhere_is_resumed_or_aborted(tmp_path: Path, abort: bool) -> None:
+    points = KillPoints(staged(tmp_path / "calm"))
+    run(points.process, "100,101")
+    for moment in points.each():
+        stage = staged(tmp_path / str(moment))
+        with suppress(Killed):
+            run(stage.process("one", kill_at=moment), "100,101")
+        report = take_up(stage.process("two"), RunRestoreTests, runs.clean if abort else runs.resume)
+        if report is not None:
+            assert report.state is (RunState.CLEANED if abort else RunState.DONE), (moment, report.steps)
+            assert abort or stage.tested == [100, 101], moment
+        assert not stage.running, moment
+        assert not any(stage.state_file(node).exists() for node in stage.world.nodes), moment
+
+
+def drill(*tests: dict[str, Any], version: int = 1) -> DrillReport:
+    world = backed_up_world()
+    listing = "zone +0000\nnas:backup/vzdump-qemu-100-2026_01_02-01_00_00.vma vma backup 1000000000 100\n"
+    world["pve02"].overrides["backups"] = (0, listing, "")
+    record(world, {100: list(tests)}, version)
+    return predict_recovery(world.facts(*DRILL_SECTIONS), "pve01", Objectives(), {})
+
+
+def test_the_drill_shows_the_measured_time_and_its_date(capsys: pytest.CaptureFixture[str]) -> None:
+    report = drill(result(), result("aborted"))
+    present(report)
+
+    (guest,) = report.guests
+    assert (guest.way, guest.recovery_seconds, guest.measured) == (DrillMethod.BACKUP, 42, True)
+    assert guest.proven_at.startswith("2026-11-21T")
+    assert all("42 s, 2026-11-21" in text for text in (capsys.readouterr().out, drill_page(report)))
+
+
+def test_a_failed_test_outdates_an_earlier_proof() -> None:
+    report = drill(result(), result("failed"))
+
+    (guest,), (finding,) = report.guests, report.findings
+    assert (guest.recovery_seconds, guest.measured, guest.proven_at) == (70, False, "")
+    assert (finding.code, objection(finding)) == ("GRT-W-0001", "")
+    assert "FAILED, 2026-11-21" in drill_page(report)
+
+
+@pytest.mark.parametrize(
+    ("test", "version"),
+    [(result(identity=["uuid=other"]), 1), (result(), 2), (result(ended="x"), 1), (result(ended=1e99), 1)],
+    ids=["reused VMID", "newer format", "damaged", "out of range"],
+)
+def test_the_drill_ignores_a_record_that_it_cannot_attribute(test: dict[str, Any], version: int) -> None:
+    (guest,) = drill(test, version=version).guests
+
+    assert (guest.restore_test, guest.measured) == (None, False)
+
+
+def test_other_commands_leave_out_a_test_guest_but_not_its_clone() -> None:
+    world = backed_up_world()
+    for vmid in (1000100, 200):
+        world.vm(vmid, "pve03", f"#{marker(1000100, TOKEN)}\nmemory: 64\n")
+    facts = world.facts(*black_box_content.SECTIONS, *DRILL_SECTIONS)
+
+    summary = next(summary for summary in black_box_content.node_summaries(facts) if summary.node == "pve03")
+    failover = decide_failover(facts, FailoverOptions("pve03"), hypothetical=True)
+    for guests in (
+        summary.guests,
+        (*failover.going, *failover.staying),
+        predict_recovery(facts, "pve03", Objectives(), {}).guests,
+        StartGuests("@node-pve03").select(facts).guests,
+    ):
+        assert [guest.vmid for guest in guests] == [200]
+    assert [guest.vmid for guest in StartGuests("1000100").select(facts).guests] == [1000100]
+
+
+@pytest.mark.parametrize(
+    ("problem", "timer", "warns"), [("", "active", False), ("locked", "active", True), ("", "inactive", True)]
+)
+def test_the_status_warns_only_if_the_cleanup_is_stuck(problem: str, timer: str, warns: bool) -> None:
+    world = backed_up_world()
+    state = {"plan": {"token": TOKEN, "vmid": 100, "test_id": 1000100}, "started": True, "progress": ""}
+    world["pve01"].overrides["active-restore-test"] = (0, f"{json.dumps(state | {'problem': problem})}\n{timer}\n", "")
+    facts = world.facts(*STATUS_SECTIONS)
+
+    findings = [finding for finding in status_findings(facts, membership(facts)) if finding.code == "GRT-W-0002"]
+
+    assert [objection(finding) for finding in findings] == [""] * warns

@@ -1,0 +1,385 @@
+"""What ``node.restore`` refuses, and which guests it releases."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable
+from dataclasses import replace
+
+import pytest
+
+from parsers import ip_addr
+from pvefleet.core.errors import Refused, UnreachableReason, UsageError
+from pvefleet.core.fingerprint import ClusterFingerprint
+from pvefleet.engine.acceptance import Accept
+from pvefleet.engine.planning import Planned, plan
+from pvefleet.recovery.node_restore.cluster_files import rebuilt_files
+from pvefleet.recovery.node_restore.network import plan_network
+from pvefleet.recovery.node_restore.procedure import RestoreNode
+from pvefleet.recovery.node_restore.situation import Mode
+from tests.support.fixes import objection
+from tests.support.node_restore_stage import NETWORK, NODE, RebuildWorld, backup_of, host_files, mac, restoring
+from tests.support.pending_imports import add_import
+
+OTHERS = ("pve01", "pve03")
+
+
+def planned(world: RebuildWorld, procedure: RestoreNode, *accepted: str) -> Planned:
+    facts = world.facts(*procedure.reads)
+    if reinstalled := procedure.special_hosts.reinstalled:
+        facts = reinstalled.with_future_identity(facts)
+    result = plan(procedure, facts, [Accept(*key.partition(":")[::2], "checked") for key in accepted])
+    assert [text for finding in result.report.findings if (text := objection(finding))] == []
+    return result
+
+
+def refusals(world: RebuildWorld, procedure: RestoreNode, *accepted: str) -> list[str]:
+    return list(planned(world, procedure, *accepted).report.refusals)
+
+
+def step_ids(result: Planned) -> list[str]:
+    assert result.report.refusals == ()
+    return [step.id.removesuffix(f"/{NODE}") for step in result.report.steps]
+
+
+@pytest.fixture
+def world() -> RebuildWorld:
+    found = RebuildWorld()
+    found.reinstall(NODE)
+    return found
+
+
+def test_guests_are_held_before_the_node_joins_a_quorate_cluster(world: RebuildWorld) -> None:
+    result = planned(world, restoring(backup_of(world)))
+
+    assert step_ids(result)[:9] == "stage files network keep-network storage hold join discard finish".split()  # noqa: SIM905
+    assert (result.premise.mode, result.premise.network.nics) == (Mode.JOIN, {"eno0": "eth0", "eno1": "eth1"})
+
+
+def test_guests_are_held_before_the_services_start_if_the_node_brings_quorum(world: RebuildWorld) -> None:
+    world.kill("pve03")
+    assert refusals(world, restoring(backup_of(world))) == ["NRS-E-0003:pve03"]
+
+    result = planned(world, restoring(backup_of(world), off={"pve03": "burnt"}))
+    assert step_ids(result)[5:9] == ["join", "discard", "hold-joined", "finish"]
+
+
+def test_replication_of_a_recovered_guest_is_disabled_before_it_can_overwrite_the_old_disk(world: RebuildWorld) -> None:
+    backup = backup_of(world)
+    world.shared.confs["pve01", "qemu", 101] = world.shared.confs.pop((NODE, "qemu", 101))
+    world.job("101-0", NODE, on="pve01", exists=False)
+    assert "disable-jobs" not in step_ids(planned(world, restoring(backup)))
+
+    world.pools.volume(NODE, "vm-101-disk-0")
+    assert step_ids(planned(world, restoring(backup)))[6:8] == ["disable-jobs", "join"]
+
+
+def test_replication_is_also_disabled_for_a_guest_that_came_to_the_node_after_the_backup(world: RebuildWorld) -> None:
+    backup = backup_of(world)
+    world.vm(102, "pve01", "scsi0: local-zfs:vm-102-disk-0,size=4G\n")
+    world.job("102-0", NODE, on="pve01", exists=False)
+    world.pools.volume(NODE, "vm-102-disk-0")
+
+    assert planned(world, restoring(backup)).premise.jobs == ("102-0",)
+
+
+def test_replication_to_a_node_that_joined_without_quorum_is_disabled_when_quorum_returns() -> None:
+    world = RebuildWorld()
+    world.vm(102, "pve01", "scsi0: local-zfs:vm-102-disk-0,size=4G\n")
+    world.job("102-0", NODE, on="pve01", exists=False)
+    world.pools.volume(NODE, "vm-102-disk-0")
+    world[NODE].overrides["restore-state"] = (
+        0,
+        f'{NODE}\n\n\n{{"attempt": "a", "stages": ["joined"], "notes": []}}',
+        "",
+    )
+
+    assert step_ids(planned(world, RestoreNode(NODE)))[:3] == ["disable-jobs", "hold-joined", "finish"]
+
+
+def test_a_partly_released_guest_is_held_again(world: RebuildWorld) -> None:
+    world.hold(100, by="guest.restore", complete=False, released=True)
+
+    assert planned(world, restoring(backup_of(world))).premise.hold == (100, 101)
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"problems": ("config.db has guest 100 twice",)},
+        {"hosts": {NODE: host_files({}), "pve01": replace(host_files({}), database_version=6000)}},
+    ],
+    ids=["damaged", "outdated"],
+)
+def test_a_suspect_backup_rebuilds_the_cluster_only_if_it_is_accepted(
+    world: RebuildWorld, changes: dict[str, object]
+) -> None:
+    procedure = restoring(backup_of(world, **changes))
+    assert refusals(world, procedure) == []
+
+    world.reinstall(*OTHERS)
+    assert refusals(world, procedure) == [f"NRS-W-0013:{NODE}"]
+    assert refusals(world, procedure, "NRS-W-0013") == []
+
+
+def test_a_rebuilt_database_has_each_guest_once(world: RebuildWorld) -> None:
+    files = rebuilt_files(backup_of(world, {"nodes/pve03/qemu-server/100.conf": "memory: 1\n"}), by="", now=1)
+
+    assert sorted(path.rpartition("/")[2] for path in files if "/100.conf" in path) == [
+        "100.conf",
+        "100.conf.duplicate",
+    ]
+
+
+def test_a_node_that_joined_after_the_backup_must_be_off_too(world: RebuildWorld) -> None:
+    backup = backup_of(world)
+    world.reinstall(*OTHERS)
+    world.newcomer("pve04")
+    world.kill("pve04")
+
+    assert refusals(world, restoring(backup)) == ["NRS-E-0003:pve04"]
+
+
+def test_a_running_node_is_not_restored() -> None:
+    world = RebuildWorld()
+
+    assert f"NRS-E-0001:{NODE}" in refusals(world, restoring(backup_of(world)))
+
+
+def test_a_member_that_still_sees_the_old_node_blocks_the_restore(world: RebuildWorld) -> None:
+    world["pve01"].overrides["links"] = RebuildWorld().answer("pve01", "links")
+
+    assert refusals(world, restoring(backup_of(world))) == [f"EVD-E-0001:{NODE}"]
+
+
+def test_a_response_at_an_old_address_outweighs_the_operator_statement(world: RebuildWorld) -> None:
+    procedure = restoring(backup_of(world), {"signs_of_life": {NODE: ("ping",)}}, off={NODE: "unplugged"})
+
+    assert refusals(world, procedure) == [f"EVD-E-0001:{NODE}"]
+
+
+def test_other_hardware_needs_the_nics_and_the_statement_that_the_old_server_is_off(world: RebuildWorld) -> None:
+    backup, nics = backup_of(world, hosts={NODE: host_files({}, nodeid=9)}), {"eno0": "eth0", "eno1": "eth1"}
+
+    assert refusals(world, restoring(backup)) == [f"NRS-E-0004:{NODE}", f"NRS-E-0007:{NODE}"]
+    assert refusals(world, restoring(backup, nics=nics, off={NODE: "burnt"})) == []
+    assert refusals(world, restoring(backup, nics=nics | {"eno1": "eth0"}, off={NODE: "x"})) == [f"NRS-E-0007:{NODE}"]
+
+
+def test_a_corosync_address_that_changed_since_the_backup_blocks_the_old_network(world: RebuildWorld) -> None:
+    old = host_files({"etc/network/interfaces": "auto eno0\niface eno0 inet static\n\taddress 10.77.0.2/24\n"})
+    backup = backup_of(world, hosts={NODE: old})
+
+    assert refusals(world, restoring(backup)) == [f"NRS-E-0007:{NODE}"]
+    assert "network" not in step_ids(planned(world, restoring(backup, keep_network=True)))
+
+
+def test_a_backup_of_another_cluster_is_refused_but_a_replaced_authkey_is_not(world: RebuildWorld) -> None:
+    foreign, rekeyed = ClusterFingerprint("b" * 64, ("d" * 64,)), ClusterFingerprint("b" * 64, ("c" * 64,))
+
+    assert refusals(world, restoring(backup_of(world, fingerprint=foreign))) == [f"NRS-E-0002:{NODE}"]
+    assert refusals(world, restoring(backup_of(world, fingerprint=rekeyed))) == []
+
+
+def test_a_backup_with_redacted_values_is_refused(world: RebuildWorld) -> None:
+    backup = backup_of(world, {"user.cfg": "user:a@pve:1:0:::<redacted-1>"})
+
+    assert refusals(world, restoring(backup)) == [f"NRS-E-0006:{NODE}"]
+
+
+def test_a_host_with_another_name_is_renamed_only_if_the_operator_accepts_it(world: RebuildWorld) -> None:
+    world[NODE].hostname = "installer"
+    world[NODE].overrides["restore-state"] = (0, "installer\n\n\n", "")
+
+    assert refusals(world, restoring(backup_of(world))) == [f"NRS-W-0008:{NODE}"]
+    assert refusals(world, restoring(backup_of(world)), "NRS-W-0008") == []
+
+
+def test_a_removed_node_gets_its_host_settings_but_does_not_join(world: RebuildWorld) -> None:
+    procedure = restoring(backup_of(world))
+    world.alone.add(NODE)
+
+    assert refusals(world, procedure) == [f"NRS-W-0009:{NODE}"]
+    assert step_ids(planned(world, procedure, "NRS-W-0009"))[-2:] == ["storage", "discard"]
+
+
+def test_a_guest_of_another_node_is_never_restored_and_a_deleted_one_only_on_request(world: RebuildWorld) -> None:
+    backup = backup_of(world)
+    world.shared.confs.clear()
+    world.vm(100, "pve01")
+
+    assert planned(world, restoring(backup)).premise.hold == ()
+    premise = planned(world, restoring(backup, guests=(100, 101))).premise
+    assert (premise.added, premise.hold, [guest.vmid for guest in premise.guests]) == ((101,), (101,), [101])
+    with pytest.raises(UsageError, match="does not have guest 999"):
+        planned(world, restoring(backup, guests=(999,)))
+
+
+@pytest.mark.parametrize(
+    ("spoil", "options", "expected"),
+    [
+        (lambda world: None, {}, []),
+        (lambda world: world.kill("pve03"), {}, ["NRS-E-0003:pve03"]),
+        (lambda world: world.kill("pve03"), {"off": {"pve03": "burnt"}}, []),
+        (lambda world: world["pve03"].overrides.pop("vmlist"), {"off": {"pve03": "burnt"}}, ["NRS-E-0003:pve03"]),
+        (
+            lambda world: setattr(world["pve03"], "unreachable", UnreachableReason.HOST_KEY_CHANGED),
+            {"off": {"pve03": "burnt"}},
+            ["NRS-E-0003:pve03"],
+        ),
+        (lambda world: setattr(world["pve03"], "corosync", "stopped"), {}, ["NRS-E-0003:pve03"]),
+    ],
+    ids=["fresh", "silent", "stated off", "has guests", "login fails", "member without corosync"],
+)
+def test_the_old_database_is_installed_only_if_no_other_member_is_left(
+    world: RebuildWorld, spoil: Callable[[RebuildWorld], object], options: dict[str, object], expected: list[str]
+) -> None:
+    world.reinstall(*OTHERS)
+    spoil(world)
+    if world["pve03"].corosync == "stopped" and not world["pve03"].unreachable:
+        del world["pve03"].overrides["authkey"]
+
+    assert refusals(world, restoring(backup_of(world), **options)) == expected
+
+
+def test_missing_secrets_are_listed_and_block_only_a_rebuild(world: RebuildWorld) -> None:
+    procedure = restoring(backup_of(world, missing_secrets=("config.db", "etc/pve/priv/storage/pbs.enc")))
+    assert refusals(world, procedure) == []
+
+    world.reinstall(*OTHERS)
+    (finding,) = planned(world, procedure).report.findings
+    assert (finding.code, finding.evidence) == ("NRS-W-0005", ("the encryption keys of backup storages",))
+
+
+def test_an_empty_standalone_node_that_made_the_backup_is_not_mistaken_for_a_fresh_one(world: RebuildWorld) -> None:
+    world.reinstall(*OTHERS)
+    backup = backup_of(world, fingerprint=ClusterFingerprint("", (world[NODE].authority,)))
+    backup = replace(backup, pve_files={"storage.cfg": b""})
+
+    assert f"NRS-E-0001:{NODE}" in refusals(world, restoring(backup))
+
+
+def test_a_fresh_host_needs_a_backup_and_an_unreachable_one_a_trusted_key(world: RebuildWorld) -> None:
+    with pytest.raises(UsageError, match="a backup is required"):
+        planned(world, RestoreNode(NODE))
+    world[NODE].unreachable = UnreachableReason.HOST_KEY_CHANGED
+    with pytest.raises(Refused, match="cannot restore pve02"):
+        planned(world, restoring(backup_of(world)))
+
+
+def replicated(world: RebuildWorld, *nodes: str, written: str = "") -> None:
+    world.job("101-0", "pve03", on=NODE, exists=False)
+    world.pools.snapshot("vm-101-disk-0", "__replicate_101-0_1__", 600, *nodes)
+    for node in nodes:
+        world.pools.volume(node, "vm-101-disk-0", written=4096 * (node == written))
+
+
+def moved_on(world: RebuildWorld) -> None:
+    replicated(world, NODE, "pve03")
+    world.pools.snapshot("vm-101-disk-0", "__replicate_101-0_2__", 60, "pve03")
+
+
+def target_down(world: RebuildWorld) -> None:
+    replicated(world, NODE, "pve03", written=NODE)
+    world.kill("pve03")
+
+
+def target_pool_not_imported(world: RebuildWorld) -> None:
+    replicated(world, NODE, written=NODE)
+    world["pve03"].overrides |= {"zfs-datasets": (0, "", ""), "zfs-snapshots": (0, "", "")}
+
+
+def half_restored(world: RebuildWorld) -> None:
+    world.pools.volume(NODE, "vm-101-disk-0")
+    world.hold(101, by="guest.restore")
+
+
+@pytest.mark.parametrize(
+    ("arrange", "reason"),
+    [
+        (lambda world: None, "does not exist"),
+        (lambda world: world.pools.volume(NODE, "vm-101-disk-0"), ""),
+        (lambda world: replicated(world, NODE, "pve03", written=NODE), ""),
+        (lambda world: replicated(world, NODE, written=NODE), ""),
+        (lambda world: replicated(world, NODE), "no other copy is left"),
+        (lambda world: replicated(world, NODE, "pve03", written="pve03"), "pve03 has data that it lacks"),
+        (moved_on, "pve03 has data that it lacks"),
+        (target_down, "cannot be compared"),
+        (target_pool_not_imported, "ZFS pool rpool on pve03 is not imported"),
+        (half_restored, "may be incomplete"),
+    ],
+)
+def test_a_guest_is_released_only_if_its_disks_are_verified_or_accepted(
+    arrange: Callable[[RebuildWorld], object], reason: str
+) -> None:
+    world = RebuildWorld()
+    world.hold(101)
+    arrange(world)
+
+    result = planned(world, RestoreNode(NODE))
+
+    assert step_ids(result) == ([] if reason else ["verify/101", "release/101"])
+    if reason:
+        assert reason in result.report.findings[0].message
+        assert step_ids(planned(world, RestoreNode(NODE), "NRS-W-0011:101")) == ["release/101"]
+
+
+@pytest.mark.parametrize(("node", "expected"), [(NODE, ["GST-E-0048:101"]), ("pve03", [])])
+def test_the_plan_reports_an_import_only_on_the_node_of_a_released_guest(node: str, expected: list[str]) -> None:
+    world = RebuildWorld()
+    world.hold(101)
+    world.pools.volume(NODE, "vm-101-disk-0")
+    add_import(world[node], 101)
+
+    assert refusals(world, RestoreNode(NODE)) == expected
+
+
+@pytest.mark.parametrize("is_mountpoint", [0, 1])
+def test_a_disk_on_an_unchecked_mount_is_not_declared_lost(is_mountpoint: int) -> None:
+    world = RebuildWorld()
+    world.hold(101)
+    storage = f"dir: local-zfs\n\tpath /mnt/data\n\tis_mountpoint {is_mountpoint}\n"
+    world[NODE].overrides["replication-storages"] = (0, storage, "")
+
+    message = planned(world, RestoreNode(NODE)).report.findings[0].message
+
+    assert message.endswith(f"does not exist on {NODE}" if is_mountpoint else "/mnt/data is not mounted")
+
+
+def test_the_ports_of_a_bond_are_matched_by_their_permanent_addresses() -> None:
+    ports = [
+        {"ifname": f"nic{link}", "mtu": 1500, "operstate": "UP", "addr_info": [], "link_type": "ether"}
+        | {"address": mac(2, 0), **({"permaddr": mac(2, link)} if link else {})}
+        for link in (0, 1)
+    ]
+
+    network, problems = plan_network(host_files({}), ip_addr.read(json.dumps(ports)), {}, has_ovs=False)
+
+    assert (network.nics, problems) == ({"eno0": "nic0", "eno1": "nic1"}, [])
+
+
+def test_an_interface_that_was_no_ethernet_nic_is_not_required(world: RebuildWorld) -> None:
+    text = f"{NETWORK}\nauto ib0\niface ib0 inet static\n\taddress 10.9.0.2/24\n"
+    procedure = restoring(backup_of(world, hosts={NODE: host_files({"etc/network/interfaces": text})}))
+
+    assert refusals(world, procedure) == []
+    assert "10.9.0.2/24" not in planned(world, procedure).premise.network.addresses
+
+
+@pytest.mark.parametrize(
+    ("cluster_files", "own_files", "packages"),
+    [
+        ({"sdn/controllers.cfg": "evpn: main\n"}, {}, "frr, frr-pythontools"),
+        ({}, {"etc/frr/daemons": "bgpd=no\nfabricd=yes\n"}, "frr, frr-pythontools"),
+        ({"sdn/zones.cfg": "simple: lan\n\tdhcp dnsmasq\n"}, {}, "dnsmasq"),
+        ({"sdn/zones.cfg": "vlan: lan\n"}, {"etc/frr/daemons": "bgpd=no\n"}, ""),
+    ],
+)
+def test_the_plan_names_the_routing_that_is_not_restored(
+    world: RebuildWorld, cluster_files: dict[str, str], own_files: dict[str, str], packages: str
+) -> None:
+    plan = planned(world, restoring(backup_of(world, cluster_files, hosts={NODE: host_files(own_files)})))
+
+    assert any(f"install {packages} and reload" in line for line in plan.report.impact) is bool(packages)
+    notes = plan.procedure.follow_up_notes(plan.premise)
+    assert any(note.endswith(f"pvesh set /nodes/{NODE}/network") for note in notes) is bool(packages)

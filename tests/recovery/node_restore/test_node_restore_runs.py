@@ -1,0 +1,126 @@
+"""``node.restore`` on the engine, with the real programs: killed at every moment, and with the old node returning."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from pvefleet.cluster.run import RunReport, RunState
+from pvefleet.engine import planning, runs
+from pvefleet.facts.held_guests import read_record
+from pvefleet.recovery.node_restore.node_program import DIRECTORY
+from pvefleet.recovery.node_restore.procedure import RestoreNode
+from tests.support import branches
+from tests.support.database_stage import files_in
+from tests.support.node_restore_stage import (
+    NETWORK,
+    NODE,
+    RebuildStage,
+    RebuildWorld,
+    backup_of,
+    reinstalled,
+    restoring,
+)
+from tests.support.stage import Process
+from tests.support.takeover import give_up_stray_leases, take_up
+
+OLD_STATE = {
+    "ha/resources.cfg": "vm: 100\n\tstate started\n",
+    "ha/manager_status": '{"service_status": {}}',
+    "priv/authorized_keys": "ssh-rsa BBBB root@pve01\n",
+    "priv/storage/pbs.pw": "swordfish",
+}
+
+
+@pytest.fixture(autouse=True)
+def _hostname(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("socket.gethostname", lambda: NODE)
+
+
+def restore(process: Process, run: str = "20261121-032104-0001") -> RunReport:
+    world, site = process.stage.world, process.site()
+    assert isinstance(world, RebuildWorld)
+    procedure = restoring(backup_of(world, OLD_STATE))
+    return runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, run)
+
+
+def assert_rejoined(stage: RebuildStage) -> None:
+    assert set(read_record(stage.world.record)) == {101}
+    assert (stage.host / "etc/corosync/authkey").read_text() == "live"
+    assert not (stage.host / "var/lib/pve-cluster/config.db").exists()
+    assert (stage.host / DIRECTORY / "replaced/first/var/lib/pve-cluster/config.db").read_text() == "fresh"
+    assert (stage.host / "etc/network/interfaces").read_text() == NETWORK.replace("eno", "eth")
+    assert (stage.host / "etc/fstab").read_text() == "UUID=1 /srv ext4 defaults,nofail 0 2\n"
+    leftovers = ("etc/network/*.new", f"{DIRECTORY}/payload.json", f"{DIRECTORY}/inhibit", "etc/systemd/**/*.conf")
+    assert [file for pattern in leftovers for file in stage.host.glob(pattern)] == []
+
+
+@pytest.mark.sweep
+def test_a_killed_restore_is_completed_without_the_backup_once_it_is_staged(tmp_path: Path) -> None:
+    def check(stage: RebuildStage, _moment: int) -> None:
+        process, was_staged = stage.process("two"), "stage" in stage.ended
+        report = take_up(process, RestoreNode)
+        if was_staged:
+            assert report is None or report.state is RunState.DONE
+        else:
+            if report is not None and report.state is RunState.STOPPED:
+                # The other nodes have the intent, so the copy may exist. The report advises an abort.
+                assert any("run.clean, then node.restore again" in step.why for step in report.steps)
+                assert take_up(stage.process("abort"), RestoreNode, runs.clean).state is RunState.CLEANED
+            else:
+                assert report is None or report.state is RunState.REFUSED
+            give_up_stray_leases(process)
+            assert restore(stage.process("three"), "20261121-032104-0002").state is RunState.DONE
+        assert_rejoined(stage)
+        assert stage.ended.count("join") == 1
+
+    branches.sweep(tmp_path, reinstalled, restore, check)
+
+
+def test_a_rebuilt_database_has_all_guests_held_and_no_secret_reaches_a_journal(tmp_path: Path) -> None:
+    stage = reinstalled(tmp_path, "pve01", "pve03")
+
+    assert restore(stage.process("one")).state is RunState.DONE
+
+    files = files_in(stage.host / "var/lib/pve-cluster/config.db")
+    assert set(read_record(files["pvefleet-held-guests.json"].decode())) == {100, 101}
+    assert files["ha/resources.cfg"] == b"vm: 100\n\tstate ignored\n"
+    assert b"onboot: 0" in files["nodes/pve02/qemu-server/101.conf"]
+    assert "ha/manager_status" not in files
+    assert files["priv/authorized_keys"] == b"ssh-rsa BBBB root@pve01\nssh-ed25519 AAAA me\n"
+    assert (stage.host / "etc/corosync/authkey").read_text() == "old key"
+    assert (stage.host / DIRECTORY / "inhibit").exists()
+    journals = "".join(file.read_text() for name in ("header", "journal", "out") for file in tmp_path.rglob(name))
+    assert "node.restore" in journals
+    assert not any(secret in journals for secret in ("swordfish", "c3dvcmRmaXNo", "old key"))
+
+
+def test_a_failed_join_is_resumed_once_the_operator_has_started_corosync(tmp_path: Path) -> None:
+    stage = reinstalled(tmp_path)
+    stage.failing = "join"
+    stage.world.rejoin, start_corosync = lambda _name: None, stage.world.rejoin
+    assert restore(stage.process("one")).state is RunState.STUCK
+
+    start_corosync(NODE)
+
+    assert take_up(stage.process("two"), RestoreNode).state is RunState.DONE
+    assert_rejoined(stage)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("returning", ["old node", "old peer"])
+def test_the_database_is_kept_if_an_old_node_returns_during_the_run(tmp_path: Path, returning: str) -> None:
+    stage = reinstalled(tmp_path, *(("pve01", "pve03") if returning == "old peer" else ()))
+
+    def come_back(_moment: int) -> None:
+        if "storage" in stage.ended and returning == "old peer":
+            stage.world.rejoin("pve03")
+        elif "storage" in stage.ended:
+            stage.world["pve01"].overrides["links"] = RebuildWorld().answer("pve01", "links")
+
+    assert restore(stage.process("one", at_moment=come_back)).state is RunState.STOPPED
+
+    assert (stage.host / "var/lib/pve-cluster/config.db").read_text() == "fresh"
+    assert take_up(stage.process("two"), RestoreNode, runs.clean).state is RunState.CLEANED
+    assert not (stage.host / DIRECTORY / "payload.json").exists()

@@ -1,0 +1,164 @@
+"""A guest that is held for another cluster starts only through a command that checks that cluster."""
+
+from __future__ import annotations
+
+import pytest
+
+from pvefleet.cluster_power.start_cluster import ClusterGuest, StartCluster
+from pvefleet.core.bmc import Power
+from pvefleet.core.program import PROGRAM
+from pvefleet.facts.guest_configs import GUEST_CONFIGS
+from pvefleet.facts.held_guests import HELD_GUESTS
+from pvefleet.maintenance.guest_verdicts import StoppedGuest
+from pvefleet.maintenance.undrain_node import Undrain
+from pvefleet.recovery.node_restore.disks import disk_problem
+from tests.support.pasting import refusals
+from tests.support.restore_stage import HOUR
+from tests.support.standby import OFF, OTHER_UUID, codes, restored_without_start, two_clusters, typed, vm_of
+from tests.support.world import NOW
+
+
+def test_a_later_start_needs_the_same_evidence() -> None:
+    standby = restored_without_start()
+    assert typed(standby, "guest.start 100").refusals == ("SBY-E-0005:prod",)
+    standby.other.lose()
+    assert codes(typed(standby, "guest.start 100")) == {"EVD-E-0003"}
+
+    report = typed(standby, f"guest.start 100 {OFF}")
+
+    assert (report.refusals, [step.id for step in report.steps]) == ((), ["start/100", "release/100"])
+    assert report.confirmation.startswith("prod-pve01 is off")
+
+
+def test_a_start_is_refused_if_hosts_toml_lacks_the_other_cluster() -> None:
+    standby = restored_without_start()
+    standby.other, standby.standby = None, ()
+
+    assert typed(standby, "guest.start 100").refusals == ("SBY-E-0001:prod",)
+
+
+def test_a_start_is_refused_if_the_holds_are_unknown() -> None:
+    standby = restored_without_start()
+    standby.answer_all("held-guests", "", 124)
+
+    assert typed(standby, "guest.start 100").refusals
+
+
+def test_the_standbys_own_guest_starts_while_the_source_is_silent() -> None:
+    standby = restored_without_start()
+    standby.add_guest(300, vm_of(300), status="stopped")
+    standby.other.lose()
+
+    assert typed(standby, "guest.start 300").refusals == ()
+
+
+def test_a_container_with_a_new_mac_address_is_still_checked() -> None:
+    standby = two_clusters()
+    standby.take_over(102, 902)
+    standby.hold(902, site="prod", from_backup=True)
+    standby.edit(902, "BC:24:11", "02:00:00")
+
+    assert typed(standby, "guest.start 902").refusals == ("SBY-E-0005:prod",)
+
+
+def test_an_original_is_outdated_once_the_standby_has_run_the_guest() -> None:
+    standby = restored_without_start()
+    standby.other.hold(100, site="dr", age=60)
+    assert typed(standby.other, "guest.start 100").refusals == ()
+
+    standby.hold(100, site="prod", age=HOUR)
+
+    assert typed(standby.other, "guest.start 100").refusals == ("SBY-W-0010:dr",)
+
+
+def test_an_unnamed_guest_with_the_same_vmid_is_not_the_counterpart() -> None:
+    standby = two_clusters()
+    standby.add_guest(300, vm_of(300, uuid=OTHER_UUID))
+    standby.other.add_guest(300, vm_of(300))
+    standby.other.hold(300, site="dr")
+
+    assert typed(standby.other, "guest.start 300").refusals == ()
+
+
+@pytest.mark.parametrize("holds", ["known", "unknown"])
+@pytest.mark.parametrize("command", ["ha.add 100 --state started", "guest.resume 100", "snapshot.rollback 100 old"])
+def test_no_other_command_starts_a_held_guest(command: str, holds: str) -> None:
+    standby = restored_without_start()
+    lock = "lock: suspended\n" if "resume" in command else ""
+    disk = "scsi0: local-zfs:vm-100-disk-0,size=4G\n"
+    standby.edit(100, r"\Z", f"{lock}parent: old\n\n[old]\nonboot: 1\n{disk}snaptime: {int(NOW) - HOUR}\n")
+    standby.pools.snapshot("vm-100-disk-0", "old", HOUR, "pve01")
+    if holds == "unknown":
+        standby.answer_all("held-guests", "", 124)
+
+    reason = "held for cluster prod" if holds == "known" else "held guests could not be read"
+    assert reason in " ".join(refusals(standby, f"{PROGRAM} {command}"))
+
+
+def test_a_failover_moves_a_held_guest_but_does_not_start_it() -> None:
+    standby = two_clusters()
+    for vmid in (300, 301):
+        standby.vm(vmid, "pve02", f"memory: 512\nscsi0: nas:{vmid}/vm-{vmid}-disk-0.qcow2,size=4G\n")
+    standby.hold(300, site="prod")
+    standby.kill("pve02")
+
+    report = typed(standby, "guest.failover pve02 --start all")
+
+    assert {row.guest: row.starts for row in report.guests} == {300: False, 301: True}
+
+
+def test_the_start_of_a_cluster_skips_a_guest_that_was_held_after_the_shutdown() -> None:
+    prod = two_clusters().other
+    prod.hold(100, site="dr")
+    ran = (ClusterGuest(100, "qemu", "pve01", "web"), ClusterGuest(102, "lxc", "pve01", "dns"))
+    procedure = StartCluster(ran, kept_off=(100, 102))
+
+    premise = procedure.premise(prod.facts(*procedure.reads))
+
+    assert [guest.vmid for guest in (*premise.guests, *premise.kept_off)] == [102, 102]
+
+
+def test_the_end_of_a_drain_skips_a_guest_that_was_held_meanwhile() -> None:
+    prod = two_clusters().other
+    prod.hold(100, site="dr")
+    procedure = Undrain("pve01", stopped=(StoppedGuest(100, "qemu", "web"), StoppedGuest(102, "lxc", "dns")))
+
+    assert [guest.vmid for guest in procedure.premise(prod.facts(*procedure.reads)).starts] == [102]
+
+
+def test_node_restore_does_not_release_a_held_guest() -> None:
+    facts = restored_without_start().facts(HELD_GUESTS, GUEST_CONFIGS)
+
+    assert "held for cluster prod" in disk_problem(facts, facts.nodes[0], 100)
+
+
+def test_hold_for_also_holds_stopped_guests_and_those_of_a_lost_node() -> None:
+    prod = two_clusters().other
+    prod.set_status("stopped", 102)
+    prod.add_guest(103, vm_of(103), node="pve03")
+    prod.lose("pve03", bmc=Power.OFF)
+
+    report = typed(prod, "guest.shutdown @all --hold-for dr")
+
+    titles = [step.title.partition(":")[0] for step in report.steps]
+    assert titles[:2] == ["hold guests 100, 101, 103 for dr", "hold guest 102 for dr"]
+    steps = [step.id for step in report.steps if step.id.endswith(("/100", "/103"))]
+    assert "disarmed" not in " ".join(report.impact)
+    assert steps == ["shutdown/100", "stopped/100", "shutdown/103"]
+    assert not [command for step in report.steps for command in step.commands if "ha-manager" in command]
+
+
+def test_hold_for_has_nothing_to_do_for_a_held_guest() -> None:
+    report = typed(restored_without_start(), "guest.shutdown 100 --hold-for prod")
+
+    assert (report.refusals, report.steps) == ((), ())
+
+
+def test_hold_for_needs_quorum_and_the_refused_start_names_the_alternative() -> None:
+    standby = restored_without_start()
+    standby.other.lose("pve02", "pve03", bmc=Power.OFF)
+
+    (finding,) = typed(standby, "guest.start 100").blocking_findings
+
+    assert "no node is quorate" in " ".join(refusals(standby, finding.commands[-1]))
+    assert "--off @prod=" in finding.fix
