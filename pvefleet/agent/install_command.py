@@ -30,8 +30,8 @@ from pvefleet.core.node import Node
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
 from pvefleet.facts.black_box import KEY_COMMENT_PREFIX
+from pvefleet.fleet.environment import expand_path
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.paths import expand_path
 from pvefleet.views.present import present_plan
 
 _SECONDS = 30.0

@@ -27,10 +27,10 @@ from pvefleet.app.scope import CLUSTER_VARIABLE, LOCAL_SETTING, Targets, with_de
 from pvefleet.app.task_definition import NODE_ARGUMENT, TaskDefinition, validate_arguments
 from pvefleet.core.errors import ExitCode, PvefleetError, UsageError, worst_exit
 from pvefleet.core.program import PROGRAM
-from pvefleet.fleet.environment import Environment, current_environment
+from pvefleet.fleet.environment import Environment, current_environment, expand_path
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.local_failure import resource_failure
-from pvefleet.fleet.paths import expand_path, require_hosts_toml
+from pvefleet.fleet.paths import require_hosts_toml
 from pvefleet.views.ending import set_exit_code
 
 

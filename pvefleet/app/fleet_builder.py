@@ -11,8 +11,8 @@ from pvefleet.app.task_definition import TaskDefinition, usage_line
 from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import MAX_TIMEOUT_SECONDS, ClusterEntry, NodeEntry
 from pvefleet.core.node import Node
+from pvefleet.fleet.environment import expand_path
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.paths import expand_path
 from pvefleet.fleet.waiting import WaitTracker
 
 

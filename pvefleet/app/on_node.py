@@ -17,9 +17,8 @@ from pvefleet.core.formatting import span
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
 from pvefleet.core.node_name import node_name, same_host
 from pvefleet.core.program import NAME, PROGRAM
-from pvefleet.fleet.environment import Environment, current_environment, with_node_state
+from pvefleet.fleet.environment import Environment, current_environment, expand_path, with_node_state
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.paths import expand_path
 
 if TYPE_CHECKING:
     from pvefleet.facts.recording import RecordedOptions

@@ -16,8 +16,8 @@ from pvefleet.certificates.custom_certificate import SetCertificate
 from pvefleet.certificates.renew_certificates import RenewCertificates
 from pvefleet.core.errors import UsageError
 from pvefleet.facts.acme import PRODUCTION, STAGING, STANDALONE
+from pvefleet.fleet.environment import expand_path
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.paths import expand_path
 
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----\n?", re.DOTALL)
 _NAME = re.compile(r"[a-zA-Z][a-zA-Z0-9_-]+")

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Hashable, Iterable
 
-from pvefleet.cluster.ha_model import DRIFT_SECONDS, build_ha_model
+from pvefleet.cluster.ha_model import DRIFT_SECONDS, build_ha_model, is_disarmed_by_stopping
 from pvefleet.cluster.links import link_rows
 from pvefleet.cluster.membership import is_standalone_host, membership
 from pvefleet.cluster.status_report import LinkRow, LinkState
-from pvefleet.cluster.stopped_ha_services import is_disarmed_by_stopping
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind

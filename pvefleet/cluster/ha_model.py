@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import TypeVar
 
@@ -10,11 +10,10 @@ from parsers.ha_groups_cfg import HaGroup
 from parsers.ha_resources_cfg import HaResource
 from parsers.ha_rules_cfg import HaRule
 from parsers.lrm_status import LrmStatus
-from parsers.manager_status import ManagerStatus, ServiceStatus
+from parsers.manager_status import Disarm, ManagerStatus, ServiceStatus
 from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.membership import Membership, in_no_cluster
 from pvefleet.cluster.releases import FIRST_VERSION_WITH_RULES
-from pvefleet.cluster.stopped_ha_services import with_inferred_disarm
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.ha import HaFiles, HaUnits, Watchdog
 from pvefleet.facts.observation import ProblemKind
@@ -25,6 +24,8 @@ DRIFT_SECONDS = 2.0
 """A timestamp further in the future than this indicates a wrong clock, as in ``ha-manager status``."""
 
 GroupOrRule = TypeVar("GroupOrRule", HaGroup, HaRule)
+SAVED_STATES_FILE = "pvefleet-states"
+"""The file in /etc/pve/ha that saves the requested state of each HA resource while it is temporarily ignored."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -283,3 +284,46 @@ def _major_version(node: NodeFacts) -> int | None:
     version = node.version.value
     major = version.version.partition(".")[0] if version else ""
     return int(major) if major.isdigit() else None
+
+
+def is_lrm_cleanly_stopped(lrm: HaNode) -> bool:
+    """Return whether a node's LRM was stopped cleanly, which leaves ``restart`` as the mode in its last status.
+
+    An LRM in maintenance mode keeps that mode. If an LRM has crashed, its unit is ``failed``, its last status is
+    active, or its node has gone down with it.
+    """
+    is_inactive = lrm.units is not None and lrm.units.lrm == "inactive"
+    return is_inactive and lrm.status is not None and lrm.status.mode in ("restart", "maintenance")
+
+
+def with_inferred_disarm(
+    manager: ManagerStatus | None, lrms: Sequence[HaNode], file_names: Sequence[str] = ()
+) -> ManagerStatus | None:
+    """Return the manager status, marked as disarmed if all HA services were stopped cleanly.
+
+    It is marked as disarming if all LRMs were stopped but a CRM still runs or a watchdog is still armed.
+
+    Args:
+        manager: the manager status as it was read.
+        lrms: the HA state of all nodes.
+        file_names: the names of the files in /etc/pve/ha.
+    """
+    observed = [lrm for lrm in lrms if lrm.units]
+    if manager is None or manager.disarm or not observed or not all(is_lrm_cleanly_stopped(lrm) for lrm in observed):
+        return manager
+    crms_stopped = all(lrm.units and lrm.units.crm == "inactive" for lrm in observed)
+    disarmed = crms_stopped and not any(lrm.watchdog and lrm.watchdog.armed for lrm in observed)
+    mode = "ignore" if SAVED_STATES_FILE in file_names else "freeze"
+    return replace(manager, disarm=Disarm(mode, "disarmed" if disarmed else "disarming"))
+
+
+def is_natively_disarmed(view: HaModel) -> bool:
+    """Return whether the CRM itself was asked to disarm HA, so that HA is disarmed or disarming."""
+    manager = view.files.manager.value if view.files else None
+    return manager is not None and manager.disarm is not None
+
+
+def is_disarmed_by_stopping(view: HaModel) -> bool:
+    """Return whether HA was disarmed by stopping its services. Their outdated status is then not a fault."""
+    disarm = view.manager.disarm if view.manager else None
+    return disarm is not None and disarm.state == "disarmed" and not is_natively_disarmed(view)

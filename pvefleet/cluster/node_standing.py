@@ -8,7 +8,8 @@ from enum import StrEnum
 
 from pvefleet.cluster.membership import in_no_cluster, membership, newest_corosync_conf, own_conf
 from pvefleet.cluster.verdict import Check, Verdict
-from pvefleet.facts.cluster_facts import ClusterFacts, ConfFile, NodeFacts
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.corosync import ConfFile
 
 
 class Standing(StrEnum):

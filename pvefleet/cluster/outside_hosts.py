@@ -12,7 +12,8 @@ from pvefleet.cluster.cached_per_facts import cached_per_facts
 from pvefleet.cluster.membership import in_no_cluster, newest_corosync_conf, own_conf, was_removed
 from pvefleet.cluster.node_standing import Standing
 from pvefleet.core.fingerprint import is_in_another_cluster
-from pvefleet.facts.cluster_facts import ClusterFacts, ConfFile, NodeFacts
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.corosync import ConfFile
 from pvefleet.facts.observation import ProblemKind
 from pvefleet.facts.volumes import VOLUMES
 from pvefleet.facts.zfs import SNAPSHOT_SIZES, ZFS

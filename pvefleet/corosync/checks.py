@@ -34,7 +34,8 @@ from pvefleet.corosync.report import (
     Waits,
 )
 from pvefleet.corosync.totem_plan import timer_or_syntax_findings
-from pvefleet.facts.cluster_facts import ClusterFacts, ConfFile, NodeFacts
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.corosync import ConfFile
 from pvefleet.findings.config import CONF_FAILS_RESTART
 from pvefleet.findings.kind import Kind
 from pvefleet.findings.totem import (

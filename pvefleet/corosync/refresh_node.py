@@ -25,8 +25,8 @@ from pvefleet.corosync import change_checks
 from pvefleet.corosync.write_conf import digest
 from pvefleet.engine import expected_findings
 from pvefleet.engine.procedure import Command, Lane, Procedure, Step
-from pvefleet.facts.cluster_facts import ClusterFacts, ConfFile, NodeFacts
-from pvefleet.facts.corosync import COROSYNC, COROSYNC_START
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.corosync import COROSYNC, COROSYNC_START, ConfFile
 from pvefleet.facts.fallback import FALLBACK
 from pvefleet.facts.health import HEALTH
 from pvefleet.facts.section import Section

@@ -24,7 +24,8 @@ from pvefleet.core.inventory import Endpoint, NodeEntry
 from pvefleet.core.node import VIA_LOCAL
 from pvefleet.evidence.checks import checked_reading
 from pvefleet.evidence.probe_types import Observations, ProbeAddress, ProbeRound, Suspect
-from pvefleet.facts.cluster_facts import ClusterFacts, ConfFile, NodeFacts
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.corosync import ConfFile
 
 _SSH_PORT = 22
 _CONNECTED = "connected"

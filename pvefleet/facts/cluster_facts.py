@@ -15,7 +15,6 @@ if TYPE_CHECKING:
     from parsers.corosync_cfgtool_n import Reachability
     from parsers.corosync_cfgtool_s import LinkStatus
     from parsers.corosync_cmapctl import CmapDump
-    from parsers.corosync_conf import CorosyncConf
     from parsers.corosync_qdevice_tool import QdeviceStatus
     from parsers.corosync_quorumtool import QuorumStatus
     from parsers.guest_conf import GuestConf
@@ -29,7 +28,7 @@ if TYPE_CHECKING:
     from pvefleet.facts.black_box import Agent, LastSeen
     from pvefleet.facts.ceph import CephFacts, CephStop
     from pvefleet.facts.certificates import CertificateFacts
-    from pvefleet.facts.corosync import CorosyncFacts, CorosyncStart
+    from pvefleet.facts.corosync import ConfFile, CorosyncFacts, CorosyncStart
     from pvefleet.facts.database import Database
     from pvefleet.facts.detached import DetachedTask
     from pvefleet.facts.fallback import FallbackFacts
@@ -58,14 +57,6 @@ if TYPE_CHECKING:
     from pvefleet.facts.zfs import ZfsFacts
 
 T = TypeVar("T")
-
-
-@dataclass(frozen=True, slots=True)
-class ConfFile:
-    """One copy of corosync.conf, with the SHA-256 of its bytes in hex."""
-
-    digest: str
-    conf: CorosyncConf
 
 
 @dataclass(frozen=True, slots=True)
@@ -302,3 +293,9 @@ class ClusterFacts:
             self.responding_nodes, key=lambda node: not (node.quorum.value and node.quorum.value.quorate)
         )
         return majority_fingerprint([node.fingerprint for node in quorate_first])
+
+
+def node_value(facts: ClusterFacts, node: str, section: ParsedSection[Seen[T]]) -> T | None:
+    """Return the value of *section* on *node*, or None if it was not read."""
+    seen = next((member.get(section) for member in facts.responding_nodes if member.name == node), None)
+    return seen.value if seen else None

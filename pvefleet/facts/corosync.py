@@ -17,16 +17,24 @@ from parsers import (
 from parsers.corosync_cfgtool_n import Reachability
 from parsers.corosync_cfgtool_s import LinkStatus
 from parsers.corosync_cmapctl import CmapDump
+from parsers.corosync_conf import CorosyncConf
 from parsers.corosync_qdevice_tool import QdeviceStatus
 from parsers.corosync_quorumtool import QuorumStatus
 from parsers.errors import ParseError
 from pvefleet.facts import health
-from pvefleet.facts.cluster_facts import ConfFile
 from pvefleet.facts.health import ConfigTest
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.room import free_bytes
 from pvefleet.facts.section import ParsedSection, Section
 from pvefleet.facts.sources import Answers, Source, read_once, scaled_timeout
+
+
+@dataclass(frozen=True, slots=True)
+class ConfFile:
+    """One copy of corosync.conf, with the SHA-256 of its bytes in hex."""
+
+    digest: str
+    conf: CorosyncConf
 
 
 @dataclass(frozen=True, slots=True)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, TypeVar
 
 from parsers import apt_get_s
 from parsers.apt_get_s import PackageChange, Upgrade
@@ -11,11 +10,6 @@ from parsers.errors import ParseError
 from pvefleet.facts.observation import Seen
 from pvefleet.facts.section import ParsedSection
 from pvefleet.facts.sources import Answers, Source
-
-if TYPE_CHECKING:
-    from pvefleet.facts.cluster_facts import ClusterFacts
-
-T = TypeVar("T")
 
 STATE_DIRECTORY = "/var/lib/pvefleet"
 LISTS_READ = f"{STATE_DIRECTORY}/package-lists"
@@ -86,12 +80,6 @@ set -- /var/lib/apt/lists/*_InRelease
 AGE_SOURCE = Source("package-lists-age", _AGE, 5)
 _UNITS = ("pvedaemon", "pveproxy", "pvestatd", "pvescheduler", "pve-ha-crm", "pve-ha-lrm", "watchdog-mux")
 _SERVICES_SOURCE = Source("upgraded-services", f"systemctl is-active {' '.join(_UNITS)}; true", 5)
-
-
-def node_value(facts: ClusterFacts, node: str, section: ParsedSection[Seen[T]]) -> T | None:
-    """Return the value of *section* on *node*, or None if it was not read."""
-    seen = next((member.get(section) for member in facts.responding_nodes if member.name == node), None)
-    return seen.value if seen else None
 
 
 def parse_packages(answers: Answers) -> Seen[PackageState]:

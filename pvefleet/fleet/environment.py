@@ -15,7 +15,6 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from pvefleet.core.errors import UsageError
-from pvefleet.fleet.paths import expand_path
 
 _NODE_STATE = "/var/lib/pvefleet/operator"
 """The state directory for runs that are started on a node. It is separate from the node's copies of run journals."""
@@ -95,3 +94,11 @@ def current_environment() -> Environment:
 def with_node_state(environment: Environment) -> Environment:
     """Return *environment* with the state directory that is used on a node, unless ``PVEFLEET_STATE`` is set."""
     return replace(environment, variables={"PVEFLEET_STATE": _NODE_STATE, **environment.variables})
+
+
+def expand_path(text: str) -> Path:
+    """Return the path that an operator typed, with ``~`` expanded."""
+    try:
+        return Path(text).expanduser()
+    except RuntimeError as error:
+        raise UsageError(f"{text}: cannot expand {text.partition('/')[0]}: no such home directory") from error

@@ -30,14 +30,6 @@ def project_root() -> Path:
     return _BUNDLED if _BUNDLED.is_dir() else _PACKAGE.parent
 
 
-def expand_path(text: str) -> Path:
-    """Return the path that an operator typed, with ``~`` expanded."""
-    try:
-        return Path(text).expanduser()
-    except RuntimeError as error:
-        raise UsageError(f"{text}: cannot expand {text.partition('/')[0]}: no such home directory") from error
-
-
 def require_hosts_toml(environment: Environment) -> Path:
     """Return the hosts.toml in use: the file that ``PVEFLEET_HOSTS`` names, or else the first file found.
 

@@ -7,11 +7,10 @@ from dataclasses import replace
 
 from pvefleet.cluster import cluster_health, detached_tasks
 from pvefleet.cluster.cached_per_facts import cached_per_facts
-from pvefleet.cluster.ha_model import build_ha_model
+from pvefleet.cluster.ha_model import build_ha_model, is_natively_disarmed
 from pvefleet.cluster.membership import in_no_cluster, membership
 from pvefleet.cluster.outside_hosts import hosts_outside_cluster
 from pvefleet.cluster.releases import OVERRULE_SHUTDOWN_SINCE, pve_release
-from pvefleet.cluster.stopped_ha_services import is_natively_disarmed
 from pvefleet.cluster.verdict import MET, Check, Verdict, failed_permanently, unmet
 from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guest_instances import GUEST_INSTANCES

@@ -7,9 +7,8 @@ from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
 from pvefleet.cluster.cluster_health import offline_and_unreachable
-from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.ha_model import HaModel, build_ha_model, is_natively_disarmed
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.stopped_ha_services import is_natively_disarmed
 from pvefleet.core.advice import native_step, pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement

@@ -6,9 +6,8 @@ ignored guest themselves. The requested states are saved in a file in /etc/pve, 
 
 from __future__ import annotations
 
-from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.ha_model import SAVED_STATES_FILE, HaModel, build_ha_model
 from pvefleet.cluster.membership import membership
-from pvefleet.cluster.stopped_ha_services import SAVED_STATES_FILE
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.engine.procedure import Command
 from pvefleet.facts.cluster_facts import ClusterFacts

@@ -5,9 +5,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from pvefleet.cluster.ha_model import DRIFT_SECONDS, HA_STATUS_MAX_AGE, HaModel, HaNode
+from pvefleet.cluster.ha_model import DRIFT_SECONDS, HA_STATUS_MAX_AGE, HaModel, HaNode, is_disarmed_by_stopping
 from pvefleet.cluster.ha_report import HaNodeRow, HaServiceRow, Maintenance, ManagerState
-from pvefleet.cluster.stopped_ha_services import is_disarmed_by_stopping
 from pvefleet.core.advice import Fix
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count

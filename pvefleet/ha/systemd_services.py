@@ -12,10 +12,9 @@ from collections.abc import Collection, Sequence
 
 from pvefleet.cluster import cluster_health
 from pvefleet.cluster import expected_votes as expected
-from pvefleet.cluster.ha_model import HaModel, build_ha_model
+from pvefleet.cluster.ha_model import HaModel, build_ha_model, is_lrm_cleanly_stopped
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.releases import lacks_disarm_command
-from pvefleet.cluster.stopped_ha_services import is_lrm_cleanly_stopped
 from pvefleet.cluster.verdict import MET, Verdict, unmet
 from pvefleet.engine.procedure import Command
 from pvefleet.facts.cluster_facts import ClusterFacts

@@ -17,9 +17,9 @@ from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import listed
 from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Step
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.cluster_facts import ClusterFacts, node_value
 from pvefleet.facts.next_boot import NEXT_BOOT, NextBoot
-from pvefleet.facts.packages import LISTS_AGE, PACKAGE_CHANGES, PACKAGES, UPGRADE, node_value
+from pvefleet.facts.packages import LISTS_AGE, PACKAGE_CHANGES, PACKAGES, UPGRADE
 from pvefleet.facts.section import Reads
 from pvefleet.findings.reboots import REBOOT_NOT_NEEDED
 from pvefleet.maintenance import update_packages

@@ -27,11 +27,11 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.corosync import restart_corosync
 from pvefleet.engine.expected_findings import Expected
 from pvefleet.engine.procedure import Lane, Procedure, Step
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.cluster_facts import ClusterFacts, node_value
 from pvefleet.facts.corosync import COROSYNC, COROSYNC_START
 from pvefleet.facts.guest_marks import GUEST_MARKS
 from pvefleet.facts.ha import HA
-from pvefleet.facts.packages import SERVICES, node_value
+from pvefleet.facts.packages import SERVICES
 from pvefleet.facts.section import Reads
 from pvefleet.findings.drain import HA_NOT_PROCESSING_COMMANDS
 from pvefleet.findings.ha import NO_CRM_MASTER

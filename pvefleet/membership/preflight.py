@@ -20,7 +20,8 @@ from pvefleet.cluster.qdevice import configured_qdevice_votes
 from pvefleet.cluster.reinstalled import reinstalled_nodes
 from pvefleet.core.finding import Finding
 from pvefleet.corosync.link_edit import link_addresses, link_numbers
-from pvefleet.facts.cluster_facts import ClusterFacts, ConfFile, NodeFacts
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.corosync import ConfFile
 from pvefleet.facts.observation import Seen
 from pvefleet.findings.preflight import (
     ALREADY_A_MEMBER,

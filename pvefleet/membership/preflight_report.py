@@ -20,7 +20,8 @@ from pvefleet.cluster.report_fields import common_fields
 from pvefleet.cluster.ssh_trust import host_key_findings
 from pvefleet.cluster.status_report import LinkAddress
 from pvefleet.core.finding import Finding
-from pvefleet.facts.cluster_facts import ClusterFacts, ConfFile, NodeFacts
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
+from pvefleet.facts.corosync import ConfFile
 from pvefleet.findings.preflight import ACCEPTANCE_TEST_FAILS
 from pvefleet.membership import join_checks as joining
 from pvefleet.membership import preflight, preflight_network

@@ -15,8 +15,8 @@ from pathlib import Path
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import UsageError
 from pvefleet.core.program import PROGRAM
-from pvefleet.fleet.environment import Environment
-from pvefleet.fleet.paths import expand_path, hosts_toml_in_use, project_root
+from pvefleet.fleet.environment import Environment, expand_path
+from pvefleet.fleet.paths import hosts_toml_in_use, project_root
 from pvefleet.fleet.toml_file import toml_text
 from pvefleet.runbooks import grammar
 from pvefleet.runbooks.runbook import Runbook

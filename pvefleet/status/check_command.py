@@ -8,8 +8,9 @@ from pvefleet.core.errors import ExitCode, InventoryError, PvefleetError, UsageE
 from pvefleet.facts.alerts import WAIVERS_FILE
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section
+from pvefleet.fleet.environment import expand_path
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.paths import expand_path, project_root, require_hosts_toml
+from pvefleet.fleet.paths import project_root, require_hosts_toml
 from pvefleet.status.check import check_report, checked_sections
 from pvefleet.status.check_report import CheckReport, TextReport
 from pvefleet.status.metrics import metrics_text

@@ -1,6 +1,6 @@
 """Kernel messages, pressure and silent tasks for the cluster in memory.
 
-The messages follow logs that operators have published; the tests in tests/diagnosis/incident_reports name their sources. They pass through
+The messages follow logs that operators have published; the tests in tests/field name their sources. They pass through
 the real shell source, with a function in the place of journalctl.
 """
 

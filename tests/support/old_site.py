@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import partial
 from pathlib import Path
 
-from pvefleet.cluster.stopped_ha_services import SAVED_STATES_FILE
+from pvefleet.cluster.ha_model import SAVED_STATES_FILE
 from tests.support import site_stage
 from tests.support.drain_stage import DrainWorld
 from tests.support.site_stage import SiteStage

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
-from pvefleet.cluster.stopped_ha_services import SAVED_STATES_FILE
+from pvefleet.cluster.ha_model import SAVED_STATES_FILE
 from pvefleet.core.node import CommandResult
 from tests.support.ha_world import HaWorld
 from tests.support.stage import Stage, restarts

@@ -17,11 +17,11 @@ from pvefleet.app.registry import view_of
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
-from pvefleet.fleet.environment import Environment
+from pvefleet.fleet.environment import Environment, expand_path
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.hosts_editing import HostsChange
 from pvefleet.fleet.hosts_file import HostsFile, read_hosts_file
-from pvefleet.fleet.paths import expand_path, hosts_toml_to_write
+from pvefleet.fleet.paths import hosts_toml_to_write
 from pvefleet.status.command import cluster_status
 from pvefleet.views.present import present_plan
 

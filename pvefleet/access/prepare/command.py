@@ -12,8 +12,8 @@ from pvefleet.app.consent import require_consent
 from pvefleet.app.registry import view_of
 from pvefleet.core.errors import TimedOut, UsageError
 from pvefleet.core.inventory import NodeEntry
+from pvefleet.fleet.environment import expand_path
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.paths import expand_path
 from pvefleet.views.present import present_plan
 
 _INSPECT_TIMEOUT = 20.0

@@ -18,9 +18,8 @@ from pvefleet.core.errors import UsageError
 from pvefleet.core.inventory import PasswordSource
 from pvefleet.evidence.bmc import fetch_secret
 from pvefleet.facts.alerts import Channel
-from pvefleet.fleet.environment import Environment
+from pvefleet.fleet.environment import Environment, expand_path
 from pvefleet.fleet.hosts_schema import suggest_similar
-from pvefleet.fleet.paths import expand_path
 from pvefleet.fleet.toml_file import read_toml, unquote_number
 
 FILE_NAME = "alerts.toml"

@@ -19,7 +19,7 @@ from pvefleet.cluster_power.emergency import (
 )
 
 NODE_MODULES = (record, order, cluster_files, host_program, guest_stopper, job_state, job, receive_program)
-"""In import order. They may import each other only in the form ``from pvefleet.cluster_power.emergency.MODULE import NAME``."""
+"""In import order. They may import each other only in the form ``from PACKAGE.MODULE import NAME``."""
 
 
 @cache

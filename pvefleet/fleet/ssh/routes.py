@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from paramiko import Transport
 
@@ -16,9 +16,6 @@ from pvefleet.fleet.ssh.dial import Deadline
 from pvefleet.fleet.ssh.identity import Identity, KeyFileError
 from pvefleet.fleet.ssh.known_hosts import KnownHosts
 from pvefleet.fleet.ssh.route_race import Route, log_in
-
-if TYPE_CHECKING:
-    from pvefleet.fleet.ssh.node import SshNode
 
 _MAX_GATEWAY_LOGINS = 8
 """Maximum concurrent logins through one gateway. sshd starts to drop connections at 10 (MaxStartups)."""
@@ -73,22 +70,40 @@ class Gateway:
         return log_in(self._entry, self._identity, self._known, routes, deadline, channel_seconds=deadline.remaining)[0]
 
 
+class JumpNode(Protocol):
+    """A node through which the other nodes of its cluster can be reached."""
+
+    name: str
+    entry: NodeEntry
+    connecting: bool
+
+    @property
+    def open_connection(self) -> NodeConnection | None: ...
+
+    @property
+    def untried(self) -> bool: ...
+
+    def connect_in_background(self) -> None: ...
+
+    def close(self) -> None: ...
+
+
 class RouteFinder:
     """Provides the routes to all nodes of one command."""
 
     def __init__(self, gateways: Sequence[Gateway]) -> None:
         self._gateways = {gateway.name: gateway for gateway in gateways}
-        self._jump_only: tuple[SshNode, ...] = ()
-        self._peers: tuple[SshNode, ...] = ()
+        self._jump_only: tuple[JumpNode, ...] = ()
+        self._peers: tuple[JumpNode, ...] = ()
         self._in_use: set[str] = set()
 
-    def set_jump_nodes(self, nodes: tuple[SshNode, ...], jump_only: tuple[SshNode, ...]) -> None:
+    def set_jump_nodes(self, nodes: tuple[JumpNode, ...], jump_only: tuple[JumpNode, ...]) -> None:
         """Allow routes through *nodes* and through *jump_only*, which serve only as jump hosts."""
         self._jump_only = jump_only
         self._peers = (*nodes, *jump_only)
         self._in_use = {node.name for node in nodes}
 
-    def release(self, node: SshNode) -> None:
+    def release(self, node: JumpNode) -> None:
         """Record that *node* is closed. After the last node, close the jump nodes and gateways."""
         self._in_use.discard(node.name)
         if not self._in_use and node not in self._jump_only:

@@ -18,8 +18,9 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine.backup_on_node import FOLDER, REQUESTED
 from pvefleet.engine.backups import backup_program
 from pvefleet.facts.backup_keys import EXPORTED_KEYS
+from pvefleet.fleet.environment import expand_path
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.paths import expand_path, project_root
+from pvefleet.fleet.paths import project_root
 from pvefleet.recovery.backup import store_command
 from pvefleet.recovery.backup.archive import DamagedBackup, peer_members, read_archive, with_peers
 from pvefleet.recovery.backup.contents import PEERS, PVE, SECRET_FILES, Backup, describe_secrets

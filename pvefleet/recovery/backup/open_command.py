@@ -11,7 +11,7 @@ from pathlib import Path
 
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.facts import file_limits as limits
-from pvefleet.fleet.paths import expand_path
+from pvefleet.fleet.environment import expand_path
 from pvefleet.recovery.backup.archive import GZIP_MAGIC, MANIFEST, DamagedBackup, Entries, read_archive, verify
 from pvefleet.recovery.backup.contents import Backup, BackupFile
 from pvefleet.recovery.backup.encryption import MIN_ENCRYPTED_BYTES, SALTED, decrypt

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from pvefleet.app.change import new_run_id
 from pvefleet.core.errors import UsageError
 from pvefleet.evidence.command import parse_off_statements
+from pvefleet.fleet.environment import expand_path
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.paths import expand_path
 from pvefleet.recovery.database.backup_file_command import describe_backup_file
 from pvefleet.recovery.database.decision import NEWEST, SourceRequest
 from pvefleet.recovery.database.repair import RepairDatabase

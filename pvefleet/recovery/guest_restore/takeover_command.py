@@ -16,8 +16,8 @@ from pvefleet.facts import offline
 from pvefleet.facts.base import BASE
 from pvefleet.facts.cluster import assemble
 from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.fleet.environment import expand_path
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.fleet.paths import expand_path
 from pvefleet.guests import other_site
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.other_site import SiteGuests
