@@ -198,8 +198,8 @@ def migrate(c, guest, to):
 
       pvefleet ha.migrate 100 pve03
     """
+    from pvefleet.migration.command import target
     from pvefleet.migration.ha_migrate import MigrateGuest
-    from pvefleet.migration.ha_migrate_command import target
 
     return MigrateGuest(guest, target(c.fleet, to))
 
@@ -215,8 +215,8 @@ def relocate(c, guest, to):
 
       pvefleet ha.relocate 100 pve03
     """
+    from pvefleet.migration.command import target
     from pvefleet.migration.ha_migrate import RelocateGuest
-    from pvefleet.migration.ha_migrate_command import target
 
     return RelocateGuest(guest, target(c.fleet, to))
 

@@ -160,7 +160,7 @@ def power(c, action, accept, confirm="", plan=False):
       pvefleet node.power pve02 off --plan
       pvefleet node.power pve02 on
     """
-    from pvefleet.node_power.on_cycle_command import node_power as run_power_action
+    from pvefleet.node_power.command import node_power as run_power_action
 
     return run_power_action(c.fleet, action, confirm=confirm, plan=plan, accept=accept)
 
@@ -300,3 +300,144 @@ def shutdown(c, stop_rest=False, eject=False):
     from pvefleet.maintenance.command import shutdown as build_procedure
 
     return build_procedure(c.fleet, stop_rest=stop_rest, eject=eject)
+
+
+@fleet(name="check-boot", positional=("node",), reads=True, local=True)
+def check_boot(c):
+    """Find obstacles to a node's next boot.
+
+    Checks the kernel and initrd, the boot menu and free space in /boot and on
+    each ESP, DKMS modules, /etc/fstab, systemd ordering cycles, the network
+    configuration and NIC names, the host name, encrypted datasets, and guests
+    without onboot or HA. Checks all nodes unless you name some, and makes no
+    changes. No check can prove that a node will boot.
+    Exit codes: 0 nothing found, 4 a risk or an unread source, 5 a certain
+    failure, 11 unreachable, 13 unparsable.
+
+      pvefleet node.check-boot pve02
+    """
+    from pvefleet.diagnosis.boot_check.report import SECTIONS, boot_check_report
+
+    return boot_check_report(c.fleet.facts(*SECTIONS), [target.name for target in c.fleet.targets])
+
+
+@fleet(name="check-db", positional=("node",), reads=True, local=True)
+def check_db(c):
+    """Check the pmxcfs database for damage.
+
+    Checks a copy of config.db and its write-ahead log for SQLite damage and for
+    each inconsistency that stops pmxcfs. Works whether or not pmxcfs is running,
+    and makes no changes. For a damaged database, it also verifies the backups on
+    the node. Checks all nodes unless you name some.
+    Exit codes: 0 intact, 4 damaged or unread, 5 pmxcfs cannot load it,
+    11 unreachable, 13 unparsable.
+
+      pvefleet node.check-db pve02
+    """
+    from pvefleet.facts.database_check import DATABASE_CHECK
+    from pvefleet.recovery.database.report import database_report
+
+    return database_report(c.fleet.facts(DATABASE_CHECK), [target.name for target in c.fleet.targets])
+
+
+@fleet(
+    name="repair-db",
+    targets=Targets.ONE,
+    changes=True,
+    iterable=("off",),
+    help={
+        "backup": "Use this backup: newest, a name from node.check-db, or a file from cluster.backup --with-secrets.",
+        "salvage": "Repair a copy even if files are lost and a backup exists.",
+        "off": "NODE=HOW: how you know that NODE is powered off. Repeatable; not needed if its BMC confirms it.",
+        "passphrase-file": "Read the passphrase of the backup from the first line of this file.",
+    },
+)
+def repair_db(c, off, backup="", salvage=False, passphrase_file=""):
+    """Replace a damaged pmxcfs database.
+
+    A cluster member gets a new database from the other nodes. A standalone node,
+    or one whose peers are all confirmed down, gets a repaired copy, or the newest
+    backup if files are unreadable. The old database is kept, and is put back if
+    pmxcfs does not start. Guests keep running.
+    Exit codes: 0 done, 3 refused, 20 stopped midway, 21 manual intervention.
+
+      pvefleet node.repair-db pve02 --plan
+      pvefleet node.repair-db pve01 --off pve02=burnt --backup pve01.tar.gz.enc
+    """
+    from pvefleet.recovery.database.command import build_repair
+
+    return build_repair(c.fleet, backup=backup, salvage=salvage, off=tuple(off), passphrase_file=passphrase_file)
+
+
+@fleet(
+    positional=("node", "backup"),
+    iterable=("nic", "off"),
+    changes=True,
+    help={
+        "node": "The node to restore.",
+        "backup": "A file or directory from cluster.backup. Omit it to only release held guests.",
+        "passphrase_file": "Read the passphrase of the backup from this file.",
+        "nic": "OLD=NEW: use the NIC NEW where the backup has OLD. Default: the NIC with the same MAC address.",
+        "keep_network": "Keep the network configuration of the new installation.",
+        "off": "NODE=HOW: state how you know that the old server, or another node, is powered off.",
+        "guests": "IDs of guests to take from the backup although the cluster no longer has them.",
+    },
+)
+def restore(c, node, backup="", passphrase_file="", nic=None, keep_network=False, off=None, guests=""):
+    """Turn a fresh installation into a lost node.
+
+    Restores the network (with an automatic revert), data pools and mounts, SSH
+    host keys and membership. /etc/pve comes from the other nodes, and from the
+    backup only if all of them are reinstalled or off. HA, onboot, replication
+    and backups stay disabled for each guest until its disks are verified. Run
+    the command again without a backup to verify them again.
+    Exit codes: 0 done, 2 unusable backup, 3 refused or declined, 20 stopped
+    midway, 21 manual intervention required.
+
+      pvefleet cluster.trust pve02 --reinstalled
+      pvefleet node.restore pve02 pve02.tar.gz.enc --plan
+      pvefleet node.restore pve02
+    """
+    from pvefleet.recovery.node_restore.command import restore_request
+
+    return restore_request(
+        c.fleet,
+        node,
+        backup,
+        passphrase_file=passphrase_file,
+        nics=nic or (),
+        keep_network=keep_network,
+        off=off or (),
+        guests=guests,
+    )
+
+
+@fleet(
+    targets=Targets.ONE,
+    preconnect=True,
+    records=True,
+    local=True,
+    pages=True,
+    help={
+        "last": "How many earlier boots to explain. Default: 5.",
+        "boot": "Show the timeline of this boot; 1 is the boot that ended last.",
+    },
+)
+def why(c, last="5", boot="1"):
+    """Explain why a node rebooted or is down.
+
+    Gives a verdict with evidence for each recent boot: clean shutdown, HA fence,
+    kernel panic, storage failure, hardware fault, power loss, or unknown. One
+    timeline joins the node's journal, pstore, the BMC's event log, the peers'
+    journals and the black box. Also lists the guests that have not come back.
+    Exit codes: 0 nothing unexpected in the last week; 4 unexpected reboot,
+    missing guests or unread sources; 5 the node is unreachable; 11 no node
+    reachable.
+
+      pvefleet node.why pve02
+      pvefleet node.why pve02 --html > outage.html
+      pvefleet node.why pve02 --record outage
+    """
+    from pvefleet.diagnosis.reboot_cause.command import node_why
+
+    return node_why(c.fleet, last=last, boot=boot)

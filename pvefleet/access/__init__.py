@@ -1,0 +1,1 @@
+"""Set up and use access to the nodes: discovery, host keys, emergency logins and remote commands."""

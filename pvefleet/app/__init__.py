@@ -1,0 +1,1 @@
+"""The command line: tasks, common options, consent and completion. Implements the ``run.*`` commands."""

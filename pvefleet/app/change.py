@@ -6,7 +6,9 @@ import shlex
 import sys
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Any
 
 from pvefleet.app.consent import SecretSource, collect_secrets, confirm_plan, parse_accepts
@@ -20,7 +22,6 @@ from pvefleet.app.next_commands import (
 from pvefleet.app.other_clusters import OtherClusters
 from pvefleet.app.polling import TimedFacts, observe
 from pvefleet.app.registry import view_of
-from pvefleet.app.report_once import report_once
 from pvefleet.cluster import expected_votes as expected
 from pvefleet.cluster.identity import require_matching_identity
 from pvefleet.cluster.node_standing import without_unjoined_nodes
@@ -37,6 +38,7 @@ from pvefleet.evidence.liveness_monitor import LivenessMonitor, Monitored
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.facts.section import Reads
+from pvefleet.findings.catalogue import kind_by_code
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.fleet.skipped_node import (
@@ -45,7 +47,7 @@ from pvefleet.fleet.skipped_node import (
     skip_removed_nodes,
     skip_unresponsive_nodes,
 )
-from pvefleet.views.present import present_plan
+from pvefleet.views.present import present_note, present_plan
 from pvefleet.views.progress import progress
 from pvefleet.views.run import accept_flags, print_impact, print_refused_plan, refusal
 
@@ -265,3 +267,23 @@ def _obtain_consent(planned: planning.Planned, options: ChangeOptions, environme
         raise Refused(
             refused.message, hint=pvefleet_step("review the plan, then run", f"{typed} {consent}").line
         ) from refused
+
+
+def report_once(directory: Path, schedule: str, report: PlanReport) -> None:
+    """Print the evidence of the report-once findings that is new since the last run.
+
+    *directory* stores that state for each cluster, procedure and *schedule*.
+    """
+    path = directory / "-".join(filter(None, (report.cluster, report.procedure, schedule)))
+    known: set[str] = set()
+    with suppress(OSError):
+        known.update(path.read_text("utf-8", "replace").splitlines())
+    findings = [finding for finding in report.findings if kind_by_code(finding.code).report_once]
+    for finding in findings:
+        if new := [line for line in finding.evidence if line not in known]:
+            present_note(f"{finding.message} ({finding.code}, reported only once): {'; '.join(new)}")
+    lines = {line for finding in findings for line in finding.evidence}
+    if lines != known:
+        with suppress(OSError):
+            directory.mkdir(parents=True, exist_ok=True)
+            path.write_text("".join(f"{line}\n" for line in sorted(lines)), "utf-8")

@@ -2,23 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, replace
 from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from pvefleet.app.context import FleetContext
+from pvefleet.app.node_inventory import read_local_cluster
 from pvefleet.app.scope import LOCAL_SETTING, Targets
 from pvefleet.app.task_definition import TaskDefinition
 from pvefleet.core.advice import pvefleet_step
-from pvefleet.core.errors import UsageError
+from pvefleet.core.errors import Unreachable, UnreachableReason, UsageError
 from pvefleet.core.formatting import span
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
+from pvefleet.core.node import Node
 from pvefleet.core.node_name import node_name, same_host
 from pvefleet.core.program import NAME, PROGRAM
 from pvefleet.fleet.environment import Environment, current_environment, expand_path, with_node_state
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.fleet.skipped_node import SkippedNode
 
 if TYPE_CHECKING:
     from pvefleet.facts.recording import RecordedOptions
@@ -103,8 +106,6 @@ def local_node_fleet(environment: Environment, task: TaskDefinition, named: str 
         )
     node = LocalNode(name)
     if path in SINGLE_NODE_CHANGES:
-        from pvefleet.app.single_node_fleet import single_node_fleet
-
         # A guest selector refers only to the local node's guests.
         return single_node_fleet(environment, node, named=bool(named) or "guests" in task.positional_names)
     entry = NodeEntry(name=name, pve_name=name, cluster="", endpoint=Endpoint("localhost", 0))
@@ -144,3 +145,33 @@ def _fleet_as_recorded(environment: Environment, request: RecordedOptions, direc
 def empty_fleet(environment: Environment) -> Fleet:
     """Return a fleet without nodes, for a task that needs none."""
     return Fleet(environment, "", (), (), (), Policy())
+
+
+def single_node_fleet(environment: Environment, node: Node, *, named: bool) -> Fleet:
+    """Return a fleet of *node* and the other nodes in its corosync.conf.
+
+    The other nodes count as unreachable, so a gate that depends on them is not met. The target is *node* alone if
+    *named* is true, otherwise the whole cluster.
+    """
+    local_cluster = read_local_cluster(node)
+    cluster, entries = local_cluster.name, sorted(local_cluster.nodes, key=lambda entry: entry.name != node.name)
+    connections = {entry.name: _uncontacted_node(entry.name, node.name) for entry in entries[1:]} | {node.name: node}
+
+    def open_nodes(selected: Sequence[NodeEntry]) -> tuple[Node, ...]:
+        return tuple(connections[entry.name] for entry in selected)
+
+    return Fleet(
+        environment,
+        cluster,
+        targets=tuple(entries[:1] if named else entries),
+        entries=tuple(entries),
+        nodes=open_nodes(entries),
+        policy=Policy(),
+        named=named,
+        _open=open_nodes,
+    )
+
+
+def _uncontacted_node(name: str, local_name: str) -> Node:
+    message = f"{name} was not contacted: this command only uses the local node, {local_name}"
+    return SkippedNode(name, Unreachable(name, message, reason=UnreachableReason.NOT_TRIED))

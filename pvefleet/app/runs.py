@@ -10,11 +10,10 @@ from typing import Any
 
 from pvefleet.app.change import ChangeOptions, run_context_for
 from pvefleet.app.child_commands import ChildCommands
-from pvefleet.app.consent import collect_secrets, require_confirmation_text, require_consent
+from pvefleet.app.consent import collect_secrets, parse_accepts, require_confirmation_text, require_consent
 from pvefleet.app.next_commands import resumable_without_terminal, resume_confirmation
 from pvefleet.app.other_clusters import read_other_clusters
 from pvefleet.app.registry import runbook_function
-from pvefleet.app.run_acceptance import accept_late_risks
 from pvefleet.app.run_leases import (
     lease_holders,
     next_epoch,
@@ -23,10 +22,9 @@ from pvefleet.app.run_leases import (
     require_down,
     unreachable_holders,
 )
-from pvefleet.app.run_lookup import LIST_RUNS, find_run
 from pvefleet.app.run_retry import retry_run
 from pvefleet.app.stored_run import stored_lanes, stored_procedure, stored_summary
-from pvefleet.cluster.run import PASSED, RunNoteReport, RunReport, RunState, ShownRun
+from pvefleet.cluster.run import PASSED, RunNoteReport, RunReport, RunState, ShownRun, TakenRisk
 from pvefleet.cluster.run_list import RunListReport, RunRow
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import NotUnderstood, Refused, UsageError
@@ -35,6 +33,7 @@ from pvefleet.core.formatting import in_parentheses
 from pvefleet.core.program import PROGRAM
 from pvefleet.core.remote_files import run_script
 from pvefleet.engine import guard, journal_copies, run_report, runs
+from pvefleet.engine.acceptance import assess_risks, require_valid_accepts
 from pvefleet.engine.journal import last_epoch, step_history
 from pvefleet.engine.journal import run_state as state
 from pvefleet.engine.journal_copies import KnownRun, KnownRuns
@@ -46,6 +45,7 @@ from pvefleet.views.present import present_note
 from pvefleet.views.progress import progress
 
 _PAUSE_TIMEOUT = 10.0
+LIST_RUNS = pvefleet_step("list the runs", f"{PROGRAM} run.list").line
 
 
 def list_runs(fleet: Fleet) -> RunListReport:
@@ -396,3 +396,57 @@ def _row(known: KnownRun) -> RunRow:
     return RunRow(
         header.id, header.procedure, run_state, header.owner, header.started, steps, not_reverted, summary, not_undone
     )
+
+
+def find_run(context: RunContext, known: KnownRuns, run: str) -> KnownRun:
+    """Return the run whose ID is *run* or starts with *run*."""
+    matches = _matching_runs(run, known.runs)
+    if not matches and len(foreign := _matching_runs(run, known.foreign_runs)) == 1:
+        raise _foreign_run_error(foreign[0], known)
+    if len(matches) != 1:
+        cluster = context.cluster or "this host"
+        subject = f"{len(matches)} run IDs of {cluster} start" if matches else f"no run ID of {cluster} starts"
+        unread = "; ".join(reason for _, reason in known.unread)
+        raise UsageError(f"{subject} with {run}", hint=(not matches and unread) or LIST_RUNS)
+    return matches[0]
+
+
+def _matching_runs(run: str, known: Sequence[KnownRun]) -> list[KnownRun]:
+    """Return the run with the ID *run*, or else all runs whose ID starts with *run*."""
+    return [candidate for candidate in known if candidate.header.id == run] or [
+        candidate for candidate in known if candidate.header.id.startswith(run)
+    ]
+
+
+def _foreign_run_error(foreign_run: KnownRun, known: KnownRuns) -> Refused:
+    header = foreign_run.header
+    run = f"run {header.id} ({header.procedure}, started by {header.owner} at {header.started})"
+    if nodes := sorted(lease.node for lease in known.foreign_leases if lease.run == header.id):
+        hint: str = pvefleet_step(
+            f"release only its lease on {', '.join(nodes)}", f"{PROGRAM} run.clean --run {header.id}"
+        ).line
+    elif holders := sorted(lease.node for lease in known.leases if lease.run == header.id):
+        hint = f"{holders[0]} is in that cluster and holds the run's lease; use run.show {header.id} on that node"
+    else:
+        hint = "set PVEFLEET_HOSTS to the hosts.toml of that cluster"
+    return Refused(f"{run} is from another cluster: {foreign_run.judgement.reason}", hint=hint)
+
+
+def accept_late_risks(
+    procedure: Procedure[Any], context: RunContext, values: Sequence[str]
+) -> tuple[Procedure[Any], tuple[TakenRisk, ...]]:
+    """Return *procedure* with the risks that the ``--accept`` *values* cover, and those risks.
+
+    Raises:
+        UsageError: a value is invalid, or covers no finding that blocks the run now.
+    """
+    if not values:
+        return procedure, ()
+    accepts = parse_accepts(values)
+    assessment = assess_risks(tuple(procedure.late_findings(context.observe(procedure.reads))), accepts)
+    require_valid_accepts(assessment)
+    known = getattr(procedure, "accepted", ())
+    new = {key: risk for risk in assessment.accepted if (key := f"{risk.code}:{risk.subject}") not in known}
+    if not new:
+        return procedure, ()
+    return replace(procedure, accepted=tuple(sorted((*known, *new)))), tuple(new.values())  # type: ignore[type-var]

@@ -32,7 +32,7 @@ from pvefleet.facts.last_shutdown import LAST_SHUTDOWN, StartState
 from pvefleet.findings.quorum import EXPECTED_VOTES_SET_MANUALLY
 from pvefleet.findings.site import SITE_NODE_UNREACHABLE
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.node_power.on_cycle_command import node_power
+from pvefleet.node_power.command import node_power
 from pvefleet.views.present import present_note
 
 RecordedShutdown = tuple[KnownRun, Premise]

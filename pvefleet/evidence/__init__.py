@@ -1,0 +1,1 @@
+"""Decide whether a node is down, from signs of life, its BMC and operator statements. Implements ``node.evidence``."""

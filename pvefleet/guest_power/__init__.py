@@ -1,0 +1,1 @@
+"""Start and stop guests: ``guest.start``, ``shutdown``, ``stop``, ``reboot`` and ``resume``."""

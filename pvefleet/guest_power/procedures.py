@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import ClassVar
+from typing import Any, ClassVar
 
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.cluster.run import CLOSED, RunReport
+from pvefleet.cluster.status_report import GuestState
 from pvefleet.core.advice import native_step, pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
@@ -18,25 +19,27 @@ from pvefleet.core.program import PROGRAM
 from pvefleet.engine.procedure import Lane, NothingToDo, Procedure
 from pvefleet.evidence.checks import off_statement
 from pvefleet.facts.black_box import BLACK_BOX
-from pvefleet.facts.cluster_facts import ClusterFacts
+from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.guest_configs import GUEST_CONFIGS
 from pvefleet.facts.guest_instances import GUEST_INSTANCES
 from pvefleet.facts.ha import HA
+from pvefleet.facts.machine_states import MACHINE_STATES
+from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.facts.section import Reads
 from pvefleet.findings import guest_power
 from pvefleet.findings.catalogue import kinds_in
 from pvefleet.findings.guest_power import GUEST_MAY_RUN_ELSEWHERE, GUESTS_NOT_APPLICABLE
 from pvefleet.findings.guests import IMPORT_PENDING
+from pvefleet.findings.output import REQUIRED_SOURCE_UNREAD
 from pvefleet.guest_power import checks, other_site, steps
 from pvefleet.guest_power.impact import impact_lines, labels
 from pvefleet.guest_power.obstacles import Assessment, assess, obstacle_findings
 from pvefleet.guest_power.premise import Action, BlockedGuest, PowerGuest, Premise
-from pvefleet.guest_power.timeouts import timeout_findings
 from pvefleet.guests import hold, power_tasks
 from pvefleet.guests.findings import outside_guest_findings, outside_owner_findings
 from pvefleet.guests.gates import format_vmids
 from pvefleet.guests.guest_marks import is_lock_timeout
-from pvefleet.guests.inventory import guest_inventory
+from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.next_commands import with_next_commands
 from pvefleet.guests.other_site import require_not_held
 from pvefleet.guests.restore_tests import is_test_guest
@@ -310,3 +313,23 @@ class ResumeGuests(ChangePower):
         for guest in (guest for guest in premise.guests if guest.hibernated):
             require_not_held(facts, guest.vmid)
         return premise
+
+
+def timeout_findings(facts: ClusterFacts, guests: Sequence[Guest], action: Action) -> Iterator[Finding]:
+    """Yield a finding for each node on which a required source timed out. The engine then retries the poll."""
+    for node in facts.responding_nodes:
+        own = [guest for guest in guests if guest.node == node.name]
+        sources = _required_sources(node, own, action) if own else ()
+        if seen := next((seen for seen in sources if seen and seen.kind is ProblemKind.TIMED_OUT), None):
+            message = f"the plan depends on {seen.source}, which timed out on {node.name}"
+            yield REQUIRED_SOURCE_UNREAD.finding(node.name, message)
+
+
+def _required_sources(node: NodeFacts, guests: Sequence[Guest], action: Action) -> Iterator[Seen[Any] | None]:
+    yield from (node.guest_processes, node.pmxcfs, node.get(GUEST_INSTANCES))
+    yield node.guests.files if node.guests and any(guest.conf is None for guest in guests) else None
+    yield None if action.powers_off else node.pending_imports
+    if not action.powers_off or any(guest.ha_managed for guest in guests):
+        yield node.quorum
+    if any(guest.type == "qemu" and guest.state is GuestState.RUNNING for guest in guests):
+        yield node.get(MACHINE_STATES)

@@ -1,0 +1,1 @@
+"""The ``ha.*`` commands: status, resources, rules and groups, arming, recovery and forecasts."""

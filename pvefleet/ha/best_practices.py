@@ -20,7 +20,7 @@ from pvefleet.core.advice import Fix, manual_step, native_step, pvefleet_step, r
 from pvefleet.core.finding import Finding
 from pvefleet.core.formatting import count, listed, size
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.findings.ha import GUEST_BOUND_TO_ITS_NODE, NODE_WOULD_RUN_OUT_OF_MEMORY
+from pvefleet.findings.ha import GUEST_BOUND_TO_ITS_NODE, HARDWARE_WATCHDOG_UNUSED, NODE_WOULD_RUN_OUT_OF_MEMORY
 from pvefleet.findings.kind import PlaceholderValue
 from pvefleet.guests.fit import Doubt, doubt_findings
 from pvefleet.guests.inventory import guest_inventory
@@ -31,7 +31,6 @@ from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.guests.target_node import target_node
 from pvefleet.ha.estimate import check_target_fit, estimate_placement, guest_size
 from pvefleet.ha.forecast import PredictedOutcome
-from pvefleet.ha.hardware_watchdog import watchdog_findings
 from pvefleet.ha.rule_compliance import allowed_nodes_by_sid
 from pvefleet.ha.rule_conflicts import abbreviate_names
 from pvefleet.ha.rule_request import sid_of
@@ -40,6 +39,8 @@ _STARTED_STATES = frozenset({None, "enabled", "started"})
 """The requested states in which HA keeps a guest running."""
 _MAX_EVIDENCE_LINES = 40
 """The maximum number of guests in the evidence of one finding."""
+SOFTDOG_NAME = "Software Watchdog"
+"""The kernel's name for softdog."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -368,3 +369,14 @@ def _names(guests: Sequence[_StartedResource]) -> str:
 def _truncate(lines: Sequence[str]) -> list[str]:
     omitted = len(lines) - _MAX_EVIDENCE_LINES
     return [*lines[:_MAX_EVIDENCE_LINES], *([f"and {omitted} more"] if omitted > 0 else [])]
+
+
+def watchdog_findings(ha: HaModel) -> Iterator[Finding]:
+    """Yield a finding for each node with HA resources that uses softdog although another module is configured."""
+    nodes_with_resources = {service.node for service in ha.services.values()}
+    for lrm in ha.lrms:
+        module = lrm.watchdog.module if lrm.watchdog and lrm.watchdog.driver == SOFTDOG_NAME else ""
+        if lrm.name in nodes_with_resources and module not in ("", "softdog"):
+            message = f"{lrm.name} is configured for the hardware watchdog {module}, but uses softdog"
+            evidence = [f"WATCHDOG_MODULE={module} in /etc/default/pve-ha-manager", f"watchdog0 is {SOFTDOG_NAME}"]
+            yield HARDWARE_WATCHDOG_UNUSED.finding(lrm.name, message, evidence)

@@ -1,0 +1,1 @@
+"""Planned work on nodes: ``node.drain``, ``undrain``, ``reboot``, ``shutdown`` and ``update``."""

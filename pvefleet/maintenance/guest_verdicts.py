@@ -6,7 +6,8 @@ reserved first. The other guests then go to the nodes with the most remaining ca
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 
@@ -29,11 +30,10 @@ from pvefleet.guests.gates import eligible_target_nodes, quorate_nodes
 from pvefleet.guests.inventory import Guest, guest_inventory
 from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.replication_coverage import first_volume, is_shared, split_properties
-from pvefleet.ha.estimate import BASIC, guest_size
+from pvefleet.ha.estimate import BASIC, STATIC, estimate_placement, guest_size
 from pvefleet.ha.forecast import OutcomeKind, PredictedOutcome
-from pvefleet.ha.resource_steps import STARTED, HaSettings, settings_of
+from pvefleet.ha.resource_steps import STARTED, STOPPED, HaSettings, settings_of
 from pvefleet.ha.suspended_rules import SuspendedRule, with_suspended
-from pvefleet.maintenance.ha_forecast import forecast_drain, with_static_scheduler
 from pvefleet.maintenance.options import DrainOptions
 from pvefleet.maintenance.rule_choice import choose_rules
 from pvefleet.migration.destination import Destination, Migration, MigrationMode, destination
@@ -41,6 +41,7 @@ from pvefleet.migration.migrate import migration_row
 from pvefleet.migration.plan import largest_first, open_doubts, place_guest
 
 SHUT_DOWN, OFF = "shut down", "off, stays"
+_BY_LOAD = "HA may choose another node, depending on the current load"
 
 
 @dataclass(frozen=True, slots=True)
@@ -384,3 +385,32 @@ def _is_local_medium(value: str, *, storages: Mapping[str, Storage]) -> bool:
         return False
     storage = storages.get(name.partition(":")[0])
     return name == "cdrom" or (storage is not None and not is_shared(storage))
+
+
+def with_static_scheduler(ha: HaModel) -> HaModel:
+    """Return the HA view with ``crs: ha=static``, which is also the best approximation of load-based scheduling."""
+    assert ha.files is not None
+    return replace(ha, files=replace(ha.files, options=replace(ha.files.options, scheduling=STATIC)))
+
+
+def forecast_drain(
+    facts: ClusterFacts, node: str, ha: HaModel, stopped: Collection[str]
+) -> Mapping[str, PredictedOutcome]:
+    """Predict what HA does with its guests once *node* is in maintenance and the guests in *stopped* are off."""
+    resources = {
+        name: replace(resource, state=STOPPED) if name in stopped else resource
+        for name, resource in (ha.resources or {}).items()
+    }
+    by_load = ha.files is not None and ha.files.options.scheduling not in (BASIC, STATIC)
+    view = replace(with_static_scheduler(ha) if by_load else ha, resources=resources)
+    found = dict(estimate_placement(facts, view, drained=frozenset({node})).outcomes)
+    rules_of: dict[str, list[str]] = defaultdict(list)
+    for rule in ha.rules or ():
+        for name in () if rule.disabled else rule.resources:
+            rules_of[name].append(rule.id)
+    for name, outcome in found.items():
+        if outcome.kind is OutcomeKind.STUCK and (rules := ", ".join(rules_of[name])):
+            found[name] = replace(outcome, reason=f"{outcome.reason} (rule {rules})")
+        elif outcome.kind is OutcomeKind.MOVES and by_load:
+            found[name] = replace(outcome, reason=_BY_LOAD)
+    return found

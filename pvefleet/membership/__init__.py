@@ -1,0 +1,1 @@
+"""Create a cluster and change its members: preflight checks, join, removal, reset and the QDevice."""

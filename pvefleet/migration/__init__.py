@@ -1,0 +1,1 @@
+"""Move guests between working nodes: ``guest.migrate``, ``switchover``, ``failback`` and ``ha.migrate``."""

@@ -1,10 +1,12 @@
-"""``guest.migrate``, ``guest.switchover`` and ``guest.failback``: validate the options and build the procedure."""
+"""Validate the options of ``guest.migrate``, its variants and ``ha.migrate``, and build the procedure."""
 
 from __future__ import annotations
 
 from typing import TypeVar
 
 from pvefleet.core.errors import UsageError
+from pvefleet.core.inventory import node_key
+from pvefleet.core.node_name import unknown_node_hint
 from pvefleet.failover.command import listed_node
 from pvefleet.fleet.fleet import Fleet
 from pvefleet.guests.selector import parse
@@ -21,3 +23,13 @@ def build_migration(fleet: Fleet, kind: type[T], *, to: str, guests: str) -> T:
         raise UsageError("--guests: specify the guests to move", hint="for example: --guests 100,200-220,web*")
     parse(guests)
     return kind(to, guests)
+
+
+def target(fleet: Fleet, name: str) -> str:
+    """Return the hosts.toml name of the target node."""
+    names, key = [entry.name for entry in fleet.entries], node_key(name, fleet.entries)
+    if key not in names:
+        raise UsageError(
+            f"node {name} is not listed for this cluster in hosts.toml", hint=unknown_node_hint(name, names)
+        )
+    return key

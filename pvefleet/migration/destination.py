@@ -29,7 +29,7 @@ from pvefleet.findings.jobs import REPLICATION_OVERWRITES_DATA
 from pvefleet.guests import guest_lanes, startup
 from pvefleet.guests.fit import Doubt, Fit, Need, Obstacle
 from pvefleet.guests.inventory import Guest
-from pvefleet.guests.migration_volumes import sent_by_zfs
+from pvefleet.guests.migration_volumes import fully_copied_disks, sent_by_zfs
 from pvefleet.guests.needs import Needs
 from pvefleet.guests.node_fit import can_migrate, can_start, migrating_guest, needs_of
 from pvefleet.guests.replica_fit import PlannedReplica, overwrite_findings, why_unsendable
@@ -40,12 +40,12 @@ from pvefleet.guests.replication_view import JobPlace, ReplicationView
 from pvefleet.guests.target_node import TargetNode, target_node
 from pvefleet.guests.unavailable_pools import UnavailablePool
 from pvefleet.guests.unreplicated_data import Pool, pool_of, unavailable_for_guest
-from pvefleet.migration.storage_capacity import free_space, reserve_disk_space
 from pvefleet.replication import run_checks
 from pvefleet.replication.steps import REPLICA_READS
 
 READS = frozenset({GUESTS, HA, HOST_KEY, ROOM, *REPLICA_READS, *guest_lanes.READS})
 """The sections needed to decide whether a guest can migrate to a node."""
+GIB = 2**30
 
 
 class MigrationMode(StrEnum):
@@ -355,3 +355,25 @@ def _cloud_init_images(guest: Guest, target: TargetNode | None, storages: Mappin
         if volume.endswith(image) and volume.partition(":")[0] in storages
     ]
     return tuple(name for name in images if target and target.pool and name in target.pool.datasets)
+
+
+def free_space(facts: ClusterFacts, node: str) -> dict[str, int]:
+    """Return the free bytes of each active storage of *node*."""
+    room = next((member.room for member in facts.responding_nodes if member.name == node), None)
+    found = room.storages.value if room else None
+    return {storage.name: storage.available * 1024 for storage in found or () if storage.status == "active"}
+
+
+def reserve_disk_space(guest: Guest, storages: Mapping[str, Storage], free: dict[str, int], to: str) -> str:
+    """Subtract a guest's file and LVM disks from *free*, and return a warning if they would not fit when full.
+
+    This is only a warning, because most disks are not full.
+    """
+    found = ""
+    for name, size in fully_copied_disks(guest.conf, storages) if guest.conf else ():
+        if name in free:
+            free[name] -= size
+            if free[name] < 0:
+                short = -free[name] / GIB
+                found = f"storage {name} on {to} would be {short:.1f} GiB too small if the guest's disks filled up"
+    return found

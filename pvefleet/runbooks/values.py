@@ -22,6 +22,7 @@ from pvefleet.facts.cluster_facts import ClusterFacts, NodeFacts
 from pvefleet.facts.observation import ProblemKind, Seen
 from pvefleet.failover.decide import FailoverOptions, decide_failover, ha_sid
 from pvefleet.failover.decision import Relocated
+from pvefleet.guests import import_commands
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.needs import needs_from_config
 from pvefleet.guests.replication_jobs import effective_target
@@ -30,7 +31,6 @@ from pvefleet.guests.startup import DEFAULT_SHUTDOWN_TIMEOUT, start_rank, startu
 from pvefleet.runbooks.guest_data import backup_to_restore, deleted_vmids, disk_storage, zfs_volumes
 from pvefleet.runbooks.ha_predictions import predict_ha_guests
 from pvefleet.runbooks.ha_rule_values import HaRuleValue, kept_together, rules_using_node
-from pvefleet.runbooks.import_values import ALL_IMPORTS, ImportsValue
 from pvefleet.runbooks.unread_sources import placement_failures
 
 _NETWORK_STORAGE_TYPES = ("nfs", "cifs", "cephfs", "glusterfs", "pbs")
@@ -404,3 +404,36 @@ def _guests(facts: ClusterFacts, nodes: Mapping[str, NodeValue]) -> dict[int, Gu
         value.node.guests.append(value)
         values[guest.vmid] = value
     return values
+
+
+@dataclass(frozen=True, slots=True)
+class ImportsValue:
+    """The imports of some guests. It renders as the ``pgrep -f`` pattern of all their processes."""
+
+    _vmids: tuple[str, ...]
+
+    def __str__(self) -> str:
+        return f"^{import_commands.any_process_pattern(self._vmids)}"
+
+    @property
+    def for_xargs(self) -> ImportsValue:
+        """The imports of the guest whose VMID ``xargs -I %`` inserts. Guests may move after a page is printed."""
+        return ImportsValue(("%",))
+
+    @property
+    def pause_pvesm(self) -> tuple[str, ...]:
+        """The command that pauses ``pvesm import``. It exits with 1 if there is none."""
+        return import_commands.kill_command(import_commands.import_pattern(self._vmids), "STOP")
+
+    @property
+    def kill_pvesm(self) -> tuple[str, ...]:
+        """The command that kills ``pvesm import``. It comes last."""
+        return import_commands.kill_command(import_commands.import_pattern(self._vmids))
+
+    @property
+    def kill_zfs(self) -> tuple[str, ...]:
+        """The command that kills ``zfs recv``. It triggers the rollback unless :attr:`pause_pvesm` has succeeded."""
+        return import_commands.kill_command(import_commands.receive_pattern(self._vmids))
+
+
+ALL_IMPORTS = ImportsValue(("[0-9]+",))

@@ -1,0 +1,1 @@
+"""The ``snapshot.*`` commands: listing, creation, retention, rollback and orphaned snapshots."""

@@ -1,0 +1,1 @@
+"""The reports on the whole cluster: ``cluster.status``, ``check``, ``nodes``, ``links``, ``compare`` and ``list``."""

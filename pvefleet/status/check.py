@@ -36,7 +36,7 @@ from pvefleet.findings.replication import NOT_REPLICATED
 from pvefleet.guests.findings import guest_findings
 from pvefleet.guests.inventory import guest_inventory
 from pvefleet.ha.best_practices import best_practice_findings
-from pvefleet.status import alert_checks, disk_checks, kernel_checks, network_checks, power_loss_checks, storage_checks
+from pvefleet.status import alert_checks, host_health_checks, power_loss_checks
 from pvefleet.status.backup_checks import backup_checks
 from pvefleet.status.check_report import CheckReport, Waived, Waiver
 from pvefleet.status.check_sources import select_findings, source_findings
@@ -66,10 +66,10 @@ def all_checks(
         HealthCheck(lambda facts: best_practice_findings(facts, membership(facts)), optional=(*guests, ROOM)),
         HealthCheck(ceph_health.noout_findings, optional=(CEPH,)),
         HealthCheck(ceph_faults.fault_findings, optional=(CEPH,)),
-        *network_checks.CHECKS,
-        *storage_checks.CHECKS,
-        *kernel_checks.CHECKS,
-        *disk_checks.CHECKS,
+        *host_health_checks.NETWORK_CHECKS,
+        *host_health_checks.STORAGE_CHECKS,
+        *host_health_checks.KERNEL_CHECKS,
+        *host_health_checks.DISK_CHECKS,
         *power_loss_checks.CHECKS,
         *alert_checks.CHECKS,
         *backup_checks(objectives, is_waived),

@@ -1,0 +1,1 @@
+"""``cluster.wizard`` and ``ha.wizard``: interactive commands that combine several features."""

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from pvefleet.app.change import ChangeOptions, run_change
+from pvefleet.app.on_node import single_node_fleet
 from pvefleet.app.runs import list_runs, resume_run
-from pvefleet.app.single_node_fleet import single_node_fleet
 from pvefleet.cluster.run import RunReport, RunState
 from pvefleet.core.errors import NodeError, Refused, UnreachableReason
 from pvefleet.core.evidence import WORKSTATION, Level, OperatorStatement, ProbeResult, ProbeSign, Proof

@@ -59,9 +59,7 @@ ONLY_IN_BODIES = {
     "fabfile": ("pvefleet",),
     "pvefleet.fleet.ssh": (
         "pvefleet.app",
-        "pvefleet.access.discovery",
-        "pvefleet.access.shell",
-        "pvefleet.access.trust",
+        "pvefleet.access",
         "pvefleet.membership",
         "pvefleet.status",
         "pvefleet.runbooks",
@@ -111,39 +109,43 @@ IMPURE_MODULES = frozenset(
 )
 IMPURE_CALLS = frozenset({"breakpoint", "eval", "exec", "input", "open", "print"})
 CLOCKS = frozenset({"now", "today", "utcnow"})
+IMPURE_PACKAGES = ("pvefleet.app", "pvefleet.fleet", "rich")
+KERNEL_WITH_IO = ("app", "core", "engine", "facts", "fleet", "views")
 PURE = (
     "parsers",
-    *("pvefleet.cluster", "pvefleet.findings", "pvefleet.ha", "pvefleet.guests", "pvefleet.replication"),
-    *("pvefleet.snapshots", "pvefleet.corosync", "pvefleet.failover", "pvefleet.certificates", "pvefleet.status"),
-    *("pvefleet.membership", "pvefleet.evidence", "pvefleet.wizards", "pvefleet.maintenance", "pvefleet.agent"),
     *(
-        "pvefleet.runbooks",
-        "pvefleet.recovery.backup",
-        "pvefleet.access.discovery",
-        "pvefleet.access.shell",
-        "pvefleet.corosync.expected_votes",
-    ),
-    *(
-        "pvefleet.app.help",
-        "pvefleet.diagnosis.logs",
-        "pvefleet.migration",
-        "pvefleet.node_power",
-        "pvefleet.access.prepare",
-        "pvefleet.access.trust",
+        f"pvefleet.{path.parent.name}"
+        for path in sorted(ROOT.glob("pvefleet/*/__init__.py"))
+        if path.parent.name not in KERNEL_WITH_IO
     ),
 )
-"""They judge, and touch nothing of the world: neither files nor clocks, processes or the terminal."""
-TOUCHING = ("command", VIEW, "program")
-"""How those of their modules are called, or what their names end with, that do."""
-NAMED = frozenset(
-    {
-        *("pvefleet.evidence.bmc", "pvefleet.evidence.liveness_monitor", "pvefleet.evidence.watch"),
-        *("pvefleet.agent.black_box_on_node", "pvefleet.agent.single_file"),
-        *("pvefleet.recovery.backup.encryption", "pvefleet.diagnosis.logs.recording", "pvefleet.evidence.local_probe"),
-        "pvefleet.recovery.backup.archive",
-    }
+"""The packages that use no files, clocks, processes or terminal. A new package is pure by default."""
+IO_SUFFIXES = ("command", VIEW, "program", "on_node", "recording")
+"""In those packages, a module whose name has one of these endings may do I/O."""
+IO_MODULES = frozenset(
+    f"pvefleet.{name}"
+    for name in (
+        "agent.alerts.mail",
+        "agent.alerts.outbox",
+        "agent.alerts.senders",
+        "agent.alerts.settings",
+        "agent.alerts.settings_file",
+        "agent.alerts.shared_state",
+        "agent.single_file",
+        "evidence.bmc",
+        "evidence.liveness_monitor",
+        "evidence.local_probe",
+        "evidence.power_log",
+        "evidence.watch",
+        "recovery.backup.archive",
+        "recovery.backup.encryption",
+        "recovery.guest_restore.trial_steps",
+        "status.acceptance_backend",
+    )
 )
-"""And those that are called otherwise."""
+"""The other modules that may do I/O."""
+PURE_RECORDS = ("pvefleet.fleet.hosts_editing.HostsChange",)
+"""The records of an impure package that pure modules may import."""
 
 TERMINAL = ("pvefleet.views", "pvefleet.fleet.environment")
 """Who speaks to the terminal, and who looks whether there is one."""
@@ -237,6 +239,9 @@ def purity_faults(source: str, module: str, *, is_package: bool = False) -> list
         for found in imports(source, module, is_package=is_package):
             if found.name.partition(".")[0] in IMPURE_MODULES:
                 faults.append(f"{module}:{found.line} imports {found.name}")
+        for found in imports(source, module, is_package=is_package, type_only=False):
+            if within(found.name, *IMPURE_PACKAGES) and found.name not in PURE_RECORDS:
+                faults.append(f"{module}:{found.line} imports {found.name}")
     for node in ast.walk(ast.parse(source)):
         match node:
             case ast.Call(func=ast.Name(name)) if name in IMPURE_CALLS:
@@ -279,10 +284,10 @@ def test_every_import_stands_where_the_design_allows_it() -> None:
 
 
 def import_cycle(sources: dict[str, str]) -> list[str]:
-    """Return one import cycle among *sources*, by module name. Imports in functions count, type-only imports do not."""
+    """Return one import cycle among *sources*, by module name. Imports in functions and type-only imports count."""
     graph = {}
     for module, source in sources.items():
-        names = {found.name for found in imports(source, module, type_only=False)}
+        names = {found.name for found in imports(source, module)}
         graph[module] = {name if name in sources else name.rpartition(".")[0] for name in names} & sources.keys()
     try:
         TopologicalSorter(graph).prepare()
@@ -302,9 +307,9 @@ def test_a_cycle_through_an_import_in_a_function_is_found() -> None:
     assert set(import_cycle(sources)) == sources.keys()
 
 
-def test_a_type_only_import_makes_no_cycle() -> None:
+def test_a_cycle_through_a_type_only_import_is_found() -> None:
     sources = {"app.first": "import app.second", "app.second": "if TYPE_CHECKING:\n    import app.first"}
-    assert import_cycle(sources) == []
+    assert set(import_cycle(sources)) == sources.keys()
 
 
 @pytest.mark.slow
@@ -312,7 +317,7 @@ def test_parsers_and_judgement_touch_nothing_of_the_world() -> None:
     faults = [
         fault
         for source, module, is_package in modules(*PURE)
-        if module not in NAMED and not module.endswith(TOUCHING)
+        if module not in IO_MODULES and not module.endswith(IO_SUFFIXES)
         for fault in purity_faults(source, module, is_package=is_package)
     ]
     assert not faults, "\n".join(faults)
@@ -396,6 +401,7 @@ def test_the_fabfile_may_gather_its_own_task_modules() -> None:
         "data = open('x').read()",
         "from datetime import datetime\nage = datetime.now()",
         "import datetime\nage = datetime.date.today()",
+        "from pvefleet.fleet.fleet import Fleet",
     ],
 )
 def test_an_impure_line_is_found(source: str) -> None:

@@ -11,7 +11,7 @@ import pytest
 
 from pvefleet.facts.pending_imports import SOURCE
 from pvefleet.guests.import_commands import end_imports_command, end_imports_lines
-from pvefleet.runbooks.import_values import ImportsValue
+from pvefleet.runbooks.values import ImportsValue
 from tests.support.waiting import HANGS
 
 NAMESPACE = ("unshare", "--map-root-user", "--pid", "--fork", "--kill-child", "--mount-proc")

@@ -7,7 +7,7 @@ import pytest
 from pvefleet.cluster.ha_model import build_ha_model
 from pvefleet.cluster.membership import membership
 from pvefleet.facts.ha import HA
-from pvefleet.ha.hardware_watchdog import watchdog_findings
+from pvefleet.ha.best_practices import watchdog_findings
 from tests.support.fixes import objection
 from tests.support.ha_world import HaWorld
 

@@ -16,7 +16,7 @@ from pvefleet.corosync.expected_votes.procedure import SetExpectedVotes
 from pvefleet.engine import planning, runs
 from pvefleet.evidence.power import PowerOutcome, PowerReport
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.node_power.on_cycle_command import node_power
+from pvefleet.node_power.command import node_power
 from tests.support.scenarios.evidence_expected_votes import RUN, proof, votequorum
 from tests.support.scenarios.evidence_returning import Cluster
 from tests.support.stage import Stage

@@ -20,6 +20,7 @@ from pvefleet.fleet.fleet import Fleet
 from pvefleet.runbooks.execution_io_command import ClusterIO
 from pvefleet.runbooks.filled import FilledRunbook, FilledStep
 from pvefleet.runbooks.lint import command_errors, shell_errors
+from pvefleet.runbooks.lint_command import ShellCheck
 from pvefleet.runbooks.list_show_print_command import (
     list_runbooks,
     load_runbook_context,
@@ -28,7 +29,6 @@ from pvefleet.runbooks.list_show_print_command import (
 )
 from pvefleet.runbooks.parameters import require_all_parameters
 from pvefleet.runbooks.rehearse_command import rehearse_runbook
-from pvefleet.runbooks.shellcheck_command import ShellCheck
 from tests.support.fleets import fleet_of
 from tests.support.restore_stage import RestoreWorld, vm_config
 from tests.support.runbook_shell import Shell

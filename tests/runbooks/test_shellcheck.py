@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from pvefleet.runbooks.lint import lint_errors, sample_values
-from pvefleet.runbooks.shellcheck_command import ShellCheck
+from pvefleet.runbooks.lint_command import ShellCheck
 from tests.support.fleets import fleet_of
 from tests.support.runbooks import written
 from tests.support.world import World

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from pvefleet.core.errors import UnreachableReason
-from pvefleet.runbooks.import_values import ImportsValue
 from pvefleet.runbooks.list_show_print_command import list_runbooks, printable_runbook, show_runbook
+from pvefleet.runbooks.values import ImportsValue
 from tests.support.device import Device
 from tests.support.drain_stage import inhabited, with_ceph
 from tests.support.fleets import fleet_of

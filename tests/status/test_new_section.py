@@ -19,7 +19,7 @@ from pvefleet.facts.sources import Answers, Source
 from pvefleet.findings.kind import Kind
 from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.status import storage_checks
+from pvefleet.status import host_health_checks
 from pvefleet.status.check import all_checks, checked_sections
 from pvefleet.status.check_command import run_checks
 from pvefleet.status.health_check import HealthCheck
@@ -51,7 +51,7 @@ CHECK = HealthCheck(pool_findings, reads=(POOLS,), area="STO")
 
 
 def add(check: HealthCheck, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(storage_checks, "CHECKS", (*storage_checks.CHECKS, check))
+    monkeypatch.setattr(host_health_checks, "STORAGE_CHECKS", (*host_health_checks.STORAGE_CHECKS, check))
 
 
 def cluster(*, exit_status: int = 0) -> Cluster:

@@ -12,7 +12,7 @@ from pvefleet.core.finding import Finding
 from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.section import Section
 from pvefleet.status.check import check_report
-from pvefleet.status.disk_checks import CHECKS
+from pvefleet.status.host_health_checks import DISK_CHECKS
 from tests.support.guest_world import GuestWorld
 from tests.support.world import World
 
@@ -66,7 +66,7 @@ def host_with_disks() -> GuestWorld:
 
 def check(world: World, *more: Section) -> Sequence[Finding]:
     """Return the findings of ``cluster.check --only DSK``."""
-    sections = {section for health_check in CHECKS for section in (*health_check.reads, *health_check.optional)}
+    sections = {section for health_check in DISK_CHECKS for section in (*health_check.reads, *health_check.optional)}
     return check_report(world.facts(GUESTS, *sections, *more), only=("DSK",)).findings
 
 

@@ -1,0 +1,1 @@
+"""Run the operator's own commands: ``cluster.exec``, ``node.ssh`` and ``guest.console``."""

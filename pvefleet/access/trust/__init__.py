@@ -1,0 +1,1 @@
+"""``cluster.trust``: verify and pin the host keys of the nodes."""

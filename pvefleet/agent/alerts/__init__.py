@@ -1,0 +1,1 @@
+"""The agent's alerts: their settings, which findings are sent, and the delivery."""

@@ -1,0 +1,1 @@
+"""The commands ``emergency`` and ``explain``, and the views of help and completion."""

@@ -1,19 +1,30 @@
-"""``cluster.expected``: build the procedure from the command line."""
+"""``cluster.expected``: build the procedure. With ``--hold``, set the votes again after each corosync reload."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from typing import Any
 
+from pvefleet.app.change import ChangeOptions, RepeatedChange, run_change
+from pvefleet.cluster import departure
+from pvefleet.cluster import expected_votes as expected
 from pvefleet.core.advice import pvefleet_step
-from pvefleet.core.errors import UsageError
+from pvefleet.core.errors import PvefleetError, Refused, UsageError
 from pvefleet.core.program import PROGRAM
-from pvefleet.corosync.expected_votes.hold_command import HoldExpectedVotes
 from pvefleet.corosync.expected_votes.procedure import RestoreExpectedVotes, SetExpectedVotes
 from pvefleet.evidence.command import parse_off_statements
+from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.fleet.fleet import Fleet
+from pvefleet.fleet.skipped_node import restrict_to_polled_nodes
+from pvefleet.views.present import present_note
 
 RESTORE = "restore"
 """An argument that may replace the number of votes. It is equivalent to ``--restore``."""
+_POLL_INTERVAL = 2.0
+"""Seconds between polls of the remaining nodes."""
+_MAX_REFUSALS = 5
+"""The limit of consecutive refusals. A node may briefly look unhealthy while corosync reloads."""
 
 
 def build_expected_votes(
@@ -29,3 +40,64 @@ def build_expected_votes(
         raise UsageError("cluster.expected requires a number of votes from 1 to 255, or --restore", hint=hint)
     procedure = SetExpectedVotes(int(votes), parse_off_statements(fleet, off))
     return HoldExpectedVotes(procedure) if hold else procedure
+
+
+@dataclass(frozen=True, slots=True)
+class HoldExpectedVotes(RepeatedChange):
+    """A request to hold expected votes for as long as the command runs."""
+
+    procedure: SetExpectedVotes
+
+    def run(self, fleet: Fleet, options: ChangeOptions) -> Any:
+        return hold_expected_votes(fleet, self, options)
+
+
+def hold_expected_votes(fleet: Fleet, request: HoldExpectedVotes, options: ChangeOptions) -> Any:
+    """Set expected votes, and set them again after each reset, with new evidence that the other nodes are down.
+
+    The operator's statements must remain true while this runs. It ends normally when an offline node rejoins. It ends
+    with an error if the nodes are no longer confirmed down, or if one of them rejoined between two polls: a node that
+    is isolated again looks the same as one that is off, but the statement about it is no longer true.
+    """
+    first = run_change(fleet, request.procedure, options)
+    if options.plan or first.exit_code:
+        return first
+    return _hold_loop(
+        fleet, request.procedure, replace(options, yes=True, confirm=request.procedure.confirmation_text(None)), first
+    )
+
+
+def _hold_loop(fleet: Fleet, procedure: SetExpectedVotes, options: ChangeOptions, first: Any) -> Iterator[Any]:
+    yield first
+    facts = fleet.facts(EVIDENCE)
+    names = expected.online_nodes(facts)
+    offline_since = {name: departure.left_membership_at(facts, name) for name in expected.offline_nodes(facts)}
+    survivors = restrict_to_polled_nodes(
+        fleet, replace(facts, nodes=tuple(node for node in facts.nodes if node.name in names))
+    )
+    present_note(f"holding expected votes at {procedure.votes} on {', '.join(names)}; press Ctrl-C to stop")
+    refusals = 0
+    while True:
+        fleet.environment.pause(_POLL_INTERVAL)
+        facts = survivors.facts(EVIDENCE)
+        if rejoined := [name for name in expected.online_nodes(facts) if name not in names]:
+            present_note(f"stopped holding expected votes: {', '.join(rejoined)} rejoined the cluster")
+            return
+        if not expected.were_expected_votes_reset(facts, votes=procedure.votes):
+            refusals = 0
+            continue
+        for name, departure_time in offline_since.items():
+            verdict = departure.is_still_offline(facts, lost=name, since=departure_time or 0)
+            if not verdict.met:
+                hint = pvefleet_step("check the cluster before you continue", f"{PROGRAM} cluster.status").line
+                raise Refused(f"stopped holding expected votes: {verdict.why}", hint=hint)
+        try:
+            report = run_change(fleet, procedure, options)
+        except PvefleetError:
+            refusals += 1
+            if refusals == _MAX_REFUSALS:
+                raise
+            continue
+        yield report
+        if report.exit_code:
+            return

@@ -1,0 +1,1 @@
+"""``cluster.logs``: merge the journals of the nodes into one timeline."""

@@ -1,0 +1,1 @@
+"""``node.why``: determine why a node rebooted, crashed or was fenced."""

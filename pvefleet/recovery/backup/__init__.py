@@ -1,0 +1,1 @@
+"""``cluster.backup``: download, encrypt, prune and open backups of the nodes' configuration."""

@@ -1,0 +1,1 @@
+"""``node.check-db`` and ``node.repair-db``: check and repair the pmxcfs database."""

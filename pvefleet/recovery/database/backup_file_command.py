@@ -6,10 +6,10 @@ from functools import cache
 
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.program import PROGRAM
-from pvefleet.facts.database_check import DatabaseBackup
+from pvefleet.facts.database_check import DatabaseBackup, DatabaseCopy, copy_from
+from pvefleet.facts.database_check_program import DatabaseFiles, check_files, describe_tree
 from pvefleet.recovery.backup.contents import Backup
 from pvefleet.recovery.backup.open_command import open_backup, passphrase_source
-from pvefleet.recovery.database.check import check_database
 
 
 @cache
@@ -35,3 +35,11 @@ def read_planned_database(planned: DatabaseBackup, passphrase_file: str, node: s
     if describe_backup_file(planned.path, passphrase_file, node, interactive=interactive) != planned:
         raise Refused(f"{planned.path} is not the backup that this run was planned with")
     return _open(planned.path, passphrase_file, node, interactive)[1]
+
+
+def check_database(database: bytes, wal: bytes = b"") -> DatabaseCopy:
+    """Return the defects, version, identity and files of the content of a config.db and its write-ahead log.
+
+    The database is intact if the result has no ``defects``. SQLite reads it from a private temporary directory.
+    """
+    return copy_from(describe_tree(check_files(DatabaseFiles(database, wal))))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
@@ -21,7 +22,7 @@ from pvefleet.engine import detached, expected_findings
 from pvefleet.engine.procedure import Command, Lane, NothingToDo, Procedure, Step
 from pvefleet.evidence.checks import off_statement
 from pvefleet.facts.cluster_facts import ClusterFacts
-from pvefleet.facts.database_check import DATABASE_CHECK, program_source
+from pvefleet.facts.database_check import DATABASE_CHECK, DatabaseCopy, program_source
 from pvefleet.facts.database_check_program import REPAIRS
 from pvefleet.facts.database_tree_program import replacement_version
 from pvefleet.facts.detached import TASKS
@@ -29,7 +30,7 @@ from pvefleet.facts.guests import GUESTS
 from pvefleet.facts.ha import HA
 from pvefleet.facts.memberships import EVIDENCE
 from pvefleet.facts.section import Section
-from pvefleet.recovery.database import differences, files_program, gates, sources, swap_program
+from pvefleet.recovery.database import files_program, gates, sources, swap_program
 from pvefleet.recovery.database.backup_file_command import read_planned_database
 from pvefleet.recovery.database.decision import Decision, Method, SourceRequest, decide
 from pvefleet.recovery.database.swap_program import SwapOrder
@@ -45,6 +46,8 @@ mkdir -p "$1"
 cat >"$1/$2.new"
 mv -T "$1/$2.new" "$1/$2"
 """
+_MAX_LINES = 200
+_STATUS_FILE = re.compile(r"(?:lrm_status|manager_status|crm_commands|\.tmp\.\d+)$")
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,11 +133,11 @@ class RepairDatabase(Procedure[RepairPremise]):
             raise NothingToDo(f"the database of {self.node} is intact")
         if check is None or decision.method is None:
             raise Refused(f"no new database can be planned for {self.node}")
-        changes = differences.defect_lines(check.copy, with_repairs=decision.method is Method.COPY)
+        changes = defect_lines(check.copy, with_repairs=decision.method is Method.COPY)
         if decision.needs_memory:
             changes += ("+ the files that are lost on the disk are taken from the running pmxcfs",)
         if backup and backup.copy:
-            changes += differences.backup_lines(check.copy, backup.copy)
+            changes += backup_lines(check.copy, backup.copy)
         names = {peer.name: peer.pve_name for peer in facts.nodes}
         return RepairPremise(
             decision.method,
@@ -262,3 +265,32 @@ class RepairDatabase(Procedure[RepairPremise]):
     def _upload(self, name: str, *, content: bytes = b"", secret: str = "") -> Command:
         argv = ("/bin/sh", "-c", _UPLOAD, "pvefleet-upload", self._directory, name)
         return Command(self.node, argv, _UPLOAD_SECONDS, content, f"upload {name}", stdin_prompt=secret)
+
+
+def defect_lines(damaged: DatabaseCopy, *, with_repairs: bool) -> tuple[str, ...]:
+    """Return a line for each defect, which says what is done about it if the copy itself is repaired."""
+    return _limited(
+        [f"! {defect}" + (f"; {defect.repair}" if with_repairs and defect.repair else "") for defect in damaged.defects]
+    )
+
+
+def backup_lines(damaged: DatabaseCopy, backup: DatabaseCopy) -> tuple[str, ...]:
+    """Return a line for each file that differs between the readable part of *damaged* and *backup*."""
+    return _limited(list(_file_changes(damaged, backup)))
+
+
+def _file_changes(damaged: DatabaseCopy, backup: DatabaseCopy) -> Iterator[str]:
+    for path in sorted(damaged.files.keys() | backup.files.keys()):
+        if _STATUS_FILE.search(path) or path == "corosync.conf":
+            continue
+        if path not in backup.files:
+            yield f"- {path}: not in the backup"
+        elif path not in damaged.files:
+            yield f"+ {path}: only in the backup"
+        elif damaged.files[path] != backup.files[path]:
+            yield f"~ {path}: {'older' if backup.files[path] < damaged.files[path] else 'newer'} in the backup"
+
+
+def _limited(lines: list[str]) -> tuple[str, ...]:
+    rest = [f"  and {len(lines) - _MAX_LINES} more"] if len(lines) > _MAX_LINES else []
+    return (*lines[:_MAX_LINES], *rest)

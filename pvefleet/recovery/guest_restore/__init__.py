@@ -1,0 +1,1 @@
+"""``guest.backups`` and ``guest.restore``, including restore tests and the takeover at a second site."""

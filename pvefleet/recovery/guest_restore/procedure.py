@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 from typing import ClassVar
 
 from pvefleet.cluster.run import CLOSED, GuestMove, RunReport, RunState
+from pvefleet.cluster.unread_sources import plan_timeout_findings
 from pvefleet.core.advice import pvefleet_step
 from pvefleet.core.errors import Refused
 from pvefleet.core.evidence import OperatorStatement
@@ -36,14 +37,15 @@ from pvefleet.findings.catalogue import kinds_in
 from pvefleet.findings.guest_restore import BACKUP_STORAGE_UNLISTED, MEMBER_NOT_CHECKED, THIN_STORAGE_MAY_FILL
 from pvefleet.findings.standby import MAPPING_MISSING, VMID_COLLISION
 from pvefleet.guests import gates, hold
+from pvefleet.guests.inventory import guest_inventory
 from pvefleet.guests.next_commands import with_next_commands
 from pvefleet.guests.pending_imports import stale_import_findings
+from pvefleet.guests.snapshot_disks import cached_replication_view
 from pvefleet.recovery.guest_restore import checks, notes, steps
 from pvefleet.recovery.guest_restore.choice import Choice, ChosenBackup
 from pvefleet.recovery.guest_restore.decide import Decision, decide_restore, restore_row
 from pvefleet.recovery.guest_restore.options import NAME, RestoreOptions, Start
 from pvefleet.recovery.guest_restore.premise import Premise, RestoredGuest
-from pvefleet.recovery.guest_restore.timeouts import timeout_findings
 from pvefleet.recovery.guest_restore.vmid_rules import unknown_rules_notes
 
 CONFIRMATION = "reset to backup"
@@ -54,6 +56,7 @@ _READS = (
     | {VMID_RULES, TAKEOVERS}
 )
 _BEFORE_START = ("verify", "hold", "aside", "restore")
+_SOURCES = ("zfs.datasets", "zfs.snapshots")
 
 
 @dataclass(frozen=True, slots=True)
@@ -268,3 +271,18 @@ def _attempted_and_not_held(premise: Premise, acted: frozenset[str]) -> list[Res
     return [
         guest for guest in attempted if guest.stays_held or not guest.needs_release or f"release/{guest.vmid}" in acted
     ]
+
+
+def timeout_findings(facts: ClusterFacts, vmids: Sequence[int], planned: Sequence[RestoredGuest]) -> Iterator[Finding]:
+    """Yield a finding for each ZFS listing that timed out on an owner, a target or a replication peer of *vmids*.
+
+    A VMID without a configuration may have volumes anywhere, so it involves every node.
+    """
+    owners = {guest.vmid: guest.node for guest in guest_inventory(facts).guests}
+    if owners.keys() >= (selected := set(vmids)):
+        jobs = (job for job in cached_replication_view(facts).jobs if job.guest in selected)
+        involved = {owners[vmid] for vmid in selected} | {guest.node for guest in planned}
+        involved |= {node for job in jobs for node in (job.source, job.target) if node}
+        facts = replace(facts, nodes=tuple(node for node in facts.nodes if node.name in involved))
+    findings = plan_timeout_findings(facts, (), required=_SOURCES, for_safety=())
+    return (finding for finding in findings if finding.subject in _SOURCES)

@@ -1,0 +1,1 @@
+"""``node.restore``: restore a reinstalled node from a configuration backup."""

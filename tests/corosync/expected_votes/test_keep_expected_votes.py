@@ -11,8 +11,8 @@ import pytest
 from pvefleet.app.change import ChangeOptions
 from pvefleet.core.errors import ExitCode, Refused
 from pvefleet.core.inventory import Endpoint, NodeEntry, Policy
-from pvefleet.corosync.expected_votes import hold_command as module
-from pvefleet.corosync.expected_votes.hold_command import HoldExpectedVotes, hold_expected_votes
+from pvefleet.corosync.expected_votes import command as module
+from pvefleet.corosync.expected_votes.command import HoldExpectedVotes, hold_expected_votes
 from pvefleet.corosync.expected_votes.procedure import SetExpectedVotes
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.facts.section import Section

@@ -14,7 +14,7 @@ from pvefleet.engine import planning, runs
 from pvefleet.engine.acceptance import Accept
 from pvefleet.facts.database_check import DatabaseBackup
 from pvefleet.facts.database_check_program import read_files
-from pvefleet.recovery.database.check import check_database
+from pvefleet.recovery.database.backup_file_command import check_database
 from pvefleet.recovery.database.decision import SourceRequest
 from pvefleet.recovery.database.repair import RepairDatabase
 from tests.support import branches

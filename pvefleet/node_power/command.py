@@ -1,4 +1,4 @@
-"""``node.power on`` and ``cycle``: power a node on only if its return is safe.
+"""``node.power``: read a node's power state, power it off after a typed confirmation, or power it on safely.
 
 A cycle includes a normal power-off with all its checks. The checks for the node's return come first, so that a node is
 never powered off only to find that it must stay off.
@@ -13,7 +13,7 @@ from pvefleet.app.change import run_context_for
 from pvefleet.app.consent import parse_accepts, require_confirmation_text
 from pvefleet.app.registry import view_of
 from pvefleet.core.advice import AdviceLine
-from pvefleet.core.bmc import Power
+from pvefleet.core.bmc import Bmc, Power, PowerReading
 from pvefleet.core.errors import Refused, UsageError
 from pvefleet.core.formatting import listed
 from pvefleet.core.inventory import NodeEntry
@@ -26,7 +26,6 @@ from pvefleet.evidence.power import PowerOutcome, PowerReport
 from pvefleet.evidence.power_log import log_power_action
 from pvefleet.facts.cluster_facts import ClusterFacts
 from pvefleet.fleet.fleet import Fleet
-from pvefleet.node_power.status_off_command import read_or_power_off
 from pvefleet.views.present import present_plan
 
 _ACTIONS = ("status", "on", "off", "cycle")
@@ -40,9 +39,9 @@ def node_power(fleet: Fleet, action: str, *, confirm: str, plan: bool, accept: S
         if accept:
             hint = "the action off requires a typed confirmation instead; --plan shows the text"
             raise UsageError("--accept only applies to the actions on and cycle", hint=hint)
-        return read_or_power_off(fleet, action, confirm=confirm, plan=plan)
+        return _read_or_power_off(fleet, action, confirm=confirm, plan=plan)
     (entry,) = fleet.targets
-    status = read_or_power_off(fleet, "status", confirm="", plan=False)
+    status = _read_or_power_off(fleet, "status", confirm="", plan=False)
     accepts = parse_accepts(accept)
     if action == "cycle":
         return _cycle(fleet, entry, status, accepts, confirm=confirm, plan=plan)
@@ -95,7 +94,7 @@ def _cycle(
 ) -> PowerReport:
     checked = _check_return(fleet, entry, status, accepts, PowerOutcome.WOULD_CYCLE)
     if plan:
-        off_report = read_or_power_off(fleet, "off", confirm="", plan=True)
+        off_report = _read_or_power_off(fleet, "off", confirm="", plan=True)
         return replace(
             checked.report,
             readings=off_report.readings,
@@ -107,7 +106,7 @@ def _cycle(
     if checked.report.refusals:
         present_plan(checked.report, view_of)
         _refuse_if_blocked(checked.report)
-    off_report = read_or_power_off(fleet, "off", confirm=confirm, plan=False)
+    off_report = _read_or_power_off(fleet, "off", confirm=confirm, plan=False)
     if off_report.outcome is PowerOutcome.ALREADY:
         _confirm_power_on(fleet, entry, confirm)
     elif off_report.outcome is not PowerOutcome.OFF:
@@ -135,3 +134,74 @@ def _power_on(fleet: Fleet, entry: NodeEntry, checked: _CheckedPlan) -> PowerRep
     log_power_action(fleet, facts, entry.name, f"powering on {entry.pve_name}: {result.outcome.value}")
     readings = (*report.readings, *result.readings)
     return replace(report, outcome=result.outcome, readings=readings, confirmation="", note=result.note)
+
+
+def _read_or_power_off(fleet: Fleet, action: str, *, confirm: str, plan: bool) -> PowerReport:
+    """Read the power state of the target node, or power it off. *action* is ``status`` or ``off``."""
+    (entry,) = fleet.targets
+    bmc = require_bmc(fleet, entry)
+    if action == "status":
+        with fleet.waits.waiting_for([f"the BMC of {entry.name}"]):
+            reading = bmc.status()
+        findings = tuple(rules.power_off_findings(entry, reading, ()))
+        return PowerReport(
+            fleet.cluster, entry.name, entry.pve_name, bmc.where, PowerOutcome.READ, (reading,), findings=findings
+        )
+    return _power_off(fleet, entry, bmc, confirm=confirm, plan=plan)
+
+
+def _power_off(fleet: Fleet, entry: NodeEntry, bmc: Bmc, *, confirm: str, plan: bool) -> PowerReport:
+    first_reading = bmc.status()
+    facts = fleet.facts()
+    if first_reading.power is Power.OFF:
+        power_off.wait_between_readings(first_reading, clock=fleet.environment.monotonic, pause=fleet.environment.pause)
+    report = _plan_power_off(
+        fleet, entry, bmc, facts, (first_reading, power_off.read_power(bmc, fleet.environment.monotonic))
+    )
+    if plan or report.outcome is PowerOutcome.ALREADY:
+        return report
+    present_plan(report, view_of)
+    blockers = [finding for finding in report.findings if not finding.acceptable]
+    if blockers:
+        raise Refused(f"refused, no changes were made: {blockers[0].message}", hint=AdviceLine(*blockers[0].advice))
+    environment = fleet.environment
+    require_confirmation_text(report.confirmation, f"power off {entry.name}", confirm=confirm, environment=environment)
+    log_power_action(fleet, facts, entry.name, f"powering off {entry.pve_name} through its BMC")
+    result = power_off.power_off(bmc, clock=environment.monotonic, pause=environment.pause)
+    log_power_action(fleet, facts, entry.name, f"powering off {entry.pve_name}: {result.outcome.value}")
+    readings = (*report.readings, *result.readings)
+    return replace(report, outcome=result.outcome, readings=readings, confirmation="", note=result.note)
+
+
+def _plan_power_off(
+    fleet: Fleet, entry: NodeEntry, bmc: Bmc, facts: ClusterFacts, readings: tuple[PowerReading, ...]
+) -> PowerReport:
+    viewers, needed_for_quorum = rules.quorate_viewers(facts, entry), rules.quorum_loss_reason(facts, entry)
+    findings = tuple(
+        rules.power_off_findings(entry, readings[-1], viewers, needed=needed_for_quorum, run=_open_run_on(fleet, entry))
+    )
+    already_off = (
+        power_off.is_confirmed_off(list(readings)) and not viewers and all(finding.acceptable for finding in findings)
+    )
+    return PowerReport(
+        cluster=fleet.cluster,
+        node=entry.name,
+        pve_name=entry.pve_name,
+        bmc=bmc.where,
+        outcome=PowerOutcome.ALREADY if already_off else PowerOutcome.WOULD,
+        readings=readings,
+        member=viewers,
+        guests=rules.guests_of(facts, entry),
+        confirmation="" if already_off else rules.power_off_confirmation(entry, viewers, needed_for_quorum),
+        note=""
+        if facts.responding_nodes
+        else f"no node could be read, so it is unknown whether {entry.name} is a cluster member",
+        findings=findings,
+    )
+
+
+def _open_run_on(fleet: Fleet, entry: NodeEntry) -> str:
+    """Return the ID of the open run that includes the node, or an empty string. Reads local and remote journals."""
+    known = journal_copies.read_runs(run_context_for(fleet))
+    changes = (run for run in known.runs if not (run.closed or run.is_runbook))
+    return next((run.header.id for run in changes if entry.name in run.header.nodes), "")
