@@ -8,6 +8,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 BIN := .venv/bin
 RUNNER := $(BIN)/python -m tests.runner
+SHELLCHECK = shellcheck .ci/run setup/*.sh lab/zfs_image/*.sh && find pvefleet -name '*.sh' -exec shellcheck --shell=dash {} +
 UV := .venv-lock/bin/uv
 COMPILE := $(UV) pip compile --quiet --universal --python-version 3.11 --fork-strategy fewest --generate-hashes \
 	--custom-compile-command "make lock" pyproject.toml
@@ -21,10 +22,11 @@ venv:
 setup: venv ## create .venv and download the lab; as root, also install its Debian packages
 	@$(if $(PIP_NO_INDEX),,$(BIN)/python -m tests.runner.lab_readiness)
 
-lint: venv ## check style, types and import rules
+lint: venv ## check style, types, shell scripts and import rules
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
+	$(if $(or $(CI),$(shell command -v shellcheck)),$(SHELLCHECK),@echo 'lint: skipping the shell scripts, because shellcheck is not installed')
 	$(BIN)/lint-imports --no-logo
 
 test: setup lint ## run lint, the quick in-memory tests and one lab scenario

@@ -110,7 +110,7 @@ IMPURE_MODULES = frozenset(
 IMPURE_CALLS = frozenset({"breakpoint", "eval", "exec", "input", "open", "print"})
 CLOCKS = frozenset({"now", "today", "utcnow"})
 IMPURE_PACKAGES = ("pvefleet.app", "pvefleet.fleet", "rich")
-KERNEL_WITH_IO = ("app", "core", "engine", "facts", "fleet", "views")
+KERNEL_WITH_IO = ("app", "core", "engine", "facts", "fleet", "node_runtime", "views")
 PURE = (
     "parsers",
     *(
