@@ -1,4 +1,7 @@
-"""What the agent costs a node in a whole round: it writes the black box for all once, and is read in other turns."""
+"""Measure the agent's CPU cost on one node over a full rotation, in which the nodes take turns recording.
+
+In its own turn, the node writes the black box for all nodes. In the other turns, another node polls it.
+"""
 
 from __future__ import annotations
 
@@ -14,8 +17,8 @@ from pvefleet.facts.black_box import FOLDER
 
 _PERIOD = 300.0
 _TICKS = 20
-"""Of the timer, in that time."""
-# Every process counts, also those that nobody waits for.
+"""The number of times that the agent's timer fires in one period."""
+# The script is a subreaper, so that the CPU time of orphaned processes is counted too.
 _TIMER = f"""\
 import ctypes, os, subprocess, sys
 PR_SET_CHILD_SUBREAPER = 36
@@ -28,7 +31,7 @@ try:
 except ChildProcessError:
     print(sum(os.times()[2:4]))
 """
-# What logins have taken is added to sshd's own time once they are over; what they leave behind, to that of PID 1.
+# The CPU time of a finished login is added to that of sshd, and the time of its orphaned processes to that of PID 1.
 _LOGINS = """\
 sshd=$(systemctl show -p MainPID --value ssh)
 while pgrep -P "$sshd" >/dev/null; do sleep 0.1; done
@@ -38,15 +41,15 @@ _HERTZ = 100
 _TURNS = 5
 
 
-def measure(lab: Lab, _folder: Path, plan: Plan) -> Findings:
-    """Install it, play the timers for the turns of the first nodes, and take it away again."""
+def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
+    """Install the agent, simulate its timer for the turns of the first nodes, and uninstall it."""
     size, watched = len(lab.names), lab.names[0]
     plan.report(f"the agent on {size} nodes")
     _fab(lab, "node.install")
     try:
         for name in lab.names:
             lab.exec(name, ["systemctl", "stop", f"{UNIT}.timer", f"{UNIT}.service"])
-        turns = [_period(lab, watched) for _ in lab.names[:_TURNS]]
+        turns = [_simulate_period(lab, watched) for _ in lab.names[:_TURNS]]
     finally:
         _fab(lab, "node.uninstall")
     writers, costs = [writer for writer, _ in turns], dict(turns)
@@ -62,21 +65,24 @@ def measure(lab: Lab, _folder: Path, plan: Plan) -> Findings:
     return Findings((Table(f"The agent on {size} nodes", rows, remark=remark),), (goal,))
 
 
-def _period(lab: Lab, watched: str) -> tuple[str, float]:
-    """Let five minutes pass; return whose turn it was, and how many seconds of a processor they have cost a node."""
-    writer = next(name for name in lab.names if _number(lab, name, "cat", f"{FOLDER}/turn") == 0)
-    written = ("stat", "-c", "%.Y", f"{FOLDER}/blackbox.zip")
-    box, logins = _number(lab, watched, *written), _number(lab, watched, "sh", "-c", _LOGINS)
+def _simulate_period(lab: Lab, watched: str) -> tuple[str, float]:
+    """Simulate five minutes. Return the node that recorded, and the CPU seconds that were used on *watched*."""
+    writer = next(name for name in lab.names if _read_number(lab, name, "cat", f"{FOLDER}/turn") == 0)
+    stat_black_box = ("stat", "-c", "%.Y", f"{FOLDER}/blackbox.zip")
+    previous_mtime, logins = (
+        _read_number(lab, watched, *stat_black_box),
+        _read_number(lab, watched, "sh", "-c", _LOGINS),
+    )
     lab.exec(writer, ["touch", "-d", "@0", f"{FOLDER}/begun"])
     if writer != watched:
-        _number(lab, writer, "python3", "-ISc", _TIMER, "1")
-    timer = _number(lab, watched, "python3", "-ISc", _TIMER, str(_TICKS))
-    if _number(lab, watched, *written) <= box:
+        _read_number(lab, writer, "python3", "-ISc", _TIMER, "1")
+    timer = _read_number(lab, watched, "python3", "-ISc", _TIMER, str(_TICKS))
+    if _read_number(lab, watched, *stat_black_box) <= previous_mtime:
         raise BenchError(f"{writer} has not written the box of {watched}")
-    return writer, timer + (_number(lab, watched, "sh", "-c", _LOGINS) - logins) / _HERTZ
+    return writer, timer + (_read_number(lab, watched, "sh", "-c", _LOGINS) - logins) / _HERTZ
 
 
-def _number(lab: Lab, node: str, *argv: str) -> float:
+def _read_number(lab: Lab, node: str, *argv: str) -> float:
     status, out, err = lab.exec(node, argv, timeout=120)
     if status:
         raise BenchError((out + err).decode(errors="replace").strip())

@@ -1,4 +1,4 @@
-"""One command: how long it takes as a process of its own, from start to end, and what it says."""
+"""Run a command as a separate process, and measure its duration, peak memory and output."""
 
 from __future__ import annotations
 
@@ -18,21 +18,21 @@ _EXCERPT = 300
 
 
 class BenchError(Exception):
-    """A measurement could not be made; the text says why."""
+    """A benchmark could not run. The message gives the reason."""
 
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """What is measured.
+    """A command to measure.
 
     Attributes:
-        shown: the command line as the results show it.
-        argv: what is run.
-        stdin: its input.
-        variables: set in its environment.
-        cwd: where it runs.
-        good: exit statuses that mean it did its work.
-        expected: bytes that its output must hold so many times for it to have done its work.
+        shown: the command line as it appears in the results.
+        argv: the arguments to execute.
+        stdin: the standard input.
+        variables: additional environment variables.
+        cwd: the working directory.
+        good: the exit statuses that indicate success.
+        expected: a byte string, and the minimum number of times that it must occur in the standard output.
     """
 
     shown: str
@@ -46,13 +46,13 @@ class Command:
 
 @dataclass(frozen=True, slots=True)
 class Ran:
-    """What became of a command.
+    """The result of one measured command.
 
     Attributes:
-        exit: its exit status; negative where a signal ended it.
-        seconds: from its start to its end.
-        peak_mib: the most memory that it, or a process it waited for, ever held.
-        stdout, stderr: what it printed.
+        exit: the exit status, which is negative if a signal ended the command.
+        seconds: the wall-clock duration.
+        peak_mib: the peak memory of the command, or of any child process that it waited for.
+        stdout, stderr: the command's output.
     """
 
     exit: int
@@ -63,26 +63,26 @@ class Ran:
 
 
 def tool(name: str) -> Path:
-    """Return the path of a program of the environment that this one runs in."""
+    """Return the path of a program in the current virtual environment."""
     return Path(sys.executable).with_name(name)
 
 
 def run(command: Command, *, seconds: float) -> Ran:
-    """Run *command*; kill it after *seconds*.
+    """Run *command*, and kill it after *seconds*.
 
     Raises:
-        BenchError: it did not do its work.
+        BenchError: the command failed, or its output lacks the expected text.
     """
     with tempfile.TemporaryFile() as out, tempfile.TemporaryFile() as err, tempfile.TemporaryFile() as source:
         source.write(command.stdin)
         source.seek(0)
-        report, its_end = os.pipe()
+        read_end, write_end = os.pipe()
         launcher: list[str | Path] = [
             sys.executable,
             "-I",
             "-S",
             _LAUNCHER,
-            str(its_end),
+            str(write_end),
             str(seconds),
             *map(str, command.argv),
         ]
@@ -95,29 +95,29 @@ def run(command: Command, *, seconds: float) -> Ran:
                 stdin=source,
                 stdout=out,
                 stderr=err,
-                pass_fds=[its_end],
+                pass_fds=[write_end],
                 timeout=seconds + _MARGIN,
                 check=False,
             )
         finally:
-            os.close(its_end)
-        with os.fdopen(report, "rb") as answer:
-            said = answer.read()
+            os.close(write_end)
+        with os.fdopen(read_end, "rb") as pipe:
+            report = pipe.read()
         out.seek(0)
         err.seek(0)
         stdout, stderr = out.read(), err.read()
-    if not said:
-        raise BenchError(f"{command.argv[0]} could not be started: {_last(stderr)}")
-    figures = json.loads(said)
-    ran = Ran(figures["exit"], figures["seconds"], figures["peak_kib"] / 1024, stdout, stderr)
-    if ran.exit not in command.good:
-        raise BenchError(f"`{command.shown}` ended with {ran.exit}: {_last(stderr) or _last(stdout)}")
+    if not report:
+        raise BenchError(f"{command.argv[0]} could not be started: {_last_line(stderr)}")
+    figures = json.loads(report)
+    result = Ran(figures["exit"], figures["seconds"], figures["peak_kib"] / 1024, stdout, stderr)
+    if result.exit not in command.good:
+        raise BenchError(f"`{command.shown}` ended with {result.exit}: {_last_line(stderr) or _last_line(stdout)}")
     text, times = command.expected
     if times and stdout.count(text) < times:
-        raise BenchError(f"`{command.shown}` brought {stdout.count(text)} of {times} answers: {_last(stderr)}")
-    return ran
+        raise BenchError(f"`{command.shown}` brought {stdout.count(text)} of {times} answers: {_last_line(stderr)}")
+    return result
 
 
-def _last(output: bytes) -> str:
+def _last_line(output: bytes) -> str:
     lines = output.decode("utf-8", "replace").strip().splitlines()
     return lines[-1][:_EXCERPT] if lines else ""

@@ -1,4 +1,4 @@
-"""One command over a connection that is open already, and how fast a long output comes."""
+"""Measure the round trip of a command, and the throughput of a large output, on an open SSH connection."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from lab.client import Lab
 _MASTER = "ssh with ControlMaster"
 _OURS = "pvefleet"
 _TRIPS_PER_ROUND = 20
-_SECONDS = 120.0
+_TIMEOUT = 120.0
 
 
-def measure(lab: Lab, folder: Path, plan: Plan) -> Findings:
-    """Measure round trips against those of OpenSSH's master connection, and 100 MB of output."""
+def measure(lab: Lab, directory: Path, plan: Plan) -> Findings:
+    """Compare the round-trip time and the time for 100 MB of output with OpenSSH's master connection."""
     plan.report("commands on an open connection")
-    rivals = Rivals(lab, folder, b"true\n")
-    order = {
+    rivals = Rivals(lab, directory, b"true\n")
+    config = {
         "hosts": str(lab.hosts_toml),
         "node": lab.names[0],
         "master": rivals.master(),
@@ -32,10 +32,10 @@ def measure(lab: Lab, folder: Path, plan: Plan) -> Findings:
         "trips": _TRIPS_PER_ROUND * plan.rounds,
         "outputs": plan.rounds,
     }
-    argv = [sys.executable, "-m", "benchmarks.with_open_connection", json.dumps(order)]
-    found = json.loads(run(Command("benchmarks.with_open_connection", argv), seconds=_SECONDS).stdout)
-    ours, wrapped, master = (Sample(tuple(found[key])) for key in ("ours", "wrapped", "master"))
-    ours_output, master_output = Sample(tuple(found["our_output"])), Sample(tuple(found["master_output"]))
+    argv = [sys.executable, "-m", "benchmarks.with_open_connection", json.dumps(config)]
+    timings = json.loads(run(Command("benchmarks.with_open_connection", argv), seconds=_TIMEOUT).stdout)
+    ours, wrapped, master = (Sample(tuple(timings[key])) for key in ("ours", "wrapped", "master"))
+    ours_output, master_output = Sample(tuple(timings["our_output"])), Sample(tuple(timings["master_output"]))
     trips = (
         Row(_MASTER, master, "ssh -S MASTER NODE true"),
         Row(_OURS, ours, "node.run(('true',), timeout=10)"),

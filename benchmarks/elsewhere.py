@@ -1,7 +1,7 @@
-"""Nodes with processors of their own: what a genuine cluster has, and the lab on one machine has not.
+"""Simulate nodes with dedicated CPUs, as in a real cluster. Lab nodes otherwise share the workstation's CPUs.
 
-Each node keeps what the facts script printed there. When it is sent the script again it reads it, waits as long as a
-genuine node works on it, and prints what it kept; logins and everything else remain what they are.
+Each node saves the output of the facts script. When it receives the script again, it reads the script, sleeps for as
+long as a real node would work, and prints the saved output. Logins and all other commands are unchanged.
 """
 
 from __future__ import annotations
@@ -13,12 +13,12 @@ from benchmarks.commands import BenchError
 from lab.client import Lab
 
 WORKS = 0.5
-"""Seconds that a node waits instead of working: about what the script takes on a lab node that is alone."""
+"""The seconds that a node sleeps instead of running the script: about the script's duration on an idle lab."""
 
-_ANSWER = "/run/facts.answer"
+_SAVED_OUTPUT = "/run/facts.answer"
 _PROGRAM = "/usr/local/sbin/facts-answer"
 _CONFIG = "/etc/ssh/sshd_config.d/answer.conf"
-_TEXT = f"""\
+_REPLAY_SCRIPT = f"""\
 #!/bin/sh
 nonce=${{SSH_ORIGINAL_COMMAND##* }}
 case $SSH_ORIGINAL_COMMAND in
@@ -28,13 +28,13 @@ internal-sftp) exec /usr/lib/openssh/sftp-server ;;
 *) exec /bin/sh -c "$SSH_ORIGINAL_COMMAND" ;;
 esac
 sleep {WORKS}
-exec sed "s/^@nonce /@$nonce /" {_ANSWER}
+exec sed "s/^@nonce /@$nonce /" {_SAVED_OUTPUT}
 """
 _PREPARE = f"""\
 set -e
-/bin/sh -s -- nonce >{_ANSWER}
+/bin/sh -s -- nonce >{_SAVED_OUTPUT}
 cat >{_PROGRAM} <<'end of program'
-{_TEXT}end of program
+{_REPLAY_SCRIPT}end of program
 chmod 755 {_PROGRAM}
 echo 'ForceCommand {_PROGRAM}' >{_CONFIG}
 systemctl restart ssh
@@ -43,7 +43,7 @@ systemctl restart ssh
 
 @contextmanager
 def working(lab: Lab, script: bytes) -> Iterator[None]:
-    """Have every node answer *script* with what it says now, after a wait that costs no processor.
+    """Make every node respond to *script* with its current output, after a delay that uses no CPU time.
 
     Raises:
         BenchError: a node could not be prepared.

@@ -1,4 +1,4 @@
-"""What the engine itself costs: per step, and to take up a run with a long journal. The nodes answer at once."""
+"""Measure the engine's overhead per step, and the time to resume a long run, on nodes that respond instantly."""
 
 from __future__ import annotations
 
@@ -35,32 +35,32 @@ T = TypeVar("T")
 
 _NODES = (3, 16)
 _STEPS = 200
-_MOST_PER_STEP = 0.030
+_MAX_STEP_SECONDS = 0.030
 _ENTRIES = 10_000
-_MOST_TO_RESUME = 1.0
+_MAX_RESUME_SECONDS = 1.0
 _RUN = "20260101-000000-0001"
 _STAMP = "2026-01-01T00:00:00Z"
 _INTENT = re.compile(rb'"step":"step/(\d+)","phase":"intent"')
 
 
 def measure(plan: Plan) -> Findings:
-    """Play runs of many steps, and resume one that has them nearly all behind it."""
+    """Time runs with many steps, and the resumption of a run that has only one step left."""
     rows, goals = [], []
     for count in _NODES:
         plan.report(f"engine on {count} nodes")
-        overhead = Sample(tuple(_per_step(count) for _ in range(plan.rounds)))
-        what = f"a step on {count} in-memory nodes"
-        rows.append(Row(what, overhead, f"a run of {_STEPS} steps, per step"))
-        goals.append(at_most(f"{what} within 30 ms", overhead.median, _MOST_PER_STEP, " s"))
-        taking_up = Sample(tuple(_to_resume(count) for _ in range(plan.rounds)))
-        what = f"a run with {_ENTRIES:,} entries in {count + 1} copies resumed"
-        rows.append(Row(what, taking_up, "read and merge the journals, run the last step"))
-        goals.append(at_most(f"{what} within 1 s", taking_up.median, _MOST_TO_RESUME, " s"))
+        overhead = Sample(tuple(_time_per_step(count) for _ in range(plan.rounds)))
+        label = f"a step on {count} in-memory nodes"
+        rows.append(Row(label, overhead, f"a run of {_STEPS} steps, per step"))
+        goals.append(at_most(f"{label} within 30 ms", overhead.median, _MAX_STEP_SECONDS, " s"))
+        resume_times = Sample(tuple(_time_resume(count) for _ in range(plan.rounds)))
+        label = f"a run with {_ENTRIES:,} entries in {count + 1} copies resumed"
+        rows.append(Row(label, resume_times, "read and merge the journals, run the last step"))
+        goals.append(at_most(f"{label} within 1 s", resume_times.median, _MAX_RESUME_SECONDS, " s"))
     remark = "Plan, lease, local journal, threads and checks, without polling or network time."
     return Findings((Table("Engine", rows, remark=remark),), tuple(goals))
 
 
-def _per_step(count: int) -> float:
+def _time_per_step(count: int) -> float:
     with short_folder() as name:
         cluster = _Cluster(count, Path(name))
         _Steps.cluster = cluster
@@ -72,17 +72,17 @@ def _per_step(count: int) -> float:
     return seconds / _STEPS
 
 
-def _to_resume(count: int) -> float:
+def _time_resume(count: int) -> float:
     steps = _ENTRIES // 2 + 1
     with short_folder() as name:
         cluster = _Cluster(count, Path(name))
         _Steps.cluster = cluster
         cluster.acted = steps - 1
-        header, entries = _nearly_done(cluster, steps)
+        header, entries = _nearly_finished_journal(cluster, steps)
         cluster.kept = f"{header.line}\n", "".join(f"{entry.line}\n" for entry in entries)
         journal_copies.write_header(cluster.folder, header)
         journal_copies.append_entries(cluster.folder, _RUN, entries)
-        # The round before has read the same lines; a process that resumes has not.
+        # The previous round has parsed the same lines, but a process that resumes a run starts with an empty cache.
         journal.clear_cache()
         site = cluster.site()
         began = time.perf_counter()
@@ -94,7 +94,7 @@ def _to_resume(count: int) -> float:
     return seconds
 
 
-def _nearly_done(cluster: _Cluster, steps: int) -> tuple[Header, list[Entry]]:
+def _nearly_finished_journal(cluster: _Cluster, steps: int) -> tuple[Header, list[Entry]]:
     header = Header(
         format=1,
         id=_RUN,
@@ -118,13 +118,13 @@ def _nearly_done(cluster: _Cluster, steps: int) -> tuple[Header, list[Entry]]:
 
 @dataclass
 class _Cluster:
-    """Nodes that answer every script at once, and facts that were read once.
+    """An in-memory cluster with fixed facts, whose nodes respond instantly.
 
     Attributes:
-        count: how many nodes.
-        folder: this machine's own.
-        acted: how many steps have acted.
-        kept: header and journal that every node keeps.
+        count: the number of nodes.
+        folder: the local directory for run journals.
+        acted: the number of steps that have run their action.
+        kept: the header and the journal that every node stores.
     """
 
     count: int
@@ -136,7 +136,7 @@ class _Cluster:
 
     def __post_init__(self) -> None:
         self.facts = assemble(World(self.count).look(COROSYNC))
-        self.nodes = {node.name: _Prompt(node.name, self) for node in self.facts.nodes}
+        self.nodes = {node.name: _InstantNode(node.name, self) for node in self.facts.nodes}
 
     def site(self) -> RunContext:
         def on_nodes(work: Callable[[Node], T], nodes: Sequence[Node], seconds: float) -> tuple[Outcome[T], ...]:
@@ -157,8 +157,8 @@ class _Cluster:
         )
 
 
-class _Prompt:
-    """A node that has done what it is told before it is told."""
+class _InstantNode:
+    """A node on which every command completes instantly."""
 
     def __init__(self, name: str, cluster: _Cluster) -> None:
         self.name = name
@@ -166,11 +166,11 @@ class _Prompt:
         self._cluster = cluster
 
     def run(self, argv: Sequence[str], *, timeout: float, stdin: bytes = b"") -> CommandResult:
-        """Answer at once."""
+        """Return the command's result without any delay."""
         del timeout
-        acts = _INTENT.search(stdin)
-        if acts:
-            self._cluster.acted = int(acts[1])
+        intent = _INTENT.search(stdin)
+        if intent:
+            self._cluster.acted = int(intent[1])
         header, entries = self._cluster.kept
         if b"nonce=$1" not in stdin or not header:
             return CommandResult(0, b"", b"")
@@ -179,7 +179,7 @@ class _Prompt:
         return CommandResult(0, text.encode(), b"")
 
     def close(self) -> None:
-        """Nothing is open."""
+        """Do nothing, because the node has no connection."""
 
 
 class _Time:
@@ -203,11 +203,11 @@ class _Premise:
 
 @dataclass(frozen=True, slots=True)
 class _Steps(Procedure[_Premise]):
-    """So many steps, each of which shows at once.
+    """A procedure whose steps are each verified immediately.
 
     Attributes:
-        count: how many.
-        cluster: where; the one that is measured just now.
+        count: the number of steps.
+        cluster: the cluster that is currently being measured.
     """
 
     name: ClassVar[str] = "bench.steps"
@@ -234,7 +234,7 @@ class _Steps(Procedure[_Premise]):
         cluster = self.cluster
         names = list(cluster.nodes)
 
-        def shows(_: ClusterFacts) -> Verdict:
+        def has_acted(_: ClusterFacts) -> Verdict:
             return MET if cluster.acted >= number else unmet("not yet")
 
         return Step(
@@ -243,6 +243,6 @@ class _Steps(Procedure[_Premise]):
             reads=frozenset(),
             gate=(),
             act=(Command(names[number % len(names)], ("true",), 5.0),),
-            done=(shows,),
+            done=(has_acted,),
             timeout=5.0,
         )

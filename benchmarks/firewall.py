@@ -1,4 +1,4 @@
-"""How the processor time of the firewall check grows with a block list, and how it compares with release 0.3.0."""
+"""Measure how the CPU time of the firewall check grows with a block list, and compare it with release 0.3.0."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _TIMEOUT = 300.0
 
 
 def measure(plan: Plan) -> Findings:
-    """Run the check with both list sizes, and that of the release with the large list, in turns."""
+    """Alternate between this checkout's check with both list sizes, and the release's check with the large list."""
     plan.report("firewall")
     with tempfile.TemporaryDirectory() as directory:
         release = export(_COMMIT, Path(directory, "release"))

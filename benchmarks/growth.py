@@ -1,4 +1,4 @@
-"""How the processor time of plans and drills grows with the number of guests."""
+"""Measure how the CPU time of plans and drills grows with the number of guests."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from pvefleet.views.findings import print_findings
 from tests.support.failover_world import FailoverWorld
 
 Work = Callable[[], int]
-"""Runs once on facts that were read before, and returns the number of guests in its result."""
+"""A function that runs a workload once on prepared facts, and returns the number of guests in its result."""
 
 _NODES, _SMALL, _LARGE, _LIMIT = 16, 500, 5000, 12.0
 
@@ -83,7 +83,7 @@ WORKLOADS: Mapping[str, Callable[[int, int], Work]] = {
 
 
 def measure(plan: Plan) -> Findings:
-    """Run each workload in turns with 500 and with 5,000 guests."""
+    """Run each workload alternately with 500 and with 5,000 guests."""
     tables, goals = [], []
     for name, prepare in WORKLOADS.items():
         plan.report(name)

@@ -1,4 +1,4 @@
-"""`fab guest.restore` of 50 deleted guests against `qmrestore` and `pct restore` at the same parallelism."""
+"""Compare `fab guest.restore` of 50 deleted guests with `qmrestore` and `pct restore` at the same parallelism."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from pvefleet.guest_restore.options import DEFAULT_PARALLEL
 
 _VMIDS = range(3000, 3050)
 _TASK_SECONDS = 10.0
-"""One gigabyte at 100 MB/s. The longer a restore takes, the less the tool's fixed costs weigh."""
+"""The time to restore 1 GB at 100 MB/s. The longer a restore takes, the less pvefleet's fixed overhead matters."""
 _GOAL = 1.15
 _TIMEOUT = 900.0
 _STORAGE = "bench-backups"
@@ -49,8 +49,8 @@ done
 """
 
 
-def measure(lab: Lab, _folder: Path, plan: Plan) -> Findings:
-    """Restore all guests with the native commands and with the tool, in turns."""
+def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
+    """Restore all guests alternately with the native commands and with pvefleet."""
     selector = f"{_VMIDS[0]}-{_VMIDS[-1]}"
     arguments = ["guest.restore", selector, "--parallel", str(DEFAULT_PARALLEL), "--start", "none", "--yes"]
     variables = {"PVEFLEET_HOSTS": str(lab.hosts_toml), "PVEFLEET_STATE": str(lab.hosts_toml.parent / "runs")}
@@ -74,17 +74,17 @@ def measure(lab: Lab, _folder: Path, plan: Plan) -> Findings:
     _on_all_nodes(lab, "rm /etc/pvelab/durations.json")
     _on_node(lab, 0, _REMOVE_STORAGE)
 
-    what = f"native restores, {DEFAULT_PARALLEL} at a time on every node"
-    native = Row(what, Sample(tuple(native_times)), f"xargs -P {DEFAULT_PARALLEL} with qmrestore or pct restore")
-    own = Row("fab guest.restore", Sample(tuple(tool_times)), f"fab {' '.join(arguments)}")
+    label = f"native restores, {DEFAULT_PARALLEL} at a time on every node"
+    native = Row(label, Sample(tuple(native_times)), f"xargs -P {DEFAULT_PARALLEL} with qmrestore or pct restore")
+    ours = Row("fab guest.restore", Sample(tuple(tool_times)), f"fab {' '.join(arguments)}")
     remark = (
         f"Each native restore takes {_TASK_SECONDS:g} s. The tool's time includes the search for the backups and their "
         "configurations. The lab's archives are tiny."
     )
     goal = f"restore of {len(_VMIDS)} guests on {len(lab.names)} nodes within {_GOAL:g} times the native commands"
     return Findings(
-        (Table(f"Restore of {len(_VMIDS)} guests", (native, own), base=native.what, remark=remark),),
-        (at_most(goal, ratio(own.sample, native.sample), _GOAL),),
+        (Table(f"Restore of {len(_VMIDS)} guests", (native, ours), base=native.what, remark=remark),),
+        (at_most(goal, ratio(ours.sample, native.sample), _GOAL),),
     )
 
 

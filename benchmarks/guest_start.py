@@ -1,4 +1,4 @@
-"""`fab guest.start` of 200 guests against `qm start` at the same parallelism."""
+"""Compare `fab guest.start` of 200 guests with `qm start` at the same parallelism."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ rm /etc/pvelab/durations.json
 """
 
 
-def measure(lab: Lab, _folder: Path, plan: Plan) -> Findings:
-    """Start all guests with the native command and with the tool, in turns."""
+def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
+    """Start all guests alternately with the native command and with pvefleet."""
     guests = _PER_NODE * len(lab.names)
     selector = f"{_FIRST_VMID}-{_FIRST_VMID + guests - 1}"
     variables = {"PVEFLEET_HOSTS": str(lab.hosts_toml), "PVEFLEET_STATE": str(lab.hosts_toml.parent / "runs")}
@@ -53,12 +53,12 @@ def measure(lab: Lab, _folder: Path, plan: Plan) -> Findings:
     _on_all_nodes(lab, _REMOVE)
 
     native = Row(f"`qm start`, {MAX_PARALLEL} at a time on every node", Sample(tuple(native_times)), _NATIVE)
-    own = Row("fab guest.start", Sample(tuple(tool_times)), f"fab guest.start {selector} --yes")
+    ours = Row("fab guest.start", Sample(tuple(tool_times)), f"fab guest.start {selector} --yes")
     remark = f"Each native task takes {_TASK_SECONDS:g} s. The first row is the lower bound at this concurrency."
     goal = f"start of {guests} guests on {len(lab.names)} nodes within {_GOAL:g} times the native commands"
     return Findings(
-        (Table(f"Start of {guests} guests", (native, own), base=native.what, remark=remark),),
-        (at_most(goal, ratio(own.sample, native.sample), _GOAL),),
+        (Table(f"Start of {guests} guests", (native, ours), base=native.what, remark=remark),),
+        (at_most(goal, ratio(ours.sample, native.sample), _GOAL),),
     )
 
 

@@ -1,4 +1,4 @@
-"""One lab at a time, always taken down again."""
+"""Start and stop the labs for the benchmarks, and count the SSH logins on their nodes."""
 
 from __future__ import annotations
 
@@ -17,47 +17,47 @@ _FIRST_BLOCK = 161
 _ATTEMPTS = 2
 _FEW_GUESTS = 6
 _GUESTS = {16: 24}
-"""More guests in one of the labs: they must not make a difference."""
-_COUNTING = "/etc/ssh/sshd_config.d/counting.conf"
+"""The number of guests by lab size. One lab has more guests, to show that their number does not affect the results."""
+_SSHD_CONFIG = "/etc/ssh/sshd_config.d/counting.conf"
 _LOG = "/var/log/pvelab/ssh.log"
-_BEGIN = f'echo "LogLevel VERBOSE" >{_COUNTING} && systemctl restart ssh && : >{_LOG}'
+_BEGIN = f'echo "LogLevel VERBOSE" >{_SSHD_CONFIG} && systemctl restart ssh && : >{_LOG}'
 _COUNT = f"grep -c 'Accepted publickey' {_LOG}; grep -c 'Starting session: command' {_LOG}; true"
-_END = f"rm -f {_COUNTING}; systemctl restart ssh"
+_END = f"rm -f {_SSHD_CONFIG}; systemctl restart ssh"
 
 
 @contextmanager
 def running(nodes: int, plan: Plan, *, blank: bool = False) -> Iterator[tuple[Lab, Path]]:
-    """Start a lab, yield it and a folder for files with a short path, and end it whatever happens.
+    """Start a lab, yield it with a temporary directory that has a short path, and always stop the lab afterwards.
 
     Args:
-        nodes: how many.
-        plan: is told what happens.
-        blank: leave the nodes without a cluster.
+        nodes: the number of nodes.
+        plan: receives the progress messages.
+        blank: start standalone nodes, without a cluster.
 
     Raises:
-        BenchError: it did not come up.
+        BenchError: the lab failed to start.
     """
     with short_folder() as name:
-        folder = Path(name)
-        lab = _up(folder, nodes, plan, blank=blank)
+        directory = Path(name)
+        lab = _start_lab(directory, nodes, plan, blank=blank)
         try:
             lab.settle()
-            yield lab, folder
+            yield lab, directory
         except LabError as error:
             raise BenchError(f"the lab of {nodes} nodes: {error}") from error
         finally:
             lab.down()
 
 
-def _up(folder: Path, nodes: int, plan: Plan, *, blank: bool) -> Lab:
-    """Start a lab; try it again where the machine was too busy for so many nodes to find together."""
+def _start_lab(directory: Path, nodes: int, plan: Plan, *, blank: bool) -> Lab:
+    """Start a lab, and retry on failure: a large cluster may not form while the workstation is busy."""
     failures: list[str] = []
     for attempt in range(1, _ATTEMPTS + 1):
         plan.report(f"a lab of {nodes} nodes" + (f", attempt {attempt}" if failures else ""))
         block, guests = free_block(_FIRST_BLOCK), _GUESTS.get(nodes, _FEW_GUESTS)
         try:
             return Lab.up(
-                folder / f"lab{attempt}", nodes=nodes, guests=guests, block=block, ha=False, blank=blank, tied=True
+                directory / f"lab{attempt}", nodes=nodes, guests=guests, block=block, ha=False, blank=blank, tied=True
             )
         except LabError as error:
             failures.append(str(error))
@@ -66,13 +66,13 @@ def _up(folder: Path, nodes: int, plan: Plan, *, blank: bool) -> Lab:
 
 @contextmanager
 def logins(lab: Lab) -> Iterator[Callable[[], list[tuple[int, int]]]]:
-    """Have every node's sshd write down what it is asked for.
+    """Make every node's sshd log its logins and commands.
 
     Yields:
-        What returns the logins and the commands that each node has counted since.
+        A function that returns each node's number of logins and commands since the context was entered.
 
     Raises:
-        BenchError: a node does not count.
+        BenchError: the logging could not be set up or read on a node.
     """
 
     def on_all(text: str) -> list[bytes]:

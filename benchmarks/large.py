@@ -1,4 +1,4 @@
-"""Reports of large clusters, whole commands from start to end, with recordings in the place of the nodes."""
+"""Measure complete report commands on large clusters, with generated recordings instead of nodes."""
 
 from __future__ import annotations
 
@@ -14,23 +14,23 @@ from benchmarks.report import Findings, Goal, Row, Table, at_most
 from benchmarks.rivals import short_folder
 from benchmarks.sampling import in_turns
 
-_JUDGED = frozenset({0, 4, 5})
+_REPORT_EXIT_CODES = frozenset({0, 4, 5})
 _NODES = 16
 
 
 @dataclass(frozen=True, slots=True)
 class _Report:
-    """A report of a large cluster.
+    """A report to measure on a large cluster.
 
     Attributes:
-        what: its name.
-        argv: what is run on the recording, whose folder comes last.
-        of: how large the cluster is, in words.
-        record: writes its recording to a folder.
-        limit: seconds it may take; None: nobody has said.
-        holds: a line of its JSON that each item has.
-        items: how many items there must be.
-        most_mib: memory it may hold; None: nobody has said.
+        name: the report's name.
+        argv: the command, to which the recording's directory is appended.
+        size: a description of the cluster's size.
+        record: writes the recording to a directory.
+        limit: the maximum duration in seconds, or None if there is no goal.
+        marker: a byte string that the output contains for each item.
+        items: the expected number of items.
+        max_mib: the maximum peak memory, or None if there is no goal.
     """
 
     what: str
@@ -40,45 +40,45 @@ class _Report:
     limit: float | None
     holds: bytes
     items: int
-    most_mib: float | None = None
+    max_mib: float | None = None
 
 
-def _report(task: str) -> tuple[str | Path, ...]:
+def _replay_argv(task: str) -> tuple[str | Path, ...]:
     return (tool("fab"), task, "--json", "--replay")
 
 
-def _snapshots(folder: Path) -> None:
-    worlds.snapshots(folder, nodes=_NODES, guests=5000, each=2)
+def _snapshots(directory: Path) -> None:
+    worlds.snapshots(directory, nodes=_NODES, guests=5000, each=2)
 
 
-def _logs(each: int) -> _Report:
+def _logs(per_node: int) -> _Report:
     return _Report(
         "cluster.logs",
-        (tool("fab"), "cluster.logs", "--lines", str(each), "--json", "--replay"),
-        f"{5 * each:,} messages of 5 nodes",
-        lambda folder: worlds.journals(folder, nodes=5, messages=each),
+        (tool("fab"), "cluster.logs", "--lines", str(per_node), "--json", "--replay"),
+        f"{5 * per_node:,} messages of 5 nodes",
+        lambda directory: worlds.journals(directory, nodes=5, messages=per_node),
         None,
         b'"message"',
-        5 * each,
-        most_mib=100,
+        5 * per_node,
+        max_mib=100,
     )
 
 
 _REPORTS = (
     _Report(
         "replication.status",
-        _report("replication.status"),
+        _replay_argv("replication.status"),
         f"1,000 jobs on {_NODES} nodes",
-        lambda folder: worlds.replication_jobs(folder, nodes=_NODES, jobs=1000),
+        lambda directory: worlds.replication_jobs(directory, nodes=_NODES, jobs=1000),
         3.0,
         b'"target"',
         1000,
     ),
     _Report(
         "ha.status",
-        _report("ha.status"),
+        _replay_argv("ha.status"),
         f"1,000 services on {_NODES} nodes",
-        lambda folder: worlds.ha_services(folder, nodes=_NODES, services=1000),
+        lambda directory: worlds.ha_services(directory, nodes=_NODES, services=1000),
         2.0,
         b'"sid"',
         1000,
@@ -87,7 +87,7 @@ _REPORTS = (
         "ha.what-if",
         (tool("fab"), "ha.what-if", "--lost", "pve02", "--json", "--replay"),
         f"5,000 guests on {_NODES} nodes",
-        lambda folder: worlds.guests_under_ha(folder, nodes=_NODES, guests=5000),
+        lambda directory: worlds.guests_under_ha(directory, nodes=_NODES, guests=5000),
         2.0,
         b'"sid"',
         5000,
@@ -103,7 +103,7 @@ _REPORTS = (
     ),
     _Report(
         "snapshot.list",
-        _report("snapshot.list"),
+        _replay_argv("snapshot.list"),
         f"10,000 snapshots of 5,000 guests on {_NODES} nodes",
         _snapshots,
         2.0,
@@ -116,29 +116,29 @@ _REPORTS = (
 
 
 def measure(plan: Plan) -> Findings:
-    """Make each recording, and the report from it."""
+    """Generate each recording, and time the report that is produced from it."""
     rows: list[Row] = []
     goals: list[Goal] = []
     with short_folder() as name:
         for report in _REPORTS:
             plan.report(f"{report.what}: {report.of}")
-            folder = Path(name) / str(len(rows))
-            report.record(folder)
-            command = _command(report, folder)
+            directory = Path(name) / str(len(rows))
+            report.record(directory)
+            command = _command(report, directory)
             sample = in_turns({report.what: command}, rounds=plan.rounds, budget=plan.budget)[report.what]
             rows.append(Row(f"{report.what}: {report.of}", sample, command.shown))
             if report.limit is not None:
                 median = sample.median if sample.values else None
                 text = f"{report.what} of {report.of} within {report.limit:g} s"
                 goals.append(at_most(text, median, report.limit, " s"))
-            if report.most_mib is not None:
-                text = f"{report.what} of {report.of} within {report.most_mib:g} MiB"
+            if report.max_mib is not None:
+                text = f"{report.what} of {report.of} within {report.max_mib:g} MiB"
                 figure = f"{report.what}, {report.of}: peak memory"
-                goals.append(at_most(text, sample.peak_mib or None, report.most_mib, " MiB", figure=figure))
+                goals.append(at_most(text, sample.peak_mib or None, report.max_mib, " MiB", figure=figure))
     remark = "Total process time, with the nodes' output read from generated recordings."
     return Findings((Table("Large clusters", rows, remark=remark),), tuple(goals))
 
 
-def _command(report: _Report, folder: Path) -> Command:
-    shown = " ".join([*(str(word).rpartition("/")[2] for word in report.argv), "RECORDING"])
-    return Command(shown, [*report.argv, folder], good=_JUDGED, expected=(report.holds, report.items))
+def _command(report: _Report, directory: Path) -> Command:
+    shown = " ".join([*(str(argument).rpartition("/")[2] for argument in report.argv), "RECORDING"])
+    return Command(shown, [*report.argv, directory], good=_REPORT_EXIT_CODES, expected=(report.holds, report.items))

@@ -1,6 +1,6 @@
-"""Runs one command, waits for it, and says how long it took, what it ended with and how much memory it had at most.
+"""Run one command, and report its duration, exit status and peak memory.
 
-A program of its own, started bare: a process inherits the peak memory of whoever starts it, and this one has little.
+This is a separate, minimal program, because a process inherits the peak memory of its parent.
 
     python -I -S launcher.py DESCRIPTOR SECONDS COMMAND...
 """
@@ -13,7 +13,7 @@ import time
 
 
 def main() -> None:
-    """Run the command in a process group of its own, which is killed after so many seconds, or with us."""
+    """Run the command in a new process group, and kill that group on timeout or when this process is terminated."""
     report, seconds, argv = int(sys.argv[1]), float(sys.argv[2]), sys.argv[3:]
     os.set_inheritable(report, False)
     began = time.monotonic()
@@ -26,10 +26,10 @@ def main() -> None:
     except BaseException:
         os.killpg(child, signal.SIGKILL)
         raise
-    took = time.monotonic() - began
+    duration = time.monotonic() - began
     signal.setitimer(signal.ITIMER_REAL, 0)
-    answer = {"exit": os.waitstatus_to_exitcode(status), "seconds": took, "peak_kib": usage.ru_maxrss}
-    os.write(report, json.dumps(answer).encode())
+    result = {"exit": os.waitstatus_to_exitcode(status), "seconds": duration, "peak_kib": usage.ru_maxrss}
+    os.write(report, json.dumps(result).encode())
 
 
 main()

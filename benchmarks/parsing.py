@@ -1,4 +1,4 @@
-"""How fast guests' configuration files are parsed."""
+"""Measure the throughput of the parser for guest configuration files."""
 
 from __future__ import annotations
 
@@ -12,26 +12,26 @@ from parsers import guest_conf
 
 _FILES = 1000
 _SNAPSHOTS = (0, 2, 20)
-_LEAST = 10.0
+_MIN_MB_PER_SECOND = 10.0
 _MEGA = 1e6
 
 
 def measure(plan: Plan) -> Findings:
-    """Parse many generated files, each another text."""
+    """Parse many generated files, each with different content."""
     plan.report("parsers")
     rows = []
     for snapshots in _SNAPSHOTS:
         texts = [worlds.config(vmid, snapshots) for vmid in range(1001, 1001 + _FILES // (1 + snapshots))]
         megabytes = sum(map(len, texts)) / _MEGA
-        rates = tuple(megabytes / _seconds(texts) for _ in range(plan.rounds))
-        shown = f"parsers.guest_conf.read on {len(texts)} files, {megabytes:.2g} MB"
-        rows.append(Row(f"guest configurations with {snapshots} snapshots", Sample(rates), shown))
+        rates = tuple(megabytes / _time_parsing(texts) for _ in range(plan.rounds))
+        description = f"parsers.guest_conf.read on {len(texts)} files, {megabytes:.2g} MB"
+        rows.append(Row(f"guest configurations with {snapshots} snapshots", Sample(rates), description))
     slowest = min(row.sample.median for row in rows)
-    goal = at_least("guest configurations are parsed at 10 MB/s or more", slowest, _LEAST, " MB/s")
+    goal = at_least("guest configurations are parsed at 10 MB/s or more", slowest, _MIN_MB_PER_SECOND, " MB/s")
     return Findings((Table("Parsers", rows, unit="MB/s"),), (goal,))
 
 
-def _seconds(texts: list[str]) -> float:
+def _time_parsing(texts: list[str]) -> float:
     began = time.perf_counter()
     for text in texts:
         guest_conf.read(text)

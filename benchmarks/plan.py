@@ -1,4 +1,4 @@
-"""What one run of the measurements is: how thorough, how long at most, and what it says while it is at it."""
+"""The settings of a benchmark run: lab sizes, repetitions, time limits and progress reporting."""
 
 from __future__ import annotations
 
@@ -6,20 +6,20 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
-_SECONDS, _QUICK_SECONDS = 2400.0, 150.0
-"""After so long nothing more is begun that can be left out: the whole then ends within an hour, or 3 minutes."""
+_FULL_SECONDS, _QUICK_SECONDS = 2400.0, 150.0
+"""No optional work starts after this time, so a full run ends within an hour and a quick run within 3 minutes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """How thorough a run is.
+    """The settings of a benchmark run.
 
     Attributes:
-        sizes: of the labs, in nodes, in the order of their weight: what there is no time for comes last.
-        rounds: how often each thing is measured.
-        share: seconds after which a comparison begins no further round.
-        end: when time is up, on the monotonic clock.
-        report: is told each step in a line.
+        sizes: the lab sizes in nodes, by priority. The last ones are skipped if time runs out.
+        rounds: the number of repetitions of each measurement.
+        share: the seconds after which a comparison starts no further round.
+        end: the deadline of the run, on the monotonic clock.
+        report: receives one progress line for each step.
     """
 
     sizes: tuple[int, ...]
@@ -30,15 +30,15 @@ class Plan:
 
     @property
     def budget(self) -> float:
-        """Seconds that a comparison may take which begins now."""
+        """The seconds that are available to a comparison that starts now."""
         return max(0.0, min(self.share, self.end - time.monotonic()))
 
 
 def thorough(report: Callable[[str], None]) -> Plan:
-    """The run whose results are kept."""
-    return Plan((3, 4, 5, 32, 16), 5, 120.0, time.monotonic() + _SECONDS, report)
+    """Return the settings of a full run, whose results are saved."""
+    return Plan((3, 4, 5, 32, 16), 5, 120.0, time.monotonic() + _FULL_SECONDS, report)
 
 
 def quick(report: Callable[[str], None]) -> Plan:
-    """A run that shows in minutes whether something has gone wrong."""
+    """Return the settings of a quick run, which detects a regression within minutes."""
     return Plan((3,), 2, 15.0, time.monotonic() + _QUICK_SECONDS, report)

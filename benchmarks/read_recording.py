@@ -1,6 +1,6 @@
-"""Reads the guests of a recording, parses their configurations, and prints the name of every snapshot.
+"""Read the guests of a recording, parse their configurations, and print the name of every snapshot.
 
-python -m benchmarks.read_recording FOLDER
+python -m benchmarks.read_recording DIRECTORY
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from pvefleet.facts.guest_configs import GUEST_CONFIGS
 
 
 def main() -> None:
-    """Do so."""
+    """Print the snapshot names in the recording that the first argument names."""
     facts = cluster.assemble(recording.load(Path(sys.argv[1]), frozenset({GUEST_CONFIGS})))
     for node in facts.nodes:
         files = node.guests.files.value if node.guests else None

@@ -1,4 +1,4 @@
-"""What a measurement found, and how benchmarks/results.md shows it."""
+"""The results of the benchmarks, and their formatting for benchmarks/results.md."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ MARKER = "<!-- `inv bench` replaces everything below this line. -->"
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One thing measured.
+    """One measured case in a table.
 
     Attributes:
-        what: its name.
-        sample: the runs.
-        command: how to do it by hand.
+        what: the name of the case.
+        sample: the measured values.
+        command: the command that reproduces the case manually.
     """
 
     what: str
@@ -27,12 +27,12 @@ class Row:
 
 @dataclass(frozen=True, slots=True)
 class Goal:
-    """What a figure has to be.
+    """A performance goal and its outcome.
 
     Attributes:
-        text: the goal in words, its limit included.
-        value: what was measured, as text with its unit; empty where it could not be.
-        met: was it reached?
+        text: the description of the goal, including its limit.
+        value: the measured value with its unit, or an empty string if it could not be measured.
+        met: whether the goal was met.
         figure: the label under which results.md shows the value; empty if a table already has it.
     """
 
@@ -44,13 +44,13 @@ class Goal:
 
 @dataclass(frozen=True, slots=True)
 class Table:
-    """Rows that belong together.
+    """A table of related cases.
 
     Attributes:
-        title: heading.
-        rows: what was measured.
-        base: the row that all others are compared with; empty: the figures stand for themselves.
-        unit: of the figures, where there is no base.
+        title: the heading.
+        rows: the measured cases.
+        base: the name of the row with which all rows are compared. If it is empty, absolute values are shown.
+        unit: the unit of the absolute values.
         remark: a sentence below the heading.
     """
 
@@ -63,38 +63,40 @@ class Table:
 
 @dataclass(frozen=True, slots=True)
 class Findings:
-    """What one measurement gave."""
+    """The tables and goals that one benchmark produced."""
 
     tables: tuple[Table, ...]
     goals: tuple[Goal, ...]
 
 
 def at_most(text: str, value: float | None, limit: float, unit: str = "", *, figure: str = "") -> Goal:
-    """Return the goal that *value* is no more than *limit*; None: it could not be measured."""
+    """Return the goal that *value* is at most *limit*. A *value* of None means that it could not be measured."""
     if value is None:
         return Goal(text, "", met=False, figure=figure)
     return Goal(text, f"{value:.3g}{unit}", met=value <= limit, figure=figure)
 
 
 def at_least(text: str, value: float | None, limit: float, unit: str = "") -> Goal:
-    """Return the goal that *value* is no less than *limit*; None: it could not be measured."""
+    """Return the goal that *value* is at least *limit*. A *value* of None means that it could not be measured."""
     if value is None:
         return Goal(text, "", met=False)
     return Goal(text, f"{value:.3g}{unit}", met=value >= limit)
 
 
 def ratio(over: Sample, under: Sample) -> float | None:
-    """Return how many times as much *over* is as *under*; None where one of them could not be run."""
+    """Return the median of *over* divided by the median of *under*, or None if either sample is empty."""
     return over.median / under.median if over.values and under.values else None
 
 
-def document(head: str, found: Sequence[Findings], problems: Sequence[str]) -> str:
+def document(head: str, results: Sequence[Findings], problems: Sequence[str]) -> str:
     """Return the generated part of results.md: the environment, what could not be measured, and the figures."""
     parts = [head]
     if problems:
         parts.append("## Not measured\n\n" + "".join(f"- {problem}\n" for problem in problems))
-    parts += [_section(table) for one in found for table in one.tables]
-    figures = [(goal.figure, goal.value or "not measured") for one in found for goal in one.goals if goal.figure]
+    parts += [_section(table) for result in results for table in result.tables]
+    figures = [
+        (goal.figure, goal.value or "not measured") for result in results for goal in result.goals if goal.figure
+    ]
     if figures:
         parts.append("## Resource use\n\n" + _grid(("figure", "measured"), figures))
     return "\n".join(parts)
@@ -112,15 +114,17 @@ def _section(table: Table) -> str:
 
 def _ratios(table: Table) -> str:
     base = next(row.sample for row in table.rows if row.what == table.base)
-    whole = base.median if base.values else 0.0
+    base_median = base.median if base.values else 0.0
     rows = []
     for row in table.rows:
         sample = row.sample
-        if not sample.values or not whole:
+        if not sample.values or not base_median:
             rows.append((row.what, "not run", sample.failure or "nothing to compare with", "0", _code(row.command)))
             continue
-        spread = f"{sample.low / whole:.2f} to {sample.high / whole:.2f}"
-        rows.append((row.what, f"{sample.median / whole:.2f}", spread, str(len(sample.values)), _code(row.command)))
+        spread = f"{sample.low / base_median:.2f} to {sample.high / base_median:.2f}"
+        rows.append(
+            (row.what, f"{sample.median / base_median:.2f}", spread, str(len(sample.values)), _code(row.command))
+        )
     return _grid(("case", f"ratio to {table.base}", "lowest to highest", "runs", "command"), rows)
 
 

@@ -1,4 +1,4 @@
-"""`fab cluster.restart-corosync` against what no safe way can beat: each node's own time to be back in full."""
+"""Compare `fab cluster.restart-corosync` with its lower bound: the sum of the nodes' individual recovery times."""
 
 from __future__ import annotations
 
@@ -15,37 +15,37 @@ from parsers import corosync_conf
 from pvefleet.cluster.timers import configured_timers, derive_timeouts
 from pvefleet.corosync.restart_corosync import RestartCorosync, RestartPremise
 
-_MOST = 1.3
+_MAX_RATIO = 1.3
 _TASK = "cluster.restart-corosync"
-_SECONDS = 1200.0
-_BACK_SECONDS = 60.0
-_WHOLE = (
+_TIMEOUT = 1200.0
+_RECOVERY_TIMEOUT = 60.0
+_CHECK_HEALTH = (
     '[ "$(corosync-quorumtool -s | sed -n "s/^Total votes: *//p")" = "$1" ] && '
     '[ "$(corosync-cfgtool -s | grep -c ":[[:space:]]*connected$")" = "$2" ] && '
     '[ "$(stat -c %A /etc/pve/local)" = lrwxr-xr-x ]'
 )
-"""Is everyone a member, every link connected, and /etc/pve writable, by one node's own view?"""
+"""Succeeds on a node if all nodes are members, all links are connected, and /etc/pve is writable."""
 
 
-def measure(lab: Lab, _folder: Path, plan: Plan) -> Findings:
-    """Restart corosync on every node by hand, one after the other, and then all of them as the tool does; in turns."""
+def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
+    """Alternate between restarting corosync manually, node by node, and a rolling restart with pvefleet."""
     size = len(lab.names)
     command = _fab(lab, "--yes")
-    settling, end = _settling(lab), time.monotonic() + plan.budget
-    limits, wholes = list[float](), list[float]()
-    while not wholes or (len(wholes) < plan.rounds and time.monotonic() < end):
-        plan.report(f"restarts on {size} nodes, round {len(wholes) + 1}")
-        limits.append(sum(_bare(lab, name) for name in lab.names))
-        _until_it_would_run(lab)
-        wholes.append(run(command, seconds=_SECONDS).seconds)
-    limit, whole = Sample(tuple(limits)), Sample(tuple(wholes))
+    stable_seconds, deadline = _required_stable_seconds(lab), time.monotonic() + plan.budget
+    manual_times, tool_times = list[float](), list[float]()
+    while not tool_times or (len(tool_times) < plan.rounds and time.monotonic() < deadline):
+        plan.report(f"restarts on {size} nodes, round {len(tool_times) + 1}")
+        manual_times.append(sum(_time_manual_restart(lab, name) for name in lab.names))
+        _wait_for_prechecks(lab)
+        tool_times.append(run(command, seconds=_TIMEOUT).seconds)
+    manual, ours = Sample(tuple(manual_times)), Sample(tuple(tool_times))
     rows = [
-        Row("baseline: the sum of the individual restarts", limit, "systemctl restart"),
-        Row("required stable time between nodes", Sample((settling,)), ""),
-        Row(f"fab {_TASK}", whole, command.shown),
+        Row("baseline: the sum of the individual restarts", manual, "systemctl restart"),
+        Row("required stable time between nodes", Sample((stable_seconds,)), ""),
+        Row(f"fab {_TASK}", ours, command.shown),
     ]
-    text = f"{size} nodes: a rolling restart at most {_MOST:g} times the nodes' own, plus the settle times"
-    goal = at_most(text, (whole.median - settling) / limit.median, _MOST)
+    text = f"{size} nodes: a rolling restart at most {_MAX_RATIO:g} times the nodes' own, plus the settle times"
+    goal = at_most(text, (ours.median - stable_seconds) / manual.median, _MAX_RATIO)
     return Findings((Table(f"Rolling restart of {size} nodes", rows),), (goal,))
 
 
@@ -54,46 +54,49 @@ def _fab(lab: Lab, flag: str) -> Command:
     return Command(f"fab {_TASK} {flag}", [tool("fab"), _TASK, flag], variables=variables)
 
 
-def _until_it_would_run(lab: Lab) -> None:
-    """Wait until the cluster is well by the tool's own checks, after what was just done to it by hand.
+def _wait_for_prechecks(lab: Lab) -> None:
+    """Wait until pvefleet's pre-checks pass again after the manual restarts.
 
     Raises:
-        BenchError: it does not become so.
+        BenchError: the pre-checks still fail after the timeout.
     """
-    end = time.monotonic() + _BACK_SECONDS
+    deadline = time.monotonic() + _RECOVERY_TIMEOUT
     while True:
         try:
-            run(_fab(lab, "--plan"), seconds=_BACK_SECONDS)
+            run(_fab(lab, "--plan"), seconds=_RECOVERY_TIMEOUT)
         except BenchError:
-            if time.monotonic() > end:
+            if time.monotonic() > deadline:
                 raise
         else:
             return
 
 
-def _bare(lab: Lab, name: str) -> float:
-    """Restart one and return the seconds until every node sees everything well again."""
+def _time_manual_restart(lab: Lab, name: str) -> float:
+    """Restart corosync on one node, and return the seconds until every node reports a healthy cluster."""
     began = time.monotonic()
-    status, _, err = lab.exec(name, ["systemctl", "restart", "corosync"], timeout=_BACK_SECONDS)
+    status, _, err = lab.exec(name, ["systemctl", "restart", "corosync"], timeout=_RECOVERY_TIMEOUT)
     if status:
         raise BenchError(f"corosync on {name} does not restart: {err.decode(errors='replace').strip()}")
     size, links = len(lab.names), (len(lab.names) - 1) * _links(lab)
     with ThreadPoolExecutor(size) as pool:
-        while not all(pool.map(lambda one: _whole(lab, one, size, links), lab.names)):
-            if time.monotonic() - began > _BACK_SECONDS:
+        while not all(pool.map(lambda node: _is_healthy(lab, node, size, links), lab.names)):
+            if time.monotonic() - began > _RECOVERY_TIMEOUT:
                 raise BenchError(f"{name} did not come back")
     return time.monotonic() - began
 
 
-def _whole(lab: Lab, name: str, votes: int, links: int) -> bool:
-    return lab.exec(name, ["/bin/sh", "-c", _WHOLE, "whole", str(votes), str(links)], timeout=_BACK_SECONDS)[0] == 0
+def _is_healthy(lab: Lab, name: str, votes: int, links: int) -> bool:
+    return (
+        lab.exec(name, ["/bin/sh", "-c", _CHECK_HEALTH, "whole", str(votes), str(links)], timeout=_RECOVERY_TIMEOUT)[0]
+        == 0
+    )
 
 
 def _links(lab: Lab) -> int:
     return min(len(node.addresses) for node in _conf(lab).nodes)
 
 
-def _settling(lab: Lab) -> float:
+def _required_stable_seconds(lab: Lab) -> float:
     premise = RestartPremise(
         lab.names, dict.fromkeys(lab.names, ""), (), derive_timeouts(configured_timers(_conf(lab)))
     )

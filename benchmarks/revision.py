@@ -1,4 +1,4 @@
-"""Compare ``cluster.status`` of this checkout with that of a git revision, in turns on one lab.
+"""Compare ``cluster.status`` of this checkout with that of a git revision, alternately on one lab.
 
 Usage: ``.venv/bin/python -m benchmarks.revision REVISION [--nodes N] [--rounds N] [--vms N]``.
 Counting processes needs strace.

@@ -1,4 +1,4 @@
-"""The other tools: installed for the measurements alone, each as its own documentation would have it run a script."""
+"""Install the tools with which pvefleet is compared, and run a script with each as its documentation recommends."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ _END = "@nonce end"
 
 
 def install() -> None:
-    """Make .venv-bench of the pinned requirements, unless it is there and made of these.
+    """Create .venv-bench from the pinned requirements, unless it is already up to date.
 
     Raises:
-        BenchError: it could not be made.
+        BenchError: the installation failed.
     """
     stamp = VENV / "requirements.txt"
-    wanted = _REQUIREMENTS.read_text(encoding="utf-8")
-    if stamp.is_file() and stamp.read_text(encoding="utf-8") == wanted:
+    requirements = _REQUIREMENTS.read_text(encoding="utf-8")
+    if stamp.is_file() and stamp.read_text(encoding="utf-8") == requirements:
         return
     pip: list[str | Path] = [
         VENV / "bin" / "pip",
@@ -38,25 +38,25 @@ def install() -> None:
     ]
     venv: list[str | Path] = [sys.executable, "-m", "venv", "--clear", VENV]
     for argv in (venv, pip):
-        done = subprocess.run(argv, capture_output=True, text=True, timeout=_INSTALL_SECONDS, check=False)
-        if done.returncode:
-            raise BenchError(f"the tools to compare with cannot be installed: {done.stderr.strip()[-500:]}")
-    stamp.write_text(wanted, encoding="utf-8")
+        result = subprocess.run(argv, capture_output=True, text=True, timeout=_INSTALL_SECONDS, check=False)
+        if result.returncode:
+            raise BenchError(f"the tools to compare with cannot be installed: {result.stderr.strip()[-500:]}")
+    stamp.write_text(requirements, encoding="utf-8")
 
 
 class Rivals:
-    """The commands that do the same on a lab as ours.
+    """The commands with which the other tools do the same work on a lab as pvefleet.
 
     Args:
-        lab: the nodes.
-        folder: for the files they need; its path must be short, sockets go there.
-        script: shell text that takes a nonce as ``$1`` and ends its output with ``@nonce end``.
+        lab: the lab whose nodes are contacted.
+        directory: the directory for the tools' files. Its path must be short, because it contains sockets.
+        script: a shell script that takes a nonce as ``$1`` and ends its output with ``@nonce end``.
     """
 
     def __init__(self, lab: Lab, folder: Path, script: bytes) -> None:
         self.names = lab.names
         self._lab = lab
-        self._folder = folder
+        self._directory = folder
         self._script = script
         self._file = folder / "facts.sh"
         self._config = folder / "ssh_config"
@@ -73,16 +73,16 @@ class Rivals:
         self._inventory.write_text("".join(f"{name}\n" for name in lab.names))
 
     def alone(self, name: str) -> Command:
-        """The script on one node: a login and nothing else."""
+        """Return the command that runs the script on one node with plain ssh."""
         argv: list[str | Path] = ["ssh", "-F", self._config, name, "sh -s -- nonce"]
         return Command(f"ssh {name} 'sh -s -- nonce' <facts.sh", argv, self._script, expected=(_END.encode(), 1))
 
     def login(self) -> Mapping[str, Command]:
-        """``true`` on every node: what reaching them costs alone."""
+        """Return each tool's command that runs ``true`` on every node, which measures only the cost of connecting."""
         return {"asyncssh": self._asyncssh("true"), "clush": self._clush("true", b""), "ssh loop": self._loop("true")}
 
     def script(self) -> Mapping[str, Command]:
-        """The script on every node."""
+        """Return each tool's command that runs the script on every node."""
         remote = "sh -s -- nonce"
         return {
             "asyncssh": self._asyncssh(remote, script=True),
@@ -111,14 +111,14 @@ class Rivals:
         return Command(shown, argv, expected=self._expected(script))
 
     def _clush(self, remote: str, stdin: bytes) -> Command:
-        fan = str(len(self.names))
-        options = ["-f", fan, "-o", f"-F {self._config}", "-w", ",".join(self.names)]
+        fanout = str(len(self.names))
+        options = ["-f", fanout, "-o", f"-F {self._config}", "-w", ",".join(self.names)]
         source = " <facts.sh" if stdin else " </dev/null"
         return Command(
-            f"clush -f {fan} -w NODES '{remote}'{source}",
+            f"clush -f {fanout} -w NODES '{remote}'{source}",
             [VENV / "bin" / "clush", *options, remote],
             stdin,
-            {"CLUSTERSHELL_CFGDIR": str(self._folder), "HOME": str(self._folder)},
+            {"CLUSTERSHELL_CFGDIR": str(self._directory), "HOME": str(self._directory)},
             expected=self._expected(bool(stdin)),
         )
 
@@ -130,37 +130,37 @@ class Rivals:
         return Command(shown, ["sh", "-c", line], expected=self._expected(script))
 
     def _ansible(self) -> Command:
-        """Ansible with its own default of one master connection per host, but none left over from the run before."""
-        fan = str(len(self.names))
+        """Return the Ansible command. It uses one master connection per host, its default, but none from earlier runs."""
+        fanout = str(len(self.names))
         persist = 'ANSIBLE_SSH_CONTROL_PATH_DIR=$(mktemp -d "$1/XXXX") exec "$2" all -f "$3" -i "$4" -m script -a "$5"'
         ansible, task = VENV / "bin" / "ansible", f"{self._file} nonce"
         variables = {
             "ANSIBLE_SSH_ARGS": f"-F {self._config} -o ControlMaster=auto -o ControlPersist=5",
             "ANSIBLE_PIPELINING": "1",
-            "ANSIBLE_HOME": str(self._folder / "ansible"),
-            "HOME": str(self._folder),
+            "ANSIBLE_HOME": str(self._directory / "ansible"),
+            "HOME": str(self._directory),
         }
         return Command(
-            f"ansible all -f {fan} -m script -a 'facts.sh nonce'",
-            ["sh", "-c", persist, "ansible", self._folder, ansible, fan, self._inventory, task],
+            f"ansible all -f {fanout} -m script -a 'facts.sh nonce'",
+            ["sh", "-c", persist, "ansible", self._directory, ansible, fanout, self._inventory, task],
             variables=variables,
             expected=self._expected(script=True),
         )
 
     def master(self) -> list[str]:
-        """The argument vector of an ssh that opens a master connection to the first node, in the background."""
+        """Return the ssh command that opens a master connection to the first node, in the background."""
         return ["ssh", "-F", str(self._config), "-M", "-S", self.socket, "-f", "-N", self.names[0]]
 
-    def through_master(self, *more: str) -> list[str]:
-        """The argument vector of an ssh that uses the master connection."""
-        return ["ssh", "-F", str(self._config), "-S", self.socket, *more, self.names[0]]
+    def through_master(self, *options: str) -> list[str]:
+        """Return the ssh command that uses the master connection."""
+        return ["ssh", "-F", str(self._config), "-S", self.socket, *options, self.names[0]]
 
     @property
     def socket(self) -> str:
-        """Path of the master connection's socket."""
-        return str(self._folder / "master")
+        """The path of the master connection's socket."""
+        return str(self._directory / "master")
 
 
 def short_folder() -> tempfile.TemporaryDirectory[str]:
-    """Return a new folder whose path leaves room for a socket's name."""
+    """Return a temporary directory whose path is short enough to contain a Unix socket."""
     return tempfile.TemporaryDirectory(prefix="pvefleet-bench-", ignore_cleanup_errors=True)

@@ -1,4 +1,4 @@
-"""`inv bench`: every measurement in one run on one machine, or one of them by its name."""
+"""The implementation of `inv bench`, which runs all benchmarks, or one selected by name."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ from lab.client import Lab
 from lab.errors import LabError
 
 RESULTS = ROOT / "benchmarks" / "results.md"
-HERE: Mapping[str, Callable[[Plan], Findings]] = {
+WITHOUT_LAB: Mapping[str, Callable[[Plan], Findings]] = {
     "startup": startup.measure,
     "parsing": parsing.measure,
     "large": large.measure,
@@ -61,12 +61,12 @@ IN_LAB: Mapping[str, Callable[[Lab, Path, Plan], Findings]] = {
     "drain": drain.measure,
     "failover": failover.measure,
 }
-"""In this order on each lab: a failover leaves it with a dead node."""
-ITS_OWN_LABS: Mapping[str, Callable[[Plan], Findings]] = {
+"""The benchmarks run in this order on each lab. The failover is last, because it leaves a node powered off."""
+WITH_OWN_LABS: Mapping[str, Callable[[Plan], Findings]] = {
     "membership": membership.measure,
     "preflight": preflight.measure,
 }
-_ON: Mapping[str, tuple[int, ...]] = {
+_LAB_SIZES: Mapping[str, tuple[int, ...]] = {
     "connection": (3,),
     "status": (3, 16, 32),
     "restart": (3, 5, 16),
@@ -77,38 +77,38 @@ _ON: Mapping[str, tuple[int, ...]] = {
     "drain": (3,),
     "failover": (3,),
 }
-"""The sizes of lab, in nodes, on which each is measured."""
+"""The lab sizes, in nodes, on which each benchmark runs."""
 _INSTALLED = ("fabric", "invoke", "paramiko", "cryptography")
 _RIVALS = ("asyncssh", "ClusterShell", "ansible-core")
-_SECONDS = 30
+_TIMEOUT = 30
 
 
 def main(only: str = "", *, brief: bool = False) -> None:
-    """Measure, print what was found, and keep it in results.md if it is the whole.
+    """Run the benchmarks and print the results. After a full run, also save them in results.md.
 
     Args:
-        only: the one measure to run; empty: all of them.
-        brief: fewer rounds, and no large lab.
+        only: the name of the only benchmark to run; empty for all benchmarks.
+        brief: use fewer rounds, and skip the large labs.
 
     Raises:
-        BenchError: there is no such measure, or one could not be made; what the others gave has been printed and kept.
+        BenchError: the benchmark is unknown, or a benchmark failed. The other results are still printed and saved.
     """
-    names = (*HERE, *IN_LAB, *ITS_OWN_LABS)
+    names = (*WITHOUT_LAB, *IN_LAB, *WITH_OWN_LABS)
     if only and only not in names:
         raise BenchError(f"there is no measure {only}: {', '.join(names)}")
-    # Whoever ends us does not mean the lab and the folders to stay.
+    # Stop the lab and remove the temporary directories on SIGTERM too.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     began = time.monotonic()
     _compile()
     install()
     plan = (quick if brief else thorough)(lambda line: print(f"[{time.monotonic() - began:4.0f} s] {line}", flush=True))
     run = _Run(plan, frozenset({only} if only else names))
-    run.alone(HERE)
+    run.alone(WITHOUT_LAB)
     for size in plan.sizes:
         run.in_lab(size)
-    run.alone(ITS_OWN_LABS)
+    run.alone(WITH_OWN_LABS)
     flags = " ".join([*(["--only", only] if only else []), *(["--quick"] if brief else [])])
-    text = document(_head(f"inv bench {flags}".strip()), run.found, run.problems)
+    text = document(_environment_section(f"inv bench {flags}".strip()), run.found, run.problems)
     print(text)
     if not flags:
         RESULTS.write_text(with_results(RESULTS.read_text(encoding="utf-8"), text), encoding="utf-8")
@@ -118,11 +118,11 @@ def main(only: str = "", *, brief: bool = False) -> None:
 
 
 class _Run:
-    """Runs what is wanted, and goes on where one thing could not be measured.
+    """Runs the selected benchmarks, and continues if one of them fails.
 
     Attributes:
-        found: what was measured.
-        problems: what could not be, and why.
+        found: the results of the benchmarks that succeeded.
+        problems: the name and the error of each benchmark that failed.
     """
 
     def __init__(self, plan: Plan, wanted: frozenset[str]) -> None:
@@ -131,27 +131,27 @@ class _Run:
         self.found: list[Findings] = []
         self.problems: list[str] = []
 
-    def alone(self, measures: Mapping[str, Callable[[Plan], Findings]]) -> None:
-        """Run what needs no lab, or makes its own."""
-        for name, measure in measures.items():
+    def alone(self, benchmarks: Mapping[str, Callable[[Plan], Findings]]) -> None:
+        """Run the selected *benchmarks*, which need no lab or start their own."""
+        for name, measure in benchmarks.items():
             if name in self._wanted:
-                with self._noting(name):
+                with self._recording_errors(name):
                     if not self._plan.budget:
                         raise BenchError("there was no time left")
                     self._keep(measure(self._plan))
 
     def in_lab(self, size: int) -> None:
-        """Run what a lab of *size* nodes is for."""
-        names = [name for name in IN_LAB if name in self._wanted and size in _ON[name]]
+        """Start a lab of *size* nodes, and run the selected benchmarks that use this size."""
+        names = [name for name in IN_LAB if name in self._wanted and size in _LAB_SIZES[name]]
         if not names:
             return
         if not self._plan.budget:
             self.problems.append(f"{size} nodes: there was no time left")
             return
-        with self._noting(f"{size} nodes"), running(size, self._plan) as (lab, folder):
+        with self._recording_errors(f"{size} nodes"), running(size, self._plan) as (lab, directory):
             for name in names:
-                with self._noting(f"{name} on {size} nodes"):
-                    self._keep(IN_LAB[name](lab, folder, self._plan))
+                with self._recording_errors(f"{name} on {size} nodes"):
+                    self._keep(IN_LAB[name](lab, directory, self._plan))
 
     def _keep(self, findings: Findings) -> None:
         self.found.append(findings)
@@ -159,27 +159,27 @@ class _Run:
             self._plan.report(f"{'met   ' if goal.met else 'missed'} {goal.text}: {goal.value or 'not measured'}")
 
     @contextmanager
-    def _noting(self, what: str) -> Iterator[None]:
+    def _recording_errors(self, label: str) -> Iterator[None]:
         try:
             yield
         except (BenchError, LabError, TimeoutError, subprocess.TimeoutExpired) as error:
-            self._plan.report(f"{what}: {error}")
-            self.problems.append(f"{what}: {error}")
+            self._plan.report(f"{label}: {error}")
+            self.problems.append(f"{label}: {error}")
 
 
 def _compile() -> None:
-    """Compile what `make setup` compiles: neither fab nor inv write bytecode, and stale bytecode would be measured."""
+    """Compile the sources, because fab and inv write no bytecode and stale bytecode would distort the timings."""
     packages = [ROOT / name for name in ("fabfile", "parsers", "pvefleet", "lab", "benchmarks", "tasks.py")]
-    subprocess.run([sys.executable, "-m", "compileall", "-q", *packages], check=True, timeout=_SECONDS * 4)
+    subprocess.run([sys.executable, "-m", "compileall", "-q", *packages], check=True, timeout=_TIMEOUT * 4)
 
 
-def _head(command: str) -> str:
+def _environment_section(command: str) -> str:
     ours = ", ".join(f"{name} {version(name)}" for name in _INSTALLED)
-    ssh = subprocess.run(["ssh", "-V"], capture_output=True, text=True, timeout=_SECONDS, check=False).stderr.strip()
+    ssh = subprocess.run(["ssh", "-V"], capture_output=True, text=True, timeout=_TIMEOUT, check=False).stderr.strip()
     return (
         "## Environment\n\n"
         f"`{command}` on {datetime.now(UTC):%Y-%m-%d}, on one host with {_cores()} cores ({_processor()}).\n\n"
-        f"Python {platform.python_version()}, {ours}; {ssh.partition(',')[0]}; {_rivals()}.\n"
+        f"Python {platform.python_version()}, {ours}; {ssh.partition(',')[0]}; {_rival_versions()}.\n"
     )
 
 
@@ -188,13 +188,13 @@ def _cores() -> int:
 
 
 def _processor() -> str:
-    named = (line for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith("model name"))
-    return next(named, "").partition(": ")[2] or platform.machine()
+    model_lines = (line for line in Path("/proc/cpuinfo").read_text().splitlines() if line.startswith("model name"))
+    return next(model_lines, "").partition(": ")[2] or platform.machine()
 
 
-def _rivals() -> str:
+def _rival_versions() -> str:
     listing = ", ".join(f"'{name} ' + version('{name}')" for name in _RIVALS)
     text = f"from importlib.metadata import version; print({listing}, sep=', ')"
     python = VENV / "bin" / "python"
-    done = subprocess.run([python, "-c", text], capture_output=True, text=True, timeout=_SECONDS, check=True)
-    return done.stdout.strip()
+    result = subprocess.run([python, "-c", text], capture_output=True, text=True, timeout=_TIMEOUT, check=True)
+    return result.stdout.strip()

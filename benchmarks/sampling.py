@@ -1,4 +1,4 @@
-"""Runs what is compared in turns, so that a busy moment of the machine hits all of them alike."""
+"""Run the compared commands alternately, so that a load peak on the workstation affects all of them equally."""
 
 from __future__ import annotations
 
@@ -9,21 +9,21 @@ from dataclasses import dataclass
 
 from benchmarks.commands import BenchError, Command, Ran, run
 
-_WAIT = 90.0
-"""Seconds after which one run of one command is given up on."""
-_LONG = 5.0
-"""Seconds from which on a run needs no other to warm up for it, and three of them are enough."""
-_ENOUGH = 3
+_TIMEOUT = 90.0
+"""The seconds after which one run of a command is killed."""
+_LONG_RUN_SECONDS = 5.0
+"""A command that takes longer than this needs no warm-up run, and three runs of it are enough."""
+_MAX_LONG_RUNS = 3
 
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """What some runs of the same thing gave.
+    """The results of repeated runs of one case.
 
     Attributes:
-        values: one per run, in the order they were made; none where it could not be run.
-        failure: why it could not.
-        peak_mib: the most memory that any run held.
+        values: one value per run, in chronological order. Empty if the case could not run.
+        failure: the reason why the case could not run.
+        peak_mib: the highest peak memory of any run.
     """
 
     values: tuple[float, ...]
@@ -32,52 +32,54 @@ class Sample:
 
     @property
     def median(self) -> float:
-        """The value in the middle."""
+        """The median of the values."""
         return statistics.median(self.values)
 
     @property
     def low(self) -> float:
-        """The least value."""
+        """The lowest value."""
         return min(self.values)
 
     @property
     def high(self) -> float:
-        """The greatest value."""
+        """The highest value."""
         return max(self.values)
 
 
 def in_turns(commands: Mapping[str, Command], *, rounds: int, budget: float) -> dict[str, Sample]:
-    """Run every command once to warm up, then *rounds* times in turns; what takes long, three times at most in all.
+    """Run every command once to warm up, then *rounds* times alternately. Run a slow command at most three times.
 
     Args:
-        commands: what to run, by a name for it.
-        rounds: how often.
-        budget: seconds after which no further round is begun, once one has been made.
+        commands: the commands, by name.
+        rounds: the number of measured rounds.
+        budget: the seconds after which no further round starts. At least one round always runs.
 
     Returns:
-        The wall-clock seconds of each. What fails the first time is left out of the rounds.
+        The wall-clock seconds of each command. A command that fails is skipped in the remaining rounds.
     """
     runs: dict[str, list[Ran]] = {}
     failures: dict[str, str] = {}
-    end = time.monotonic() + budget
+    deadline = time.monotonic() + budget
     for number in range(rounds + 1):
-        if number > 1 and time.monotonic() > end:
+        if number > 1 and time.monotonic() > deadline:
             break
         for name, command in commands.items():
-            before = runs.get(name, [])
-            if name in failures or (len(before) >= _ENOUGH and before[0].seconds > _LONG):
+            earlier_runs = runs.get(name, [])
+            if name in failures or (
+                len(earlier_runs) >= _MAX_LONG_RUNS and earlier_runs[0].seconds > _LONG_RUN_SECONDS
+            ):
                 continue
             try:
-                ran = run(command, seconds=_WAIT)
+                result = run(command, seconds=_TIMEOUT)
             except BenchError as error:
                 failures[name] = str(error)
                 continue
-            if number or ran.seconds > _LONG:
-                runs.setdefault(name, []).append(ran)
+            if number or result.seconds > _LONG_RUN_SECONDS:
+                runs.setdefault(name, []).append(result)
     return {name: _sample(runs.get(name, []), failures.get(name, "")) for name in commands}
 
 
 def _sample(runs: list[Ran], failure: str) -> Sample:
     if failure:
         return Sample((), failure)
-    return Sample(tuple(ran.seconds for ran in runs), peak_mib=max(ran.peak_mib for ran in runs))
+    return Sample(tuple(result.seconds for result in runs), peak_mib=max(result.peak_mib for result in runs))

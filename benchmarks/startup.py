@@ -1,4 +1,4 @@
-"""How long the list of tasks takes in a new process, and what is loaded for it."""
+"""Measure how long a new process takes to list the tasks, and which libraries it imports."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ _STOCK = "fab --list with an empty fabfile"
 _OURS = "fab --list"
 _HEAVY = ("fabric", "paramiko", "jc")
 _FACTOR = 4
-"""Starts are short: they are repeated so many times more often than the rest."""
+"""Startup is fast, so it is measured this many times more often than the other benchmarks."""
 
 
 def measure(plan: Plan) -> Findings:
@@ -25,14 +25,14 @@ def measure(plan: Plan) -> Findings:
         empty = Path(name)
         (empty / "fabfile.py").write_text("")
         commands = {
-            # It has no tasks to list, and says so with exit 1.
+            # Fabric exits with code 1 if there are no tasks to list.
             _STOCK: Command("cd EMPTY; fab --list", [tool("fab"), "--list"], cwd=empty, good=frozenset({0, 1})),
             _OURS: Command("fab --list", [tool("fab"), "--list"]),
             "inv --list": Command("inv --list", [tool("inv"), "--list"]),
         }
         samples = in_turns(commands, rounds=plan.rounds * _FACTOR, budget=plan.budget)
     rows = [Row(name, samples[name], command.shown) for name, command in commands.items()]
-    loaded = _loaded()
+    loaded = _imported_heavy_libraries()
     goals = (
         at_most("`fab --list` takes at most 1.3 times stock fab's", ratio(samples[_OURS], samples[_STOCK]), 1.3),
         Goal(
@@ -45,9 +45,9 @@ def measure(plan: Plan) -> Findings:
     return Findings((Table("Start", rows, base=_STOCK),), goals)
 
 
-def _loaded() -> list[str]:
+def _imported_heavy_libraries() -> list[str]:
     """Return which of the heavy libraries ``inv --list`` imports."""
     listing = Command("inv --list", [sys.executable, "-X", "importtime", tool("inv"), "--list"])
     lines = run(listing, seconds=30).stderr.decode().splitlines()
-    tops = {line.rpartition("|")[2].strip().partition(".")[0] for line in lines if line.startswith("import time:")}
-    return [name for name in _HEAVY if name in tops]
+    packages = {line.rpartition("|")[2].strip().partition(".")[0] for line in lines if line.startswith("import time:")}
+    return [name for name in _HEAVY if name in packages]

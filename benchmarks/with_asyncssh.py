@@ -1,6 +1,6 @@
-"""One command on many nodes with asyncssh, all at once: what a program written for this alone would need.
+"""Run one command on many nodes concurrently with asyncssh, as a minimal single-purpose program would.
 
-with_asyncssh.py NAME=ADDRESS,... KEY KNOWN_HOSTS COMMAND [FILE FOR ITS STANDARD INPUT]
+with_asyncssh.py NAME=ADDRESS,... KEY KNOWN_HOSTS COMMAND [STDIN_FILE]
 """
 
 import asyncio
@@ -14,8 +14,8 @@ identity, known_hosts, command = sys.argv[2:5]
 data = Path(sys.argv[5]).read_bytes() if len(sys.argv) > 5 else b""
 
 
-async def one(name: str, address: str) -> bytes:
-    """Run it on one node; return what it printed."""
+async def run_on_node(name: str, address: str) -> bytes:
+    """Run the command on one node and return its output."""
     async with asyncssh.connect(
         address,
         2222,
@@ -31,8 +31,8 @@ async def one(name: str, address: str) -> bytes:
 
 
 async def main() -> None:
-    """Ask all nodes at the same time, and print their answers in order."""
-    for output in await asyncio.gather(*(one(name, address) for name, address in hosts.items())):
+    """Run the command on all nodes concurrently, and print their output in order."""
+    for output in await asyncio.gather(*(run_on_node(name, address) for name, address in hosts.items())):
         sys.stdout.buffer.write(output)
 
 

@@ -1,4 +1,4 @@
-"""Times commands over one open connection of ours and over OpenSSH's master connection, in turns; prints JSON."""
+"""Time commands alternately on an open pvefleet connection and on an OpenSSH master connection, and print JSON."""
 
 from __future__ import annotations
 
@@ -16,45 +16,49 @@ from pvefleet.fleet.ssh.connect import ssh_nodes
 from pvefleet.fleet.ssh.remote_command import prepare_command
 
 _BYTES = 100_000_000
-_LIMIT = 60.0
+_TIMEOUT = 60.0
 
 
 def main() -> None:
-    """Do what the order in the first argument says."""
-    order = json.loads(sys.argv[1])
-    inventory = load_inventory(Path(order["hosts"]))
-    (node,) = ssh_nodes(select_nodes(inventory, [order["node"]]), inventory, passphrase=lambda _path: None)
-    subprocess.run(order["master"], check=True, timeout=_LIMIT, stdin=subprocess.DEVNULL)
+    """Run the measurement that the JSON configuration in the first argument describes."""
+    config = json.loads(sys.argv[1])
+    inventory = load_inventory(Path(config["hosts"]))
+    (node,) = ssh_nodes(select_nodes(inventory, [config["node"]]), inventory, passphrase=lambda _path: None)
+    subprocess.run(config["master"], check=True, timeout=_TIMEOUT, stdin=subprocess.DEVNULL)
     try:
-        print(json.dumps(_times(node, order)))
+        print(json.dumps(_times(node, config)))
     finally:
-        subprocess.run(order["end"], check=False, timeout=_LIMIT, capture_output=True)
+        subprocess.run(config["end"], check=False, timeout=_TIMEOUT, capture_output=True)
         node.close()
 
 
-def _times(node: Node, order: dict[str, Any]) -> dict[str, list[float]]:
-    line = prepare_command(("true",), _LIMIT).line
+def _times(node: Node, config: dict[str, Any]) -> dict[str, list[float]]:
+    line = prepare_command(("true",), _TIMEOUT).line
     output = ("head", "-c", str(_BYTES), "/dev/zero")
-    through = order["through"]
+    ssh_argv = config["through"]
     trips: dict[str, Callable[[], int]] = {
-        "ours": lambda: len(node.run(("true",), timeout=_LIMIT).stdout),
-        "wrapped": lambda: _ssh(through, line),
-        "master": lambda: _ssh(through, "true"),
+        "ours": lambda: len(node.run(("true",), timeout=_TIMEOUT).stdout),
+        "wrapped": lambda: _ssh(ssh_argv, line),
+        "master": lambda: _ssh(ssh_argv, "true"),
     }
     outputs: dict[str, Callable[[], int]] = {
-        "our_output": lambda: len(node.run(output, timeout=_LIMIT).stdout),
-        "master_output": lambda: _ssh(through, " ".join(output)),
+        "our_output": lambda: len(node.run(output, timeout=_TIMEOUT).stdout),
+        "master_output": lambda: _ssh(ssh_argv, " ".join(output)),
     }
-    return _in_turns(trips, order["trips"], expected=0) | _in_turns(outputs, order["outputs"], expected=_BYTES)
+    return _time_alternately(trips, config["trips"], expected=0) | _time_alternately(
+        outputs, config["outputs"], expected=_BYTES
+    )
 
 
-def _ssh(through: list[str], line: str) -> int:
-    done = subprocess.run([*through, line], check=True, timeout=_LIMIT, stdin=subprocess.DEVNULL, capture_output=True)
-    return len(done.stdout)
+def _ssh(ssh_argv: list[str], line: str) -> int:
+    result = subprocess.run(
+        [*ssh_argv, line], check=True, timeout=_TIMEOUT, stdin=subprocess.DEVNULL, capture_output=True
+    )
+    return len(result.stdout)
 
 
-def _in_turns(calls: dict[str, Callable[[], int]], rounds: int, *, expected: int) -> dict[str, list[float]]:
-    took: dict[str, list[float]] = {name: [] for name in calls}
+def _time_alternately(calls: dict[str, Callable[[], int]], rounds: int, *, expected: int) -> dict[str, list[float]]:
+    durations: dict[str, list[float]] = {name: [] for name in calls}
     for number in range(rounds + 1):
         for name, call in calls.items():
             began = time.perf_counter()
@@ -63,8 +67,8 @@ def _in_turns(calls: dict[str, Callable[[], int]], rounds: int, *, expected: int
             if length != expected:
                 raise SystemExit(f"{name}: {length} bytes instead of {expected}")
             if number:
-                took[name].append(seconds)
-    return took
+                durations[name].append(seconds)
+    return durations
 
 
 main()

@@ -1,4 +1,4 @@
-"""Large clusters made up in memory, written to a folder as a recording of them would be."""
+"""Generate large cluster models in memory, and save them as recordings."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ from tests.support.guest_world import GuestWorld
 from tests.support.ha_world import HaWorld
 from tests.support.replication_world import ReplicationWorld
 
-_FIRST = 1001
-_SNAPPED = 1_794_000_000
+_FIRST_VMID = 1001
+_BASE_TIMESTAMP = 1_794_000_000
 
 
 def options(vmid: int) -> str:
-    """Return the configuration of a virtual machine as one with two disks and two cards has it, without its name."""
+    """Return the configuration of a typical VM with two disks and two network devices, without a name."""
     return (
         "agent: 1\nballoon: 2048\nboot: order=scsi0;ide2;net0\ncores: 4\ncpu: x86-64-v2-AES\n"
         "ide2: none,media=cdrom\nmemory: 8192\nmeta: creation-qemu=10.0.13,ctime=1795232539\n"
@@ -43,31 +43,29 @@ def options(vmid: int) -> str:
 
 
 def config(vmid: int, snapshots: int) -> str:
-    """Return :func:`options` with so many snapshots, each the next one's parent."""
+    """Return :func:`options` with the given number of snapshots, each the parent of the next."""
     plain = options(vmid)
     names = [f"daily{number}" for number in range(snapshots)]
     parents = {child: parent for parent, child in pairwise(names)}
     text = plain + (f"parent: {names[-1]}\n" if names else "")
     for number, name in enumerate(names):
         parent = f"parent: {parents[name]}\n" if name in parents else ""
-        text += (
-            f"\n[{name}]\n#before the update of week {number}\n{plain}{parent}snaptime: {_SNAPPED + 86400 * number}\n"
-        )
+        text += f"\n[{name}]\n#before the update of week {number}\n{plain}{parent}snaptime: {_BASE_TIMESTAMP + 86400 * number}\n"
     return text
 
 
-def replication_jobs(folder: Path, *, nodes: int, jobs: int) -> None:
-    """Record a cluster with a guest and a job to the next node for each number up to *jobs*; some jobs fail."""
+def replication_jobs(directory: Path, *, nodes: int, jobs: int) -> None:
+    """Record a cluster with *jobs* guests, each with a replication job to the next node. Some jobs are failing."""
     world = ReplicationWorld(nodes)
     names = list(world.nodes)
     for number in range(jobs):
-        vmid, home = _FIRST + number, names[number % nodes]
-        world.vm(vmid, home, options(vmid))
+        vmid, owner = _FIRST_VMID + number, names[number % nodes]
+        world.vm(vmid, owner, options(vmid))
         failing = number % 50 == 0
         world.job(
             f"{vmid}-0",
             names[(number + 1) % nodes],
-            on=home,
+            on=owner,
             synced=120 + number,
             tried=60 if failing else None,
             fails=3 if failing else 0,
@@ -75,20 +73,22 @@ def replication_jobs(folder: Path, *, nodes: int, jobs: int) -> None:
             log="start replication job\nend replication job\n",
         )
     sections = (REPLICATION, GUEST_CONFIGS, HA)
-    recording.save(world.look(*sections), folder)
+    recording.save(world.look(*sections), directory)
 
 
-def ha_services(folder: Path, *, nodes: int, services: int) -> None:
-    """Record a cluster with so many services under HA and a rule of each kind for every tenth of them."""
+def ha_services(directory: Path, *, nodes: int, services: int) -> None:
+    """Record a cluster with *services* HA resources, and a rule of each kind for every tenth resource."""
     world = HaWorld(nodes)
     names = list(world.nodes)
     for number in range(services):
-        world.add(f"vm:{_FIRST + number}", names[number % nodes], max_restart=2)
+        world.add(f"vm:{_FIRST_VMID + number}", names[number % nodes], max_restart=2)
     for number in range(0, services - 1, 10):
-        near = f"{names[number % nodes]}:2,{names[(number + 1) % nodes]}"
-        world.node_affinity(f"near{number}", f"vm:{_FIRST + number}", near)
-        world.resource_affinity(f"apart{number}", "negative", f"vm:{_FIRST + number},vm:{_FIRST + number + 1}")
-    recording.save(world.look(HA, HA_HISTORY), folder)
+        preferred = f"{names[number % nodes]}:2,{names[(number + 1) % nodes]}"
+        world.node_affinity(f"near{number}", f"vm:{_FIRST_VMID + number}", preferred)
+        world.resource_affinity(
+            f"apart{number}", "negative", f"vm:{_FIRST_VMID + number},vm:{_FIRST_VMID + number + 1}"
+        )
+    recording.save(world.look(HA, HA_HISTORY), directory)
 
 
 def shared_ha_guests(nodes: int, guests: int) -> DrainWorld:
@@ -96,10 +96,10 @@ def shared_ha_guests(nodes: int, guests: int) -> DrainWorld:
     world = with_storages(DrainWorld(nodes))
     names = list(world.nodes)
     for number in range(guests):
-        vmid, home = _FIRST + number, names[number % nodes]
+        vmid, owner = _FIRST_VMID + number, names[number % nodes]
         text = options(vmid).replace("local-zfs:", "nas:").replace("vmbr1", "vmbr0").replace("x86-64-v2-AES", "kvm64")
-        world.vm(vmid, home, text.replace("memory: 8192", "memory: 64"), status="running")
-        world.add(f"vm:{vmid}", home)
+        world.vm(vmid, owner, text.replace("memory: 8192", "memory: 64"), status="running")
+        world.add(f"vm:{vmid}", owner)
     return world
 
 
@@ -109,45 +109,45 @@ def replicated_guests(nodes: int, guests: int) -> DrainWorld:
     names = list(world.nodes)
     for number in range(guests):
         replicas = {names[(number + 1) % nodes]: 60}
-        world.guest(_FIRST + number, replicas, "memory: 64\nonboot: 1\n", node=names[number % nodes])
+        world.guest(_FIRST_VMID + number, replicas, "memory: 64\nonboot: 1\n", node=names[number % nodes])
     return world
 
 
-def guests_under_ha(folder: Path, *, nodes: int, guests: int) -> None:
+def guests_under_ha(directory: Path, *, nodes: int, guests: int) -> None:
     """Record a cluster with the given number of HA guests, on shared storage."""
     sections = (HA, GUESTS, GUEST_CONFIGS, REPLICATION_CONFIG, ROOM)
-    recording.save(shared_ha_guests(nodes, guests).look(*sections), folder)
+    recording.save(shared_ha_guests(nodes, guests).look(*sections), directory)
 
 
-def snapshots(folder: Path, *, nodes: int, guests: int, each: int) -> None:
-    """Record a cluster with so many guests and *each* snapshots of every one of them."""
+def snapshots(directory: Path, *, nodes: int, guests: int, each: int) -> None:
+    """Record a cluster with the given number of guests, and *each* snapshots per guest."""
     world = GuestWorld(nodes)
     names = list(world.nodes)
     for number in range(guests):
-        vmid = _FIRST + number
+        vmid = _FIRST_VMID + number
         world.vm(vmid, names[number % nodes], config(vmid, each), status="running")
-    recording.save(world.look(GUEST_CONFIGS, SNAPSHOT_SIZES), folder)
+    recording.save(world.look(GUEST_CONFIGS, SNAPSHOT_SIZES), directory)
 
 
-def journals(folder: Path, *, nodes: int, messages: int) -> None:
-    """Record the journals of so many nodes with so many messages in each, all of the last hour."""
+def journals(directory: Path, *, nodes: int, messages: int) -> None:
+    """Record the journals of *nodes* nodes, each with *messages* messages from the last hour."""
     outcomes = []
     for node in range(1, nodes + 1):
-        text = f"{_SNAPPED}.000000 \n" + "".join(_message(node, at / messages) for at in range(messages))
-        answer = LogAnswer(0, io.BytesIO(text.encode()), b"", sent=_SNAPPED, received=_SNAPPED)
+        text = f"{_BASE_TIMESTAMP}.000000 \n" + "".join(_message(node, index / messages) for index in range(messages))
+        answer = LogAnswer(0, io.BytesIO(text.encode()), b"", sent=_BASE_TIMESTAMP, received=_BASE_TIMESTAMP)
         outcomes.append(Outcome(f"pve{node:02}", answer, None, 1.0))
-    log_recording.save(parse_query(unit="", since="1h", grep="", lines=str(messages)), LogPoll(outcomes), folder)
+    log_recording.save(parse_query(unit="", since="1h", grep="", lines=str(messages)), LogPoll(outcomes), directory)
 
 
-def _message(node: int, part: float) -> str:
-    moment = round((_SNAPPED - 3600 * (1 - part)) * 1e6) + node
+def _message(node: int, fraction: float) -> str:
+    timestamp = round((_BASE_TIMESTAMP - 3600 * (1 - fraction)) * 1e6) + node
     fields = {
-        "__CURSOR": f"s=2e8e9f52f1d74c3a8b6c7d0f3a9e1b20;i={moment:x};b=6fe8c7e1a3a94f0d8e1fa6f5d52d9c41;t={moment:x}",
-        "__REALTIME_TIMESTAMP": str(moment),
+        "__CURSOR": f"s=2e8e9f52f1d74c3a8b6c7d0f3a9e1b20;i={timestamp:x};b=6fe8c7e1a3a94f0d8e1fa6f5d52d9c41;t={timestamp:x}",
+        "__REALTIME_TIMESTAMP": str(timestamp),
         "_BOOT_ID": "6fe8c7e1a3a94f0d8e1fa6f5d52d9c41",
         "_SYSTEMD_UNIT": "corosync.service",
         "SYSLOG_IDENTIFIER": "corosync",
         "PRIORITY": "6",
-        "MESSAGE": f"[TOTEM ] Retransmit List: {moment % 65521:x} {moment % 32749:x}",
+        "MESSAGE": f"[TOTEM ] Retransmit List: {timestamp % 65521:x} {timestamp % 32749:x}",
     }
     return json.dumps(fields) + "\n"

@@ -1,6 +1,7 @@
-"""The nodes' management controllers (BMC): a Redfish service over TLS for each, that really cuts a node's power.
+"""The nodes' management controllers (BMCs): one Redfish service over TLS for each node, which controls its power.
 
-Served in the lab's own process on loopback addresses of this machine, so that they live when their node is dead.
+The services run in the lab's own process, on loopback addresses of the workstation, so they stay available while their
+node is powered off.
 """
 
 from __future__ import annotations
@@ -31,23 +32,23 @@ _RESET = f"{_SYSTEM}/Actions/ComputerSystem.Reset"
 _ACTIONS = {"ForceOff": "off", "On": "on"}
 _CERTIFICATE = "-----BEGIN CERTIFICATE-----"
 
-Power = Callable[[str, str], str]
-"""Node and ``status``, ``on`` or ``off`` to ``on`` or ``off``."""
+PowerControl = Callable[[str, str], str]
+"""A function that takes a node name and ``status``, ``on`` or ``off``, and returns the power state."""
 
 
 class BmcService:
     """The BMCs of all nodes.
 
     Attributes:
-        password: what logs in as ``fleet``.
+        password: the password of the BMC user ``fleet``.
     """
 
-    def __init__(self, power: Power, certificate: Path) -> None:
+    def __init__(self, power: PowerControl, certificate: Path) -> None:
         """Prepare the service.
 
         Args:
             power: reads and switches a node's power.
-            certificate: PEM file with certificate and key.
+            certificate: the PEM file with the certificate and its key.
         """
         self.password = secrets.token_urlsafe(12)
         self._power = power
@@ -58,28 +59,28 @@ class BmcService:
         self._ended = threading.Event()
 
     def serve(self, node: str, listener: socket.socket) -> None:
-        """Begin to answer for a node on a socket that listens already."""
+        """Start serving a node's BMC on a socket that is already listening."""
         self._faults[node] = "ok"
         server = TlsServer(listener, lambda: self._context, self._handler(node))
         self._servers.append(server)
         threading.Thread(target=server.serve_forever, name=f"bmc-{node}", daemon=True).start()
 
     def stop(self) -> None:
-        """Answer nobody any more; a hung request ends."""
+        """Stop all servers and release the requests that hang."""
         self._ended.set()
         for server in self._servers:
             server.shutdown()
             server.server_close()
 
     def fault(self, node: str) -> str:
-        """What is wrong with a node's BMC: ``ok`` or another of ``BMC_FAULTS``."""
+        """Return the current fault of a node's BMC, one of ``BMC_FAULTS``."""
         return self._faults[node]
 
     def break_(self, node: str, fault: str) -> None:
-        """Make a node's BMC faulty, or well again.
+        """Inject a fault into a node's BMC, or clear the fault with ``ok``.
 
         Raises:
-            LabError: there is no such fault.
+            LabError: the fault is unknown.
         """
         if fault not in BMC_FAULTS:
             raise LabError(f"unknown BMC fault {fault!r}; choose from {', '.join(BMC_FAULTS)}")
@@ -111,12 +112,12 @@ class BmcService:
                 self.wfile.write(content)
 
             def log_message(self, *_args: Any) -> None:
-                """Say nothing: every request would be a line in the lab's log."""
+                """Suppress request logging, which would add a line to the lab's log for every request."""
 
         return Handler
 
-    def answer(self, node: str, method: str, path: str, login: str, body: bytes) -> tuple[int, dict[str, Any]]:
-        """What a node's BMC answers: HTTP status and document."""
+    def answer(self, node: str, method: str, path: str, authorization: str, body: bytes) -> tuple[int, dict[str, Any]]:
+        """Return the HTTP status and the JSON document with which a node's BMC responds to a request."""
         fault = self._faults[node]
         if fault == "hang":
             self._ended.wait()
@@ -124,7 +125,7 @@ class BmcService:
         if path == _ROOT and method == "GET":
             return 200, _root()
         expected = f"Basic {base64.b64encode(f'{BMC_USER}:{self.password}'.encode()).decode()}"
-        if fault == "deny" or not hmac.compare_digest(login.encode(), expected.encode()):
+        if fault == "deny" or not hmac.compare_digest(authorization.encode(), expected.encode()):
             return 401, _error("Base.1.8.NoValidSession", "There is no valid session established.")
         if method == "GET" and path == f"{_ROOT}/Systems":
             members = [{"@odata.id": _SYSTEM}]
@@ -137,13 +138,15 @@ class BmcService:
 
     def _reset(self, node: str, body: bytes, *, obeys: bool) -> tuple[int, dict[str, Any]]:
         try:
-            wanted = json.loads(body)["ResetType"]
+            reset_type = json.loads(body)["ResetType"]
         except (ValueError, KeyError, TypeError):
             return 400, _error("Base.1.8.ActionParameterMissing", "The parameter ResetType is missing.")
-        if wanted not in _ACTIONS:
-            return 400, _error("Base.1.8.ActionParameterValueNotInList", f"The value {wanted!r} is not in the list.")
+        if reset_type not in _ACTIONS:
+            return 400, _error(
+                "Base.1.8.ActionParameterValueNotInList", f"The value {reset_type!r} is not in the list."
+            )
         if obeys:
-            self._power(node, _ACTIONS[wanted])
+            self._power(node, _ACTIONS[reset_type])
         return 204, {}
 
 
@@ -174,22 +177,22 @@ def _error(code: str, message: str) -> dict[str, Any]:
 
 
 def make_certificate(root: Path, addresses: Sequence[str]) -> str:
-    """Make a key and a self-signed certificate for these IP addresses, with the openssl of a node; return both as PEM.
+    """Generate a key and a self-signed certificate with a node's openssl, and return both as PEM.
 
     Args:
-        root: the node's disk.
-        addresses: what the certificate is good for.
+        root: the node's root directory.
+        addresses: the IP addresses for which the certificate is valid.
 
     Raises:
         LabError: openssl failed.
     """
     key, certificate = root / "root" / "bmc.key", root / "root" / "bmc.crt"
-    made = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "3650"]
+    key_options = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "3650"]
     names = ",".join(f"IP:{address}" for address in addresses)
-    used = "keyUsage=critical,digitalSignature,keyCertSign"
-    told = ["-subj", "/CN=lab BMC", "-addext", f"subjectAltName={names}", "-addext", used]
-    argv = ["openssl", "req", "-x509", *made, *told, "-keyout", "/root/bmc.key", "-out", "/root/bmc.crt"]
-    done = subprocess.run(
+    key_usage = "keyUsage=critical,digitalSignature,keyCertSign"
+    fields = ["-subj", "/CN=lab BMC", "-addext", f"subjectAltName={names}", "-addext", key_usage]
+    argv = ["openssl", "req", "-x509", *key_options, *fields, "-keyout", "/root/bmc.key", "-out", "/root/bmc.crt"]
+    result = subprocess.run(
         [host.tool("chroot", "coreutils"), str(root), *argv],
         stdin=subprocess.DEVNULL,
         capture_output=True,
@@ -198,33 +201,33 @@ def make_certificate(root: Path, addresses: Sequence[str]) -> str:
         env={"PATH": host.SEARCH_PATH},
         check=False,
     )
-    if done.returncode != 0:
-        raise LabError(f"openssl failed: {done.stderr.strip()}")
+    if result.returncode != 0:
+        raise LabError(f"openssl failed: {result.stderr.strip()}")
     text = key.read_text() + certificate.read_text()
     key.unlink()
     certificate.unlink()
     return text
 
 
-def install(root: Path, addresses: Sequence[str], power: Power, folder: StateDir) -> BmcService:
-    """Make the BMCs of a lab: their certificate, their password, and what an inventory needs of both.
+def install(root: Path, addresses: Sequence[str], power: PowerControl, state_dir: StateDir) -> BmcService:
+    """Create the BMC service of a lab, and write the certificate and password that the inventory needs.
 
     Args:
-        root: the disk of any node, for its openssl.
-        addresses: where they will answer.
+        root: the root directory of any node, whose openssl is used.
+        addresses: the IP addresses of the BMCs.
         power: reads and switches a node's power.
-        folder: gets the certificate and the password.
+        state_dir: the directory to which the certificate and the password are written.
     """
     text = make_certificate(root, addresses)
     pem = Path("bmc.pem")
     pem.write_text(text)
     service = BmcService(power, pem)
     pem.unlink()
-    folder.bmc_certificate.write_text(text[text.index(_CERTIFICATE) :])
-    write_secret(folder.bmc_password, f"{service.password}\n")
+    state_dir.bmc_certificate.write_text(text[text.index(_CERTIFICATE) :])
+    write_secret(state_dir.bmc_password, f"{service.password}\n")
     return service
 
 
-def fingerprint(folder: StateDir) -> str:
-    """SHA-256 of the certificate of a lab's BMCs, in hex."""
-    return hashlib.sha256(ssl.PEM_cert_to_DER_cert(folder.bmc_certificate.read_text())).hexdigest()
+def fingerprint(state_dir: StateDir) -> str:
+    """Return the SHA-256 fingerprint of the BMCs' certificate, in hexadecimal."""
+    return hashlib.sha256(ssl.PEM_cert_to_DER_cert(state_dir.bmc_certificate.read_text())).hexdigest()

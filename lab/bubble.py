@@ -1,10 +1,11 @@
-"""The process that is the lab: entered through ``unshare``, it builds everything and serves until it ends.
+"""The lab's sandbox process, which runs in new namespaces, builds the lab and serves requests until it stops.
 
-Started by ``lab.client`` as ``unshare … python -m lab.bubble CONFIG``, CONFIG being JSON: ``spec``, ``rootfs``,
-``state`` (folders), ``report`` and ``owner`` (descriptors of pipes), ``listeners`` (name of node, link, descriptor;
-the link is ``lab.launch.BMC`` for its management controller).
-To ``report`` it writes JSON lines: ``{"progress": …}``, then ``{"ready": true}`` or ``{"error": …}``. It ends when
-``owner`` reaches its end of file, unless a byte came first, which lets it live on alone.
+``lab.launch`` starts it as ``unshare … python -m lab.bubble CONFIG``. CONFIG is a JSON object with ``spec``, the
+directories ``rootfs``, ``image`` and ``state``, the pipe descriptors ``report`` and ``owner``, and ``listeners``. Each
+listener is a node name, a link and a descriptor; the link is ``lab.launch.BMC`` for the node's BMC.
+
+The process writes JSON lines to ``report``: ``{"progress": …}``, then ``{"ready": true}`` or ``{"error": …}``. It exits
+when ``owner`` reaches end of file, unless it has read a byte from it first, which detaches the lab.
 """
 
 from __future__ import annotations
@@ -48,121 +49,123 @@ from lab.state import StateDir
 
 
 def main() -> None:
-    """Be PID 1 of the bubble: reap whoever is left to us, and end with the one child that does the work."""
+    """Run as PID 1 of the sandbox: reap orphaned processes, and exit when the worker process exits."""
     config = json.loads(sys.argv[1])
     worker = os.fork()
     if worker:
         while True:
-            ended, status = os.wait()
-            if ended == worker:
+            reaped_pid, status = os.wait()
+            if reaped_pid == worker:
                 os._exit(os.waitstatus_to_exitcode(status) & 255)
     try:
-        _work(config)
+        _run_worker(config)
     except BaseException:
         traceback.print_exc()
     os._exit(1)
 
 
-def _work(config: dict[str, Any]) -> None:
-    folder, spec = StateDir(Path(config["state"])), LabSpec(**config["spec"])
-    ended = threading.Event()
-    threading.Thread(target=_watch_owner, args=(config["owner"], ended), daemon=True).start()
-    threading.Thread(target=_live, args=(config, folder, spec, ended), daemon=True).start()
-    ended.wait()
-    folder.control.unlink(missing_ok=True)
+def _run_worker(config: dict[str, Any]) -> None:
+    state_dir, spec = StateDir(Path(config["state"])), LabSpec(**config["spec"])
+    stopped = threading.Event()
+    threading.Thread(target=_watch_owner, args=(config["owner"], stopped), daemon=True).start()
+    threading.Thread(target=_build_and_report, args=(config, state_dir, spec, stopped), daemon=True).start()
+    stopped.wait()
+    state_dir.control.unlink(missing_ok=True)
     os._exit(0)
 
 
-def _watch_owner(owner: int, ended: threading.Event) -> None:
+def _watch_owner(owner: int, stopped: threading.Event) -> None:
     if not os.read(owner, 1):
-        ended.set()
+        stopped.set()
 
 
-def _live(config: dict[str, Any], folder: StateDir, spec: LabSpec, ended: threading.Event) -> None:
-    """Build the lab and say so; an error ends it."""
+def _build_and_report(config: dict[str, Any], state_dir: StateDir, spec: LabSpec, stopped: threading.Event) -> None:
+    """Build the lab and report the result on the ``report`` pipe. An error stops the lab."""
     with os.fdopen(config["report"], "w", buffering=1) as report:
 
-        def say(**message: Any) -> None:
+        def send(**message: Any) -> None:
             print(json.dumps(message), file=report)
 
         try:
-            _build(config, folder, spec, ended, say)
-            say(ready=True)
+            _build(config, state_dir, spec, stopped, send)
+            send(ready=True)
         except LabError as error:
-            say(error=str(error))
-            ended.set()
+            send(error=str(error))
+            stopped.set()
         except Exception as error:
             traceback.print_exc()
-            say(error=f"{error!r} (more in {folder.log})")
-            ended.set()
+            send(error=f"{error!r} (more in {state_dir.log})")
+            stopped.set()
 
 
-def _build(config: dict[str, Any], folder: StateDir, spec: LabSpec, ended: threading.Event, say: Any) -> None:
+def _build(config: dict[str, Any], state_dir: StateDir, spec: LabSpec, stopped: threading.Event, send: Any) -> None:
     from lab.pve.install import install as install_node
 
     if spec.nodes > SMALL:
         limits.give_up_real_time()
     limits.open_many_files()
     mounts.make_private()
-    mounts.mount("tmpfs", folder.mount_point, 0, "mode=755,size=1m")
-    os.chdir(folder.mount_point)
+    mounts.mount("tmpfs", state_dir.mount_point, 0, "mode=755,size=1m")
+    os.chdir(state_dir.mount_point)
     rootfs = Path("rootfs")
     rootfs.mkdir()
     mounts.bind(config["rootfs"], rootfs)
-    # Its `ip` looks a network namespace up by pid.
+    # The `ip` command in the root file system needs /proc to find a network namespace by PID.
     mounts.bind("/proc", rootfs / "proc")
 
     addresses = {(node.name, link): node.address(link) for node in (*spec.members, spec.qnetd) for link in LINKS}
-    opened = [(node, link, socket.socket(fileno=descriptor)) for node, link, descriptor in config["listeners"]]
-    routes = [Route(node, link, addresses[node, link], listener) for node, link, listener in opened if link != BMC]
+    listeners = [(node, link, socket.socket(fileno=descriptor)) for node, link, descriptor in config["listeners"]]
+    routes = [Route(node, link, addresses[node, link], listener) for node, link, listener in listeners if link != BMC]
     forwarder = Forwarder(routes)
     site = Site(spec, rootfs=rootfs, forwarder=forwarder)
     site.build()
-    site.add_bmcs({node: listener for node, link, listener in opened if link == BMC}, folder)
-    public = formation.make_identity(next(iter(site.machines.values())), folder)
-    formation.install(site, install_node, public, folder)
+    site.add_bmcs({node: listener for node, link, listener in listeners if link == BMC}, state_dir)
+    public_key = formation.make_identity(next(iter(site.machines.values())), state_dir)
+    formation.install(site, install_node, public_key, state_dir)
     if spec.zfs:
         site.on_all(partial(_add_storage_vm, image=config["image"]))
     if not spec.blank:
         formation.configure(site)
-    held = staging.hold_back(site) if spec.nodes > SMALL and not spec.blank else ()
-    say(progress=f"created {spec.nodes} disks and the network switch")
+    deferred_units = staging.hold_back(site) if spec.nodes > SMALL and not spec.blank else ()
+    send(progress=f"created {spec.nodes} disks and the network switch")
     operations: dict[str, Callable[..., Any]] = {
         **site.operations(),
         "settle": partial(formation.wait_ready, site),
-        "qnetd": partial(qnetd.ensure, site, folder),
-        "down": ended.set,
+        "qnetd": partial(qnetd.ensure, site, state_dir),
+        "down": stopped.set,
     }
-    Server(folder.control, operations, site.enter).start()
-    # All at once: each node that joins later costs every other one a new membership.
+    Server(state_dir.control, operations, site.enter).start()
+    # Boot all nodes at once, because each node that joins later forces a membership change on all others.
     site.on_all(Machine.plug_in)
     site.on_all(Machine.switch_on)
     hardware.attend(site)
     forwarder.start()
-    say(progress=f"{spec.nodes} nodes are booting")
+    send(progress=f"{spec.nodes} nodes are booting")
     try:
         if spec.zfs:
             versions = site.on_all(_wait_for_pool)
-            say(progress=f"the storage VMs run OpenZFS {versions[0]}")
-        _form(site, held, say, limit=60.0 + 3 * spec.nodes)
+            send(progress=f"the storage VMs run OpenZFS {versions[0]}")
+        _wait_for_cluster(site, deferred_units, send, limit=60.0 + 3 * spec.nodes)
     except LabError as error:
-        raise LabError(f"{error}; {diagnosis.written(site, folder.diagnosis)}") from None
+        raise LabError(f"{error}; {diagnosis.written(site, state_dir.diagnosis)}") from None
     if not spec.blank:
-        say(progress="the cluster has formed: quorate, all links connected, /etc/pve writable")
-        made = guests.create(site)
-        say(progress=f"created {made} guests")
-        more = {samples_replication.make: "guests with a replica"}
+        send(progress="the cluster has formed: quorate, all links connected, /etc/pve writable")
+        guest_count = guests.create(site)
+        send(progress=f"created {guest_count} guests")
+        sample_steps = {samples_replication.make: "guests with a replica"}
         if spec.protects:
-            more[protection.protect] = "guests managed by HA"
-        # Both wait for other nodes most of the time.
+            sample_steps[protection.protect] = "guests managed by HA"
+        # Both steps spend most of their time waiting for other nodes, so they run in parallel.
         with ThreadPoolExecutor() as pool:
-            for count, what in zip(pool.map(lambda make: make(site), more), more.values(), strict=True):
+            for count, label in zip(
+                pool.map(lambda make: make(site), sample_steps), sample_steps.values(), strict=True
+            ):
                 if count:
-                    say(progress=f"{what}: {count}")
+                    send(progress=f"{label}: {count}")
     if spec.ceph:
-        say(progress="setting up Ceph")
-        ceph_cluster.create(site, folder.diagnosis)
-        say(progress=f"Ceph is healthy, with {spec.nodes * spec.ceph} OSDs")
+        send(progress="setting up Ceph")
+        ceph_cluster.create(site, state_dir.diagnosis)
+        send(progress=f"Ceph is healthy, with {spec.nodes * spec.ceph} OSDs")
 
 
 def _add_storage_vm(machine: Machine, image: str) -> None:
@@ -182,15 +185,15 @@ def _wait_for_pool(machine: Machine) -> str:
     return (machine.root / STORAGE_VM_IMAGE.relative_to("/") / "zfs-version").read_text().strip()
 
 
-def _form(site: Site, held: tuple[str, ...], say: Any, *, limit: float) -> None:
-    """Wait until the nodes are what they should become; `held` are the units of a start in two stages."""
-    if held:
-        staging.bring_up(site, held, _membership, limit=limit)
-        say(progress="all nodes are corosync members and run pmxcfs")
+def _wait_for_cluster(site: Site, deferred_units: tuple[str, ...], send: Any, *, limit: float) -> None:
+    """Wait until all nodes are ready. In a staged start, first start the *deferred_units*."""
+    if deferred_units:
+        staging.bring_up(site, deferred_units, _membership_problem, limit=limit)
+        send(progress="all nodes are corosync members and run pmxcfs")
     formation.wait_ready(site, limit=limit)
 
 
-def _membership(machine: Machine, nodes: int) -> str:
+def _membership_problem(machine: Machine, nodes: int) -> str:
     try:
         return formation.lacking_votes(machine, nodes)
     except TimedOut as error:

@@ -1,4 +1,4 @@
-"""Sets up real Ceph on the lab's nodes with `pveceph`, as an administrator would, and waits until it is healthy."""
+"""Set up real Ceph on the lab's nodes with `pveceph`, as an administrator would, and wait until it is healthy."""
 
 from __future__ import annotations
 
@@ -66,21 +66,21 @@ def unhealthy(status: dict[str, Any]) -> str:
 
 def _wait(machine: Machine, *, osds: int = 0) -> None:
     """Wait until that many *osds* are up, or else until Ceph is healthy."""
-    end = time.monotonic() + _TIMEOUT
+    deadline = time.monotonic() + _TIMEOUT
     while True:
         status = json.loads(_shell(machine, STATUS))
         up = status["osdmap"]["num_up_osds"]
         problem = unhealthy(status) if not osds else f"{up} of {osds} OSDs are up" if up < osds else ""
         if not problem:
             return
-        if time.monotonic() > end:
+        if time.monotonic() > deadline:
             raise LabError(f"Ceph did not become healthy within {_TIMEOUT:g} s: {problem}")
         time.sleep(1)
 
 
 def _shell(machine: Machine, text: str) -> str:
-    done = machine.run(["sh", "-c", text], timeout=_TIMEOUT)
-    if done.returncode:
-        error = (done.stderr or done.stdout).decode(errors="replace").strip()
+    result = machine.run(["sh", "-c", text], timeout=_TIMEOUT)
+    if result.returncode:
+        error = (result.stderr or result.stdout).decode(errors="replace").strip()
         raise LabError(f"{text} failed on {machine.spec.name}: {error}")
-    return done.stdout.decode()
+    return result.stdout.decode()

@@ -19,7 +19,7 @@ _BALLAST = "ballast"
 _BALLAST_OBJECTS, _BALLAST_BYTES = 96, 2**18
 _FULL_CHECKS = {"OSD_FULL", "OSD_BACKFILLFULL", "OSD_NEARFULL", "POOL_FULL", "POOL_BACKFILLFULL", "POOL_NEARFULL"}
 NEARFULL_RATIO, _FULL_RATIO = 0.85, 0.95
-# One process for all objects: `rados` takes only one for each call.
+# One Python process handles all objects, because the `rados` command takes only one object per call.
 _WITH_BALLAST = f"""\
 import rados
 with rados.Rados(conffile="") as cluster, cluster.open_ioctx("{CEPH_POOL}") as pool:
@@ -42,9 +42,9 @@ if [ "$2" = boot ]; then rm -rf ./*; else rm collections; fi
 """
 
 
-def query(lab: Lab, *words: str) -> Any:
+def query(lab: Lab, *arguments: str) -> Any:
     """Run a `ceph` command on the first running node, and return its JSON output."""
-    return json.loads(_shell(lab, 'ceph "$@" --format json', *words))
+    return json.loads(_shell(lab, 'ceph "$@" --format json', *arguments))
 
 
 def settle(lab: Lab) -> None:
@@ -130,17 +130,17 @@ def _wait_for_check(lab: Lab, *names: str) -> None:
 
 
 def _wait(problem: Callable[[], str]) -> None:
-    end = time.monotonic() + _TIMEOUT
+    deadline = time.monotonic() + _TIMEOUT
     while reason := problem():
-        if time.monotonic() > end:
+        if time.monotonic() > deadline:
             raise LabError(f"timed out after {_TIMEOUT:g} s waiting for Ceph: {reason}")
         time.sleep(1)
 
 
-def _shell(lab: Lab, text: str, *words: str) -> str:
+def _shell(lab: Lab, text: str, *arguments: str) -> str:
     if not lab.spec.ceph:
         raise LabError("this lab has no Ceph. Start a lab with --ceph")
     running = [row["name"] for row in lab.status()["nodes"] if row["state"] == "running" and not row["cut"]]
     if not running:
         raise LabError("no node is running and connected")
-    return shell(lab, running[0], text, *words)
+    return shell(lab, running[0], text, *arguments)

@@ -1,4 +1,4 @@
-"""The tasks ``inv lab.*``: a cluster on your own machine, and its faults."""
+"""The ``lab.*`` tasks, which run an emulated cluster on the workstation and inject faults into it."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ REFUSED = 3
 _Body = TypeVar("_Body", bound=Callable[..., None])
 
 
-def _explained(body: _Body) -> _Body:
-    """Turn what a person can put right into one line on standard error and exit code 3."""
+def _exit_on_lab_error(body: _Body) -> _Body:
+    """Wrap a task so that a LabError prints one line to standard error and exits with code 3."""
 
     @functools.wraps(body)
     def run(*args: Any, **kwargs: Any) -> None:
@@ -68,7 +68,7 @@ _HELP = {
 
 def _lab_task(body: _Body) -> Any:
     names = [name for name in inspect.signature(body).parameters if name in _HELP]
-    return task(auto_shortflags=False, help={name: _HELP[name] for name in names})(_explained(body))
+    return task(auto_shortflags=False, help={name: _HELP[name] for name in names})(_exit_on_lab_error(body))
 
 
 def _number(text: str, option: str) -> int:
@@ -114,10 +114,10 @@ def up(
     """
     if osds and (not ceph or osds not in ("1", "2")):
         raise LabError("--osds must be 1 or 2, and requires --ceph")
-    began = time.monotonic()
+    started = time.monotonic()
 
     def report(line: str) -> None:
-        print(f"{time.monotonic() - began:5.1f} s  {line}", flush=True)
+        print(f"{time.monotonic() - started:5.1f} s  {line}", flush=True)
 
     lab = Lab.up(
         Path(state),
@@ -147,31 +147,31 @@ def down(_c: Context, state: str = DEFAULT_STATE) -> None:
 def status(_c: Context, state: str = DEFAULT_STATE) -> None:
     """Show the power, links and faults of nodes."""
     lab = Lab.attach(Path(state))
-    now = lab.status()
+    lab_status = lab.status()
     spec = lab.spec
     shape = "no cluster" if spec.blank else "one cluster with Ceph" if spec.ceph else "one cluster"
     shape += ", real ZFS" if spec.zfs else ""
-    print(f"{spec.nodes} nodes, {shape}, Proxmox VE {spec.pve} emulated, pid {now['pid']}")
+    print(f"{spec.nodes} nodes, {shape}, Proxmox VE {spec.pve} emulated, pid {lab_status['pid']}")
     print(f"inventory {state}/hosts.toml")
     width = max(map(len, lab.names))
     print(f"{'NODE':<{width}} {'STATE':<8} {'PID':>7}  {'LINK 0':<6} {'LINK 1':<6} {'FROM HERE':<16} FAULTS")
-    rows = list(zip(spec.members, now["nodes"], strict=True))
-    if now["qnetd"]:
-        rows.append((spec.qnetd, now["qnetd"]))
+    rows = list(zip(spec.members, lab_status["nodes"], strict=True))
+    if lab_status["qnetd"]:
+        rows.append((spec.qnetd, lab_status["qnetd"]))
     for node, row in rows:
         links = ["cut" if link in row["cut"] else "up" for link in (0, 1)]
         outside = f"{node.outside(0)}:{OUTSIDE_PORT}"
         if row["outside_cut"]:
-            left = [f"link {link} only" for link in (0, 1) if link not in row["outside_cut"]]
-            outside = left[0] if left else "cut"
+            connected = [f"link {link} only" for link in (0, 1) if link not in row["outside_cut"]]
+            outside = connected[0] if connected else "cut"
         start = f"{row['name']:<{width}} {row['state']:<8} {row['pid'] or '-':>7}  {links[0]:<6} {links[1]:<6} "
         start += f"{outside:<16} "
-        first, *more = _faults(row) or [""]
+        first, *other_faults = _faults(row) or [""]
         print(f"{start}{first}".rstrip())
-        for fault in more:
+        for fault in other_faults:
             print(f"{'':<{len(start)}}{fault}")
-    if now["partition"]:
-        sides = " / ".join(", ".join(side) for side in now["partition"])
+    if lab_status["partition"]:
+        sides = " / ".join(", ".join(side) for side in lab_status["partition"])
         print(textwrap.fill(f"partition: {sides}", 80, subsequent_indent="  "))
 
 
@@ -196,7 +196,7 @@ def execute(_c: Context, node: str, state: str = DEFAULT_STATE) -> None:
     Give the command after --, as in: lab.exec pve01 -- pvecm status
     The exit code is that of the command.
     """
-    # Invoke keeps what follows `--` to itself.
+    # Invoke does not pass the arguments after `--` to the task.
     argv = sys.argv[sys.argv.index("--") + 1 :] if "--" in sys.argv else []
     if not argv:
         raise LabError(f"no command was given. Usage: {LAB_PROGRAM} lab.exec NODE -- COMMAND")
@@ -238,19 +238,19 @@ def thaw(_c: Context, node: str, state: str = DEFAULT_STATE) -> None:
 def cut(_c: Context, node: str, link: str = "", outside: bool = False, state: str = DEFAULT_STATE) -> None:
     """Disconnect a node's network links."""
     Lab.attach(Path(state)).cut(node, link=_link(link), outside=outside)
-    print(_way(node, link, outside) + " is disconnected")
+    print(_describe_links(node, link, outside) + " is disconnected")
 
 
 @_lab_task
 def heal(_c: Context, node: str, link: str = "", outside: bool = False, state: str = DEFAULT_STATE) -> None:
     """Reconnect links after lab.cut."""
     Lab.attach(Path(state)).heal(node, link=_link(link), outside=outside)
-    print(_way(node, link, outside) + " is connected")
+    print(_describe_links(node, link, outside) + " is connected")
 
 
-def _way(node: str, link: str, outside: bool) -> str:
-    which = f"link {link}" if link else "every link"
-    return f"{which} from this workstation to {node}" if outside else f"{which} of {node}"
+def _describe_links(node: str, link: str, outside: bool) -> str:
+    links = f"link {link}" if link else "every link"
+    return f"{links} from this workstation to {node}" if outside else f"{links} of {node}"
 
 
 @_lab_task
@@ -340,8 +340,8 @@ def latency(_c: Context, node: str, milliseconds: str = "", state: str = DEFAULT
     Only the output of ping changes. Omit --milliseconds to clear the latency.
     """
     Lab.attach(Path(state)).latency(node, _decimal(milliseconds, "--milliseconds") if milliseconds else None)
-    shown = f"a simulated round-trip time of {milliseconds} ms" if milliseconds else "the real round-trip time"
-    print(f"ping on {node} shows {shown}")
+    description = f"a simulated round-trip time of {milliseconds} ms" if milliseconds else "the real round-trip time"
+    print(f"ping on {node} shows {description}")
 
 
 @_lab_task
@@ -355,8 +355,8 @@ def slow(_c: Context, node: str, delay: str = "5", state: str = DEFAULT_STATE) -
     print(f"{node} reports an overload and responds {seconds:g} s late" if seconds else f"{node} is no longer slow")
 
 
-def demo_task(command: Sequence[str], folder: Callable[[], Path]) -> Any:
-    """Return the task ``demo``, which starts the tool by *command*, and has its lab in that folder."""
+def demo_task(command: Sequence[str], base_directory: Callable[[], Path]) -> Any:
+    """Return the ``demo`` task, which runs pvefleet as *command* and creates its lab below *base_directory*."""
 
     @_lab_task
     def demo(_c: Context) -> None:
@@ -367,7 +367,7 @@ def demo_task(command: Sequence[str], folder: Callable[[], Path]) -> Any:
         """
         from lab.demo import demo as show
 
-        show(command, folder() / "demo")
+        show(command, base_directory() / "demo")
 
     return demo
 

@@ -1,4 +1,4 @@
-"""The lab from outside: start it, ask it, break it, end it. For tests and for the ``lab.*`` tasks."""
+"""The client with which tests and the ``lab.*`` tasks start, query and stop a lab, and inject faults."""
 
 from __future__ import annotations
 
@@ -27,13 +27,13 @@ from lab.zfs_image import build as zfs_image
 _DOWN_SECONDS = 15.0
 
 
-def _exit_of(pid: int, opened: contextlib.ExitStack) -> Callable[[float], object]:
-    """A function that waits, for at most so many seconds, until the process that has this pid now has ended."""
+def _exit_waiter(pid: int, stack: contextlib.ExitStack) -> Callable[[float], object]:
+    """Return a function that waits, with a timeout in seconds, until the process that now has this PID exits."""
     try:
         descriptor = os.pidfd_open(pid)
     except ProcessLookupError:
         return lambda _seconds: None
-    opened.callback(os.close, descriptor)
+    stack.callback(os.close, descriptor)
     return lambda seconds: select.select([descriptor], [], [], seconds)
 
 
@@ -41,16 +41,16 @@ class Lab:
     """A running lab.
 
     Attributes:
-        state: its folder.
-        spec: what it looks like.
-        disturbed: how often this object has done something to a machine or a link, mending included.
+        state: the lab's state directory.
+        spec: the lab's specification.
+        disturbed: the number of faults that this object has injected or cleared.
     """
 
-    def __init__(self, folder: StateDir, spec: LabSpec, bubble: Bubble | None = None) -> None:
+    def __init__(self, folder: StateDir, spec: LabSpec, sandbox: Bubble | None = None) -> None:
         self.disturbed = 0
         self.state = folder
         self.spec = spec
-        self._bubble = bubble
+        self._sandbox = sandbox
         self._client = Client(folder.control)
 
     @classmethod
@@ -76,24 +76,25 @@ class Lab:
         """Start a lab and wait until its cluster has formed.
 
         Args:
-            state_dir: its folder on this machine.
-            nodes: how many.
+            state_dir: the lab's state directory on the workstation.
+            nodes: the number of nodes.
             pve: the Proxmox VE release, a key of ``lab.spec.RELEASES``.
-            blank: leave the nodes alone, without a cluster.
-            guests: how many sample guests.
-            token: corosync's token timeout in milliseconds; None takes what suits the size, 1000 up to 8 nodes.
-            block: 127.BLOCK.1.N and the block after it lead to the nodes; labs side by side need different ones.
-            prefix: what node names start with.
-            scale: factor on the emulated delays.
-            ha: put sample guests under HA, where the lab has no more than 8 nodes.
-            haste: HA's rounds and the scheduler's passes come so many times as often as that says.
+            blank: start standalone nodes, without a cluster.
+            guests: the number of sample guests.
+            token: the corosync token timeout in milliseconds. None selects the default of ``LabSpec.token_ms``.
+            block: the nodes are reachable at 127.BLOCK.1.N and in the next block. Concurrent labs need different
+                blocks.
+            prefix: the prefix of the node names.
+            scale: the factor applied to the emulated delays.
+            ha: add sample guests to HA, if the lab has at most 8 nodes.
+            haste: the factor by which HA rounds and scheduler passes run more often than *scale* implies.
             ceph: the number of OSDs on each node; 0 for a lab without Ceph.
             zfs: run real OpenZFS in a storage VM on each node.
-            tied: end the lab when this process ends, however it ends.
-            report: is told each step in a line.
+            tied: stop the lab when this process exits, even if the process is killed.
+            report: receives one progress line for each step.
 
         Raises:
-            LabError: something is missing on this machine, a lab is running there, or it did not come up.
+            LabError: a prerequisite is missing, a lab is already running in the directory, or the lab failed to start.
         """
         spec = LabSpec(nodes, pve, blank, guests, token, block, prefix, scale, ha, haste, ceph=ceph, zfs=zfs)
         return cls.of(spec, state_dir, tied=tied, report=report)
@@ -102,39 +103,39 @@ class Lab:
     def of(
         cls, spec: LabSpec, state_dir: Path, *, tied: bool = False, report: Callable[[str], None] = lambda _line: None
     ) -> Lab:
-        """The same as :meth:`up`, for a lab that looks like *spec*."""
+        """Start a lab from *spec*. The other arguments are those of :meth:`up`."""
         host.check()
         image = zfs_image.ensure(rootfs.cache_dir(), report) if spec.zfs else None
         base = rootfs.ensure(spec.suite, rootfs.cache_dir(), report, ceph=bool(spec.ceph), zfs=spec.zfs)
-        folder = StateDir(Path(state_dir).absolute())
-        lock = folder.claim()
+        state = StateDir(Path(state_dir).absolute())
+        lock = state.claim()
         listeners: Listeners = []
         try:
             listeners = open_listeners(spec)
-            bubble = launch(folder, spec, base, lock, listeners, report, image=image)
+            sandbox = launch(state, spec, base, lock, listeners, report, image=image)
         finally:
             os.close(lock)
             for _, _, listener in listeners:
                 listener.close()
         if not tied:
-            bubble.release()
-        return cls(folder, spec, bubble)
+            sandbox.release()
+        return cls(state, spec, sandbox)
 
     @classmethod
     def attach(cls, state_dir: Path) -> Lab:
-        """The lab that runs in a folder.
+        """Connect to the lab that is running in *state_dir*.
 
         Raises:
-            LabError: none does.
+            LabError: no lab is running in that directory.
         """
-        folder = StateDir(Path(state_dir).absolute())
-        if not folder.alive():
+        state = StateDir(Path(state_dir).absolute())
+        if not state.alive():
             raise LabError(f"no lab is running here. Start one: {LAB_PROGRAM} lab.up")
-        return cls(folder, LabSpec.from_json(folder.spec_file.read_text()))
+        return cls(state, LabSpec.from_json(state.spec_file.read_text()))
 
     @staticmethod
     def lives_in(state_dir: Path) -> bool:
-        """Does a lab run in that folder?"""
+        """Return whether a lab is running in *state_dir*."""
         return StateDir(Path(state_dir).absolute()).alive()
 
     @property
@@ -158,41 +159,43 @@ class Lab:
         return tuple(node.name for node in self.spec.members)
 
     def down(self) -> None:
-        """End the lab, by force if it does not answer, and wait until nothing of it is left."""
-        outer = self.state.pid()
-        with contextlib.ExitStack() as opened:
-            exited = _exit_of(outer, opened)
+        """Stop the lab, with SIGKILL if it does not respond, and wait until all of its processes have exited."""
+        sandbox_pid = self.state.pid()
+        with contextlib.ExitStack() as stack:
+            wait_for_exit = _exit_waiter(sandbox_pid, stack)
             with contextlib.suppress(LabError, TimeoutError):
                 self._client.ask("down", within=5)
             if not self.state.wait_gone(_DOWN_SECONDS):
-                os.kill(outer, signal.SIGKILL)
+                os.kill(sandbox_pid, signal.SIGKILL)
                 if not self.state.wait_gone(_DOWN_SECONDS):
-                    raise LabError(f"the lab in {self.state.path} (pid {outer}) did not stop")
-            # A process gives up its locks an instant before it has ended.
-            exited(_DOWN_SECONDS)
-        if self._bubble is not None:
-            self._bubble.release()
-            self._bubble.process.wait()
+                    raise LabError(f"the lab in {self.state.path} (pid {sandbox_pid}) did not stop")
+            # A process releases its locks shortly before it exits.
+            wait_for_exit(_DOWN_SECONDS)
+        if self._sandbox is not None:
+            self._sandbox.release()
+            self._sandbox.process.wait()
 
     def status(self) -> dict[str, Any]:
-        """The lab as it is; pids are this machine's, so that ``ps`` and ``nsenter`` understand them."""
+        """Return the lab's status. Its PIDs are those of the workstation, so ``ps`` and ``nsenter`` accept them."""
         status = self._client.ask("status")
-        outer = self.state.pid()
-        seen = {process.pids[1]: pid for pid, process in processes.descendants(outer).items() if len(process.pids) > 1}
-        status["pid"] = outer
+        sandbox_pid = self.state.pid()
+        host_pids = {
+            process.pids[1]: pid for pid, process in processes.descendants(sandbox_pid).items() if len(process.pids) > 1
+        }
+        status["pid"] = sandbox_pid
         del status["bubble"]
         for machine in _machines(status):
-            machine["pid"] = seen.get(machine["pid"])
+            machine["pid"] = host_pids.get(machine["pid"])
         return dict(status)
 
     def exec(
         self, node: str, argv: Sequence[str], *, stdin: bytes = b"", timeout: float = 60.0
     ) -> tuple[int, bytes, bytes]:
-        """Run a command in a node, past SSH; return exit status, standard output, standard error.
+        """Run a command on a node without SSH, and return its exit status, standard output and standard error.
 
         Raises:
-            TimeoutError: it took longer than ``timeout`` seconds; it has been killed.
-            LabError: the node is off or frozen.
+            TimeoutError: the command ran for more than ``timeout`` seconds and was killed.
+            LabError: the node is powered off or frozen.
         """
         with tempfile.TemporaryFile() as source, tempfile.TemporaryFile() as out, tempfile.TemporaryFile() as err:
             source.write(stdin)
@@ -204,31 +207,31 @@ class Lab:
             return status, out.read(), err.read()
 
     def follow(self, node: str, argv: Sequence[str]) -> AbstractContextManager[FileIO]:
-        """Run a command in a node and give what it prints as it comes; nothing where the node is off."""
+        """Run a command on a node and stream its output. The stream is empty if the node is powered off."""
         return self._client.follow(node, argv)
 
     def exec_here(self, node: str, argv: Sequence[str]) -> int:
-        """Run a command in a node on our own standard streams; return its exit status."""
+        """Run a command on a node with this process's standard streams, and return its exit status."""
         return self._client.execute(node, argv, (0, 1, 2), seconds=None, term=os.environ.get("TERM", ""))
 
     def kill(self, node: str) -> None:
-        """Pull a node's plug: it falls silent without a goodbye."""
+        """Cut a node's power, without a clean shutdown."""
         self._disturb("kill", node=node)
 
     def start(self, node: str) -> None:
-        """Power a node on, with the disk it had. Returns while it still boots."""
+        """Power on a node with its existing disk. Return without waiting for the boot to finish."""
         self._disturb("start", node=node)
 
     def freeze(self, node: str) -> None:
-        """Stop every process of a node; its kernel still answers."""
+        """Suspend all processes of a node. Its kernel still responds on the network."""
         self._disturb("freeze", node=node)
 
     def thaw(self, node: str) -> None:
-        """Let a frozen node run on."""
+        """Resume a frozen node."""
         self._disturb("thaw", node=node)
 
     def cut(self, node: str, *, link: int | None = None, outside: bool = False) -> None:
-        """Cut a node's link to the other nodes, or its way from this machine (``outside``); all without ``link``."""
+        """Disconnect *link*, or all links, of a node from the other nodes or, with *outside*, from the workstation."""
         self._disturb("cut", node=node, links=_links(link), outside=outside)
 
     def heal(self, node: str, *, link: int | None = None, outside: bool = False) -> None:
@@ -236,7 +239,7 @@ class Lab:
         self._disturb("heal", node=node, links=_links(link), outside=outside)
 
     def partition(self, *groups: Sequence[str]) -> None:
-        """Part groups of nodes from each other on every link; nodes in no group form one together."""
+        """Isolate groups of nodes from each other on all links. Nodes that are in no group form one more group."""
         self._disturb("partition", groups=[list(group) for group in groups])
 
     def join(self) -> None:
@@ -244,28 +247,28 @@ class Lab:
         self._disturb("join")
 
     def hang(self, node: str) -> None:
-        """Stop a node's cluster file system: every access to /etc/pve waits."""
+        """Suspend a node's pmxcfs, so that every access to /etc/pve blocks."""
         self._disturb("hang", node=node)
 
     def unhang(self, node: str) -> None:
-        """Let a hung cluster file system run on."""
+        """Resume a node's pmxcfs after ``hang``."""
         self._disturb("unhang", node=node)
 
     def bmc(self, node: str, action: str = "status") -> str:
-        """Ask a node's management controller: ``status``, ``on`` or ``off``; return ``on`` or ``off``."""
-        ask = self._client.ask if action == "status" else self._disturb
-        return str(ask("bmc", node=node, action=action))
+        """Send ``status``, ``on`` or ``off`` to a node's BMC, and return the power state: ``on`` or ``off``."""
+        send = self._client.ask if action == "status" else self._disturb
+        return str(send("bmc", node=node, action=action))
 
     def bmc_fault(self, node: str, fault: str) -> None:
-        """Make a node's management controller faulty: ``hang``, ``deny`` or ``lie``; ``ok`` ends it."""
+        """Inject the fault ``hang``, ``deny`` or ``lie`` into a node's BMC, or clear the fault with ``ok``."""
         self._disturb("bmc_fault", node=node, fault=fault)
 
     def skew(self, node: str, seconds: float) -> None:
-        """Have a node's `date`, and nothing else, be off by so many seconds; 0 ends it."""
+        """Offset the output of a node's `date` command by *seconds*; 0 clears the offset. The clock is unchanged."""
         self._disturb("skew", node=node, seconds=seconds)
 
     def latency(self, node: str, milliseconds: float | None) -> None:
-        """Have a node's `ping`, and nothing else, show this round trip; None ends it."""
+        """Make a node's `ping` report this round-trip time; None clears the fault. The real latency is unchanged."""
         self._disturb("latency", node=node, milliseconds=milliseconds)
 
     def slow(self, node: str, seconds: float) -> None:
@@ -273,7 +276,7 @@ class Lab:
         self._disturb("slow", node=node, seconds=seconds)
 
     def uninstall(self, node: str, package: str) -> None:
-        """Take a Debian package, such as ``corosync-qdevice``, off a node."""
+        """Remove a Debian package, such as ``corosync-qdevice``, from a node."""
         self._disturb("uninstall", node=node, package=package)
 
     def install(self, node: str, package: str) -> None:
@@ -281,29 +284,31 @@ class Lab:
         self._disturb("install", node=node, package=package)
 
     def qnetd(self) -> str:
-        """Start a host with a QNetd server beside the cluster, unless there is one; return its address for the nodes.
+        """Start a separate QNetd host unless the lab has one, and return the address at which the nodes reach it.
 
-        It is called ``qnetd``, takes our key and root's password, and can be killed, cut off and frozen as a node can.
+        The host is named ``qnetd`` and accepts the lab's SSH key and root password. Like a node, it can be powered off,
+        disconnected and frozen.
 
         Raises:
-            LabError: it does not come up.
+            LabError: the host failed to start.
         """
         return str(self._client.ask("qnetd"))
 
     def settle(self, *, seconds: float = 120.0) -> None:
-        """Wait until every node is ready: sees every vote, all links connected, writes to /etc/pve, answers on SSH.
+        """Wait until every node has all votes and connected links, can write to /etc/pve, and responds to SSH.
 
         Raises:
-            LabError: a node is off or frozen, or it took too long; says which node lacks what.
+            LabError: a node is powered off or frozen, or the wait timed out. The message names the node and its
+                problem.
         """
         self._client.ask("settle", within=seconds + 5, limit=seconds)
 
     def restore(self, *, seconds: float = 120.0) -> None:
         """Undo every fault and wait until every node is ready again."""
-        now = self.status()
-        if now["partition"]:
+        status = self.status()
+        if status["partition"]:
             self.join()
-        for row in _machines(now):
+        for row in _machines(status):
             name = row["name"]
             if row["cut"]:
                 self.heal(name)
@@ -328,24 +333,24 @@ class Lab:
         self.settle(seconds=seconds)
 
     def wait_quorate(self, nodes: Sequence[str] | None = None, *, seconds: float = 60.0) -> None:
-        """Wait until each of these nodes (all, if none is named) sees quorum with at least these members.
+        """Wait until each of *nodes* (default: all) is quorate with at least as many votes as there are *nodes*.
 
         Raises:
-            LabError: it took too long.
+            LabError: the wait timed out.
         """
-        wanted = tuple(nodes) if nodes is not None else self.names
-        end = time.monotonic() + seconds
-        for node in wanted:
-            while not self._sees_quorum(node, len(wanted)):
-                if time.monotonic() > end:
-                    raise LabError(f"{node} did not see quorum with {len(wanted)} votes within {seconds:g} s")
+        names = tuple(nodes) if nodes is not None else self.names
+        deadline = time.monotonic() + seconds
+        for node in names:
+            while not self._is_quorate(node, len(names)):
+                if time.monotonic() > deadline:
+                    raise LabError(f"{node} did not see quorum with {len(names)} votes within {seconds:g} s")
                 time.sleep(0.1)
 
-    def _disturb(self, what: str, **how: Any) -> Any:
+    def _disturb(self, operation: str, **arguments: Any) -> Any:
         self.disturbed += 1
-        return self._client.ask(what, **how)
+        return self._client.ask(operation, **arguments)
 
-    def _sees_quorum(self, node: str, votes: int) -> bool:
+    def _is_quorate(self, node: str, votes: int) -> bool:
         _, out, _ = self.exec(node, ["corosync-quorumtool", "-s"], timeout=20)
         text = out.decode(errors="replace")
         total = re.search(r"^Total votes:\s+(\d+)", text, re.MULTILINE)
@@ -353,7 +358,7 @@ class Lab:
 
 
 def _machines(status: dict[str, Any]) -> list[dict[str, Any]]:
-    """What a status says of each node, and of the QNetd server where there is one."""
+    """Return the status entries of all nodes, and of the QNetd host if the lab has one."""
     return [*status["nodes"], *([status["qnetd"]] if status["qnetd"] else [])]
 
 

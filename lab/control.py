@@ -1,8 +1,8 @@
-"""The lab's control socket: one JSON line asks, JSON lines answer, one request per connection.
+"""The lab's control socket. Each connection carries one request and one response, each a line of JSON.
 
-A request is ``{"op": NAME, ...arguments}``; the answer ``{"result": ...}`` or ``{"error": "one line"}``. The request
-``exec`` carries three descriptors (the command's standard streams) and is answered ``{"exit": STATUS}``; the command
-is killed when its asker hangs up.
+A request is ``{"op": NAME, ...arguments}``, and the response is ``{"result": ...}`` or ``{"error": "one line"}``. An
+``exec`` request also carries three descriptors, the command's standard streams, and its response is ``{"exit":
+STATUS}``. The command is killed if the client disconnects.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ from lab.errors import LabError
 from lab.node import ENVIRONMENT
 from lab.program import LAB_PROGRAM
 
-_LINE_MOST = 4 << 20
+_MAX_LINE_BYTES = 4 << 20
 _CHUNK = 1 << 16
 _TERM = "TERM"
 
 
 class Server:
-    """Answers requests, each in a thread of its own."""
+    """The server of the control socket, which handles each request in a separate thread."""
 
     def __init__(
         self, path: Path, operations: Mapping[str, Callable[..., Any]], enter: Callable[..., list[str]]
@@ -39,19 +39,19 @@ class Server:
         """Open the socket.
 
         Args:
-            path: where.
-            operations: by name; called with the request's other fields, their result must be JSON.
-            enter: turns (node name, argv) into the command that runs argv there; serves ``exec``.
+            path: the path of the socket.
+            operations: the handlers by name. Each receives the request's other fields and returns a JSON value.
+            enter: returns the command that runs an argv on a named node, for ``exec`` requests.
         """
         self._operations = operations
         self._enter = enter
         self._listener = socket.socket(socket.AF_UNIX)
-        _by_short_path(path, self._listener.bind)
+        _call_with_short_path(path, self._listener.bind)
         path.chmod(0o600)
         self._listener.listen(64)
 
     def start(self) -> None:
-        """Begin to accept, in a thread."""
+        """Start accepting connections in a background thread."""
         threading.Thread(target=self._accept, name="control", daemon=True).start()
 
     def _accept(self) -> None:
@@ -62,14 +62,14 @@ class Server:
     def _serve(self, connection: socket.socket) -> None:
         with connection:
             try:
-                answer = self._answer(connection)
+                response = self._answer(connection)
             except LabError as error:
-                answer = {"error": str(error)}
+                response = {"error": str(error)}
             except Exception as error:
                 traceback.print_exc()
-                answer = {"error": f"a bug in the lab: {error!r} (more in lab.log)"}
+                response = {"error": f"a bug in the lab: {error!r} (more in lab.log)"}
             try:
-                connection.sendall(json.dumps(answer).encode() + b"\n")
+                connection.sendall(json.dumps(response).encode() + b"\n")
             except OSError:
                 return
 
@@ -102,15 +102,15 @@ class Server:
             env=environment,
             start_new_session=True,
         )
-        if not _ended_before_hangup(child, connection):
-            # nsenter alone would leave the command behind: it is in the same process group.
+        if not _exited_before_disconnect(child, connection):
+            # Kill the whole process group, because killing only nsenter would leave the command running.
             os.killpg(child.pid, signal.SIGKILL)
         status = child.wait()
         return {"exit": status if status >= 0 else 128 - status}
 
 
-def _ended_before_hangup(child: subprocess.Popen[bytes], connection: socket.socket) -> bool:
-    """Wait until the child has ended (True) or its asker has hung up (False)."""
+def _exited_before_disconnect(child: subprocess.Popen[bytes], connection: socket.socket) -> bool:
+    """Wait until the child exits (return True) or the client disconnects (return False)."""
     pidfd = os.pidfd_open(child.pid)
     try:
         with selectors.DefaultSelector() as selector:
@@ -122,7 +122,7 @@ def _ended_before_hangup(child: subprocess.Popen[bytes], connection: socket.sock
 
 
 class Client:
-    """Asks the lab whose control socket is at ``path``."""
+    """A client of the control socket at ``path``."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -131,62 +131,63 @@ class Client:
         """Send one request and return its result.
 
         Raises:
-            LabError: the lab refused, did not answer ``within`` seconds, or there is none.
+            LabError: the lab rejected the request, or no lab is running.
+            TimeoutError: the lab did not respond in time.
         """
         with self._connect() as connection:
             connection.settimeout(within)
-            return self._converse(connection, {"op": operation, **arguments}, ())["result"]
+            return self._exchange(connection, {"op": operation, **arguments}, ())["result"]
 
     def execute(
         self, node: str, argv: Sequence[str], streams: tuple[int, int, int], *, seconds: float | None, term: str = ""
     ) -> int:
-        """Run a command in a node with the given descriptors as its standard streams; return its exit status.
+        """Run a command on a node with the given descriptors as its standard streams, and return its exit status.
 
         Raises:
-            TimeoutError: it took longer than ``seconds``; it has been killed.
-            LabError: the node is off or frozen, or there is no lab.
+            TimeoutError: the command ran for more than ``seconds`` and was killed.
+            LabError: the node is powered off or frozen, or no lab is running.
         """
         with self._connect() as connection:
             connection.settimeout(seconds)
             request = {"op": "exec", "node": node, "argv": list(argv), "term": term}
-            return int(self._converse(connection, request, streams)["exit"])
+            return int(self._exchange(connection, request, streams)["exit"])
 
     @contextlib.contextmanager
     def follow(self, node: str, argv: Sequence[str]) -> Iterator[FileIO]:
-        """Run a command in a node and give what it prints as it comes, nothing at its end; it is killed behind us.
+        """Run a command on a node and yield a stream of its output. Leaving the context kills the command.
 
         Raises:
-            LabError: there is no lab.
+            LabError: no lab is running.
         """
         reader, writer = os.pipe()
-        with FileIO(reader) as said, self._connect() as connection, FileIO(os.devnull, "r+") as nothing:
+        with FileIO(reader) as output, self._connect() as connection, FileIO(os.devnull, "r+") as devnull:
             try:
-                streams = (nothing.fileno(), writer, nothing.fileno())
+                streams = (devnull.fileno(), writer, devnull.fileno())
                 _send(connection, {"op": "exec", "node": node, "argv": list(argv)}, streams)
             finally:
                 os.close(writer)
-            yield said
+            yield output
 
     def _connect(self) -> socket.socket:
         connection = socket.socket(socket.AF_UNIX)
         try:
-            _by_short_path(self._path, connection.connect)
+            _call_with_short_path(self._path, connection.connect)
         except OSError as error:
             connection.close()
             raise LabError(f"no lab is running here. Start one: {LAB_PROGRAM} lab.up") from error
         return connection
 
-    def _converse(self, connection: socket.socket, request: dict[str, Any], streams: Sequence[int]) -> dict[str, Any]:
+    def _exchange(self, connection: socket.socket, request: dict[str, Any], streams: Sequence[int]) -> dict[str, Any]:
         try:
             _send(connection, request, streams)
-            answer = json.loads(_receive_line(connection)[0])
+            response = json.loads(_receive_line(connection)[0])
         except TimeoutError:
             raise
         except (OSError, ValueError) as error:
             raise LabError("the lab ended before it answered") from error
-        if "error" in answer:
-            raise LabError(answer["error"])
-        return answer
+        if "error" in response:
+            raise LabError(response["error"])
+        return response
 
 
 def _send(connection: socket.socket, request: dict[str, Any], streams: Sequence[int]) -> None:
@@ -197,21 +198,21 @@ def _send(connection: socket.socket, request: dict[str, Any], streams: Sequence[
 
 
 def _receive_line(connection: socket.socket) -> tuple[bytes, list[int]]:
-    """Read up to the first newline, and the descriptors that come with it."""
+    """Read up to the first newline, and return the line and the descriptors that were sent with it."""
     line, descriptors = b"", []
     while not line.endswith(b"\n"):
         chunk, received, _flags, _address = socket.recv_fds(connection, _CHUNK, 3)
         descriptors += received
         line += chunk
-        if not chunk or len(line) > _LINE_MOST:
+        if not chunk or len(line) > _MAX_LINE_BYTES:
             raise LabError("the lab ended before it answered" if not chunk else "a request is too long")
     return line, descriptors
 
 
-def _by_short_path(path: Path, call: Callable[[str], None]) -> None:
-    """Bind or connect under a path of any length, through the folder's number: the kernel takes 107 bytes only."""
-    folder = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+def _call_with_short_path(path: Path, call: Callable[[str], None]) -> None:
+    """Bind or connect through a descriptor of the socket's directory, because a socket path is limited to 107 bytes."""
+    directory_fd = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
     try:
-        call(f"/proc/self/fd/{folder}/{path.name}")
+        call(f"/proc/self/fd/{directory_fd}/{path.name}")
     finally:
-        os.close(folder)
+        os.close(directory_fd)

@@ -1,4 +1,4 @@
-"""Damage the pmxcfs database of a stopped pmxcfs, in each way that is known to matter.
+"""Damage the database of a stopped pmxcfs, with each kind of corruption that is known to matter.
 
 This file is also run on a node, as `python3 - FAULT DATABASE`, so it uses only the standard library.
 """

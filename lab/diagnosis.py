@@ -1,4 +1,4 @@
-"""What the nodes of a lab that did not form say themselves: the state of corosync and the last lines of its log."""
+"""Collect diagnostics from the nodes of a lab that failed to form: the corosync state and the latest log lines."""
 
 from __future__ import annotations
 
@@ -15,32 +15,34 @@ _UNITS = ("corosync", "pve-cluster", "storage-vm")
 
 
 def written(site: Site, file: Path) -> str:
-    """Write down what every node says of its units, for whoever has to find out why a lab did not come up.
+    """Write the status and the logs of every node to a file, to help diagnose a failed start.
 
     Args:
-        site: the lab; its machines may run or not.
-        file: where it goes.
+        site: the lab, whose nodes may be running or powered off.
+        file: the file to write.
 
     Returns:
-        words for the end of an error message.
+        A clause that names the file, for the end of an error message.
     """
-    file.write_text("\n".join(line for machine in site.machines.values() for line in _of(machine)) + "\n")
+    file.write_text("\n".join(line for machine in site.machines.values() for line in _node_report(machine)) + "\n")
     return f"the nodes' status and logs are in {file}"
 
 
-def _of(machine: Machine) -> list[str]:
+def _node_report(machine: Machine) -> list[str]:
     lines = [f"== {machine.spec.name}: {machine.state}"]
-    lines += [f"   {line}" for line in _units(machine).splitlines()]
-    folder = machine.root / LOG_DIR.relative_to("/")
+    lines += [f"   {line}" for line in _corosync_status(machine).splitlines()]
+    log_dir = machine.root / LOG_DIR.relative_to("/")
     for unit in _UNITS:
-        lines += [f"   {one.when:.3f} {one.ident}: {one.message}" for one in read((unit,), folder)[-_LINES:]]
+        lines += [f"   {entry.when:.3f} {entry.ident}: {entry.message}" for entry in read((unit,), log_dir)[-_LINES:]]
     return lines
 
 
-def _units(machine: Machine) -> str:
-    show = "systemctl show -p ActiveState,SubState,MainPID,Result corosync; corosync-quorumtool -s; corosync-cfgtool -n"
+def _corosync_status(machine: Machine) -> str:
+    script = (
+        "systemctl show -p ActiveState,SubState,MainPID,Result corosync; corosync-quorumtool -s; corosync-cfgtool -n"
+    )
     try:
-        done = machine.run(["sh", "-c", show], timeout=20)
+        result = machine.run(["sh", "-c", script], timeout=20)
     except (LabError, TimedOut) as error:
         return str(error)
-    return (done.stdout + done.stderr).decode(errors="replace")
+    return (result.stdout + result.stderr).decode(errors="replace")

@@ -1,8 +1,10 @@
-"""A lab for another program: ``python -m lab.driver FOLDER [SPEC]``.
+"""Control a lab from another program: ``python -m lab.driver DIRECTORY [SPEC]``.
 
-With SPEC, the fields of a :class:`LabSpec` as JSON, it starts one that ends with this process; without, it takes the
-one that runs in FOLDER. Each line of standard input is a JSON list: the name of one of :data:`ORDERS`, and its words.
-The start and each order are answered by a line of JSON: ``{}``, or ``{"error": "why"}``.
+SPEC holds the fields of a :class:`LabSpec` as JSON. With SPEC, the driver starts a lab that stops when the driver
+exits. Without it, the driver connects to the lab that is running in DIRECTORY.
+
+Each line of standard input is a JSON list: the name of one of :data:`ORDERS`, followed by its arguments. After the
+start and after each order, the driver prints a line of JSON: ``{}`` or ``{"error": "reason"}``.
 """
 
 from __future__ import annotations
@@ -19,18 +21,18 @@ from lab.launch import free_block
 from lab.spec import LabSpec
 
 PASSWORD = "ROOT-PASSWORD"
-"""Stands for root's password in what is typed."""
+"""The placeholder for the root password in the standard input of a ``shell`` order."""
 _FIRST_BLOCK = 21
 _SECONDS = 600.0
 
 
-def _shell(lab: Lab, node: str, text: str, typed: str = "") -> None:
+def _shell(lab: Lab, node: str, text: str, stdin: str = "") -> None:
     password = lab.state.root_password.read_text().strip()
-    scenes.shell(lab, node, text, stdin=typed.replace(PASSWORD, password), seconds=_SECONDS)
+    scenes.shell(lab, node, text, stdin=stdin.replace(PASSWORD, password), seconds=_SECONDS)
 
 
 def _ceph(lab: Lab, *fields: str) -> None:
-    """Carry out the order of 0.2.0, which set fields of an emulated Ceph."""
+    """Run the ``ceph`` order of release 0.2.0, which set fields of an emulated Ceph, on the real Ceph."""
     for name, _, value in (field.partition("=") for field in fields):
         if name == "down":
             for osd in json.loads(value):
@@ -67,45 +69,45 @@ ORDERS: dict[str, Callable[..., object]] = {
     "ceph-inconsistent": ceph_faults.damage_replica,
     "ceph-settle": ceph_faults.settle,
 }
-"""Each takes the lab, and words."""
+"""The handler of each order. A handler takes the lab, followed by the order's arguments as strings."""
 
 
-def obey(lab: Lab, words: Sequence[str]) -> None:
-    """Carry an order out.
+def obey(lab: Lab, order: Sequence[str]) -> None:
+    """Run an order, given as its name followed by its arguments.
 
     Raises:
-        LabError: there is no such order, or it has failed.
+        LabError: the order is unknown, has invalid arguments, or failed.
     """
-    if words[0] not in ORDERS:
-        raise LabError(f"unknown lab action {words[0]}; choose from {', '.join(ORDERS)}")
+    if order[0] not in ORDERS:
+        raise LabError(f"unknown lab action {order[0]}; choose from {', '.join(ORDERS)}")
     try:
-        ORDERS[words[0]](lab, *words[1:])
+        ORDERS[order[0]](lab, *order[1:])
     except (TypeError, ValueError) as error:
-        raise LabError(f"invalid arguments in the lab action {' '.join(words)!r}: {error}") from error
+        raise LabError(f"invalid arguments in the lab action {' '.join(order)!r}: {error}") from error
 
 
-def _answer(error: LabError | None = None) -> None:
+def _respond(error: LabError | None = None) -> None:
     print(json.dumps({"error": str(error)} if error else {}), flush=True)
 
 
-def main(folder: str, spec: str = "") -> None:
-    """Serve until standard input ends."""
+def main(directory: str, spec: str = "") -> None:
+    """Run the orders from standard input until end of file."""
     try:
         if spec:
-            lab = Lab.of(LabSpec(**json.loads(spec), block=free_block(_FIRST_BLOCK)), Path(folder), tied=True)
+            lab = Lab.of(LabSpec(**json.loads(spec), block=free_block(_FIRST_BLOCK)), Path(directory), tied=True)
         else:
-            lab = Lab.attach(Path(folder))
+            lab = Lab.attach(Path(directory))
     except LabError as error:
-        _answer(error)
+        _respond(error)
         return
-    _answer()
+    _respond()
     for line in sys.stdin:
         try:
             obey(lab, json.loads(line))
         except LabError as error:
-            _answer(error)
+            _respond(error)
         else:
-            _answer()
+            _respond()
     if spec:
         lab.down()
 

@@ -1,11 +1,11 @@
-"""What the lab raises for what a person can put right."""
+"""The lab's exceptions, for problems that the user can fix."""
 
 from __future__ import annotations
 
 
 class LabError(Exception):
-    """The lab cannot do what was asked; the message is one line and says how to go on."""
+    """A lab operation failed. The message is one line and tells the user what to do."""
 
 
 class TimedOut(LabError):
-    """A command in a node took too long; it has been killed."""
+    """A command on a node timed out and was killed."""

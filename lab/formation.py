@@ -1,4 +1,4 @@
-"""Makes a cluster of the lab's machines: keys, corosync, quorum, sample guests. Every step is observed, not assumed."""
+"""Form a cluster from the lab's nodes: install the keys, configure corosync, and verify that each node is ready."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from lab.site import Site
 from lab.spec import LINKS, SMALL, SSH_PORT, LabSpec
 
 HOST_KEY = "etc/ssh/ssh_host_ed25519_key"
-_PAUSE = 0.1
+_POLL_SECONDS = 0.1
 _JOIN_PER_NODE = 16
 _CLUSTER = "corosync-quorumtool -s && corosync-cfgtool -n"
 _VOTES = re.compile(r"^Total votes:\s+(\d+)", re.MULTILINE)
@@ -32,17 +32,18 @@ probe=/etc/pve/nodes/${name%%.*}/lab-probe
 
 
 def corosync_conf(spec: LabSpec, *, version: int = 1) -> str:
-    """The corosync.conf of the whole lab, laid out as ``pvecm create`` and ``pvecm add`` write it."""
+    """Return the lab's corosync.conf, in the layout that ``pvecm create`` and ``pvecm add`` write."""
     nodes = []
     for node in spec.members:
         rings = [f"    ring{link}_addr: {node.address(link)}" for link in spec.rings]
         fields = [f"    name: {node.name}", f"    nodeid: {node.id}", "    quorum_votes: 1", *rings]
         nodes += ["  node {", *fields, "  }"]
     interfaces = [line for link in spec.rings for line in ("  interface {", f"    linknumber: {link}", "  }")]
-    # At corosync's own pace of 20 a second, the join messages of 32 nodes alone take all of two cores, for ever.
+    # At corosync's default rate of 20 per second, the join messages of 32 nodes saturate two cores indefinitely.
     join = [f"  join: {_JOIN_PER_NODE * spec.nodes}"] if spec.nodes > SMALL else []
-    # After each message the token goes round 30 times before it rests, and hasty daemons send many.
-    rests = ["  seqno_unchanged_const: 3"] if spec.haste > 1 else []
+    # By default, the token rotates 30 times after each message before it is held. Accelerated daemons send many
+    # messages.
+    token_hold = ["  seqno_unchanged_const: 3"] if spec.haste > 1 else []
     lines = [
         "logging {",
         "  debug: off",
@@ -65,7 +66,7 @@ def corosync_conf(spec: LabSpec, *, version: int = 1) -> str:
         *join,
         "  link_mode: passive",
         "  secauth: on",
-        *rests,
+        *token_hold,
         f"  token: {spec.token_ms}",
         "  token_coefficient: 0",
         "  version: 2",
@@ -75,56 +76,56 @@ def corosync_conf(spec: LabSpec, *, version: int = 1) -> str:
     return "\n".join(lines) + "\n"
 
 
-def make_identity(machine: Machine, folder: state.StateDir) -> str:
-    """Make the key pair that opens every node, with the machine's own ssh-keygen; return the public half.
+def make_identity(machine: Machine, state_dir: state.StateDir) -> str:
+    """Generate the SSH key pair for all nodes with a node's ssh-keygen, and return the public key.
 
     Raises:
         LabError: ssh-keygen failed.
     """
     chroot = [host.tool("chroot", "coreutils"), str(machine.root)]
     keygen = ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-C", "lab", "-f", "/root/identity"]
-    done = subprocess.run(
+    result = subprocess.run(
         [*chroot, *keygen], capture_output=True, text=True, timeout=30, env={"PATH": host.SEARCH_PATH}, check=False
     )
-    if done.returncode != 0:
-        raise LabError(f"ssh-keygen failed: {done.stderr.strip()}")
+    if result.returncode != 0:
+        raise LabError(f"ssh-keygen failed: {result.stderr.strip()}")
     private, public = machine.root / "root" / "identity", machine.root / "root" / "identity.pub"
-    state.write_secret(folder.identity, private.read_text())
+    state.write_secret(state_dir.identity, private.read_text())
     key = public.read_text()
-    folder.identity.with_suffix(".pub").write_text(key)
+    state_dir.identity.with_suffix(".pub").write_text(key)
     private.unlink()
     public.unlink()
     return key.strip()
 
 
-def install(site: Site, install_node: Callable[..., None], authorized_key: str, folder: state.StateDir) -> None:
-    """Give every machine its name, its keys and its emulated commands, and write known_hosts and hosts.toml.
+def install(site: Site, install_node: Callable[..., None], authorized_key: str, state_dir: state.StateDir) -> None:
+    """Install the host name, keys and emulated commands on every node, and write known_hosts and hosts.toml.
 
     Args:
-        site: the lab; no machine has been started.
-        install_node: ``install`` of ``lab.pve.install``.
-        authorized_key: the public key that logs in as root.
-        folder: where known_hosts, root's password and hosts.toml go.
+        site: the lab, before any node has started.
+        install_node: the function ``lab.pve.install.install``.
+        authorized_key: the public key that may log in as root.
+        state_dir: the directory to which known_hosts, the root password and hosts.toml are written.
     """
     password = secrets.token_urlsafe(12)
-    state.write_secret(folder.root_password, f"{password}\n")
+    state.write_secret(state_dir.root_password, f"{password}\n")
 
     def prepare(machine: Machine) -> str:
         install_node(machine.root, node=node_record(site.spec, machine, authorized_key), root_password=password)
         return known_host(machine)
 
-    folder.known_hosts.write_text("".join(site.on_all(prepare)))
-    folder.hosts_toml.write_text(state.hosts_toml_text(site.spec, site.bmc_fingerprint))
+    state_dir.known_hosts.write_text("".join(site.on_all(prepare)))
+    state_dir.hosts_toml.write_text(state.hosts_toml_text(site.spec, site.bmc_fingerprint))
 
 
 def known_host(machine: Machine) -> str:
-    """The line of a known_hosts file for a machine, by its name."""
+    """Return the known_hosts line of a node, which identifies the node by name."""
     kind, key = (machine.root / f"{HOST_KEY}.pub").read_text().split()[:2]
     return f"{machine.spec.name} {kind} {key}\n"
 
 
 def node_record(spec: LabSpec, machine: Machine, authorized_key: str) -> dict[str, Any]:
-    """What the emulated commands on a node know about it: the content of its ``node.json``."""
+    """Return the content of a node's ``node.json``, which configures its emulated commands."""
     return {
         "name": machine.spec.name,
         "id": machine.spec.id,
@@ -146,59 +147,59 @@ def configure(site: Site) -> None:
     """Write the same corosync.conf and authkey to every disk."""
     key, conf = secrets.token_bytes(256), corosync_conf(site.spec)
     for machine in site.machines.values():
-        folder = machine.root / "etc" / "corosync"
-        folder.mkdir(parents=True, exist_ok=True)
-        (folder / "corosync.conf").write_text(conf)
-        (folder / "authkey").write_bytes(key)
-        (folder / "authkey").chmod(0o400)
+        directory = machine.root / "etc" / "corosync"
+        directory.mkdir(parents=True, exist_ok=True)
+        (directory / "corosync.conf").write_text(conf)
+        (directory / "authkey").write_bytes(key)
+        (directory / "authkey").chmod(0o400)
 
 
 def wait_ready(site: Site, limit: float) -> None:
-    """Wait until every node is what it should become, and its sshd answers.
+    """Wait until every node can write to /etc/pve and its sshd responds.
 
-    In a cluster that is: it sees all votes, all links connected. In any case it can write to /etc/pve.
+    In a cluster, every node must also have all votes, and all of its links must be connected.
 
     Args:
         site: the lab.
-        limit: how many seconds it may take.
+        limit: the timeout in seconds.
 
     Raises:
-        LabError: it took too long; says which node lacks what.
+        LabError: the wait timed out. The message names the node and its problem.
     """
-    end = time.monotonic() + limit
+    deadline = time.monotonic() + limit
     for machine in site.machines.values():
-        while lack := _lacking(machine, site.spec):
-            if time.monotonic() > end:
-                raise LabError(f"{machine.spec.name} {lack}")
-            time.sleep(_PAUSE)
+        while problem := _readiness_problem(machine, site.spec):
+            if time.monotonic() > deadline:
+                raise LabError(f"{machine.spec.name} {problem}")
+            time.sleep(_POLL_SECONDS)
 
 
-def _lacking(machine: Machine, spec: LabSpec) -> str:
-    """What a node still lacks, or nothing."""
+def _readiness_problem(machine: Machine, spec: LabSpec) -> str:
+    """Return why a node is not ready, or an empty string."""
     try:
-        return _looked_at(machine, spec)
+        return _check_node(machine, spec)
     except TimedOut as error:
         return f"does not answer: {error}"
 
 
-def _looked_at(machine: Machine, spec: LabSpec) -> str:
-    if not spec.blank and (lack := lacking_membership(machine, spec.nodes, spec.links)):
-        return lack
-    done = machine.run(["sh", "-c", _WRITABLE], timeout=30)
-    if done.returncode != 0:
-        return f"cannot write to /etc/pve: {done.stderr.decode(errors='replace').strip() or 'not mounted'}"
-    return "" if _sshd_answers(machine) else "has no sshd that answers"
+def _check_node(machine: Machine, spec: LabSpec) -> str:
+    if not spec.blank and (problem := membership_problem(machine, spec.nodes, spec.links)):
+        return problem
+    result = machine.run(["sh", "-c", _WRITABLE], timeout=30)
+    if result.returncode != 0:
+        return f"cannot write to /etc/pve: {result.stderr.decode(errors='replace').strip() or 'not mounted'}"
+    return "" if _sshd_responds(machine) else "has no sshd that answers"
 
 
 def lacking_votes(machine: Machine, nodes: int) -> str:
-    """What a node lacks of a membership of so many, quorate or not; nothing where it sees all of them."""
+    """Return an empty string if a node counts *nodes* votes, whether or not it is quorate; otherwise the problem."""
     text = machine.run(["corosync-quorumtool", "-s"], timeout=20).stdout.decode(errors="replace")
     votes = _VOTES.search(text)
     return "" if votes and int(votes[1]) == nodes else f"sees {votes[1] if votes else 'no'} votes of {nodes}"
 
 
-def lacking_membership(machine: Machine, nodes: int, links: int) -> str:
-    """What a node lacks of its membership: votes or links; nothing where it has all."""
+def membership_problem(machine: Machine, nodes: int, links: int) -> str:
+    """Return an empty string if a node is quorate with all votes and links; otherwise the problem."""
     text = machine.run(["sh", "-c", _CLUSTER], timeout=20).stdout.decode(errors="replace")
     votes = _VOTES.search(text)
     if "Quorate:          Yes" not in text or votes is None or int(votes[1]) != nodes:
@@ -209,7 +210,7 @@ def lacking_membership(machine: Machine, nodes: int, links: int) -> str:
     return ""
 
 
-def _sshd_answers(machine: Machine) -> bool:
+def _sshd_responds(machine: Machine) -> bool:
     try:
         with socket.create_connection((machine.spec.address(0), SSH_PORT), timeout=5) as connection:
             return connection.recv(256).startswith(b"SSH-")

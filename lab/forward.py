@@ -1,7 +1,8 @@
-"""Leads connections from loopback addresses of this machine to the nodes' sshd.
+"""Forward connections from loopback addresses of the workstation to the nodes' sshd.
 
-The listening sockets were opened outside before the bubble was entered; here they are accepted, and connected to
-the inside. What the inside does is passed on: a refusal becomes a reset, silence stays silence.
+The listening sockets are opened before the sandbox is entered. This module accepts their connections inside the sandbox
+and connects each to a node. If the node refuses the connection, the client gets a reset. If the node does not respond,
+the client gets no response either.
 """
 
 from __future__ import annotations
@@ -15,22 +16,22 @@ from dataclasses import dataclass, field
 from lab.spec import SSH_PORT
 
 _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
-_EARLY_BYTES = 65536
+_MAX_PENDING_BYTES = 65536
 HELD_MOST = 64
 
 
 @dataclass(slots=True, eq=False)
 class Route:
-    """One listener and where it leads.
+    """A listening socket and the node address to which it forwards.
 
     Attributes:
         node: the node's name.
-        link: the link it uses.
+        link: the number of the link.
         address: the node's address on that link.
-        listener: the socket that was opened outside.
-        port: the port there.
-        cut: is the way from outside cut? Then nothing moves, and nothing is closed.
-        joints: the connections that use it, oldest first.
+        listener: the socket that was opened outside the sandbox.
+        port: the destination port on the node.
+        cut: whether the route is disconnected. A cut route forwards no data, but keeps its connections open.
+        relays: the forwarded connections, oldest first.
     """
 
     node: str
@@ -39,11 +40,11 @@ class Route:
     listener: socket.socket
     port: int = SSH_PORT
     cut: bool = False
-    joints: list[Joint] = field(default_factory=list)
+    joints: list[Relay] = field(default_factory=list)
 
 
-class Joint:
-    """Two connections, outside and inside, that are one to their users."""
+class Relay:
+    """A forwarded connection, which consists of one connection to the client and one to the node."""
 
     def __init__(self, route: Route) -> None:
         self.route = route
@@ -53,36 +54,36 @@ class Joint:
         self._connecting: asyncio.Task[None] | None = None
 
     def opened(self) -> None:
-        """A client is there. A dead machine would hold ever more of them: the oldest has to go."""
+        """Register a new client. Reset the oldest connection at the limit, because they pile up while a node is down."""
         self.route.joints.append(self)
         if len(self.route.joints) > HELD_MOST:
             self.route.joints[0].reset()
         self.update()
 
     def update(self) -> None:
-        """Do what the route's state asks for: connect, move bytes, or hold still."""
+        """Connect to the node, forward data, or pause, according to the state of the route."""
         if not self.route.cut and self.inner.transport is None and self._connecting is None:
             self._connecting = asyncio.get_running_loop().create_task(self._connect())
         for side in (self.outer, self.inner):
-            side.take_early()
-            side.flow()
+            side.flush_pending()
+            side.update_reading()
 
     async def _connect(self) -> None:
         loop = asyncio.get_running_loop()
         try:
             await loop.create_connection(lambda: self.inner, self.route.address, self.route.port)
         except OSError:
-            # Refused at once, or silent until the kernel gave up after two minutes.
+            # The node refused the connection, or the kernel timed out after two minutes without a response.
             self.reset()
 
     def reset(self) -> None:
-        """End both connections as a refusal does."""
+        """Close both connections with a TCP reset, which the client sees as a refusal."""
         for side in (self.outer, self.inner):
             side.abort()
         self.forget()
 
     def forget(self) -> None:
-        """Neither connection is of use any more."""
+        """Cancel a pending connection attempt, and remove this relay from its route."""
         if self._connecting is not None:
             self._connecting.cancel()
         if self in self.route.joints:
@@ -90,13 +91,13 @@ class Joint:
 
 
 class _Side(asyncio.Protocol):
-    """One of the two connections of a joint."""
+    """One of the two connections of a relay."""
 
-    def __init__(self, joint: Joint) -> None:
-        self.joint = joint
+    def __init__(self, relay: Relay) -> None:
+        self.joint = relay
         self.other: _Side
         self.transport: asyncio.Transport | None = None
-        self._early = bytearray()
+        self._pending = bytearray()
         self._ended = False
         self._full = False
 
@@ -113,33 +114,33 @@ class _Side(asyncio.Protocol):
             transport.close()
         else:
             self.joint.update()
-        # Up to Python 3.11.2, asyncio begins to read after this method whatever it has paused: say it once more then.
+        # Up to Python 3.11.2, asyncio starts reading after this method even if reading was paused, so update again.
         asyncio.get_running_loop().call_soon(self.joint.update)
 
-    def take_early(self) -> None:
-        """Send on what the other side said before this one was there, or while the way was cut."""
+    def flush_pending(self) -> None:
+        """Forward the data that the other side received before this side was connected, or while the route was cut."""
         if self.transport is None or self.joint.route.cut:
             return
-        if self.other._early:
-            self.transport.write(bytes(self.other._early))
-            self.other._early.clear()
+        if self.other._pending:
+            self.transport.write(bytes(self.other._pending))
+            self.other._pending.clear()
         if self.other._ended and self.transport.can_write_eof():
             self.transport.write_eof()
 
     def data_received(self, data: bytes) -> None:
         if self.other.transport is None or self.joint.route.cut:
-            # Reading may have begun, or this connection been made, right before the cut.
-            self._early += data
-            self.flow()
+            # Data can still arrive if reading began, or the connection was made, just before the cut.
+            self._pending += data
+            self.update_reading()
         else:
             self.other.transport.write(data)
 
     def eof_received(self) -> bool:
         if self.other.transport is None:
-            # The client has given up waiting; nobody has heard it yet.
+            # The client stopped waiting before the connection to the node was established.
             return False
         self._ended = True
-        self.other.take_early()
+        self.other.flush_pending()
         return True
 
     def connection_lost(self, error: Exception | None) -> None:
@@ -152,18 +153,18 @@ class _Side(asyncio.Protocol):
 
     def pause_writing(self) -> None:
         self._full = True
-        self.other.flow()
+        self.other.update_reading()
 
     def resume_writing(self) -> None:
         self._full = False
-        self.other.flow()
+        self.other.update_reading()
 
-    def flow(self) -> None:
-        """Read on, or leave what comes to the kernel's buffers."""
+    def update_reading(self) -> None:
+        """Resume reading, or pause it so that incoming data stays in the kernel's buffers."""
         if self.transport is None or self.transport.is_closing():
             return
         waiting = self.joint.route.cut and self.other.transport is not None
-        if waiting or self.other._full or len(self._early) > _EARLY_BYTES:
+        if waiting or self.other._full or len(self._pending) > _MAX_PENDING_BYTES:
             self.transport.pause_reading()
         else:
             self.transport.resume_reading()
@@ -176,7 +177,7 @@ class _Side(asyncio.Protocol):
 
 
 class Forwarder:
-    """All routes, served by one thread."""
+    """Serves all routes in one thread."""
 
     def __init__(self, routes: list[Route]) -> None:
         self.routes = routes
@@ -185,13 +186,13 @@ class Forwarder:
         self._thread = threading.Thread(target=self._loop.run_forever, name="forwarder", daemon=True)
 
     def start(self) -> None:
-        """Begin to accept."""
+        """Start accepting connections."""
         self._thread.start()
         for route in self.routes:
             asyncio.run_coroutine_threadsafe(self._serve(route), self._loop).result(10)
 
     def stop(self) -> None:
-        """Accept nothing more and end every connection."""
+        """Stop accepting connections, and reset all open ones."""
         asyncio.run_coroutine_threadsafe(self._stop(), self._loop).result(10)
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join(10)
@@ -201,25 +202,25 @@ class Forwarder:
         for server in self._servers:
             server.close()
         for route in self.routes:
-            for joint in list(route.joints):
-                joint.reset()
-        # Closed transports let go of their sockets in the loop's next turn.
+            for relay in list(route.joints):
+                relay.reset()
+        # Closed transports release their sockets in the next iteration of the event loop.
         await asyncio.sleep(0)
 
     async def _serve(self, route: Route) -> None:
-        self._servers.append(await self._loop.create_server(lambda: Joint(route).outer, sock=route.listener))
+        self._servers.append(await self._loop.create_server(lambda: Relay(route).outer, sock=route.listener))
 
     def set_cut(self, node: str, links: tuple[int, ...], cut: bool) -> None:
-        """Cut, or heal, the way from outside to a node."""
+        """Disconnect or reconnect the routes from the workstation to a node on the given links."""
         asyncio.run_coroutine_threadsafe(self._set_cut(node, links, cut), self._loop).result(10)
 
     async def _set_cut(self, node: str, links: tuple[int, ...], cut: bool) -> None:
         for route in self.routes:
             if route.node == node and route.link in links:
                 route.cut = cut
-                for joint in list(route.joints):
-                    joint.update()
+                for relay in list(route.joints):
+                    relay.update()
 
     def cut_links(self, node: str) -> tuple[int, ...]:
-        """Over which links a node is not reachable from outside."""
+        """Return the links on which a node is disconnected from the workstation."""
         return tuple(route.link for route in self.routes if route.node == node and route.cut)

@@ -1,4 +1,4 @@
-"""The sample guests of a lab: virtual machines and containers spread over the nodes, some of them running."""
+"""The sample guests of a lab: VMs and containers that are distributed over the nodes, some of them running."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ from lab.site import Site
 FIRST_VMID = 100
 _NAMES = ("web", "db", "mail", "dns", "proxy", "ci", "files", "chat")
 _TEMPLATE = "local:vztmpl/debian-13-standard_13.1-2_amd64.tar.zst"
-_VM_REST = ("--ostype", "l26", "--net0", "virtio,bridge=vmbr0", "--scsi0", "local-zfs:8")
-_CT_REST = ("--unprivileged", "1", "--net0", "name=eth0,bridge=vmbr0,ip=dhcp", "--rootfs", "local-zfs:4")
+_VM_OPTIONS = ("--ostype", "l26", "--net0", "virtio,bridge=vmbr0", "--scsi0", "local-zfs:8")
+_CT_OPTIONS = ("--unprivileged", "1", "--net0", "name=eth0,bridge=vmbr0,ip=dhcp", "--rootfs", "local-zfs:4")
 
 
 @dataclass(frozen=True, slots=True)
 class SampleGuest:
-    """One guest to be made.
+    """The specification of a sample guest.
 
     Attributes:
-        vmid: its number.
-        kind: ``qm`` or ``pct``, the command that makes it.
-        name: its name.
-        running: is it started?
+        vmid: the guest's VMID.
+        kind: the command that creates the guest, ``qm`` or ``pct``.
+        name: the VM's name or the container's host name.
+        running: whether the guest is started.
     """
 
     vmid: int
@@ -33,17 +33,28 @@ class SampleGuest:
     running: bool
 
     def commands(self) -> Iterator[list[str]]:
-        """The native commands that make it."""
+        """Yield the native commands that create the guest and, if required, start it."""
         if self.kind == "qm":
-            yield ["qm", "create", str(self.vmid), "--name", self.name, "--cores", "2", "--memory", "1024", *_VM_REST]
+            yield [
+                "qm",
+                "create",
+                str(self.vmid),
+                "--name",
+                self.name,
+                "--cores",
+                "2",
+                "--memory",
+                "1024",
+                *_VM_OPTIONS,
+            ]
         else:
-            yield ["pct", "create", str(self.vmid), _TEMPLATE, "--hostname", self.name, "--memory", "512", *_CT_REST]
+            yield ["pct", "create", str(self.vmid), _TEMPLATE, "--hostname", self.name, "--memory", "512", *_CT_OPTIONS]
         if self.running:
             yield [self.kind, "start", str(self.vmid)]
 
 
 def sample(count: int) -> tuple[SampleGuest, ...]:
-    """The first ``count`` sample guests: two virtual machines to one container, two of three running."""
+    """Return the first *count* sample guests. Of every three, two are VMs and two are running."""
     return tuple(
         SampleGuest(
             vmid=FIRST_VMID + number,
@@ -56,22 +67,22 @@ def sample(count: int) -> tuple[SampleGuest, ...]:
 
 
 def create(site: Site) -> int:
-    """Make the sample guests, each node's in order, the nodes side by side; return how many.
+    """Create the sample guests, on all nodes in parallel, and return their number.
 
     Raises:
         LabError: a command failed.
     """
-    order = sample(site.spec.guests)
+    guests = sample(site.spec.guests)
     machines = list(site.machines.values())
-    mine = {machine.spec.name: order[number :: len(machines)] for number, machine in enumerate(machines)}
+    guests_by_node = {machine.spec.name: guests[number :: len(machines)] for number, machine in enumerate(machines)}
 
-    def make(machine: Machine) -> None:
-        for guest in mine[machine.spec.name]:
+    def create_guests(machine: Machine) -> None:
+        for guest in guests_by_node[machine.spec.name]:
             for argv in guest.commands():
-                done = machine.run(argv, timeout=60)
-                if done.returncode != 0:
-                    said = done.stderr.decode(errors="replace").strip()
-                    raise LabError(f"{' '.join(argv)} failed on {machine.spec.name}: {said}")
+                result = machine.run(argv, timeout=60)
+                if result.returncode != 0:
+                    stderr = result.stderr.decode(errors="replace").strip()
+                    raise LabError(f"{' '.join(argv)} failed on {machine.spec.name}: {stderr}")
 
-    site.on_all(make)
-    return len(order)
+    site.on_all(create_guests)
+    return len(guests)

@@ -1,4 +1,4 @@
-"""What the machines do by themselves: a watchdog device that is not written to resets them, a reboot starts again."""
+"""Emulate the nodes' hardware: reset a node when its watchdog expires, and start it again when it reboots."""
 
 from __future__ import annotations
 
@@ -11,29 +11,29 @@ from lab.machine import Machine
 from lab.site import Site
 
 _POLL_SECONDS = 0.5
-# Ten seconds on genuine machines. A small one that runs a whole lab is sometimes late: five at least.
+# Real nodes have a timeout of 10 s. The lab scales it, but not below 5 s, because a busy workstation can be late.
 _WATCHDOG_SECONDS = 10.0
-_WATCHDOG_LEAST = 5.0
+_MIN_WATCHDOG_SECONDS = 5.0
 
 
 def attend(site: Site) -> None:
-    """Begin to look after the machines of a lab, in a thread."""
-    limit = max(_WATCHDOG_LEAST, _WATCHDOG_SECONDS * site.spec.ha_scale)
-    threading.Thread(target=_attend, args=(site, limit), name="hardware", daemon=True).start()
+    """Start a thread that monitors the nodes for watchdog expiry and reboot requests."""
+    watchdog_timeout = max(_MIN_WATCHDOG_SECONDS, _WATCHDOG_SECONDS * site.spec.ha_scale)
+    threading.Thread(target=_monitor, args=(site, watchdog_timeout), name="hardware", daemon=True).start()
 
 
-def _attend(site: Site, limit: float) -> None:
+def _monitor(site: Site, watchdog_timeout: float) -> None:
     while True:
         time.sleep(_POLL_SECONDS)
         for machine in (*site.machines.values(), *([site.qnetd] if site.qnetd else [])):
             try:
-                _look_at(machine, limit)
+                _reset_if_due(machine, watchdog_timeout)
             except LabError as error:
                 print(f"{machine.spec.name}: {error}", file=sys.stderr, flush=True)
 
 
-def _look_at(machine: Machine, limit: float) -> None:
-    if machine.wants_reset(limit):
-        why = "reboots" if machine.asks_for_reboot else "is reset by its watchdog"
-        print(f"{machine.spec.name} {why}", file=sys.stderr, flush=True)
-        machine.reset(limit)
+def _reset_if_due(machine: Machine, watchdog_timeout: float) -> None:
+    if machine.wants_reset(watchdog_timeout):
+        event = "reboots" if machine.asks_for_reboot else "is reset by its watchdog"
+        print(f"{machine.spec.name} {event}", file=sys.stderr, flush=True)
+        machine.reset(watchdog_timeout)

@@ -1,4 +1,4 @@
-"""What this machine must offer, and how the lab enters its namespaces as root or as an ordinary user."""
+"""Check the lab's prerequisites on the workstation, and enter its namespaces as root or as an unprivileged user."""
 
 from __future__ import annotations
 
@@ -19,21 +19,21 @@ _AS_ROOT = "or run the lab as root"
 
 
 def require_linux() -> None:
-    """Raise LabError on any other system."""
+    """Raise LabError unless the operating system is Linux."""
     if not sys.platform.startswith("linux"):
         raise LabError("the lab requires Linux namespaces, which this system does not have. Run it in a Linux VM")
 
 
 def is_root() -> bool:
-    """Are we root, in no need of a user namespace?"""
+    """Return whether this process runs as root, and therefore needs no user namespace."""
     return os.geteuid() == 0
 
 
 def tool(name: str, package: str) -> str:
-    """The path of a program of this machine; the system's folders are searched even if PATH lacks them.
+    """Return the path of a program on the workstation. Search the system directories even if PATH omits them.
 
     Raises:
-        LabError: it is not installed.
+        LabError: the program is not installed.
     """
     found = shutil.which(name, path=f"{os.environ.get('PATH', '')}:{SEARCH_PATH}")
     if found is None:
@@ -42,20 +42,20 @@ def tool(name: str, package: str) -> str:
 
 
 def user_namespace() -> list[str]:
-    """Arguments of ``unshare`` that make an ordinary user root of a new user namespace; none for root."""
+    """Return the ``unshare`` arguments that map an unprivileged user to root in a new user namespace; none for root."""
     return [] if is_root() else ["--user", "--map-auto", "--map-root-user"]
 
 
 def in_user_namespace(argv: list[str]) -> list[str]:
-    """The command, run so that it may own files as any user: as it is for root, in a user namespace otherwise."""
+    """Wrap *argv* in a user namespace, so that it can own files as any user. For root, return *argv* unchanged."""
     return argv if is_root() else [tool("unshare", "util-linux"), *user_namespace(), "--", *argv]
 
 
 def check() -> None:
-    """Look for everything that a lab needs apart from its root file system.
+    """Check all prerequisites of a lab except its root file system.
 
     Raises:
-        LabError: something is missing or denied; the message says what to do.
+        LabError: a prerequisite is missing, or a permission is denied. The message tells the user what to do.
     """
     require_linux()
     if find_spec("mfusepy") is None:
@@ -77,8 +77,8 @@ def _check_user_namespace(unshare: str) -> None:
                 f"Run `sudo usermod --add-subuids 100000-165535 --add-subgids 100000-165535 {user}`, {_AS_ROOT}"
             )
     trial = [unshare, *user_namespace(), "--net", "--mount", "--pid", "--fork", "--mount-proc", "--", "true"]
-    done = subprocess.run(trial, capture_output=True, text=True, timeout=30, check=False)
-    if done.returncode == 0:
+    result = subprocess.run(trial, capture_output=True, text=True, timeout=30, check=False)
+    if result.returncode == 0:
         return
     for key, denied in (
         ("kernel/apparmor_restrict_unprivileged_userns", "1"),
@@ -92,7 +92,7 @@ def _check_user_namespace(unshare: str) -> None:
                 f"unprivileged user namespaces are disabled on this host. "
                 f"Run `sudo sysctl -w {key.replace('/', '.')}={value}`, {_AS_ROOT}"
             )
-    reason = (done.stderr.strip().splitlines() or ["no reason given"])[-1]
+    reason = (result.stderr.strip().splitlines() or ["no reason given"])[-1]
     raise LabError(f"cannot create namespaces ({reason}). Use a host or VM instead of a container, {_AS_ROOT}")
 
 

@@ -1,4 +1,4 @@
-"""Starts the bubble from outside: opens the ways in, enters the namespaces, follows the start."""
+"""Start the lab's sandbox: open the listening sockets, enter the namespaces, and report the progress."""
 
 from __future__ import annotations
 
@@ -18,23 +18,23 @@ from lab.spec import BMC_PORT, LINKS, MAX_BLOCK, OUTSIDE_PORT, LabSpec
 from lab.state import StateDir
 
 BMC = -1
-"""Stands in a link's place for the way to a node's management controller."""
+"""The link number that marks the listener of a node's BMC."""
 
 Listeners = list[tuple[str, int, socket.socket]]
 _TREE = Path(__file__).resolve().parent.parent
-_kept: dict[int, socket.socket] = {}
-"""By address block."""
+_reservations: dict[int, socket.socket] = {}
+"""The socket that reserves each address block for this process."""
 
 
 @dataclass(slots=True)
 class Bubble:
-    """The lab's outer process, as its starter knows it; the lab ends when ``owner`` is closed unreleased."""
+    """A handle on the lab's outer process. Closing ``owner`` without calling ``release`` stops the lab."""
 
     process: subprocess.Popen[bytes]
     owner: int | None
 
     def release(self) -> None:
-        """Let the lab live on without us."""
+        """Detach the lab, so that it keeps running after this process exits."""
         if self.owner is not None:
             with contextlib.suppress(BrokenPipeError):
                 os.write(self.owner, b"r")
@@ -43,19 +43,22 @@ class Bubble:
 
 
 def open_listeners(spec: LabSpec) -> Listeners:
-    """Open the loopback addresses that will lead to the nodes, their BMCs and the QNetd server: name, link, socket.
+    """Listen on the loopback addresses of the nodes, their BMCs and the QNetd host.
+
+    Returns:
+        The name, the link and the socket of each listener.
 
     Raises:
-        LabError: another lab, or something else, has one of them.
+        LabError: another lab or program uses one of the addresses.
     """
-    with contextlib.ExitStack() as opened:
+    with contextlib.ExitStack() as stack:
         listeners: Listeners = []
         for node in (*spec.members, spec.qnetd):
-            ways = [(link, node.outside(link), OUTSIDE_PORT) for link in LINKS]
+            endpoints = [(link, node.outside(link), OUTSIDE_PORT) for link in LINKS]
             if node != spec.qnetd:
-                ways.append((BMC, node.bmc, BMC_PORT))
-            for link, address, port in ways:
-                listener = opened.enter_context(socket.socket())
+                endpoints.append((BMC, node.bmc, BMC_PORT))
+            for link, address, port in endpoints:
+                listener = stack.enter_context(socket.socket())
                 listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
                 try:
                     listener.bind((address, port))
@@ -66,17 +69,17 @@ def open_listeners(spec: LabSpec) -> Listeners:
                     ) from error
                 listener.listen(128)
                 listeners.append((node.name, link, listener))
-        opened.pop_all()
+        stack.pop_all()
         return listeners
 
 
 def free_block(first: int) -> int:
-    """An address block from ``first`` on that nothing on this machine uses just now.
+    """Return an unused address block, starting the search at *first*.
 
-    It is kept for this process until that ends: two that look at the same time do not get the same one.
+    The block stays reserved until this process exits, so concurrent processes never get the same block.
     """
     for block in range(first, MAX_BLOCK + 1, len(LINKS)):
-        if not _keep(block):
+        if not _reserve(block):
             continue
         try:
             listeners = open_listeners(LabSpec(block=block))
@@ -88,21 +91,21 @@ def free_block(first: int) -> int:
     raise LabError(f"no free address block at or above {first}")
 
 
-def _keep(block: int) -> bool:
-    """Keep a block for this process by a socket's name, which ends with it; False where another one has it."""
-    if block not in _kept:
-        name = socket.socket(socket.AF_UNIX)
+def _reserve(block: int) -> bool:
+    """Reserve a block by binding an abstract socket name. Return False if another process has reserved the block."""
+    if block not in _reservations:
+        reservation = socket.socket(socket.AF_UNIX)
         try:
-            name.bind(f"\0pvelab-block-{block}")
+            reservation.bind(f"\0pvelab-block-{block}")
         except OSError:
-            name.close()
+            reservation.close()
             return False
-        _kept[block] = name
+        _reservations[block] = reservation
     return True
 
 
 def launch(
-    folder: StateDir,
+    state_dir: StateDir,
     spec: LabSpec,
     base: Path,
     lock: int,
@@ -111,14 +114,14 @@ def launch(
     *,
     image: Path | None = None,
 ) -> Bubble:
-    """Start the bubble and follow it until it is ready. *image* is the boot image of the storage VMs."""
+    """Start the sandbox and report its progress until it is ready. *image* is the boot image of the storage VMs."""
     read_end, report_end = os.pipe()
     owner_end, owner = os.pipe()
     config = {
         "spec": asdict(spec),
         "rootfs": str(base),
         "image": image and str(image),
-        "state": str(folder.path),
+        "state": str(state_dir.path),
         "report": report_end,
         "owner": owner_end,
         "listeners": [(node, link, listener.fileno()) for node, link, listener in listeners],
@@ -126,8 +129,8 @@ def launch(
     namespaces = ["--net", "--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child", "--mount-proc"]
     argv = [host.tool("unshare", "util-linux"), *host.user_namespace(), *namespaces, "--"]
     path = f"{os.environ.get('PATH', '')}:{host.SEARCH_PATH}"
-    with folder.log.open("wb") as log:
-        bubble = subprocess.Popen(
+    with state_dir.log.open("wb") as log:
+        process = subprocess.Popen(
             [*argv, sys.executable, "-m", "lab.bubble", json.dumps(config)],
             stdin=subprocess.DEVNULL,
             stdout=log,
@@ -139,19 +142,19 @@ def launch(
         )
     os.close(report_end)
     os.close(owner_end)
-    os.write(lock, f"{bubble.pid}\n".encode())
-    folder.spec_file.write_text(spec.to_json() + "\n")
+    os.write(lock, f"{process.pid}\n".encode())
+    state_dir.spec_file.write_text(spec.to_json() + "\n")
     try:
-        _follow(read_end, folder, report)
+        _wait_until_ready(read_end, state_dir, report)
     except BaseException:
         os.close(owner)
-        bubble.kill()
-        bubble.wait()
+        process.kill()
+        process.wait()
         raise
-    return Bubble(bubble, owner)
+    return Bubble(process, owner)
 
 
-def _follow(read_end: int, folder: StateDir, report: Callable[[str], None]) -> None:
+def _wait_until_ready(read_end: int, state_dir: StateDir, report: Callable[[str], None]) -> None:
     with os.fdopen(read_end) as lines:
         for line in lines:
             message = json.loads(line)
@@ -160,5 +163,5 @@ def _follow(read_end: int, folder: StateDir, report: Callable[[str], None]) -> N
             if "ready" in message:
                 return
             report(message["progress"])
-    said = folder.log.read_text(errors="replace").strip().splitlines()
-    raise LabError(f"the lab did not come up: {said[-1] if said else 'no error message was logged'}")
+    log_lines = state_dir.log.read_text(errors="replace").strip().splitlines()
+    raise LabError(f"the lab did not come up: {log_lines[-1] if log_lines else 'no error message was logged'}")

@@ -1,7 +1,7 @@
-"""What a node is made to say wrongly: the time of `date`, the round trip of `ping`.
+"""Simulate a clock offset in the output of `date`, and network latency in the output of `ping`.
 
-All nodes share one kernel, so a clock cannot really differ, and a link cannot really be slow: only these two commands
-say so. Everything that shows such a setting calls it made up.
+All nodes share one kernel, so their clocks cannot really differ, and their links are not really slow. Only these two
+commands report the fault. Every message that shows such a setting labels it as simulated.
 """
 
 from __future__ import annotations
@@ -19,51 +19,51 @@ _SHIM = """\
 # The lab has this node lie about it; the real program is {name}.real.
 exec /usr/bin/python3 -ISB /usr/lib/pvelab/main.py {name} "$@"
 """
-_FARTHEST = 10 * 365 * 86400.0
-_SLOWEST = 60000.0
+_MAX_SKEW_SECONDS = 10 * 365 * 86400.0
+_MAX_PING_MS = 60000.0
 
 
 @dataclass(frozen=True, slots=True)
-class Lies:
-    """What one node says wrongly.
+class SimulatedOutput:
+    """The simulated values that one node reports.
 
     Attributes:
-        date_skew: seconds that its `date` is ahead (or behind, below 0); 0 tells the truth.
-        ping_ms: the round trip in milliseconds that its `ping` shows; None tells the truth.
+        date_skew: the seconds by which `date` is ahead, or behind if negative. 0 reports the real time.
+        ping_ms: the round-trip time in milliseconds that `ping` reports. None reports the real one.
     """
 
     date_skew: float = 0.0
     ping_ms: float | None = None
 
 
-def told(root: Path) -> Lies:
-    """What the node whose disk is at ``root`` says wrongly."""
+def told(root: Path) -> SimulatedOutput:
+    """Return the simulated values of the node whose root directory is *root*."""
     settings = _settings(root)
-    return Lies(date_skew=float(settings["date_skew"]), ping_ms=settings["ping_ms"])
+    return SimulatedOutput(date_skew=float(settings["date_skew"]), ping_ms=settings["ping_ms"])
 
 
-def tell(root: Path, lies: Lies) -> None:
-    """Make a node lie from now on, or tell the truth again; it may be running.
+def tell(root: Path, simulation: SimulatedOutput) -> None:
+    """Set or clear the simulated values of a node. The node may be running.
 
     Raises:
         LabError: a value is out of range.
     """
-    if abs(lies.date_skew) > _FARTHEST:
-        raise LabError(f"the clock offset must be at most ten years, not {lies.date_skew:g} s")
-    if lies.ping_ms is not None and not 0 <= lies.ping_ms <= _SLOWEST:
-        raise LabError(f"the round-trip time must be between 0 and {_SLOWEST:g} ms, not {lies.ping_ms:g}")
-    settings = {**_settings(root), "date_skew": lies.date_skew, "ping_ms": lies.ping_ms}
+    if abs(simulation.date_skew) > _MAX_SKEW_SECONDS:
+        raise LabError(f"the clock offset must be at most ten years, not {simulation.date_skew:g} s")
+    if simulation.ping_ms is not None and not 0 <= simulation.ping_ms <= _MAX_PING_MS:
+        raise LabError(f"the round-trip time must be between 0 and {_MAX_PING_MS:g} ms, not {simulation.ping_ms:g}")
+    settings = {**_settings(root), "date_skew": simulation.date_skew, "ping_ms": simulation.ping_ms}
     _replace(root / _SETTINGS, json.dumps(settings) + "\n", 0o644)
-    _stand_in(root / "usr/bin/date", wanted=lies.date_skew != 0)
-    _stand_in(root / "usr/bin/ping", wanted=lies.ping_ms is not None)
+    _set_shim(root / "usr/bin/date", wanted=simulation.date_skew != 0)
+    _set_shim(root / "usr/bin/ping", wanted=simulation.ping_ms is not None)
 
 
 def _settings(root: Path) -> dict[str, Any]:
     return dict(json.loads((root / _SETTINGS).read_text()))
 
 
-def _stand_in(program: Path, *, wanted: bool) -> None:
-    """Put our script in a program's place, or the program back; there is one of them at any moment."""
+def _set_shim(program: Path, *, wanted: bool) -> None:
+    """Replace a program with the shim, or restore the program. Both changes are atomic."""
     real = program.with_name(f"{program.name}.real")
     if wanted:
         if not real.exists():

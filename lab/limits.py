@@ -1,4 +1,4 @@
-"""What the lab allows itself on the machine it is a guest on."""
+"""Set the scheduling and resource limits of the lab's processes on the workstation."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ _CAP_SYS_NICE = 23
 
 
 def give_up_real_time() -> None:
-    """Let nothing started from here run at real-time priority.
+    """Prevent all programs that this process starts from running at real-time priority.
 
-    corosync asks for it and goes on without, as it must for an ordinary user. A few of it at real-time priority keep
-    their membership on a busy machine; a few dozen leave a small machine no time for anything else.
+    corosync requests real-time priority and continues without it, as it does for an unprivileged user. With a few
+    nodes, that priority keeps the membership stable on a busy workstation. With dozens, it starves all other processes.
 
     Raises:
-        OSError: the kernel refused.
+        OSError: the system call failed.
     """
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.prctl(_PR_CAPBSET_DROP, _CAP_SYS_NICE, 0, 0, 0) != 0:
@@ -26,6 +26,6 @@ def give_up_real_time() -> None:
 
 
 def open_many_files() -> None:
-    """Take as many descriptors as we may: each connection through the forwarder needs two."""
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
+    """Raise the limit on open files to the hard limit, because each forwarded connection needs two descriptors."""
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))

@@ -1,8 +1,8 @@
-"""Each node's own view of the load, and the fault that slows a node down.
+"""The load that each node reports, and the fault that slows a node down.
 
-All nodes share this machine's kernel, so its load would show on every one of them. Files on the node's disk are
-mounted over ``/proc/loadavg`` and ``/proc/pressure`` instead. A slow node reports an overload there, and its status
-commands sleep before they run: the fault costs no processor time, and corosync and HA keep their pace.
+All nodes share the workstation's kernel, so its load would show on every node. Files on the node's disk are mounted
+over ``/proc/loadavg`` and ``/proc/pressure`` instead. A slow node reports an overload there, and its status commands
+sleep before they run. The fault therefore uses no CPU time and does not delay corosync or HA.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""One emulated machine, seen from the bubble: its disk, its power, its processes."""
+"""Control one emulated node from inside the sandbox: its disk, its power and its processes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ DISK_SIZE = "1g"
 DISK_SIZE_WITH_POOL = "6g"
 """The disk of a node with real ZFS also holds the image of its pool."""
 REBOOT_STATUS = 133
-"""What a node's PID 1 ends with when the node is to start again: see lab.pve.layout."""
+"""The exit status with which a node's PID 1 requests a reboot. See lab.pve.layout."""
 _WATCHDOG = "run/pvelab/watchdog0"
 _STOPPED = "TtDZX"
 _STOP_ROUNDS = 500
@@ -31,11 +31,11 @@ _OSD_SAVE_SECONDS = 20.0
 
 
 class Machine:
-    """A node of the lab. Its disk lives as long as the bubble, everything else from start to kill.
+    """A node of the lab. Its disk lasts as long as the sandbox; all other state is lost when it is powered off.
 
     Attributes:
-        spec: its name, id and addresses.
-        boots: how often it was started.
+        spec: the node's name, ID and addresses.
+        boots: the number of times that the node has been started.
     """
 
     def __init__(self, spec: NodeSpec, *, last_id: int, switch: Switch) -> None:
@@ -52,22 +52,22 @@ class Machine:
 
     @property
     def root(self) -> Path:
-        """Its file system, mounted in the bubble whether it runs or not; /etc/pve, /run and the like are not in it."""
+        """The node's root directory in the sandbox, mounted even while it is off. It excludes /etc/pve, /run, etc."""
         return Path(self.spec.name, "root")
 
     @property
     def state(self) -> str:
-        """``running``, ``frozen`` or ``off``."""
+        """The power state: ``running``, ``frozen`` or ``off``."""
         if self._shell is None or self._shell.poll() is not None:
             return "off"
         return "frozen" if self._frozen else "running"
 
     @property
     def init(self) -> int:
-        """The pid of its init, in the bubble's numbers.
+        """The PID of the node's init process in the sandbox's PID namespace.
 
         Raises:
-            LabError: it is off.
+            LabError: the node is powered off.
         """
         if self.state == "off" or self._init is None:
             raise LabError(f"{self.spec.name} is powered off. Start it: {LAB_PROGRAM} lab.start {self.spec.name}")
@@ -75,88 +75,88 @@ class Machine:
 
     @property
     def pid(self) -> int | None:
-        """The pid of its init, in the bubble's numbers, or None while it is off."""
+        """The PID of the node's init process in the sandbox's PID namespace, or None if the node is powered off."""
         return None if self.state == "off" else self._init
 
     @property
     def hung(self) -> bool:
-        """Is its cluster file system stopped by ``hang``?"""
+        """Whether ``hang`` has suspended the node's pmxcfs."""
         return bool(self._hung) and self.state != "off"
 
     def insert_disk(self, rootfs: Path, size: str = DISK_SIZE) -> None:
-        """Lay an empty disk over the root file system, and mount both together at ``root``.
+        """Create an empty disk, and mount it at ``root`` as an overlay on the root file system.
 
-        Relative paths, because a comma or colon in a path would be read as part of the overlay's options.
+        The paths are relative, because a comma or colon in a path would be parsed as part of the overlay options.
         """
         disk = Path(self.spec.name)
         disk.mkdir()
         mounts.mount("tmpfs", disk, 0, f"mode=755,size={size}")
-        for folder in ("upper", "work", "root"):
-            (disk / folder).mkdir()
+        for directory in ("upper", "work", "root"):
+            (disk / directory).mkdir()
         options = f"lowerdir={rootfs},upperdir={disk / 'upper'},workdir={disk / 'work'}"
-        if not _in_first_user_namespace():
+        if not _in_initial_user_namespace():
             options += ",userxattr"
         mounts.mount("overlay", self.root, 0, options)
-        # For the programs that prepare the disk; a running machine has its own /dev over it.
+        # The programs that prepare the disk need /dev/null. A running node mounts its own /dev over it.
         (self.root / "dev" / "null").touch()
         mounts.bind("/dev/null", self.root / "dev" / "null")
 
     def start(self) -> None:
-        """Power on: new namespaces, cables plugged, its init started. Returns while it still boots.
+        """Power on: create the namespaces, connect the links, and start init. Do not wait for the boot to finish.
 
         Raises:
-            LabError: it is on already, or it did not come up.
+            LabError: the node is already on, or failed to start.
         """
         with self._changing:
             self.plug_in()
             self.switch_on()
 
     def plug_in(self) -> None:
-        """Make the namespaces and plug the cables, and hold it there: the first half of ``start``.
+        """Create the namespaces and connect the links, but do not boot yet. This is the first half of ``start``.
 
         Raises:
-            LabError: it is on already, or it did not come up.
+            LabError: the node is already on, or failed to start.
         """
         with self._changing:
             if self.state != "off":
                 raise LabError(f"{self.spec.name} is already {self.state}")
             namespaces = ["--net", "--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child"]
             argv = [sys.executable, "-S", "-m", "lab.node", self.spec.name, str(self.spec.id), str(self._last_id)]
-            shell = subprocess.Popen(
+            launcher = subprocess.Popen(
                 [host.tool("unshare", "util-linux"), *namespaces, "--", *argv],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
             )
-            self._hear(shell, "ready")
-            self._init = processes.child_of(shell.pid)
-            self._switch.plug(self.spec, shell.pid)
-            self._shell, self._frozen, self._hung = shell, False, set()
+            self._expect_line(launcher, "ready")
+            self._init = processes.child_of(launcher.pid)
+            self._switch.plug(self.spec, launcher.pid)
+            self._shell, self._frozen, self._hung = launcher, False, set()
 
     def switch_on(self) -> None:
-        """Let a machine that ``plug_in`` holds boot: the second half of ``start``.
+        """Boot a node that ``plug_in`` has prepared. This is the second half of ``start``.
 
         Raises:
-            LabError: it did not come up.
+            LabError: the node failed to start.
         """
         with self._changing:
-            shell = self._shell
-            assert shell is not None
-            assert shell.stdin is not None
-            with shell.stdin:
-                shell.stdin.write(b"go\n")
-            self._hear(shell, "booting")
+            launcher = self._shell
+            assert launcher is not None
+            assert launcher.stdin is not None
+            with launcher.stdin:
+                launcher.stdin.write(b"go\n")
+            self._expect_line(launcher, "booting")
             self.boots += 1
 
-    def _hear(self, shell: subprocess.Popen[bytes], word: str) -> None:
-        assert shell.stdout is not None
-        if shell.stdout.readline().decode().strip() != word:
-            raise LabError(f"{self.spec.name} did not start: exit status {shell.wait()} (more in lab.log)")
+    def _expect_line(self, launcher: subprocess.Popen[bytes], expected: str) -> None:
+        assert launcher.stdout is not None
+        if launcher.stdout.readline().decode().strip() != expected:
+            raise LabError(f"{self.spec.name} did not start: exit status {launcher.wait()} (more in lab.log)")
 
     def kill(self) -> None:
-        """Power off without a word: the cables first, so that nobody hears a goodbye, then SIGKILL to its PID 1.
+        """Cut the power: disconnect the links first, so that the other nodes get no notice, then kill PID 1.
 
         Raises:
-            LabError: it is off already.
+            LabError: the node is already powered off.
         """
         with self._changing:
             init = self.init
@@ -181,22 +181,24 @@ class Machine:
         for pid in osds:
             _signal(pid, signal.SIGTERM)
             _signal(pid, signal.SIGCONT)
-        end = time.monotonic() + _OSD_SAVE_SECONDS
-        while time.monotonic() < end and any((osd := processes.read_process(pid)) and osd.state != "Z" for pid in osds):
+        deadline = time.monotonic() + _OSD_SAVE_SECONDS
+        while time.monotonic() < deadline and any(
+            (osd := processes.read_process(pid)) and osd.state != "Z" for pid in osds
+        ):
             time.sleep(0.05)
 
     @property
     def asks_for_reboot(self) -> bool:
-        """Did its PID 1 end in order to start again?"""
+        """Whether the node's PID 1 has exited to request a reboot."""
         return self._shell is not None and self._shell.poll() == REBOOT_STATUS
 
     @property
     def restarts(self) -> bool:
-        """Is it off for an instant only, as it resets itself?"""
+        """Whether the node is only briefly off because it is resetting or rebooting."""
         return self._resetting or self.asks_for_reboot
 
     def watchdog_age(self) -> float | None:
-        """Seconds since its watchdog device was last written to; None while the device's timer does not run."""
+        """Return the seconds since the last write to the watchdog device, or None if the watchdog is not armed."""
         if self._init is None or self.state == "off":
             return None
         try:
@@ -205,15 +207,15 @@ class Machine:
             return None
 
     def wants_reset(self, limit: float) -> bool:
-        """Has its watchdog's timer run out, after ``limit`` seconds, or did it ask to start again?"""
+        """Return whether the watchdog has expired after *limit* seconds, or the node has requested a reboot."""
         age = self.watchdog_age()
         return self.asks_for_reboot or (age is not None and age > limit)
 
     def reset(self, limit: float) -> None:
-        """Off without a word, where it is on, and on again, if it still wants that: somebody may have been faster.
+        """Power-cycle the node if it still needs a reset. Another thread may have restarted it in the meantime.
 
         Raises:
-            LabError: it did not come up.
+            LabError: the node failed to start.
         """
         with self._changing:
             if not self.wants_reset(limit):
@@ -227,10 +229,10 @@ class Machine:
                 self._resetting = False
 
     def freeze(self) -> None:
-        """Stop every process with SIGSTOP until none runs, children born meanwhile included.
+        """Send SIGSTOP to all processes until none is running, including children that are forked in the meantime.
 
         Raises:
-            LabError: it is not running, or new processes never ended.
+            LabError: the node is powered off, or new processes keep starting.
         """
         with self._changing:
             init = self.init
@@ -247,7 +249,7 @@ class Machine:
             raise LabError(f"cannot freeze {self.spec.name}: new processes keep starting")
 
     def thaw(self) -> None:
-        """Let every process of a frozen machine run on, but for what ``hang`` has stopped."""
+        """Resume all processes of a frozen node, except those that ``hang`` has suspended."""
         with self._changing:
             if self.state != "frozen":
                 raise LabError(f"{self.spec.name} is {self.state}, not frozen")
@@ -257,21 +259,21 @@ class Machine:
             self._frozen = False
 
     def hang(self) -> None:
-        """Stop the cluster file system alone: every access to /etc/pve waits for ever.
+        """Suspend only pmxcfs, so that every access to /etc/pve blocks indefinitely.
 
         Raises:
-            LabError: the machine is off or has no cluster file system running.
+            LabError: the node is powered off, or pmxcfs is not running.
         """
         with self._changing:
-            found = {process.pid for process in processes.members(self.init) if "pmxcfs" in process.command}
-            if not found:
+            pids = {process.pid for process in processes.members(self.init) if "pmxcfs" in process.command}
+            if not pids:
                 raise LabError(f"pmxcfs is not running on {self.spec.name}")
-            for pid in found:
+            for pid in pids:
                 _signal(pid, signal.SIGSTOP)
-            self._hung = found
+            self._hung = pids
 
     def unhang(self) -> None:
-        """Let a hung cluster file system run on."""
+        """Resume pmxcfs after ``hang``."""
         with self._changing:
             if not self.hung:
                 raise LabError(f"the pmxcfs of {self.spec.name} is not hung")
@@ -281,23 +283,23 @@ class Machine:
             self._hung = set()
 
     def enter(self, argv: Sequence[str]) -> list[str]:
-        """The command that runs ``argv`` in the machine.
+        """Return the command that runs *argv* on the node.
 
         Raises:
-            LabError: it is off or frozen.
+            LabError: the node is powered off or frozen.
         """
         if self.state == "frozen":
             raise LabError(f"{self.spec.name} is frozen. Resume it: {LAB_PROGRAM} lab.thaw {self.spec.name}")
         nsenter = [host.tool("nsenter", "util-linux"), "--target", str(self.init)]
-        # All but cgroup and user: the first is refused without root, the second is ours already.
+        # Skip two namespaces: entering the cgroup namespace requires root, and the user namespace is already shared.
         return [*nsenter, "--mount", "--uts", "--ipc", "--net", "--pid", "--root", "--wd", "--", *argv]
 
     def run(self, argv: Sequence[str], *, timeout: float, stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]:
-        """Run a command in the machine and return what came of it.
+        """Run a command on the node and return its result.
 
         Raises:
-            TimedOut: the command took longer than ``timeout`` seconds.
-            LabError: it is off or frozen.
+            TimedOut: the command ran for more than ``timeout`` seconds.
+            LabError: the node is powered off or frozen.
         """
         try:
             return subprocess.run(
@@ -308,13 +310,13 @@ class Machine:
 
 
 def _signal(pid: int, number: int) -> None:
-    """Send a signal; a process that has ended meanwhile needs none."""
+    """Send a signal to a process, unless the process has already exited."""
     try:
         os.kill(pid, number)
     except ProcessLookupError:
         return
 
 
-def _in_first_user_namespace() -> bool:
-    """Are our user ids the machine's own? Its map then covers all 32 bits."""
+def _in_initial_user_namespace() -> bool:
+    """Return whether this process is in the initial user namespace, whose UID map covers all 32 bits."""
     return Path("/proc/self/uid_map").read_text().split() == ["0", "0", "4294967295"]

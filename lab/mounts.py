@@ -1,4 +1,4 @@
-"""The few file system calls that need no helper program: mount, bind, pivot_root."""
+"""Wrappers for the mount and pivot_root system calls, so that the lab needs no helper program for them."""
 
 from __future__ import annotations
 
@@ -13,50 +13,50 @@ MNT_DETACH = 2
 _libc = ctypes.CDLL(None, use_errno=True)
 
 
-def _checked(result: int, what: str) -> None:
+def _raise_on_error(result: int, operation: str) -> None:
     if result != 0:
         error = ctypes.get_errno()
-        raise OSError(error, f"{what}: {os.strerror(error)}")
+        raise OSError(error, f"{operation}: {os.strerror(error)}")
 
 
 def mount(kind: str, target: Path | str, flags: int = 0, options: str = "") -> None:
     """Mount a file system that has no device.
 
     Args:
-        kind: ``tmpfs``, ``proc``, ``sysfs``, ``devpts``, ``overlay``.
+        kind: ``tmpfs``, ``proc``, ``sysfs``, ``devpts`` or ``overlay``.
         target: an existing directory.
         flags: ``MS_*`` bits.
-        options: as after ``mount -o``.
+        options: the options, as for ``mount -o``.
 
     Raises:
-        OSError: the kernel refused.
+        OSError: the system call failed.
     """
     result = _libc.mount(kind.encode(), os.fsencode(target), kind.encode(), ctypes.c_ulong(flags), options.encode())
-    _checked(result, f"mount {kind} on {target}")
+    _raise_on_error(result, f"mount {kind} on {target}")
 
 
 def bind(source: Path | str, target: Path | str) -> None:
-    """Make a file or directory visible at a second place.
+    """Bind-mount a file or directory recursively.
 
     Raises:
-        OSError: the kernel refused.
+        OSError: the system call failed.
     """
     result = _libc.mount(os.fsencode(source), os.fsencode(target), None, ctypes.c_ulong(MS_BIND | MS_REC), None)
-    _checked(result, f"bind {source} to {target}")
+    _raise_on_error(result, f"bind {source} to {target}")
 
 
 def make_private() -> None:
-    """Keep every later mount of this namespace to itself."""
-    _checked(_libc.mount(None, b"/", None, ctypes.c_ulong(MS_REC | MS_PRIVATE), None), "make / private")
+    """Stop the propagation of mounts between this mount namespace and others."""
+    _raise_on_error(_libc.mount(None, b"/", None, ctypes.c_ulong(MS_REC | MS_PRIVATE), None), "make / private")
 
 
 def pivot_into(root: Path) -> None:
-    """Make a directory, which must be a mount point, the root and let go of everything outside of it.
+    """Make the mount point *root* the root directory, and detach the old root.
 
     Raises:
-        OSError: the kernel refused.
+        OSError: a system call failed.
     """
     os.chdir(root)
-    _checked(_libc.pivot_root(b".", b"."), f"pivot_root to {root}")
-    _checked(_libc.umount2(b".", MNT_DETACH), "detach the old root")
+    _raise_on_error(_libc.pivot_root(b".", b"."), f"pivot_root to {root}")
+    _raise_on_error(_libc.umount2(b".", MNT_DETACH), "detach the old root")
     os.chdir("/")

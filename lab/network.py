@@ -1,4 +1,4 @@
-"""The lab's network: one bridge per link in the bubble, one port per node and link. Texts for ``ip`` and ``nft``."""
+"""Generate the ``ip`` and ``nft`` input for the lab's network: a bridge per link, and a port per node and link."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ TABLE = "labswitch"
 
 
 def port(node: NodeSpec, link: int) -> str:
-    """Name of the switch's end of a node's cable."""
+    """Return the name of the switch port to which a node's link is connected."""
     return f"port{node.id}.{link}"
 
 
 def switch_batch(nodes: Iterable[NodeSpec]) -> str:
-    """``ip -batch`` lines that make the switch: bridges, the bubble's own addresses, permanent neighbours.
+    """Return the ``ip -batch`` lines that create the switch: bridges, the sandbox's addresses and neighbour entries.
 
-    The neighbours are permanent because the kernel's table of learned ones is shared by all namespaces of the
-    machine and overflows at 32 nodes.
+    The entries are permanent, because all namespaces share the kernel's table of learned neighbours, which overflows at
+    32 nodes.
     """
     lines = ["link set lo up"]
     for link in LINKS:
@@ -32,12 +32,12 @@ def switch_batch(nodes: Iterable[NodeSpec]) -> str:
 
 
 def plug_batch(node: NodeSpec, netns_pid: int, cut: Iterable[int]) -> str:
-    """``ip -batch`` lines that connect a booting node to the switch.
+    """Return the ``ip -batch`` lines that connect a booting node to the switch.
 
     Args:
         node: the node.
         netns_pid: a process in the node's network namespace.
-        cut: links whose port stays down.
+        cut: the links whose ports stay down.
     """
     lines = []
     for link in LINKS:
@@ -49,21 +49,21 @@ def plug_batch(node: NodeSpec, netns_pid: int, cut: Iterable[int]) -> str:
 
 
 def unplug_batch(node: NodeSpec) -> str:
-    """``ip -batch`` lines that take a dead node's cables away."""
+    """Return the ``ip -batch`` lines that delete the switch ports of a powered-off node."""
     return "".join(f"link del {port(node, link)}\n" for link in LINKS)
 
 
 def port_batch(node: NodeSpec, links: Iterable[int], state: str) -> str:
-    """``ip -batch`` lines that set a node's switch ports ``up`` or ``down``."""
+    """Return the ``ip -batch`` lines that set a node's switch ports ``up`` or ``down``."""
     return "".join(f"link set {port(node, link)} {state}\n" for link in links)
 
 
 def node_batch(node_id: int, last_id: int) -> str:
-    """``ip -batch`` lines for a node itself: its addresses, its permanent neighbours, and the bridge for its guests.
+    """Return the ``ip -batch`` lines that set up a node's addresses, permanent neighbours and guest bridge.
 
     Args:
-        node_id: the node.
-        last_id: the highest node id of the lab.
+        node_id: the node's ID.
+        last_id: the highest node ID in the lab.
     """
     lines = ["link set lo up", "link add vmbr0 type bridge", "link set vmbr0 up"]
     others = [other for other in [*range(1, last_id + 1), SWITCH_ID] if other != node_id]
@@ -78,9 +78,10 @@ def _neighbour(link: int, node_id: int, device: str) -> str:
 
 
 def partition_ruleset(groups: Sequence[Sequence[NodeSpec]]) -> str:
-    """``nft -f`` text: nothing passes between two groups, on any link; no groups: everything passes.
+    """Return the ``nft -f`` ruleset that drops all traffic between the groups. Without groups, it drops nothing.
 
-    Only frames forwarded between ports are looked at, so every node stays reachable from outside.
+    The ruleset filters only frames that are forwarded between ports, so every node stays reachable from the
+    workstation.
     """
     pairs = [
         f"{port(left, link)} . {port(right, link)}"

@@ -1,9 +1,8 @@
-"""Becomes PID 1 of a node: runs in the node's fresh namespaces, mounts what it needs, then starts its init.
+"""The first process of a node, which runs in the node's new namespaces, mounts its file systems and executes init.
 
-Started by ``lab.machine`` as ``unshare … python -m lab.node NAME ID LAST_ID``, in the bubble's folder, with the
-node's disk mounted at ``NAME/root``. It writes ``ready`` to its standard output when its namespaces exist, goes
-on when its standard input has given a line, which says that its network cables are plugged, and writes ``booting``
-before it turns into the node's own init.
+``lab.machine`` starts it as ``unshare … python -m lab.node NAME ID LAST_ID`` in the sandbox's working directory, with
+the node's disk mounted at ``NAME/root``. The process prints ``ready`` when its namespaces exist. It then waits for a
+line on standard input, which signals that its links are connected, and prints ``booting`` before it executes init.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ ENVIRONMENT = {
 }
 CONSOLE = "/var/log/pvelab/console.log"
 SHARED_DIRECTORY = "/srv/shared"
-"""The same small directory on every node, for a shared storage."""
+"""A small directory that all nodes share, for use as shared storage."""
 _DEVICES = ("null", "zero", "full", "random", "urandom", "tty", "fuse")
 _DEVICE_LINKS = {
     "fd": "/proc/self/fd",
@@ -37,7 +36,7 @@ _DEVICE_LINKS = {
 
 
 def main() -> None:
-    """Set the node up and turn into its init."""
+    """Set up the node and execute its init."""
     name, node_id, last_id = sys.argv[1], int(sys.argv[2]), int(sys.argv[3])
     print("ready", flush=True)
     if not sys.stdin.readline():
@@ -55,7 +54,7 @@ def main() -> None:
 
 
 def _mount_all(root: Path) -> None:
-    """Mount what every machine has of its own: /proc, /sys, /dev, /run, /tmp."""
+    """Mount the node's private /proc, /sys, /dev, /run and /tmp."""
     mounts.mount("proc", root / "proc", mounts.MS_NOSUID | mounts.MS_NODEV | mounts.MS_NOEXEC)
     load.mount(root)
     mounts.mount("sysfs", root / "sys", mounts.MS_RDONLY | mounts.MS_NOSUID | mounts.MS_NODEV | mounts.MS_NOEXEC)
@@ -67,40 +66,40 @@ def _mount_all(root: Path) -> None:
             mounts.bind(f"/dev/{device}", dev / device)
     for link, target in _DEVICE_LINKS.items():
         (dev / link).symlink_to(target)
-    for folder in ("pts", "shm"):
-        (dev / folder).mkdir()
+    for directory in ("pts", "shm"):
+        (dev / directory).mkdir()
     mounts.mount("devpts", dev / "pts", mounts.MS_NOSUID | mounts.MS_NOEXEC, "newinstance,ptmxmode=0666,mode=620,gid=5")
-    # corosync's shared memory files carry pid numbers, which collide between nodes: each has its own.
-    _mount_memory(dev / "shm")
+    # Each node needs its own /dev/shm: corosync's file names there contain PIDs, which collide between nodes.
+    _mount_shared_memory(dev / "shm")
     mounts.mount("tmpfs", root / "run", mounts.MS_NOSUID | mounts.MS_NODEV, "mode=755")
     (root / "run" / "lock").mkdir(mode=0o1777)
     mounts.mount("tmpfs", root / "tmp", mounts.MS_NOSUID | mounts.MS_NODEV, "mode=1777")
 
 
 def _mount_shared(root: Path) -> None:
-    """Mount a directory of the bubble. Its name cannot be that of a node."""
+    """Mount the shared directory from the sandbox. Its name starts with a dot, so it cannot be a node's name."""
     source, target = Path(".shared"), root / SHARED_DIRECTORY.lstrip("/")
     source.mkdir(exist_ok=True)
     target.mkdir(parents=True, exist_ok=True)
     mounts.bind(source, target)
 
 
-def _mount_memory(folder: Path) -> None:
-    """Mount shared memory. Each question to corosync takes megabytes of it: in larger pages that costs a third less."""
+def _mount_shared_memory(directory: Path) -> None:
+    """Mount /dev/shm with huge pages, which make a corosync query a third cheaper: each query maps several megabytes."""
     flags = mounts.MS_NOSUID | mounts.MS_NODEV
     try:
-        mounts.mount("tmpfs", folder, flags, "mode=1777,huge=within_size")
+        mounts.mount("tmpfs", directory, flags, "mode=1777,huge=within_size")
     except OSError:
-        # Not every kernel has them.
-        mounts.mount("tmpfs", folder, flags, "mode=1777")
+        # Not every kernel supports huge pages in tmpfs.
+        mounts.mount("tmpfs", directory, flags, "mode=1777")
 
 
 def _use_console() -> None:
-    """Point the standard streams at the node's own console log, away from the lab's pipes."""
+    """Redirect the standard streams from the lab's pipes to the node's console log."""
     Path(CONSOLE).parent.mkdir(parents=True, exist_ok=True)
-    nothing = os.open("/dev/null", os.O_RDONLY)
+    devnull = os.open("/dev/null", os.O_RDONLY)
     console = os.open(CONSOLE, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644)
-    for source, target in ((nothing, 0), (console, 1), (console, 2)):
+    for source, target in ((devnull, 0), (console, 1), (console, 2)):
         os.dup2(source, target)
 
 

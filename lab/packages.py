@@ -1,6 +1,6 @@
-"""Takes a Debian package off a node and puts it back, as `apt remove` and `apt install` would if there were a network.
+"""Remove and reinstall a Debian package on a node, like `apt remove` and `apt install` but without a network.
 
-Only files and dpkg's own list are touched: what runs already runs on, and configuration stays.
+Only the package's files and the dpkg status file change. Running programs keep running, and the configuration is kept.
 """
 
 from __future__ import annotations
@@ -17,19 +17,19 @@ _REMOVED_ENTRY = re.compile(rf"^Package: (\S+)\nStatus: {_REMOVED}$", re.MULTILI
 
 
 def removed(root: Path) -> tuple[str, ...]:
-    """The packages that a machine has been deprived of."""
+    """Return the packages that have been removed from a node."""
     return tuple(_REMOVED_ENTRY.findall((root / _STATUS).read_text()))
 
 
 def remove(root: Path, package: str) -> None:
-    """Take a package's programs away.
+    """Delete a package's files and mark the package as removed.
 
     Args:
-        root: the machine's disk.
-        package: its name.
+        root: the node's root directory.
+        package: the package name.
 
     Raises:
-        LabError: it is not there.
+        LabError: the package is not installed.
     """
     _mark(root, package, _INSTALLED, _REMOVED)
     for path in _files(root, package):
@@ -37,15 +37,15 @@ def remove(root: Path, package: str) -> None:
 
 
 def install(root: Path, rootfs: Path, package: str) -> None:
-    """Put a package's programs back.
+    """Restore a package's files and mark the package as installed.
 
     Args:
-        root: the machine's disk.
-        rootfs: the root file system that the disk was made from.
-        package: its name.
+        root: the node's root directory.
+        rootfs: the root file system on which the node's disk is based.
+        package: the package name.
 
     Raises:
-        LabError: it has not been removed.
+        LabError: the package has not been removed.
     """
     _mark(root, package, _REMOVED, _INSTALLED)
     for path in _files(rootfs, package):
@@ -62,7 +62,7 @@ def _mark(root: Path, package: str, old: str, new: str) -> None:
 
 
 def _files(root: Path, package: str) -> list[Path]:
-    """What a package has outside /etc, as far as it is there: manuals never were."""
+    """Return the package's files outside /etc that exist. The root file system has no manual pages, for example."""
     listed = (root / f"var/lib/dpkg/info/{package}.list").read_text().splitlines()
     paths = [root / line.lstrip("/") for line in listed if not line.startswith("/etc")]
     return [path for path in paths if path.is_symlink() or path.is_file()]

@@ -1,4 +1,4 @@
-"""Looks at /proc: who lives in which pid namespace, who is whose child."""
+"""Read processes, their parents and their PID namespaces from /proc."""
 
 from __future__ import annotations
 
@@ -12,14 +12,14 @@ PROC = Path("/proc")
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """One process as seen from the pid namespace of the reader.
+    """A process, as seen from the caller's PID namespace.
 
     Attributes:
-        pid: its number for the reader.
-        parent: its parent's number for the reader, 0 if that is outside.
-        state: the letter of ``ps``: R, S, D, T, Z …
-        pids: its numbers from the reader's namespace inwards.
-        command: its command line, arguments parted by blanks.
+        pid: the PID in the caller's namespace.
+        parent: the parent's PID in the caller's namespace, or 0 if the parent is outside it.
+        state: the state letter that ``ps`` shows, such as R, S, D, T or Z.
+        pids: the PID in each nested namespace, starting with the caller's.
+        command: the command line, with its arguments separated by spaces.
     """
 
     pid: int
@@ -30,16 +30,16 @@ class Process:
 
 
 def all_processes() -> Iterator[Process]:
-    """Every process that can be seen; one that ends meanwhile is left out."""
+    """Yield every visible process. Skip processes that exit during the scan."""
     for entry in os.scandir(PROC):
         if entry.name.isdigit():
-            found = read_process(int(entry.name))
-            if found is not None:
-                yield found
+            process = read_process(int(entry.name))
+            if process is not None:
+                yield process
 
 
 def read_process(pid: int) -> Process | None:
-    """One process, or None if there is none."""
+    """Return the process with this PID, or None if it does not exist."""
     try:
         status = (PROC / str(pid) / "status").read_text(errors="replace")
         command = (PROC / str(pid) / "cmdline").read_bytes()
@@ -56,7 +56,7 @@ def read_process(pid: int) -> Process | None:
 
 
 def namespace(pid: int, kind: str = "pid") -> str | None:
-    """The identity of the namespace a process is in, or None if it is gone or not ours to look at."""
+    """Return the identifier of a process's namespace, or None if the process has exited or access is denied."""
     try:
         return str((PROC / str(pid) / "ns" / kind).readlink())
     except OSError:
@@ -64,24 +64,24 @@ def namespace(pid: int, kind: str = "pid") -> str | None:
 
 
 def members(init: int) -> tuple[Process, ...]:
-    """Every process in the pid namespace of ``init``, itself included."""
-    wanted = namespace(init)
-    if wanted is None:
+    """Return all processes in the PID namespace of *init*, including *init*."""
+    init_namespace = namespace(init)
+    if init_namespace is None:
         return ()
-    return tuple(process for process in all_processes() if namespace(process.pid) == wanted)
+    return tuple(process for process in all_processes() if namespace(process.pid) == init_namespace)
 
 
 def child_of(parent: int) -> int | None:
-    """The first child of a process, or None."""
+    """Return the PID of the first child of a process, or None."""
     return next((process.pid for process in all_processes() if process.parent == parent), None)
 
 
 def descendants(ancestor: int) -> dict[int, Process]:
-    """Every process below ``ancestor``, by pid."""
-    everyone = {process.pid: process for process in all_processes()}
-    below: dict[int, Process] = {}
+    """Return all descendants of *ancestor*, by PID."""
+    by_pid = {process.pid: process for process in all_processes()}
+    found: dict[int, Process] = {}
     frontier = {ancestor}
     while frontier:
-        frontier = {pid for pid, process in everyone.items() if process.parent in frontier and pid not in below}
-        below.update({pid: everyone[pid] for pid in frontier})
-    return below
+        frontier = {pid for pid, process in by_pid.items() if process.parent in frontier and pid not in found}
+        found.update({pid: by_pid[pid] for pid in frontier})
+    return found

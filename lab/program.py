@@ -7,7 +7,7 @@ from pathlib import Path
 _INSTALLED = Path(__file__).parent.parent.name == "_bundled"
 
 LAB_PROGRAM = "pvefleet" if _INSTALLED else "inv"
-"""The program that has the tasks ``lab.*``."""
+"""The program that provides the ``lab.*`` tasks."""
 
 OPERATOR_PROGRAM = "pvefleet" if _INSTALLED else "fab"
 """The program that operates a cluster over SSH."""

@@ -1,4 +1,4 @@
-"""A host beside the cluster with a QNetd server: Debian, sshd, corosync-qnetd, and no Proxmox VE."""
+"""A separate host for the QNetd server, which runs Debian, sshd and corosync-qnetd, but not Proxmox VE."""
 
 from __future__ import annotations
 
@@ -13,47 +13,47 @@ from lab.spec import SSH_PORT
 from lab.state import StateDir
 
 PORT = 5403
-_SECONDS = 30.0
-_PAUSE = 0.1
+_TIMEOUT = 30.0
+_POLL_SECONDS = 0.1
 
 
-def ensure(site: Site, folder: StateDir) -> str:
-    """Start the host unless the lab has it already; return its address on link 0, which every node reaches.
+def ensure(site: Site, state_dir: StateDir) -> str:
+    """Start the QNetd host unless the lab has one, and return its address on link 0, which every node can reach.
 
     Args:
         site: the lab.
-        folder: has root's password and key; the host's own key is added to its known_hosts.
+        state_dir: provides the root password and the SSH key. The host key is added to its known_hosts.
 
     Raises:
-        LabError: it does not come up.
+        LabError: the host failed to start.
     """
     with site.changing:
         if site.qnetd is None:
             machine = site.add_qnetd()
-            _install(site, machine, folder)
+            _install(site, machine, state_dir)
             machine.start()
             _wait(machine)
     return site.spec.qnetd.address(0)
 
 
-def _install(site: Site, machine: Machine, folder: StateDir) -> None:
+def _install(site: Site, machine: Machine, state_dir: StateDir) -> None:
     from lab.pve.install import install_qnetd
 
-    key = folder.identity.with_suffix(".pub").read_text()
+    key = state_dir.identity.with_suffix(".pub").read_text()
     node = formation.node_record(site.spec, machine, key)
-    install_qnetd(machine.root, node=node, root_password=folder.root_password.read_text().strip())
-    with folder.known_hosts.open("a") as file:
+    install_qnetd(machine.root, node=node, root_password=state_dir.root_password.read_text().strip())
+    with state_dir.known_hosts.open("a") as file:
         file.write(formation.known_host(machine))
 
 
 def _wait(machine: Machine) -> None:
-    """Wait until both servers listen."""
-    end = time.monotonic() + _SECONDS
+    """Wait until sshd and corosync-qnetd are listening."""
+    deadline = time.monotonic() + _TIMEOUT
     for port in (SSH_PORT, PORT):
         while not _listens(machine.spec.address(0), port):
-            if time.monotonic() > end:
+            if time.monotonic() > deadline:
                 raise LabError(f"nothing listens on port {port} of {machine.spec.name}")
-            time.sleep(_PAUSE)
+            time.sleep(_POLL_SECONDS)
 
 
 def _listens(address: str, port: int) -> bool:

@@ -1,4 +1,4 @@
-"""The nodes' root file system: a minimal Debian made once by mmdebstrap and kept in a cache."""
+"""The nodes' root file system: a minimal Debian system that mmdebstrap builds once and that is then cached."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ PACKAGES = (
     "systemd-sysv",
     "zstd",
 )
-# The library alone: the package fuse3 would change the mode of the machine's own /dev/fuse.
+# Install only the library, because the fuse3 package would change the mode of the workstation's /dev/fuse.
 FUSE_LIBRARY = {"trixie": "libfuse3-4", "bookworm": "libfuse3-3"}
 CEPH_PACKAGES = ("ceph-mon", "ceph-mgr", "ceph-osd")
 """Only a lab with Ceph has these, in a root file system of its own. Other labs never download them."""
@@ -44,25 +44,25 @@ OPTIONS = (
     "--dpkgopt=path-exclude=/usr/share/locale/*",
     "--dpkgopt=path-exclude=/usr/share/doc/*",
 )
-# Device files cannot be made in a user namespace; host keys must differ between nodes.
-LEFT_OUT = ("./dev/*", "./etc/ssh/ssh_host_*", "./etc/machine-id")
+# Device files cannot be created in a user namespace, and host keys must differ between nodes.
+EXCLUDED_PATHS = ("./dev/*", "./etc/ssh/ssh_host_*", "./etc/machine-id")
 _BUILD_SECONDS = 900
 
 
 def cache_dir() -> Path:
-    """Where root file systems are kept: ``PVEFLEET_LAB_CACHE``, else ``~/.cache/pvefleet-lab``."""
-    chosen = os.environ.get("PVEFLEET_LAB_CACHE")
-    return Path(chosen) if chosen else Path.home() / ".cache" / "pvefleet-lab"
+    """Return the cache directory: ``PVEFLEET_LAB_CACHE`` if it is set, otherwise ``~/.cache/pvefleet-lab``."""
+    configured = os.environ.get("PVEFLEET_LAB_CACHE")
+    return Path(configured) if configured else Path.home() / ".cache" / "pvefleet-lab"
 
 
 def packages(suite: str, *, ceph: bool = False, zfs: bool = False) -> tuple[str, ...]:
-    """What is installed beside Debian's minimal base."""
+    """Return the packages that are installed in addition to Debian's minimal base system."""
     return (*PACKAGES, FUSE_LIBRARY[suite], *(CEPH_PACKAGES if ceph else ()), *(ZFS_PACKAGES if zfs else ()))
 
 
 def location(suite: str, cache: Path, *, ceph: bool = False, zfs: bool = False) -> Path:
-    """The folder of one root file system; another package list or another owner makes it another folder."""
-    recipe = "\n".join([*packages(suite, ceph=ceph, zfs=zfs), *OPTIONS, *LEFT_OUT, platform.machine()])
+    """Return the directory of a root file system. Its name depends on the package list and on the owner."""
+    recipe = "\n".join([*packages(suite, ceph=ceph, zfs=zfs), *OPTIONS, *EXCLUDED_PATHS, platform.machine()])
     owner = "root" if host.is_root() else f"user{os.geteuid()}"
     return cache / f"{suite}-{hashlib.sha256(recipe.encode()).hexdigest()[:12]}-{owner}"
 
@@ -87,48 +87,48 @@ def ensure(
     Raises:
         LabError: mmdebstrap is missing or failed.
     """
-    place = location(suite, cache, ceph=ceph, zfs=zfs)
+    entry = location(suite, cache, ceph=ceph, zfs=zfs)
 
     def build(target: Path, scratch: Path, lock: int) -> None:
         mmdebstrap = host.tool("mmdebstrap", "mmdebstrap")
         extra, seconds = (" with Ceph", 120) if ceph else (" with QEMU", 60) if zfs else ("", 30)
         report(f"building the root file system (Debian {suite}{extra}); first start only, about {seconds} s")
         _build(
-            mmdebstrap, suite, packages(suite, ceph=ceph, zfs=zfs), target, scratch, lock, cache / f"{place.name}.log"
+            mmdebstrap, suite, packages(suite, ceph=ceph, zfs=zfs), target, scratch, lock, cache / f"{entry.name}.log"
         )
 
-    return cached(place, build)
+    return cached(entry, build)
 
 
-def cached(place: Path, build: Callable[[Path, Path, int], None]) -> Path:
-    """Return the cache entry *place*, and call *build* first if the entry does not exist.
+def cached(entry: Path, build: Callable[[Path, Path, int], None]) -> Path:
+    """Return the cache directory *entry*, and call *build* first if the entry does not exist.
 
     *build* receives the directory to fill, a scratch directory, and the descriptor of the entry's lock. The directory
     is renamed when it is complete, so a killed build is never used. The next build removes its remains.
     """
-    if place.is_dir():
-        return place
-    cache = place.parent
+    if entry.is_dir():
+        return entry
+    cache = entry.parent
     cache.mkdir(parents=True, exist_ok=True)
-    with _locked(cache / f"{place.name}.lock") as lock:
-        for folder in (cache, Path(tempfile.gettempdir())):
-            for left in folder.glob(f"{place.name}.build-*"):
-                remove(left)
-        if place.is_dir():
-            return place
-        building = Path(tempfile.mkdtemp(prefix=f"{place.name}.build-", dir=cache))
+    with _locked(cache / f"{entry.name}.lock") as lock:
+        for directory in (cache, Path(tempfile.gettempdir())):
+            for leftover in directory.glob(f"{entry.name}.build-*"):
+                remove(leftover)
+        if entry.is_dir():
+            return entry
+        building = Path(tempfile.mkdtemp(prefix=f"{entry.name}.build-", dir=cache))
         # mmdebstrap's unprivileged user may not be able to enter the home directory.
-        scratch = Path(tempfile.mkdtemp(prefix=f"{place.name}.build-"))
+        scratch = Path(tempfile.mkdtemp(prefix=f"{entry.name}.build-"))
         try:
-            for folder in (building, scratch):
-                folder.chmod(0o755)
+            for directory in (building, scratch):
+                directory.chmod(0o755)
             build(building, scratch, lock)
-            building.rename(place)
+            building.rename(entry)
         finally:
-            for left in (building, scratch):
-                if left.exists():
-                    remove(left)
-    return place
+            for leftover in (building, scratch):
+                if leftover.exists():
+                    remove(leftover)
+    return entry
 
 
 def build_environment(scratch: Path) -> dict[str, str]:
@@ -144,27 +144,27 @@ def build_error(log: Path) -> LabError:
     return LabError(f"mmdebstrap failed: {errors[0].strip()} (full log: {log})")
 
 
-def remove(folder: Path) -> None:
+def remove(directory: Path) -> None:
     """Delete a root file system, whose files may belong to users of the user namespace.
 
     Raises:
-        LabError: something is left.
+        LabError: some files could not be deleted.
     """
-    command = host.in_user_namespace([host.tool("rm", "coreutils"), "-rf", "--one-file-system", "--", str(folder)])
-    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
-    if done.returncode != 0:
-        raise LabError(f"cannot remove {folder}: {done.stderr.strip()}")
+    command = host.in_user_namespace([host.tool("rm", "coreutils"), "-rf", "--one-file-system", "--", str(directory)])
+    result = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    if result.returncode != 0:
+        raise LabError(f"cannot remove {directory}: {result.stderr.strip()}")
 
 
 def _build(
     mmdebstrap: str, suite: str, included: tuple[str, ...], target: Path, scratch: Path, lock: int, log: Path
 ) -> None:
-    """Run mmdebstrap and unpack what it writes; its messages go to ``log``.
+    """Run mmdebstrap and unpack its output into *target*. Write its messages to *log*.
 
-    Both processes hold the lock too: if we are killed, nobody else builds before they have ended.
+    Both child processes inherit the lock, so if this process is killed, no other build starts until they have exited.
     """
     mode = "root" if host.is_root() else "unshare"
-    make = [
+    bootstrap = [
         mmdebstrap,
         f"--mode={mode}",
         *OPTIONS,
@@ -172,11 +172,11 @@ def _build(
         suite,
         "-",
     ]
-    left_out = [f"--exclude={pattern}" for pattern in LEFT_OUT]
-    unpack = [host.tool("tar", "tar"), "--extract", "--numeric-owner", "--directory", str(target), *left_out]
+    excludes = [f"--exclude={pattern}" for pattern in EXCLUDED_PATHS]
+    unpack = [host.tool("tar", "tar"), "--extract", "--numeric-owner", "--directory", str(target), *excludes]
     with log.open("wb") as messages:
-        maker = subprocess.Popen(
-            make,
+        builder = subprocess.Popen(
+            bootstrap,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=messages,
@@ -184,18 +184,18 @@ def _build(
             pass_fds=[lock],
         )
         unpacker = subprocess.Popen(
-            host.in_user_namespace(unpack), stdin=maker.stdout, stderr=messages, pass_fds=[lock]
+            host.in_user_namespace(unpack), stdin=builder.stdout, stderr=messages, pass_fds=[lock]
         )
-        assert maker.stdout is not None
-        maker.stdout.close()
+        assert builder.stdout is not None
+        builder.stdout.close()
         try:
-            codes = unpacker.wait(_BUILD_SECONDS), maker.wait(60)
+            codes = unpacker.wait(_BUILD_SECONDS), builder.wait(60)
         except BaseException:
-            # mmdebstrap removes its own temporary folder when it is asked to stop.
-            maker.terminate()
+            # mmdebstrap removes its own temporary directory on SIGTERM.
+            builder.terminate()
             unpacker.kill()
             unpacker.wait()
-            maker.wait()
+            builder.wait()
             raise
     if codes != (0, 0):
         raise build_error(log)
@@ -203,7 +203,7 @@ def _build(
 
 @contextmanager
 def _locked(path: Path) -> Iterator[int]:
-    """Hold the lock file and hand out its descriptor; a second builder waits here."""
+    """Lock the file and yield its descriptor. A concurrent build blocks here."""
     with path.open("w") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         yield file.fileno()

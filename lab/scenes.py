@@ -10,7 +10,7 @@ from lab.errors import LabError
 from lab.pve.ceph_config import INACTIVE_OSDS, NOT_INSTALLED
 from lab.spec import QNETD
 
-_SECONDS = 120.0
+_TIMEOUT = 120.0
 _WIPE_CEPH = f"""\
 systemctl stop ceph.target
 systemctl reset-failed 'ceph-*'
@@ -57,24 +57,24 @@ done
 """
 
 
-def shell(lab: Lab, node: str, text: str, *words: str, stdin: str = "", seconds: float = _SECONDS) -> str:
-    """Run shell text on a node, and return what it has printed.
+def shell(lab: Lab, node: str, text: str, *arguments: str, stdin: str = "", seconds: float = _TIMEOUT) -> str:
+    """Run a shell script on a node, and return its standard output.
 
     Raises:
-        LabError: it has failed, or not ended.
+        LabError: the script failed or timed out.
     """
     try:
-        code, out, err = lab.exec(node, ["sh", "-c", text, "sh", *words], stdin=stdin.encode(), timeout=seconds)
+        code, out, err = lab.exec(node, ["sh", "-c", text, "sh", *arguments], stdin=stdin.encode(), timeout=seconds)
     except TimeoutError:
         raise LabError(f"command timed out after {seconds:g} s on {node}: {text}") from None
     if code:
-        said = (err or out).decode(errors="replace").strip().splitlines() or [f"exit status {code}"]
-        raise LabError(f"command failed on {node}: {text.strip().splitlines()[-1]}: {said[-1]}")
+        error_lines = (err or out).decode(errors="replace").strip().splitlines() or [f"exit status {code}"]
+        raise LabError(f"command failed on {node}: {text.strip().splitlines()[-1]}: {error_lines[-1]}")
     return out.decode(errors="replace")
 
 
 def qdevice(lab: Lab) -> None:
-    """Give the cluster a QDevice, unless it has one."""
+    """Add a QDevice to the cluster, unless it has one."""
     first = lab.names[0]
     if "device {" in shell(lab, first, "cat /etc/pve/corosync.conf"):
         return
@@ -86,7 +86,7 @@ def qdevice(lab: Lab) -> None:
 
 
 def empty(lab: Lab, node: str) -> None:
-    """Destroy a node's guests, with their jobs and what HA has of them."""
+    """Destroy a node's guests, together with their replication jobs and HA resources."""
     shell(lab, node, _EMPTY)
 
 
@@ -98,7 +98,7 @@ def reinstall(lab: Lab, node: str, *options: str) -> None:
     if unknown := set(options) - {"pool", "new-key", ""}:
         raise LabError(f"unknown option of reinstall: {unknown.pop()}")
     keep = "pool" if "pool" in options else ""
-    if _row(lab, node)["state"] == "off":
+    if _node_status(lab, node)["state"] == "off":
         lab.cut(node)
         lab.start(node)
         shell(lab, node, "until mountpoint -q /etc/pve && systemctl -q is-active pveproxy ssh; do sleep 0.2; done")
@@ -111,51 +111,51 @@ def reinstall(lab: Lab, node: str, *options: str) -> None:
         # A node that was still booting starts its daemons after the wipe, and they fail until their start limit.
         shell(lab, node, "systemctl stop 'ceph-*@*' && systemctl reset-failed 'ceph-*@*'")
     lab.heal(node)
-    _missed(lab, node)
+    _wait_until_not_members(lab, node)
 
 
 def await_reset(lab: Lab, node: str) -> None:
     """Wait until a node's watchdog has reset it.
 
     Raises:
-        LabError: it has not.
+        LabError: the node was not reset before the timeout.
     """
-    boots, end = _row(lab, node)["boots"], time.monotonic() + _SECONDS
-    while _row(lab, node)["boots"] == boots:
-        if time.monotonic() > end:
-            raise LabError(f"{node} was not reset within {_SECONDS:g} s")
+    boots, deadline = _node_status(lab, node)["boots"], time.monotonic() + _TIMEOUT
+    while _node_status(lab, node)["boots"] == boots:
+        if time.monotonic() > deadline:
+            raise LabError(f"{node} was not reset within {_TIMEOUT:g} s")
         time.sleep(0.5)
 
 
 def power_off(lab: Lab, *nodes: str) -> None:
-    """Pull the plugs of those that are on, and wait until the others have missed them."""
-    for node in (one for one in nodes if _row(lab, one)["state"] != "off"):
+    """Cut the power of the *nodes* that are on, and wait until they have left the other nodes' membership."""
+    for node in (name for name in nodes if _node_status(lab, name)["state"] != "off"):
         lab.kill(node)
-    _missed(lab, *nodes)
+    _wait_until_not_members(lab, *nodes)
 
 
-def _missed(lab: Lab, *nodes: str) -> None:
+def _wait_until_not_members(lab: Lab, *nodes: str) -> None:
     wait = 'for one; do while corosync-quorumtool -l | grep -qE " $one( |$)"; do sleep 0.2; done; done'
-    for other in (one for one in lab.names if one not in nodes and _row(lab, one)["state"] == "running"):
+    for other in (name for name in lab.names if name not in nodes and _node_status(lab, name)["state"] == "running"):
         shell(lab, other, wait, *nodes)
 
 
 def power_on(lab: Lab, *nodes: str) -> None:
-    """Start nodes, each as soon as it is off.
+    """Wait until all *nodes* are powered off, then start them.
 
     Raises:
-        LabError: one does not go off.
+        LabError: a node is still on after the timeout.
     """
-    end = time.monotonic() + _SECONDS
-    while on := [node for node in nodes if _row(lab, node)["state"] != "off"]:
-        if time.monotonic() > end:
-            raise LabError(f"nodes are still powered on: {', '.join(on)}")
+    deadline = time.monotonic() + _TIMEOUT
+    while powered_on := [node for node in nodes if _node_status(lab, node)["state"] != "off"]:
+        if time.monotonic() > deadline:
+            raise LabError(f"nodes are still powered on: {', '.join(powered_on)}")
         time.sleep(0.2)
     for node in nodes:
         lab.start(node)
 
 
-def _row(lab: Lab, node: str) -> dict[str, Any]:
+def _node_status(lab: Lab, node: str) -> dict[str, Any]:
     status = lab.status()
     rows = [row for row in (*status["nodes"], status["qnetd"]) if row and row["name"] == node]
     if not rows:

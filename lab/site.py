@@ -1,4 +1,4 @@
-"""The whole lab from inside the bubble: its machines, its switch, the ways in, and every fault they can have."""
+"""The lab inside the sandbox: its nodes, its switch, its port forwarding, and the faults that can be injected."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ from lab.spec import LINKS, LabSpec
 from lab.state import StateDir
 from lab.switch import Switch
 
-_AT_A_TIME = 4
+_MAX_PARALLEL = 4
 
 
 class Site:
-    """Everything in the bubble. The working directory is the bubble's memory file system.
+    """All components of a lab. The working directory must be the sandbox's tmpfs.
 
     Attributes:
-        spec: what the lab looks like.
-        machines: by node name, in order of the ids.
-        qnetd: the host of the QNetd server, once the lab has one; every fault but a BMC's may happen to it, too.
-        changing: held while something is changed.
-        bmc_fingerprint: SHA-256 of the certificate that the nodes' management controllers show.
+        spec: the lab's specification.
+        machines: the nodes by name, in the order of their IDs.
+        qnetd: the QNetd host, if the lab has one. It supports all faults except BMC faults.
+        changing: the lock that is held during a change.
+        bmc_fingerprint: the SHA-256 fingerprint of the BMCs' certificate.
     """
 
     _bmcs: bmc.BmcService
@@ -47,33 +47,33 @@ class Site:
         self.machines = {node.name: Machine(node, last_id=spec.nodes, switch=self._switch) for node in spec.members}
 
     def build(self) -> None:
-        """Make the switch and every node's disk."""
+        """Create the switch and every node's disk."""
         self._switch.build(self.spec.members)
         size = DISK_SIZE_WITH_POOL if self.spec.zfs else DISK_SIZE
         self.on_all(lambda machine: machine.insert_disk(self._rootfs, size))
 
     def add_qnetd(self) -> Machine:
-        """Put in the host of the QNetd server, with a disk as the nodes had it at first; it is off."""
+        """Add the QNetd host, powered off and with a fresh disk."""
         self.qnetd = Machine(self.spec.qnetd, last_id=self.spec.nodes, switch=self._switch)
         self.qnetd.insert_disk(self._rootfs)
         return self.qnetd
 
     def on_all(self, work: Callable[[Machine], Any]) -> list[Any]:
-        """Do something with every machine, several at a time; the first error is raised."""
-        with ThreadPoolExecutor(_AT_A_TIME) as pool:
+        """Call *work* for every node, several in parallel, and return the results. Raise the first error."""
+        with ThreadPoolExecutor(_MAX_PARALLEL) as pool:
             return list(pool.map(work, self.machines.values()))
 
-    def add_bmcs(self, listeners: Mapping[str, socket.socket], folder: StateDir) -> None:
-        """Give every node its management controller, on sockets that listen already."""
+    def add_bmcs(self, listeners: Mapping[str, socket.socket], state_dir: StateDir) -> None:
+        """Start a BMC for every node, on sockets that are already listening."""
         first = next(iter(self.machines.values()))
         addresses = [node.bmc for node in self.spec.members]
-        self._bmcs = bmc.install(first.root, addresses, self.bmc, folder)
-        self.bmc_fingerprint = bmc.fingerprint(folder)
+        self._bmcs = bmc.install(first.root, addresses, self.bmc, state_dir)
+        self.bmc_fingerprint = bmc.fingerprint(state_dir)
         for node, listener in listeners.items():
             self._bmcs.serve(node, listener)
 
     def operations(self) -> dict[str, Callable[..., Any]]:
-        """What the control socket offers, by name."""
+        """Return the operations of the control socket, by name."""
         methods = (
             self.status,
             self.kill,
@@ -97,10 +97,10 @@ class Site:
         return {method.__name__: method for method in methods}
 
     def machine(self, name: str) -> Machine:
-        """The machine of that name.
+        """Return the node or the QNetd host with this name.
 
         Raises:
-            LabError: there is none.
+            LabError: the name is unknown.
         """
         if self.qnetd is not None and name == self.qnetd.spec.name:
             return self.qnetd
@@ -109,11 +109,11 @@ class Site:
         return self.machines[name]
 
     def enter(self, node: str, argv: Sequence[str]) -> list[str]:
-        """The command that runs ``argv`` in a node."""
+        """Return the command that runs *argv* on a node."""
         return self.machine(node).enter(argv)
 
     def status(self) -> dict[str, Any]:
-        """The lab as it is: its spec, its partition, and per machine state, pid (in the bubble), boots and faults."""
+        """Return the specification, the partition, and each node's state, PID in the sandbox, boot count and faults."""
         return {
             "spec": asdict(self.spec),
             "bubble": os.getpid(),
@@ -140,34 +140,34 @@ class Site:
         }
 
     def kill(self, node: str) -> None:
-        """Pull a node's plug."""
+        """Cut a node's power."""
         self.machine(node).kill()
 
     def start(self, node: str) -> None:
-        """Power a node on; it comes back with its disk, into the cables and partition as they are now."""
+        """Power on a node with its existing disk. Disconnected links and a partition stay in effect."""
         self.machine(node).start()
 
     def freeze(self, node: str) -> None:
-        """Stop every process of a node."""
+        """Suspend all processes of a node."""
         self.machine(node).freeze()
 
     def thaw(self, node: str) -> None:
-        """Let a frozen node run on."""
+        """Resume a frozen node."""
         self.machine(node).thaw()
 
     def hang(self, node: str) -> None:
-        """Stop a node's cluster file system."""
+        """Suspend a node's pmxcfs."""
         self.machine(node).hang()
 
     def unhang(self, node: str) -> None:
-        """Let a hung cluster file system run on."""
+        """Resume a node's pmxcfs after ``hang``."""
         self.machine(node).unhang()
 
     def bmc(self, node: str, action: str) -> str:
-        """Do what a node's management controller does, and say the power's state: ``on`` or ``off``.
+        """Run a BMC action on a node, and return the resulting power state: ``on`` or ``off``.
 
         Raises:
-            LabError: no such action.
+            LabError: the action is unknown.
         """
         machine = self.machine(node)
         if action not in ("status", "on", "off"):
@@ -180,18 +180,18 @@ class Site:
         return power
 
     def bmc_fault(self, node: str, fault: str) -> None:
-        """Make a node's management controller faulty: one of ``lab.spec.BMC_FAULTS``, ``ok`` ends it."""
+        """Inject one of ``lab.spec.BMC_FAULTS`` into a node's BMC; ``ok`` clears the fault."""
         self.machine(node)
         self._bmcs.break_(node, fault)
 
     def skew(self, node: str, seconds: float) -> None:
-        """Have a node's `date` be off by so much; 0 ends it."""
+        """Offset the output of a node's `date` command by *seconds*; 0 clears the offset."""
         root = self.machine(node).root
         with self.changing:
             lies.tell(root, replace(lies.told(root), date_skew=seconds))
 
     def latency(self, node: str, milliseconds: float | None) -> None:
-        """Have a node's `ping` show this round trip; None ends it."""
+        """Make a node's `ping` report this round-trip time; None clears the fault."""
         root = self.machine(node).root
         with self.changing:
             lies.tell(root, replace(lies.told(root), ping_ms=milliseconds))
@@ -202,38 +202,38 @@ class Site:
             load.set_delay(self.machine(node).root, seconds)
 
     def uninstall(self, node: str, package: str) -> None:
-        """Take a Debian package off a node."""
+        """Remove a Debian package from a node."""
         packages.remove(self.machine(node).root, package)
 
     def install(self, node: str, package: str) -> None:
-        """Put it back."""
+        """Reinstall a Debian package after ``uninstall``."""
         packages.install(self.machine(node).root, self._rootfs, package)
 
     def cut(self, node: str, links: Sequence[int], outside: bool) -> None:
-        """Cut a node off: from the other nodes (switch ports down), or only from this machine (``outside``)."""
-        spec, wanted = self.machine(node).spec, _checked(links)
+        """Disconnect a node from the other nodes at the switch or, with *outside*, only from the workstation."""
+        spec, selected = self.machine(node).spec, _validate_links(links)
         with self.changing:
             if outside:
-                self._forwarder.set_cut(node, wanted, True)
+                self._forwarder.set_cut(node, selected, True)
             else:
-                self._switch.cut(spec, wanted)
+                self._switch.cut(spec, selected)
 
     def heal(self, node: str, links: Sequence[int], outside: bool) -> None:
         """Undo ``cut``."""
-        spec, wanted = self.machine(node).spec, _checked(links)
+        spec, selected = self.machine(node).spec, _validate_links(links)
         with self.changing:
             if outside:
-                self._forwarder.set_cut(node, wanted, False)
+                self._forwarder.set_cut(node, selected, False)
             else:
-                self._switch.heal(spec, wanted)
+                self._switch.heal(spec, selected)
 
     def partition(self, groups: Sequence[Sequence[str]]) -> None:
-        """Let groups of nodes not hear each other on any link; nodes in no group form one together.
+        """Isolate groups of nodes from each other on all links. Nodes that are in no group form one more group.
 
-        The QNetd server hears all, unless it is in a group.
+        The QNetd host stays connected to all nodes, unless it is in a group.
 
         Raises:
-            LabError: a node is named twice or does not exist, or nothing would be parted.
+            LabError: a node is named twice or does not exist, or there would be only one group.
         """
         named = [node for group in groups for node in group]
         if len(set(named)) != len(named):
@@ -255,8 +255,8 @@ class Site:
             self._groups = ()
 
 
-def _checked(links: Sequence[int]) -> tuple[int, ...]:
-    wanted = tuple(sorted(set(links))) or LINKS
-    if not set(wanted) <= set(LINKS):
-        raise LabError(f"the lab has the links {' and '.join(map(str, LINKS))}, not {', '.join(map(str, wanted))}")
-    return wanted
+def _validate_links(links: Sequence[int]) -> tuple[int, ...]:
+    selected = tuple(sorted(set(links))) or LINKS
+    if not set(selected) <= set(LINKS):
+        raise LabError(f"the lab has the links {' and '.join(map(str, LINKS))}, not {', '.join(map(str, selected))}")
+    return selected

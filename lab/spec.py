@@ -1,4 +1,4 @@
-"""What a lab looks like: how many nodes, their names, numbers and addresses. Pure values, no I/O."""
+"""The specification of a lab: the number of nodes, and their names, IDs and addresses. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -11,20 +11,21 @@ from lab.errors import LabError
 LINKS = (0, 1)
 SWITCH_ID = 254
 QNETD, QNETD_ID = "qnetd", 250
-"""The host of the QNetd server: its name, and its number among the lab's addresses."""
+"""The name of the QNetd host, and the last octet of its addresses."""
 MIN_NODES, MAX_NODES = 2, 32
-# Up to here corosync runs as on a genuine cluster but for its token; larger labs spare a small machine.
+# Up to this number of nodes, corosync has the settings of a real cluster, except for its token timeout. Larger labs are
+# tuned to use less CPU time.
 SMALL = 8
 MIN_BLOCK, MAX_BLOCK = 2, 254
 SSH_PORT = 22
 OUTSIDE_PORT = 2222
 BMC_PORT = 8443
 CEPH_MONITORS, CEPH_POOL, MAX_OSDS = 3, "vm", 2
-"""With Ceph: how many nodes have a monitor and a manager, the name of the pool, and the most OSDs on a node."""
+"""With Ceph: the number of nodes with a monitor and a manager, the pool name, and the maximum of OSDs per node."""
 BMC_FAULTS = ("ok", "hang", "deny", "lie")
-"""Of a management controller: well; never answers; refuses every login; says off and obeys, and does nothing."""
+"""The BMC is healthy, never responds, rejects every login, or reports "off" and ignores power commands."""
 MIXED = "mixed"
-"""A cluster in the middle of its upgrade: the last node has Proxmox VE 9.2, the others 8."""
+"""A partly upgraded cluster: the last node runs Proxmox VE 9.2, and the others run 8."""
 _MIXED_RELEASES = {MIXED: ("8", "9.2"), "mixed-9.3": ("9.2", "9.3")}
 RELEASES = {"9.3": "trixie", "9.2": "trixie", "9.0": "trixie", "8": "bookworm"} | dict.fromkeys(
     _MIXED_RELEASES, "trixie"
@@ -36,9 +37,9 @@ class NodeSpec:
     """One node of the lab.
 
     Attributes:
-        name: its host name, and what Proxmox VE calls it.
-        id: its corosync node id, also the last number of its addresses; from 1.
-        block: second number of the loopback address of link 0 on this machine; link 1 has the next one.
+        name: the host name, which is also the Proxmox VE node name.
+        id: the corosync node ID, starting at 1. It is also the last octet of the node's addresses.
+        block: the second octet of the workstation's loopback address for link 0. Link 1 uses the next block.
     """
 
     name: str
@@ -46,38 +47,39 @@ class NodeSpec:
     block: int
 
     def address(self, link: int) -> str:
-        """The node's own address on a link, inside the lab."""
+        """Return the node's address on a link inside the lab."""
         return link_address(link, self.id)
 
     def outside(self, link: int) -> str:
-        """The loopback address on this machine that leads to the node's sshd over that link."""
+        """Return the loopback address on the workstation that is forwarded to the node's sshd over that link."""
         return f"127.{self.block + link}.1.{self.id}"
 
     @property
     def bmc(self) -> str:
-        """The loopback address on this machine where the node's management controller answers."""
+        """The loopback address of the node's BMC on the workstation."""
         return f"127.{self.block}.2.{self.id}"
 
 
 @dataclass(frozen=True, slots=True)
 class LabSpec:
-    """Everything that is decided before a lab starts.
+    """The settings that are fixed before a lab starts.
 
     Attributes:
-        nodes: how many, 2 to 32.
+        nodes: the number of nodes, from 2 to 32.
         pve: the Proxmox VE release whose commands are emulated, a key of ``RELEASES``.
-        blank: no cluster: every node stands alone, without guests.
-        guests: how many sample guests are created.
-        token: corosync's token timeout in milliseconds; its coefficient is 0. None takes 1000, and more from 9 nodes
-            on, which a small machine needs to keep that many together.
-        block: second number of the loopback addresses for link 0; link 1 uses the next one.
-        prefix: what the nodes' names start with.
-        scale: factor on the delays that the emulated commands copy from genuine clusters.
-        ha: are sample guests under HA? Never in a blank lab or one of more than `SMALL` nodes.
-        haste: HA's rounds and the scheduler's passes come so many times as often as `scale` says; no limit changes.
-        names: what the nodes are called, in the place of the prefix and their numbers.
-        cluster: the cluster's name.
-        links: on how many of the two networks corosync talks.
+        blank: start standalone nodes, without a cluster or guests.
+        guests: the number of sample guests.
+        token: the corosync token timeout in milliseconds; the token coefficient is 0. None selects 1000, or more with
+            Ceph, real ZFS, or 9 or more nodes, so that the membership stays stable on a small workstation.
+        block: the second octet of the loopback addresses for link 0. Link 1 uses the next block.
+        prefix: the prefix of the node names.
+        scale: the factor applied to the delays that the emulated commands copy from real clusters.
+        ha: add sample guests to HA. Ignored in a blank lab, and in a lab with more than 8 nodes.
+        haste: the factor by which HA rounds and scheduler passes run more often than `scale` implies. Timeouts do not
+            change.
+        names: explicit node names, which replace the prefix and number.
+        cluster: the cluster name.
+        links: the number of corosync links, 1 or 2.
         ceph: the number of OSDs on each node; 0 for a lab without Ceph.
         zfs: each node runs real OpenZFS in a storage VM.
     """
@@ -99,10 +101,10 @@ class LabSpec:
     zfs: bool = False
 
     def __post_init__(self) -> None:
-        """Refuse what cannot work before anything is touched.
+        """Validate the settings before anything is started.
 
         Raises:
-            LabError: a value is out of its range; the message names it.
+            LabError: a value is out of range. The message names the value.
         """
         if not MIN_NODES <= self.nodes <= MAX_NODES:
             raise LabError(f"a lab has {MIN_NODES} to {MAX_NODES} nodes, not {self.nodes}")
@@ -118,7 +120,7 @@ class LabSpec:
             )
         if not re.fullmatch("[A-Za-z][A-Za-z0-9]{0,11}", self.prefix):
             raise LabError(f"node names start with a letter, then up to 11 letters and digits, not {self.prefix!r}")
-        # JSON has lists.
+        # A specification that was read from JSON has a list here.
         object.__setattr__(self, "names", tuple(self.names))
         if self.names and len(set(self.names) - {QNETD, "rootfs"}) != self.nodes:
             raise LabError(f"{self.nodes} nodes need {self.nodes} different names, other than {QNETD} and rootfs")
@@ -136,22 +138,22 @@ class LabSpec:
 
     @property
     def token_ms(self) -> int:
-        """The token timeout that corosync.conf gets. Ceph and storage VMs can starve corosync for a second."""
+        """The token timeout for corosync.conf. Ceph and storage VMs can starve corosync for a second."""
         return max(3000 if self.ceph or self.zfs else 1000, 125 * self.nodes) if self.token is None else self.token
 
     @property
     def protects(self) -> bool:
-        """Are some of its sample guests under HA from the start?"""
+        """Whether some sample guests are added to HA when the lab starts."""
         return self.ha and self.guests > 0 and not self.blank and self.nodes <= SMALL
 
     @property
     def ha_scale(self) -> float:
-        """Factor on the seconds HA takes. A large lab has the genuine ones: its rounds add up."""
+        """The factor applied to HA delays. A large lab uses the real delays, because the load of the HA rounds adds up."""
         return self.scale if self.nodes <= SMALL else max(1.0, self.scale)
 
     @property
     def suite(self) -> str:
-        """The Debian release that this Proxmox VE release stands on. Ceph always comes from Debian 13."""
+        """The Debian release on which this Proxmox VE release is based. Ceph always comes from Debian 13."""
         return "trixie" if self.ceph else RELEASES[self.pve]
 
     @property
@@ -167,29 +169,29 @@ class LabSpec:
 
     @property
     def qnetd(self) -> NodeSpec:
-        """The host beside the cluster that a QNetd server runs on, once it is asked for."""
+        """The separate host on which the QNetd server runs, if one is started."""
         return NodeSpec(QNETD, QNETD_ID, self.block)
 
     def release_of(self, node: NodeSpec) -> str:
-        """The Proxmox VE release that a node plays."""
+        """Return the Proxmox VE release that a node emulates."""
         older, newer = _MIXED_RELEASES.get(self.pve, (self.pve, self.pve))
         return newer if node.id == self.nodes else older
 
     def to_json(self) -> str:
-        """One line that ``from_json`` reads back."""
+        """Return the specification as one line of JSON."""
         return json.dumps(asdict(self))
 
     @classmethod
     def from_json(cls, text: str) -> LabSpec:
-        """Read what ``to_json`` wrote."""
+        """Parse the output of ``to_json``."""
         return cls(**json.loads(text))
 
 
 def link_address(link: int, node_id: int) -> str:
-    """The address of a node (or of the switch, id 254) on a link, inside the lab."""
+    """Return the address of a node, or of the switch (ID 254), on a link inside the lab."""
     return f"10.{77 + link}.0.{node_id}"
 
 
 def mac(link: int, node_id: int) -> str:
-    """The fixed, locally administered MAC address that belongs to ``link_address``."""
+    """Return the fixed, locally administered MAC address that corresponds to ``link_address``."""
     return f"02:6c:74:{link:02x}:00:{node_id:02x}"

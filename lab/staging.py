@@ -1,9 +1,9 @@
-"""Large labs start in stages: corosync in groups, then the rest node by node.
+"""Start a large lab in stages: corosync in groups of nodes, then the other services node by node.
 
-On a small machine the daemons of some dozen nodes, all starting at once, leave corosync too little time to agree on its
-members: a join message that differs from what a node knows makes it send its own, to all, and with dozens of nodes that
-know different things this never ends. A group that joins a ring that stands costs one round. Each pmxcfs that joins
-makes all others compare their trees; one after another they cost little.
+If the daemons of dozens of nodes start at once on a small workstation, corosync gets too little CPU time to agree on a
+membership. A node that receives a join message that differs from its own view sends its own join message to all nodes,
+and with dozens of different views this never converges. A group that joins a stable ring needs only one round. Each
+pmxcfs that joins makes all others compare their databases, which is cheap if they join one at a time.
 """
 
 from __future__ import annotations
@@ -19,53 +19,54 @@ from lab.machine import Machine
 from lab.site import Site
 
 _WANTS = Path("etc/systemd/system/multi-user.target.wants")
-_FIRST = frozenset({"ssh.service"})
+_BOOT_UNITS = frozenset({"ssh.service"})
 _COROSYNC, _CLUSTER = "corosync.service", "pve-cluster.service"
 _GUESTS = "pve-guests.service"
-_GROUP = 4
-_PAUSE = 0.25
+_GROUP_SIZE = 4
+_POLL_SECONDS = 0.25
 _START_SECONDS = 60.0
-Lacking = Callable[[Machine, int], str]
-"""Tells what a node lacks of a membership of so many nodes, or nothing."""
+MembershipCheck = Callable[[Machine, int], str]
+"""A function that returns why a node is not in a membership of the given size, or an empty string."""
 
 
 def hold_back(site: Site) -> tuple[str, ...]:
-    """Keep everything but sshd from starting at boot; return the names of those units.
+    """Disable all units except sshd at boot, and return the names of the disabled units.
 
     Args:
-        site: the lab; no machine has been started.
+        site: the lab, before any node has started.
     """
-    held: dict[str, None] = {}
+    deferred: dict[str, None] = {}
     for machine in site.machines.values():
         for link in sorted((machine.root / _WANTS).iterdir()):
-            if link.name not in _FIRST:
+            if link.name not in _BOOT_UNITS:
                 link.unlink()
-                held[link.name] = None
-    return tuple(held)
+                deferred[link.name] = None
+    return tuple(deferred)
 
 
-def bring_up(site: Site, units: tuple[str, ...], lacking: Lacking, *, limit: float) -> None:
-    """Start corosync group by group, then the other *units* node by node, for this boot and all later ones.
+def bring_up(site: Site, units: tuple[str, ...], check: MembershipCheck, *, limit: float) -> None:
+    """Enable and start corosync group by group, then the other *units* node by node.
 
     Args:
-        site: the lab; its machines are booting.
-        units: what :func:`hold_back` returned.
-        lacking: what tells that a node is part of a membership.
-        limit: how many seconds corosync may take.
+        site: the lab, whose nodes are booting.
+        units: the result of :func:`defer_units`.
+        check: checks that a node has joined the membership.
+        limit: the seconds that corosync may take to form the membership.
 
     Raises:
-        LabError: corosync did not become whole, or a unit did not start; says which node and what.
+        LabError: the membership stayed incomplete, or a unit failed to start. The message names the node and the
+            problem.
     """
-    end = time.monotonic() + limit
+    deadline = time.monotonic() + limit
     machines = list(site.machines.values())
     for machine in machines:
-        _wait(partial(_booting, machine), machine.spec.name, end)
-    for first in range(0, len(machines), _GROUP):
-        group = machines[first : first + _GROUP]
-        with ThreadPoolExecutor(_GROUP) as pool:
+        _wait(partial(_booting, machine), machine.spec.name, deadline)
+    for first in range(0, len(machines), _GROUP_SIZE):
+        group = machines[first : first + _GROUP_SIZE]
+        with ThreadPoolExecutor(_GROUP_SIZE) as pool:
             list(pool.map(lambda machine: _start(machine, [_COROSYNC]), group))
         for machine in group:
-            _wait(partial(lacking, machine, first + len(group)), machine.spec.name, end)
+            _wait(partial(check, machine, first + len(group)), machine.spec.name, deadline)
     for machine in machines:
         _start(machine, [_CLUSTER])
         _start(machine, [unit for unit in units if unit not in (_CLUSTER, _COROSYNC, _GUESTS)])
@@ -75,19 +76,19 @@ def bring_up(site: Site, units: tuple[str, ...], lacking: Lacking, *, limit: flo
 
 
 def _booting(machine: Machine) -> str:
-    ready = machine.run(["systemctl", "is-active", *_FIRST], timeout=_START_SECONDS).returncode == 0
+    ready = machine.run(["systemctl", "is-active", *_BOOT_UNITS], timeout=_START_SECONDS).returncode == 0
     return "" if ready else "is still booting"
 
 
-def _wait(lacking: Callable[[], str], name: str, end: float) -> None:
-    while lack := lacking():
-        if time.monotonic() > end:
-            raise LabError(f"{name} {lack}")
-        time.sleep(_PAUSE)
+def _wait(check: Callable[[], str], name: str, deadline: float) -> None:
+    while problem := check():
+        if time.monotonic() > deadline:
+            raise LabError(f"{name} {problem}")
+        time.sleep(_POLL_SECONDS)
 
 
 def _start(machine: Machine, units: Sequence[str], *, now: bool = True) -> None:
-    done = machine.run(["systemctl", "enable", *(["--now"] if now else []), *units], timeout=_START_SECONDS)
-    if done.returncode != 0:
-        said = done.stderr.decode(errors="replace").strip()
-        raise LabError(f"cannot start {', '.join(units)} on {machine.spec.name}: {said}")
+    result = machine.run(["systemctl", "enable", *(["--now"] if now else []), *units], timeout=_START_SECONDS)
+    if result.returncode != 0:
+        stderr = result.stderr.decode(errors="replace").strip()
+        raise LabError(f"cannot start {', '.join(units)} on {machine.spec.name}: {stderr}")

@@ -1,4 +1,4 @@
-"""The lab's folder on this machine: its files, and the lock that tells whether a lab lives in it."""
+"""The lab's state directory on the workstation: its files, and the lock that shows whether a lab is running."""
 
 from __future__ import annotations
 
@@ -18,42 +18,42 @@ _CLAIM_TRIES = 20
 
 @dataclass(frozen=True, slots=True)
 class StateDir:
-    """One folder, ``.lab`` by default; a lab at a time lives in it.
+    """The state directory of one lab, ``.lab`` by default.
 
-    The lock on ``lab.pid`` is held by the lab's own processes, so it is free as soon as the last of them is gone,
-    however they ended.
+    The lab's own processes hold the lock on ``lab.pid``, so the lock is released as soon as the last of them exits,
+    even after a crash.
     """
 
     path: Path
 
     @property
     def pid_file(self) -> Path:
-        """The pid of the lab's one outer process; locked while the lab lives."""
+        """The file with the PID of the lab's outer process. It is locked while the lab runs."""
         return self.path / "lab.pid"
 
     @property
     def spec_file(self) -> Path:
-        """What the lab looks like, as JSON."""
+        """The file with the lab's specification, as JSON."""
         return self.path / "lab.json"
 
     @property
     def control(self) -> Path:
-        """The socket that takes requests."""
+        """The control socket."""
         return self.path / "control.sock"
 
     @property
     def log(self) -> Path:
-        """What the lab's processes print."""
+        """The log file with the output of the lab's processes."""
         return self.path / "lab.log"
 
     @property
     def diagnosis(self) -> Path:
-        """What the nodes said of themselves when the lab did not come up."""
+        """The file with the nodes' status and logs after a failed start."""
         return self.path / "diagnosis.txt"
 
     @property
     def mount_point(self) -> Path:
-        """Empty here; the bubble mounts its memory file system over it, unseen from outside."""
+        """The directory on which the sandbox mounts its tmpfs. Outside the sandbox, it appears empty."""
         return self.path / "mnt"
 
     @property
@@ -68,17 +68,17 @@ class StateDir:
 
     @property
     def root_password(self) -> Path:
-        """The password of root on every node, which the nodes' API takes."""
+        """The file with the root password of all nodes, which their API accepts."""
         return self.path / "root-password"
 
     @property
     def bmc_password(self) -> Path:
-        """The password of every node's management controller."""
+        """The file with the password of all BMCs."""
         return self.path / "bmc-password"
 
     @property
     def bmc_certificate(self) -> Path:
-        """The certificate of every node's management controller, which is its own authority."""
+        """The self-signed certificate of all BMCs."""
         return self.path / "bmc.pem"
 
     @property
@@ -87,13 +87,13 @@ class StateDir:
         return self.path / "hosts.toml"
 
     def claim(self) -> int:
-        """Lock the folder for a new lab, and remove what a dead one left.
+        """Lock the directory for a new lab, and remove the files of the previous lab.
 
         Returns:
-            the locked descriptor, to be inherited by the lab.
+            The locked descriptor, which the lab must inherit.
 
         Raises:
-            LabError: a lab lives here.
+            LabError: a lab is already running in the directory.
         """
         self.path.mkdir(parents=True, exist_ok=True)
         descriptor = os.open(self.pid_file, os.O_RDWR | os.O_CREAT, 0o644)
@@ -102,20 +102,27 @@ class StateDir:
                 fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
                 break
             except BlockingIOError:
-                # Somebody may only be looking: `alive` holds the lock for an instant.
+                # Retry, because `alive` in another process holds the lock briefly.
                 time.sleep(0.01)
         else:
             os.close(descriptor)
             raise LabError(f"a lab is already running in {self.path}. Stop it: {LAB_PROGRAM} lab.down")
         os.ftruncate(descriptor, 0)
-        secret = (self.identity, self.root_password, self.bmc_password)
-        for left in (self.control, self.hosts_toml, self.known_hosts, self.bmc_certificate, self.spec_file, *secret):
-            left.unlink(missing_ok=True)
+        secrets = (self.identity, self.root_password, self.bmc_password)
+        for stale_file in (
+            self.control,
+            self.hosts_toml,
+            self.known_hosts,
+            self.bmc_certificate,
+            self.spec_file,
+            *secrets,
+        ):
+            stale_file.unlink(missing_ok=True)
         self.mount_point.mkdir(exist_ok=True)
         return descriptor
 
     def alive(self) -> bool:
-        """Does a lab live here?"""
+        """Return whether a lab is running in this directory."""
         try:
             descriptor = os.open(self.pid_file, os.O_RDONLY)
         except FileNotFoundError:
@@ -130,32 +137,32 @@ class StateDir:
             os.close(descriptor)
 
     def wait_gone(self, seconds: float) -> bool:
-        """Wait until no lab lives here; False if one still does."""
-        end = time.monotonic() + seconds
+        """Wait until the lab has stopped. Return False if it is still running after *seconds*."""
+        deadline = time.monotonic() + seconds
         while self.alive():
-            if time.monotonic() > end:
+            if time.monotonic() > deadline:
                 return False
             time.sleep(0.02)
         return True
 
     def pid(self) -> int:
-        """The pid of the lab's one outer process."""
+        """Return the PID of the lab's outer process."""
         return int(self.pid_file.read_text())
 
 
 def write_secret(path: Path, text: str) -> None:
-    """Write a file that nobody else may read."""
+    """Write a file that only its owner can read."""
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     with os.fdopen(descriptor, "w") as file:
         file.write(text)
 
 
 def hosts_toml_text(spec: LabSpec, fingerprint: str = "") -> str:
-    """The inventory of a lab, in the format of the project's hosts.toml; its paths are relative to itself.
+    """Return the lab's inventory in the hosts.toml format. Its paths are relative to the inventory file.
 
     Args:
-        spec: the lab.
-        fingerprint: SHA-256 of the certificate that the nodes' BMCs show; without it, they are left out.
+        spec: the lab's specification.
+        fingerprint: the SHA-256 fingerprint of the BMCs' certificate. If it is empty, the BMCs are omitted.
     """
     lines = [
         f"# Generated by {LAB_PROGRAM} lab.up, which overwrites this file on every start.",

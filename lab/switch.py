@@ -1,4 +1,4 @@
-"""The switch at work: runs the texts of ``lab.network`` with the tools of the root file system."""
+"""The lab's network switch, which applies the output of ``lab.network`` with the tools in the root file system."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from lab.spec import LINKS, NodeSpec
 
 
 class Switch:
-    """Two bridges in the bubble's own network namespace, and which ports are down.
+    """Two bridges in the sandbox's network namespace, and the record of which links are cut.
 
-    Cuts belong to the switch: they outlast a restart of the node.
+    The switch keeps that record, so a cut link stays cut when its node restarts.
     """
 
     def __init__(self, rootfs: Path) -> None:
@@ -23,37 +23,37 @@ class Switch:
         self._plugged: set[int] = set()
 
     def build(self, nodes: Sequence[NodeSpec]) -> None:
-        """Make both bridges."""
+        """Create both bridges."""
         self._ip(network.switch_batch(nodes))
 
     def plug(self, node: NodeSpec, netns_pid: int) -> None:
-        """Connect a booting node, whose network namespace ``netns_pid`` is in."""
+        """Connect a booting node. *netns_pid* is a process in the node's network namespace."""
         self._ip(network.plug_batch(node, netns_pid, self.cut_links(node)))
         self._plugged.add(node.id)
 
     def silence(self, node: NodeSpec) -> None:
-        """Take every port of a node down, without calling its links cut."""
+        """Set all ports of a node down, without recording its links as cut."""
         self._ip(network.port_batch(node, LINKS, "down"))
 
     def unplug(self, node: NodeSpec) -> None:
-        """Take the cables of a dead node away."""
+        """Delete the ports of a powered-off node."""
         self._plugged.discard(node.id)
         self._ip(network.unplug_batch(node), tolerate_missing=True)
 
     def cut_links(self, node: NodeSpec) -> tuple[int, ...]:
-        """Which links of a node are cut."""
+        """Return the links of a node that are cut."""
         return tuple(sorted(self._cut.get(node.id, ())))
 
     def cut(self, node: NodeSpec, links: Iterable[int]) -> None:
-        """Take ports down until they are healed."""
+        """Set the ports of these links down until ``heal`` is called."""
         self._set(node, set(self.cut_links(node)) | set(links))
 
     def heal(self, node: NodeSpec, links: Iterable[int]) -> None:
-        """Bring ports up again."""
+        """Set the ports of these links up again."""
         self._set(node, set(self.cut_links(node)) - set(links))
 
     def part(self, groups: Sequence[Sequence[NodeSpec]]) -> None:
-        """Let nothing pass between groups of nodes; no groups: let everything pass."""
+        """Drop all traffic between the groups of nodes. An empty list removes the partition."""
         self._run(["nft", "-f", "-"], network.partition_ruleset(groups))
 
     def _set(self, node: NodeSpec, cut: set[int]) -> None:
@@ -68,7 +68,7 @@ class Switch:
 
     def _run(self, argv: list[str], text: str, *, check: bool = True) -> None:
         chroot = [host.tool("chroot", "coreutils"), str(self._rootfs)]
-        done = subprocess.run(
+        result = subprocess.run(
             [*chroot, *argv],
             input=text,
             capture_output=True,
@@ -77,5 +77,5 @@ class Switch:
             env={"PATH": host.SEARCH_PATH},
             check=False,
         )
-        if check and done.returncode != 0:
-            raise LabError(f"{argv[0]} failed in the lab's switch: {done.stderr.strip()}")
+        if check and result.returncode != 0:
+            raise LabError(f"{argv[0]} failed in the lab's switch: {result.stderr.strip()}")

@@ -60,7 +60,7 @@ def _stage(prefix: Path, description: str, packages: Sequence[str], inputs: Mapp
     """Run ``/build.sh`` in a temporary Debian system that has *packages* and *inputs*, and cache its ``/out``."""
     contents = (path.name if path.is_dir() else path.read_text() for path in inputs.values())
     digest = hashlib.sha256("\n".join((SUITE, *_OPTIONS, *packages, *contents)).encode()).hexdigest()[:12]
-    place = prefix.with_name(f"{prefix.name}-{digest}-user{os.geteuid()}")
+    entry = prefix.with_name(f"{prefix.name}-{digest}-user{os.geteuid()}")
 
     def build(target: Path, scratch: Path, lock: int) -> None:
         hooks = [
@@ -78,9 +78,9 @@ def _stage(prefix: Path, description: str, packages: Sequence[str], inputs: Mapp
             "-",
         ]
         report(f"building {description}")
-        _run(argv, scratch, lock, place.with_name(f"{place.name}.log"), report)
+        _run(argv, scratch, lock, entry.with_name(f"{entry.name}.log"), report)
 
-    return rootfs.cached(place, build)
+    return rootfs.cached(entry, build)
 
 
 def _run(argv: Sequence[str], scratch: Path, lock: int, log: Path, report: Report) -> None:
