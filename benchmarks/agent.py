@@ -54,14 +54,14 @@ def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
         _fab(lab, "node.uninstall")
     writers, costs = [writer for writer, _ in turns], dict(turns)
     if len(costs) < len(writers) or watched not in costs:
-        raise BenchError(f"they did not take turns: {', '.join(writers)}")
+        raise BenchError(f"the nodes did not take turns recording: {', '.join(writers)}")
     own, command = costs.pop(watched), f"sh {FOLDER}/if-due"
     others = Sample(tuple(costs.values()))
     share = 100 * (own + (size - 1) * others.median) / (size * _PERIOD)
     rows = (Row("the node records", Sample((own,)), command), Row("another node records", others, command))
     remark = "One node's CPU time in five minutes, including logins and excluding systemd, corosync and pmxcfs."
     figure = f"agent on {size} nodes: average share of one CPU"
-    goal = at_most(f"{size} nodes: the agent takes at most 1 % of a processor", share, 1, " %", figure=figure)
+    goal = at_most(f"{size} nodes: the agent uses at most 1 % of a CPU", share, 1, " %", figure=figure)
     return Findings((Table(f"The agent on {size} nodes", rows, remark=remark),), (goal,))
 
 
@@ -78,7 +78,7 @@ def _simulate_period(lab: Lab, watched: str) -> tuple[str, float]:
         _read_number(lab, writer, "python3", "-ISc", _TIMER, "1")
     timer = _read_number(lab, watched, "python3", "-ISc", _TIMER, str(_TICKS))
     if _read_number(lab, watched, *stat_black_box) <= previous_mtime:
-        raise BenchError(f"{writer} has not written the box of {watched}")
+        raise BenchError(f"{writer} did not write the black box of {watched}")
     return writer, timer + (_read_number(lab, watched, "sh", "-c", _LOGINS) - logins) / _HERTZ
 
 

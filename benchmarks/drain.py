@@ -50,7 +50,7 @@ def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
     busy = native.seconds(lab, [_NODE], began, native.now())
     migrated = {entry["guest"] for entry in json.loads(drained.stdout.splitlines()[-1])["guests"]}
     if not migrated.issuperset(range(_FIRST_VMID, _LAST_VMID + 1)):
-        raise BenchError(f"of {_GUESTS} guests {len(migrated)} have left {_NODE}")
+        raise BenchError(f"only {len(migrated)} of {_GUESTS} guests were migrated from {_NODE}")
     undrained = _fab(lab, "node.undrain")
     rows = (
         Row(f"`qm migrate`, {_PARALLEL} at a time", Sample((native_seconds,)), "qm migrate ID NODE --online 1"),

@@ -51,7 +51,7 @@ def working(lab: Lab, script: bytes) -> Iterator[None]:
     for name in lab.names:
         status, _, err = lab.exec(name, ["/bin/sh", "-c", _PREPARE], stdin=script)
         if status:
-            raise BenchError(f"{name} cannot keep an answer: {err.decode(errors='replace').strip()}")
+            raise BenchError(f"cannot save the script output on {name}: {err.decode(errors='replace').strip()}")
     lab.settle()
     try:
         yield

@@ -68,7 +68,7 @@ def _time_per_step(count: int) -> float:
         report = runs.start(planning.plan(_Steps(_STEPS), cluster.facts, ()), cluster.site(), _RUN)
         seconds = time.perf_counter() - began
     if report.state is not RunState.DONE or cluster.acted != _STEPS:
-        raise BenchError(f"the run of {_STEPS} steps ended {report.state}")
+        raise BenchError(f"the run of {_STEPS} steps ended in state {report.state}")
     return seconds / _STEPS
 
 
@@ -80,8 +80,8 @@ def _time_resume(count: int) -> float:
         cluster.acted = steps - 1
         header, entries = _nearly_finished_journal(cluster, steps)
         cluster.kept = f"{header.line}\n", "".join(f"{entry.line}\n" for entry in entries)
-        journal_copies.write_header(cluster.folder, header)
-        journal_copies.append_entries(cluster.folder, _RUN, entries)
+        journal_copies.write_header(cluster.runs_dir, header)
+        journal_copies.append_entries(cluster.runs_dir, _RUN, entries)
         # The previous round has parsed the same lines, but a process that resumes a run starts with an empty cache.
         journal.clear_cache()
         site = cluster.site()
@@ -90,7 +90,7 @@ def _time_resume(count: int) -> float:
         report = runs.resume(known, _Steps(steps), site, 2, tuple(site.nodes.values()))
         seconds = time.perf_counter() - began
     if report.state is not RunState.DONE or len(known.entries) != _ENTRIES:
-        raise BenchError(f"the run with {len(known.entries)} entries ended {report.state}")
+        raise BenchError(f"the run with {len(known.entries)} entries ended in state {report.state}")
     return seconds
 
 
@@ -103,7 +103,7 @@ def _nearly_finished_journal(cluster: _Cluster, steps: int) -> tuple[Header, lis
         options="{}",
         premise=f'{{"count": {steps}}}',
         nodes=tuple(cluster.nodes),
-        owner="somebody@somewhere",
+        owner="bench@workstation",
         started=_STAMP,
         accepted=(),
         confirmed="",
@@ -122,13 +122,13 @@ class _Cluster:
 
     Attributes:
         count: the number of nodes.
-        folder: the local directory for run journals.
+        runs_dir: the local directory for run journals.
         acted: the number of steps that have run their action.
         kept: the header and the journal that every node stores.
     """
 
     count: int
-    folder: Path
+    runs_dir: Path
     acted: int = 0
     kept: tuple[str, str] = ("", "")
     facts: ClusterFacts = field(init=False)
@@ -151,8 +151,8 @@ class _Cluster:
             observe=observe,
             on_nodes=on_nodes,
             time=_Time(),
-            runs_dir=self.folder,
-            owner="somebody@somewhere",
+            runs_dir=self.runs_dir,
+            owner="bench@workstation",
             on_event=lambda _event: None,
         )
 
@@ -219,7 +219,7 @@ class _Steps(Procedure[_Premise]):
 
     @property
     def summary(self) -> str:
-        return "do so many steps"
+        return "run the benchmark steps"
 
     def findings(self, _facts: ClusterFacts) -> Iterator[Finding]:
         yield from ()

@@ -67,7 +67,7 @@ def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
     ended = native.now()
     report = json.loads(failover.stdout.splitlines()[-1])
     if len(report["guests"]) != _GUESTS:
-        raise BenchError(f"{len(report['guests'])} of {_GUESTS} guests were taken over")
+        raise BenchError(f"{len(report['guests'])} of {_GUESTS} guests were failed over")
     busy = native.seconds(lab, targets, began, ended)
     overhead = failover.seconds - busy - STABLE_SECONDS
     rows = [
@@ -87,7 +87,7 @@ def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
         Row("included in pvefleet's time: waiting for a sign of life", Sample((PROBE_TIMEOUT,)), ""),
     ]
     remark = "All nodes and pvefleet share the host's cores."
-    text = f"failover of {_GUESTS} guests: the tool's own time within {_MAX_OVERHEAD_SECONDS:g} s"
+    text = f"failover of {_GUESTS} guests: pvefleet's overhead is at most {_MAX_OVERHEAD_SECONDS:g} s"
     return Findings(
         (Table(f"Failover of {_GUESTS} guests", rows, remark=remark),),
         (at_most(text, overhead, _MAX_OVERHEAD_SECONDS, " s"),),
@@ -99,7 +99,7 @@ def _wait_for_membership_change(lab: Lab, targets: list[str]) -> None:
     check = f"corosync-quorumtool -s | grep -q 'Total votes: *{len(targets)}$'"
     while any(lab.exec(node, ["/bin/sh", "-c", check])[0] for node in targets):
         if time.monotonic() > deadline:
-            raise BenchError(f"nobody misses {_LOST}")
+            raise BenchError(f"{_LOST} is still a corosync member after {_MEMBERSHIP_TIMEOUT:g} s")
 
 
 def _run_on(lab: Lab, node: str, text: str, *arguments: str) -> str:

@@ -68,7 +68,7 @@ def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
         _destroy_guests(lab)
         tool_times.append(run(restore, seconds=_TIMEOUT).seconds)
         placed = _destroy_guests(lab)
-        plan.report(f"native {native_times[-1]:.1f} s, tool {tool_times[-1]:.1f} s; guests on each node: {placed}")
+        plan.report(f"native {native_times[-1]:.1f} s, pvefleet {tool_times[-1]:.1f} s; guests on each node: {placed}")
         if time.monotonic() - began > plan.share or not plan.budget:
             break
     _on_all_nodes(lab, "rm /etc/pvelab/durations.json")

@@ -53,7 +53,7 @@ def _start_lab(directory: Path, nodes: int, plan: Plan, *, blank: bool) -> Lab:
     """Start a lab, and retry on failure: a large cluster may not form while the workstation is busy."""
     failures: list[str] = []
     for attempt in range(1, _ATTEMPTS + 1):
-        plan.report(f"a lab of {nodes} nodes" + (f", attempt {attempt}" if failures else ""))
+        plan.report(f"starting a lab of {nodes} nodes" + (f", attempt {attempt}" if failures else ""))
         block, guests = free_block(_FIRST_BLOCK), _GUESTS.get(nodes, _FEW_GUESTS)
         try:
             return Lab.up(
@@ -61,7 +61,7 @@ def _start_lab(directory: Path, nodes: int, plan: Plan, *, blank: bool) -> Lab:
             )
         except LabError as error:
             failures.append(str(error))
-    raise BenchError(f"there is no lab of {nodes} nodes: {'; '.join(failures)}")
+    raise BenchError(f"cannot start a lab of {nodes} nodes: {'; '.join(failures)}")
 
 
 @contextmanager
@@ -80,7 +80,7 @@ def logins(lab: Lab) -> Iterator[Callable[[], list[tuple[int, int]]]]:
         for name in lab.names:
             status, out, err = lab.exec(name, ["/bin/sh", "-c", text])
             if status:
-                raise BenchError(f"{name} does not count logins: {err.decode(errors='replace').strip()}")
+                raise BenchError(f"cannot count the logins on {name}: {err.decode(errors='replace').strip()}")
             outputs.append(out)
         return outputs
 

@@ -35,7 +35,7 @@ def measure(plan: Plan) -> Findings:
     """
     size, rounds = (_LARGE, _ROUNDS) if plan.rounds > 2 else (_SMALL, 1)
     with running(size, plan, blank=True) as (lab, _):
-        plan.report("pvecm by hand")
+        plan.report("manual pvecm create and pvecm add")
         manual_times = _time_manual_setup(lab)
     tool_rounds = []
     for _ in range(rounds):
@@ -55,18 +55,18 @@ def measure(plan: Plan) -> Findings:
         overheads.append(
             Sample(tuple(total - (native if number else manual_times[0]) for total, native in ours)).median
         )
-    create_goal = f"what `fab cluster.create` adds to `pvecm create`, at most {_MAX_OVERHEAD:g} s"
-    join_goal = f"what `fab cluster.join` adds to `pvecm add`, at most {_MAX_OVERHEAD:g} s a node"
+    create_goal = f"overhead of `fab cluster.create` over `pvecm create`: at most {_MAX_OVERHEAD:g} s"
+    join_goal = f"overhead of `fab cluster.join` over `pvecm add`: at most {_MAX_OVERHEAD:g} s per node"
     goals = (
         at_most(
-            f"a cluster of {size} nodes: what the tool adds, at most {_MAX_OVERHEAD:g} s a node",
+            f"a cluster of {size} nodes: pvefleet's overhead is at most {_MAX_OVERHEAD:g} s per node",
             sum(overheads) / size,
             _MAX_OVERHEAD,
             " s",
         ),
         at_most(create_goal, overheads[0], _MAX_OVERHEAD, " s"),
-        at_most(f"{join_goal}: to a cluster of one", overheads[1], _MAX_OVERHEAD, " s"),
-        at_most(f"{join_goal}: from 2 nodes to {size}", overheads[2] / (size - 2), _MAX_OVERHEAD, " s"),
+        at_most(f"{join_goal}, for the second node", overheads[1], _MAX_OVERHEAD, " s"),
+        at_most(f"{join_goal}, growing from 2 to {size} nodes", overheads[2] / (size - 2), _MAX_OVERHEAD, " s"),
     )
     remark = (
         "A manual join is the key exchange and `pvecm`. pvefleet's time also includes the preflight, a backup on "
@@ -88,7 +88,7 @@ def _time_manual_setup(lab: Lab) -> tuple[float, float, float]:
         _sh(lab, name, f"pvecm add {address} --use_ssh 1 {_links(lab, name)}")
         seconds = time.monotonic() - began
         if f"name: {name}" not in _sh(lab, first, "cat /etc/pve/corosync.conf"):
-            raise BenchError(f"pvecm add did not take {name} in")
+            raise BenchError(f"{name} is not in corosync.conf after pvecm add")
         return seconds
 
     return creating, add(second), sum(add(name) for name in others)

@@ -13,7 +13,7 @@ _LOG = "/run/native-commands"
 _WRAPPER = f"""\
 #!/bin/sh
 read -r began _ </proc/uptime
-GENUINE "$@"
+ORIGINAL "$@"
 code=$?
 read -r ended _ </proc/uptime
 echo "$began $ended" >>{_LOG}
@@ -23,8 +23,8 @@ exit $code
 _INSTALL = """\
 text=$1; shift
 for name; do
-  genuine=$(command -v "$name") || exit
-  printf %s "$text" | sed "s|GENUINE|$genuine|" >"/run/$name" || exit
+  original=$(command -v "$name") || exit
+  printf %s "$text" | sed "s|ORIGINAL|$original|" >"/run/$name" || exit
   install -m 0755 "/run/$name" "/usr/local/sbin/$name" || exit
 done
 """

@@ -20,7 +20,7 @@ def measure(plan: Plan) -> Findings:
     size = _LARGE if plan.rounds > 2 else _SMALL
     paths = size * (size - 1) * _LINKS
     with running(size, plan, blank=True) as (lab, directory):
-        plan.report(f"{size} nodes ask one another")
+        plan.report(f"cluster.preflight on {size} nodes")
         variables = {"PVEFLEET_HOSTS": str(lab.hosts_toml), "PVEFLEET_STATE": str(directory / "runs")}
         command_line = "fab cluster.preflight --json"
         command = Command(

@@ -44,7 +44,7 @@ def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
         Row("required stable time between nodes", Sample((stable_seconds,)), ""),
         Row(f"fab {_TASK}", ours, command.shown),
     ]
-    text = f"{size} nodes: a rolling restart at most {_MAX_RATIO:g} times the nodes' own, plus the settle times"
+    text = f"{size} nodes: a rolling restart takes at most {_MAX_RATIO:g} times the baseline, plus the stable time"
     goal = at_most(text, (ours.median - stable_seconds) / manual.median, _MAX_RATIO)
     return Findings((Table(f"Rolling restart of {size} nodes", rows),), (goal,))
 
@@ -76,18 +76,18 @@ def _time_manual_restart(lab: Lab, name: str) -> float:
     began = time.monotonic()
     status, _, err = lab.exec(name, ["systemctl", "restart", "corosync"], timeout=_RECOVERY_TIMEOUT)
     if status:
-        raise BenchError(f"corosync on {name} does not restart: {err.decode(errors='replace').strip()}")
+        raise BenchError(f"cannot restart corosync on {name}: {err.decode(errors='replace').strip()}")
     size, links = len(lab.names), (len(lab.names) - 1) * _links(lab)
     with ThreadPoolExecutor(size) as pool:
         while not all(pool.map(lambda node: _is_healthy(lab, node, size, links), lab.names)):
             if time.monotonic() - began > _RECOVERY_TIMEOUT:
-                raise BenchError(f"{name} did not come back")
+                raise BenchError(f"the cluster did not recover after corosync was restarted on {name}")
     return time.monotonic() - began
 
 
 def _is_healthy(lab: Lab, name: str, votes: int, links: int) -> bool:
     return (
-        lab.exec(name, ["/bin/sh", "-c", _CHECK_HEALTH, "whole", str(votes), str(links)], timeout=_RECOVERY_TIMEOUT)[0]
+        lab.exec(name, ["/bin/sh", "-c", _CHECK_HEALTH, "bench", str(votes), str(links)], timeout=_RECOVERY_TIMEOUT)[0]
         == 0
     )
 

@@ -40,7 +40,7 @@ def install() -> None:
     for argv in (venv, pip):
         result = subprocess.run(argv, capture_output=True, text=True, timeout=_INSTALL_SECONDS, check=False)
         if result.returncode:
-            raise BenchError(f"the tools to compare with cannot be installed: {result.stderr.strip()[-500:]}")
+            raise BenchError(f"cannot install the comparison tools: {result.stderr.strip()[-500:]}")
     stamp.write_text(requirements, encoding="utf-8")
 
 
@@ -53,13 +53,13 @@ class Rivals:
         script: a shell script that takes a nonce as ``$1`` and ends its output with ``@nonce end``.
     """
 
-    def __init__(self, lab: Lab, folder: Path, script: bytes) -> None:
+    def __init__(self, lab: Lab, directory: Path, script: bytes) -> None:
         self.names = lab.names
         self._lab = lab
-        self._directory = folder
+        self._directory = directory
         self._script = script
-        self._file = folder / "facts.sh"
-        self._config = folder / "ssh_config"
+        self._file = directory / "facts.sh"
+        self._config = directory / "ssh_config"
         self._file.write_bytes(script)
         hosts = "".join(
             f"Host {node.name}\n  HostName {node.outside(0)}\n  HostKeyAlias {node.name}\n" for node in lab.spec.members
@@ -69,7 +69,7 @@ class Rivals:
             f"  BatchMode yes\n  UserKnownHostsFile {lab.known_hosts}\n  GlobalKnownHostsFile none\n"
             "  LogLevel ERROR\n"
         )
-        self._inventory = folder / "inventory"
+        self._inventory = directory / "inventory"
         self._inventory.write_text("".join(f"{name}\n" for name in lab.names))
 
     def alone(self, name: str) -> Command:
@@ -130,7 +130,7 @@ class Rivals:
         return Command(shown, ["sh", "-c", line], expected=self._expected(script))
 
     def _ansible(self) -> Command:
-        """Return the Ansible command. It uses one master connection per host, its default, but none from earlier runs."""
+        """Return the Ansible command. It opens a new master connection per host in every run."""
         fanout = str(len(self.names))
         persist = 'ANSIBLE_SSH_CONTROL_PATH_DIR=$(mktemp -d "$1/XXXX") exec "$2" all -f "$3" -i "$4" -m script -a "$5"'
         ansible, task = VENV / "bin" / "ansible", f"{self._file} nonce"

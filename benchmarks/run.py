@@ -95,7 +95,7 @@ def main(only: str = "", *, brief: bool = False) -> None:
     """
     names = (*WITHOUT_LAB, *IN_LAB, *WITH_OWN_LABS)
     if only and only not in names:
-        raise BenchError(f"there is no measure {only}: {', '.join(names)}")
+        raise BenchError(f"unknown benchmark {only}; choose from {', '.join(names)}")
     # Stop the lab and remove the temporary directories on SIGTERM too.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     began = time.monotonic()
@@ -137,7 +137,7 @@ class _Run:
             if name in self._wanted:
                 with self._recording_errors(name):
                     if not self._plan.budget:
-                        raise BenchError("there was no time left")
+                        raise BenchError("skipped because the time limit was reached")
                     self._keep(measure(self._plan))
 
     def in_lab(self, size: int) -> None:
@@ -146,7 +146,7 @@ class _Run:
         if not names:
             return
         if not self._plan.budget:
-            self.problems.append(f"{size} nodes: there was no time left")
+            self.problems.append(f"{size} nodes: skipped because the time limit was reached")
             return
         with self._recording_errors(f"{size} nodes"), running(size, self._plan) as (lab, directory):
             for name in names:

@@ -37,11 +37,11 @@ _LOOP = 'for id in $(seq "$1" "$2"); do qm snapshot "$id" "$3" >/dev/null || exi
 _INSTALL_SLEEPING_QM = """\
 cat >/usr/local/sbin/qm <<'end of file' && chmod 755 /usr/local/sbin/qm
 #!/bin/sh
-[ "$1" = snapshot ] || exec GENUINE "$@"
+[ "$1" = snapshot ] || exec ORIGINAL "$@"
 sleep SECONDS &
 printf '\\n[%s]\\nboot: order=scsi0\\nsnaptime: %s\\n' "$3" "$(date +%s)" >>"/etc/pve/local/qemu-server/$2.conf" && wait
 end of file
-sed -i "s|GENUINE|$3|; s|SECONDS|$4|" /usr/local/sbin/qm
+sed -i "s|ORIGINAL|$3|; s|SECONDS|$4|" /usr/local/sbin/qm
 """
 _PARALLEL_SNAPSHOTS = 'seq "$1" "$2" | xargs -P "$4" -I ID qm snapshot ID "$3" >/dev/null'
 
@@ -75,7 +75,7 @@ def measure(lab: Lab, _directory: Path, plan: Plan) -> Findings:
     )
     dedicated_remark = "As above, but the tasks use none of the host's CPU time, as on real nodes."
     title = f"Snapshots of {guests} guests"
-    text = f"snapshots of {guests} guests on {nodes} nodes within {_MAX_RATIO:g} times the limit"
+    text = f"snapshots of {guests} guests on {nodes} nodes within {_MAX_RATIO:g} times the native commands"
     return Findings(
         (
             Table(title, (shared[0], loop, shared[1], prune), base=shared[0].what, remark=remark),
@@ -100,7 +100,7 @@ def _rounds(lab: Lab, name: str, plan: Plan, *, most: int) -> tuple[Row, Row]:
     native_times, tool_times = list[float](), list[float]()
     began = time.monotonic()
     for number in range(plan.rounds):
-        plan.report(f"{name}, round {number + 1}")
+        plan.report(f"snapshot series {name!r}, round {number + 1}")
         native_times.append(_on_all(lab, _PARALLEL_SNAPSHOTS, f"{name}{number}by-hand", str(most)))
         tool_times.append(_fab(lab, "snapshot.create", f"{name}{number}", "--yes"))
         if time.monotonic() - began > plan.share or not plan.budget:

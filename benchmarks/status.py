@@ -116,7 +116,7 @@ def _goals(label: str, rows: Sequence[Row]) -> list[Goal]:
 
 def _single_login_goal(lab: Lab) -> Goal:
     """Return the goal that one status makes one login and runs one command per node, as counted by sshd."""
-    text = f"{len(lab.names)} nodes, {lab.spec.guests} guests: one login and one command per node, as their sshd counts"
+    text = f"{len(lab.names)} nodes, {lab.spec.guests} guests: one login and one command per node, counted by sshd"
     figure = f"cluster.status on {len(lab.names)} nodes: logins and commands per node"
     try:
         with logins(lab) as count:

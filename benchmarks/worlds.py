@@ -24,7 +24,7 @@ from tests.support.ha_world import HaWorld
 from tests.support.replication_world import ReplicationWorld
 
 _FIRST_VMID = 1001
-_BASE_TIMESTAMP = 1_794_000_000
+_BASE_TIME = 1_794_000_000
 
 
 def options(vmid: int) -> str:
@@ -50,7 +50,9 @@ def config(vmid: int, snapshots: int) -> str:
     text = plain + (f"parent: {names[-1]}\n" if names else "")
     for number, name in enumerate(names):
         parent = f"parent: {parents[name]}\n" if name in parents else ""
-        text += f"\n[{name}]\n#before the update of week {number}\n{plain}{parent}snaptime: {_BASE_TIMESTAMP + 86400 * number}\n"
+        text += (
+            f"\n[{name}]\n#before the update of week {number}\n{plain}{parent}snaptime: {_BASE_TIME + 86400 * number}\n"
+        )
     return text
 
 
@@ -133,21 +135,21 @@ def journals(directory: Path, *, nodes: int, messages: int) -> None:
     """Record the journals of *nodes* nodes, each with *messages* messages from the last hour."""
     outcomes = []
     for node in range(1, nodes + 1):
-        text = f"{_BASE_TIMESTAMP}.000000 \n" + "".join(_message(node, index / messages) for index in range(messages))
-        answer = LogAnswer(0, io.BytesIO(text.encode()), b"", sent=_BASE_TIMESTAMP, received=_BASE_TIMESTAMP)
+        text = f"{_BASE_TIME}.000000 \n" + "".join(_message(node, index / messages) for index in range(messages))
+        answer = LogAnswer(0, io.BytesIO(text.encode()), b"", sent=_BASE_TIME, received=_BASE_TIME)
         outcomes.append(Outcome(f"pve{node:02}", answer, None, 1.0))
     log_recording.save(parse_query(unit="", since="1h", grep="", lines=str(messages)), LogPoll(outcomes), directory)
 
 
 def _message(node: int, fraction: float) -> str:
-    timestamp = round((_BASE_TIMESTAMP - 3600 * (1 - fraction)) * 1e6) + node
+    micros = round((_BASE_TIME - 3600 * (1 - fraction)) * 1e6) + node
     fields = {
-        "__CURSOR": f"s=2e8e9f52f1d74c3a8b6c7d0f3a9e1b20;i={timestamp:x};b=6fe8c7e1a3a94f0d8e1fa6f5d52d9c41;t={timestamp:x}",
-        "__REALTIME_TIMESTAMP": str(timestamp),
+        "__CURSOR": f"s=2e8e9f52f1d74c3a8b6c7d0f3a9e1b20;i={micros:x};b=6fe8c7e1a3a94f0d8e1fa6f5d52d9c41;t={micros:x}",
+        "__REALTIME_TIMESTAMP": str(micros),
         "_BOOT_ID": "6fe8c7e1a3a94f0d8e1fa6f5d52d9c41",
         "_SYSTEMD_UNIT": "corosync.service",
         "SYSLOG_IDENTIFIER": "corosync",
         "PRIORITY": "6",
-        "MESSAGE": f"[TOTEM ] Retransmit List: {timestamp % 65521:x} {timestamp % 32749:x}",
+        "MESSAGE": f"[TOTEM ] Retransmit List: {micros % 65521:x} {micros % 32749:x}",
     }
     return json.dumps(fields) + "\n"

@@ -1,0 +1,1 @@
+"""An emulated Proxmox VE cluster in Linux namespaces, with fault injection, for the tests, benchmarks and demo."""

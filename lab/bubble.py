@@ -94,7 +94,7 @@ def _build_and_report(config: dict[str, Any], state_dir: StateDir, spec: LabSpec
             stopped.set()
         except Exception as error:
             traceback.print_exc()
-            send(error=f"{error!r} (more in {state_dir.log})")
+            send(error=f"{error!r} (details in {state_dir.log})")
             stopped.set()
 
 
@@ -197,7 +197,7 @@ def _membership_problem(machine: Machine, nodes: int) -> str:
     try:
         return formation.lacking_votes(machine, nodes)
     except TimedOut as error:
-        return f"does not answer: {error}"
+        return f"does not respond: {error}"
 
 
 if __name__ == "__main__":

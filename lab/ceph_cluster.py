@@ -32,7 +32,7 @@ def create(site: Site, diagnosis: Path) -> None:
     except LabError as error:
         logs = (machine.run(["sh", "-c", _LOGS], timeout=_TIMEOUT).stdout for machine in site.machines.values())
         diagnosis.write_bytes(b"".join(logs))
-        raise LabError(f"{error} (more in {diagnosis})") from None
+        raise LabError(f"{error} (details in {diagnosis})") from None
 
 
 def _create(site: Site) -> None:

@@ -46,12 +46,12 @@ class Lab:
         disturbed: the number of faults that this object has injected or cleared.
     """
 
-    def __init__(self, folder: StateDir, spec: LabSpec, sandbox: Bubble | None = None) -> None:
+    def __init__(self, state: StateDir, spec: LabSpec, sandbox: Bubble | None = None) -> None:
         self.disturbed = 0
-        self.state = folder
+        self.state = state
         self.spec = spec
         self._sandbox = sandbox
-        self._client = Client(folder.control)
+        self._client = Client(state.control)
 
     @classmethod
     def up(
@@ -343,7 +343,7 @@ class Lab:
         for node in names:
             while not self._is_quorate(node, len(names)):
                 if time.monotonic() > deadline:
-                    raise LabError(f"{node} did not see quorum with {len(names)} votes within {seconds:g} s")
+                    raise LabError(f"{node} did not reach quorum with {len(names)} votes within {seconds:g} s")
                 time.sleep(0.1)
 
     def _disturb(self, operation: str, **arguments: Any) -> Any:

@@ -67,7 +67,7 @@ class Server:
                 response = {"error": str(error)}
             except Exception as error:
                 traceback.print_exc()
-                response = {"error": f"a bug in the lab: {error!r} (more in lab.log)"}
+                response = {"error": f"internal error in the lab: {error!r} (details in lab.log)"}
             try:
                 connection.sendall(json.dumps(response).encode() + b"\n")
             except OSError:
@@ -184,7 +184,7 @@ class Client:
         except TimeoutError:
             raise
         except (OSError, ValueError) as error:
-            raise LabError("the lab ended before it answered") from error
+            raise LabError("the lab stopped before it responded") from error
         if "error" in response:
             raise LabError(response["error"])
         return response
@@ -205,7 +205,7 @@ def _receive_line(connection: socket.socket) -> tuple[bytes, list[int]]:
         descriptors += received
         line += chunk
         if not chunk or len(line) > _MAX_LINE_BYTES:
-            raise LabError("the lab ended before it answered" if not chunk else "a request is too long")
+            raise LabError("the lab stopped before it responded" if not chunk else "the control message is too long")
     return line, descriptors
 
 

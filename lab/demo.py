@@ -91,12 +91,14 @@ def _run_scenario(lab: Lab, tool: _Tool) -> None:
     _announce("Preserving the unreplicated data on pve02, then failing the guests back.")
     tool.show("guest.salvage", "--node", "pve02", "--yes")
     tool.show("guest.failback", "--to", "pve02", "--yes")
-    source, preserved = (
+    failed_back, preserved = (
         _run_on(lab, "pve02", f"cat {_DISK}"),
         _run_on(lab, "pve02", "cat /dev/zvol/rpool/data/salvage-*"),
     )
-    _announce(f"VM 101 is back on pve02, and its disk ends at {source}. The preserved disk ends at {preserved}.")
-    _require(source == replicated, f"VM 101 has {source!r} after the failback, but had {replicated!r} on pve03")
+    _announce(f"VM 101 is back on pve02, and its disk ends at {failed_back}. The preserved disk ends at {preserved}.")
+    _require(
+        failed_back == replicated, f"VM 101 has {failed_back!r} after the failback, but had {replicated!r} on pve03"
+    )
     _require(last in preserved, f"the unreplicated data ended at {last!r}, but the preserved disk has {preserved!r}")
     tool.wait_for(_HEALTHY)
 
@@ -153,5 +155,6 @@ class _Tool:
             if time.monotonic() > deadline:
                 self.show("cluster.status", expected=(actual,))
                 raise LabError(
-                    f"the demo stopped: after {_SETTLE_SECONDS:g} s, cluster.status exits with code {actual}, not {code}"
+                    f"the demo stopped: after {_SETTLE_SECONDS:g} s, "
+                    f"cluster.status exits with code {actual}, not {code}"
                 )

@@ -26,8 +26,8 @@ mountpoint -q /etc/pve || exit 1
 name=$(uname -n)
 probe=/etc/pve/nodes/${name%%.*}/lab-probe
 : > "$probe" && rm "$probe" || exit
-# its own directories, which a start of pveproxy puts in
-[ "$(ls "${probe%/*}" | grep -cxE 'lxc|openvz|priv|qemu-server')" = 4 ] || { echo "guests have no place" >&2; exit 1; }
+# pveproxy creates these directories of the node when it starts.
+[ "$(ls "${probe%/*}" | grep -cxE 'lxc|openvz|priv|qemu-server')" = 4 ] || { echo "no guest directory" >&2; exit 1; }
 """
 
 
@@ -179,7 +179,7 @@ def _readiness_problem(machine: Machine, spec: LabSpec) -> str:
     try:
         return _check_node(machine, spec)
     except TimedOut as error:
-        return f"does not answer: {error}"
+        return f"does not respond: {error}"
 
 
 def _check_node(machine: Machine, spec: LabSpec) -> str:
@@ -188,14 +188,14 @@ def _check_node(machine: Machine, spec: LabSpec) -> str:
     result = machine.run(["sh", "-c", _WRITABLE], timeout=30)
     if result.returncode != 0:
         return f"cannot write to /etc/pve: {result.stderr.decode(errors='replace').strip() or 'not mounted'}"
-    return "" if _sshd_responds(machine) else "has no sshd that answers"
+    return "" if _sshd_responds(machine) else "does not respond to SSH"
 
 
 def lacking_votes(machine: Machine, nodes: int) -> str:
     """Return an empty string if a node counts *nodes* votes, whether or not it is quorate; otherwise the problem."""
     text = machine.run(["corosync-quorumtool", "-s"], timeout=20).stdout.decode(errors="replace")
     votes = _VOTES.search(text)
-    return "" if votes and int(votes[1]) == nodes else f"sees {votes[1] if votes else 'no'} votes of {nodes}"
+    return "" if votes and int(votes[1]) == nodes else f"has {votes[1] if votes else 'none'} of {nodes} votes"
 
 
 def membership_problem(machine: Machine, nodes: int, links: int) -> str:
@@ -203,10 +203,10 @@ def membership_problem(machine: Machine, nodes: int, links: int) -> str:
     text = machine.run(["sh", "-c", _CLUSTER], timeout=20).stdout.decode(errors="replace")
     votes = _VOTES.search(text)
     if "Quorate:          Yes" not in text or votes is None or int(votes[1]) != nodes:
-        return f"sees {votes[1] if votes else 'no'} votes of {nodes}"
+        return f"has {votes[1] if votes else 'none'} of {nodes} votes"
     connected = text.count("enabled connected")
     if connected != (nodes - 1) * links:
-        return f"has {connected} links connected of {(nodes - 1) * links}"
+        return f"has {connected} of {(nodes - 1) * links} links connected"
     return ""
 
 

@@ -54,7 +54,7 @@ class Relay:
         self._connecting: asyncio.Task[None] | None = None
 
     def opened(self) -> None:
-        """Register a new client. Reset the oldest connection at the limit, because they pile up while a node is down."""
+        """Register a new client. At the limit, reset the oldest connection: clients pile up while a node is down."""
         self.route.joints.append(self)
         if len(self.route.joints) > HELD_MOST:
             self.route.joints[0].reset()

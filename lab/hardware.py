@@ -34,6 +34,6 @@ def _monitor(site: Site, watchdog_timeout: float) -> None:
 
 def _reset_if_due(machine: Machine, watchdog_timeout: float) -> None:
     if machine.wants_reset(watchdog_timeout):
-        event = "reboots" if machine.asks_for_reboot else "is reset by its watchdog"
+        event = "is rebooting" if machine.asks_for_reboot else "is reset by its watchdog"
         print(f"{machine.spec.name} {event}", file=sys.stderr, flush=True)
         machine.reset(watchdog_timeout)

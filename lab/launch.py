@@ -159,9 +159,9 @@ def _wait_until_ready(read_end: int, state_dir: StateDir, report: Callable[[str]
         for line in lines:
             message = json.loads(line)
             if "error" in message:
-                raise LabError(f"the lab did not come up: {message['error']}")
+                raise LabError(f"the lab failed to start: {message['error']}")
             if "ready" in message:
                 return
             report(message["progress"])
     log_lines = state_dir.log.read_text(errors="replace").strip().splitlines()
-    raise LabError(f"the lab did not come up: {log_lines[-1] if log_lines else 'no error message was logged'}")
+    raise LabError(f"the lab failed to start: {log_lines[-1] if log_lines else 'no error message was logged'}")

@@ -16,7 +16,7 @@ from lab.errors import LabError
 _SETTINGS = "etc/pvelab/node.json"
 _SHIM = """\
 #!/bin/sh
-# The lab has this node lie about it; the real program is {name}.real.
+# The lab simulates the output of this program. The real program is {name}.real.
 exec /usr/bin/python3 -ISB /usr/lib/pvelab/main.py {name} "$@"
 """
 _MAX_SKEW_SECONDS = 10 * 365 * 86400.0

@@ -150,7 +150,7 @@ class Machine:
     def _expect_line(self, launcher: subprocess.Popen[bytes], expected: str) -> None:
         assert launcher.stdout is not None
         if launcher.stdout.readline().decode().strip() != expected:
-            raise LabError(f"{self.spec.name} did not start: exit status {launcher.wait()} (more in lab.log)")
+            raise LabError(f"{self.spec.name} did not start: exit status {launcher.wait()} (details in lab.log)")
 
     def kill(self) -> None:
         """Cut the power: disconnect the links first, so that the other nodes get no notice, then kill PID 1.

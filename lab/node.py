@@ -40,7 +40,7 @@ def main() -> None:
     name, node_id, last_id = sys.argv[1], int(sys.argv[2]), int(sys.argv[3])
     print("ready", flush=True)
     if not sys.stdin.readline():
-        raise SystemExit("the lab is gone")
+        raise SystemExit("the lab has stopped")
     root = Path(name, "root").absolute()
     socket.sethostname((root / "etc/hostname").read_text().strip())
     mounts.make_private()
@@ -85,7 +85,7 @@ def _mount_shared(root: Path) -> None:
 
 
 def _mount_shared_memory(directory: Path) -> None:
-    """Mount /dev/shm with huge pages, which make a corosync query a third cheaper: each query maps several megabytes."""
+    """Mount /dev/shm with huge pages, which make a corosync query a third cheaper: each query uses megabytes."""
     flags = mounts.MS_NOSUID | mounts.MS_NODEV
     try:
         mounts.mount("tmpfs", directory, flags, "mode=1777,huge=within_size")

@@ -24,10 +24,10 @@ _WAIT_FOR_GUEST = "timeout 60 sh -c 'until ls /etc/pve/nodes/*/*/{guest}.conf >/
 # job is reported as failed until a later run succeeds.
 _RUN = """
 for try in $(seq 30); do
-    said=$(pvesr run --id {job} 2>&1) && exit 0
+    output=$(pvesr run --id {job} 2>&1) && exit 0
     sleep 0.5
 done
-echo "$said" >&2
+echo "$output" >&2
 exit 1
 """
 

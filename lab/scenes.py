@@ -33,7 +33,7 @@ systemctl stop pve-ha-lrm pve-ha-crm pvescheduler corosync-qdevice corosync pve-
 rm -rf /var/lib/pve-cluster/* /var/lib/pve-cluster/.installed /var/lib/corosync/* /var/lib/pvefleet \
   /etc/corosync/corosync.conf /etc/corosync/authkey /etc/corosync/qdevice/net/nssdb /var/lib/pve-manager/*.json \\
   /var/log/pve/tasks/*
-# A unit that was still booting may have started it again meanwhile.
+# A unit that was still booting may have started corosync again in the meantime.
 systemctl stop corosync
 [ "$1" = pool ] || zfs list -H -o name -d 1 rpool/data | grep '^rpool/data/' | xargs -rn1 zfs destroy -r
 set -e
@@ -135,7 +135,7 @@ def power_off(lab: Lab, *nodes: str) -> None:
 
 
 def _wait_until_not_members(lab: Lab, *nodes: str) -> None:
-    wait = 'for one; do while corosync-quorumtool -l | grep -qE " $one( |$)"; do sleep 0.2; done; done'
+    wait = 'for node; do while corosync-quorumtool -l | grep -qE " $node( |$)"; do sleep 0.2; done; done'
     for other in (name for name in lab.names if name not in nodes and _node_status(lab, name)["state"] == "running"):
         shell(lab, other, wait, *nodes)
 

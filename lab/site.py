@@ -243,7 +243,7 @@ class Site:
         rest = [node for node in self.machines if node not in named]
         sides = [tuple(group) for group in [*groups, rest] if group]
         if len(sides) < 2:
-            raise LabError("a partition needs two sides: pve01,pve02/pve03")
+            raise LabError("a partition needs two sides, for example: pve01,pve02/pve03")
         with self.changing:
             self._switch.part([[self.machine(node).spec for node in side] for side in sides])
             self._groups = tuple(sides)

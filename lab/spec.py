@@ -148,7 +148,7 @@ class LabSpec:
 
     @property
     def ha_scale(self) -> float:
-        """The factor applied to HA delays. A large lab uses the real delays, because the load of the HA rounds adds up."""
+        """The factor applied to HA delays. A large lab uses the real delays, to limit the load of the HA rounds."""
         return self.scale if self.nodes <= SMALL else max(1.0, self.scale)
 
     @property

@@ -170,7 +170,7 @@ def hosts_toml_text(spec: LabSpec, fingerprint: str = "") -> str:
         "",
         f"[clusters.{spec.cluster}]",
         "default = true",
-        "policy.connect_seconds = 4    # a node of the lab is near, or silent",
+        "policy.connect_seconds = 4    # lab nodes respond quickly or not at all",
         'user = "root"',
         'identity = "id_ed25519"',
     ]
