@@ -33,12 +33,12 @@ class _Report:
         max_mib: the maximum peak memory, or None if there is no goal.
     """
 
-    what: str
+    name: str
     argv: tuple[str | Path, ...]
-    of: str
+    size: str
     record: Callable[[Path], None]
     limit: float | None
-    holds: bytes
+    marker: bytes
     items: int
     max_mib: float | None = None
 
@@ -121,19 +121,19 @@ def measure(plan: Plan) -> Findings:
     goals: list[Goal] = []
     with short_folder() as name:
         for report in _REPORTS:
-            plan.report(f"{report.what}: {report.of}")
+            plan.report(f"{report.name}: {report.size}")
             directory = Path(name) / str(len(rows))
             report.record(directory)
             command = _command(report, directory)
-            sample = in_turns({report.what: command}, rounds=plan.rounds, budget=plan.budget)[report.what]
-            rows.append(Row(f"{report.what}: {report.of}", sample, command.shown))
+            sample = in_turns({report.name: command}, rounds=plan.rounds, budget=plan.budget)[report.name]
+            rows.append(Row(f"{report.name}: {report.size}", sample, command.shown))
             if report.limit is not None:
                 median = sample.median if sample.values else None
-                text = f"{report.what} of {report.of} within {report.limit:g} s"
+                text = f"{report.name} of {report.size} within {report.limit:g} s"
                 goals.append(at_most(text, median, report.limit, " s"))
             if report.max_mib is not None:
-                text = f"{report.what} of {report.of} within {report.max_mib:g} MiB"
-                figure = f"{report.what}, {report.of}: peak memory"
+                text = f"{report.name} of {report.size} within {report.max_mib:g} MiB"
+                figure = f"{report.name}, {report.size}: peak memory"
                 goals.append(at_most(text, sample.peak_mib or None, report.max_mib, " MiB", figure=figure))
     remark = "Total process time, with the nodes' output read from generated recordings."
     return Findings((Table("Large clusters", rows, remark=remark),), tuple(goals))
@@ -141,4 +141,4 @@ def measure(plan: Plan) -> Findings:
 
 def _command(report: _Report, directory: Path) -> Command:
     shown = " ".join([*(str(argument).rpartition("/")[2] for argument in report.argv), "RECORDING"])
-    return Command(shown, [*report.argv, directory], good=_REPORT_EXIT_CODES, expected=(report.holds, report.items))
+    return Command(shown, [*report.argv, directory], good=_REPORT_EXIT_CODES, expected=(report.marker, report.items))
