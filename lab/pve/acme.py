@@ -1,6 +1,6 @@
-"""`pvenode acme`: accounts, plugins and orders, with an authority of the lab's own behind Let's Encrypt's addresses.
+"""Emulate `pvenode acme`: accounts, plugins and orders. A local CA stands in for the public ACME directories.
 
-No protocol is spoken. Every domain is found to be its owner's, but for those that end in `.invalid`.
+The ACME protocol is not implemented. Every domain passes validation unless it ends in `.invalid`.
 """
 
 from __future__ import annotations
@@ -22,12 +22,12 @@ ACCOUNTS = ETC_PVE / "priv/acme"
 PLUGINS = ACCOUNTS / "plugins.cfg"
 PRODUCTION = "https://acme-v02.api.letsencrypt.org/directory"
 STAGING = "https://acme-staging-v02.api.letsencrypt.org/directory"
-BOUND = "https://acme.zerossl.com/v2/DV90"
-"""An authority that takes accounts only if they are bound to one of its own."""
-BINDING = ("lab-key-id", "bGFiLWtleQ")
-"""Key id and key of the one that it knows."""
+EAB_DIRECTORY = "https://acme.zerossl.com/v2/DV90"
+"""The directory of a CA that requires external account binding (EAB)."""
+EAB_CREDENTIALS = ("lab-key-id", "bGFiLWtleQ")
+"""The only EAB key ID and key that this CA accepts."""
 _ISSUERS = {
-    BOUND: "/C=AT/O=ZeroSSL/CN=ZeroSSL RSA Domain Secure Site CA",
+    EAB_DIRECTORY: "/C=AT/O=ZeroSSL/CN=ZeroSSL RSA Domain Secure Site CA",
     PRODUCTION: "/C=US/O=Let's Encrypt/CN=R10",
     STAGING: "/C=US/O=(STAGING) Let's Encrypt/CN=(STAGING) Counterfeit Cashew R10",
 }
@@ -36,15 +36,15 @@ _NAME = re.compile(r"[a-zA-Z][a-zA-Z0-9_-]+")
 Options = dict[str, str]
 
 
-def _accounts(_words: list[str], _options: Options) -> int:
+def _list_accounts(_args: list[str], _options: Options) -> int:
     names = sorted(path.name for path in ACCOUNTS.glob("*") if _NAME.fullmatch(path.name))
     print("".join(f"{name}\n" for name in names), end="")
     return 0
 
 
-def _register(words: list[str], options: Options) -> int:
-    arguments.count(words, "pvenode acme account register [<name>] <contact> [OPTIONS]", least=1, most=2)
-    name, contact = words if len(words) == 2 else ("default", words[0])
+def _register(args: list[str], options: Options) -> int:
+    arguments.count(args, "pvenode acme account register [<name>] <contact> [OPTIONS]", least=1, most=2)
+    name, contact = args if len(args) == 2 else ("default", args[0])
     directory = options.get("directory", "")
     if not directory:
         raise CommandError("Directory endpoints:\nAborting.")
@@ -55,7 +55,7 @@ def _register(words: list[str], options: Options) -> int:
     print("Do you agree to the above terms? [y|N]: ", end="", flush=True)
     if sys.stdin.readline().strip().lower() != "y":
         raise CommandError("Cannot continue without agreeing to ToS, aborting.")
-    binding = _asked_binding() if directory == BOUND else BINDING
+    binding = _prompt_for_binding() if directory == EAB_DIRECTORY else EAB_CREDENTIALS
     print(f"\nAttempting to register account with '{directory}'..")
     if (ACCOUNTS / name).exists():
         raise CommandError(
@@ -64,21 +64,21 @@ def _register(words: list[str], options: Options) -> int:
 
     def work(_task: tasks.Task) -> None:
         print("Generating ACME account key..\nRegistering ACME account..")
-        if binding != BINDING:
+        if binding != EAB_CREDENTIALS:
             raise CommandError(f"Registration failed: Error: POST to {directory}/newAccount\nunauthorized")
         location = f"{directory.rpartition('/')[0]}/acme/acct/{secrets.randbelow(10**9)}"
         account = {"contact": [f"mailto:{contact}"], "status": "valid"}
-        known = {"account": account, "directory": directory, "key": secrets.token_hex(64), "location": location}
-        # as JSON's perl module has it: three blanks, and one before the colon
-        text = json.dumps(known | {"tos": _TERMS}, indent=3, separators=(",", " : "), sort_keys=True)
+        record = {"account": account, "directory": directory, "key": secrets.token_hex(64), "location": location}
+        # Format the file as Perl's JSON module does: indented by three spaces, with a space before each colon.
+        text = json.dumps(record | {"tos": _TERMS}, indent=3, separators=(",", " : "), sort_keys=True)
         cfs.write(ACCOUNTS / name, f"{text}\n")
         print(f"Registration successful, account URL: '{location}'")
 
-    return _task("acmeregister", work)
+    return _run_task("acmeregister", work)
 
 
-def _asked_binding() -> tuple[str, str]:
-    """Ask for key id and key, as `pvenode` does where the authority wants them."""
+def _prompt_for_binding() -> tuple[str, str]:
+    """Prompt for the EAB key ID and key, as `pvenode` does if the CA requires them."""
     print("The CA requires external account binding.\nYou should have received a key id and a key from your CA.")
     answers = []
     for question in ("Enter EAB key id: ", "Enter EAB key: "):
@@ -87,41 +87,41 @@ def _asked_binding() -> tuple[str, str]:
     return answers[0], answers[1]
 
 
-def _task(kind: str, work: tasks.Body) -> int:
-    """Run a task, and tell its status as `pvenode` does."""
+def _run_task(kind: str, work: tasks.Body) -> int:
+    """Run a task, print its status as `pvenode` does, and return the exit code."""
     status = tasks.status_of(kind, "", work, tag="pvenode")
     print(f"Task {status}")
     return 0 if status == "OK" else 255
 
 
 def plugins() -> dict[str, tuple[str, dict[str, str]]]:
-    """Every plugin with its type and options; the one for port 80 is always there."""
-    found: dict[str, tuple[str, dict[str, str]]] = {}
+    """Return the type and options of each plugin by name. The `standalone` HTTP plugin always exists."""
+    configured: dict[str, tuple[str, dict[str, str]]] = {}
     name = ""
     for line in PLUGINS.read_text().splitlines() if PLUGINS.exists() else []:
         head = re.fullmatch(r"(\w+): (\S+)", line)
         if head:
             name = head[2]
-            found[name] = (head[1], {})
+            configured[name] = (head[1], {})
         elif line.startswith("\t"):
             key, _, value = line.strip().partition(" ")
-            found[name][1][key] = value
-    return {"standalone": ("standalone", {})} | found
+            configured[name][1][key] = value
+    return {"standalone": ("standalone", {})} | configured
 
 
-def _save(known: dict[str, tuple[str, dict[str, str]]]) -> None:
+def _save_plugins(configured: dict[str, tuple[str, dict[str, str]]]) -> None:
     sections = (
         f"{kind}: {name}\n" + "".join(f"\t{key} {value}\n" for key, value in sorted(options.items()))
-        for name, (kind, options) in known.items()
+        for name, (kind, options) in configured.items()
     )
     cfs.write(PLUGINS, "\n".join(sections))
 
 
-def _add_plugin(words: list[str], options: Options) -> int:
-    arguments.count(words, "pvenode acme plugin add <type> <id> [OPTIONS]", least=2)
-    kind, name = words
-    known = plugins()
-    if name in known:
+def _add_plugin(args: list[str], options: Options) -> int:
+    arguments.count(args, "pvenode acme plugin add <type> <id> [OPTIONS]", least=2)
+    kind, name = args
+    configured = plugins()
+    if name in configured:
         raise CommandError(f"ACME plugin ID '{name}' already exists")
     if kind == "dns" and "api" not in options:
         raise CommandError("400 Parameter verification failed.\napi: missing value for required option 'api'")
@@ -131,45 +131,45 @@ def _add_plugin(words: list[str], options: Options) -> int:
             options["data"] = base64.urlsafe_b64encode(Path(data).read_bytes()).decode().rstrip("=")
         except OSError as error:
             raise CommandError(f"can't open '{data}' - {error.strerror}", error.errno or 255) from None
-    _save(known | {name: (kind, options)})
+    _save_plugins(configured | {name: (kind, options)})
     return 0
 
 
-def _remove_plugin(words: list[str], _options: Options) -> int:
-    _save({name: one for name, one in plugins().items() if name not in words})
+def _remove_plugin(args: list[str], _options: Options) -> int:
+    _save_plugins({name: plugin for name, plugin in plugins().items() if name not in args})
     return 0
 
 
-def _list_plugins(_words: list[str], options: Options) -> int:
-    rows = [{"plugin": name, "type": kind} | more for name, (kind, more) in plugins().items()]
+def _list_plugins(_args: list[str], options: Options) -> int:
+    rows = [{"plugin": name, "type": kind} | properties for name, (kind, properties) in plugins().items()]
     print(json.dumps(rows) if options.get("output-format") == "json" else "\n".join(row["plugin"] for row in rows))
     return 0
 
 
-def _domains() -> tuple[str, dict[str, str]]:
-    """The account, and every domain of this node with its plugin.
+def _read_domains() -> tuple[str, dict[str, str]]:
+    """Return this node's ACME account name, and the plugin of each of its domains.
 
     Raises:
         CommandError: the node has no domain.
     """
-    known = pvenode.settings()
-    of_node = dict(part.split("=", 1) for part in known.get("acme", "").split(",") if "=" in part)
-    found = dict.fromkeys(filter(None, of_node.get("domains", "").split(";")), "standalone")
-    for key, value in known.items():
+    settings = pvenode.settings()
+    acme_options = dict(part.split("=", 1) for part in settings.get("acme", "").split(",") if "=" in part)
+    domains = dict.fromkeys(filter(None, acme_options.get("domains", "").split(";")), "standalone")
+    for key, value in settings.items():
         if key.startswith("acmedomain"):
-            domain, *more = value.split(",")
-            plugin = dict(part.split("=", 1) for part in more).get("plugin", "standalone")
-            found[domain.removeprefix("domain=").lower()] = plugin
-    if not found:
+            domain, *properties = value.split(",")
+            plugin = dict(part.split("=", 1) for part in properties).get("plugin", "standalone")
+            domains[domain.removeprefix("domain=").lower()] = plugin
+    if not domains:
         raise CommandError("400 ACME domain list in node configuration is missing!")
-    return of_node.get("account", "default"), found
+    return acme_options.get("account", "default"), domains
 
 
-def _load(name: str) -> dict[str, Any]:
-    """The account, for a task that needs it.
+def _load_account(name: str) -> dict[str, Any]:
+    """Load an ACME account and log this to the task's output.
 
     Raises:
-        CommandError: there is none of that name.
+        CommandError: the account does not exist.
     """
     if not (ACCOUNTS / name).exists():
         raise CommandError(f"ACME account config file '{name}' does not exist.")
@@ -178,7 +178,7 @@ def _load(name: str) -> dict[str, Any]:
     return account
 
 
-def _order(_words: list[str], options: Options) -> int:
+def _order(_args: list[str], options: Options) -> int:
     if pvenode.custom()[0].exists() and options.get("force", "0") == "0":
         raise CommandError(
             "400 Parameter verification failed.\nforce: Custom certificate exists but 'force' is not set."
@@ -186,22 +186,22 @@ def _order(_words: list[str], options: Options) -> int:
     return _issue("acmenewcert")
 
 
-def _renew(_words: list[str], _options: Options) -> int:
+def _renew(_args: list[str], _options: Options) -> int:
     if not pvenode.custom()[0].exists():
         raise CommandError("No current (custom) certificate found, please order a new certificate!")
     return _issue("acmerenew")
 
 
 def _issue(kind: str) -> int:
-    name, domains = _domains()
+    name, domains = _read_domains()
 
     def work(task: tasks.Task) -> None:
-        directory = _load(name)["directory"]
+        directory = _load_account(name)["directory"]
         print("Placing ACME order", flush=True)
-        known = plugins()
+        configured = plugins()
         for domain, plugin in domains.items():
             print(f"The validation for {domain} is pending!", flush=True)
-            if plugin not in known:
+            if plugin not in configured:
                 raise CommandError(f"plugin '{plugin}' for domain '{domain}' not found!")
             task.work()
             if domain.endswith(".invalid"):
@@ -213,27 +213,27 @@ def _issue(kind: str) -> int:
         pvenode.install(chain, key, force=True)
         pvenode.reload_proxy()
 
-    return _task(kind, work)
+    return _run_task(kind, work)
 
 
-def _revoke(_words: list[str], _options: Options) -> int:
-    name, _ = _domains()
+def _revoke(_args: list[str], _options: Options) -> int:
+    name, _ = _read_domains()
     certificate, _ = pvenode.custom()
     if not certificate.exists():
         raise CommandError(f"can't open '{certificate}' - No such file or directory", errno.ENOENT)
 
     def work(_task: tasks.Task) -> None:
-        _load(name)
+        _load_account(name)
         print("Revoking old certificate\nDeleting certificate files", flush=True)
         for path in pvenode.custom():
             path.unlink(missing_ok=True)
         pvenode.reload_proxy("Restarting pveproxy to revert to self-signed certificates")
 
-    return _task("acmerevoke", work)
+    return _run_task("acmerevoke", work)
 
 
 _COMMANDS = {
-    ("account", "list"): _accounts,
+    ("account", "list"): _list_accounts,
     ("account", "register"): _register,
     ("plugin", "add"): _add_plugin,
     ("plugin", "remove"): _remove_plugin,
@@ -245,10 +245,10 @@ _COMMANDS = {
 
 
 def run(argv: list[str]) -> int:
-    """Run what follows `pvenode acme`.
+    """Run a `pvenode acme` subcommand and return its exit code.
 
     Raises:
-        CommandError: its error text and code.
+        CommandError: the subcommand is unknown or has failed.
     """
     command = _COMMANDS.get((argv[0], argv[1])) if len(argv) > 1 else None
     if command is None:

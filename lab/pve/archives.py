@@ -1,8 +1,8 @@
-"""Backups on a storage of files or on an emulated Proxmox Backup Server: their names, their listing and their content.
+"""Name, list, write and read backups on a file-based storage or an emulated Proxmox Backup Server.
 
-An archive has its genuine name and compression, but holds two JSON lines instead of a VMA or tar stream: the
+An archive has the same name and compression as a real one, but holds two JSON lines instead of a VMA or tar stream: the
 configuration, and then the disks. They are compressed separately, so that a truncated archive still has a readable
-configuration, as a large genuine one does.
+configuration, as a large real archive does.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _PADDING_BYTES = 4096
 
 @dataclass(frozen=True, slots=True)
 class Content:
-    """What could be read of an archive. *config* is None if not even that is readable."""
+    """The readable content of an archive. *config* is None if even the configuration is unreadable."""
 
     config: str | None
     firewall: str | None
@@ -48,16 +48,16 @@ def active_storage(name: str) -> Storage:
     Raises:
         CommandError: it does not exist, is disabled, or is offline.
     """
-    found = storage.read().get(name)
-    if found is None:
+    target = storage.read().get(name)
+    if target is None:
         raise CommandError(f"storage '{name}' does not exist")
-    if "disable" in found.options:
+    if "disable" in target.options:
         raise CommandError(f"storage '{name}' is disabled")
-    if not found.is_on(node_name()):
+    if not target.is_on(node_name()):
         raise CommandError(f"storage '{name}' is not available on node '{node_name()}'")
-    if error := activation_error(found):
+    if error := activation_error(target):
         raise CommandError(error)
-    return found
+    return target
 
 
 def activation_error(target: Storage) -> str:
@@ -117,8 +117,8 @@ def read(file: Path) -> Content:
     import subprocess
 
     if program := COMPRESSORS.get(file.suffix[1:]):
-        done = subprocess.run([program, "-q", "-d", "-c", str(file)], capture_output=True, check=False)
-        data, error = done.stdout, done.stderr.decode().strip("\n") if done.returncode else ""
+        result = subprocess.run([program, "-q", "-d", "-c", str(file)], capture_output=True, check=False)
+        data, error = result.stdout, result.stderr.decode().strip("\n") if result.returncode else ""
     else:
         data, error = file.read_bytes(), ""
     parts: Item = {}
@@ -148,7 +148,7 @@ def configuration(archive: str) -> str:
 
 
 def listing(name: str, vmid: str = "") -> list[Item]:
-    """Return the backups on a storage; those of one guest unless *vmid* is empty."""
+    """Return the backups on a storage. If *vmid* is not empty, return only that guest's backups."""
     source = active_storage(name)
     if not has_content(source, "backup"):
         return []
@@ -177,7 +177,7 @@ def _item(storage_name: str, file: Path, archive_format: str) -> Item:
 
 
 def table(items: list[Item]) -> str:
-    """Return what `pvesm list` prints of backups or disk volumes."""
+    """Return the output of `pvesm list` for backups or disk volumes."""
     width = max((len(item["volid"]) for item in items), default=0)
     digits = max((len(str(item["size"])) for item in items), default=1)
     rows = [("Volid", "Format", "Type", "Size", "VMID")]

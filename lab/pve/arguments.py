@@ -1,4 +1,4 @@
-"""PVE's command line grammar as far as the emulated commands need it: positionals, `--key value`, `--key=value`."""
+"""Parse the subset of PVE's command line syntax that the lab needs: positionals, `--key value` and `--key=value`."""
 
 from __future__ import annotations
 
@@ -6,39 +6,39 @@ from .cfs import CommandError
 
 
 def split(argv: list[str]) -> tuple[list[str], dict[str, str]]:
-    """Positional arguments and options; an option without a value is "1"."""
-    words: list[str] = []
+    """Split *argv* into positional arguments and options. An option without a value gets the value "1"."""
+    args: list[str] = []
     options: dict[str, str] = {}
     rest = list(argv)
     while rest:
-        word = rest.pop(0)
-        if not word.startswith("-") or word == "-":
-            words.append(word)
+        arg = rest.pop(0)
+        if not arg.startswith("-") or arg == "-":
+            args.append(arg)
             continue
-        key, separator, value = word.lstrip("-").partition("=")
+        key, separator, value = arg.lstrip("-").partition("=")
         if not separator:
             value = rest.pop(0) if rest and not rest[0].startswith("--") else "1"
         options[key] = value
-    return words, options
+    return args, options
 
 
-def count(words: list[str], usage: str, *, least: int, most: int | None = None) -> None:
-    """Refuse too few or too many positional arguments.
+def count(args: list[str], usage: str, *, least: int, most: int | None = None) -> None:
+    """Check the number of positional arguments.
 
     Raises:
-        CommandError: with PVE's text and the command's usage line.
+        CommandError: there are too few or too many. The message has PVE's text and the command's usage line.
     """
-    if len(words) < least:
+    if len(args) < least:
         raise CommandError(f"400 not enough arguments\n{usage}")
-    if len(words) > (least if most is None else most):
+    if len(args) > (least if most is None else most):
         raise CommandError(f"400 too many arguments\n{usage}")
 
 
 def vmid(text: str, usage: str) -> int:
-    """A guest's number.
+    """Parse a VMID.
 
     Raises:
-        CommandError: it is none.
+        CommandError: *text* is not a valid VMID.
     """
     if not text.isdigit() or text.startswith("0") or not 3 <= len(text) <= 9:
         problem = "type check ('integer') failed" if not text.isdigit() else "value must have a minimum value of 100"

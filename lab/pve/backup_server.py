@@ -1,4 +1,4 @@
-"""A Proxmox Backup Server, as far as Proxmox VE's storage plugin shows it. It is written from the plugin's source.
+"""Emulate a Proxmox Backup Server as seen through Proxmox VE's storage plugin, based on the plugin's source.
 
 A snapshot is the directory ``/srv/shared/pbs/DATASTORE/{vm,ct}/VMID/TIME``, which survives the reinstallation of every
 node. To give it a verification state, write ``ok`` or ``failed`` to the file ``verification`` in it. The server accepts
@@ -35,7 +35,7 @@ def new_key() -> tuple[str, str]:
 
 
 def connection_error(server: Storage) -> str:
-    """Return why a node cannot log in to the server, if it cannot."""
+    """Return why this node cannot log in to the server, or an empty string if it can."""
     host = server.options.get("server", "")
     if host.endswith(".invalid"):
         return f"{server.name}: error fetching datastores - 500 Can't connect to {host}:8007 (Connection refused)"

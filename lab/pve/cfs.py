@@ -1,4 +1,4 @@
-"""What PVE's tools do with the cluster file system before anything else, with their error texts and exit codes."""
+"""Access the cluster file system as PVE's commands do, with the same checks, error texts and exit codes."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ NO_QUORUM = "cluster not ready - no quorum?"
 
 
 class CommandError(Exception):
-    """A command ends with this on standard error and this exit code; perl's `die` gives 255 or a leftover errno."""
+    """A command's failure, with its message for standard error and its exit code.
+
+    Perl's `die` exits with the last errno, or with 255 if errno is not set.
+    """
 
     def __init__(self, message: str, code: int = 255) -> None:
         super().__init__(message)
@@ -23,9 +26,9 @@ class CommandError(Exception):
 
 
 def run(command: Callable[[], int]) -> int:
-    """Run a command's body; every error becomes its text and code.
+    """Check pmxcfs, run a command's body, and turn a CommandError into its message and exit code.
 
-    A reader that went away (`qm list | head -1`) is no error.
+    A closed output pipe (`qm list | head -1`) gives exit code 141 without a message.
     """
     try:
         require()
@@ -41,15 +44,15 @@ def run(command: Callable[[], int]) -> int:
 
 
 _GENERATED, _END = (".members", ".vmlist"), "\n}\n"
-"""Files that pmxcfs makes up when they are read, and how they end."""
+"""The files that pmxcfs generates on each read, and the text with which they end when complete."""
 _TRIES = 10
 
 
 def read_once(path: Path) -> str:
-    """Read a file of the cluster file system by a single read, which is of one version of it.
+    """Read a file of the cluster file system with a single read call, which returns one consistent version.
 
-    A second read, even the one that only looks for the end, may already be of the next version. A generated file that
-    has grown since the kernel asked for its size is cut off there: it is read anew.
+    A second read, even one that only checks for end of file, may return data of the next version. A generated file that
+    has grown since the kernel queried its size is truncated to that size, and is therefore read again.
     """
     for _ in range(_TRIES):
         descriptor = os.open(path, os.O_RDONLY)
@@ -70,10 +73,10 @@ def _decoded(data: bytes) -> str:
 
 
 def require() -> None:
-    """Talk to pmxcfs as every PVE tool does when it starts; hangs when pmxcfs hangs.
+    """Contact pmxcfs, as every PVE command does at startup. The call hangs if pmxcfs hangs.
 
     Raises:
-        CommandError: it does not run, or /etc/pve is not mounted.
+        CommandError: pmxcfs is not running, or /etc/pve is not mounted.
     """
     from .pmxcfs import ipc
 
@@ -88,29 +91,29 @@ def require() -> None:
 
 
 def is_quorate() -> bool:
-    """PVE's own test: the write bit of the link `local`."""
+    """Check for quorum as PVE does, by the write bit of the symlink `local`."""
     return bool((ETC_PVE / "local").lstat().st_mode & 0o200)
 
 
 def require_quorum() -> None:
-    """Refuse what needs quorum.
+    """Check that this node is quorate.
 
     Raises:
-        CommandError: there is none.
+        CommandError: the node has no quorum.
     """
     if not is_quorate():
         raise CommandError(NO_QUORUM)
 
 
 def write(path: Path, text: str, encoding: str = "utf-8") -> None:
-    """Replace a file through a temporary one beside it, as PVE does.
+    """Replace a file atomically through a temporary file in the same directory, as PVE does.
 
     Raises:
         CommandError: the file cannot be written.
     """
     temporary = Path(f"{path}.tmp.{os.getpid()}")
     try:
-        # at the first boot of a node `updatecerts` may still be on its way
+        # During a node's first boot, `updatecerts` may not have created the directory yet.
         path.parent.mkdir(parents=True, exist_ok=True)
         temporary.write_text(text, encoding=encoding)
         temporary.rename(path)
@@ -120,7 +123,7 @@ def write(path: Path, text: str, encoding: str = "utf-8") -> None:
 
 
 def log(message: str, *, tag: str) -> None:
-    """Put a line into the cluster log and the journal."""
+    """Write a message to the cluster log and the journal."""
     import syslog
 
     from .pmxcfs import ipc
@@ -131,6 +134,6 @@ def log(message: str, *, tag: str) -> None:
 
 
 def replace_by(argv: list[str]) -> NoReturn:
-    """Become another program, as `pvecm status` becomes corosync-quorumtool."""
+    """Replace this process by another program, as `pvecm status` does with corosync-quorumtool."""
     sys.stdout.flush()
     os.execvp(argv[0], argv)

@@ -1,4 +1,4 @@
-"""Locks of the whole cluster: directories in /etc/pve/priv/lock, as PVE's commands take them for a file."""
+"""Take cluster-wide locks as PVE's commands do, by creating directories in /etc/pve/priv/lock."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ TRIES = 10
 
 @contextlib.contextmanager
 def held(name: str) -> Iterator[None]:
-    """Hold a lock; tried ten times, a second of the node's scale apart.
+    """Hold a cluster-wide lock. It is requested up to ten times, at intervals of one second times the node's scale.
 
-    One that cannot be given back, as quorum went meanwhile, stays behind.
+    If quorum is lost while the lock is held, the lock cannot be released and is left behind.
 
     Raises:
-        CommandError: it is not to be had, for want of quorum or because somebody keeps it.
+        CommandError: the node has no quorum, or another process holds the lock.
     """
     path = ETC_PVE / "priv/lock" / name
     pause = NodeSettings.load().scale

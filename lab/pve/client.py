@@ -1,4 +1,4 @@
-"""Asking PID 1 something over its control socket."""
+"""Send requests to PID 1 over its control socket."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from .layout import CONTROL_SOCKET
 
 
 def ask(request: dict[str, Any], fds: Sequence[int] = ()) -> dict[str, Any]:
-    """One request, one answer.
+    """Send a request, optionally with file descriptors, and return the reply.
 
     Raises:
-        OSError: PID 1 does not answer.
+        OSError: PID 1 does not reply.
     """
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
         connection.connect(str(CONTROL_SOCKET))

@@ -1,4 +1,4 @@
-"""PID 1's control socket: one JSON request a line, one JSON answer a line."""
+"""Serve PID 1's control socket. Each request and each reply is one line of JSON."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ Reply = dict[str, Any]
 
 
 class Control:
-    """Answers requests; each connection is one request."""
+    """The server of the control socket. Each connection carries one request."""
 
     def __init__(self, init: Init) -> None:
         self._init = init
@@ -50,7 +50,7 @@ class Control:
         try:
             data = b""
             while not data.endswith(b"\n"):
-                await _readable(loop, connection)
+                await _wait_until_readable(loop, connection)
                 chunk, new_fds, _, _ = socket.recv_fds(connection, 65536, 3)
                 fds += new_fds
                 if not chunk:
@@ -124,15 +124,15 @@ class Control:
         return {}
 
     async def _run(self, request: dict[str, Any], fds: list[int]) -> Reply:
-        """Start a transient unit, or a transient timer and later its unit."""
+        """Start a transient service, or a transient timer that starts the service later."""
         for name in (request["service"]["name"], (request.get("timer") or {}).get("name")):
-            known = self._init.load(name) if name else None
-            if known is not None and (known.active != "inactive" or not known.transient):
+            existing = self._init.load(name) if name else None
+            if existing is not None and (existing.active != "inactive" or not existing.transient):
                 return {"exists": name}
-        service = self._init.add(_file(request["service"]), transient=True, collect=request["collect"])
+        service = self._init.add(_make_unit_file(request["service"]), transient=True, collect=request["collect"])
         assert isinstance(service, Unit)
         if request.get("timer"):
-            timer = self._init.add(_file(request["timer"]), transient=True, collect=request["collect"])
+            timer = self._init.add(_make_unit_file(request["timer"]), transient=True, collect=request["collect"])
             await timer.start()
             return {"unit": describe(timer)}
         if len(fds) == 3:
@@ -148,12 +148,12 @@ class Control:
         return {"unit": describe(service)}
 
 
-def _file(data: dict[str, Any]) -> unitfiles.UnitFile:
+def _make_unit_file(data: dict[str, Any]) -> unitfiles.UnitFile:
     settings = {(section, key): list(values) for section, key, values in data["settings"]}
     return unitfiles.UnitFile(name=data["name"], settings=settings)
 
 
-async def _readable(loop: asyncio.AbstractEventLoop, connection: socket.socket) -> None:
+async def _wait_until_readable(loop: asyncio.AbstractEventLoop, connection: socket.socket) -> None:
     ready = asyncio.Event()
     loop.add_reader(connection, ready.set)
     try:
@@ -163,7 +163,7 @@ async def _readable(loop: asyncio.AbstractEventLoop, connection: socket.socket) 
 
 
 def describe(unit: Unit | Timer | Scope) -> Reply:
-    """A unit's state as plain data."""
+    """Return a unit's state as JSON-serializable data."""
     common = {
         "name": unit.name,
         "description": unit.description,

@@ -1,4 +1,7 @@
-"""`date` of a node with a skewed clock: in place only while node.json sets `date_skew`, as all share one clock."""
+"""Emulate `date` on a node with a skewed clock.
+
+All lab nodes share the host's clock. This command replaces the real one only while node.json sets `date_skew`.
+"""
 
 from __future__ import annotations
 
@@ -9,11 +12,11 @@ from typing import NoReturn
 from .layout import NodeSettings
 
 REAL = "/usr/bin/date.real"
-_GIVES_A_TIME = ("-d", "--date", "-r", "--reference", "-s", "--set", "-f", "--file")
+_TIME_OPTIONS = ("-d", "--date", "-r", "--reference", "-s", "--set", "-f", "--file")
 
 
 def main(argv: list[str]) -> NoReturn:
-    """Become the real date, told the skewed time unless the command line names one."""
-    named = any(word.startswith(_GIVES_A_TIME) for word in argv)
-    now = [] if named else [f"--date=@{time.time() + NodeSettings.load().date_skew:.9f}"]
+    """Exec the real `date` with the skewed time, unless the command line specifies a time."""
+    has_time = any(arg.startswith(_TIME_OPTIONS) for arg in argv)
+    now = [] if has_time else [f"--date=@{time.time() + NodeSettings.load().date_skew:.9f}"]
     os.execv(REAL, ["date", *now, *argv])

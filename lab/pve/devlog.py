@@ -1,4 +1,4 @@
-"""The two datagram sockets services talk to: /dev/log (syslog) and /run/systemd/notify (readiness)."""
+"""Serve the two datagram sockets that services write to: /dev/log (syslog) and /run/systemd/notify (readiness)."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def _sender(ancillary: list[tuple[int, int, bytes]]) -> int:
 
 
 def split(data: str) -> tuple[int, str | None, int | None, str]:
-    """A syslog datagram as (priority 0-7, identifier, pid, message)."""
+    """Parse a syslog datagram into its priority (0 to 7), identifier, PID and message."""
     match = _SYSLOG.fullmatch(data.rstrip("\n\0"))
     assert match is not None, "the pattern matches any text"
     facility, ident, pid, message = match.groups()
@@ -65,7 +65,7 @@ def split(data: str) -> tuple[int, str | None, int | None, str]:
 
 def _log(unit: Unit | None, sender: int, data: str) -> None:
     priority, ident, pid, message = split(data)
-    # a session's sshd has a session id of its own, but its lines belong to the service
+    # The sshd process of a login has its own session ID, but its messages belong to the ssh service.
     name = unit.name if unit else ("ssh" if ident and ident.startswith("sshd") else journal.SYSTEM)
     journal.write(name, message, ident=ident or "unknown", pid=pid or sender or None, priority=priority)
 

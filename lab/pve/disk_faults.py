@@ -88,10 +88,10 @@ def _zpool(state: State, arguments: list[str]) -> None:
         _device(state, new).update(FSTYPE="zfs_member", LABEL="rpool")
         state["replacement"] = new
         return
-    shown = str if "-P" in arguments else os.path.basename
+    format_path = str if "-P" in arguments else os.path.basename
     new = state["replacement"]
-    second = f"{shown(new)}  ONLINE       0     0     0" if new else f"{_FAILED}  REMOVED      0     0     0"
-    first = shown(f"{_BY_ID}HEALTHY-part3")
+    second = f"{format_path(new)}  ONLINE       0     0     0" if new else f"{_FAILED}  REMOVED      0     0     0"
+    first = format_path(f"{_BY_ID}HEALTHY-part3")
     print(_POOL_STATUS.format(state="ONLINE" if new else "DEGRADED", first=first, second=second))
 
 

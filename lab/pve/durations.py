@@ -1,8 +1,8 @@
-"""How long things take on this node: `/etc/pvelab/durations.json` has seconds by task type, none is as fast as can be.
+"""Read the durations of this node's tasks from `/etc/pvelab/durations.json`. Without an entry, a task adds no delay.
 
-Keys are types of tasks (`qmsnapshot`, `vzrollback`, …) and `zfs-send`, per snapshot sent. `clusterjoin` passes between
-the cluster's consent and the newcomer's first corosync. The file is read anew each time, so a test changes it while the
-node runs.
+The values are seconds. The keys are task types (`qmsnapshot`, `vzrollback`, …) and `zfs-send`, which applies to each
+snapshot sent. `clusterjoin` is the delay between the cluster accepting a new node and that node starting corosync. The
+file is read on every call, so a test can change it while the node is running.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ FILE = Path("/etc/pvelab/durations.json")
 
 
 def seconds(kind: str, file: Path = FILE) -> float:
-    """What a task of that type takes at least; 0 where nothing is said."""
+    """Return the minimum duration of a task type, or 0 if none is configured."""
     try:
         return float(json.loads(file.read_text()).get(kind, 0.0))
     except FileNotFoundError:

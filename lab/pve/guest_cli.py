@@ -1,6 +1,7 @@
-"""What `qm` and `pct` have in common: their grammar, and the commands that differ in a word only.
+"""Provide the argument handling and the subcommands that `qm` and `pct` share.
 
-A lab runs hundreds of them: what only some need, HA and migration above all, is loaded only for these.
+A lab runs hundreds of these commands, so modules that only some subcommands need, such as HA and migration, are
+imported on demand.
 """
 
 from __future__ import annotations
@@ -27,39 +28,39 @@ _LINK_SECONDS = 300
 _LOCK_SECONDS = 10
 _PROGRAMS = {"qemu": "qm", "lxc": "pct"}
 _TASKS = {"qemu": "qm", "lxc": "vz"}
-_ASKED_OF_HA = ("start", "stop", "shutdown", "migrate", "destroy")
+_HA_SUBCOMMANDS = ("start", "stop", "shutdown", "migrate", "destroy")
 
 
 def program(kind: Kind) -> str:
-    """`qm` or `pct`."""
+    """Return the command that manages this guest type: `qm` or `pct`."""
     return _PROGRAMS[kind.name]
 
 
-def missing(kind: Kind, vmid: int) -> str:
-    """What is said of a guest that this node does not have."""
+def missing_config_message(kind: Kind, vmid: int) -> str:
+    """Return the error message for a guest whose configuration is not on this node."""
     return f"Configuration file 'nodes/{node_name()}/{guests.DIRECTORIES[kind.name]}/{vmid}.conf' does not exist"
 
 
 def load(kind: Kind, vmid: int, code: int = 2) -> Options:
-    """The options in force.
+    """Return the current options of a guest.
 
     Raises:
-        CommandError: with that exit code, when this node has no such guest.
+        CommandError: the guest is not on this node. The exit code is *code*.
     """
     try:
         return guests.read(kind, vmid)
     except FileNotFoundError:
-        raise CommandError(missing(kind, vmid), code) from None
+        raise CommandError(missing_config_message(kind, vmid), code) from None
 
 
-def vmid(words: list[str], usage: str) -> int:
-    """The guest's number, the first word."""
-    arguments.count(words, usage, least=1)
-    return arguments.vmid(words[0], usage)
+def vmid(args: list[str], usage: str) -> int:
+    """Parse the VMID from the only positional argument."""
+    arguments.count(args, usage, least=1)
+    return arguments.vmid(args[0], usage)
 
 
 def task(kind: Kind, action: str, number: int, body: Callable[[Task], None]) -> int:
-    """Run a task of that guest."""
+    """Run *body* as a task of the guest, and return the command's exit code."""
     return tasks.run(f"{_TASKS[kind.name]}{action}", str(number), body, tag=program(kind))
 
 
@@ -70,17 +71,20 @@ def lock_file(kind: Kind, number: int) -> contextlib.AbstractContextManager[None
 
 
 def refuse_locked(kind: Kind, options: Options) -> None:
-    """Refuse a guest that is locked.
+    """Check that a guest is not locked.
 
     Raises:
-        CommandError: it is.
+        CommandError: the guest is locked.
     """
     if "lock" in options:
         raise CommandError(f"{kind.word} is locked ({options['lock']})")
 
 
 def allocate(value: str, number: int, options: Options, *, container: bool) -> str:
-    """Make the volume that an option wishes for; one that names a volume is returned as it is."""
+    """Create the volume that a value such as `local-zfs:8` requests, and return the value for the configuration.
+
+    A value that already names a volume is returned unchanged.
+    """
     storages, zfs = storage.read(), ZfsPlugin()
     taken = {entry.split(",")[0] for entry in options.values()}
     for index in range(256):
@@ -116,15 +120,15 @@ def run_hookscript(number: int, options: Options) -> None:
 
 
 def activate(kind: Kind, options: Options) -> None:
-    """Have every volume of a guest at hand, as a start does first.
+    """Activate all volumes of a guest, as PVE does before it starts the guest.
 
     Raises:
-        CommandError: a volume is not there. For a machine's volume on ZFS that takes its time.
+        CommandError: a volume is unavailable. A missing zvol is reported only after the timeout for its device link.
     """
     storages, zfs = storage.read(), ZfsPlugin()
-    wanted = dict(guest_config.volumes(kind, options))
-    wanted |= {key: value.split(",")[0] for key, value in options.items() if kind is QEMU and "media=cdrom" in value}
-    for volid in wanted.values():
+    volids = dict(guest_config.volumes(kind, options))
+    volids |= {key: value.split(",")[0] for key, value in options.items() if kind is QEMU and "media=cdrom" in value}
+    for volid in volids.values():
         if ":" not in volid:
             continue
         volume = storage.volume(volid, storages)
@@ -141,7 +145,7 @@ def activate(kind: Kind, options: Options) -> None:
         elif volume.is_file_system:
             raise CommandError(f"zfs error: cannot open '{volume.dataset}': dataset does not exist")
         else:
-            _wait_link(volume)
+            _wait_for_zvol_link(volume)
 
 
 def _activate_dataset(volume: storage.Volume, zfs: ZfsPlugin) -> None:
@@ -150,10 +154,10 @@ def _activate_dataset(volume: storage.Volume, zfs: ZfsPlugin) -> None:
     if volume.is_file_system:
         zfs.mount(volume.dataset)
     else:
-        _wait_link(volume)
+        _wait_for_zvol_link(volume)
 
 
-def _wait_link(volume: storage.Volume) -> None:
+def _wait_for_zvol_link(volume: storage.Volume) -> None:
     end = time.monotonic() + _LINK_SECONDS * NodeSettings.load().scale
     while not volume.path.exists():
         if time.monotonic() > end:
@@ -163,10 +167,10 @@ def _wait_link(volume: storage.Volume) -> None:
 
 
 def start(kind: Kind) -> Command:
-    """`start`."""
+    """Return the `start` subcommand."""
 
-    def command(words: list[str], options: Options) -> int:
-        number = vmid(words, f"{program(kind)} start <vmid> [OPTIONS]")
+    def command(args: list[str], options: Options) -> int:
+        number = vmid(args, f"{program(kind)} start <vmid> [OPTIONS]")
         cfs.require_quorum()
         load(kind, number, 255)
 
@@ -193,10 +197,10 @@ def boot(kind: Kind, number: int, config: Options, task: Task) -> None:
     task.work()
     guests.start(kind, number, config)
     if config.get("lock") == "suspended":
-        whole = guest_config.load(kind, number)
+        full_config = guest_config.load(kind, number)
         for key in ("lock", "vmstate", "runningmachine", "runningcpu"):
-            whole.options.pop(key, None)
-        guest_config.save(kind, number, whole)
+            full_config.options.pop(key, None)
+        guest_config.save(kind, number, full_config)
 
 
 def refuse_paused(kind: Kind, number: int) -> None:
@@ -213,10 +217,10 @@ def refuse_paused(kind: Kind, number: int) -> None:
 
 
 def reboot(kind: Kind) -> Command:
-    """`reboot`. A VM is started by a task of its own, whose failure does not change the exit code."""
+    """Return the `reboot` subcommand. A separate task starts a VM, and its failure does not change the exit code."""
 
-    def command(words: list[str], options: Options) -> int:
-        number = vmid(words, f"{program(kind)} reboot <vmid> [OPTIONS]")
+    def command(args: list[str], options: Options) -> int:
+        number = vmid(args, f"{program(kind)} reboot <vmid> [OPTIONS]")
         config = load(kind, number, 255)
         refuse_paused(kind, number)
         if not guests.pid(kind, number):
@@ -239,13 +243,13 @@ def reboot(kind: Kind) -> Command:
 
 
 def stop(kind: Kind, action: str) -> Command:
-    """`stop` and `shutdown`."""
+    """Return the `stop` or `shutdown` subcommand, as *action* selects."""
 
-    def command(words: list[str], options: Options) -> int:
-        number = vmid(words, f"{program(kind)} {action} <vmid> [OPTIONS]")
+    def command(args: list[str], options: Options) -> int:
+        number = vmid(args, f"{program(kind)} {action} <vmid> [OPTIONS]")
         if number not in guests.local(kind):
-            lost = f"unable to find configuration file for VM {number} on node '{node_name()}'"
-            raise CommandError(lost if kind is QEMU else missing(kind, number))
+            not_found = f"unable to find configuration file for VM {number} on node '{node_name()}'"
+            raise CommandError(not_found if kind is QEMU else missing_config_message(kind, number))
         if kind is not QEMU and not guests.pid(kind, number):
             raise CommandError(f"CT {number} not running")
 
@@ -269,7 +273,7 @@ def stop(kind: Kind, action: str) -> Command:
 
 
 def _abort_shutdowns(kind: Kind, number: int) -> None:
-    """End the guest's running shutdown tasks."""
+    """Kill the guest's running shutdown tasks."""
     name = f"{_TASKS[kind.name]}shutdown"
     for line in (tasks.DIRECTORY / "active").read_text().splitlines():
         upid, _, state = line.partition(" ")
@@ -280,16 +284,16 @@ def _abort_shutdowns(kind: Kind, number: int) -> None:
 
 
 def _shutdown_timeout(kind: Kind, config: Options, options: Options) -> int:
-    """`--timeout` overrides `down=`, which only `qm` reads."""
+    """Return the shutdown timeout in seconds. `--timeout` overrides `down=`, which only `qm` reads."""
     down = re.search(r"down=([1-9]\d*)", config.get("startup", "")) if kind is QEMU else None
     return int(options.get("timeout") or (down[1] if down else 60))
 
 
 def destroy(kind: Kind) -> Command:
-    """`destroy`."""
+    """Return the `destroy` subcommand."""
 
-    def command(words: list[str], _options: Options) -> int:
-        number = vmid(words, f"{program(kind)} destroy <vmid> [OPTIONS]")
+    def command(args: list[str], _options: Options) -> int:
+        number = vmid(args, f"{program(kind)} destroy <vmid> [OPTIONS]")
         config = load(kind, number, 255)
         refuse_locked(kind, config)
         for job in replication_config.of_guest(number):
@@ -315,18 +319,18 @@ def destroy(kind: Kind) -> Command:
 
 
 def config(kind: Kind) -> Command:
-    """`config`, of what is in force or of a snapshot."""
+    """Return the `config` subcommand, which prints the current configuration or that of a snapshot."""
 
-    def command(words: list[str], options: Options) -> int:
-        number = vmid(words, f"{program(kind)} config <vmid> [OPTIONS]")
+    def command(args: list[str], options: Options) -> int:
+        number = vmid(args, f"{program(kind)} config <vmid> [OPTIONS]")
         shown = load(kind, number)
         if "snapshot" in options:
-            found = guest_config.load(kind, number).snapshots.get(options["snapshot"])
-            if found is None:
+            snapshot = guest_config.load(kind, number).snapshots.get(options["snapshot"])
+            if snapshot is None:
                 raise CommandError(f"snapshot '{options['snapshot']}' does not exist")
-            shown = dict(found)
-            if "description" in found:
-                shown["description"] = "%0A".join(map(guest_config.encoded, found["description"].split("\n")))
+            shown = dict(snapshot)
+            if "description" in snapshot:
+                shown["description"] = "%0A".join(map(guest_config.encoded, snapshot["description"].split("\n")))
         print(guests.text(shown), end="")
         return 0
 
@@ -334,34 +338,34 @@ def config(kind: Kind) -> Command:
 
 
 def unlock(kind: Kind) -> Command:
-    """`unlock`; `pct` refuses where nothing is locked."""
+    """Return the `unlock` subcommand. `pct unlock` fails if the container is not locked."""
 
-    def command(words: list[str], _options: Options) -> int:
-        number = vmid(words, f"{program(kind)} unlock <vmid>")
+    def command(args: list[str], _options: Options) -> int:
+        number = vmid(args, f"{program(kind)} unlock <vmid>")
         load(kind, number)
-        whole = guest_config.load(kind, number)
-        if kind is not QEMU and "lock" not in whole.options:
+        full_config = guest_config.load(kind, number)
+        if kind is not QEMU and "lock" not in full_config.options:
             raise CommandError("no lock found trying to remove any lock")
-        whole.options.pop("lock", None)
-        guest_config.save(kind, number, whole)
+        full_config.options.pop("lock", None)
+        guest_config.save(kind, number, full_config)
         return 0
 
     return command
 
 
 def migrate(kind: Kind) -> Command:
-    """`migrate`."""
+    """Return the `migrate` subcommand."""
 
-    def command(words: list[str], options: Options) -> int:
+    def command(args: list[str], options: Options) -> int:
         from . import migration
 
-        return migration.migrate(kind)(words, options)
+        return migration.migrate(kind)(args, options)
 
     return command
 
 
 def common(kind: Kind) -> dict[str, Command]:
-    """The commands that both have."""
+    """Return the subcommands that `qm` and `pct` share, by name."""
     return {
         "config": config(kind),
         "start": start(kind),
@@ -375,20 +379,20 @@ def common(kind: Kind) -> dict[str, Command]:
 
 
 def run(kind: Kind, commands: Mapping[str, Command], argv: list[str]) -> int:
-    """Run one command."""
+    """Run the subcommand that *argv* names, or pass it to HA for an HA resource. Return the exit code."""
     command = commands.get(argv[0]) if argv else None
     name = program(kind)
 
     def body() -> int:
-        if argv and argv[0] in _ASKED_OF_HA:
+        if argv and argv[0] in _HA_SUBCOMMANDS:
             from .ha import requests
 
-            asked = requests.request(kind, argv)
-            if asked is not None:
-                return asked
+            ha_exit_code = requests.request(kind, argv)
+            if ha_exit_code is not None:
+                return ha_exit_code
         if command is None:
-            wrong = f"ERROR: unknown command '{name} {argv[0]}'\n" if argv else "ERROR: no command specified\n"
-            raise CommandError(f"{wrong}USAGE: {name} <COMMAND> [ARGS] [OPTIONS]")
+            error = f"ERROR: unknown command '{name} {argv[0]}'\n" if argv else "ERROR: no command specified\n"
+            raise CommandError(f"{error}USAGE: {name} <COMMAND> [ARGS] [OPTIONS]")
         return command(*arguments.split(argv[1:]))
 
     return cfs.run(body)

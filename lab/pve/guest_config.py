@@ -1,4 +1,4 @@
-"""A guest's whole configuration file: the options in force, its snapshots, and other sections, which are kept."""
+"""Read and write a guest's complete configuration file: current options, snapshots and other sections."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from .guests import QEMU, Kind
 from .layout import ETC_PVE
 
 _SECTION = re.compile(r"\[([^\]]+)\]\s*")
-_CODED = re.compile(r"[\x00-\x1f%:\x7f]|[^\x00-\x7f]")
-_CODE = re.compile(r"(?:%[0-9a-fA-F]{2})+")
+_NEEDS_ESCAPE = re.compile(r"[\x00-\x1f%:\x7f]|[^\x00-\x7f]")
+_ESCAPE = re.compile(r"(?:%[0-9a-fA-F]{2})+")
 _DISK = re.compile(r"(?:ide|sata|scsi|virtio|efidisk|tpmstate)\d+")
 _MOUNT = re.compile(r"rootfs|mp\d+")
 OWN_KEYS = frozenset(
@@ -20,19 +20,19 @@ OWN_KEYS = frozenset(
         *("runningmachine", "runningcpu", "running-nets-host-mtu"),
     }
 )
-"""What a snapshot's section, or the options in force, have for themselves."""
+"""The keys that are not copied between the current options and a snapshot's section."""
 
 Options = dict[str, str]
 
 
 def encoded(text: str) -> str:
-    """One line of a description, as it stands behind `#`."""
-    return _CODED.sub(lambda match: "".join(f"%{byte:02X}" for byte in match[0].encode()), text)
+    """Percent-encode one line of a description, as it is stored after `#`."""
+    return _NEEDS_ESCAPE.sub(lambda match: "".join(f"%{byte:02X}" for byte in match[0].encode()), text)
 
 
 def decoded(text: str) -> str:
-    """What a line was before :func:`encoded`."""
-    return _CODE.sub(lambda match: bytes.fromhex(match[0].replace("%", "")).decode(errors="replace"), text)
+    """Reverse :func:`encoded`."""
+    return _ESCAPE.sub(lambda match: bytes.fromhex(match[0].replace("%", "")).decode(errors="replace"), text)
 
 
 @dataclass(slots=True)
@@ -40,9 +40,9 @@ class GuestConfig:
     """A guest's configuration.
 
     Attributes:
-        options: in force; `description` is decoded text.
-        snapshots: options of each, by its name.
-        others: sections that are no snapshots, as they stand in the file.
+        options: the current options. `description` holds decoded text.
+        snapshots: the options of each snapshot, by snapshot name.
+        others: the verbatim text of the sections that are not snapshots, such as PENDING.
     """
 
     options: Options = field(default_factory=dict)
@@ -50,7 +50,7 @@ class GuestConfig:
     others: dict[str, str] = field(default_factory=dict)
 
     def to_text(self) -> str:
-        """The file."""
+        """Return the text of the configuration file."""
         sections = [_section(self.options)]
         sections += [f"[{name}]\n{body}" for name, body in self.others.items()]
         sections += [f"[{name}]\n{_section(self.snapshots[name])}" for name in sorted(self.snapshots)]
@@ -63,7 +63,7 @@ def _section(options: Options) -> str:
 
 
 def parse(text: str) -> GuestConfig:
-    """Read a file."""
+    """Parse the text of a configuration file."""
     config = GuestConfig()
     options, raw = config.options, ""
     for line in text.splitlines():
@@ -87,26 +87,26 @@ def parse(text: str) -> GuestConfig:
 
 
 def load(kind: Kind, vmid: int) -> GuestConfig:
-    """A guest of this node.
+    """Load the configuration of a guest on this node.
 
     Raises:
-        FileNotFoundError: there is none.
+        FileNotFoundError: the guest is not on this node.
     """
     return parse(cfs.read_once(ETC_PVE / guests.path(kind, vmid)))
 
 
 def save(kind: Kind, vmid: int, config: GuestConfig) -> None:
-    """Write it; needs quorum."""
+    """Write a guest's configuration. This requires quorum."""
     identity.write_config(ETC_PVE / guests.path(kind, vmid), config.to_text())
 
 
 def volumes(kind: Kind, options: Options) -> Options:
-    """The volumes among a guest's options, by their keys; CD drives and bind mounts are none."""
+    """Return the volume IDs in a guest's options, by option key. CD drives and bind mounts are excluded."""
     return {key: disk for key, disk in _disks(kind, options).items() if ":" in disk}
 
 
 def paths(kind: Kind, options: Options) -> Options:
-    """The guest's disks that no storage has, by their keys: devices of its node, and folders that are mounted."""
+    """Return the host paths in a guest's options, by option key: passed-through devices and bind mounts."""
     return {key: disk for key, disk in _disks(kind, options).items() if disk.startswith("/")}
 
 
@@ -120,10 +120,10 @@ def _disks(kind: Kind, options: Options) -> Options:
 
 
 def all_volumes(kind: Kind, config: GuestConfig) -> list[str]:
-    """Every volume that a configuration names: in force, unused, of snapshots and their memory, cloud-init's."""
-    found: dict[str, None] = {}
+    """Return every volume in a configuration, including unused, snapshot, VM state and cloud-init volumes."""
+    volids: dict[str, None] = {}
     for options in (config.options, *config.snapshots.values()):
-        found |= dict.fromkeys(volumes(kind, options).values())
-        found |= dict.fromkeys(value for key, value in options.items() if re.fullmatch(r"unused\d+|vmstate", key))
-        found |= dict.fromkeys(value.split(",")[0] for value in options.values() if "-cloudinit" in value)
-    return list(found)
+        volids |= dict.fromkeys(volumes(kind, options).values())
+        volids |= dict.fromkeys(value for key, value in options.items() if re.fullmatch(r"unused\d+|vmstate", key))
+        volids |= dict.fromkeys(value.split(",")[0] for value in options.values() if "-cloudinit" in value)
+    return list(volids)

@@ -1,7 +1,7 @@
-"""The process of a running guest. It has a guest's command line, and for a VM a QMP and a guest agent socket.
+"""The process that represents a running guest. It shows a guest's command line, and a VM has QMP and agent sockets.
 
-Like QEMU's, each socket serves one client at a time. The QMP command `x-lab-set` changes the fields of
-:class:`Machine`, which injects faults. SIGSTOP wedges a VM.
+Like QEMU's, each socket serves one client at a time. To inject faults, the QMP command `x-lab-set` changes the fields
+of :class:`VmState`. SIGSTOP makes a VM unresponsive.
 """
 
 import ctypes
@@ -18,13 +18,13 @@ PR_SET_NAME = 15
 VERSION = {"QMP": {"version": {"qemu": {"micro": 13, "minor": 0, "major": 10}, "package": ""}, "capabilities": ["oob"]}}
 
 
-def show(words: list[str]) -> None:
-    """Put other words where the kernel looks for this process's command line; there must be room for them."""
+def set_command_line(args: list[str]) -> None:
+    """Overwrite this process's command line with *args*. The original command line must be at least as long."""
     fields = Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()
     start, end = int(fields[45]), int(fields[46])
-    text = b"\0".join(word.encode() for word in words) + b"\0"
+    text = b"\0".join(arg.encode() for arg in args) + b"\0"
     ctypes.memmove(start, text[: end - start].ljust(end - start, b"\0"), end - start)
-    ctypes.CDLL(None).prctl(PR_SET_NAME, words[0].rpartition("/")[2].encode(), 0, 0, 0)
+    ctypes.CDLL(None).prctl(PR_SET_NAME, args[0].rpartition("/")[2].encode(), 0, 0, 0)
 
 
 class Machine:
@@ -85,7 +85,7 @@ class Server:
         self.buffer = b""
 
     def fileno(self) -> int:
-        """The descriptor to wait for."""
+        """Return the descriptor on which `select` waits."""
         return (self.client or self.listener).fileno()
 
     def step(self) -> None:
@@ -119,9 +119,9 @@ class Server:
 
 def serve(path: Path) -> None:
     """Answer QMP at *path*, and the guest agent next to it, until the VM is shut down."""
-    machine = Machine()
-    servers = [Server(path.with_suffix(".qga"), machine), Server(path, machine)]
-    while not machine.ended:
+    vm = Machine()
+    servers = [Server(path.with_suffix(".qga"), vm), Server(path, vm)]
+    while not vm.ended:
         for server in select.select(servers, [], [])[0]:
             server.step()
 
@@ -136,15 +136,15 @@ def _start_writer(vmid: str, disks: list[str]) -> None:
 
 
 def main() -> None:
-    """Stand for guest `VMID` of kind `qemu` or `lxc` until told to end."""
+    """Represent a guest until it is stopped. The arguments are the guest type (`qemu` or `lxc`) and the VMID."""
     kind, vmid = sys.argv[1:3]
-    show(os.environ["PVELAB_SHOWN"].split("\n"))
+    set_command_line(os.environ["PVELAB_SHOWN"].split("\n"))
     signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
     if disks := os.environ.get("PVELAB_DISKS"):
         _start_writer(vmid, disks.split("\n"))
     run = Path("/run/qemu-server")
     if kind != "qemu":
-        # What a genuine lxc-start listens on, and how everything else knows that the container runs.
+        # The real lxc-start listens on this socket, and other programs use it to detect that the container is running.
         commands = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         commands.bind(f"\0/var/lib/lxc/{vmid}/command")
         commands.listen(4)

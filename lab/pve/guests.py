@@ -1,4 +1,4 @@
-"""Guests of a lab node: their configuration files, and the process that stands for a running one."""
+"""Read the configurations of a lab node's guests, and start and stop the processes that represent them."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _SIZES = {"": 1 / 2**30, "K": 1 / 2**20, "M": 1 / 2**10, "G": 1.0, "T": 1024.0}
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """`qemu` or `lxc`, with what distinguishes them on the command line."""
+    """A guest type: its name (`qemu` or `lxc`) and its label in messages (`VM` or `CT`)."""
 
     name: str
     word: str
@@ -34,12 +34,12 @@ QEMU, LXC = Kind("qemu", "VM"), Kind("lxc", "CT")
 
 
 def path(kind: Kind, vmid: int) -> Path:
-    """A guest's configuration file on this node, relative to /etc/pve."""
+    """Return the path of a guest's configuration file on this node, relative to /etc/pve."""
     return Path("nodes", node_name(), DIRECTORIES[kind.name], f"{vmid}.conf")
 
 
 def owner(vmid: int) -> str | None:
-    """The node that has a guest's configuration, of whatever kind."""
+    """Return the node that owns a VM or container, or None if the VMID is unused."""
     import json
 
     entry = json.loads(read_once(ETC_PVE / ".vmlist"))["ids"].get(str(vmid))
@@ -47,7 +47,7 @@ def owner(vmid: int) -> str | None:
 
 
 def read(kind: Kind, vmid: int) -> dict[str, str]:
-    """The options of a guest without its snapshots; FileNotFoundError when this node has no such guest."""
+    """Return a guest's options without its snapshots. Raise FileNotFoundError if the guest is not on this node."""
     options: dict[str, str] = {}
     description: list[str] = []
     for line in read_once(ETC_PVE / path(kind, vmid)).splitlines():
@@ -62,18 +62,18 @@ def read(kind: Kind, vmid: int) -> dict[str, str]:
 
 
 def text(options: dict[str, str]) -> str:
-    """A configuration file of these options, sorted as PVE sorts them."""
+    """Return the text of a configuration file with these options, sorted as PVE sorts them."""
     return "".join(f"{key}: {options[key]}\n" for key in sorted(options))
 
 
 def local(kind: Kind) -> list[int]:
-    """The guests whose configuration is on this node."""
+    """Return the VMIDs of this node's guests of one type."""
     directory = ETC_PVE / "nodes" / node_name() / DIRECTORIES[kind.name]
     return sorted(int(file.stem) for file in directory.glob("*.conf") if file.stem.isdigit())
 
 
 def bootdisk_gib(options: dict[str, str]) -> float:
-    """Size of the first disk of the boot order in GiB, 0 when there is none."""
+    """Return the size in GiB of the first disk in the boot order, or 0 if there is no such disk."""
     order = options.get("boot", "").partition("order=")[2].split(";")
     candidates = [name for name in order if name] or [options.get("bootdisk", "")]
     candidates += sorted(name for name in options if _DISK.fullmatch(name)) if not order[0] else []
@@ -86,31 +86,33 @@ def bootdisk_gib(options: dict[str, str]) -> float:
 
 
 def pid(kind: Kind, vmid: int) -> int:
-    """The process of a running guest, 0 when it does not run."""
+    """Return the PID of a guest's process, or 0 if the guest is not running."""
     try:
-        number = int((PIDS[kind.name] / f"{vmid}.pid").read_text())
-        command = Path(f"/proc/{number}/cmdline").read_bytes()
+        process_id = int((PIDS[kind.name] / f"{vmid}.pid").read_text())
+        command = Path(f"/proc/{process_id}/cmdline").read_bytes()
     except (OSError, ValueError):
         return 0
-    return number if str(vmid).encode() in command.split(b"\0") else 0
+    return process_id if str(vmid).encode() in command.split(b"\0") else 0
 
 
 def start(kind: Kind, vmid: int, options: dict[str, str]) -> None:
-    """Start the process that stands for a guest, in a unit of its own under PID 1, like systemd's scopes."""
+    """Start the process that represents a guest, and register it with PID 1 as a unit, like a systemd scope."""
     script = LIB / "lab/pve/guest_process.py"
     pid_file = PIDS[kind.name] / f"{vmid}.pid"
     pid_file.parent.mkdir(parents=True, exist_ok=True)
-    shown = command(kind, vmid, options)
-    # as many bytes of arguments as the process will show: it writes its own over them
+    command_line = command(kind, vmid, options)
+    # The process overwrites its arguments with the guest's command line, so pad them to the same length.
     argv = ["kvm", "-ISB", str(script), kind.name, str(vmid)]
-    room = sum(len(word.encode()) + 1 for word in shown) - sum(len(word) + 1 for word in argv) - 1
-    argv.append("x" * max(room, 0))
+    padding = sum(len(arg.encode()) + 1 for arg in command_line) - sum(len(arg) + 1 for arg in argv) - 1
+    argv.append("x" * max(padding, 0))
     (pid_file.parent / f"{vmid}.qmp").unlink(missing_ok=True)
-    number = _detached(argv, {"PVELAB_SHOWN": "\n".join(shown), "PVELAB_DISKS": "\n".join(_written_disks(options))})
-    _wait_shown(kind, vmid, number, shown[0])
-    pid_file.write_text(f"{number}\n")
+    process_id = _spawn_detached(
+        argv, {"PVELAB_SHOWN": "\n".join(command_line), "PVELAB_DISKS": "\n".join(_written_disks(options))}
+    )
+    _wait_until_started(kind, vmid, process_id, command_line[0])
+    pid_file.write_text(f"{process_id}\n")
     name = f"{vmid}.scope" if kind is QEMU else f"pve-container@{vmid}.service"
-    client.ask({"op": "adopt", "name": name, "pid": number})
+    client.ask({"op": "adopt", "name": name, "pid": process_id})
 
 
 def _written_disks(options: dict[str, str]) -> list[str]:
@@ -123,31 +125,31 @@ def _written_disks(options: dict[str, str]) -> list[str]:
     return [str(storage.volume(value.partition(",")[0]).path) for value in disks]
 
 
-def _wait_shown(kind: Kind, vmid: int, number: int, program: str) -> None:
-    """Return once the process looks like a guest; a VM also answers on its monitor by then."""
+def _wait_until_started(kind: Kind, vmid: int, process_id: int, program: str) -> None:
+    """Wait until the process shows the guest's command line and, for a VM, has created its QMP socket."""
     monitor = PIDS["qemu"] / f"{vmid}.qmp"
     end = time.monotonic() + START_SECONDS
     while time.monotonic() < end:
         try:
-            shown = Path(f"/proc/{number}/cmdline").read_bytes().startswith(program.encode())
+            has_command_line = Path(f"/proc/{process_id}/cmdline").read_bytes().startswith(program.encode())
         except OSError:
             break
-        if shown and (kind is LXC or monitor.exists()):
+        if has_command_line and (kind is LXC or monitor.exists()):
             return
         time.sleep(0.005)
     raise CommandError(f"start failed: the process of guest {vmid} did not come up")
 
 
-def _detached(argv: list[str], variables: dict[str, str]) -> int:
-    """Start it as a child of PID 1's, in a session of its own, without our standard streams."""
+def _spawn_detached(argv: list[str], variables: dict[str, str]) -> int:
+    """Start Python with *argv* as a child of PID 1, in a new session and without standard streams. Return its PID."""
     reader, writer = os.pipe()
     child = os.fork()
     if child == 0:
         null = os.open(os.devnull, os.O_RDWR)
         actions = [(os.POSIX_SPAWN_DUP2, null, fd) for fd in (0, 1, 2)]
         env = {"PATH": PATH, **variables}
-        number = os.posix_spawn("/usr/bin/python3", argv, env, file_actions=actions, setsid=True)
-        os.write(writer, str(number).encode())
+        process_id = os.posix_spawn("/usr/bin/python3", argv, env, file_actions=actions, setsid=True)
+        os.write(writer, str(process_id).encode())
         os._exit(0)
     os.close(writer)
     os.waitpid(child, 0)
@@ -156,7 +158,7 @@ def _detached(argv: list[str], variables: dict[str, str]) -> int:
 
 
 def command(kind: Kind, vmid: int, options: dict[str, str]) -> list[str]:
-    """The command line a genuine guest's process shows."""
+    """Return the command line of a real guest's process."""
     if kind is LXC:
         return ["/usr/bin/lxc-start", "-F", "-n", str(vmid)]
     run, cores = "/var/run/qemu-server", options.get("cores", "1")
@@ -171,15 +173,15 @@ def command(kind: Kind, vmid: int, options: dict[str, str]) -> list[str]:
 
 
 def stop(kind: Kind, vmid: int, seconds: float = 10.0) -> None:
-    """End a guest's process and wait until it has."""
-    number = pid(kind, vmid)
-    if not number:
+    """Terminate a guest's process and wait for it to exit. Send SIGKILL after *seconds*."""
+    process_id = pid(kind, vmid)
+    if not process_id:
         return
-    os.kill(number, signal.SIGTERM)
+    os.kill(process_id, signal.SIGTERM)
     end = time.monotonic() + seconds
     while pid(kind, vmid):
         if time.monotonic() > end:
-            os.kill(number, signal.SIGKILL)
+            os.kill(process_id, signal.SIGKILL)
             end += seconds
         time.sleep(0.02)
     (PIDS[kind.name] / f"{vmid}.pid").unlink(missing_ok=True)

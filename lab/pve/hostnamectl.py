@@ -1,4 +1,4 @@
-"""`hostnamectl hostname` and `set-hostname`: the kernel's name, and the one that the next boot takes."""
+"""Emulate `hostnamectl hostname` and `set-hostname`, which sets both the kernel's host name and /etc/hostname."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ FILE = Path("/etc/hostname")
 
 
 def main(argv: list[str]) -> int:
-    """Print the name, or set it; there is no other verb here."""
+    """Print or set the host name. Other verbs are not emulated."""
     match argv:
         case ["hostname"]:
             print(socket.gethostname())

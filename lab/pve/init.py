@@ -1,4 +1,4 @@
-"""PID 1 of a lab node: starts the enabled units, reaps, keeps their logs, answers systemctl and systemd-run."""
+"""Run as PID 1 of a lab node: start the units, reap children, write logs, and serve systemctl and systemd-run."""
 
 from __future__ import annotations
 
@@ -22,12 +22,14 @@ from .timer import Timer
 from .unit import Host, StartError, Unit
 
 KERNEL_BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
-_SPEAKERS = 1000
-"""Of so many processes is kept which unit they belong to: the last line of one often arrives after its end."""
+_UNIT_CACHE_SIZE = 1000
+"""The number of processes whose unit is cached. A process's last log message often arrives after it has exited."""
 
 
 class Init:
-    """The units of this node and the children of PID 1. `ending` is `reboot` or `poweroff` once it is to end."""
+    """The manager of this node's units and PID 1's children. A shutdown request sets `ending` to `reboot` or
+    `poweroff`.
+    """
 
     def __init__(self) -> None:
         self.units: dict[str, Unit | Timer | Scope] = {}
@@ -35,66 +37,66 @@ class Init:
         self.shutting_down = asyncio.Event()
         self.ending = ""
         self._watched: dict[int, asyncio.Future[Exit]] = {}
-        self._spoke: OrderedDict[int, Unit] = OrderedDict()
+        self._unit_by_pid: OrderedDict[int, Unit] = OrderedDict()
         self._background: set[asyncio.Task[None]] = set()
         self._host = Host(watch=self.watch, log_pipe=self.log_pipe, changed=self._changed, start=self.start)
 
     def load(self, name: str) -> Unit | Timer | Scope | None:
-        """The unit of that name, read from its files when it is not known yet or is down; None when there is none."""
+        """Return a unit, or None if it does not exist. The files of a new, inactive or failed unit are read again."""
         name = unitfiles.canonical(name)
-        known = self.units.get(name)
-        if known is not None and (known.transient or known.active not in ("inactive", "failed")):
-            return known
+        loaded = self.units.get(name)
+        if loaded is not None and (loaded.transient or loaded.active not in ("inactive", "failed")):
+            return loaded
         file = unitfiles.read(name)
         if file is None:
-            return known
-        if known is None and file.name in self.units:
+            return loaded
+        if loaded is None and file.name in self.units:
             return self.load(file.name)
-        if known is not None:
-            known.file = file
-            return known
+        if loaded is not None:
+            loaded.file = file
+            return loaded
         return self.add(file)
 
     def add(self, file: unitfiles.UnitFile, *, transient: bool = False, collect: bool = False) -> Unit | Timer | Scope:
-        """Make a unit known under its name."""
+        """Create a unit from its settings and register it under its name."""
         unit: Unit | Timer | Scope
         if file.name.endswith(".timer"):
-            unit = Timer(file, self.fire, self.booted, lambda timer: _tell(timer.name, timer.active))
+            unit = Timer(file, self.fire, self.booted, lambda timer: _write_unit_state(timer.name, timer.active))
             unit.transient, unit.collect = transient, collect
         else:
             unit = Unit(file, self._host, transient=transient, collect=collect)
         self.units[file.name] = unit
         return unit
 
-    async def start(self, name: str, seen: frozenset[str] = frozenset()) -> None:
-        """Start a unit after what it requires or wants.
+    async def start(self, name: str, visited: frozenset[str] = frozenset()) -> None:
+        """Start the units that a unit requires, then the unit itself, then the units that it wants.
 
         Raises:
-            StartError: it, or what it requires, did not come up.
+            StartError: the unit or a required unit failed to start.
         """
         unit = self.load(name)
         if unit is None:
             return
-        seen |= {unit.name}
+        visited |= {unit.name}
         for required in unit.file.words("Unit", "Requires") + unit.file.words("Unit", "BindsTo"):
-            if required.endswith(".service") and required not in seen:
+            if required.endswith(".service") and required not in visited:
                 try:
-                    await self.start(required, seen)
+                    await self.start(required, visited)
                 except StartError:
                     raise StartError("dependency") from None
         await unit.start()
         enabled = unitfiles.wanted_by(unit.name) if unit.name.endswith(".target") else []
         for member in enabled:
             with contextlib.suppress(StartError):
-                await self.start(member, seen)
+                await self.start(member, visited)
         for wanted in unit.file.words("Unit", "Wants"):
-            known = self.load(wanted) if wanted.endswith(".service") and wanted not in seen else None
-            if known is not None and known.active == "inactive":
+            loaded = self.load(wanted) if wanted.endswith(".service") and wanted not in visited else None
+            if loaded is not None and loaded.active == "inactive":
                 with contextlib.suppress(StartError):
-                    await self.start(wanted, seen)
+                    await self.start(wanted, visited)
 
     async def stop(self, name: str) -> None:
-        """Stop a unit, first those that require it."""
+        """Stop the units that require a unit, then the unit itself."""
         unit = self.load(name)
         if unit is None:
             return
@@ -109,7 +111,7 @@ class Init:
             self._forget(unit)
 
     async def restart(self, name: str) -> None:
-        """Stop and start a unit, and start again what required it and was running."""
+        """Restart a unit, and then start the units that require it and were running."""
         unit = self.load(name)
         if unit is None:
             return
@@ -125,7 +127,7 @@ class Init:
                 await self.start(dependent)
 
     async def fire(self, name: str) -> None:
-        """A timer has elapsed: start its unit without waiting for it."""
+        """Start the unit of an elapsed timer in the background."""
 
         async def run() -> None:
             with contextlib.suppress(StartError):
@@ -134,14 +136,17 @@ class Init:
         self.background(run())
 
     def background(self, work: object) -> None:
-        """Run a coroutine to its end without anybody waiting for it."""
+        """Run a coroutine as a background task."""
         task: asyncio.Task[None] = asyncio.ensure_future(work)  # type: ignore[call-overload]
         self._background.add(task)
         task.add_done_callback(self._background.discard)
 
     def _changed(self, unit: Unit) -> None:
-        """Say so where `systemctl` looks. A transient unit that ended cleanly, or with --collect in any way, goes."""
-        _tell(unit.name, unit.active)
+        """Publish a unit's new state for `systemctl`.
+
+        A transient unit is unloaded after a clean exit. With --collect, it is also unloaded after a failure.
+        """
+        _write_unit_state(unit.name, unit.active)
         _link_invocation(unit.name, unit.active)
         if unit.transient and (unit.active == "inactive" or (unit.collect and unit.active == "failed")):
             asyncio.get_running_loop().call_soon(self._forget, unit)
@@ -152,28 +157,28 @@ class Init:
             (UNIT_STATES / unit.name).unlink(missing_ok=True)
 
     def adopt(self, name: str, pid: int) -> Scope:
-        """Watch an orphan of this node under the name of a unit."""
+        """Register an orphaned process as a unit with this name, until the process exits."""
         future = self.watch(pid)
         if not Path(f"/proc/{pid}").exists():
             future.set_result(Exit("exited", 0))
         scope = Scope(name, pid, future)
         self.units[name] = scope
 
-        async def until_gone() -> None:
+        async def forget_after_exit() -> None:
             await scope.watch()
             self._forget(scope)
 
-        self.background(until_gone())
+        self.background(forget_after_exit())
         return scope
 
     def watch(self, pid: int) -> asyncio.Future[Exit]:
-        """A future of the end of a child of ours; to be asked for before the event loop can run again."""
+        """Return a future for a child's exit. Call this before the event loop runs again, or the exit may be missed."""
         future: asyncio.Future[Exit] = asyncio.get_running_loop().create_future()
         self._watched[pid] = future
         return future
 
     def reap(self) -> None:
-        """Collect every child that has ended, ours or adopted."""
+        """Reap every child that has exited, including adopted orphans."""
         while True:
             try:
                 pid, status = os.waitpid(-1, os.WNOHANG)
@@ -186,7 +191,7 @@ class Init:
                 future.set_result(Exit.of(status))
 
     def log_pipe(self, unit: str, ident: str) -> int:
-        """The writing end of a pipe whose lines go to the unit's log."""
+        """Return the write end of a pipe whose lines are written to the unit's log."""
         read_end, write_end = os.pipe()
         os.set_blocking(read_end, False)
         loop = asyncio.get_running_loop()
@@ -212,49 +217,49 @@ class Init:
         return write_end
 
     def unit_of(self, pid: int) -> Unit | None:
-        """The service a process belongs to, by session or by descent; of one that has just ended, what it was."""
+        """Return the service of a process, found by session ID or main PID. Use the cache if the process has exited."""
         try:
             session = os.getsid(pid)
         except OSError:
-            if pid in self._spoke:
-                return self._spoke[pid]
+            if pid in self._unit_by_pid:
+                return self._unit_by_pid[pid]
             session = pid
         for unit in self.units.values():
             if isinstance(unit, Unit) and (session in unit.sessions or pid == unit.main_pid):
-                self._spoke[pid] = unit
-                self._spoke.move_to_end(pid)
-                if len(self._spoke) > _SPEAKERS:
-                    self._spoke.popitem(last=False)
+                self._unit_by_pid[pid] = unit
+                self._unit_by_pid.move_to_end(pid)
+                if len(self._unit_by_pid) > _UNIT_CACHE_SIZE:
+                    self._unit_by_pid.popitem(last=False)
                 return unit
-        self._spoke.pop(pid, None)
+        self._unit_by_pid.pop(pid, None)
         return None
 
     async def boot(self) -> None:
-        """Start what is enabled: units ordered after another one of the set wait for it."""
+        """Start the enabled units in parallel, respecting After= and Before= among them."""
         names = unitfiles.enabled_at_boot()
         jobs: dict[str, asyncio.Task[None]] = {}
 
-        async def one(name: str) -> None:
+        async def start_in_order(name: str) -> None:
             unit = self.load(name)
             if unit is None:
                 return
-            before = {other for other in jobs if other != name and self._ordered(other, unit)}
+            before = {other for other in jobs if other != name and self._starts_before(other, unit)}
             await asyncio.gather(*(jobs[other] for other in before), return_exceptions=True)
             with contextlib.suppress(StartError):
                 await self.start(name)
 
         for name in names:
-            jobs[name] = asyncio.create_task(one(name))
+            jobs[name] = asyncio.create_task(start_in_order(name))
         await asyncio.gather(*jobs.values(), return_exceptions=True)
 
-    def _ordered(self, other: str, unit: Unit | Timer | Scope) -> bool:
+    def _starts_before(self, other: str, unit: Unit | Timer | Scope) -> bool:
         first = unitfiles.read(other)
         if other in unit.file.words("Unit", "After"):
             return first is None or unit.name not in first.words("Unit", "After")
         return first is not None and unit.name in first.words("Unit", "Before")
 
     async def shut_down(self) -> None:
-        """Stop every unit, those started last first."""
+        """Stop all units in reverse start order."""
         running = [unit for unit in self.units.values() if unit.active in ("active", "activating")]
         for unit in sorted(running, key=lambda unit: unit.started_at, reverse=True):
             with contextlib.suppress(TimeoutError):
@@ -269,22 +274,22 @@ def _is_part_of(file: unitfiles.UnitFile, target: str) -> bool:
 
 def _link_invocation(unit: str, active: str) -> None:
     link = INVOCATIONS / f"invocation:{unit}"
-    # The genuine pve-guests.service remains active after its process has ended.
+    # The real pve-guests.service remains active after its process has exited.
     if active in ("inactive", "failed") and unit != "pve-guests.service":
         link.unlink(missing_ok=True)
     elif not link.is_symlink():
         link.symlink_to(os.urandom(16).hex())
 
 
-def _tell(unit: str, active: str) -> None:
-    """Keep a unit's state in its file, which is never seen half written."""
+def _write_unit_state(unit: str, active: str) -> None:
+    """Write a unit's state file atomically."""
     new = UNIT_STATES / f".{unit}"
     new.write_text(f"{active}\n")
     new.rename(UNIT_STATES / unit)
 
 
 def _new_boot_id() -> None:
-    """Give this boot an id of its own: the kernel's is the host's, shared by all nodes and surviving their death."""
+    """Give this boot its own ID. All nodes share the host kernel's boot ID, which survives their reboots."""
     BOOT_ID.parent.mkdir(mode=0o755, exist_ok=True)
     boot_id = str(uuid.uuid4())
     BOOT_ID.write_text(f"{boot_id}\n")
@@ -296,7 +301,7 @@ def _new_boot_id() -> None:
 
 
 def _compile() -> None:
-    """Compile the package for this node's python when the installer could not: tools then start three times faster."""
+    """Compile the package for this node's Python if the installer could not. Commands then start three times faster."""
     package = Path(__file__).parent
     if not (package / "__pycache__").exists():
         argv = [
@@ -314,7 +319,7 @@ def _compile() -> None:
 
 
 async def _serve() -> str:
-    """Run until told to end; return how."""
+    """Run until shutdown, and return the requested action: `reboot`, `poweroff`, or an empty string after a signal."""
     loop = asyncio.get_running_loop()
     init = Init()
     loop.add_signal_handler(signal.SIGCHLD, init.reap)
@@ -333,7 +338,7 @@ async def _serve() -> str:
 
 
 def main(_argv: list[str]) -> int:
-    """Be PID 1 until SIGTERM, or until somebody asks for a reboot: the machine knows that by our exit status."""
+    """Run as PID 1 until shutdown. The exit status tells the host whether a reboot was requested."""
     for path in (LOG_DIR, UNIT_STATES, INVOCATIONS, Path("/run/systemd/system"), Path("/run/lock"), Path("/run/sshd")):
         path.mkdir(parents=True, exist_ok=True)
     _link_invocation("pve-guests.service", "active")

@@ -1,4 +1,4 @@
-"""Puts the emulated Proxmox VE userland into a node's root directory; runs on the host, before the node's PID 1."""
+"""Install the emulated Proxmox VE userland into a node's root directory. This runs on the host, before PID 1 starts."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ STORAGE_COMMANDS = ("zfs", "zpool", "pvesh", "pvesm", "pvesr", "pvescheduler", "
 BOOT_COMMANDS = ("proxmox-boot-tool",)
 NETWORK_COMMANDS = ("ifreload", "pve-firewall")
 HA_COMMANDS = ("ha-manager", "pve-ha-crm", "pve-ha-lrm", "watchdog-mux")
-# where Debian or PVE has them: a login that is not root's does not find these
+# Debian or PVE installs these commands in /usr/sbin, which is not in the PATH of a non-root user.
 IN_SBIN = (
     "qm",
     "pct",
@@ -120,14 +120,14 @@ _compiling = threading.Lock()
 
 
 def install(root: Path, *, node: dict[str, Any], root_password: str) -> None:
-    """Make a node of a Debian root file system.
+    """Turn a Debian root file system into a lab node.
 
     Args:
-        root: the node's root directory, with Debian below or in it; written to.
-        node: what becomes /etc/pvelab/node.json: `name`, `id`, `links`, `pve`, `scale`, `authorized_key`, `date_skew`,
-            `ping_ms`, `token`; `peers`, a list of `{"name", "links"}` of every node of the lab, goes to /etc/hosts
-            only.
-        root_password: what the node's API takes.
+        root: the node's writable root directory. Debian is in it, or in a layer below it.
+        node: the content of /etc/pvelab/node.json: `name`, `id`, `links`, `pve`, `scale`, `authorized_key`,
+            `date_skew`, `ping_ms` and `token`. The key `peers` lists the `name` and `links` of every lab node and is
+            used only for /etc/hosts.
+        root_password: root's password, which the node's API accepts.
     """
     real = root / f"{APT_GET}.real"
     if (root / APT_GET).exists() and not real.exists():
@@ -144,7 +144,7 @@ def install(root: Path, *, node: dict[str, Any], root_password: str) -> None:
         _write(root / name, text)
     _write(root / PVECFG, pvecfg(node["pve"]))
     _write(root / "usr/bin/kvm", kvm(node["pve"]), 0o755)
-    _list_package(root, node["pve"], "libpve-storage-perl")
+    _register_package(root, node["pve"], "libpve-storage-perl")
     _install_ssh(root, node)
     (root / "etc/pve").mkdir(parents=True, exist_ok=True)
     (root / "var/lib/pve-cluster").mkdir(parents=True, exist_ok=True)
@@ -165,9 +165,9 @@ def install_storage_vm(root: Path) -> None:
 
 
 def install_qnetd(root: Path, *, node: dict[str, Any], root_password: str) -> None:
-    """Make a QNetd server of a Debian root file system; arguments as for `install`.
+    """Turn a Debian root file system into a QNetd server. The arguments are those of `install`.
 
-    Its sshd takes the password, too: `pvecm qdevice setup` asks for it on a terminal.
+    Its sshd also accepts root's password, for which `pvecm qdevice setup` prompts on a terminal.
     """
     _install_system(root, node, (), root_password)
     _enable(root, ("ssh.service", "corosync-qnetd.service"))
@@ -177,7 +177,7 @@ def install_qnetd(root: Path, *, node: dict[str, Any], root_password: str) -> No
 
 
 def _install_system(root: Path, node: dict[str, Any], commands: Sequence[str], root_password: str) -> None:
-    """What every machine of the lab has: its name, root's password, our PID 1 with its tools, and further commands."""
+    """Install what nodes and QNetd servers share: host name, root password, PID 1 with its tools, and *commands*."""
     _copy_package(root)
     settings = {key: value for key, value in node.items() if key != "peers"}
     _write(root / "etc/pvelab/node.json", json.dumps(settings) + "\n")
@@ -185,9 +185,9 @@ def _install_system(root: Path, node: dict[str, Any], commands: Sequence[str], r
     _write(root / "etc/machine-id", f"{uuid.uuid4().hex}\n")
     _write(root / "etc/hosts", _hosts(node.get("peers") or [node]))
     _install_commands(root, (*SYSTEM_COMMANDS, *commands))
-    # Every process loads its locale: from one file and not from twelve, a small one takes a quarter less.
-    _in_root(root, ["localedef", "--add-to-archive", "--replace", "/usr/lib/locale/C.utf8"])
-    _in_root(root, ["chpasswd", "--crypt-method", "SHA512"], f"root:{root_password}\n")
+    # Every process loads its locale. One archive instead of twelve files cuts a short command's run time by a quarter.
+    _run_in_chroot(root, ["localedef", "--add-to-archive", "--replace", "/usr/lib/locale/C.utf8"])
+    _run_in_chroot(root, ["chpasswd", "--crypt-method", "SHA512"], f"root:{root_password}\n")
 
 
 def _install_ceph(root: Path) -> None:
@@ -204,12 +204,12 @@ def _install_ceph(root: Path) -> None:
     _write(root / MGR_MODULES.lstrip("/") / "mgr_module.py", _MGR_MODULE_BASE)
 
 
-def _list_package(root: Path, release: str, name: str) -> None:
-    """Let dpkg know a package whose programs are ours."""
+def _register_package(root: Path, release: str, name: str) -> None:
+    """Register an emulated package as installed in dpkg's database."""
     status = root / DPKG_STATUS
-    known = status.read_text() if status.exists() else ""
-    if f"Package: {name}\n" not in known:
-        _write(status, f"{known.rstrip()}\n\n{dpkg_entry(release, name)}".lstrip())
+    database = status.read_text() if status.exists() else ""
+    if f"Package: {name}\n" not in database:
+        _write(status, f"{database.rstrip()}\n\n{dpkg_entry(release, name)}".lstrip())
 
 
 def _write(path: Path, text: str, mode: int = 0o644) -> None:
@@ -225,7 +225,7 @@ def _hosts(peers: Sequence[dict[str, Any]]) -> str:
 
 
 def _copy_package(root: Path) -> None:
-    """Copy our modules and mfusepy, with bytecode of the node's own python where it can be made from here."""
+    """Copy this package and mfusepy to the node, with bytecode for the node's Python if it can be compiled now."""
     here, target = Path(__file__).parent, root / LIB
     for path in sorted(here.rglob("*.py")):
         if path.name != "install.py":
@@ -243,19 +243,20 @@ def _copy_package(root: Path) -> None:
 
 
 def _mfusepy() -> Path:
-    """The file of mfusepy; not imported, as that needs libfuse, which only the nodes have."""
-    found = importlib.util.find_spec("mfusepy")
-    if found is None or found.origin is None:
+    """Return the path of mfusepy without importing it. The import needs libfuse, which only the nodes have."""
+    spec = importlib.util.find_spec("mfusepy")
+    if spec is None or spec.origin is None:
         raise ModuleNotFoundError("the lab requires the Python package mfusepy", name="mfusepy")
-    return Path(found.origin)
+    return Path(spec.origin)
 
 
 def _compile(root: Path, target: Path) -> None:
     argv = ["/usr/bin/python3", "-I", "-S", "-m", "compileall", "-q", "--invalidation-mode", "unchecked-hash"]
     try:
-        _in_root(root, [*argv, f"/{LIB}/lab", f"/{LIB}/mfusepy.py"])
+        _run_in_chroot(root, [*argv, f"/{LIB}/lab", f"/{LIB}/mfusepy.py"])
     except (OSError, subprocess.SubprocessError):
-        return  # no right to chroot, or Debian is not below yet: PID 1 compiles at its first start
+        # chroot is not permitted, or Debian is not mounted yet. PID 1 then compiles the package at its first start.
+        return
     _compiled.update({str(path.relative_to(target)): path.read_bytes() for path in target.rglob("*.pyc")})
 
 
@@ -281,7 +282,7 @@ def _install_commands(root: Path, names: Sequence[str]) -> None:
 
 
 def _enable(root: Path, names: Sequence[str]) -> None:
-    """Have these services start at boot, and none of those that Debian's packages have enabled themselves."""
+    """Enable these services at boot, and disable the services and timers that Debian's packages have enabled."""
     wants = root / "etc/systemd/system/multi-user.target.wants"
     wants.mkdir(parents=True, exist_ok=True)
     for link in (*wants.glob("*.service"), *(root / "etc/systemd/system/timers.target.wants").glob("*.timer")):
@@ -292,7 +293,7 @@ def _enable(root: Path, names: Sequence[str]) -> None:
 
 
 def _install_ssh(root: Path, node: dict[str, Any]) -> None:
-    """Host and user keys of this node's own, and PVE's links into /etc/pve."""
+    """Generate this node's SSH keys, configure sshd, and create PVE's symlinks into /etc/pve."""
     _install_keys(root, node["name"])
     _write(root / "etc/ssh/sshd_config", SSHD_CONFIG)
     links = (
@@ -305,7 +306,7 @@ def _install_ssh(root: Path, node: dict[str, Any]) -> None:
 
 
 def _install_keys(root: Path, name: str) -> None:
-    """A host key and a key of root."""
+    """Generate an SSH host key, and a key for root if it has none."""
     ssh, home = root / "etc/ssh", root / "root/.ssh"
     home.mkdir(mode=0o700, parents=True, exist_ok=True)
     for old in ssh.glob("ssh_host_*"):
@@ -316,17 +317,17 @@ def _install_keys(root: Path, name: str) -> None:
 
 
 def _keygen(root: Path, path: str, kind: str, name: str) -> None:
-    """Make a key pair with the node's own ssh-keygen, as the host needs none."""
+    """Generate a key pair with the node's ssh-keygen, so that the host does not need that program."""
     size = ["-b", "2048"] if kind == "rsa" else []
-    _in_root(root, ["ssh-keygen", "-q", "-t", kind, *size, "-N", "", "-C", f"root@{name}", "-f", f"/{path}"])
+    _run_in_chroot(root, ["ssh-keygen", "-q", "-t", kind, *size, "-N", "", "-C", f"root@{name}", "-f", f"/{path}"])
 
 
-def _in_root(root: Path, argv: Sequence[str], stdin: str = "") -> None:
-    """Run one of the node's programs with its root directory.
+def _run_in_chroot(root: Path, argv: Sequence[str], stdin: str = "") -> None:
+    """Run one of the node's programs in a chroot.
 
     Raises:
-        OSError: chroot is not there.
-        subprocess.SubprocessError: it failed, or we may not.
+        OSError: chroot is not installed.
+        subprocess.SubprocessError: the program failed, or chroot is not permitted.
     """
     path = "/usr/sbin:/usr/bin:/sbin:/bin"
     chroot = shutil.which("chroot", path=path) or "chroot"

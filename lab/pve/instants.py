@@ -1,4 +1,4 @@
-"""Points in time as systemd's tools write them."""
+"""Parse timestamps in the formats that systemd's tools accept."""
 
 from __future__ import annotations
 
@@ -9,10 +9,12 @@ from .unitfiles import timespan
 
 
 def parse_instant(text: str, now: float) -> float:
-    """A systemd time: `@EPOCH`, `-20s`, `2min ago`, `now`, `today`, `yesterday`, `YYYY-MM-DD HH:MM:SS`, `HH:MM`.
+    """Convert a systemd timestamp to epoch seconds.
+
+    The formats are `@EPOCH`, `-20s`, `2min ago`, `now`, `today`, `yesterday`, `YYYY-MM-DD HH:MM:SS` and `HH:MM`.
 
     Raises:
-        ValueError: none of these.
+        ValueError: *text* has none of these formats.
     """
     text = text.strip()
     if text.startswith("@"):
@@ -30,13 +32,13 @@ def parse_instant(text: str, now: float) -> float:
     if text in ("today", "yesterday"):
         midnight = time.mktime(time.strptime(today, "%Y-%m-%d"))
         return midnight if text == "today" else midnight - 86400.0
-    whole, _, fraction = text.partition(".")
+    timestamp, _, fraction = text.partition(".")
     for form in ("%Y-%m-%d %H:%M:%S", "%Y-%m-%d %H:%M", "%Y-%m-%d", "%H:%M:%S", "%H:%M"):
         try:
             if "%Y" in form:
-                parsed = time.strptime(whole, form)
+                parsed = time.strptime(timestamp, form)
             else:
-                parsed = time.strptime(f"{today} {whole}", f"%Y-%m-%d {form}")
+                parsed = time.strptime(f"{today} {timestamp}", f"%Y-%m-%d {form}")
         except ValueError:
             continue
         return (calendar.timegm(parsed) if utc else time.mktime(parsed)) + float(f"0.{fraction or 0}")

@@ -1,7 +1,7 @@
 """The lab's journal: one text file per unit, one line per record, written by PID 1 and read by `journalctl`.
 
-A line is `EPOCH.MICROSECONDS <PRIORITY> IDENT[PID]: MESSAGE`. Records of no unit stand in system.log.
-`boots` holds `BOOT_ID EPOCH` per boot, oldest first.
+A line is `EPOCH.MICROSECONDS <PRIORITY> IDENT[PID]: MESSAGE`. Records without a unit are in system.log.
+The file `boots` has one line `BOOT_ID EPOCH` per boot, oldest first.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _open: dict[Path, int] = {}
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """One journal record; `when` in epoch seconds, `unit` without `.service`."""
+    """A journal record. `when` is in epoch seconds, and `unit` has no `.service` suffix."""
 
     when: float
     priority: int
@@ -35,19 +35,19 @@ class Record:
 
 
 def log_file(unit: str, directory: Path = LOG_DIR) -> Path:
-    """The file of a unit's records."""
+    """Return the path of a unit's log file."""
     return directory / f"{unit.removesuffix('.service')}.log"
 
 
 def write(unit: str, message: str, *, ident: str, pid: int | None = None, priority: int = 6) -> None:
-    """Append one record, stamped now; a message of several lines becomes several records."""
+    """Append a record with the current time. A multi-line message becomes one record per line."""
     prefix = f"{time.time():.6f} <{priority}> {ident}{f'[{pid}]' if pid else ''}: "
     text = "".join(f"{prefix}{line}\n" for line in message.splitlines() or [""])
-    os.write(_appending(log_file(unit)), text.encode(errors="replace"))
+    os.write(_open_for_append(log_file(unit)), text.encode(errors="replace"))
 
 
-def _appending(path: Path) -> int:
-    """The file, kept open while few are: a service that debugs writes thousands of lines a second."""
+def _open_for_append(path: Path) -> int:
+    """Return a cached descriptor for appending to a log. A service in debug mode writes thousands of lines a second."""
     if path not in _open:
         while len(_open) >= MAX_OPEN:
             os.close(_open.pop(next(iter(_open))))
@@ -56,7 +56,7 @@ def _appending(path: Path) -> int:
 
 
 def parse(line: str, unit: str) -> Record | None:
-    """One line of a log file; None for a line that is no record (a write cut short)."""
+    """Parse one line of a log file. Return None for a malformed line, such as a partial write."""
     match = _LINE.fullmatch(line.rstrip("\n"))
     if match is None:
         return None
@@ -65,12 +65,12 @@ def parse(line: str, unit: str) -> Record | None:
 
 
 def read(units: tuple[str, ...], directory: Path = LOG_DIR) -> list[Record]:
-    """Records of the named units, or of all when none is named, in order of time."""
+    """Return the records of *units* in chronological order, or those of all units if *units* is empty."""
     names = units or tuple(sorted(path.stem for path in directory.glob("*.log")))
-    return sorted((record for name in names for record in _of_unit(name, directory)), key=lambda record: record.when)
+    return sorted((record for name in names for record in _read_unit(name, directory)), key=lambda record: record.when)
 
 
-def _of_unit(unit: str, directory: Path) -> Iterator[Record]:
+def _read_unit(unit: str, directory: Path) -> Iterator[Record]:
     try:
         lines = log_file(unit, directory).read_text(encoding="utf-8", errors="replace").splitlines()
     except FileNotFoundError:
@@ -82,9 +82,9 @@ def _of_unit(unit: str, directory: Path) -> Iterator[Record]:
 
 
 def boots(directory: Path = LOG_DIR) -> list[tuple[str, float]]:
-    """(boot id, epoch of its start), oldest first."""
+    """Return the ID and start time of each boot, oldest first."""
     try:
         lines = (directory / "boots").read_text().split("\n")
     except FileNotFoundError:
         return []
-    return [(words[0], float(words[1])) for words in map(str.split, lines) if len(words) == 2]
+    return [(fields[0], float(fields[1])) for fields in map(str.split, lines) if len(fields) == 2]

@@ -1,4 +1,4 @@
-"""Where things stand on a lab node; one place, so that init, the tools and the tests agree."""
+"""Define the paths and settings of a lab node, which PID 1, the commands and the tests share."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ CONTROL_SOCKET = Path("/run/pvelab/init.sock")
 NOTIFY = Path("/run/systemd/notify")
 BOOT_ID = Path("/run/pvelab/boot_id")
 UNIT_STATES = Path("/run/pvelab/units")
-"""A file for each service that PID 1 knows, with the word that `systemctl is-active` prints of it."""
+"""Holds one file per unit that PID 1 has loaded, with the state that `systemctl is-active` prints."""
 INVOCATIONS = Path("/run/systemd/units")
 """As systemd does, PID 1 keeps a link here for each unit from its start until it has stopped or failed."""
 LOG_DIR = Path("/var/log/pvelab")
@@ -26,32 +26,32 @@ PMXCFS_DIR = Path("/var/lib/pve-cluster")
 PMXCFS_SOCKET = Path("/run/pvelab/pmxcfs.sock")
 PMXCFS_PID = Path("/run/pve-cluster.pid")
 REBOOT_STATUS = 133
-"""PID 1 ends with this where the machine is to start again."""
+"""The exit status with which PID 1 requests a reboot of the node."""
 API_PORT = 8006
 DOMAIN = "lab.test"
-"""What follows a node's name in its full name."""
+"""The domain part of every node's FQDN."""
 
 
 def node_name() -> str:
-    """What Proxmox VE calls this node: its host name up to the first dot."""
+    """Return this node's name in Proxmox VE, which is its host name up to the first dot."""
     return os.uname().nodename.partition(".")[0]
 
 
 @dataclass(frozen=True, slots=True)
 class NodeSettings:
-    """What node.json says about this node.
+    """This node's settings from node.json.
 
     Attributes:
-        name: node name; `uname -n` may have a domain as well.
+        name: the node's name. `uname -n` may also include a domain.
         links: this node's corosync addresses, link 0 first.
-        pve: the Proxmox VE release the node plays, e.g. "9.2".
-        scale: factor on the measured pmxcfs lags; 1.0 is a genuine node.
-        authorized_key: public key that may log in as root.
-        date_skew: seconds added by the emulated `date`; 0.0 means the real `date` is used.
-        ping_ms: round trip time the emulated `ping` prints; None means the real `ping` is used.
-        ha_scale: factor on the seconds HA takes; 1.0 is a genuine node.
-        haste: HA's rounds and the scheduler's passes come so many times as often as the scales say.
-        token: corosync's token timeout in ms that `pvecm create` gives its cluster; 3000 is corosync's own.
+        pve: the Proxmox VE release that the node emulates, such as "9.2".
+        scale: the factor applied to the measured pmxcfs delays. 1.0 matches a real node.
+        authorized_key: the public key that may log in as root.
+        date_skew: the seconds that the emulated `date` adds. With 0.0, the real `date` is used.
+        ping_ms: the round-trip time that the emulated `ping` prints. With None, the real `ping` is used.
+        ha_scale: the factor applied to HA's intervals and timeouts. 1.0 matches a real node.
+        haste: a further factor by which the HA loops and the replication scheduler run more often.
+        token: the corosync token timeout in ms that `pvecm create` configures. 3000 is corosync's default.
     """
 
     name: str
@@ -67,7 +67,7 @@ class NodeSettings:
 
     @classmethod
     def load(cls, path: Path = NODE_JSON) -> NodeSettings:
-        """Read node.json; keys it does not know are left to their owners."""
+        """Read node.json, ignoring the keys that are not fields of this class."""
         data = json.loads(path.read_text())
         return cls(
             name=data["name"],

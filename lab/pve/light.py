@@ -1,8 +1,9 @@
-"""What a node's commands import before all else: stand-ins for modules that others load and hardly use.
+"""Speed up the start of a node's commands with lightweight stand-ins for standard library modules.
 
-getopt and argparse have gettext translate their messages, dataclasses asks inspect for a class's annotations, typing is
-there for who reads the code. Loading them is a good part of what it takes to start a command, and so is the text that
-dataclasses compiles for each method of each class. Tests start tens of thousands of commands.
+Each command imports this module first. getopt and argparse import gettext only to translate messages, dataclasses
+imports inspect only to read annotations, and typing is needed only by readers and type checkers. These imports, and the
+code that dataclasses compiles for each method of each class, take much of a command's startup time. The tests start
+tens of thousands of commands.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class Gettext:
-    """In the place of gettext: every message is as it is written."""
+    """A stand-in for gettext that leaves all messages untranslated."""
 
     __spec__ = None
 
@@ -28,18 +29,18 @@ class Gettext:
         return message
 
     @staticmethod
-    def ngettext(one: str, many: str, count: int) -> str:
-        """Return the message for so many."""
-        return one if count == 1 else many
+    def ngettext(singular: str, plural: str, count: int) -> str:
+        """Return the singular or plural message for *count*."""
+        return singular if count == 1 else plural
 
 
 class _Deferred:
-    """In the place of a module, which is loaded for whoever wants more of it."""
+    """A stand-in that imports the real module when an attribute is requested that the stand-in lacks."""
 
     __spec__ = None
 
     def __getattr__(self, name: str) -> Any:
-        if name == "__path__":  # what `from MODULE import` asks first
+        if name == "__path__":  # `from MODULE import` looks up this attribute first.
             raise AttributeError(name)
         modules: dict[str, Any] = sys.modules
         module = type(self).__name__.lower()
@@ -49,7 +50,7 @@ class _Deferred:
 
 
 class Inspect(_Deferred):
-    """In the place of inspect."""
+    """A stand-in for inspect."""
 
     @staticmethod
     def get_annotations(cls: type) -> dict[str, Any]:
@@ -58,7 +59,7 @@ class Inspect(_Deferred):
 
 
 class Typing(_Deferred):
-    """In the place of typing: annotations are texts that nobody looks up, but for dataclasses to find a ClassVar."""
+    """A stand-in for typing. Annotations stay strings, which only dataclasses reads, to find a ClassVar."""
 
     TYPE_CHECKING = False
     Any = IO = TextIO = NoReturn = object()
@@ -67,33 +68,34 @@ class Typing(_Deferred):
     _GenericAlias = None
 
     @staticmethod
-    def TypeVar(name: str) -> str:  # noqa: N802 - its name there
-        """Return something that can be named."""
+    def TypeVar(name: str) -> str:  # noqa: N802 - the name in typing
+        """Return a placeholder for a type variable."""
         return name
 
     ParamSpec = TypeVar
 
 
 class Selectors(_Deferred):
-    """In the place of selectors: socket knows it for sending files."""
+    """A stand-in for selectors, which socket imports only for sendfile."""
 
 
 class Ntpath(_Deferred):
-    """In the place of ntpath: pathlib knows it for paths of Windows."""
+    """A stand-in for ntpath, which pathlib imports only for Windows paths."""
 
 
-class _Made:
-    """A default that each record gets one of its own of."""
+class _DefaultFactory:
+    """A field default that is created separately for each instance."""
 
     def __init__(self, factory: Any) -> None:
         self.factory = factory
 
 
 class Dataclasses:
-    """In the place of dataclasses. That nobody changes a frozen one is left to the tests to see, and none has a repr.
+    """A stand-in for dataclasses. It generates no repr and does not enforce `frozen`, which is left to the tests.
 
-    A method for all fields is compiled when a class has its first record: most commands make few of those they know.
-    It stays in its place, as it alone knows the classes that it has made; the genuine one makes those that want more.
+    `__init__` is compiled when a class is first instantiated, because most commands use few of the classes they import.
+    This stand-in stays in `sys.modules`, because the real module cannot handle the classes that it has created. A class
+    with other options than `frozen`, `slots` and `eq` is passed to the real module.
     """
 
     __spec__ = None
@@ -101,43 +103,43 @@ class Dataclasses:
     def __getattr__(self, name: str) -> Any:
         if name == "__path__":
             raise AttributeError(name)
-        return getattr(self._genuine(), name)
+        return getattr(self._real_module(), name)
 
     @staticmethod
-    def _genuine() -> Any:
+    def _real_module() -> Any:
         modules: dict[str, Any] = sys.modules
-        mine = modules.pop("dataclasses")
+        stand_in = modules.pop("dataclasses")
         try:
             return __import__("dataclasses")
         finally:
-            modules["dataclasses"] = mine
+            modules["dataclasses"] = stand_in
 
     @staticmethod
-    def dataclass(made: type | None = None, /, **options: Any) -> Any:
-        """Do what the genuine one does."""
-        if made is None:
+    def dataclass(target: type | None = None, /, **options: Any) -> Any:
+        """Turn a class into a dataclass, like `dataclasses.dataclass`."""
+        if target is None:
             return lambda cls: Dataclasses.dataclass(cls, **options)
         if not options.keys() <= {"frozen", "slots", "eq"}:
-            return Dataclasses._genuine().dataclass(**options)(made)
-        cls: Any = made
-        own = (name for name, kind in vars(cls).get("__annotations__", {}).items() if "ClassVar" not in kind)
-        names = (*getattr(cls, "__match_args__", ()), *own)
-        setattr(cls, "__match_args__", names)  # noqa: B010 - mypy has it for its own
+            return Dataclasses._real_module().dataclass(**options)(target)
+        cls: Any = target
+        own_fields = (name for name, kind in vars(cls).get("__annotations__", {}).items() if "ClassVar" not in kind)
+        names = (*getattr(cls, "__match_args__", ()), *own_fields)
+        setattr(cls, "__match_args__", names)  # noqa: B010 - mypy forbids assigning to this attribute
 
-        def begin(one: Any, *args: Any, **named: Any) -> None:
-            cls.__init__ = _filling(cls)
-            cls.__init__(one, *args, **named)
+        def first_init(instance: Any, *args: Any, **kwargs: Any) -> None:
+            cls.__init__ = _compile_init(cls)
+            cls.__init__(instance, *args, **kwargs)
 
-        def values(one: object) -> tuple[Any, ...]:
-            return tuple(getattr(one, name) for name in names)
+        def values(instance: object) -> tuple[Any, ...]:
+            return tuple(getattr(instance, name) for name in names)
 
-        def equal(one: object, other: object) -> Any:
-            return values(one) == values(other) if other.__class__ is one.__class__ else NotImplemented
+        def equal(instance: object, other: object) -> Any:
+            return values(instance) == values(other) if other.__class__ is instance.__class__ else NotImplemented
 
-        def hashed(one: object) -> int:
-            return hash(values(one))
+        def hashed(instance: object) -> int:
+            return hash(values(instance))
 
-        cls.__init__ = begin
+        cls.__init__ = first_init
         if options.get("eq", True):
             cls.__eq__ = equal
             cls.__hash__ = hashed if options.get("frozen") else None
@@ -145,44 +147,48 @@ class Dataclasses:
 
     @staticmethod
     def field(*, default_factory: Any = None, default: Any = None) -> Any:
-        """Return what stands in the class for a default."""
-        return default if default_factory is None else _Made(default_factory)
+        """Return the class attribute that represents a field's default."""
+        return default if default_factory is None else _DefaultFactory(default_factory)
 
     @staticmethod
-    def replace(one: Any, /, **changes: Any) -> Any:
-        """Return a copy of a record with other values."""
-        return type(one)(**{name: getattr(one, name) for name in type(one).__match_args__} | changes)
+    def replace(instance: Any, /, **changes: Any) -> Any:
+        """Return a copy of an instance with some fields changed."""
+        return type(instance)(**{name: getattr(instance, name) for name in type(instance).__match_args__} | changes)
 
     @staticmethod
-    def asdict(one: Any) -> Any:
-        """Return a record, and those in it, as dictionaries."""
-        if hasattr(type(one), "__match_args__"):
-            return {name: Dataclasses.asdict(getattr(one, name)) for name in type(one).__match_args__}
-        if isinstance(one, list | tuple):
-            return type(one)(map(Dataclasses.asdict, one))
-        return {key: Dataclasses.asdict(value) for key, value in one.items()} if isinstance(one, dict) else one
+    def asdict(instance: Any) -> Any:
+        """Convert an instance to a dictionary, recursively."""
+        if hasattr(type(instance), "__match_args__"):
+            return {name: Dataclasses.asdict(getattr(instance, name)) for name in type(instance).__match_args__}
+        if isinstance(instance, list | tuple):
+            return type(instance)(map(Dataclasses.asdict, instance))
+        return (
+            {key: Dataclasses.asdict(value) for key, value in instance.items()}
+            if isinstance(instance, dict)
+            else instance
+        )
 
 
-def _filling(cls: Any) -> Any:
-    """Return the method that fills a new record."""
-    known: dict[str, Any] = {}
-    takes, does = [], []
+def _compile_init(cls: Any) -> Any:
+    """Compile and return the `__init__` method of a dataclass."""
+    namespace: dict[str, Any] = {}
+    parameters, statements = [], []
     for name in cls.__match_args__:
-        default = getattr(cls, name, known)
-        takes.append(name if default is known else f"{name}=_{name}")
-        made = f"_{name}.factory() if {name} is _{name} else {name}"
-        does.append(f" self.{name} = {made if isinstance(default, _Made) else name}")
-        known[f"_{name}"] = default
-    exec(f"def fill(self, {', '.join(takes)}):\n" + "\n".join(does or [" pass"]), known)
-    return known["fill"]
+        default = getattr(cls, name, namespace)
+        parameters.append(name if default is namespace else f"{name}=_{name}")
+        from_factory = f"_{name}.factory() if {name} is _{name} else {name}"
+        statements.append(f" self.{name} = {from_factory if isinstance(default, _DefaultFactory) else name}")
+        namespace[f"_{name}"] = default
+    exec(f"def fill(self, {', '.join(parameters)}):\n" + "\n".join(statements or [" pass"]), namespace)
+    return namespace["fill"]
 
 
 def run(main: Callable[[list[str]], int], argv: list[str]) -> NoReturn:
-    """Run a command once it is loaded, and end without tidying up a process that goes anyway.
+    """Run an imported command, and exit without the interpreter's cleanup, which would only cost time.
 
     Args:
-        main: the command.
-        argv: its arguments.
+        main: the command's main function.
+        argv: the command's arguments.
     """
     gc.freeze()
     gc.enable()
@@ -196,11 +202,11 @@ def run(main: Callable[[list[str]], int], argv: list[str]) -> NoReturn:
 
 
 def install() -> None:
-    """Put them in place. Nothing that is loaded from here on is ever garbage."""
+    """Install the stand-ins, and disable garbage collection until :func:`run`, because imports create no garbage."""
     gc.disable()
     modules: dict[str, Any] = sys.modules
     for stand_in in (Gettext, Inspect, Typing, Selectors, Ntpath, Dataclasses):
         modules.setdefault(stand_in.__name__.lower(), stand_in())
-    # Of the ways to pack an archive, which shutil asks for, none is used.
+    # shutil imports these modules for archive formats that the lab never uses.
     modules.setdefault("bz2", None)
     modules.setdefault("lzma", None)

@@ -1,4 +1,4 @@
-"""Locks between the commands of one node: files under /var/lock, given up after some seconds."""
+"""Serialize the commands of one node with lock files under /var/lock."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ def held(path: Path, seconds: float, refusal: str = "") -> Iterator[None]:
     """Hold a lock file.
 
     Args:
-        path: the file.
-        seconds: to wait for it at most.
-        refusal: what is said when it was not got.
+        path: the lock file.
+        seconds: the maximum time to wait for the lock.
+        refusal: the error message after a timeout, instead of PVE's default.
 
     Raises:
-        CommandError: somebody else has had it all the time.
+        CommandError: another process held the lock until the timeout.
     """
-    # the directory is a link into /run, where nothing may be yet
+    # /var/lock is a symlink into /run, where its target may not exist yet.
     path.parent.resolve().mkdir(parents=True, exist_ok=True)
     with path.open("a") as file:
         end = time.monotonic() + seconds
@@ -42,5 +42,5 @@ def held(path: Path, seconds: float, refusal: str = "") -> Iterator[None]:
 
 
 def guest(vmid: int, seconds: float = 10.0, refusal: str = "") -> contextlib.AbstractContextManager[None]:
-    """The lock that keeps migration, replication, rollback and the deletion of snapshots of a guest apart."""
+    """Hold a guest's migration lock, which serializes migration, replication, rollback and snapshot deletion."""
     return held(DIRECTORY / f"pve-manager/pve-migrate-{vmid}", seconds, refusal)

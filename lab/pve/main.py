@@ -1,6 +1,6 @@
-"""Entry of everything emulated on a lab node: `main.py init` is PID 1, `main.py TOOL ARGS...` a command.
+"""The entry point on a lab node: `main.py init` runs PID 1, and `main.py TOOL ARGS...` runs an emulated command.
 
-Run as `python3 -I -S -B main.py ...`; each tool is imported only when it is the one asked for.
+Run it as `python3 -I -S -B main.py ...`. Only the requested tool's module is imported.
 """
 
 import sys
@@ -9,7 +9,7 @@ LIB = "/usr/lib/pvelab"
 
 
 def main() -> int:
-    """Dispatch to the tool named by the first argument; its module has that name with `_` for `-`."""
+    """Run the tool that the first argument names. Its module has the same name, with `_` instead of `-`."""
     sys.path.insert(0, LIB)
     tool = sys.argv[1].replace("-", "_")
     module = __import__(f"lab.pve.{tool}", fromlist=["main"])

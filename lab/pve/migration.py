@@ -1,7 +1,8 @@
-"""`qm migrate` and `pct migrate`: a guest goes to another node with its volumes, its configuration and its jobs.
+"""Emulate `qm migrate` and `pct migrate`, which move a guest's volumes, configuration and replication jobs.
 
-What a replication job brings there already is brought up to date by a run of that job, and the job turns round. Other
-volumes are sent whole. A guest that runs is stopped for the last of it and started on the target: memory is not moved.
+Volumes that are replicated to the target are updated by a run of their job, and the job's direction is then reversed.
+Other local volumes are copied in full. Memory is not transferred: a running guest is stopped before the final transfer
+and started on the target.
 """
 
 from __future__ import annotations
@@ -31,16 +32,16 @@ _TASKS = {"qemu": "qmigrate", "lxc": "vzmigrate"}
 _SHUTDOWN_TIMEOUT = 180
 """Seconds that `pct migrate --restart` waits without `--timeout`. It does not read `down=`."""
 _ERRNO = 25
-"""What is left in errno where a running machine is refused."""
+"""The leftover errno with which `qm migrate` exits when it refuses a running VM."""
 
 
 def migrate(kind: Kind) -> Command:
-    """`migrate`."""
+    """Return the `migrate` subcommand."""
     usage = f"{program(kind)} migrate <vmid> <target> [OPTIONS]"
 
-    def command(words: list[str], options: Options) -> int:
-        arguments.count(words, usage, least=2)
-        vmid, target = arguments.vmid(words[0], usage), words[1]
+    def command(args: list[str], options: Options) -> int:
+        arguments.count(args, usage, least=2)
+        vmid, target = arguments.vmid(args[0], usage), args[1]
         live = {"online", "restart"} & options.keys()
         cfs.require_quorum()
         if target == node_name():
@@ -54,30 +55,30 @@ def migrate(kind: Kind) -> Command:
                 raise CommandError("can't migrate running VM without --online", _ERRNO)
             raise CommandError("can't migrate running container without --online or --restart")
         if guests.pid(kind, vmid) and kind is QEMU and "force" not in options:
-            _refuse_elsewhere(vmid, target)
+            _require_replication_target(vmid, target)
         timeout = None if kind is QEMU else float(options.get("timeout", _SHUTDOWN_TIMEOUT))
-        move = _Migration(kind, vmid, target, local_disks="with-local-disks" in options, shutdown_timeout=timeout)
-        return tasks.run(_TASKS[kind.name], str(vmid), move.work, tag=program(kind))
+        migration = _Migration(kind, vmid, target, local_disks="with-local-disks" in options, shutdown_timeout=timeout)
+        return tasks.run(_TASKS[kind.name], str(vmid), migration.work, tag=program(kind))
 
     return command
 
 
 def by_ha(kind: Kind, vmid: int, target: str, start: Callable[[], None]) -> bool:
-    """Migrate a guest as HA's agent does, and return whether it got there.
+    """Migrate a guest as the LRM does, and return whether the migration succeeded.
 
-    One that HA has recovered here without its disks, which are on the dead node, goes as it came.
+    Missing volumes are skipped, so a guest that HA has recovered here without its local disks can be moved back.
 
     Args:
-        kind, vmid, target: which one, and where.
-        start: has the target start a machine that runs here.
+        kind, vmid, target: the guest's type and VMID, and the target node.
+        start: the callback that starts the guest on the target if it was running here.
     """
-    move = _Migration(kind, vmid, target, local_disks=True, start=start)
-    return tasks.status_of(_TASKS[kind.name], str(vmid), move.work, tag="pve-ha-lrm") == "OK"
+    migration = _Migration(kind, vmid, target, local_disks=True, start=start)
+    return tasks.status_of(_TASKS[kind.name], str(vmid), migration.work, tag="pve-ha-lrm") == "OK"
 
 
-def _refuse_elsewhere(vmid: int, target: str) -> None:
-    """A machine that runs and is replicated goes to where its copies are."""
-    targets = [one.target for one in config.of_guest(vmid)]
+def _require_replication_target(vmid: int, target: str) -> None:
+    """Refuse to live-migrate a replicated VM to a node that is not one of its replication targets."""
+    targets = [job.target for job in config.of_guest(vmid)]
     if targets and target not in targets:
         raise CommandError(
             f"Cannot live-migrate replicated VM to node '{target}' - not a replication target. Use 'force' to override."
@@ -85,7 +86,7 @@ def _refuse_elsewhere(vmid: int, target: str) -> None:
 
 
 class _Migration:
-    """One guest on its way."""
+    """The migration of one guest."""
 
     def __init__(
         self,
@@ -105,151 +106,157 @@ class _Migration:
         self._live = self._running and kind is QEMU
 
     def work(self, task: Task) -> None:
-        """Do it, and say how long it took."""
-        began = time.monotonic()
+        """Run the migration as the body of *task*, and log its duration."""
+        started = time.monotonic()
         with locking.guest(self._vmid, 10):
             try:
-                whole = guest_config.load(self._kind, self._vmid)
-                migration_scan.refuse(self._kind, whole, self._target, running=self._running)
+                full_config = guest_config.load(self._kind, self._vmid)
+                migration_scan.refuse(self._kind, full_config, self._target, running=self._running)
                 self._connect()
-                if identity.is_enabled() and (self._kind is not QEMU or identity.uid_of(whole.to_text())):
-                    identity.refuse_older_target(self._target, self._remote.run(["pveversion"], _say))
+                if identity.is_enabled() and (self._kind is not QEMU or identity.uid_of(full_config.to_text())):
+                    identity.refuse_older_target(self._target, self._remote.run(["pveversion"], _log))
                 if self._running and self._shutdown_timeout is not None:
-                    _say(f"shutdown CT {self._vmid}")
+                    _log(f"shutdown CT {self._vmid}")
                     guests.shut_down(self._kind, self._vmid, self._shutdown_timeout, force=False)
-                _say(f"starting migration of {self._kind.word} {self._vmid} to node '{self._target}' "
+                _log(f"starting migration of {self._kind.word} {self._vmid} to node '{self._target}' "
                      f"({address(self._target)})")  # fmt: skip
                 task.work()
                 with self._locked():
                     self._move()
             except CommandError as error:
-                _fail(f"migration aborted (duration {_span(began)}): {error}")
+                _log_error(f"migration aborted (duration {_format_elapsed(started)}): {error}")
                 raise CommandError("migration aborted") from None
-        _say(f"migration finished successfully (duration {_span(began)})")
+        _log(f"migration finished successfully (duration {_format_elapsed(started)})")
 
     def _connect(self) -> None:
-        said: list[str] = []
+        output: list[str] = []
         try:
-            self._remote.run(["/bin/true"], said.append)
+            self._remote.run(["/bin/true"], output.append)
         except CommandError:
-            _say("\n".join([f"# {self._shown(['/bin/true'])}", *said]))
+            _log("\n".join([f"# {self._format_command(['/bin/true'])}", *output]))
             raise CommandError("Can't connect to destination address using public key") from None
 
-    def _shown(self, command: list[str]) -> str:
+    def _format_command(self, command: list[str]) -> str:
         return self._remote.shown(command).replace(" -- ", " ")
 
     @contextmanager
     def _locked(self) -> Iterator[None]:
-        """Keep others off the guest; whoever is killed meanwhile leaves the lock behind."""
+        """Hold the guest's `migrate` lock. If the task is killed, the lock is left behind."""
         self._set_lock("migrate")
         try:
             yield
         except CommandError as error:
-            _fail(str(error))
-            _say("aborting phase 1 - cleanup resources")
+            _log_error(str(error))
+            _log("aborting phase 1 - cleanup resources")
             self._set_lock("")
             if self._running and not guests.pid(self._kind, self._vmid):
                 guests.start(self._kind, self._vmid, guests.read(self._kind, self._vmid))
             raise
 
     def _set_lock(self, lock: str) -> None:
-        whole = guest_config.load(self._kind, self._vmid)
-        whole.options.pop("lock", None)
+        full_config = guest_config.load(self._kind, self._vmid)
+        full_config.options.pop("lock", None)
         if lock:
-            whole.options["lock"] = lock
-        # The lock of a migration gives a VM no identity.
+            full_config.options["lock"] = lock
+        # Setting the migration lock does not assign a guest identity to a VM.
         write = cfs.write if self._kind is QEMU else identity.write_config
-        write(ETC_PVE / guests.path(self._kind, self._vmid), whole.to_text())
+        write(ETC_PVE / guests.path(self._kind, self._vmid), full_config.to_text())
 
     def _move(self) -> None:
-        whole = guest_config.load(self._kind, self._vmid)
-        job = next((one for one in config.of_guest(self._vmid) if one.target == self._target), None)
-        mine = self._scan(whole, job=job is not None)
+        full_config = guest_config.load(self._kind, self._vmid)
+        job = next((candidate for candidate in config.of_guest(self._vmid) if candidate.target == self._target), None)
+        disks = self._scan(full_config, job=job is not None)
         if self._start:
-            mine = [one for one in mine if storage.exists(one.volume, ZfsPlugin())]
-        replicated = [one.volume for one in mine if one.replicated]
-        rest = [one for one in mine if not one.replicated]
+            disks = [disk for disk in disks if storage.exists(disk.volume, ZfsPlugin())]
+        replicated = [disk.volume for disk in disks if disk.replicated]
+        unreplicated = [disk for disk in disks if not disk.replicated]
         if replicated:
-            _say("replicating disk images")
+            _log("replicating disk images")
             self._replicate()
         if self._running:
             guests.stop(self._kind, self._vmid)
             if replicated:
                 self._replicate()
-        if rest:
-            _say("copying local disk images")
-            self._copy(rest)
+        if unreplicated:
+            _log("copying local disk images")
+            self._copy(unreplicated)
         self._hand_over()
-        for one in rest:
-            storage.free(one.volume, ZfsPlugin())
+        for disk in unreplicated:
+            storage.free(disk.volume, ZfsPlugin())
 
-    def _scan(self, whole: GuestConfig, *, job: bool) -> list[Found]:
-        """Say what goes along, and what does not.
+    def _scan(self, full_config: GuestConfig, *, job: bool) -> list[Found]:
+        """Log and return the local volumes to migrate.
 
         Raises:
-            CommandError: something does not.
+            CommandError: a volume cannot be migrated.
         """
-        mine, errors = migration_scan.scan(
+        disks, errors = migration_scan.scan(
             self._kind,
             self._vmid,
-            whole,
+            full_config,
             storage.read(),
             target=self._target,
             running=self._live,
             job=job,
             local_disks=self._local_disks,
         )
-        for line in (*(one.line(self._kind) for one in mine), *errors):
-            _say(line)
+        for line in (*(disk.line(self._kind) for disk in disks), *errors):
+            _log(line)
         if errors:
-            where = "Problem found while scanning volumes - " if self._kind is QEMU else ""
-            raise CommandError(f"{where}can't migrate {self._kind.word} - check log")
-        return mine
+            prefix = "Problem found while scanning volumes - " if self._kind is QEMU else ""
+            raise CommandError(f"{prefix}can't migrate {self._kind.word} - check log")
+        return disks
 
     def _replicate(self) -> None:
-        """Run the job that leads there; two runs cannot begin in the same second."""
-        due = next(one for one in state.jobs() if one.job.guest == self._vmid and one.job.target == self._target)
+        """Run the replication job to the target, waiting if necessary: two runs cannot start in the same second."""
+        due = next(
+            scheduled
+            for scheduled in state.jobs()
+            if scheduled.job.guest == self._vmid and scheduled.job.target == self._target
+        )
         while time.time() < int(due.entry["last_sync"]) + 1:
             time.sleep(0.05)
-        run.run_locked(Due(due.job, due.entry, 0, self._kind.name), int(time.time()), verbose=_say)
+        run.run_locked(Due(due.job, due.entry, 0, self._kind.name), int(time.time()), verbose=_log)
 
-    def _copy(self, rest: list[Found]) -> None:
-        """Send volumes whole. Attached disks of a machine that runs are carried over by the machine itself."""
-        for one in rest:
-            volume = one.volume
+    def _copy(self, unreplicated: list[Found]) -> None:
+        """Copy volumes in full. The attached zvols of a running VM are sent as in a live storage migration."""
+        for disk in unreplicated:
+            volume = disk.volume
             if volume.storage.is_zfs:
-                self._send(volume, live=self._live and one.attached)
+                self._send(volume, live=self._live and disk.attached)
             elif volume.storage.has_files:
                 options = ["-with-snapshots", str(int(volume.name.endswith(".qcow2")))]
                 command = ["pvesm", "import", volume.id, "tar", "-", *options]
                 with parcel.packed(volume) as stream:
-                    self._remote.run(command, _say, stdin=stream)
-                _say(f"successfully imported '{volume.id}'")
-            _say(f"volume '{volume.id}' is '{volume.id}' on the target")
+                    self._remote.run(command, _log, stdin=stream)
+                _log(f"successfully imported '{volume.id}'")
+            _log(f"volume '{volume.id}' is '{volume.id}' on the target")
 
     def _send(self, volume: Volume, *, live: bool) -> None:
-        """Send a dataset by a job that is in no file."""
+        """Send a dataset with a temporary replication job that is not saved in the configuration."""
         job = config.Job(f"{self._vmid}-0", {"target": self._target, "source": node_name()})
         zfs, name = ZfsPlugin(), "__migration__"
         with open(os.devnull, "w") as log:  # noqa: PTH123
-            sender = run.Run(Due(job, state.entry({}, job), 0, self._kind.name), log, verbose=_say)
+            sender = run.Run(Due(job, state.entry({}, job), 0, self._kind.name), log, verbose=_log)
             storage.take_snapshot(volume, name, zfs)
             try:
                 sender.send(volume, name, "", self._remote, None, live=live)
             finally:
-                volumes.drop(volume, name, zfs, _say)
-            self._remote.run(["zfs", "destroy", f"{volume.dataset}@{name}"], _say)
+                volumes.drop(volume, name, zfs, _log)
+            self._remote.run(["zfs", "destroy", f"{volume.dataset}@{name}"], _log)
 
     def _hand_over(self) -> None:
-        """Give configuration, jobs and their state to the target, and have the guest run there as it did here."""
+        """Move the configuration, replication jobs and job state to the target. Start the guest there if it was
+        running.
+        """
         here = node_name()
         entries = state.read().get(str(self._vmid), {})
         if f"local/{self._target}" in entries:
             entries[f"local/{here}"] = entries.pop(f"local/{self._target}") | {"last_node": here}
-            given = json.dumps(entries, separators=(",", ":"))
+            state_json = json.dumps(entries, separators=(",", ":"))
             command = ["pvesr", "set-state", str(self._vmid)]
-            _say(f"# {self._shown(command)} \\''{given}'\\'")
-            self._remote.run([*command, shlex.quote(given)], _say)
+            _log(f"# {self._format_command(command)} \\''{state_json}'\\'")
+            self._remote.run([*command, shlex.quote(state_json)], _log)
         path = ETC_PVE / guests.path(self._kind, self._vmid)
         path.rename(ETC_PVE / "nodes" / self._target / guests.DIRECTORIES[self._kind.name] / path.name)
         with config.changed() as jobs:
@@ -258,23 +265,23 @@ class _Migration:
                     if job.target == self._target:
                         job.options["target"] = here
                     job.options["source"] = self._target
-        words = [program(self._kind)]
-        self._remote.run([*words, "unlock", str(self._vmid)], _say)
+        prefix = [program(self._kind)]
+        self._remote.run([*prefix, "unlock", str(self._vmid)], _log)
         if self._running and self._start:
             self._start()
         elif self._running:
-            self._remote.run([*words, "start", str(self._vmid)], _say)
+            self._remote.run([*prefix, "start", str(self._vmid)], _log)
 
 
-def _say(text: str) -> None:
+def _log(text: str) -> None:
     for line in text.split("\n"):
         print(time.strftime("%Y-%m-%d %H:%M:%S"), line, flush=True)
 
 
-def _fail(text: str) -> None:
+def _log_error(text: str) -> None:
     for line in text.strip().split("\n"):
-        _say(f"ERROR: {line}")
+        _log(f"ERROR: {line}")
 
 
-def _span(began: float) -> str:
-    return time.strftime("%H:%M:%S", time.gmtime(time.monotonic() - began))
+def _format_elapsed(started: float) -> str:
+    return time.strftime("%H:%M:%S", time.gmtime(time.monotonic() - started))

@@ -1,6 +1,6 @@
-"""What a migration finds among a guest's volumes: those that go along, and why others keep the guest where it is.
+"""Find the local volumes that a migration must transfer, and the volumes and devices that block it.
 
-Cloud-init images are left behind, and made anew at the next start.
+Cloud-init images are not transferred. They are created again at the next start.
 """
 
 from __future__ import annotations
@@ -27,14 +27,14 @@ _TYPES = ("dir", "btrfs", "zfspool", "lvmthin", "lvm")
 
 @dataclass(slots=True)
 class Found:
-    """A local volume that goes along.
+    """A local volume that a migration must transfer.
 
     Attributes:
-        volume: which.
-        replicated: whether a replication job brings it there.
-        attached: whether the guest itself has it, and not a snapshot alone.
-        unused: whether it stands in no drive.
-        snapshots: those that name it.
+        volume: the volume.
+        replicated: whether a replication job sends the volume to the target.
+        attached: whether the current configuration uses the volume, as opposed to only a snapshot.
+        unused: whether the volume is listed as `unusedN`.
+        snapshots: the names of the snapshots that reference the volume.
     """
 
     volume: Volume
@@ -44,7 +44,7 @@ class Found:
     snapshots: list[str] = field(default_factory=list)
 
     def line(self, kind: Kind) -> str:
-        """What the log says of it."""
+        """Return the line that the migration log has for this volume."""
         if kind is not QEMU:
             where = "in current VM config" if self.attached or self.unused else "referenced by snapshot(s)"
             return f"found local volume '{self.volume.id}' ({where})"
@@ -55,10 +55,10 @@ class Found:
 def refuse(
     kind: Kind, config: GuestConfig, target: str, *, running: bool, mappings: Path = ETC_PVE / "mapping"
 ) -> None:
-    """Look at what no volume is: hardware of a machine, folders of a container.
+    """Check a guest's resources other than volumes: a VM's devices and clipboard, or a container's host mount points.
 
     Raises:
-        CommandError: it binds the guest to its node.
+        CommandError: a resource binds the guest to its node.
     """
     if kind is QEMU:
         _refuse_devices(config.options, target, running=running, mappings=mappings)
@@ -75,10 +75,10 @@ def _refuse_devices(options: Options, target: str, *, running: bool, mappings: P
     mapped = {key: name[1] for key, value in devices.items() if (name := _MAPPING.search(value))}
     if bound := sorted((devices.keys() - mapped.keys()) | (options.keys() & {"ivshmem"} if running else set())):
         raise CommandError(f"can't migrate VM which uses local devices: {', '.join(bound)}")
-    there = {key: _mapping(mappings / _FILES[key.rstrip("0123456789")], name) for key, name in mapped.items()}
-    if missing := [key for key in sorted(there) if f"node={target}" not in re.split(r"[,\s]", there[key])]:
+    sections = {key: _mapping(mappings / _FILES[key.rstrip("0123456789")], name) for key, name in mapped.items()}
+    if missing := [key for key in sorted(sections) if f"node={target}" not in re.split(r"[,\s]", sections[key])]:
         raise CommandError(f"can't migrate to '{target}': missing mapped devices {', '.join(missing)}")
-    fixed = [f"{key}:{mapped[key]}" for key in sorted(there) if "live-migration-capable 1" not in there[key]]
+    fixed = [f"{key}:{mapped[key]}" for key in sorted(sections) if "live-migration-capable 1" not in sections[key]]
     if running and fixed:
         raise CommandError(f"can't live migrate running VM which uses following mapped devices: {', '.join(fixed)}")
 
@@ -93,10 +93,10 @@ def _refuse_clipboard(options: Options, *, running: bool) -> None:
 
 
 def _mapping(file: Path, name: str) -> str:
-    """What a file of mappings says of one; empty without it."""
+    """Return the section of the resource mapping *name*, or an empty string if the mapping does not exist."""
     text = file.read_text() if file.exists() else ""
-    found = re.search(rf"^{re.escape(name)}\s*\n((?:[ \t].*\n?)*)", text, re.MULTILINE)
-    return found[1] if found else ""
+    match = re.search(rf"^{re.escape(name)}\s*\n((?:[ \t].*\n?)*)", text, re.MULTILINE)
+    return match[1] if match else ""
 
 
 def _is_emulated(value: str) -> bool:
@@ -114,71 +114,73 @@ def scan(
     job: bool,
     local_disks: bool,
 ) -> tuple[list[Found], list[str]]:
-    """Look at every volume that the guest or one of its snapshots names.
+    """Check every volume that the guest or one of its snapshots references.
 
     Args:
-        kind, vmid, config: the guest.
-        storages: by name.
-        target: where it is to go.
-        running: whether it is a machine that runs.
-        job: whether a replication job leads there.
-        local_disks: whether disks go along with a machine that runs.
+        kind, vmid, config: the guest's type, VMID and configuration.
+        storages: the storages by name.
+        target: the target node.
+        running: whether the guest is a running VM.
+        job: whether the guest has a replication job to the target.
+        local_disks: whether the local disks of a running VM may be migrated (`--with-local-disks`).
 
     Returns:
-        those that go along, and a line for each one that keeps the guest.
+        The local volumes, and an error message for each volume that blocks the migration.
     """
     found: dict[str, Found] = {}
     errors: dict[str, str] = {}
-    for snapshot, key, value in _named(config):
-        words = value.split(",")
-        name = words[0].removeprefix("file=").removeprefix("volume=")
+    for snapshot, key, value in _iter_drives(config):
+        properties = value.split(",")
+        name = properties[0].removeprefix("file=").removeprefix("volume=")
         if name == "none" or "cloudinit" in name:
             continue
         if name == "cdrom":
             errors[name] = "can't migrate local cdrom drive"
             continue
         if name.startswith("/"):
-            if kind is QEMU and "shared=1" not in words:
-                errors[name] = _said(kind, name, "local file/device")
+            if kind is QEMU and "shared=1" not in properties:
+                errors[name] = _format_error(kind, name, "local file/device")
             continue
         volume = storage.volume(name, dict(storages))
         if not volume.storage.is_on(target):
-            errors[name] = _said(kind, name, f"storage '{volume.storage.name}' is not available on node '{target}'")
-        elif not volume.storage.is_shared and "media=cdrom" in words:
-            errors[name] = _said(kind, name, "local cdrom image")
+            errors[name] = _format_error(
+                kind, name, f"storage '{volume.storage.name}' is not available on node '{target}'"
+            )
+        elif not volume.storage.is_shared and "media=cdrom" in properties:
+            errors[name] = _format_error(kind, name, "local cdrom image")
         elif not volume.storage.is_shared:
-            one = found.setdefault(name, Found(volume))
-            one.replicated |= job and volume.storage.is_zfs and "replicate=0" not in words
-            one.unused |= key.startswith("unused")
-            one.attached |= not snapshot and not key.startswith("unused")
-            one.snapshots += [snapshot] if snapshot and key != "vmstate" else []
-    for one in found.values():
-        why = _why_not(kind, vmid, one, running=running, local_disks=local_disks)
-        if why:
-            errors[one.volume.id] = _said(kind, one.volume.id, why)
+            disk = found.setdefault(name, Found(volume))
+            disk.replicated |= job and volume.storage.is_zfs and "replicate=0" not in properties
+            disk.unused |= key.startswith("unused")
+            disk.attached |= not snapshot and not key.startswith("unused")
+            disk.snapshots += [snapshot] if snapshot and key != "vmstate" else []
+    for disk in found.values():
+        reason = _find_blocker(kind, vmid, disk, running=running, local_disks=local_disks)
+        if reason:
+            errors[disk.volume.id] = _format_error(kind, disk.volume.id, reason)
     return [found[name] for name in sorted(found)], [errors[name] for name in sorted(errors)]
 
 
-def _named(config: GuestConfig) -> Iterator[tuple[str, str, str]]:
+def _iter_drives(config: GuestConfig) -> Iterator[tuple[str, str, str]]:
     for snapshot, options in (("", config.options), *config.snapshots.items()):
         yield from ((snapshot, key, value) for key, value in options.items() if _DRIVE.fullmatch(key))
 
 
-def _said(kind: Kind, name: str, why: str) -> str:
-    return f"can't migrate local {'disk' if kind is QEMU else 'volume'} '{name}': {why}"
+def _format_error(kind: Kind, name: str, reason: str) -> str:
+    return f"can't migrate local {'disk' if kind is QEMU else 'volume'} '{name}': {reason}"
 
 
-def _why_not(kind: Kind, vmid: int, one: Found, *, running: bool, local_disks: bool) -> str:
-    """Why a local volume cannot go; empty where it can."""
-    volume, type_ = one.volume, one.volume.storage.type
+def _find_blocker(kind: Kind, vmid: int, disk: Found, *, running: bool, local_disks: bool) -> str:
+    """Return why a local volume cannot be migrated, or an empty string if it can."""
+    volume, type_ = disk.volume, disk.volume.storage.type
     if volume.owner != vmid:
         return f"owned by other VM (owner = VM {volume.owner})"
-    if one.snapshots and running and not one.replicated:
+    if disk.snapshots and running and not disk.replicated:
         return "online storage migration not possible if non-replicated snapshot exists"
     in_file = kind is QEMU and volume.name.endswith(".qcow2") and not volume.is_chain
-    if one.snapshots and type_ not in ("zfspool", "btrfs") and not in_file:
+    if disk.snapshots and type_ not in ("zfspool", "btrfs") and not in_file:
         return "non-migratable snapshot exists"
-    if running and one.attached and not local_disks:
+    if running and disk.attached and not local_disks:
         return "can't live migrate attached local disks without with-local-disks option"
     if type_ not in _TYPES:
         return f"storage type '{type_}' not supported"

@@ -1,4 +1,4 @@
-"""A volume on files as a stream, with what is kept of its snapshots: so a migration sends it."""
+"""Stream a file-based volume and its snapshots as a tar archive, for migration."""
 
 from __future__ import annotations
 
@@ -14,30 +14,30 @@ from .storage import Volume
 
 
 @contextmanager
-def packed(one: Volume) -> Iterator[IO[bytes]]:
-    """Give a volume as a stream for :func:`unpack`.
+def packed(volume: Volume) -> Iterator[IO[bytes]]:
+    """Yield a volume as a stream for :func:`unpack`.
 
     Raises:
-        CommandError: it is not there.
+        CommandError: the volume does not exist.
     """
-    if not one.path.exists():
-        raise CommandError(f"volume '{one.id}' does not exist")
+    if not volume.path.exists():
+        raise CommandError(f"volume '{volume.id}' does not exist")
     with tempfile.TemporaryFile() as stream:
         with tarfile.open(fileobj=stream, mode="w") as tar:
-            for path in storage.files(one):
+            for path in storage.files(volume):
                 tar.add(path, path.name)
         stream.seek(0)
         yield stream
 
 
-def unpack(one: Volume, stream: IO[bytes]) -> None:
-    """Make a volume of what :func:`packed` gave.
+def unpack(volume: Volume, stream: IO[bytes]) -> None:
+    """Create a volume from a stream that :func:`packed` has produced.
 
     Raises:
-        CommandError: there is one of that name.
+        CommandError: the volume already exists.
     """
-    if one.path.exists():
-        raise CommandError(f"volume '{one.id}' already exists")
-    one.path.parent.mkdir(parents=True, exist_ok=True)
+    if volume.path.exists():
+        raise CommandError(f"volume '{volume.id}' already exists")
+    volume.path.parent.mkdir(parents=True, exist_ok=True)
     with tarfile.open(fileobj=stream, mode="r|") as tar:
-        tar.extractall(one.path.parent)
+        tar.extractall(volume.path.parent)

@@ -1,4 +1,4 @@
-"""`pct`: list, status, create, set, migrate, and what `qm` has too."""
+"""Emulate `pct`: list, status, create, restore, set, and the subcommands that it shares with `qm`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from .layout import ETC_PVE
 _VOLUME = re.compile(r"rootfs|mp\d+")
 
 
-def _list(_words: list[str], _options: dict[str, str]) -> int:
+def _list(_args: list[str], _options: dict[str, str]) -> int:
     vmids = guests.local(LXC)
     if vmids:
         print(f"{'VMID':<10} {'Status':<10} {'Lock':<12} {'Name':<20}")
@@ -23,17 +23,17 @@ def _list(_words: list[str], _options: dict[str, str]) -> int:
     return 0
 
 
-def _status(words: list[str], _options: dict[str, str]) -> int:
-    vmid = guest_cli.vmid(words, "pct status <vmid> [OPTIONS]")
+def _status(args: list[str], _options: dict[str, str]) -> int:
+    vmid = guest_cli.vmid(args, "pct status <vmid> [OPTIONS]")
     guest_cli.load(LXC, vmid)
     print(f"status: {'running' if guests.pid(LXC, vmid) else 'stopped'}")
     return 0
 
 
-def _create(words: list[str], options: dict[str, str]) -> int:
+def _create(args: list[str], options: dict[str, str]) -> int:
     usage = "pct create <vmid> <ostemplate> [OPTIONS]"
-    arguments.count(words, usage, least=2)
-    vmid = arguments.vmid(words[0], usage)
+    arguments.count(args, usage, least=2)
+    vmid = arguments.vmid(args[0], usage)
     cfs.require_quorum()
     owner = guests.owner(vmid)
     if owner is not None:
@@ -48,7 +48,7 @@ def _create(words: list[str], options: dict[str, str]) -> int:
     config.setdefault("hostname", f"CT{vmid}")
     for key in sorted(filter(_VOLUME.fullmatch, config), key=lambda key: (key != "rootfs", key)):
         config[key] = guest_cli.allocate(config[key], vmid, config, container=True)
-    template = words[1].rpartition("/")[2]
+    template = args[1].rpartition("/")[2]
     print(f"extracting archive '/var/lib/vz/template/cache/{template}'\nTotal bytes read: 51200 (50KiB, 76MiB/s)")
     identity.write_config(ETC_PVE / guests.path(LXC, vmid), guests.text(config))
     if start:
@@ -56,30 +56,32 @@ def _create(words: list[str], options: dict[str, str]) -> int:
     return 0
 
 
-def _set(words: list[str], options: dict[str, str]) -> int:
-    vmid = guest_cli.vmid(words, "pct set <vmid> [OPTIONS]")
+def _set(args: list[str], options: dict[str, str]) -> int:
+    vmid = guest_cli.vmid(args, "pct set <vmid> [OPTIONS]")
     guest_cli.refuse_locked(LXC, guest_cli.load(LXC, vmid))
-    whole = guest_config.load(LXC, vmid)
+    full_config = guest_config.load(LXC, vmid)
     for key in filter(None, re.split(r"[,; ]+", options.pop("delete", ""))):
-        volid = guest_config.volumes(LXC, {key: whole.options.pop(key, "")}).get(key)
+        volid = guest_config.volumes(LXC, {key: full_config.options.pop(key, "")}).get(key)
         if volid:
-            spare = next(number for number in range(256) if f"unused{number}" not in whole.options)
-            whole.options[f"unused{spare}"] = volid
+            spare = next(number for number in range(256) if f"unused{number}" not in full_config.options)
+            full_config.options[f"unused{spare}"] = volid
     for key, value in options.items():
         is_volume = _VOLUME.fullmatch(key)
-        whole.options[key] = guest_cli.allocate(value, vmid, whole.options, container=True) if is_volume else value
-    guest_config.save(LXC, vmid, whole)
+        full_config.options[key] = (
+            guest_cli.allocate(value, vmid, full_config.options, container=True) if is_volume else value
+        )
+    guest_config.save(LXC, vmid, full_config)
     return 0
 
 
-def _restore(words: list[str], options: dict[str, str]) -> int:
+def _restore(args: list[str], options: dict[str, str]) -> int:
     from .restore import restore
 
     usage = "pct restore <vmid> <ostemplate> [OPTIONS]"
     if "delete" in options:
         raise CommandError(f"Unknown option: delete\n400 unable to parse option\n{usage}", 2)
-    arguments.count(words, usage, least=2)
-    return restore(LXC, arguments.vmid(words[0], usage), words[1], options)
+    arguments.count(args, usage, least=2)
+    return restore(LXC, arguments.vmid(args[0], usage), args[1], options)
 
 
 _COMMANDS = {

@@ -1,4 +1,4 @@
-"""Starting processes from PID 1 and finding those that belong to a unit, without cgroups."""
+"""Start processes from PID 1, and find the processes of a unit without cgroups."""
 
 from __future__ import annotations
 
@@ -9,19 +9,19 @@ import signal
 from pathlib import Path
 
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-_BLOCKED_NOWHERE: tuple[int, ...] = ()
-_DEFAULTED = (signal.SIGINT, signal.SIGTERM, signal.SIGCHLD, signal.SIGHUP, signal.SIGPIPE)
+_EMPTY_SIGNAL_MASK: tuple[int, ...] = ()
+_SIGNALS_TO_RESET = (signal.SIGINT, signal.SIGTERM, signal.SIGCHLD, signal.SIGHUP, signal.SIGPIPE)
 _VARIABLE = re.compile(r"\$\{(\w+)\}")
 
 
 def spawn(argv: list[str], env: dict[str, str], *, stdin: int | None, stdout: int, stderr: int) -> int:
-    """Start a program in a session of its own; file descriptors are the caller's and stay the caller's.
+    """Start a program in a new session. The caller remains responsible for closing the file descriptors.
 
     Returns:
-        its pid.
+        The PID of the new process.
 
     Raises:
-        OSError: it cannot be executed.
+        OSError: the program cannot be executed.
     """
     actions: list[tuple[int, ...] | tuple[int, int, str, int, int]] = []
     if stdin is None:
@@ -30,30 +30,36 @@ def spawn(argv: list[str], env: dict[str, str], *, stdin: int | None, stdout: in
         actions.append((os.POSIX_SPAWN_DUP2, stdin, 0))
     actions += [(os.POSIX_SPAWN_DUP2, stdout, 1), (os.POSIX_SPAWN_DUP2, stderr, 2)]
     return os.posix_spawnp(
-        argv[0], argv, env, file_actions=actions, setsid=True, setsigmask=_BLOCKED_NOWHERE, setsigdef=_DEFAULTED
+        argv[0],
+        argv,
+        env,
+        file_actions=actions,
+        setsid=True,
+        setsigmask=_EMPTY_SIGNAL_MASK,
+        setsigdef=_SIGNALS_TO_RESET,
     )
 
 
 def command_line(text: str, env: dict[str, str]) -> tuple[list[str], bool]:
-    """An Exec= value as argv, with `$VAR` split into words and `${VAR}` put in as it is.
+    """Parse an Exec= value. `$VAR` is split into arguments, and `${VAR}` is substituted without splitting.
 
     Returns:
-        argv, and whether a `-` prefix says that failure is to be ignored.
+        The argv, and whether a `-` prefix requests that a failure is ignored.
     """
     stripped = text.lstrip("-+!:@")
     ignore = "-" in text[: len(text) - len(stripped)]
     argv: list[str] = []
-    for word in shlex.split(stripped):
-        if word.startswith("$") and word[1:].isidentifier():
-            argv += env.get(word[1:], "").split()
+    for arg in shlex.split(stripped):
+        if arg.startswith("$") and arg[1:].isidentifier():
+            argv += env.get(arg[1:], "").split()
         else:
-            expanded = _VARIABLE.sub(lambda match: env.get(match[1], ""), word)
+            expanded = _VARIABLE.sub(lambda match: env.get(match[1], ""), arg)
             argv.append(expanded.replace("$$", "$").replace("%%", "%"))
     return argv, ignore
 
 
 def environment_file(value: str) -> dict[str, str]:
-    """The assignments of an EnvironmentFile=; a leading `-` makes a missing file empty."""
+    """Read the variables of an EnvironmentFile=. With a leading `-`, a missing file counts as empty."""
     path = Path(value.removeprefix("-"))
     try:
         text = path.read_text()
@@ -66,7 +72,7 @@ def environment_file(value: str) -> dict[str, str]:
 
 
 def parents() -> dict[int, tuple[int, int]]:
-    """pid -> (parent pid, session id) of every process of this node."""
+    """Return the parent PID and session ID of every process on this node, by PID."""
     table: dict[int, tuple[int, int]] = {}
     for entry in os.listdir("/proc"):  # noqa: PTH208 - pathlib is three times slower here, and this runs at every stop
         if entry.isdigit():
@@ -80,14 +86,14 @@ def parents() -> dict[int, tuple[int, int]]:
 
 
 def family(main: int) -> list[int]:
-    """The processes of a unit: those of its session and everything descended from its main process."""
+    """Return the PIDs of a unit: its main process, the members of that process's session, and all their descendants."""
     table = parents()
     members = {pid for pid, (_, session) in table.items() if session == main} | ({main} & table.keys())
     while True:
-        more = {pid for pid, (parent, _) in table.items() if parent in members} - members
-        if not more:
+        children = {pid for pid, (parent, _) in table.items() if parent in members} - members
+        if not children:
             return sorted(members)
-        members |= more
+        members |= children
 
 
 def kill(pids: list[int], number: int) -> None:

@@ -1,4 +1,4 @@
-"""The end of a process, as systemd reports it."""
+"""Describe a process's exit as systemd reports it."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ class Exit:
 
     @classmethod
     def of(cls, wait_status: int) -> Exit:
-        """From what waitpid() gave."""
+        """Create the exit from a status that waitpid() has returned."""
         if os.WIFSIGNALED(wait_status):
             return cls("killed", os.WTERMSIG(wait_status))
         return cls("exited", os.WEXITSTATUS(wait_status))
 
     @property
     def clean(self) -> bool:
-        """Exit 0, or one of the signals systemd counts as a clean end."""
+        """Whether the process exited with 0, or was killed by a signal that systemd counts as clean."""
         clean_signals = (signal.SIGHUP, signal.SIGINT, signal.SIGTERM, signal.SIGPIPE)
         return self.status == 0 if self.code == "exited" else self.status in clean_signals

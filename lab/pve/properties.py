@@ -1,4 +1,4 @@
-"""What `systemctl show` tells of a unit."""
+"""Build the unit properties that `systemctl show` prints."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from . import unitfiles
 
 
 def stamp(epoch: float) -> str:
-    """An instant as systemd shows it; nothing for 0."""
+    """Format a timestamp as systemd does. Return an empty string for 0."""
     return time.strftime("%a %Y-%m-%d %H:%M:%S %Z", time.localtime(epoch)) if epoch else ""
 
 
 def properties(name: str, state: dict[str, Any] | None) -> dict[str, str]:
-    """What `systemctl show` knows of a unit, in systemd's words."""
+    """Convert a unit's state to systemd's properties. A *state* of None means that the unit does not exist."""
     if state is None:
         return {
             "Id": name, "Names": name, "LoadState": "not-found", "ActiveState": "inactive", "SubState": "dead",
             "Result": "success", "MainPID": "0", "ExecMainStatus": "0", "UnitFileState": "", "Description": name,
         }  # fmt: skip
-    found = {
+    values = {
         "Type": state.get("type", ""),
         "Restart": "no",
         "NRestarts": str(state.get("restarts", 0)),
@@ -43,9 +43,9 @@ def properties(name: str, state: dict[str, Any] | None) -> dict[str, str]:
         "InactiveEnterTimestamp": stamp(state["ended_at"]),
     }
     if "target" in state:
-        found |= {
+        values |= {
             "Unit": state["target"],
             "NextElapseUSecRealtime": stamp(state["next_at"] or 0.0),
             "LastTriggerUSec": stamp(state["last_trigger"]),
         }
-    return found
+    return values

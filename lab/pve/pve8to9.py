@@ -8,7 +8,7 @@ _GREEN, _YELLOW, _RED = "32", "33", "1;31"
 
 
 def main(_argv: list[str]) -> int:
-    """Print the checklist. A failed check leaves the exit code 0, and the colours are also written to a file."""
+    """Print the checklist. The exit code is 0 even if a check fails, and the output is coloured even in a file."""
     quorate = cfs.is_quorate()
     if quorate:
         _print("PASS: Cluster Filesystem is quorate.", _GREEN)
@@ -25,5 +25,5 @@ def main(_argv: list[str]) -> int:
 
 
 def _print(line: str, colour: str) -> None:
-    """Print a line. As in the genuine tool, the colour is reset after the newline, at the start of the next line."""
+    """Print a line. As in the real tool, the colour is reset after the newline, at the start of the next line."""
     print(f"\x1b[{colour}m{line}\n\x1b[0m" if colour else f"{line}\n", end="")

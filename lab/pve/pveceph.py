@@ -28,18 +28,18 @@ _TIMEOUT = 60
 
 
 def _run(*argv: str | Path, stdin: str = "") -> str:
-    words = [str(word) for word in argv]
+    command = [str(arg) for arg in argv]
     try:
-        done = subprocess.run(words, input=stdin, capture_output=True, text=True, timeout=_TIMEOUT, check=False)
+        result = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=_TIMEOUT, check=False)
     except subprocess.TimeoutExpired:
         raise CommandError("got timeout") from None
-    if done.returncode:
-        raise CommandError(f"{done.stderr}command '{' '.join(words)}' failed: exit code {done.returncode}")
-    return done.stdout
+    if result.returncode:
+        raise CommandError(f"{result.stderr}command '{' '.join(command)}' failed: exit code {result.returncode}")
+    return result.stdout
 
 
-def _query(*words: str) -> Any:
-    return json.loads(_run("ceph", *words, "--format", "json"))
+def _query(*args: str) -> Any:
+    return json.loads(_run("ceph", *args, "--format", "json"))
 
 
 def _worker(kind: str, ident: str, body: Callable[[], None]) -> int:
@@ -91,7 +91,7 @@ def _init(options: Options) -> int:
         if not CONF.exists():
             settings = {
                 "fsid": str(uuid.uuid4()),
-                **{f"auth_{who}_required": "cephx" for who in ("client", "cluster", "service")},
+                **{f"auth_{scope}_required": "cephx" for scope in ("client", "cluster", "service")},
                 "osd_pool_default_size": options.get("size", "3"),
                 "osd_pool_default_min_size": options.get("min_size", "2"),
                 "mon_allow_pool_delete": "true",
@@ -101,7 +101,7 @@ def _init(options: Options) -> int:
             client = {"keyring": "/etc/pve/priv/$cluster.$name.keyring"}
             ceph_config.write({"global": settings | LAB_SETTINGS, "client": client})
         if not _ADMIN_KEYRING.exists():
-            caps = [word for service in ("mds", "mgr", "osd") for word in ("--cap", service, "allow *")]
+            caps = [arg for service in ("mds", "mgr", "osd") for arg in ("--cap", service, "allow *")]
             _create_keyring(_ADMIN_KEYRING, "client.admin", *caps)
     _require_initialized()
     return 0
@@ -289,12 +289,12 @@ def main(argv: list[str]) -> int:
     """Run one pveceph command."""
 
     def body() -> int:
-        words, options = arguments.split(argv)
+        args, options = arguments.split(argv)
         for command, (function, positional) in _COMMANDS.items():
-            if tuple(words[: len(command)]) == command:
-                given = words[len(command) :]
+            if tuple(args[: len(command)]) == command:
+                given = args[len(command) :]
                 arguments.count(given, " ".join(("pveceph", *command, *positional)), least=len(positional))
                 return function(options, *given)
-        raise CommandError(f"ERROR: unknown command 'pveceph {' '.join(words)}'")
+        raise CommandError(f"ERROR: unknown command 'pveceph {' '.join(args)}'")
 
     return cfs.run(body)

@@ -1,6 +1,6 @@
-"""`pvecm`, but for its work on the cluster's membership: that has a package of its own.
+"""Emulate `pvecm`. The subcommands that change the cluster's membership are implemented in the package `membership`.
 
-`status`, `nodes` and `expected` end in corosync's own tools, as genuinely.
+As in Proxmox VE, `status`, `nodes` and `expected` exec corosync-quorumtool.
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ USAGE: pvecm <COMMAND> [ARGS] [OPTIONS]
        pvecm status 
        pvecm updatecerts  [OPTIONS]
 
-       pvecm help [<extra-args>] [OPTIONS]"""  # noqa: W291 - the genuine one has these blanks
+       pvecm help [<extra-args>] [OPTIONS]"""  # noqa: W291 - the real usage text has these trailing spaces
 _NO_CLUSTER = f"Error: Corosync config '{CONF}' does not exist - is this node part of a cluster?"
 
 
-def _conf() -> str:
+def _read_conf() -> str:
     try:
         return CONF.read_text()
     except FileNotFoundError:
@@ -45,35 +45,35 @@ def _conf() -> str:
 
 
 def information(conf: str) -> str:
-    """The block before quorumtool's, from the text of corosync.conf; "" when it has no totem section."""
+    """Return the header of `pvecm status` for a corosync.conf. The header is empty without a `totem` section."""
     totem = re.search(r"^totem\s+\{(.*?)^\}", conf, re.MULTILINE | re.DOTALL)
     if totem is None:
         return ""
-    found = dict(re.findall(r"^\s*(\w+)\s*:\s*(\S+)", totem[1], re.MULTILINE))
+    settings = dict(re.findall(r"^\s*(\w+)\s*:\s*(\S+)", totem[1], re.MULTILINE))
     rows = {
-        "Name:": found.get("cluster_name", ""),
-        "Config Version:": found.get("config_version", ""),
-        "Transport:": found.get("transport", "knet"),
-        "Secure auth:": found.get("secauth", "off"),
+        "Name:": settings.get("cluster_name", ""),
+        "Config Version:": settings.get("config_version", ""),
+        "Transport:": settings.get("transport", "knet"),
+        "Secure auth:": settings.get("secauth", "off"),
     }
     body = "".join(f"{key:<17} {value}\n" for key, value in rows.items())
     return f"Cluster information\n-------------------\n{body}\n"
 
 
-def _status(_words: list[str], _options: dict[str, str]) -> int:
-    print(information(_conf()), end="")
+def _status(_args: list[str], _options: dict[str, str]) -> int:
+    print(information(_read_conf()), end="")
     cfs.replace_by(["corosync-quorumtool", "-siH"])
 
 
-def _nodes(_words: list[str], _options: dict[str, str]) -> int:
-    _conf()
+def _nodes(_args: list[str], _options: dict[str, str]) -> int:
+    _read_conf()
     cfs.replace_by(["corosync-quorumtool", "-l"])
 
 
-def _expected(words: list[str], _options: dict[str, str]) -> int:
+def _expected(args: list[str], _options: dict[str, str]) -> int:
     usage = "pvecm expected <expected>"
-    arguments.count(words, usage, least=1)
-    text = words[0]
+    arguments.count(args, usage, least=1)
+    text = args[0]
     if not text.isdigit():
         raise CommandError(
             f"400 Parameter verification failed.\nexpected: type check ('integer') failed - got '{text}'\n{usage}"
@@ -82,71 +82,71 @@ def _expected(words: list[str], _options: dict[str, str]) -> int:
         raise CommandError(
             f"400 Parameter verification failed.\nexpected: value must have a minimum value of 1\n{usage}"
         )
-    _conf()
+    _read_conf()
     cfs.replace_by(["corosync-quorumtool", "-e", text])
 
 
-def _apiver(_words: list[str], _options: dict[str, str]) -> int:
+def _apiver(_args: list[str], _options: dict[str, str]) -> int:
     print(1)
     return 0
 
 
-def _updatecerts(_words: list[str], options: dict[str, str]) -> int:
+def _updatecerts(_args: list[str], options: dict[str, str]) -> int:
     from . import updatecerts
 
     return updatecerts.run(force="force" in options, silent="silent" in options)
 
 
-def _create(words: list[str], options: dict[str, str]) -> int:
-    arguments.count(words, "pvecm create <clustername> [OPTIONS]", least=1)
+def _create(args: list[str], options: dict[str, str]) -> int:
+    arguments.count(args, "pvecm create <clustername> [OPTIONS]", least=1)
     from .membership import create
 
-    return create.run(words[0], options)
+    return create.run(args[0], options)
 
 
-def _add(words: list[str], options: dict[str, str]) -> int:
-    arguments.count(words, "pvecm add <hostname> [OPTIONS]", least=1)
+def _add(args: list[str], options: dict[str, str]) -> int:
+    arguments.count(args, "pvecm add <hostname> [OPTIONS]", least=1)
     from .membership import join
 
-    return join.run(words[0], options)
+    return join.run(args[0], options)
 
 
-def _addnode(words: list[str], options: dict[str, str]) -> int:
-    arguments.count(words, "pvecm addnode <node> [OPTIONS]", least=1)
+def _addnode(args: list[str], options: dict[str, str]) -> int:
+    arguments.count(args, "pvecm addnode <node> [OPTIONS]", least=1)
     from .membership import member
 
-    member.add(words[0], options)
+    member.add(args[0], options)
     return 0
 
 
-def _delnode(words: list[str], _options: dict[str, str]) -> int:
-    arguments.count(words, "pvecm delnode <node>", least=1)
+def _delnode(args: list[str], _options: dict[str, str]) -> int:
+    arguments.count(args, "pvecm delnode <node>", least=1)
     from .membership import member
 
-    member.delete(words[0])
+    member.delete(args[0])
     return 0
 
 
-def _qdevice(words: list[str], options: dict[str, str]) -> int:
+def _qdevice(args: list[str], options: dict[str, str]) -> int:
     from .membership import qdevice
 
-    if words[:1] == ["remove"]:
+    if args[:1] == ["remove"]:
         return qdevice.remove()
-    if words[:1] != ["setup"]:
-        raise CommandError(f"ERROR: unknown command 'pvecm qdevice {' '.join(words)}'\n{USAGE}")
-    arguments.count(words[1:], qdevice.USAGE, least=1)
-    return qdevice.setup(words[1], force=options.get("force", "0") != "0")
+    if args[:1] != ["setup"]:
+        raise CommandError(f"ERROR: unknown command 'pvecm qdevice {' '.join(args)}'\n{USAGE}")
+    arguments.count(args[1:], qdevice.USAGE, least=1)
+    return qdevice.setup(args[1], force=options.get("force", "0") != "0")
 
 
-def _keygen(words: list[str], _options: dict[str, str]) -> int:
-    arguments.count(words, "pvecm keygen <filename>", least=1)
+def _keygen(args: list[str], _options: dict[str, str]) -> int:
+    arguments.count(args, "pvecm keygen <filename>", least=1)
     from .membership import create
 
-    return create.keygen(Path(words[0]))
+    return create.keygen(Path(args[0]))
 
 
-def _mtunnel(_words: list[str], options: dict[str, str]) -> int:
-    """Hold a tunnel open until the other end says that it is done with it."""
+def _mtunnel(_args: list[str], options: dict[str, str]) -> int:
+    """Hold a migration tunnel open until the peer sends `quit`."""
     if not cfs.is_quorate():
         print("no quorum")
         return 0
@@ -177,19 +177,19 @@ _COMMANDS = {
 
 
 def main(argv: list[str]) -> int:
-    """Run one pvecm command; a subcommand may be cut short as long as it is unmistakable."""
+    """Run one pvecm command. A subcommand may be abbreviated to any unambiguous prefix."""
     names = [name for name in _COMMANDS if argv and name.startswith(argv[0])]
-    # `add` is a word of its own although `addnode` begins with it
+    # An exact match wins, because `add` is also a prefix of `addnode`.
     names = [name for name in names if name == argv[0]] or names
     command = _COMMANDS[names[0]] if len(names) == 1 else None
     if command is _updatecerts:
-        # waits for pmxcfs instead of failing without it
+        # This subcommand waits for pmxcfs instead of failing without it.
         return _updatecerts([], arguments.split(argv[1:])[1])
 
     def body() -> int:
         if command is None:
-            wrong = f"ERROR: unknown command 'pvecm {argv[0]}'" if argv else "ERROR: no command specified"
-            raise CommandError(f"{wrong}\n{USAGE}")
+            error = f"ERROR: unknown command 'pvecm {argv[0]}'" if argv else "ERROR: no command specified"
+            raise CommandError(f"{error}\n{USAGE}")
         return command(*arguments.split(argv[1:]))
 
     sys.stdout.reconfigure(line_buffering=False)  # type: ignore[union-attr]

@@ -1,6 +1,6 @@
-"""`pveproxy`: the API's port over TLS, with as much of the API as a join needs.
+"""Emulate `pveproxy`: serve the part of the API that a cluster join needs, over TLS.
 
-A certificate is read when it starts and when it is told to reload, never by itself, as genuinely.
+As in Proxmox VE, a changed certificate takes effect only after a restart or reload.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _BACKLOG = 16
 
 
 def main(_argv: list[str]) -> int:
-    """Serve until SIGTERM; SIGHUP reads the certificate again."""
+    """Serve until SIGTERM. SIGHUP reloads the certificate."""
     chain = _chain()
 
     def reread(_number: int, _frame: object) -> None:
@@ -29,13 +29,13 @@ def main(_argv: list[str]) -> int:
 
     def context() -> ssl.SSLContext:
         nonlocal chain
-        # without one, a genuine worker dies and is started anew until it is there
+        # Without a certificate, a real worker exits and is restarted until the certificate exists.
         chain = chain or _chain()
         return _context(chain)
 
     signal.signal(signal.SIGHUP, reread)
     with socket.create_server(("", API_PORT), backlog=_BACKLOG) as listener:
-        # What answers is loaded with the first request: many nodes of a lab are never asked.
+        # Import the server only at the first connection, because many lab nodes never receive one.
         select.select([listener], [], [])
         from .membership.api import server
 
@@ -44,7 +44,7 @@ def main(_argv: list[str]) -> int:
 
 
 def _chain() -> bytes:
-    """The certificate that is served, and its key; nothing where the node has none."""
+    """Return the key and certificate to serve, or empty bytes if the node has none."""
     for name in ("pveproxy-ssl", "pve-ssl"):
         try:
             return b"".join((ETC_PVE / f"local/{name}.{kind}").read_bytes() for kind in ("key", "pem"))
@@ -54,10 +54,10 @@ def _chain() -> bytes:
 
 
 def _context(chain: bytes) -> ssl.SSLContext:
-    """A TLS context with that certificate.
+    """Return a TLS context for a key and certificate.
 
     Raises:
-        ssl.SSLError: it is none: whoever connects is hung up on.
+        ssl.SSLError: *chain* is not valid. The server then closes the connection.
     """
     import ssl
 

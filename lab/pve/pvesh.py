@@ -1,4 +1,4 @@
-"""`pvesh`: only lists the backups on a storage of this node as JSON, and ends a task of this node."""
+"""Emulate two `pvesh` calls for the local node: listing a storage's backups as JSON, and stopping a task."""
 
 from __future__ import annotations
 
@@ -12,18 +12,18 @@ from .cfs import CommandError
 from .layout import node_name
 
 
-def _get(words: list[str], options: dict[str, str]) -> int:
-    path = re.fullmatch(rf"get /nodes/(?:localhost|{node_name()})/storage/([^/]+)/content", " ".join(words))
+def _get(args: list[str], options: dict[str, str]) -> int:
+    path = re.fullmatch(rf"get /nodes/(?:localhost|{node_name()})/storage/([^/]+)/content", " ".join(args))
     if path is None or (options.get("content"), options.get("output-format")) != ("backup", "json"):
-        raise CommandError(f"the lab does not emulate: pvesh {' '.join(words)}", 127)
+        raise CommandError(f"the lab does not emulate: pvesh {' '.join(args)}", 127)
     print(json.dumps(archives.listing(path[1], options.get("vmid", "")), sort_keys=True, separators=(",", ":")))
     return 0
 
 
-def _delete(words: list[str], _options: dict[str, str]) -> int:
-    path = re.fullmatch(rf"delete /nodes/(?:localhost|{node_name()})/tasks/UPID:[^:]+:(\w+):(\w+):\S+", " ".join(words))
+def _delete(args: list[str], _options: dict[str, str]) -> int:
+    path = re.fullmatch(rf"delete /nodes/(?:localhost|{node_name()})/tasks/UPID:[^:]+:(\w+):(\w+):\S+", " ".join(args))
     if path is None:
-        raise CommandError(f"the lab does not emulate: pvesh {' '.join(words)}", 127)
+        raise CommandError(f"the lab does not emulate: pvesh {' '.join(args)}", 127)
     worker = int(path[1], 16)
     if tasks.start_ticks(worker) == int(path[2], 16):
         os.killpg(worker, signal.SIGKILL)

@@ -21,11 +21,11 @@ _UNREACHABLE = ".invalid"
 _DIRECTORY_BYTES = (98497780 * _KIB, 5046152 * _KIB)
 
 
-def _sizes(one: Storage, zfs: ZfsPlugin) -> tuple[int, int]:
-    """Total and used bytes."""
-    if not one.is_zfs:
+def _sizes(entry: Storage, zfs: ZfsPlugin) -> tuple[int, int]:
+    """Return the total and used bytes of a storage."""
+    if not entry.is_zfs:
         return _DIRECTORY_BYTES
-    available, used = map(int, zfs.get("available,used", one.options["pool"]))
+    available, used = map(int, zfs.get("available,used", entry.options["pool"]))
     return available + used, used
 
 
@@ -39,29 +39,29 @@ def active_sizes(storages: dict[str, Storage]) -> dict[str, tuple[int, int]]:
     return sizes
 
 
-def _status(_words: list[str], options: Options) -> int:
+def _status(_args: list[str], options: Options) -> int:
     from .archives import activation_error, has_content
 
     zfs = ZfsPlugin()
     rows: list[tuple[str, ...]] = []
-    for one in storage.read().values():
-        if options.get("storage", one.name) != one.name:
+    for entry in storage.read().values():
+        if options.get("storage", entry.name) != entry.name:
             continue
-        if "content" in options and not any(has_content(one, content) for content in options["content"].split(",")):
+        if "content" in options and not any(has_content(entry, content) for content in options["content"].split(",")):
             continue
-        if not one.is_on(node_name()):
-            rows.append((one.name, one.type, "disabled", "0", "0", "0", "N/A"))
+        if not entry.is_on(node_name()):
+            rows.append((entry.name, entry.type, "disabled", "0", "0", "0", "N/A"))
             continue
         try:
-            if problem := activation_error(one):
+            if problem := activation_error(entry):
                 raise CommandError(problem)
-            total, used = _sizes(one, zfs)
+            total, used = _sizes(entry, zfs)
         except CommandError as error:
             print(error, file=sys.stderr)
-            rows.append((one.name, one.type, "inactive", "0", "0", "0", "0.00%"))
+            rows.append((entry.name, entry.type, "inactive", "0", "0", "0", "0.00%"))
             continue
         numbers = (str(number // _KIB) for number in (total, used, total - used))
-        rows.append((one.name, one.type, "active", *numbers, f"{used / total * 100:.2f}%"))
+        rows.append((entry.name, entry.type, "active", *numbers, f"{used / total * 100:.2f}%"))
     width = max([4, *(len(row[0]) for row in rows)])
     heads = ("Name", "Type", "Status", "Total (KiB)", "Used (KiB)", "Available (KiB)", "%")
     for row in (heads, *rows):
@@ -69,28 +69,28 @@ def _status(_words: list[str], options: Options) -> int:
     return 0
 
 
-def volumes_on(one: Storage, zfs: ZfsPlugin) -> list[tuple[Volume, int]]:
-    """The volumes of a storage with their sizes in bytes."""
-    if one.is_zfs:
-        return [(Volume(one, name), number) for name, number in zfs.volume_sizes(one.options["pool"]).items()]
-    if one.type in copies.PLACES:
-        there = copies.folder(one.type, one.options).glob("*")
-        found = [(Volume(one, path.name), path.stat().st_size) for path in sorted(there)]
-        return [(volume, number) for volume, number in found if volume.owner and "@" not in volume.name]
-    if one.type not in storage.OF_FILES:
+def volumes_on(entry: Storage, zfs: ZfsPlugin) -> list[tuple[Volume, int]]:
+    """Return the volumes of a storage with their sizes in bytes."""
+    if entry.is_zfs:
+        return [(Volume(entry, name), number) for name, number in zfs.volume_sizes(entry.options["pool"]).items()]
+    if entry.type in copies.PLACES:
+        paths = copies.folder(entry.type, entry.options).glob("*")
+        sized = [(Volume(entry, path.name), path.stat().st_size) for path in sorted(paths)]
+        return [(volume, number) for volume, number in sized if volume.owner and "@" not in volume.name]
+    if entry.type not in storage.OF_FILES:
         return []
-    top = Volume(one, "0/x").path.parent.parent
-    files = sorted(path for path in top.glob("*/*") if not path.name.startswith("."))
-    return [(Volume(one, str(path.relative_to(top))), path.stat().st_size) for path in files]
+    images = Volume(entry, "0/x").path.parent.parent
+    files = sorted(path for path in images.glob("*/*") if not path.name.startswith("."))
+    return [(Volume(entry, str(path.relative_to(images))), path.stat().st_size) for path in files]
 
 
-def _list(words: list[str], options: Options) -> int:
+def _list(args: list[str], options: Options) -> int:
     from . import archives
 
-    arguments.count(words, "pvesm list <storage> [OPTIONS]", least=1)
-    target = storage.read().get(words[0])
+    arguments.count(args, "pvesm list <storage> [OPTIONS]", least=1)
+    target = storage.read().get(args[0])
     if target is None:
-        raise CommandError(f"storage '{words[0]}' does not exist")
+        raise CommandError(f"storage '{args[0]}' does not exist")
     if options.get("content") == "backup":
         print(archives.table(archives.listing(target.name, options.get("vmid", ""))), end="")
         return 0
@@ -107,68 +107,68 @@ def _list(words: list[str], options: Options) -> int:
     return 0
 
 
-def _list_for_perl(words: list[str], _options: Options) -> int:
+def _list_for_perl(args: list[str], _options: Options) -> int:
     """Print the volumes of a VMID for the stand-in of ``PVE::Storage::vdisk_list``, whatever their content type."""
     from . import archives
 
-    name, vmid = words
+    name, vmid = args
     for volume, _ in volumes_on(archives.active_storage(name), ZfsPlugin()):
         if volume.owner == int(vmid):
             print(volume.id)
     return 0
 
 
-def _path(words: list[str], _options: Options) -> int:
-    arguments.count(words, "pvesm path <volume>", least=1)
-    print(storage.volume(words[0]).path)
+def _path(args: list[str], _options: Options) -> int:
+    arguments.count(args, "pvesm path <volume>", least=1)
+    print(storage.volume(args[0]).path)
     return 0
 
 
-def _extract_config(words: list[str], _options: Options) -> int:
+def _extract_config(args: list[str], _options: Options) -> int:
     from . import archives
 
-    arguments.count(words, "pvesm extractconfig <volume>", least=1)
-    print(archives.configuration(words[0]))
+    arguments.count(args, "pvesm extractconfig <volume>", least=1)
+    print(archives.configuration(args[0]))
     return 0
 
 
-def _alloc(words: list[str], _options: Options) -> int:
-    arguments.count(words, "pvesm alloc <storage> <vmid> <filename> <size> [OPTIONS]", least=4)
-    one = storage.volume(f"{words[0]}:{words[2]}")
-    text = words[3] if not words[3].isdigit() else f"{words[3]}K"
-    storage.allocate(one, size(text), ZfsPlugin())
-    print(f"successfully created '{one.id}'")
+def _alloc(args: list[str], _options: Options) -> int:
+    arguments.count(args, "pvesm alloc <storage> <vmid> <filename> <size> [OPTIONS]", least=4)
+    volume = storage.volume(f"{args[0]}:{args[2]}")
+    text = args[3] if not args[3].isdigit() else f"{args[3]}K"
+    storage.allocate(volume, size(text), ZfsPlugin())
+    print(f"successfully created '{volume.id}'")
     return 0
 
 
-def _free(words: list[str], _options: Options) -> int:
-    arguments.count(words, "pvesm free <volume> [OPTIONS]", least=1)
-    one, zfs = storage.volume(words[0]), ZfsPlugin()
-    if not storage.exists(one, zfs):
-        raise CommandError(f"zfs error: cannot open '{one.dataset}': dataset does not exist", 2)
-    storage.free(one, zfs)
-    print(f"Removed volume '{one.id}'")
+def _free(args: list[str], _options: Options) -> int:
+    arguments.count(args, "pvesm free <volume> [OPTIONS]", least=1)
+    volume, zfs = storage.volume(args[0]), ZfsPlugin()
+    if not storage.exists(volume, zfs):
+        raise CommandError(f"zfs error: cannot open '{volume.dataset}': dataset does not exist", 2)
+    storage.free(volume, zfs)
+    print(f"Removed volume '{volume.id}'")
     return 0
 
 
-def _import(words: list[str], options: Options) -> int:
+def _import(args: list[str], options: Options) -> int:
     from . import parcel
 
-    arguments.count(words, "pvesm import <volume> <format> <filename> [OPTIONS]", least=3)
-    one, zfs = storage.volume(words[0]), ZfsPlugin()
-    if not one.storage.is_zfs:
-        parcel.unpack(one, sys.stdin.buffer)
+    arguments.count(args, "pvesm import <volume> <format> <filename> [OPTIONS]", least=3)
+    volume, zfs = storage.volume(args[0]), ZfsPlugin()
+    if not volume.storage.is_zfs:
+        parcel.unpack(volume, sys.stdin.buffer)
         return 0
-    zfs.receive(one.dataset, options.get("base"))
-    print(f"successfully imported '{one.id}'")
+    zfs.receive(volume.dataset, options.get("base"))
+    print(f"successfully imported '{volume.id}'")
     return 0
 
 
-def _add(words: list[str], options: Options) -> int:
+def _add(args: list[str], options: Options) -> int:
     from . import backup_server
 
-    arguments.count(words, "pvesm add <type> <storage> [OPTIONS]", least=2)
-    storage_type, name = words
+    arguments.count(args, "pvesm add <type> <storage> [OPTIONS]", least=2)
+    storage_type, name = args
     if name in storage.read():
         raise CommandError(f"create storage failed: storage ID '{name}' already defined")
     if "password" in options:
@@ -182,9 +182,9 @@ def _add(words: list[str], options: Options) -> int:
     return 0
 
 
-def _set(words: list[str], options: Options) -> int:
-    arguments.count(words, "pvesm set <storage> [OPTIONS]", least=1)
-    storage.change(words[0], options)
+def _set(args: list[str], options: Options) -> int:
+    arguments.count(args, "pvesm set <storage> [OPTIONS]", least=1)
+    storage.change(args[0], options)
     return 0
 
 
@@ -208,8 +208,8 @@ def main(argv: list[str]) -> int:
 
     def body() -> int:
         if command is None:
-            wrong = f"ERROR: unknown command 'pvesm {argv[0]}'\n" if argv else "ERROR: no command specified\n"
-            raise CommandError(f"{wrong}USAGE: pvesm <COMMAND> [ARGS] [OPTIONS]")
+            error = f"ERROR: unknown command 'pvesm {argv[0]}'\n" if argv else "ERROR: no command specified\n"
+            raise CommandError(f"{error}USAGE: pvesm <COMMAND> [ARGS] [OPTIONS]")
         return command(*arguments.split(argv[1:]))
 
     return cfs.run(body)

@@ -1,4 +1,4 @@
-"""`pveversion [-v]` of the release the node plays."""
+"""Print `pveversion [-v]` for the release that the node emulates."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import os
 from .layout import NodeSettings
 
 PVECFG = "usr/share/perl5/PVE/pvecfg.pm"
-# release -> (pve-manager, its repository id, then what else differs between the releases)
+# For each release: the pve-manager version, its repository ID, and the package versions that differ from PACKAGES.
 RELEASES: dict[str, tuple[str, str, dict[str, str]]] = {
     "9.3": (
         "9.3.1",
@@ -81,10 +81,10 @@ def kvm(release: str) -> str:
 
 
 def text(release: str, kernel: str, *, verbose: bool) -> str:
-    """What the command prints for a release, such as "9.2" or for its latest minor one "8", on a kernel.
+    """Return the output of `pveversion`. *release* is a minor release such as "9.2", or "8" for the latest 8.x.
 
     Raises:
-        KeyError: a release the lab does not know.
+        KeyError: the lab does not emulate this release.
     """
     version, repository, differences = _release(release)
     if not verbose:
@@ -94,7 +94,7 @@ def text(release: str, kernel: str, *, verbose: bool) -> str:
         f"proxmox-ve: {proxmox_ve} (running kernel: {kernel})",
         f"pve-manager: {version} (running version: {version}/{repository})",
     ]
-    lines += [f"{name}: {differences.get(name, known)}" for name, known in PACKAGES.items()]
+    lines += [f"{name}: {differences.get(name, default)}" for name, default in PACKAGES.items()]
     return "".join(f"{line}\n" for line in lines)
 
 
@@ -104,12 +104,12 @@ def _release(release: str) -> tuple[str, str, dict[str, str]]:
 
 
 def package(release: str, name: str) -> str:
-    """The version of a package in a release."""
+    """Return the version of a package in a release."""
     return _release(release)[2].get(name, PACKAGES[name])
 
 
 def dpkg_entry(release: str, name: str) -> str:
-    """What dpkg's list says of a package that a release has."""
+    """Return the entry in dpkg's status file for a package of a release."""
     return (
         f"Package: {name}\nStatus: install ok installed\nMaintainer: Proxmox Support Team <support@proxmox.com>\n"
         f"Architecture: all\nVersion: {package(release, name)}\nDescription: a package of the lab\n\n"
@@ -117,13 +117,13 @@ def dpkg_entry(release: str, name: str) -> str:
 
 
 def pvecfg(release: str) -> str:
-    """The module of PVE's that knows its version, as far as anybody reads it; arguments as for `text`."""
+    """Return a minimal PVE::pvecfg Perl module that reports the version of *release*."""
     version = text(release, "", verbose=False).split(" ")[0].removeprefix("pve-manager/")
     return f"package PVE::pvecfg;\n\nsub version_text {{\n    return '{version}';\n}}\n\n1;\n"
 
 
 def main(argv: list[str]) -> int:
-    """Print it; needs neither pmxcfs nor quorum."""
+    """Print the version. This needs neither pmxcfs nor quorum."""
     verbose = bool({"-v", "--verbose", "-verbose"} & set(argv))
     print(text(NodeSettings.load().pve, os.uname().release, verbose=verbose), end="")
     return 0

@@ -1,4 +1,4 @@
-"""`qm`: list, status, create, showcmd, set, suspend, resume, guest cmd, and what `pct` has too."""
+"""Emulate `qm`: list, status, create, showcmd, set, suspend, resume, guest cmd, and what it shares with `pct`."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def _qmp_status(vmid: int) -> str:
     return qmp.status(vmid)
 
 
-def _list(_words: list[str], flags: dict[str, str]) -> int:
+def _list(_args: list[str], flags: dict[str, str]) -> int:
     vmids = guests.local(QEMU)
     if vmids:
         print(f"{'VMID':>10} {'NAME':<20} {'STATUS':<10} {'MEM(MB)':<10} {'BOOTDISK(GB)':>12} {'PID':<10}")
@@ -37,8 +37,8 @@ def _list(_words: list[str], flags: dict[str, str]) -> int:
     return 0
 
 
-def _status(words: list[str], options: dict[str, str]) -> int:
-    vmid = guest_cli.vmid(words, "qm status <vmid> [OPTIONS]")
+def _status(args: list[str], options: dict[str, str]) -> int:
+    vmid = guest_cli.vmid(args, "qm status <vmid> [OPTIONS]")
     config = guest_cli.load(QEMU, vmid)
     pid = guests.pid(QEMU, vmid)
     status = "running" if pid else "stopped"
@@ -52,21 +52,21 @@ def _status(words: list[str], options: dict[str, str]) -> int:
     return 0
 
 
-def _suspend(words: list[str], _options: dict[str, str]) -> int:
+def _suspend(args: list[str], _options: dict[str, str]) -> int:
     """Pause a VM. `--todisk` is not emulated."""
     from . import qmp
 
-    vmid = guest_cli.vmid(words, "qm suspend <vmid> [OPTIONS]")
+    vmid = guest_cli.vmid(args, "qm suspend <vmid> [OPTIONS]")
     guest_cli.load(QEMU, vmid, 255)
     if not guests.pid(QEMU, vmid):
         raise CommandError(f"VM {vmid} not running")
     return guest_cli.task(QEMU, "pause", vmid, lambda _task: qmp.command(vmid, "stop"))
 
 
-def _resume(words: list[str], _options: dict[str, str]) -> int:
+def _resume(args: list[str], _options: dict[str, str]) -> int:
     from . import qmp
 
-    vmid = guest_cli.vmid(words, "qm resume <vmid> [OPTIONS]")
+    vmid = guest_cli.vmid(args, "qm resume <vmid> [OPTIONS]")
     config = guest_cli.load(QEMU, vmid, 255)
     hibernated = config.get("lock") == "suspended"
     if not hibernated and not guests.pid(QEMU, vmid):
@@ -83,14 +83,14 @@ def _resume(words: list[str], _options: dict[str, str]) -> int:
     return guest_cli.task(QEMU, "resume", vmid, body)
 
 
-def _guest(words: list[str], _options: dict[str, str]) -> int:
-    """`guest cmd VMID ping`. Other commands of the guest agent are not emulated."""
+def _guest(args: list[str], _options: dict[str, str]) -> int:
+    """Run `guest cmd VMID ping`. Other commands of the guest agent are not emulated."""
     import socket
 
     usage = "qm guest cmd <vmid> <command>"
-    if words[:1] != ["cmd"] or words[2:] != ["ping"]:
+    if args[:1] != ["cmd"] or args[2:] != ["ping"]:
         raise CommandError(f"400 Parameter verification failed.\n{usage}")
-    vmid = guest_cli.vmid(words[1:2], usage)
+    vmid = guest_cli.vmid(args[1:2], usage)
     if "agent" not in guest_cli.load(QEMU, vmid):
         raise CommandError("No QEMU guest agent configured")
     if not guests.pid(QEMU, vmid):
@@ -108,8 +108,8 @@ def _guest(words: list[str], _options: dict[str, str]) -> int:
     return 0
 
 
-def _create(words: list[str], options: dict[str, str]) -> int:
-    vmid = guest_cli.vmid(words, "qm create <vmid> [OPTIONS]")
+def _create(args: list[str], options: dict[str, str]) -> int:
+    vmid = guest_cli.vmid(args, "qm create <vmid> [OPTIONS]")
     if "archive" in options:
         from .vzdump import restore
 
@@ -157,16 +157,16 @@ def _mac(vmid: int, key: str) -> str:
     return "BC:24:11:" + ":".join(digest[start : start + 2] for start in (0, 2, 4))
 
 
-def _showcmd(words: list[str], _options: dict[str, str]) -> int:
+def _showcmd(args: list[str], _options: dict[str, str]) -> int:
     import shlex
 
-    vmid = guest_cli.vmid(words, "qm showcmd <vmid> [OPTIONS]")
+    vmid = guest_cli.vmid(args, "qm showcmd <vmid> [OPTIONS]")
     print(shlex.join(guests.command(QEMU, vmid, guest_cli.load(QEMU, vmid))))
     return 0
 
 
-def _set(words: list[str], options: dict[str, str]) -> int:
-    vmid = guest_cli.vmid(words, "qm set <vmid> [OPTIONS]")
+def _set(args: list[str], options: dict[str, str]) -> int:
+    vmid = guest_cli.vmid(args, "qm set <vmid> [OPTIONS]")
     guest_cli.load(QEMU, vmid)
     removed = re.split(r"[,; ]+", options.pop("delete", "")) if "delete" in options else []
     changes = "".join(f" -{key} {value}" for key, value in options.items())
@@ -176,18 +176,20 @@ def _set(words: list[str], options: dict[str, str]) -> int:
 
 
 def _edit(vmid: int, changes: dict[str, str], removed: list[str]) -> None:
-    """Change the options in force; a disk that is taken away stays as an unused one."""
-    whole = guest_config.load(QEMU, vmid)
+    """Change a VM's current options. A detached disk is kept as an unused disk."""
+    full_config = guest_config.load(QEMU, vmid)
     for key, value in changes.items():
         is_disk = _DISK.fullmatch(key)
-        whole.options[key] = guest_cli.allocate(value, vmid, whole.options, container=False) if is_disk else value
+        full_config.options[key] = (
+            guest_cli.allocate(value, vmid, full_config.options, container=False) if is_disk else value
+        )
     for key in removed:
-        value = whole.options.pop(key, "")
+        value = full_config.options.pop(key, "")
         volid = guest_config.volumes(QEMU, {key: value}).get(key)
         if volid:
-            spare = next(number for number in range(256) if f"unused{number}" not in whole.options)
-            whole.options[f"unused{spare}"] = volid
-    guest_config.save(QEMU, vmid, whole)
+            spare = next(number for number in range(256) if f"unused{number}" not in full_config.options)
+            full_config.options[f"unused{spare}"] = volid
+    guest_config.save(QEMU, vmid, full_config)
 
 
 _COMMANDS = {

@@ -33,7 +33,7 @@ def command(vmid: int, name: str, **arguments: object) -> Any:
 
 
 def status(vmid: int) -> str:
-    """QEMU's run state of a running VM; `running` if QEMU does not answer, as in `qm status --verbose`."""
+    """Return QEMU's run state of a VM, or `running` if QEMU does not reply, as `qm status --verbose` does."""
     try:
         return str(command(vmid, "query-status")["status"])
     except CommandError:

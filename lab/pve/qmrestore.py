@@ -1,4 +1,4 @@
-"""`qmrestore`: a machine from what the lab's `vzdump` has written."""
+"""Emulate `qmrestore`, which restores a VM from an archive that the lab's `vzdump` has written."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ _USAGE = "qmrestore <archive> <vmid> [OPTIONS]"
 
 
 def main(argv: list[str]) -> int:
-    """Restore one."""
+    """Restore a VM and return the exit code."""
 
     def body() -> int:
-        words, options = arguments.split(argv)
+        args, options = arguments.split(argv)
         if unknown := sorted(options.keys() - OWN_OPTIONS):
             raise CommandError(f"Unknown option: {unknown[0]}\n400 unable to parse option\n{_USAGE}", 2)
-        arguments.count(words, _USAGE, least=2)
-        return restore(QEMU, arguments.vmid(words[1], _USAGE), words[0], options)
+        arguments.count(args, _USAGE, least=2)
+        return restore(QEMU, arguments.vmid(args[1], _USAGE), args[0], options)
 
     return cfs.run(body)

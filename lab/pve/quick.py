@@ -1,6 +1,7 @@
-"""Shell in front of some commands: every look at a cluster asks them the same, and python takes 35 ms to start.
+"""Generate shell wrappers that answer the most frequent queries of some commands without starting Python.
 
-The genuine ones take 5. Whatever is asked otherwise is left to the emulation, which is called `$real`.
+Every poll of a cluster runs the same queries. Python takes 35 ms to start, whereas the real commands take 5 ms. A
+wrapper passes any other call to the Python emulation, whose path is in `$real`.
 """
 
 from __future__ import annotations
@@ -8,8 +9,8 @@ from __future__ import annotations
 from .layout import LOG_DIR, NODE_JSON, UNIT_STATES, ZFS_DIR
 from .unitfiles import UNIT_DIRS
 
-# What PID 1 keeps in files: it has none of containers. A unit without one was not started since this boot, unless that
-# is another name of it: a link.
+# `is-active` is answered from PID 1's state files, which do not cover containers. A unit without a state file has not
+# been started since this boot, unless its name is an alias (a symlink).
 _SYSTEMCTL = """\
 known() {
   [ $# -gt 1 ] && [ "$1" = is-active ] && shift || return
@@ -59,7 +60,7 @@ if [ $# = 8 ] && [ "$1 $2 $3 $4 $5 $7" = "-q --no-pager -o cat -u --since" ] && 
 fi
 """
 
-# The emulation keeps such lists until something changes.
+# The emulation caches the output of `zfs list` until the pool changes.
 _ZFS = """\
 asked=$*
 if [ "${1-}" = list ] && [ ! -e "$pool/suspended" ] && [ -r "$pool/state" ] && read -r state <"$pool/state"; then
@@ -68,18 +69,18 @@ if [ "${1-}" = list ] && [ ! -e "$pool/suspended" ] && [ -r "$pool/state" ] && r
 fi
 """
 
-_FRONTS = {"systemctl": _SYSTEMCTL, "timedatectl": _TIMEDATECTL, "journalctl": _JOURNALCTL, "zfs": _ZFS}
-COMMANDS = frozenset(_FRONTS)
-"""Which have one."""
+_WRAPPERS = {"systemctl": _SYSTEMCTL, "timedatectl": _TIMEDATECTL, "journalctl": _JOURNALCTL, "zfs": _ZFS}
+COMMANDS = frozenset(_WRAPPERS)
+"""The commands that have a wrapper."""
 
 
 def front(command: str, real: str) -> str:
-    """The script that stands in a command's place.
+    """Return the shell script that is installed in place of a command.
 
     Args:
-        command: its name, one of `COMMANDS`.
-        real: the path of the emulation.
+        command: the command's name, one of `COMMANDS`.
+        real: the path of the Python emulation.
     """
     units = " ".join(map(str, UNIT_DIRS))
-    known = f"real={real} states={UNIT_STATES} units='{units}' logs={LOG_DIR} node={NODE_JSON} pool={ZFS_DIR}\n"
-    return f'#!/bin/sh\n{known}{_FRONTS[command]}exec "$real" "$@"\n'
+    variables = f"real={real} states={UNIT_STATES} units='{units}' logs={LOG_DIR} node={NODE_JSON} pool={ZFS_DIR}\n"
+    return f'#!/bin/sh\n{variables}{_WRAPPERS[command]}exec "$real" "$@"\n'

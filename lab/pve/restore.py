@@ -1,4 +1,4 @@
-"""The restore behind `qmrestore`, `qm create --archive` and `pct restore`, with what each failure leaves behind.
+"""Implement `qmrestore`, `qm create --archive` and `pct restore`, including the state that each failure leaves.
 
 `--force`, `--live-restore`, `--ha-managed`, rate limits and the conversion of templates are not emulated.
 """
@@ -49,7 +49,7 @@ def restore(kind: Kind, number: int, archive: str, options: Options) -> int:
 
 
 class _Restore:
-    """What the restores of both guest types share."""
+    """The base class for the restore of a VM or container."""
 
     kind: Kind
 
@@ -65,7 +65,7 @@ class _Restore:
             raise CommandError(f"pool '{self.options['pool']}' does not exist")
 
     def in_use(self) -> str:
-        """Return the complaint about a VMID that is in use, or an empty text."""
+        """Return the error message if the VMID is in use, or an empty string."""
         owner = guests.owner(self.number)
         if owner is None:
             return ""
@@ -75,11 +75,11 @@ class _Restore:
     def write_config(self, text: str) -> None:
         identity.write_config(self.config_file, text)
 
-    def allocate(self, wish: str) -> str:
+    def allocate(self, spec: str) -> str:
         """Create the volume for a value such as ``local-zfs:8``, and return the value for the configuration."""
         taken = {volid: volid for volid in self.allocated}
-        value = guest_cli.allocate(wish, self.number, taken, container=self.kind is LXC)
-        if value != wish:
+        value = guest_cli.allocate(spec, self.number, taken, container=self.kind is LXC)
+        if value != spec:
             self.allocated.append(value.partition(",")[0])
         return value
 
@@ -117,8 +117,8 @@ class _VmRestore(_Restore):
         self.is_from_server = source is not None and source.type == "pbs"
         if not self.is_from_server:
             archives.locate(self.archive)
-        if complaint := self.in_use():
-            raise CommandError(f"unable to restore VM {self.number} - {complaint}")
+        if message := self.in_use():
+            raise CommandError(f"unable to restore VM {self.number} - {message}")
 
     def run(self, task: Task) -> None:
         if replication_state.read().get(str(self.number)):
@@ -129,10 +129,10 @@ class _VmRestore(_Restore):
             self.free_allocated()
             for volid in self.allocated:
                 print(f"temporary volume '{volid}' successfully removed")
-            left = cfs.read_once(self.config_file)
-            if "lock: create" not in left:
+            leftover = cfs.read_once(self.config_file)
+            if "lock: create" not in leftover:
                 print("no lock found trying to remove 'create'  lock")
-            self.write_config(left.replace("lock: create\n", ""))
+            self.write_config(leftover.replace("lock: create\n", ""))
             print(
                 "error before or during data restore, some or all disks were not completely restored. "
                 f"VM {self.number} state is NOT cleaned up."
@@ -167,13 +167,13 @@ class _VmRestore(_Restore):
             cfs.write(self.firewall_file, content.firewall)
         print(f"CTIME: {time.ctime()}")
         config = guest_config.parse(_MAP.sub("", content.config)).options
-        wishes = self._wishes(config, content.config)
+        specs = self._volume_specs(config, content.config)
         uid = identity.uid_of(content.config) if identity.is_enabled() else ""
         pending = f"\n[PENDING]\nmeta: uid={uid}\n" if uid else ""
         self.write_config(("memory: 128\nlock: create\n" if self.is_from_server else "memory: 128\n") + pending)
-        for key, wish in sorted(wishes.items()):
-            self._refuse_existing_cloud_init(wish)
-            volid = self.allocate(wish).partition(",")[0]
+        for key, spec in sorted(specs.items()):
+            self._refuse_existing_cloud_init(spec)
+            volid = self.allocate(spec).partition(",")[0]
             print(f"new volume ID is '{volid}'")
             config[key] = ",".join([volid, *(part for part in config[key].split(",")[1:] if "format=" not in part)])
         task.work()
@@ -188,21 +188,21 @@ class _VmRestore(_Restore):
             storage.volume(config[key].partition(",")[0]).path.write_bytes(bytes.fromhex(data))
         return self._renewed(config) | self.overrides
 
-    def _wishes(self, config: Options, text: str) -> Options:
+    def _volume_specs(self, config: Options, text: str) -> Options:
         """Return the volume to create for each drive."""
-        wishes = {key: (name, f"{_gib(config[key]):f},format={form}") for key, name, form in _MAP.findall(text)}
+        specs = {key: (name, f"{_gib(config[key]):f},format={form}") for key, name, form in _MAP.findall(text)}
         for key, value in config.items():
             if _DRIVE.fullmatch(key) and "-cloudinit" in value:
-                wishes[key] = (value.partition(":")[0], "cloudinit")
-        targets = {key: self.options.get("storage", name) for key, (name, _) in wishes.items()}
+                specs[key] = (value.partition(":")[0], "cloudinit")
+        targets = {key: self.options.get("storage", name) for key, (name, _) in specs.items()}
         for name in targets.values():
             if not archives.has_content(archives.active_storage(name), "images"):
                 raise CommandError(f"Content type 'images' is not available on storage '{name}'")
-        return {key: f"{targets[key]}:{wish}" for key, (_, wish) in wishes.items()}
+        return {key: f"{targets[key]}:{spec}" for key, (_, spec) in specs.items()}
 
-    def _refuse_existing_cloud_init(self, wish: str) -> None:
-        if wish.endswith(":cloudinit"):
-            volume = storage.volume(volumes.allocate(wish, self.number, 0, container=False).partition(",")[0])
+    def _refuse_existing_cloud_init(self, spec: str) -> None:
+        if spec.endswith(":cloudinit"):
+            volume = storage.volume(volumes.allocate(spec, self.number, 0, container=False).partition(",")[0])
             if volume.storage.is_zfs and storage.exists(volume, ZfsPlugin()):
                 raise CommandError(f"zfs error: cannot create '{volume.dataset}': dataset already exists")
             if volume.storage.has_files and volume.path.exists():
@@ -237,8 +237,8 @@ class _ContainerRestore(_Restore):
     kind = LXC
 
     def check(self) -> None:
-        if complaint := self.in_use():
-            raise CommandError(complaint, 2)
+        if message := self.in_use():
+            raise CommandError(message, 2)
         super().check()
         self.mounts = {key: self.overrides.pop(key) for key in list(filter(_MOUNT.fullmatch, self.overrides))}
         if self.mounts and "rootfs" not in self.mounts:
@@ -247,9 +247,9 @@ class _ContainerRestore(_Restore):
         named = [value.partition(":")[0] for value in self.mounts.values() if not value.startswith("/")]
         for name in named or [self.storage]:
             if not archives.has_content(archives.active_storage(name), "rootdir"):
-                complaint = f"storage: storage '{name}' does not support container directories"
+                message = f"storage: storage '{name}' does not support container directories"
                 usage = "pct restore <vmid> <ostemplate> [OPTIONS]"
-                raise CommandError(f"400 Parameter verification failed.\n{complaint}\n{usage}")
+                raise CommandError(f"400 Parameter verification failed.\n{message}\n{usage}")
 
     def run(self, task: Task) -> None:
         try:
@@ -268,8 +268,8 @@ class _ContainerRestore(_Restore):
         if content.config is None:
             raise CommandError("ERROR: archive contains no configuration file")
         old = guest_config.parse(content.config).options
-        wishes = self.mounts or {key: self._wish(old[key]) for key in filter(_MOUNT.fullmatch, old)}
-        mounts = {key: self.allocate(wishes[key]) for key in sorted(wishes, key=lambda key: (key != "rootfs", key))}
+        specs = self.mounts or {key: self._volume_spec(old[key]) for key in filter(_MOUNT.fullmatch, old)}
+        mounts = {key: self.allocate(specs[key]) for key in sorted(specs, key=lambda key: (key != "rootfs", key))}
         print(f"restoring '{self.archive}' now..\nextracting archive '{file}'")
         task.work()
         if content.error:
@@ -285,7 +285,7 @@ class _ContainerRestore(_Restore):
         cards = _new_macs(old) if self.options.get("unique") == "1" else {}
         return kept | self.overrides | cards | mounts
 
-    def _wish(self, value: str) -> str:
+    def _volume_spec(self, value: str) -> str:
         if value.startswith("/"):
             return value
         rest = [part for part in value.split(",")[1:] if not part.startswith("size=")]

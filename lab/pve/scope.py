@@ -1,4 +1,4 @@
-"""Units that watch a process somebody else started: a VM's `100.scope`, a container's `pve-container@111.service`."""
+"""Track adopted guest processes as units, such as `100.scope` for a VM or `pve-container@111.service`."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ STOP_SECONDS = 90.0
 
 
 class Scope:
-    """An adopted process; the unit is gone when the process is."""
+    """The unit of an adopted process. The unit is unloaded when the process exits."""
 
     transient = collect = True
 
@@ -28,25 +28,25 @@ class Scope:
 
     @property
     def name(self) -> str:
-        """Its full name."""
+        """The unit's full name."""
         return self.file.name
 
     @property
     def description(self) -> str:
-        """Its name, as scopes have no other."""
+        """The unit's name, because a scope has no description."""
         return self.file.name
 
     async def start(self) -> None:
-        """A scope cannot be started again."""
+        """Do nothing, because a scope cannot be restarted."""
 
     async def watch(self) -> None:
-        """Return when the process has ended."""
+        """Wait for the process to exit, then mark the unit inactive."""
         await self._ended
         self.active, self.sub, self.ended_at, self.main_pid = "inactive", "dead", time.time(), 0
         journal.write(self.name, f"{self.name}: Deactivated successfully.", ident="systemd", pid=1)
 
     async def stop(self) -> None:
-        """Signal the process, harder in the end."""
+        """Send SIGTERM to the unit's processes, and SIGKILL after the stop timeout."""
         members = process.family(self.main_pid)
         process.kill(members, signal.SIGTERM)
         done, _ = await asyncio.wait({self._ended}, timeout=STOP_SECONDS)

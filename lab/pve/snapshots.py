@@ -1,4 +1,4 @@
-"""Snapshots of guests: taking, deleting and going back, in PVE's order, with the locks it leaves when it fails."""
+"""Create, delete and roll back guest snapshots in the same order as PVE, leaving the same locks after a failure."""
 
 from __future__ import annotations
 
@@ -26,17 +26,17 @@ def _volumes(kind: Kind, options: Options) -> dict[str, Volume]:
 
 
 def check_lock(kind: Kind, config: GuestConfig) -> None:
-    """Refuse a guest that is locked.
+    """Check that a guest is not locked.
 
     Raises:
-        CommandError: it is.
+        CommandError: the guest is locked.
     """
     if "lock" in config.options:
         raise CommandError(f"{kind.word} is locked ({config.options['lock']})")
 
 
 class Snapshots:
-    """The snapshots of one guest of this node, as one task sees them."""
+    """The snapshot operations of one task on a guest of this node."""
 
     def __init__(self, kind: Kind, vmid: int, task: Task, zfs: ZfsPlugin | None = None) -> None:
         self._kind, self._vmid, self._task = kind, vmid, task
@@ -49,7 +49,7 @@ class Snapshots:
         guest_config.save(self._kind, self._vmid, config)
 
     def take(self, name: str, description: str, *, ram: bool) -> None:
-        """Take one: prepare in the configuration, then memory, then disk after disk, then commit."""
+        """Create a snapshot: prepare its configuration section, save the RAM, snapshot each disk, and commit."""
         config = self._load()
         check_lock(self._kind, config)
         if config.options.get("template") == "1":
@@ -79,26 +79,26 @@ class Snapshots:
                 storage.take_snapshot(disk, name, self._zfs)
                 done.append(disk)
         except CommandError as error:
-            # a reader that went away ends the task at its next line: then nothing of this happens either
+            # If the output pipe is closed, this print ends the task, and the cleanup does not run.
             print(f"snapshot create failed: starting cleanup\n{error}", flush=True)
             self._undo(name, done)
             raise
-        # as with PVE: one that fails only now, because quorum was lost meanwhile, is not cleaned up
+        # As in PVE, a snapshot is not cleaned up if the commit fails, for example because quorum was lost.
         self._commit(name)
 
     def _save_memory(self, config: GuestConfig, name: str) -> None:
         target = vmstate_storage(config.options)
-        where = storage.volume(f"{target}:x").storage
-        short = f"vm-{self._vmid}-state-{name}"
-        file = f"{self._vmid}/{short}.raw" if where.type in storage.OF_FILES else short
-        volume = Volume(where, file)
+        target_storage = storage.volume(f"{target}:x").storage
+        basename = f"vm-{self._vmid}-state-{name}"
+        file = f"{self._vmid}/{basename}.raw" if target_storage.type in storage.OF_FILES else basename
+        volume = Volume(target_storage, file)
         print(f"saving VM state and RAM using storage '{target}'", flush=True)
         size = (2 * int(config.options.get("memory", "512")) + _VMSTATE_MIB) << 20
         storage.allocate(volume, size, self._zfs)
         volume.path.write_bytes(f"memory of guest {self._vmid}, process {guests.pid(QEMU, self._vmid)}\n".encode())
         section = config.snapshots[name]
         section |= {"vmstate": volume.id, "runningmachine": "pc-i440fx-10.0+pve0", "runningcpu": "kvm64,enforce"}
-        # Without a VirtIO network there is none to list, and the line is written all the same.
+        # PVE writes this option even if it is empty because the VM has no VirtIO network device.
         nets = [key for key, value in sorted(config.options.items()) if re.match(r"net\d+=virtio", f"{key}={value}")]
         section["running-nets-host-mtu"] = ",".join(f"{key}=1500" for key in nets)
         self._save(config)
@@ -123,37 +123,45 @@ class Snapshots:
         self._save(config)
 
     def _refuse_tpm(self, name: str) -> None:
-        """A TPM that runs keeps the newest link of its chain, whatever is forced; nothing is locked by then."""
-        now = self._load()
-        taken = now.snapshots.get(name, {}).get("tpmstate0", "").split(",")[0]
-        if self._kind is not QEMU or not taken or now.options.get("parent") != name or not guests.pid(QEMU, self._vmid):
+        """Refuse to delete the newest snapshot in the volume chain of a running VM's TPM state.
+
+        The check also applies with `--force`, and runs before the configuration is locked.
+        """
+        config = self._load()
+        tpm_volume = config.snapshots.get(name, {}).get("tpmstate0", "").split(",")[0]
+        if (
+            self._kind is not QEMU
+            or not tpm_volume
+            or config.options.get("parent") != name
+            or not guests.pid(QEMU, self._vmid)
+        ):
             return
-        if taken == now.options.get("tpmstate0", "").split(",")[0] and storage.volume(taken).is_chain:
+        if tpm_volume == config.options.get("tpmstate0", "").split(",")[0] and storage.volume(tpm_volume).is_chain:
             raise CommandError(
-                f"top-most snapshot of TPM state '{taken}' on storage with 'snapshot-as-volume-chain'"
+                f"top-most snapshot of TPM state '{tpm_volume}' on storage with 'snapshot-as-volume-chain'"
                 " cannot be removed while the VM is running."
             )
 
     def delete(self, name: str, *, force: bool) -> None:
-        """Delete one; its children hang on its parent then. A failure leaves its lock and state behind."""
+        """Delete a snapshot and attach its children to its parent. A failure leaves the lock and `snapstate` behind."""
         if force:
             self._refuse_tpm(name)
             self._delete(name, force=True)
             return
         with locking.guest(self._vmid, 10, "Failed to obtain guest migration lock - replication running?"):
             self._refuse_tpm(name)
-            self._refuse_needed(name)
+            self._refuse_if_replication_base(name)
             self._delete(name, force=False)
 
-    def _refuse_needed(self, name: str) -> None:
+    def _refuse_if_replication_base(self, name: str) -> None:
         config = self._load()
         if name not in config.snapshots:
             return
         for job in replication_config.of_guest(self._vmid):
             prefix = f"{storage.REPLICATION}{job.id}_"
             for volume in replicated(self._kind, config):
-                made = storage.replication_snapshots(volume, self._zfs)
-                if not any(snapshot.startswith(prefix) for snapshot in made):
+                existing = storage.replication_snapshots(volume, self._zfs)
+                if not any(snapshot.startswith(prefix) for snapshot in existing):
                     raise CommandError(
                         f"snapshot '{name}' needed by replication job '{job.id}' - run replication first"
                     )
@@ -176,12 +184,12 @@ class Snapshots:
             del section[key]
             self._save(config)
         config = self._load()
-        gone = config.snapshots.pop(name)
+        deleted = config.snapshots.pop(name)
         for options in (config.options, *config.snapshots.values()):
             if options.get("parent") == name:
                 options.pop("parent")
-                if "parent" in gone:
-                    options["parent"] = gone["parent"]
+                if "parent" in deleted:
+                    options["parent"] = deleted["parent"]
         del config.options["lock"]
         self._save(config)
 
@@ -194,7 +202,7 @@ class Snapshots:
             print(error, flush=True)
 
     def rollback(self, name: str, *, start: bool) -> None:
-        """Go back: what is in the way is looked for first, then the guest is stopped, whatever comes of it."""
+        """Roll back to a snapshot. After the pre-checks pass, the guest is stopped, even if the rollback then fails."""
         with locking.guest(self._vmid):
             config = self._load()
             if name not in config.snapshots:
@@ -224,21 +232,21 @@ class Snapshots:
         removed = False
         for disk in disks.values():
             newer = storage.newer_snapshots(disk, name, self._zfs)
-            if all(one.startswith(storage.REPLICATION) for one in newer):
-                for one in newer:
-                    self._task.warn(f"removing replication snapshot '{disk.id}@{one}'")
-                    storage.drop_snapshot(disk, one, self._zfs)
+            if all(snapshot.startswith(storage.REPLICATION) for snapshot in newer):
+                for snapshot in newer:
+                    self._task.warn(f"removing replication snapshot '{disk.id}@{snapshot}'")
+                    storage.drop_snapshot(disk, snapshot, self._zfs)
                     removed = True
         if removed:
             self._task.warn(f"you shouldn't remove '{name}' before running the next replication!")
 
     def _restore(self, config: GuestConfig, name: str) -> None:
-        now, then = config.options, config.snapshots[name]
-        options = {key: value for key, value in then.items() if key not in OWN_KEYS} | {"parent": name}
-        options |= {key: now[key] for key in now if key == "description" or re.fullmatch(r"unused\d+", key)}
+        current, saved = config.options, config.snapshots[name]
+        options = {key: value for key, value in saved.items() if key not in OWN_KEYS} | {"parent": name}
+        options |= {key: current[key] for key in current if key == "description" or re.fullmatch(r"unused\d+", key)}
         used = guest_config.all_volumes(self._kind, GuestConfig(options))
         spare = (number for number in range(256) if f"unused{number}" not in options)
-        for volid in guest_config.volumes(self._kind, now).values():
+        for volid in guest_config.volumes(self._kind, current).values():
             if volid not in used:
                 options[f"unused{next(spare)}"] = volid
         if "vmgenid" in options:
@@ -249,16 +257,20 @@ class Snapshots:
 
 
 def vmstate_storage(options: Options) -> str:
-    """Where a machine's memory is saved: the storage that is set, a shared one in use, a local one, of files first."""
+    """Return the storage for a VM's saved RAM.
+
+    `vmstatestorage` has priority. Otherwise a storage of the VM's disks is used, preferring shared and then file-based
+    storages. The fallback is `local`.
+    """
     if "vmstatestorage" in options:
         return options["vmstatestorage"]
     used = [volume.storage for volume in _volumes(QEMU, options).values()]
-    used.sort(key=lambda one: (not one.is_shared, one.type not in storage.OF_FILES))
+    used.sort(key=lambda candidate: (not candidate.is_shared, candidate.type not in storage.OF_FILES))
     return used[0].name if used else "local"
 
 
 def replicated(kind: Kind, config: GuestConfig) -> list[Volume]:
-    """The volumes in force that replication takes along."""
+    """Return the volumes of the current configuration that replication includes."""
     storages = storage.read()
     return [
         storage.volume(volid, storages)
@@ -268,7 +280,7 @@ def replicated(kind: Kind, config: GuestConfig) -> list[Volume]:
 
 
 def tree(config: GuestConfig) -> list[str]:
-    """The lines of `listsnapshot`."""
+    """Return the output lines of `listsnapshot`."""
     children: dict[str, list[str]] = {}
     for name, options in config.snapshots.items():
         parent = options.get("parent", "")
@@ -287,9 +299,9 @@ def tree(config: GuestConfig) -> list[str]:
             lines.append(f"{prefix} {'current':<{width}} {'':<23} You are here!")
             return
         options = config.snapshots[name]
-        at = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(int(options.get("snaptime", "0"))))
+        date = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(int(options.get("snaptime", "0"))))
         text = options.get("description", "").split("\n")[0] if "description" in options else "no-description"
-        lines.append(f"{prefix} {name:<{width}} {at:<23} {text}")
+        lines.append(f"{prefix} {name:<{width}} {date:<23} {text}")
         for child in sorted(children.get(name, []), key=age):
             show(child, depth + 1)
 

@@ -1,4 +1,4 @@
-"""What a node does at its start once it has quorum: it starts its own guests that are to start with it (`onboot`)."""
+"""Start the guests with `onboot` after a node has booted and gained quorum."""
 
 from __future__ import annotations
 
@@ -21,22 +21,22 @@ def main(_argv: list[str]) -> int:
 
 
 def _start_all(_task: tasks.Task) -> None:
-    """Wait for quorum, then start the guests one after the other: those with an order first."""
+    """Wait for quorum, then start the non-HA guests one at a time. Guests with a startup order come first."""
     if not _is_quorate():
         print("waiting for quorum ...", flush=True)
         while not _is_quorate():
             time.sleep(0.5)
         print("got quorum", flush=True)
     files = Files()
-    found = []
+    queue = []
     for kind in (QEMU, LXC):
         for vmid in guests.local(kind):
             options = guests.read(kind, vmid)
             sid = f"{'vm' if kind is QEMU else 'ct'}:{vmid}"
             if options.get("onboot", "0") in _ON and not is_managed(files, sid):
                 order = dict(part.partition("=")[::2] for part in options.get("startup", "").split(","))
-                found.append((int(order.get("order") or 1 << 30), vmid, program(kind)))
-    for _, vmid, name in sorted(found):
+                queue.append((int(order.get("order") or 1 << 30), vmid, program(kind)))
+    for _, vmid, name in sorted(queue):
         print(f"Starting {'VM' if name == program(QEMU) else 'CT'} {vmid}", flush=True)
         subprocess.run([name, "start", str(vmid)], check=False)
 

@@ -1,4 +1,4 @@
-"""`systemctl`: the verbs operators and testinfra use; exit codes as systemd's (0, 1, 3 inactive, 4 no such unit, 5)."""
+"""Emulate the `systemctl` verbs that operators and testinfra use, with systemd's exit codes."""
 
 from __future__ import annotations
 
@@ -30,34 +30,34 @@ JOBS = ("start", "stop", "restart", "reload", "try-restart", "reload-or-restart"
 
 
 class Options:
-    """The command line, options and words apart."""
+    """A command line, split into positional arguments, options with values, and flags."""
 
     def __init__(self, argv: list[str]) -> None:
         self.words: list[str] = []
         self.values: dict[str, list[str]] = {}
         self.flags: set[str] = set()
         rest = iter(argv)
-        for word in rest:
-            name, separator, value = word.partition("=")
-            if word == "--":
+        for arg in rest:
+            name, separator, value = arg.partition("=")
+            if arg == "--":
                 self.words += rest
             elif separator and name.startswith("-"):
                 self.values.setdefault(name, []).append(value)
-            elif word in VALUE_OPTIONS:
-                self.values.setdefault(word, []).append(next(rest, ""))
-            elif word[:2] in ("-p", "-n", "-t", "-o") and len(word) > 2 and word[1] != "-":
-                self.values.setdefault(word[:2], []).append(word[2:])
-            elif word.startswith("-") and word != "-":
-                self.flags.add(word)
+            elif arg in VALUE_OPTIONS:
+                self.values.setdefault(arg, []).append(next(rest, ""))
+            elif arg[:2] in ("-p", "-n", "-t", "-o") and len(arg) > 2 and arg[1] != "-":
+                self.values.setdefault(arg[:2], []).append(arg[2:])
+            elif arg.startswith("-") and arg != "-":
+                self.flags.add(arg)
             else:
-                self.words.append(word)
+                self.words.append(arg)
 
     def list(self, *names: str) -> list[str]:
-        """The comma-separated values of an option."""
+        """Return the comma-separated values of these options."""
         return [part for name in names for value in self.values.get(name, []) for part in value.split(",") if part]
 
     def flag(self, *names: str) -> bool:
-        """Whether one of these options is there."""
+        """Return whether one of these flags is set."""
         return any(name in self.flags for name in names)
 
 
@@ -75,9 +75,9 @@ def main(argv: list[str]) -> int:
             return 0
     if verb in JOBS:
         ordered = unitfiles.in_order(units) if verb == "start" else units
-        return max((_job(verb, unit, options) for unit in ordered), default=1)
+        return max((_run_job(verb, unit, options) for unit in ordered), default=1)
     if verb in ("is-active", "is-failed"):
-        return _is(verb, units, options)
+        return _is_active_or_failed(verb, units, options)
     table = {
         "is-enabled": _is_enabled,
         "enable": _enable,
@@ -92,8 +92,8 @@ def main(argv: list[str]) -> int:
         "cat": _cat,
         "reset-failed": _reset_failed,
         "is-system-running": _is_system_running,
-        "daemon-reload": _nothing,
-        "daemon-reexec": _nothing,
+        "daemon-reload": _do_nothing,
+        "daemon-reexec": _do_nothing,
         "poweroff": _shutdown,
         "reboot": _shutdown,
         "halt": _shutdown,
@@ -118,7 +118,7 @@ def _refuses_manual(verb: str, unit: str) -> bool:
     return file is not None and any("true" in file.all("Unit", f"RefuseManual{key}") for key in keys)
 
 
-def _job(verb: str, unit: str, options: Options) -> int:
+def _run_job(verb: str, unit: str, options: Options) -> int:
     operation = verb
     if _refuses_manual(verb, unit):
         reason = f"unit {unit} may be requested by dependency only (it is configured to refuse manual start/stop)"
@@ -140,7 +140,7 @@ def _job(verb: str, unit: str, options: Options) -> int:
         return 1
     answer = client.ask({"op": operation, "unit": unit, "wait": not options.flag("--no-block")})
     if answer.get("missing"):
-        # systemctl says "start" of a unit it cannot find and "stop" of one that is not loaded
+        # systemctl reports an unknown unit as "not loaded" for stop, and as "not found" for other jobs.
         tail = "not loaded" if operation == "stop" else "not found"
         print(f"Failed to {verb} {unit}: Unit {unit} {tail}.", file=sys.stderr)
         return 5
@@ -152,7 +152,7 @@ def _job(verb: str, unit: str, options: Options) -> int:
     if answer["failed"] == "dependency":
         print(f"A dependency job for {unit} failed. See 'journalctl -xe' for details.", file=sys.stderr)
         return 1
-    because = {
+    cause = {
         "exit-code": "the control process exited with error code",
         "timeout": "a timeout was exceeded",
         "signal": "a fatal signal was delivered to the control process",
@@ -160,7 +160,7 @@ def _job(verb: str, unit: str, options: Options) -> int:
         "start-limit-hit": "start of the service was attempted too often",
         "protocol": "the service did not take the steps required by its unit configuration",
     }.get(answer["failed"], "the control process exited with error code")
-    print(f"Job for {unit} failed because {because}.", file=sys.stderr)
+    print(f"Job for {unit} failed because {cause}.", file=sys.stderr)
     print(f'See "systemctl status {unit}" and "journalctl -xeu {unit}" for details.', file=sys.stderr)
     return 1
 
@@ -169,14 +169,14 @@ def _states(units: list[str]) -> list[dict[str, Any] | None]:
     return [client.ask({"op": "show", "unit": unit})["unit"] for unit in units]
 
 
-def _is(verb: str, units: list[str], options: Options) -> int:
+def _is_active_or_failed(verb: str, units: list[str], options: Options) -> int:
     states = _states(units)
-    words = [state["active"] if state else "inactive" for state in states]
+    active_states = [state["active"] if state else "inactive" for state in states]
     if not options.flag("-q", "--quiet"):
-        print("\n".join(words))
+        print("\n".join(active_states))
     if verb == "is-failed":
-        return 0 if "failed" in words else 1
-    if "active" in words or "reloading" in words:
+        return 0 if "failed" in active_states else 1
+    if "active" in active_states or "reloading" in active_states:
         return 0
     return 4 if all(state is None for state in states) else 3
 
@@ -216,7 +216,7 @@ def _enable(verb: str, units: list[str], options: Options) -> int:
                 link.unlink()
                 print(f"Removed '{link}'.", file=sys.stderr)
     if options.flag("--now"):
-        return max((_job("start" if verb == "enable" else "stop", name, options) for name in units), default=0)
+        return max((_run_job("start" if verb == "enable" else "stop", name, options) for name in units), default=0)
     return 0
 
 
@@ -277,7 +277,7 @@ def _print_status(state: dict[str, Any], options: Options) -> None:
 
 def _comm(pid: int) -> str:
     try:
-        with open(f"/proc/{pid}/comm") as file:  # noqa: PTH123 - one line, no need of pathlib
+        with open(f"/proc/{pid}/comm") as file:  # noqa: PTH123 - reading one line does not need pathlib
             return file.read().strip()
     except OSError:
         return "n/a"
@@ -288,9 +288,9 @@ def _show(_verb: str, units: list[str], options: Options) -> int:
     for number, unit in enumerate(units):
         if number:
             print()
-        known = properties(unit, client.ask({"op": "show", "unit": unit})["unit"])
-        for key in [key for key in known if key in wanted] if wanted else known:
-            print(known[key] if options.flag("--value") or "-P" in options.values else f"{key}={known[key]}")
+        values = properties(unit, client.ask({"op": "show", "unit": unit})["unit"])
+        for key in [key for key in values if key in wanted] if wanted else values:
+            print(values[key] if options.flag("--value") or "-P" in options.values else f"{key}={values[key]}")
     return 0
 
 
@@ -336,7 +336,7 @@ def _list_timers(_verb: str, _patterns: list[str], options: Options) -> int:
 
 def _list_unit_files(_verb: str, patterns: list[str], options: Options) -> int:
     names = sorted({path.name for directory in unitfiles.UNIT_DIRS for path in directory.glob("*.service")})
-    chosen = [name for name in names if not patterns or any(fnmatch.fnmatchcase(name, each) for each in patterns)]
+    chosen = [name for name in names if not patterns or any(fnmatch.fnmatchcase(name, pattern) for pattern in patterns)]
     _table(
         ("UNIT FILE", "STATE", "PRESET"), [(name, unitfiles.enablement(name), "enabled") for name in chosen], options
     )
@@ -383,7 +383,7 @@ def _kill(_verb: str, units: list[str], options: Options) -> int:
     return 0
 
 
-def _nothing(_verb: str, _units: list[str], _options: Options) -> int:
+def _do_nothing(_verb: str, _units: list[str], _options: Options) -> int:
     return 0
 
 

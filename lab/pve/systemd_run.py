@@ -30,40 +30,40 @@ _VARIABLE = re.compile(r"\$\$|\$\{([^}]*)\}")
 
 
 class UsageError(Exception):
-    """A command line systemd-run would refuse."""
+    """A command line that systemd-run would reject."""
 
 
 def split(argv: list[str]) -> tuple[dict[str, list[str]], set[str], list[str]]:
-    """Options with values, flags, and the command with its arguments.
+    """Split *argv* into options with values, flags, and the command with its arguments.
 
     Raises:
-        UsageError: an unknown option or a missing value.
+        UsageError: an option is unknown or lacks its value.
     """
     values: dict[str, list[str]] = {}
     flags: set[str] = set()
     rest = list(argv)
     while rest and rest[0].startswith("-"):
-        word = rest.pop(0)
-        if word == "--":
+        arg = rest.pop(0)
+        if arg == "--":
             break
-        name, separator, value = word.partition("=")
+        name, separator, value = arg.partition("=")
         if separator and name in _VALUES:
             values.setdefault(_VALUES[name], []).append(value)
-        elif word in _VALUES:
+        elif arg in _VALUES:
             if not rest:
-                raise UsageError(f"systemd-run: option '{word}' requires an argument")
-            values.setdefault(_VALUES[word], []).append(rest.pop(0))
-        elif word in _FLAGS:
-            flags.add(word)
-        elif word[:2] in _VALUES and not word.startswith("--"):
-            values.setdefault(_VALUES[word[:2]], []).append(word[2:])
+                raise UsageError(f"systemd-run: option '{arg}' requires an argument")
+            values.setdefault(_VALUES[arg], []).append(rest.pop(0))
+        elif arg in _FLAGS:
+            flags.add(arg)
+        elif arg[:2] in _VALUES and not arg.startswith("--"):
+            values.setdefault(_VALUES[arg[:2]], []).append(arg[2:])
         else:
-            raise UsageError(f"systemd-run: unrecognized option '{word}'")
+            raise UsageError(f"systemd-run: unrecognized option '{arg}'")
     return values, flags, rest
 
 
 def request(values: dict[str, list[str]], flags: set[str], command: list[str]) -> dict[str, object]:
-    """What to ask of PID 1."""
+    """Build the `run` request for PID 1."""
     name = values.get("unit", [f"run-{uuid.uuid4().hex[:10]}"])[-1]
     base = name.removesuffix(".service").removesuffix(".timer")
     variables = dict(item.partition("=")[::2] for item in values.get("setenv", []))
@@ -79,7 +79,9 @@ def request(values: dict[str, list[str]], flags: set[str], command: list[str]) -
     if flags & {"-r", "--remain-after-exit"}:
         service.append(("Service", "RemainAfterExit", ["yes"]))
     if "setenv" in values:
-        assignments = [each if "=" in each else f"{each}={os.environ.get(each, '')}" for each in values["setenv"]]
+        assignments = [
+            setting if "=" in setting else f"{setting}={os.environ.get(setting, '')}" for setting in values["setenv"]
+        ]
         service.append(("Service", "Environment", assignments))
     timer = [("Timer", key, values[key]) for key in _TIMER_KEYS if key in values]
     timer += [
@@ -96,25 +98,25 @@ def request(values: dict[str, list[str]], flags: set[str], command: list[str]) -
 
 
 def expanded(command: list[str], variables: dict[str, str]) -> list[str]:
-    """The command as systemd starts it, whatever quotes a shell has taken off.
+    """Expand variables in a command as systemd does, regardless of the quotes that the shell has removed.
 
-    ``${NAME}`` is replaced anywhere, by nothing where it is unknown, as ``${name##*/}`` always is. A word that begins
-    with ``$`` becomes the words of that variable, ``$$`` a dollar sign.
+    ``${NAME}`` is replaced anywhere in an argument. An unknown name expands to nothing, as ``${name##*/}`` always does.
+    An argument that begins with ``$`` is replaced by the variable's value, split at whitespace. ``$$`` becomes ``$``.
     """
-    words = []
-    for word in command:
-        if word.startswith("$") and word[1:2] not in ("", "$", "{"):
-            words += variables.get(word[1:], "").split()
+    args = []
+    for arg in command:
+        if arg.startswith("$") and arg[1:2] not in ("", "$", "{"):
+            args += variables.get(arg[1:], "").split()
         else:
-            words.append(_VARIABLE.sub(lambda found: "$" if found[0] == "$$" else variables.get(found[1], ""), word))
-    return words
+            args.append(_VARIABLE.sub(lambda match: "$" if match[0] == "$$" else variables.get(match[1], ""), arg))
+    return args
 
 
 def _quoted(command: list[str]) -> str:
-    """The command as an Exec= line: quoted, and with nothing left to expand."""
+    """Quote a command as an Exec= line, with `%` escaped."""
     import shlex
 
-    return " ".join(shlex.quote(word.replace("%", "%%")) for word in command)
+    return " ".join(shlex.quote(arg.replace("%", "%%")) for arg in command)
 
 
 def main(argv: list[str]) -> int:
@@ -132,10 +134,10 @@ def main(argv: list[str]) -> int:
         return 1
     if "--scope" in flags:
         return _scope(command)
-    ask = request(values, flags, command)
+    run_request = request(values, flags, command)
     piped = bool(flags & {"-P", "--pipe", "-t", "--pty"})
-    answer = client.ask(ask, (0, 1, 2) if piped else ())
-    return _report(answer, ask, flags)
+    answer = client.ask(run_request, (0, 1, 2) if piped else ())
+    return _report(answer, run_request, flags)
 
 
 def _scope(command: list[str]) -> int:
@@ -146,16 +148,16 @@ def _scope(command: list[str]) -> int:
         return 203
 
 
-def _report(answer: dict[str, object], ask: dict[str, object], flags: set[str]) -> int:
+def _report(answer: dict[str, object], run_request: dict[str, object], flags: set[str]) -> int:
     if "exists" in answer:
-        kind = "timer" if ask["timer"] else "service"
+        kind = "timer" if run_request["timer"] else "service"
         name = answer["exists"]
         print(
             f"Failed to start transient {kind} unit: Unit {name} was already loaded or has a fragment file.",
             file=sys.stderr,
         )
         return 1
-    service, timer = ask["service"], ask["timer"]
+    service, timer = run_request["service"], run_request["timer"]
     assert isinstance(service, dict)
     name = service["name"]
     quiet = bool(flags & {"-q", "--quiet"})
@@ -166,7 +168,7 @@ def _report(answer: dict[str, object], ask: dict[str, object], flags: set[str]) 
     if not quiet:
         print(f"Running as unit: {name}", file=sys.stderr)
     unit = answer.get("unit")
-    if not ask["wait"] or not isinstance(unit, dict):
+    if not run_request["wait"] or not isinstance(unit, dict):
         return 1 if "failed" in answer else 0
     if not quiet:
         print(f"Finished with result: {unit['result']}", file=sys.stderr)

@@ -1,7 +1,7 @@
-"""PVE's tasks: a worker of its own with a UPID, a log, and a line in the lists of running and finished tasks.
+"""Run PVE tasks. Each has a worker process, a UPID, a log, and an entry in the lists of active and finished tasks.
 
-The worker writes to its log and to whatever the command's output is. When nobody reads that any more its next line
-ends it (`broken pipe`); a worker that prints nothing, or whose output is a file, always finishes.
+The worker writes to its log and to the command's output. If that output is a pipe whose reader has exited, the next
+line ends the task with `broken pipe`. A worker that prints nothing, or whose output is a file, always finishes.
 """
 
 from __future__ import annotations
@@ -31,12 +31,12 @@ _WARNINGS = re.compile(r"WARNINGS: (\d+)")
 
 @dataclass(slots=True)
 class Task:
-    """What a worker's body is given.
+    """The running task, which is passed to the worker's body.
 
     Attributes:
-        kind: its type, e.g. `qmsnapshot`.
-        upid: its name.
-        warnings: how many it gave.
+        kind: the task type, such as `qmsnapshot`.
+        upid: the task's unique ID.
+        warnings: the number of warnings printed so far.
     """
 
     kind: str
@@ -44,7 +44,7 @@ class Task:
     warnings: int = field(default=0)
 
     def work(self) -> None:
-        """Take the time that this node's tasks of that type take."""
+        """Sleep for the duration that is configured for this task type on this node."""
         time.sleep(durations.seconds(self.kind))
 
     def warn(self, text: str) -> None:
@@ -54,21 +54,21 @@ class Task:
 
 
 class _Tee(io.TextIOBase):
-    """Standard output of a worker: the log first, then the reader that may have gone."""
+    """A worker's standard output. It writes to the task log first, and then to the command's output."""
 
     def __init__(self, log: int) -> None:
         self._log, self._line = log, ""
 
     def write(self, text: str) -> int:
-        whole, newline, self._line = (self._line + text).rpartition("\n")
+        lines, newline, self._line = (self._line + text).rpartition("\n")
         if newline:
-            # a line that nobody reads is in the log all the same, and ends there
-            os.write(self._log, f"{whole}\n".encode())
-            os.write(1, f"{whole}\n".encode())
+            # The log is written first, so that it also has the line that fails with a broken pipe.
+            os.write(self._log, f"{lines}\n".encode())
+            os.write(1, f"{lines}\n".encode())
         return len(text)
 
     def flush(self) -> None:
-        """Write out a line that has not ended yet: a question, or what is waited for."""
+        """Write an incomplete line, such as a prompt or a progress message."""
         part, self._line = self._line.encode(), ""
         if part:
             os.write(self._log, part)
@@ -76,7 +76,7 @@ class _Tee(io.TextIOBase):
 
 
 def start_ticks(pid: int) -> int | None:
-    """When a process started, in clock ticks since the boot; None when there is none."""
+    """Return a process's start time in clock ticks since boot, or None if the process does not exist."""
     try:
         return int(Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split()[19])
     except (OSError, IndexError, ValueError):
@@ -84,50 +84,50 @@ def start_ticks(pid: int) -> int | None:
 
 
 def name(kind: str, ident: str, pid: int) -> str:
-    """The UPID of a process that starts a task now."""
+    """Return the UPID for a task that the process *pid* starts now."""
     ticks = start_ticks(pid) or 0
     return f"UPID:{node_name()}:{pid:08X}:{ticks:08X}:{int(time.time()):08X}:{kind}:{ident}:{_USER}:"
 
 
 def log_file(upid: str, directory: Path = DIRECTORY) -> Path:
-    """A task's log, in the directory named by the last digit of its start."""
+    """Return the path of a task's log. Its directory is named after the last hex digit of the start time."""
     return directory / upid.split(":")[4][-1] / upid
 
 
 Body = Callable[[Task], None]
-"""What a task does; a CommandError is its failure."""
+"""The function that a worker runs. It raises CommandError to fail the task."""
 
 
 def run(kind: str, ident: str, body: Body, *, tag: str) -> int:
-    """Run a task and wait for it, as a command does.
+    """Run a task and wait for it, as a PVE command does.
 
     Args:
-        kind: the task's type.
-        ident: the guest, or nothing.
-        body: what it does.
-        tag: the command, for the journal.
+        kind: the task type.
+        ident: the ID in the UPID, such as a VMID. It may be empty.
+        body: the function that the worker runs.
+        tag: the command's name, for the journal.
 
     Returns:
-        the command's exit code.
+        The command's exit code.
     """
-    return _verdict(status_of(kind, ident, body, tag=tag))
+    return _report_status(status_of(kind, ident, body, tag=tag))
 
 
 def status_of(kind: str, ident: str, body: Body, *, tag: str) -> str:
-    """Run a task as :func:`run` does, and return how it ended: `OK`, or an error."""
+    """Run a task as :func:`run` does, and return its status: `OK`, `WARNINGS: N`, or an error message."""
     sys.stdout.flush()
     reader, writer = os.pipe()
     worker = os.fork()
     if worker == 0:
         os.close(reader)
-        status = _work(kind, ident, body, tag)
+        status = _run_worker(kind, ident, body, tag)
         os.write(writer, status.encode())
         os._exit(0)
     os.close(writer)
     with contextlib.suppress(PermissionError):
         os.setpgid(worker, worker)
     for number in (signal.SIGHUP, signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, lambda received, _frame: _abandon(worker, received))
+        signal.signal(number, lambda received, _frame: _abort_worker(worker, received))
     with os.fdopen(reader) as pipe:
         status = pipe.read() or UNEXPECTED
     os.waitpid(worker, 0)
@@ -135,7 +135,7 @@ def status_of(kind: str, ident: str, body: Body, *, tag: str) -> str:
     return status
 
 
-def _verdict(status: str) -> int:
+def _report_status(status: str) -> int:
     warned = _WARNINGS.fullmatch(status)
     if warned:
         print(f"Task finished with {warned[1]} warning(s)!", file=sys.stderr)
@@ -145,8 +145,8 @@ def _verdict(status: str) -> int:
     return 255
 
 
-def _abandon(worker: int, number: int) -> None:
-    """A terminal that went away, or an interrupt, takes the worker along."""
+def _abort_worker(worker: int, number: int) -> None:
+    """Kill the worker and exit, after the command has received SIGHUP, SIGINT or SIGTERM."""
     with contextlib.suppress(ProcessLookupError):
         os.killpg(worker, signal.SIGKILL)
     os.waitpid(worker, 0)
@@ -155,8 +155,8 @@ def _abandon(worker: int, number: int) -> None:
     os._exit(128 + number)
 
 
-def _work(kind: str, ident: str, body: Body, tag: str) -> str:
-    """Be the worker, and return the task's status."""
+def _run_worker(kind: str, ident: str, body: Body, tag: str) -> str:
+    """Run *body* in the worker process, and return the task's status."""
     with contextlib.suppress(PermissionError):
         os.setpgid(0, 0)
     task = Task(kind, name(kind, ident, os.getpid()))
@@ -164,16 +164,16 @@ def _work(kind: str, ident: str, body: Body, tag: str) -> str:
     file.parent.mkdir(parents=True, exist_ok=True)
     log = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o640)
     collect(task.upid)
-    _tell(f"starting task {task.upid}", tag)
+    _log_to_cluster(f"starting task {task.upid}", tag)
     sys.stdout = sys.stderr = _Tee(log)
-    status = _status(task, body)
+    status = _run_body(task, body)
     end = f"TASK {status}" if status == "OK" or status.startswith("WARNINGS:") else f"\nTASK ERROR: {status}"
     os.write(log, f"{end}\n".encode())
-    _tell(f"end task {task.upid} {status}", tag)
+    _log_to_cluster(f"end task {task.upid} {status}", tag)
     return status
 
 
-def _status(task: Task, body: Body) -> str:
+def _run_body(task: Task, body: Body) -> str:
     try:
         body(task)
         sys.stdout.flush()
@@ -186,20 +186,20 @@ def _status(task: Task, body: Body) -> str:
     return f"WARNINGS: {task.warnings}" if task.warnings else "OK"
 
 
-def _tell(message: str, tag: str) -> None:
-    # the cluster file system may have died under the task, which goes on
+def _log_to_cluster(message: str, tag: str) -> None:
+    # The task continues even if pmxcfs has died in the meantime.
     with contextlib.suppress(OSError):
         cfs.log(message, tag=tag)
 
 
 def collect(new: str = "", directory: Path = DIRECTORY) -> None:
-    """Bring the lists up to date: `index` gets what has ended, `active` has what runs and what ended last.
+    """Update the task lists. Finished tasks are appended to `index`, and `active` lists running and recent tasks.
 
     Args:
-        new: UPID of a task that starts.
-        directory: where the lists are.
+        new: the UPID of a task that is starting.
+        directory: the directory of the lists.
     """
-    with _lists(directory):
+    with _lock_lists(directory):
         active = directory / "active"
         lines = active.read_text().splitlines() if active.exists() else []
         running, ended = ([new] if new else []), []
@@ -207,10 +207,10 @@ def collect(new: str = "", directory: Path = DIRECTORY) -> None:
             upid, _, rest = line.partition(" ")
             if rest != "0":
                 ended.append(line)
-            elif _runs(upid):
+            elif _is_running(upid):
                 running.append(upid)
             else:
-                when, status = _ending(upid, directory)
+                when, status = _read_result(upid, directory)
                 ended.insert(0, f"{upid} 1 {when:08X} {status}")
                 with (directory / "index").open("a") as index:
                     index.write(f"{upid} {when:08X} {status}\n")
@@ -220,20 +220,20 @@ def collect(new: str = "", directory: Path = DIRECTORY) -> None:
 
 
 @contextlib.contextmanager
-def _lists(directory: Path) -> Iterator[None]:
+def _lock_lists(directory: Path) -> Iterator[None]:
     directory.mkdir(parents=True, exist_ok=True)
     with (directory / ".active.lock").open("w") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         yield
 
 
-def _runs(upid: str) -> bool:
+def _is_running(upid: str) -> bool:
     _, _, pid, ticks, *_ = upid.split(":")
     return start_ticks(int(pid, 16)) == int(ticks, 16)
 
 
-def _ending(upid: str, directory: Path) -> tuple[int, str]:
-    """When a task ended and how, by its log; one that was killed has no last line."""
+def _read_result(upid: str, directory: Path) -> tuple[int, str]:
+    """Read a task's end time and status from its log. The log of a killed task has no final status line."""
     file = log_file(upid, directory)
     try:
         last = file.read_text(errors="replace").splitlines()[-1]

@@ -1,4 +1,4 @@
-"""Timers: `.timer` units, from files or from `systemd-run --on-active`."""
+"""Run `.timer` units, which are defined by unit files or by `systemd-run --on-active`."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ STAMPS = Path("/var/lib/systemd/timers")
 class Timer:
     """A timer that starts another unit.
 
-    Of OnCalendar= it understands an instant, `2026-11-21 03:42:19 UTC` or `@EPOCH`; one that repeats never comes. With
-    Persistent= an instant that came while the timer did not run counts at its next start.
+    OnCalendar= supports only a single timestamp, such as `2026-11-21 03:42:19 UTC` or `@EPOCH`. A recurring expression
+    never triggers. With Persistent=, a timestamp that passed while the timer was inactive triggers at its next start.
     """
 
     def __init__(
@@ -41,30 +41,30 @@ class Timer:
 
     @property
     def name(self) -> str:
-        """Its full name, e.g. `rollback.timer`."""
+        """The timer's full name, such as `rollback.timer`."""
         return self.file.name
 
     @property
     def description(self) -> str:
-        """Its Description=, else its name."""
+        """The timer's Description=, or its name if that is not set."""
         return self.file.get("Unit", "Description", self.name)
 
     @property
     def target(self) -> str:
-        """The unit it starts."""
+        """The name of the unit that the timer starts."""
         return self.file.get("Timer", "Unit", f"{self.name.removesuffix('.timer')}.service")
 
     async def start(self) -> None:
-        """Begin to wait; a running timer is left alone."""
+        """Start the timer, unless it is already active."""
         if self.active == "active":
             return
         self.active, self.sub, self.started_at = "active", "waiting", time.time()
         self._changed(self)
-        self._say(f"Started {self.name} - {self.description}.")
+        self._log(f"Started {self.name} - {self.description}.")
         self._task = asyncio.create_task(self._run())
 
     async def stop(self) -> None:
-        """Cancel: what it would have started is not started any more."""
+        """Stop the timer and cancel its pending trigger."""
         if self.active != "active":
             return
         if self._task is not None:
@@ -74,22 +74,22 @@ class Timer:
     def _end(self) -> None:
         self.active, self.sub, self.ended_at, self.next_at = "inactive", "dead", time.time(), None
         self._changed(self)
-        self._say(f"{self.name}: Deactivated successfully.")
-        self._say(f"Stopped {self.name} - {self.description}.")
+        self._log(f"{self.name}: Deactivated successfully.")
+        self._log(f"Stopped {self.name} - {self.description}.")
 
-    def _first(self) -> float | None:
+    def _first_trigger(self) -> float | None:
         waits = [self.started_at + timespan(value) for value in self.file.all("Timer", "OnActiveSec")]
         for key in ("OnBootSec", "OnStartupSec"):
             waits += [self._booted + timespan(value) for value in self.file.all("Timer", key)]
         for value in self.file.all("Timer", "OnCalendar"):
             with contextlib.suppress(ValueError):
                 instant = parse_instant(value, self.started_at)
-                if instant > self._seen_until():
+                if instant > self._handled_until():
                     waits.append(instant)
         return min(waits) if waits else None
 
-    def _seen_until(self) -> float:
-        """Instants up to this one are done with: those before its start, or for a persistent timer before its stamp."""
+    def _handled_until(self) -> float:
+        """Return the time up to which calendar events are ignored: the timer's start, or its Persistent= stamp."""
         if not self.file.flag("Timer", "Persistent"):
             return self.started_at
         stamp = STAMPS / f"stamp-{self.name}"
@@ -99,7 +99,7 @@ class Timer:
         return min(self.started_at, stamp.stat().st_mtime)
 
     async def _run(self) -> None:
-        self.next_at = self._first()
+        self.next_at = self._first_trigger()
         repeat = self.file.get("Timer", "OnUnitActiveSec") or self.file.get("Timer", "OnUnitInactiveSec")
         if self.next_at is None and repeat:
             self.next_at = time.time() + timespan(repeat)
@@ -107,11 +107,12 @@ class Timer:
             await asyncio.sleep(max(0.0, self.next_at - time.time()))
             self.last_trigger = max(time.time(), self.next_at)
             if self.file.flag("Timer", "Persistent"):
-                # not by touch: the kernel's file times lag a few milliseconds, and the instant would come again
+                # Set the time explicitly. File times from touch lag by a few milliseconds, so the event would trigger
+                # again.
                 os.utime(STAMPS / f"stamp-{self.name}", (self.last_trigger, self.last_trigger))
             self.next_at = self.last_trigger + timespan(repeat) if repeat else None
             if self.next_at is None and (self.transient or not self.file.flag("Timer", "RemainAfterElapse", True)):
-                # ended before it fires, so that what it starts may stop or replace the timer
+                # Deactivate the timer before it triggers, so that the started unit can stop or replace the timer.
                 self._task = None
                 self._end()
             elif self.next_at is None:
@@ -120,5 +121,5 @@ class Timer:
             if self.active != "active":
                 return
 
-    def _say(self, message: str) -> None:
+    def _log(self, message: str) -> None:
         journal.write(self.name, message, ident="systemd", pid=1)

@@ -1,4 +1,4 @@
-"""An HTTP server over TLS on a socket that somebody else has opened."""
+"""Serve HTTPS on a listening socket that the caller has opened."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ HANDSHAKE_SECONDS = 10.0
 
 
 class TlsServer(ThreadingHTTPServer):
-    """Each connection shakes hands in a thread of its own, so that one who says nothing holds up nobody."""
+    """An HTTPS server that runs each TLS handshake in its own thread, so that an idle client blocks no other client."""
 
     daemon_threads = True
 
@@ -22,9 +22,9 @@ class TlsServer(ThreadingHTTPServer):
         """Prepare the server.
 
         Args:
-            listener: the socket.
-            context: the certificate to show, asked for at each connection; an SSLError of it ends the connection.
-            handler: what answers.
+            listener: the listening socket.
+            context: returns the TLS context for each connection. If it raises SSLError, the connection is closed.
+            handler: the request handler class.
         """
         super().__init__(listener.getsockname()[:2], handler, bind_and_activate=False)
         self.socket.close()
@@ -32,10 +32,10 @@ class TlsServer(ThreadingHTTPServer):
         self._context = context
 
     def finish_request(self, request: Any, client_address: Any) -> None:
-        """Speak TLS before anything else."""
+        """Perform the TLS handshake, then handle the request."""
         request.settimeout(HANDSHAKE_SECONDS)
         with self._context().wrap_socket(request, server_side=True) as secure:
             super().finish_request(secure, client_address)
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """A client that leaves, or that does not like the certificate, is no error of ours."""
+        """Ignore errors, such as a client that disconnects or rejects the certificate."""

@@ -1,4 +1,4 @@
-"""One unit at run time: state, processes, and how it is started and stopped."""
+"""Start, monitor and stop the processes of a service unit, and track its state."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ SUCCESS = "success"
 
 
 class StartError(Exception):
-    """A unit did not come up; the text is its result, e.g. `exit-code`, `timeout`."""
+    """A unit failed to start. The message is the unit's result, such as `exit-code` or `timeout`."""
 
 
 @dataclass(slots=True)
 class Host:
-    """What a unit needs of PID 1: a child's end, a pipe to the unit's log, and to be started with what it requires."""
+    """The callbacks into PID 1: watch a child, open a log pipe, report a state change, and start with dependencies."""
 
     watch: Callable[[int], asyncio.Future[Exit]]
     log_pipe: Callable[[str, str], int]
@@ -64,31 +64,31 @@ class Unit:
 
     @property
     def name(self) -> str:
-        """Its full name, e.g. `corosync.service`."""
+        """The unit's full name, such as `corosync.service`."""
         return self.file.name
 
     @property
     def kind(self) -> str:
-        """The Type= of its [Service] section."""
+        """The unit's Type=, or systemd's default if that is not set."""
         default = "simple" if self.file.all("Service", "ExecStart") else "oneshot"
         return self.file.get("Service", "Type", default)
 
     @property
     def description(self) -> str:
-        """Its Description=, else its name."""
+        """The unit's Description=, or its name if that is not set."""
         return self.file.get("Unit", "Description", self.name)
 
-    def say(self, message: str, priority: int = 6) -> None:
-        """Put a line of PID 1 into the unit's journal."""
+    def log(self, message: str, priority: int = 6) -> None:
+        """Write a message from PID 1 to the unit's journal."""
         journal.write(self.name, message, ident="systemd", pid=1, priority=priority)
 
     def enter(self, active: str, sub: str) -> None:
-        """Change state and tell PID 1."""
+        """Change the unit's state and notify PID 1."""
         self.active, self.sub = active, sub
         self.host.changed(self)
 
     def unmet_condition(self) -> str:
-        """The first Condition that does not hold, as journald words it; '' when all hold."""
+        """Return the first unmet condition as systemd logs it, or an empty string if all conditions are met."""
         for key in ("ConditionPathExists", "ConditionPathIsDirectory", "ConditionFileNotEmpty"):
             for value in self.file.all("Unit", key):
                 if Path(value.lstrip("!|")).exists() == value.startswith("!"):
@@ -96,7 +96,7 @@ class Unit:
         return ""
 
     def environment(self) -> dict[str, str]:
-        """The environment of its processes."""
+        """Return the environment for the unit's processes."""
         env = {
             "PATH": process.PATH,
             "LANG": "C.UTF-8",
@@ -107,11 +107,11 @@ class Unit:
         for value in self.file.all("Service", "EnvironmentFile"):
             env |= process.environment_file(value)
         for value in self.file.all("Service", "Environment"):
-            env |= dict(word.split("=", 1) for word in shlex.split(value) if "=" in word)
+            env |= dict(assignment.split("=", 1) for assignment in shlex.split(value) if "=" in assignment)
         return env
 
     def spawn(self, command: str) -> tuple[int, bool]:
-        """Start one Exec= line; returns (pid, failure is ignored)."""
+        """Start an Exec= line. Return its PID, and whether its failure is ignored."""
         env = self.environment()
         argv, ignore = process.command_line(command, env)
         return self.spawn_argv(argv, env), ignore
@@ -143,7 +143,7 @@ class Unit:
             os.close(pipe)
 
     async def run_to_end(self, command: str, seconds: float) -> Exit:
-        """Run an ExecStartPre-like line; a failure that is to be ignored counts as exit 0."""
+        """Run an Exec= line and wait up to *seconds* for it to exit. An ignored failure counts as exit status 0."""
         pid, ignore = self.spawn(command)
         future = self.host.watch(pid)
         try:
@@ -155,17 +155,17 @@ class Unit:
         return Exit("exited", 0) if ignore else result
 
     async def start(self) -> None:
-        """Bring the unit up, as far as its Type= says that it is up.
+        """Start the unit, and wait until it counts as started according to its Type=.
 
         Raises:
-            StartError: it did not come up.
+            StartError: the unit failed to start.
         """
         async with self.lock:
             if self.active in ("active", "activating"):
                 return
             unmet = self.unmet_condition()
             if unmet:
-                self.say(f"{self.name} - {self.description} was skipped because of an unmet condition check ({unmet}).")
+                self.log(f"{self.name} - {self.description} was skipped because of an unmet condition check ({unmet}).")
                 return
             self._count_start()
             self.stopping, self.result, self.exit = False, SUCCESS, None
@@ -173,7 +173,7 @@ class Unit:
             self.ready.clear()
             self.ended.clear()
             self.enter("activating", "start")
-            self.say(f"Starting {self.name} - {self.description}...")
+            self.log(f"Starting {self.name} - {self.description}...")
             try:
                 await self._start_processes()
             except (StartError, OSError) as error:
@@ -182,7 +182,7 @@ class Unit:
             if self.active == "activating":
                 self.started_at = time.time()
                 self.enter("active", "running" if self.main_pid else "exited")
-                self.say(f"Started {self.name} - {self.description}.")
+                self.log(f"Started {self.name} - {self.description}.")
 
     def _count_start(self) -> None:
         """Enforce the start limit of a unit that sets one, as Ceph's units do. Manual starts count, too."""
@@ -194,8 +194,8 @@ class Unit:
         if len(self.starts) >= burst:
             self.result = "start-limit-hit" if self.result == SUCCESS else self.result
             self.enter("failed", "failed")
-            self.say(f"{self.name}: Start request repeated too quickly.", 4)
-            self.say(f"Failed to start {self.name} - {self.description}.", 3)
+            self.log(f"{self.name}: Start request repeated too quickly.", 4)
+            self.log(f"Failed to start {self.name} - {self.description}.", 3)
             raise StartError(self.result)
         self.starts.append(now)
 
@@ -211,7 +211,7 @@ class Unit:
             if not self.file.flag("Service", "RemainAfterExit"):
                 self.ended_at = time.time()
                 self.enter("inactive", "dead")
-                self.say(f"Finished {self.name} - {self.description}.")
+                self.log(f"Finished {self.name} - {self.description}.")
                 self.ended.set()
             return
         if self.kind == "forking":
@@ -221,14 +221,14 @@ class Unit:
         else:
             self.main_pid, _ = self.spawn(self.file.get("Service", "ExecStart"))
         self.last_pid = self.main_pid
-        self._keep(self._follow(self.host.watch(self.main_pid)))
+        self._run_in_background(self._monitor_main_process(self.host.watch(self.main_pid)))
         if self.kind in ("notify", "notify-reload"):
             await self._wait_ready(seconds)
         for command in self.file.all("Service", "ExecStartPost"):
             self._require((await self.run_to_end(command, seconds)), "ExecStartPost")
 
     def _pid_from_file(self) -> int:
-        """The daemon a forking service left behind; an orphan of this node, so PID 1 is told of its end."""
+        """Read the PID of a forking service's daemon. The daemon is an orphan, so PID 1 receives its exit status."""
         try:
             return int(Path(self.file.get("Service", "PIDFile")).read_text())
         except (OSError, ValueError):
@@ -237,7 +237,7 @@ class Unit:
     def _require(self, result: Exit, step: str) -> None:
         if not (result.code == "exited" and result.status == 0):
             self.exit = result
-            self.say(f"{self.name}: {step} process exited, code={result.code}, status={result.status}", 5)
+            self.log(f"{self.name}: {step} process exited, code={result.code}, status={result.status}", 5)
             raise StartError("exit-code" if result.code == "exited" else "signal")
 
     def _make_runtime_directories(self) -> None:
@@ -265,40 +265,40 @@ class Unit:
         self.result = str(error) if isinstance(error, StartError) else "exec"
         if isinstance(error, OSError):
             self.exit = Exit("exited", 203)
-            self.say(f"{self.name}: Failed to execute: {error.strerror}", 3)
+            self.log(f"{self.name}: Failed to execute: {error.strerror}", 3)
         if self.main_pid:
             self.stopping = True
             await self._terminate(5.0)
         self.ended_at = time.time()
         self.enter("failed", "failed")
-        self.say(f"{self.name}: Failed with result '{self.result}'.", 4)
-        self.say(f"Failed to start {self.name} - {self.description}.", 3)
+        self.log(f"{self.name}: Failed with result '{self.result}'.", 4)
+        self.log(f"Failed to start {self.name} - {self.description}.", 3)
         self.ended.set()
 
-    def _keep(self, work: Awaitable[None]) -> None:
+    def _run_in_background(self, work: Awaitable[None]) -> None:
         task = asyncio.ensure_future(work)
         self.tasks.add(task)
         task.add_done_callback(self.tasks.discard)
 
-    async def _follow(self, future: asyncio.Future[Exit]) -> None:
-        """Wait for the main process to end and decide what that means."""
+    async def _monitor_main_process(self, future: asyncio.Future[Exit]) -> None:
+        """Wait for the main process to exit, then update the unit's state and apply its restart policy."""
         limit = self.file.get("Service", "RuntimeMaxSec")
         if limit and limit != "infinity":
             done, _ = await asyncio.wait({future}, timeout=timespan(limit))
             if not done:
                 self.result = "timeout"
-                self.say(f"{self.name}: Service reached runtime time limit. Stopping.", 4)
+                self.log(f"{self.name}: Service reached runtime time limit. Stopping.", 4)
                 process.kill(process.family(self.main_pid), signal.SIGTERM)
         self.exit = await future
         self.last_pid, self.main_pid, self.ended_at = self.main_pid, 0, time.time()
         if self.result == SUCCESS and not self.exit.clean:
             self.result = "exit-code" if self.exit.code == "exited" else "signal"
-            self.say(f"{self.name}: Main process exited, code={self.exit.code}, status={self.exit.status}", 5)
+            self.log(f"{self.name}: Main process exited, code={self.exit.code}, status={self.exit.status}", 5)
         self.ended.set()
         if self.stopping or self.active != "active":
             return
         if self.result == SUCCESS and not self.file.flag("Service", "RemainAfterExit"):
-            await self._stop_what_has_ended()
+            await self._run_exec_stop_after_exit()
         for command in self.file.all("Service", "ExecStopPost"):
             await self.run_to_end(command, 10.0)
         if self.result == SUCCESS and self.file.flag("Service", "RemainAfterExit"):
@@ -306,18 +306,18 @@ class Unit:
             return
         self.enter(*(("inactive", "dead") if self.result == SUCCESS else ("failed", "failed")))
         if self.result != SUCCESS:
-            self.say(f"{self.name}: Failed with result '{self.result}'.", 4)
+            self.log(f"{self.name}: Failed with result '{self.result}'.", 4)
         elif self.transient:
-            self.say(f"{self.name}: Deactivated successfully.")
+            self.log(f"{self.name}: Deactivated successfully.")
         await self._restart_if_wanted()
 
-    async def _stop_what_has_ended(self) -> None:
-        """systemd runs ExecStop also where the main process ended well by itself: corosync's then fails."""
+    async def _run_exec_stop_after_exit(self) -> None:
+        """Run ExecStop after the main process has exited cleanly, as systemd does. For corosync, ExecStop then fails."""
         for command in self.file.all("Service", "ExecStop"):
             stopped = await self.run_to_end(command, self.file.span("TimeoutStopSec", 90.0))
             if not stopped.clean:
                 self.result = "exit-code"
-                self.say(f"{self.name}: Control process exited, code=exited, status={stopped.status}/FAILURE", 5)
+                self.log(f"{self.name}: Control process exited, code=exited, status={stopped.status}/FAILURE", 5)
 
     async def _restart_if_wanted(self) -> None:
         policy = self.file.get("Service", "Restart", "no")
@@ -327,19 +327,19 @@ class Unit:
             return
         if policy == "on-abnormal" and self.result == "exit-code":
             return
-        # systemd's StartLimitBurst: five starts in ten seconds
+        # Approximate systemd's default start limit of five starts in ten seconds.
         self.restarts += 1
         if self.restarts > 5 and self.ended_at - self.started_at < 2.0:
-            self.say(f"{self.name}: Start request repeated too quickly.", 4)
+            self.log(f"{self.name}: Start request repeated too quickly.", 4)
             return
         await asyncio.sleep(timespan(self.file.get("Service", "RestartSec", "100ms")))
         if self.active in ("failed", "inactive") and not self.stopping:
-            self.say(f"{self.name}: Scheduled restart job, restart counter is at {self.restarts}.")
+            self.log(f"{self.name}: Scheduled restart job, restart counter is at {self.restarts}.")
             with contextlib.suppress(StartError):
                 await self.host.start(self.name)
 
     async def stop(self) -> None:
-        """Take the unit down: ExecStop, then SIGTERM, then SIGKILL after TimeoutStopSec."""
+        """Stop the unit: run ExecStop, send SIGTERM, and send SIGKILL after TimeoutStopSec."""
         self.stopping = True
         if self.active == "activating" and self.main_pid:
             process.kill([self.main_pid], signal.SIGTERM)
@@ -349,7 +349,7 @@ class Unit:
                     self.enter("inactive", "dead")
                 return
             self.enter("deactivating", "stop")
-            self.say(f"Stopping {self.name} - {self.description}...")
+            self.log(f"Stopping {self.name} - {self.description}...")
             seconds = self.file.span("TimeoutStopSec", 90.0)
             if self.main_pid or self.kind == "oneshot":
                 for command in self.file.all("Service", "ExecStop"):
@@ -364,8 +364,8 @@ class Unit:
             failed = self.result == "timeout"
             self.enter(*(("failed", "failed") if failed else ("inactive", "dead")))
             if not failed:
-                self.say(f"{self.name}: Deactivated successfully.")
-            self.say(f"Stopped {self.name} - {self.description}.")
+                self.log(f"{self.name}: Deactivated successfully.")
+            self.log(f"Stopped {self.name} - {self.description}.")
             self.ended.set()
 
     async def _terminate(self, seconds: float) -> None:
@@ -379,14 +379,14 @@ class Unit:
             await asyncio.wait_for(self.ended.wait(), seconds)
         except TimeoutError:
             self.result = "timeout"
-            self.say(f"{self.name}: State 'stop-sigterm' timed out. Killing.", 4)
+            self.log(f"{self.name}: State 'stop-sigterm' timed out. Killing.", 4)
             process.kill(members, signal.SIGKILL)
             await self.ended.wait()
         if not only_main:
             process.kill([other for other in members if other != pid], signal.SIGKILL)
 
     async def reload(self) -> bool:
-        """Run ExecReload; False when there is none or it failed."""
+        """Run ExecReload. Return False if the unit is not active, has no ExecReload, or the command fails."""
         commands = self.file.all("Service", "ExecReload")
         if self.active != "active" or not commands:
             return False

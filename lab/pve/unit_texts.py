@@ -1,4 +1,4 @@
-"""Unit files of the PVE services: pmxcfs and HA for real, the others as names that can be started and stopped."""
+"""Define the unit files of the PVE services. Services that the lab does not emulate are stubs that start and stop."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _STUBS = {
 }
 
 UNITS = {name: _STUB.format(description=description) for name, description in _STUBS.items()}
-# as on a genuine node: the proxy's start is what puts missing files and ssh keys of this node into /etc/pve
+# As on a real node, starting pveproxy adds this node's missing files and SSH keys to /etc/pve.
 UNITS["pveproxy.service"] = """\
 [Unit]
 Description=PVE API Proxy Server
@@ -81,7 +81,7 @@ HA_UNITS = {
         wants="watchdog-mux.service",
         stop="65",
     ),
-    # told to stop, it waits until its guests are frozen: as long as that takes
+    # When the LRM is stopped, it waits without a timeout until its HA resources are frozen.
     "pve-ha-lrm.service": _HA.format(
         description="PVE Local HA Resource Manager Daemon",
         name="pve-ha-lrm",

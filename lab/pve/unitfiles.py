@@ -1,4 +1,4 @@
-"""The part of systemd's unit file format a lab node needs: files, drop-ins, enablement links, time spans."""
+"""Read the subset of systemd's unit file format that the lab needs: files, drop-ins, enablement links, time spans."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ _SPAN_UNITS = {
 
 
 def timespan(text: str) -> float:
-    """Seconds of a systemd time span such as `40`, `1min 30s`, `500ms`.
+    """Convert a systemd time span such as `40`, `1min 30s` or `500ms` to seconds.
 
     Raises:
-        ValueError: the text is no time span.
+        ValueError: the text is not a time span.
     """
     text = text.strip()
     if text == "infinity":
@@ -41,37 +41,37 @@ def timespan(text: str) -> float:
 
 @dataclass(slots=True)
 class UnitFile:
-    """One unit as its files say: `settings` maps (section, key) to every value given, in order."""
+    """The merged files of a unit. `settings` maps each (section, key) to all of its values, in order."""
 
     name: str
     path: Path | None = None
     settings: dict[tuple[str, str], list[str]] = field(default_factory=dict)
 
     def all(self, section: str, key: str) -> list[str]:
-        """Every value of a key that may be repeated."""
+        """Return all values of a key that may be repeated."""
         return self.settings.get((section, key), [])
 
     def get(self, section: str, key: str, default: str = "") -> str:
-        """The last value of a key."""
+        """Return the last value of a key."""
         values = self.all(section, key)
         return values[-1] if values else default
 
     def words(self, section: str, key: str) -> list[str]:
-        """The blank-separated words of every value of a key."""
+        """Return all values of a key, split at whitespace."""
         return [word for value in self.all(section, key) for word in value.split()]
 
     def flag(self, section: str, key: str, default: bool = False) -> bool:
-        """A boolean key."""
+        """Return the value of a boolean key."""
         value = self.get(section, key)
         return value.lower() in ("yes", "true", "on", "1") if value else default
 
     def span(self, key: str, default: float) -> float:
-        """A time span of the [Service] section in seconds."""
+        """Return a time span from the [Service] section in seconds."""
         value = self.get("Service", key)
         return timespan(value) if value else default
 
     def merge(self, text: str) -> None:
-        """Add the settings of one file; an empty value clears the ones before, as systemd has it."""
+        """Add the settings of one file. As in systemd, an empty value clears the key's earlier values."""
         section = ""
         for line in text.replace("\\\n", " ").splitlines():
             line = line.strip()
@@ -91,7 +91,7 @@ class UnitFile:
 
 
 def canonical(name: str) -> str:
-    """`ssh` -> `ssh.service`; a name with a unit suffix is left alone."""
+    """Append `.service` to a name that has no unit suffix."""
     return (
         name
         if name.rpartition(".")[2] in ("service", "timer", "target", "socket", "scope", "mount")
@@ -100,7 +100,7 @@ def canonical(name: str) -> str:
 
 
 def find(name: str, dirs: tuple[Path, ...] = UNIT_DIRS) -> Path | None:
-    """The file that defines a unit; a dangling link or a link to /dev/null (masked) counts as found."""
+    """Return the file that defines a unit, or None. A dangling link or a link to /dev/null (masked) counts as found."""
     for candidate in _with_template(name):
         for directory in dirs:
             path = directory / candidate
@@ -110,7 +110,7 @@ def find(name: str, dirs: tuple[Path, ...] = UNIT_DIRS) -> Path | None:
 
 
 def _instance(name: str) -> str:
-    """`ceph-osd@3.service` -> `3`; empty for a unit that is not an instance of a template."""
+    """Return the instance name, such as `3` for `ceph-osd@3.service`, or an empty string if the unit has none."""
     return name.partition("@")[2].rpartition(".")[0]
 
 
@@ -120,7 +120,7 @@ def _with_template(name: str) -> tuple[str, ...]:
 
 
 def read(name: str, dirs: tuple[Path, ...] = UNIT_DIRS) -> UnitFile | None:
-    """Parse a unit and its drop-ins; None when there is no such unit. An alias is read under its real name."""
+    """Parse a unit and its drop-ins. Return None if the unit does not exist. An alias is read under its real name."""
     path = find(name, dirs)
     if path is None:
         return None
@@ -134,12 +134,12 @@ def read(name: str, dirs: tuple[Path, ...] = UNIT_DIRS) -> UnitFile | None:
 
 
 def in_order(names: list[str], dirs: tuple[Path, ...] = UNIT_DIRS) -> list[str]:
-    """Units as they are started together: one that is to be there before another comes first."""
+    """Sort units that are started together, so that each precedes the units in its Before=."""
     placed: list[str] = []
     for name in names:
         file = read(name, dirs)
         before = file.words("Unit", "Before") if file else []
-        position = next((at for at, other in enumerate(placed) if other in before), len(placed))
+        position = next((index for index, other in enumerate(placed) if other in before), len(placed))
         placed.insert(position, name)
     return placed
 
@@ -151,7 +151,7 @@ def _drop_ins(name: str, dirs: tuple[Path, ...]) -> Iterator[Path]:
 
 
 def enabled_at_boot(root: Path = ENABLE_DIR) -> list[str]:
-    """Names of the units a boot starts: what the wants directories of the boot targets link to."""
+    """Return the names of the units that are linked in the wants directories of the boot targets."""
     return list(dict.fromkeys(name for target in BOOT_TARGETS for name in wanted_by(target, root)))
 
 
@@ -167,7 +167,7 @@ def wanted_by(target: str, root: Path = ENABLE_DIR) -> list[str]:
 
 
 def enablement(name: str, dirs: tuple[Path, ...] = UNIT_DIRS) -> str:
-    """What `systemctl is-enabled` prints: enabled, disabled, static, masked, alias, or '' for no such unit."""
+    """Return the state that `systemctl is-enabled` prints, or an empty string if the unit does not exist."""
     path = find(name, dirs)
     if path is None:
         return ""
@@ -185,7 +185,7 @@ def enablement(name: str, dirs: tuple[Path, ...] = UNIT_DIRS) -> str:
 
 
 def links(unit: UnitFile, root: Path = ENABLE_DIR) -> list[Path]:
-    """The links `systemctl enable` makes for a unit."""
+    """Return the symlinks that `systemctl enable` creates for a unit."""
     wants = [root / f"{target}.wants" / unit.name for target in unit.words("Install", "WantedBy")]
     requires = [root / f"{target}.requires" / unit.name for target in unit.words("Install", "RequiredBy")]
     return wants + requires + [root / alias for alias in unit.words("Install", "Alias")]

@@ -1,4 +1,7 @@
-"""`pvecm updatecerts`: this node's directories, ssh keys and certificate in /etc/pve; run at each start of pveproxy."""
+"""Emulate `pvecm updatecerts`, which creates this node's directories, SSH keys and certificate in /etc/pve.
+
+The command runs at every start of pveproxy.
+"""
 
 from __future__ import annotations
 
@@ -23,12 +26,12 @@ TIMEOUT = (
     "got timeout when trying to ensure cluster certificates and base file hierarchy is set up"
     " - no quorum (yet) or hung pmxcfs?"
 )
-_doubtful: set[Path] = set()
-"""Locks that this process has asked for and was told that it does not get."""
+_possibly_held: set[Path] = set()
+"""The locks whose mkdir reported an error, but which this process may nevertheless hold."""
 
 
 def run(*, force: bool, silent: bool) -> int:
-    """Put in what is missing, in a child given up after 80 seconds, as pmxcfs may hang; `force` says what it does."""
+    """Run :func:`ensure_node_files` in a child process that is killed after 80 seconds, because pmxcfs may hang."""
     sys.stdout.flush()
     child = os.fork()
     if child == 0:
@@ -56,25 +59,26 @@ def _child(*, force: bool, silent: bool) -> int:
 
 
 def put_in(*, force: bool, silent: bool = False) -> None:
-    """Put in what is missing, and with `force` a new certificate, as soon as /etc/pve takes it.
+    """Create the missing files as soon as /etc/pve is writable. With *force*, also replace the node's certificate.
 
-    It says what it does only where it does something.
+    A message is printed only if a certificate is generated.
 
     Raises:
-        CommandError: it took more than 80 seconds.
+        CommandError: the files could not be created within 80 seconds.
     """
     end = time.monotonic() + WAIT_SECONDS
-    told = silent
+    announced = silent
     while True:
         if _is_ready():
-            if not told and (force or not certificates.node_files(node_name())[0].exists()):
+            if not announced and (force or not certificates.node_files(node_name())[0].exists()):
                 print("(re)generate node files", *(["generate new node certificate"] * force), sep="\n", flush=True)
-            told = True
+            announced = True
             try:
-                _put_in(force=force)
+                _create_node_files(force=force)
                 return
             except (OSError, cfs.CommandError, subprocess.SubprocessError) as error:
-                # Where all nodes boot at once memberships change in between, and each costs /etc/pve its writes.
+                # When all nodes boot at once, the membership changes repeatedly, and each change makes writes to
+                # /etc/pve fail.
                 if time.monotonic() > end:
                     raise cfs.CommandError(str(error)) from None
         elif time.monotonic() > end:
@@ -83,14 +87,14 @@ def put_in(*, force: bool, silent: bool = False) -> None:
 
 
 def _is_ready() -> bool:
-    """Whether /etc/pve is there, writable, and agreed upon with the other nodes: before that its content may yet go."""
+    """Return whether /etc/pve is mounted, quorate and synchronized. Before that, its content may still be replaced."""
     try:
         return bool(ipc.ask({"op": "ping"})["synced"]) and os.path.ismount(ETC_PVE) and cfs.is_quorate()
     except OSError:
         return False
 
 
-def _put_in(*, force: bool) -> None:
+def _create_node_files(*, force: bool) -> None:
     name, address = node_name(), NodeSettings.load().links[0]
     node = ETC_PVE / "nodes" / name
     for directory in (ETC_PVE / "priv/lock", *(node / part for part in NODE_DIRECTORIES)):
@@ -103,10 +107,10 @@ def _put_in(*, force: bool) -> None:
 
 
 def _see_directories(node: Path) -> None:
-    """Raise an OSError where a directory is missing after all.
+    """Raise OSError if one of the node's directories is missing.
 
-    While nodes that boot agree on one tree, this node's own may go between one directory and the next: one that was
-    still there when it was looked for is gone with it.
+    While booting nodes synchronize /etc/pve, this node's tree may be replaced between two mkdir calls. The directories
+    that were created or found earlier are then lost.
     """
     if missing := set(NODE_DIRECTORIES) - {path.name for path in node.iterdir()}:
         raise FileNotFoundError(f"{node} has no {', '.join(sorted(missing))}")
@@ -114,7 +118,7 @@ def _see_directories(node: Path) -> None:
 
 @contextmanager
 def _locked(name: str) -> Iterator[None]:
-    """Hold a lock of the whole cluster: all nodes come here at once when all boot."""
+    """Hold a cluster-wide lock. When all nodes boot together, they all request it at the same time."""
     lock = ETC_PVE / "priv/lock" / name
     end = time.monotonic() + LOCK_SECONDS
     while True:
@@ -122,27 +126,28 @@ def _locked(name: str) -> Iterator[None]:
             lock.mkdir()
             break
         except FileExistsError:
-            if lock in _doubtful and _is_ours(lock):
+            if lock in _possibly_held and _is_ours(lock):
                 break
             if time.monotonic() > end:
                 raise
-            # whoever has it may have released it meanwhile
+            # Ask pmxcfs to remove the lock if it has expired. Its holder may also have released it in the meantime.
             with suppress(OSError):
                 os.utime(lock, (0, 0))
             time.sleep(0.2)
         except OSError:
-            # While memberships change it may have been made all the same, and would keep everybody out for minutes.
-            _doubtful.add(lock)
+            # During a membership change, mkdir may succeed despite the error. The lock would then block all nodes for
+            # minutes.
+            _possibly_held.add(lock)
             raise
     try:
         yield
     finally:
-        _doubtful.discard(lock)
+        _possibly_held.discard(lock)
         _release(lock)
 
 
 def _is_ours(lock: Path) -> bool:
-    """Is it this node that holds a lock? Nobody else may touch it."""
+    """Return whether this node holds a lock. Only the holder is permitted to update the lock's mtime."""
     try:
         os.utime(lock)
     except OSError:
@@ -151,7 +156,7 @@ def _is_ours(lock: Path) -> bool:
 
 
 def _release(lock: Path) -> None:
-    """Give a lock back, even if that takes some tries while memberships change: left behind, it is one for minutes."""
+    """Release a lock, retrying during membership changes. A lock that is left behind blocks all nodes for minutes."""
     end = time.monotonic() + RELEASE_SECONDS
     while True:
         try:
@@ -169,14 +174,19 @@ def _merge_keys(name: str, address: str) -> None:
     """Add this node's user key and host keys to the cluster's files."""
     key = Path("/root/.ssh/id_rsa.pub")
     if key.exists():
-        _add(ETC_PVE / "priv/authorized_keys", [key.read_text().strip()])
+        _append_missing_lines(ETC_PVE / "priv/authorized_keys", [key.read_text().strip()])
     host_keys = [" ".join(path.read_text().split()[:2]) for path in sorted(Path("/etc/ssh").glob("ssh_host_*_key.pub"))]
-    # what the nodes' own commands know each other by
-    _add(ETC_PVE / "nodes" / name / "ssh_known_hosts", [f"{name} {each}" for each in host_keys])
-    _add(ETC_PVE / "priv/known_hosts", [f"{who} {each}" for each in host_keys for who in (name, address) if who])
+    # PVE's commands verify this node's host key against this file.
+    _append_missing_lines(
+        ETC_PVE / "nodes" / name / "ssh_known_hosts", [f"{name} {host_key}" for host_key in host_keys]
+    )
+    _append_missing_lines(
+        ETC_PVE / "priv/known_hosts",
+        [f"{host} {host_key}" for host_key in host_keys for host in (name, address) if host],
+    )
 
 
-def _add(path: Path, lines: list[str]) -> None:
+def _append_missing_lines(path: Path, lines: list[str]) -> None:
     present = path.read_text().splitlines() if path.exists() else []
     missing = [line for line in lines if line not in present]
     if missing:

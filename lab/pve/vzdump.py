@@ -1,4 +1,4 @@
-"""`vzdump` to a storage of files or to a backup server. Of a container, only top-level files are kept.
+"""Emulate `vzdump` to a file-based storage or a backup server. Only a container's top-level files are backed up.
 
 Without `--compress`, it behaves as if /etc/vzdump.conf had `compress: zstd`. It never prunes, locks or stops a guest.
 """
@@ -86,15 +86,15 @@ def _archive(kind: Kind, number: int, target: Storage, options: Options, task: T
         Path(f"{file}.protected").touch()
 
 
-def _dump(words: list[str], options: dict[str, str]) -> int:
+def _dump(args: list[str], options: dict[str, str]) -> int:
     kinds = {number: kind for kind in (QEMU, LXC) for number in guests.local(kind)}
     if options.get("all") == "1" or "exclude" in options:
         numbers = sorted(number for number in kinds if str(number) not in options.get("exclude", "").split(","))
     else:
-        asked = [guest_cli.vmid([word], "vzdump {<vmid>} [OPTIONS]") for word in words]
+        requested = [guest_cli.vmid([arg], "vzdump {<vmid>} [OPTIONS]") for arg in args]
         # A guest of another node is skipped, and a guest that does not exist fails.
-        numbers = sorted(number for number in asked if number in kinds or guests.owner(number) is None)
-        if not asked:
+        numbers = sorted(number for number in requested if number in kinds or guests.owner(number) is None)
+        if not requested:
             raise CommandError("400 Parameter verification failed.\nvmid: property is missing")
         if not numbers:
             return 0
@@ -102,10 +102,10 @@ def _dump(words: list[str], options: dict[str, str]) -> int:
 
     def body(task: Task) -> None:
         try:
-            known = archives.active_storage(target)
+            target_storage = archives.active_storage(target)
         except CommandError as error:
             raise CommandError(f"could not activate storage '{target}': {error}") from None
-        command = " ".join(["vzdump", *words, *(f"--{key} {value}" for key, value in options.items())])
+        command = " ".join(["vzdump", *args, *(f"--{key} {value}" for key, value in options.items())])
         print(f"INFO: starting new backup job: {command}")
         failed = False
         for number in numbers:
@@ -113,7 +113,7 @@ def _dump(words: list[str], options: dict[str, str]) -> int:
                 if number not in kinds:
                     raise CommandError(f"unable to find VM '{number}'")
                 print(f"INFO: Starting Backup of VM {number} ({kinds[number].name})")
-                _archive(kinds[number], number, known, options, task)
+                _archive(kinds[number], number, target_storage, options, task)
                 print(f"INFO: Finished Backup of VM {number} (00:00:00)")
             except CommandError as error:
                 print(f"ERROR: Backup of VM {number} failed - {error}")
@@ -126,5 +126,5 @@ def _dump(words: list[str], options: dict[str, str]) -> int:
 
 
 def main(argv: list[str]) -> int:
-    """Back guests up."""
+    """Back up guests and return the exit code."""
     return cfs.run(lambda: _dump(*arguments.split(argv)))
