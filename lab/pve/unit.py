@@ -312,7 +312,7 @@ class Unit:
         await self._restart_if_wanted()
 
     async def _run_exec_stop_after_exit(self) -> None:
-        """Run ExecStop after the main process has exited cleanly, as systemd does. For corosync, ExecStop then fails."""
+        """Run ExecStop after the main process has exited cleanly, as systemd does. Corosync's ExecStop then fails."""
         for command in self.file.all("Service", "ExecStop"):
             stopped = await self.run_to_end(command, self.file.span("TimeoutStopSec", 90.0))
             if not stopped.clean:
