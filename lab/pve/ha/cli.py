@@ -1,4 +1,4 @@
-"""`ha-manager`: the command line of HA, of the release the node plays."""
+"""The emulated `ha-manager` command. Its subcommands depend on the node's Proxmox VE release."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ Command = Callable[[Context, list[str], Options], int]
 
 
 def commands(context: Context) -> dict[str, Command]:
-    """The commands of the node's release, by name."""
+    """Return the commands that the node's release supports, by name."""
     known: dict[str, Command] = {
         "add": cli_resources.add,
         "config": cli_resources.config,
@@ -27,8 +27,8 @@ def commands(context: Context) -> dict[str, Command]:
         "groupremove": cli_groups.remove,
         "groupset": cli_groups.change,
         "help": _help,
-        "migrate": lambda context, words, _: cli_crm.move(context, "migrate", words),
-        "relocate": lambda context, words, _: cli_crm.move(context, "relocate", words),
+        "migrate": lambda context, args, _: cli_crm.move(context, "migrate", args),
+        "relocate": lambda context, args, _: cli_crm.move(context, "relocate", args),
         "remove": cli_resources.remove,
         "set": cli_resources.change,
         "status": cli_crm.show,
@@ -38,42 +38,44 @@ def commands(context: Context) -> dict[str, Command]:
     return dict(sorted(known.items()))
 
 
-def _help(context: Context, words: list[str], _options: Options) -> int:
-    """The sub-commands, by which one can see what a release can do."""
+def _help(context: Context, args: list[str], _options: Options) -> int:
+    """Print the usage of each subcommand, which shows the features that the release supports."""
     subcommands = {
         "crm-command": ["migrate", "node-maintenance disable", "node-maintenance enable", "relocate", "stop"],
         "rules": ["add", "config", "list", "remove", "set"],
     }
     if context.at_least(versions.DISARM):
         subcommands["crm-command"] += ["arm-ha", "disarm-ha"]
-    for name in words[:1] or commands(context):
-        for one in sorted(subcommands.get(name, [""])):
-            print(f"USAGE: ha-manager {name} {one}".rstrip() + " [ARGS] [OPTIONS]")
+    for name in args[:1] or commands(context):
+        for subcommand in sorted(subcommands.get(name, [""])):
+            print(f"USAGE: ha-manager {name} {subcommand}".rstrip() + " [ARGS] [OPTIONS]")
     return 0
 
 
 def run(context: Context, argv: list[str]) -> int:
-    """Run one command.
+    """Run one command, which may be abbreviated to a unique prefix.
 
     Raises:
-        CommandError: it is refused.
+        CommandError: the command is unknown or fails.
     """
     known = commands(context)
     name, *rest = argv or [""]
-    found = [one for one in known if one == name] or [one for one in known if name and one.startswith(name)]
-    if len(found) != 1:
-        wrong = f"ERROR: unknown command 'ha-manager {name}'" if name else "ERROR: no command specified"
-        raise CommandError(f"{wrong}\nUSAGE: ha-manager <COMMAND> [ARGS] [OPTIONS]")
-    words, options = arguments.split(rest)
-    return known[found[0]](context, words, options)
+    matches = [command for command in known if command == name] or [
+        command for command in known if name and command.startswith(name)
+    ]
+    if len(matches) != 1:
+        message = f"ERROR: unknown command 'ha-manager {name}'" if name else "ERROR: no command specified"
+        raise CommandError(f"{message}\nUSAGE: ha-manager <COMMAND> [ARGS] [OPTIONS]")
+    args, options = arguments.split(rest)
+    return known[matches[0]](context, args, options)
 
 
-def _utf8() -> bool:
+def _is_utf8_locale() -> bool:
     locale = os.environ.get("LC_ALL") or os.environ.get("LC_CTYPE") or os.environ.get("LANG") or ""
     return "utf" in locale.lower()
 
 
 def main(argv: list[str]) -> int:
     """Run one ha-manager command."""
-    context = Context(NodeSettings.load(), Files(), _utf8())
+    context = Context(NodeSettings.load(), Files(), _is_utf8_locale())
     return cfs.run(lambda: run(context, argv))

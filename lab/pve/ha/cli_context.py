@@ -1,4 +1,4 @@
-"""What every `ha-manager` command needs: the files, the release, and checks they share."""
+"""The context that all `ha-manager` commands share: the HA files, the node's release and common checks."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ MIGRATED = "ha groups have been migrated to rules"
 
 @dataclass(frozen=True, slots=True)
 class Context:
-    """The node a command runs on.
+    """The node on which a command runs.
 
     Attributes:
-        utf8: does its terminal take box drawing?
+        utf8: whether the terminal can display box-drawing characters.
     """
 
     settings: NodeSettings
@@ -29,27 +29,27 @@ class Context:
     utf8: bool = True
 
     def at_least(self, version: tuple[int, ...]) -> bool:
-        """Is this node's pve-ha-manager of that version or later?"""
+        """Return whether the node's pve-ha-manager has at least the given version."""
         return versions.of(self.settings.pve) >= version
 
     def error(self, message: str) -> None:
-        """A line that does not end the command."""
+        """Print an error message without ending the command."""
         print(message, file=sys.stderr)
 
     def require_quorum(self) -> None:
-        """Refuse what needs quorum.
+        """Check that the node is quorate.
 
         Raises:
-            CommandError: there is none.
+            CommandError: the node has no quorum.
         """
         if not self.files.is_quorate():
             raise CommandError(cfs.NO_QUORUM)
 
     def refuse_error_state(self, sid: str) -> None:
-        """Refuse to touch a guest HA has given up.
+        """Refuse to change an HA resource that is in the error state.
 
         Raises:
-            CommandError: it is in error.
+            CommandError: the resource is in the error state.
         """
         service = self.files.manager_status().get("service_status", {}).get(sid)
         if service is not None and service.get("state") == "error":

@@ -1,4 +1,4 @@
-"""`ha-manager crm-command …` and `status`: orders are queued and 0 is returned, whatever becomes of them."""
+"""`ha-manager status` and `crm-command`, which only queues a command and does not wait for the CRM to execute it."""
 
 from __future__ import annotations
 
@@ -19,20 +19,20 @@ MAINTENANCE = "ha-manager crm-command node-maintenance {verb} <node>"
 DISARM, ARM = "ha-manager crm-command disarm-ha <resource-mode>", "ha-manager crm-command arm-ha"
 
 
-def show(context: Context, _words: list[str], options: Options) -> int:
-    """`status`."""
-    inputs = inputs_of(context)
+def show(context: Context, _args: list[str], options: Options) -> int:
+    """Run `ha-manager status`."""
+    inputs = collect_status_inputs(context)
     print("\n".join(status.lines(inputs)))
-    for node, agent in inputs.agents.items():
-        if agent is None and node in inputs.manager.get("node_status", {}):
+    for node, lrm_status in inputs.agents.items():
+        if lrm_status is None and node in inputs.manager.get("node_status", {}):
             context.error(f"unable to read file '/etc/pve/nodes/{node}/lrm_status'")
     if options.get("verbose", "0") == "1":
         print(status.full(inputs))
     return 0
 
 
-def inputs_of(context: Context) -> status.Inputs:
-    """Everything `status` is made from."""
+def collect_status_inputs(context: Context) -> status.Inputs:
+    """Collect the inputs of the status report."""
     files, name = context.files, context.settings.name
     manager = files.manager_status()
     nodes = sorted({*files.members(name), *manager.get("node_status", {})})
@@ -52,16 +52,16 @@ def inputs_of(context: Context) -> status.Inputs:
     )
 
 
-def move(context: Context, verb: str, words: list[str]) -> int:
-    """`migrate` and `relocate`: queue first, then say what stands in the way."""
+def move(context: Context, verb: str, args: list[str]) -> int:
+    """Run `migrate` or `relocate`. The command is queued before any affinity conflict is reported."""
     usage = MOVE.format(verb=verb)
-    arguments.count(words, usage, least=2)
-    sid = schema.sid(words[0], context.files, usage)
+    arguments.count(args, usage, least=2)
+    sid = schema.sid(args[0], context.files, usage)
     _require_managed(context, sid)
     context.refuse_error_state(sid)
     context.require_quorum()
-    context.files.queue(f"{verb} {sid} {words[1]}")
-    return _warn_of_affinity(context, verb, sid, words[1])
+    context.files.queue(f"{verb} {sid} {args[1]}")
+    return _warn_of_affinity(context, verb, sid, args[1])
 
 
 def _require_managed(context: Context, sid: str) -> None:
@@ -80,60 +80,61 @@ def _warn_of_affinity(context: Context, verb: str, sid: str, node: str) -> int:
     services = context.files.manager_status().get("service_status", {})
     for mate in sorted(affinities.mates(sid)):
         print(f"also {verb} resource '{mate}' in positive affinity with resource '{sid}' to target node '{node}'")
-    rivals = [one for one in sorted(affinities.rivals(sid)) if services.get(one, {}).get("node") == node]
+    rivals = [rival for rival in sorted(affinities.rivals(sid)) if services.get(rival, {}).get("node") == node]
     if rivals:
         reasons = [
-            f"- resource '{one}' on target node '{node}' in negative affinity with resource '{sid}'" for one in rivals
+            f"- resource '{rival}' on target node '{node}' in negative affinity with resource '{sid}'"
+            for rival in rivals
         ]
         raise CommandError("\n".join([f"cannot {verb} resource '{sid}' to node '{node}':", "", *reasons]))
     return 0
 
 
-def stop(context: Context, words: list[str]) -> int:
-    """`stop`."""
-    arguments.count(words, STOP, least=2)
-    sid = schema.sid(words[0], context.files, STOP)
-    schema.numbers({"timeout": words[1]}, ("timeout",), STOP)
+def stop(context: Context, args: list[str]) -> int:
+    """Queue a `stop` command."""
+    arguments.count(args, STOP, least=2)
+    sid = schema.sid(args[0], context.files, STOP)
+    schema.numbers({"timeout": args[1]}, ("timeout",), STOP)
     _require_managed(context, sid)
     context.refuse_error_state(sid)
     context.require_quorum()
-    context.files.queue(f"{orders.STOP} {sid} {words[1]}")
+    context.files.queue(f"{orders.STOP} {sid} {args[1]}")
     return 0
 
 
-def maintenance(context: Context, words: list[str]) -> int:
-    """`node-maintenance enable|disable`."""
-    verb = words[0] if words else ""
+def maintenance(context: Context, args: list[str]) -> int:
+    """Queue a `node-maintenance enable|disable` command."""
+    verb = args[0] if args else ""
     if verb not in ("enable", "disable"):
         raise CommandError("USAGE: ha-manager crm-command node-maintenance <COMMAND> [ARGS]")
-    arguments.count(words[1:], MAINTENANCE.format(verb=verb), least=1)
-    if words[1] not in context.files.members(context.settings.name):
-        raise CommandError(f"no such cluster node '{words[1]}'")
+    arguments.count(args[1:], MAINTENANCE.format(verb=verb), least=1)
+    if args[1] not in context.files.members(context.settings.name):
+        raise CommandError(f"no such cluster node '{args[1]}'")
     context.require_quorum()
-    context.files.queue(f"{orders.ENABLE if verb == 'enable' else orders.DISABLE} {words[1]}")
+    context.files.queue(f"{orders.ENABLE if verb == 'enable' else orders.DISABLE} {args[1]}")
     return 0
 
 
-def disarm(context: Context, words: list[str]) -> int:
-    """`disarm-ha freeze|ignore`."""
-    arguments.count(words, DISARM, least=1)
-    schema.one_of("resource-mode", words[0], ("freeze", "ignore"), DISARM)
+def disarm(context: Context, args: list[str]) -> int:
+    """Queue a `disarm-ha freeze|ignore` command."""
+    arguments.count(args, DISARM, least=1)
+    schema.one_of("resource-mode", args[0], ("freeze", "ignore"), DISARM)
     context.require_quorum()
-    context.files.queue(f"{orders.DISARM} {words[0]}")
+    context.files.queue(f"{orders.DISARM} {args[0]}")
     return 0
 
 
-def arm(context: Context, words: list[str]) -> int:
-    """`arm-ha`."""
-    arguments.count(words, ARM, least=0)
+def arm(context: Context, args: list[str]) -> int:
+    """Queue an `arm-ha` command."""
+    arguments.count(args, ARM, least=0)
     context.require_quorum()
     context.files.queue(orders.ARM)
     return 0
 
 
-def command(context: Context, words: list[str], _options: Options) -> int:
-    """Everything below `crm-command`."""
-    verb, *rest = words or [""]
+def command(context: Context, args: list[str], _options: Options) -> int:
+    """Dispatch a subcommand of `crm-command`."""
+    verb, *rest = args or [""]
     if verb in (orders.MIGRATE, orders.RELOCATE):
         return move(context, verb, rest)
     table = {"stop": stop, "node-maintenance": maintenance}
@@ -141,7 +142,7 @@ def command(context: Context, words: list[str], _options: Options) -> int:
         table |= {"disarm-ha": disarm, "arm-ha": arm}
     if verb not in table:
         known = [orders.MIGRATE, orders.RELOCATE, *table]
-        wrong = f"ERROR: unknown command 'ha-manager crm-command {verb}'" if verb else "ERROR: no command specified"
-        raise CommandError("\n".join([wrong, *(f"USAGE: ha-manager crm-command {one}" for one in sorted(known))]))
+        message = f"ERROR: unknown command 'ha-manager crm-command {verb}'" if verb else "ERROR: no command specified"
+        raise CommandError("\n".join([message, *(f"USAGE: ha-manager crm-command {name}" for name in sorted(known))]))
     sys.stdout.flush()
     return table[verb](context, rest)

@@ -1,4 +1,4 @@
-"""`ha-manager groupconfig|groupadd|groupset|groupremove`: for Proxmox VE 8; from 9 on they are refused."""
+"""`ha-manager groupconfig|groupadd|groupset|groupremove`. Proxmox VE 9 refuses them once no groups are left."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def _refuse_migrated(context: Context, verb: str) -> None:
         raise CommandError(f"cannot {verb}: {MIGRATED}", 2)
 
 
-def config(context: Context, _words: list[str], _options: Options) -> int:
+def config(context: Context, _args: list[str], _options: Options) -> int:
     """Print the groups."""
     _refuse_migrated(context, "index groups")
     for name, group in sorted(context.files.groups().items()):
@@ -31,55 +31,55 @@ def config(context: Context, _words: list[str], _options: Options) -> int:
     return 0
 
 
-def _checked(options: Options, usage: str) -> None:
+def _validate_options(options: Options, usage: str) -> None:
     schema.known(options, (*_OPTIONS, "digest", "delete"), usage)
     schema.flags(options, _FLAGS, usage)
     options.pop("type", None)
 
 
-def add(context: Context, words: list[str], options: Options) -> int:
-    """Make a group."""
-    arguments.count(words, ADD, least=1)
-    _checked(options, ADD)
+def add(context: Context, args: list[str], options: Options) -> int:
+    """Create a group."""
+    arguments.count(args, ADD, least=1)
+    _validate_options(options, ADD)
     if "nodes" not in options:
         raise schema.refused("nodes", "property is missing and it is not optional", ADD)
     _refuse_migrated(context, "create group")
     context.require_quorum()
     with context.files.locked():
         groups = context.files.groups()
-        if words[0] in groups:
-            raise CommandError(f"create ha group failed: ha group ID '{words[0]}' already defined")
-        context.files.write_groups(groups | {words[0]: Section("group", words[0], options)})
+        if args[0] in groups:
+            raise CommandError(f"create ha group failed: ha group ID '{args[0]}' already defined")
+        context.files.write_groups(groups | {args[0]: Section("group", args[0], options)})
     return 0
 
 
-def change(context: Context, words: list[str], options: Options) -> int:
+def change(context: Context, args: list[str], options: Options) -> int:
     """Change a group."""
-    arguments.count(words, SET, least=1)
-    _checked(options, SET)
+    arguments.count(args, SET, least=1)
+    _validate_options(options, SET)
     _refuse_migrated(context, "update group")
     context.require_quorum()
     with context.files.locked():
         schema.same_digest(options, context.files, "ha/groups.cfg")
         groups = context.files.groups()
-        if words[0] not in groups:
-            raise CommandError(f"no such ha group '{words[0]}'")
-        gone = schema.removed(options)
-        kept = {key: value for key, value in groups[words[0]].options.items() if key not in gone}
-        context.files.write_groups(groups | {words[0]: Section("group", words[0], kept | options)})
+        if args[0] not in groups:
+            raise CommandError(f"no such ha group '{args[0]}'")
+        deleted_keys = schema.removed(options)
+        kept = {key: value for key, value in groups[args[0]].options.items() if key not in deleted_keys}
+        context.files.write_groups(groups | {args[0]: Section("group", args[0], kept | options)})
     return 0
 
 
-def remove(context: Context, words: list[str], _options: Options) -> int:
-    """Remove a group that nobody uses; one that does not exist is no error."""
-    arguments.count(words, REMOVE, least=1)
+def remove(context: Context, args: list[str], _options: Options) -> int:
+    """Remove an unused group. A group that does not exist is not an error."""
+    arguments.count(args, REMOVE, least=1)
     _refuse_migrated(context, "delete group")
     context.require_quorum()
     with context.files.locked():
-        users = [sid for sid, one in context.files.resources().items() if one.get("group") == words[0]]
+        users = [sid for sid, resource in context.files.resources().items() if resource.get("group") == args[0]]
         if users:
             raise CommandError(f"delete ha group failed: ha group is used by service '{users[0]}'")
         groups = context.files.groups()
-        groups.pop(words[0], None)
+        groups.pop(args[0], None)
         context.files.write_groups(groups)
     return 0

@@ -1,4 +1,4 @@
-"""`ha-manager config|add|set|remove`: guests under HA."""
+"""`ha-manager config|add|set|remove`, which manage HA resources."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ ADD, SET = "ha-manager add <sid> [OPTIONS]", "ha-manager set <sid> [OPTIONS]"
 REMOVE, CONFIG = "ha-manager remove <sid> [OPTIONS]", "ha-manager config [OPTIONS]"
 
 
-def config(context: Context, _words: list[str], options: Options) -> int:
-    """Print what is set explicitly."""
+def config(context: Context, _args: list[str], options: Options) -> int:
+    """Print the explicitly set options of each HA resource."""
     schema.known(options, ("type",), CONFIG)
     resources = context.files.resources()
     groups = context.files.groups()
@@ -31,7 +31,7 @@ def config(context: Context, _words: list[str], options: Options) -> int:
     return 0
 
 
-def _checked(context: Context, options: Options, usage: str) -> None:
+def _validate_options(context: Context, options: Options, usage: str) -> None:
     schema.known(options, (*_OPTIONS, "digest", "delete"), usage)
     if "state" in options:
         schema.one_of("state", options["state"], schema.STATES, usage)
@@ -42,18 +42,18 @@ def _checked(context: Context, options: Options, usage: str) -> None:
     options.pop("type", None)
 
 
-def add(context: Context, words: list[str], options: Options) -> int:
-    """Put a guest under HA; without `--state` it is to be started."""
-    arguments.count(words, ADD, least=1)
-    sid = schema.sid(words[0], context.files, ADD)
-    _checked(context, options, ADD)
+def add(context: Context, args: list[str], options: Options) -> int:
+    """Add a guest as an HA resource. Without `--state`, the requested state is `started`."""
+    arguments.count(args, ADD, least=1)
+    sid = schema.sid(args[0], context.files, ADD)
+    _validate_options(context, options, ADD)
     kind, _, vmid = sid.partition(":")
     owner = context.files.owner(vmid)
     if owner is None:
         raise CommandError(f"resource '{sid}' does not exist in cluster")
     if context.at_least(versions.CHECKS_TYPE) and (owner[1] == "qemu") != (kind == "vm"):
-        word = "VM" if kind == "vm" else "container"
-        raise CommandError(f"resource '{sid}' - guest with ID {vmid} is not a {word}")
+        guest_type = "VM" if kind == "vm" else "container"
+        raise CommandError(f"resource '{sid}' - guest with ID {vmid} is not a {guest_type}")
     context.require_quorum()
     with context.files.locked():
         resources = context.files.resources()
@@ -63,11 +63,11 @@ def add(context: Context, words: list[str], options: Options) -> int:
     return 0
 
 
-def change(context: Context, words: list[str], options: Options) -> int:
-    """Change what is set for a guest."""
-    arguments.count(words, SET, least=1)
-    sid = schema.sid(words[0], context.files, SET)
-    _checked(context, options, SET)
+def change(context: Context, args: list[str], options: Options) -> int:
+    """Change the options of an HA resource."""
+    arguments.count(args, SET, least=1)
+    sid = schema.sid(args[0], context.files, SET)
+    _validate_options(context, options, SET)
     group = options.get("group")
     if group is not None and group not in context.files.groups():
         raise CommandError(f"HA group '{group}' does not exist")
@@ -79,16 +79,16 @@ def change(context: Context, words: list[str], options: Options) -> int:
         resources = context.files.resources()
         if sid not in resources:
             raise CommandError(f"update resources config failed: no such resource '{sid}'")
-        gone = schema.removed(options)
-        kept = {key: value for key, value in resources[sid].items() if key not in gone}
+        deleted_keys = schema.removed(options)
+        kept = {key: value for key, value in resources[sid].items() if key not in deleted_keys}
         context.files.write_resources(resources | {sid: kept | options})
     return 0
 
 
-def remove(context: Context, words: list[str], options: Options) -> int:
-    """Take a guest out of HA; it goes on as it is. Its rules lose it unless `--purge 0`."""
-    arguments.count(words, REMOVE, least=1)
-    sid = schema.sid(words[0], context.files, REMOVE)
+def remove(context: Context, args: list[str], options: Options) -> int:
+    """Remove an HA resource without stopping the guest. Also remove it from the rules, unless `--purge 0` is given."""
+    arguments.count(args, REMOVE, least=1)
+    sid = schema.sid(args[0], context.files, REMOVE)
     purges = context.at_least(versions.PURGE)
     schema.known(options, ("purge",) if purges else (), REMOVE)
     schema.flags(options, ("purge",), REMOVE)
@@ -106,17 +106,17 @@ def remove(context: Context, words: list[str], options: Options) -> int:
 
 def _purge(context: Context, sid: str) -> None:
     rules = context.files.rules()
-    concerned = [name for name, rule in rules.items() if sid in rule.options.get("resources", "").split(",")]
-    for name in concerned:
-        left = [one for one in rules[name].options["resources"].split(",") if one != sid]
-        if left:
-            rules[name].options["resources"] = ",".join(left)
+    affected_rules = [name for name, rule in rules.items() if sid in rule.options.get("resources", "").split(",")]
+    for name in affected_rules:
+        remaining = [member for member in rules[name].options["resources"].split(",") if member != sid]
+        if remaining:
+            rules[name].options["resources"] = ",".join(remaining)
         else:
             del rules[name]
-    if concerned:
+    if affected_rules:
         context.files.write_rules(rules)
 
 
 def nodes_of(text: str) -> list[str]:
-    """The nodes named in a list with priorities."""
+    """Return the node names in a list such as `pve01:2,pve02`."""
     return list(priorities(text))

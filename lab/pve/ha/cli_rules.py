@@ -1,4 +1,4 @@
-"""`ha-manager rules list|config|add|set|remove`, from Proxmox VE 9 on."""
+"""`ha-manager rules list|config|add|set|remove`, available since Proxmox VE 9."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from .section import Section, decoded, encoded
 from .table import table
 
 TYPES = ("node-affinity", "resource-affinity")
-_OWN = {"node-affinity": ("nodes", "strict"), "resource-affinity": ("affinity",)}
+_OPTIONS_BY_TYPE = {"node-affinity": ("nodes", "strict"), "resource-affinity": ("affinity",)}
 _COMMON = ("resources", "disable", "comment")
 LIST, CONFIG = "ha-manager rules list [OPTIONS] [FORMAT_OPTIONS]", "ha-manager rules config [OPTIONS] [FORMAT_OPTIONS]"
 ADD = "ha-manager rules add <type> <rule> --resources <string> [OPTIONS]"
@@ -25,12 +25,12 @@ REMOVE = "ha-manager rules remove <rule>"
 _COLUMNS = ("enabled", "state", "rule", "type", "resources", "comment")
 
 
-def _rows(context: Context, options: Options, usage: str, *, judged: bool) -> list[dict[str, object]]:
+def _rows(context: Context, options: Options, usage: str, *, with_state: bool) -> list[dict[str, object]]:
     schema.known(options, ("type", "resource", "output-format"), usage)
     if "type" in options:
         schema.one_of("type", options["type"], TYPES, usage)
     rules, digest = context.files.rules(), context.files.digest("ha/rules.cfg")
-    wrong = problems(rules)
+    errors = problems(rules)
     rows: list[dict[str, object]] = []
     for order, (name, rule) in enumerate(rules.items(), 1):
         if options.get("type", rule.type) != rule.type:
@@ -41,11 +41,11 @@ def _rows(context: Context, options: Options, usage: str, *, judged: bool) -> li
         if "comment" in rule.options:
             row["comment"] = decoded(rule.options["comment"])
         row |= {key: 1 for key in ("disable", "strict") if rule.options.get(key) == "1"}
-        if name in wrong:
-            row["errors"] = wrong[name]
-        if judged:
+        if name in errors:
+            row["errors"] = errors[name]
+        if with_state:
             row |= {"enabled": int("disable" not in rule.options)}
-            row["state"] = "ignored (conflicts)" if name in wrong else "in use"
+            row["state"] = "ignored (conflicts)" if name in errors else "in use"
         rows.append(row)
     return rows
 
@@ -61,26 +61,28 @@ def _print(context: Context, rows: list[dict[str, object]], options: Options, co
     print(table(sorted(shown, key=lambda row: row["rule"]), columns, utf8=context.utf8), end="")
 
 
-def show(context: Context, _words: list[str], options: Options) -> int:
-    """`list`: in text, the names alone."""
-    _print(context, _rows(context, options, LIST, judged=False), options, ("rule",))
+def show(context: Context, _args: list[str], options: Options) -> int:
+    """Run `rules list`. The text format shows only the rule names."""
+    _print(context, _rows(context, options, LIST, with_state=False), options, ("rule",))
     return 0
 
 
-def config(context: Context, _words: list[str], options: Options) -> int:
-    """`config`: in text never the nodes."""
-    _print(context, _rows(context, options, CONFIG, judged=True), options, _COLUMNS)
+def config(context: Context, _args: list[str], options: Options) -> int:
+    """Run `rules config`. The text format omits the nodes."""
+    _print(context, _rows(context, options, CONFIG, with_state=True), options, _COLUMNS)
     return 0
 
 
-def _checked(context: Context, words: list[str], options: Options, usage: str) -> tuple[str, str]:
-    arguments.count(words, usage, least=2)
-    kind, name = words
+def _validate_arguments(context: Context, args: list[str], options: Options, usage: str) -> tuple[str, str]:
+    arguments.count(args, usage, least=2)
+    kind, name = args
     schema.one_of("type", kind, TYPES, usage)
     schema.rule_id(name, usage)
-    own = (*_OWN[kind], "affinity") if context.at_least(versions.AVOIDS) else _OWN[kind]
+    type_options = (
+        (*_OPTIONS_BY_TYPE[kind], "affinity") if context.at_least(versions.AVOIDS) else _OPTIONS_BY_TYPE[kind]
+    )
     for key in options:
-        if key not in (*_COMMON, *own, "digest", "delete"):
+        if key not in (*_COMMON, *type_options, "digest", "delete"):
             reason = "property is not defined in schema and the schema does not allow additional properties"
             raise schema.refused(key, reason, usage)
     schema.flags(options, ("disable", "strict"), usage)
@@ -91,35 +93,35 @@ def _checked(context: Context, words: list[str], options: Options, usage: str) -
         raise schema.invalid("resources", "value does not look like a valid ha resource id", usage)
     if "comment" in options:
         options["comment"] = encoded(
-            _comment(options["comment"], "update HA rules" if usage == SET else "create ha rule")
+            _decode_comment(options["comment"], "update HA rules" if usage == SET else "create ha rule")
         )
     return kind, name
 
 
-def _comment(argument: str, action: str) -> str:
-    """Decode the argument as if it came from rules.cfg, as the genuine program does: only escapes carry non-ASCII."""
+def _decode_comment(argument: str, action: str) -> str:
+    """Decode the argument as if it came from rules.cfg, like the real program. Non-ASCII text must be escaped."""
     try:
         return unquote_to_bytes(argument.encode("latin-1")).decode("utf-8", "replace")
     except UnicodeEncodeError:
         raise CommandError(f"{action} failed: Wide character at /usr/share/perl5/PVE/ParseUtils.pm line 67.") from None
 
 
-def _refuse_strangers(context: Context, options: Options, what: str) -> None:
+def _refuse_unknown_resources_and_nodes(context: Context, options: Options, action: str) -> None:
     managed = context.files.resources()
     unknown = [sid for sid in options.get("resources", "").split(",") if sid and sid not in managed]
     if unknown:
-        raise CommandError(f"{what} failed: cannot use unmanaged resource(s) {', '.join(unknown)}.")
+        raise CommandError(f"{action} failed: cannot use unmanaged resource(s) {', '.join(unknown)}.")
     present = context.files.members(context.settings.name)
     absent = [node for node in priorities(options.get("nodes", "")) if node not in present]
     if absent:
-        raise CommandError(f"{what} failed: cannot use non-existent node(s) {', '.join(absent)}.")
+        raise CommandError(f"{action} failed: cannot use non-existent node(s) {', '.join(absent)}.")
 
 
-def _refuse_problems(rules: dict[str, Section], name: str, what: str) -> None:
-    wrong = problems(rules).get(name)
-    if wrong:
-        texts = [f"{option}: {message}" for option, messages in sorted(wrong.items()) for message in messages]
-        raise CommandError("\n".join([f"{what} failed: 400 Rule '{name}' is invalid.", *texts]))
+def _refuse_problems(rules: dict[str, Section], name: str, action: str) -> None:
+    errors = problems(rules).get(name)
+    if errors:
+        texts = [f"{option}: {message}" for option, messages in sorted(errors.items()) for message in messages]
+        raise CommandError("\n".join([f"{action} failed: 400 Rule '{name}' is invalid.", *texts]))
 
 
 def _refuse_groups(context: Context, verb: str) -> None:
@@ -127,9 +129,9 @@ def _refuse_groups(context: Context, verb: str) -> None:
         raise CommandError(f"cannot {verb} ha rule: ha groups have not been migrated yet")
 
 
-def add(context: Context, words: list[str], options: Options) -> int:
-    """Make a rule."""
-    kind, name = _checked(context, words, options, ADD)
+def add(context: Context, args: list[str], options: Options) -> int:
+    """Create a rule."""
+    kind, name = _validate_arguments(context, args, options, ADD)
     missing = [key for key in ("resources", "nodes" if kind == TYPES[0] else "affinity") if key not in options]
     if missing:
         key = missing[0] if missing[0] == "resources" else f"oneOf[{kind}].{missing[0]}"
@@ -140,7 +142,7 @@ def add(context: Context, words: list[str], options: Options) -> int:
         rules = context.files.rules()
         if name in rules:
             raise CommandError(f"create ha rule failed: HA rule '{name}' already defined")
-        _refuse_strangers(context, options, "create ha rule")
+        _refuse_unknown_resources_and_nodes(context, options, "create ha rule")
         kept = {key: value for key, value in options.items() if not (key == "disable" and value == "0")}
         rules[name] = Section(kind, name, kept)
         _refuse_problems(rules, name, "create ha rule")
@@ -148,9 +150,9 @@ def add(context: Context, words: list[str], options: Options) -> int:
     return 0
 
 
-def change(context: Context, words: list[str], options: Options) -> int:
-    """Change a rule; `--disable 0` is taken and does nothing, as in the genuine one."""
-    kind, name = _checked(context, words, options, SET)
+def change(context: Context, args: list[str], options: Options) -> int:
+    """Change a rule. As in the real program, `--disable 0` is accepted and has no effect."""
+    kind, name = _validate_arguments(context, args, options, SET)
     _refuse_groups(context, "update")
     context.require_quorum()
     with context.files.locked():
@@ -160,33 +162,33 @@ def change(context: Context, words: list[str], options: Options) -> int:
             raise CommandError(f"update HA rules failed: HA rule '{name}' does not exist")
         if rules[name].type != kind:
             raise CommandError("update HA rules failed: unexpected property 'type'")
-        _refuse_strangers(context, options, "update HA rules")
-        gone = schema.removed(options)
+        _refuse_unknown_resources_and_nodes(context, options, "update HA rules")
+        deleted_keys = schema.removed(options)
         if options.get("disable") == "0":
             del options["disable"]
-        kept = {key: value for key, value in rules[name].options.items() if key not in gone}
+        kept = {key: value for key, value in rules[name].options.items() if key not in deleted_keys}
         rules[name] = Section(kind, name, kept | options)
         _refuse_problems(rules, name, "update HA rules")
         context.files.write_rules(rules)
     return 0
 
 
-def remove(context: Context, words: list[str], _options: Options) -> int:
-    """Remove a rule; one that does not exist is no error."""
-    arguments.count(words, REMOVE, least=1)
+def remove(context: Context, args: list[str], _options: Options) -> int:
+    """Remove a rule. A rule that does not exist is not an error."""
+    arguments.count(args, REMOVE, least=1)
     context.require_quorum()
     with context.files.locked():
         rules = context.files.rules()
-        rules.pop(words[0], None)
+        rules.pop(args[0], None)
         context.files.write_rules(rules)
     return 0
 
 
-def command(context: Context, words: list[str], options: Options) -> int:
-    """Everything below `rules`."""
+def command(context: Context, args: list[str], options: Options) -> int:
+    """Dispatch a subcommand of `rules`."""
     verbs = {"list": show, "config": config, "add": add, "set": change, "remove": remove}
-    verb, *rest = words or [""]
+    verb, *rest = args or [""]
     if verb not in verbs or not context.at_least(versions.RULES):
-        wrong = f"ERROR: unknown command 'ha-manager rules {verb}'" if verb else "ERROR: no command specified"
-        raise CommandError("\n".join([wrong, *(f"USAGE: ha-manager rules {one}" for one in sorted(verbs))]))
+        message = f"ERROR: unknown command 'ha-manager rules {verb}'" if verb else "ERROR: no command specified"
+        raise CommandError("\n".join([message, *(f"USAGE: ha-manager rules {name}" for name in sorted(verbs))]))
     return verbs[verb](context, rest, options)

@@ -1,6 +1,7 @@
-"""The HA manager's decisions: from what it knew, what it sees and its orders to what every guest shall do.
+"""The decision logic of the CRM, which derives each HA resource's next state from the cluster state and queued
+commands.
 
-The world is handed in; nothing here reads a file or a clock, so that whole failovers run in a test.
+This module reads no files and no clock. The caller supplies both, so a test can run a complete failover.
 """
 
 from __future__ import annotations
@@ -19,24 +20,24 @@ from .timing import Timing
 Service = dict[str, Any]
 SUCCESS, ERROR, RETRY, WRONG_NODE, IGNORED = 0, 1, 2, 3, 8
 WANTS_RUN = ("started", "enabled")
-PASSES = 10
+MAX_PASSES = 10
 _FREEZABLE = ("request_start", "started", "request_stop", "stopped")
 _BUSY = ("migrate", "relocate", "fence", "recovery")
 _OFF = ("stopped", "request_start")
-_KEPT = ("node", "failed_nodes", "maintenance_node")
+_PRESERVED_KEYS = ("node", "failed_nodes", "maintenance_node")
 
 
-class World(Protocol):
-    """What the manager needs of its node."""
+class CrmHost(Protocol):
+    """The operations that the CRM needs from its node."""
 
     def log(self, message: str, *, warning: bool = False) -> None:
-        """Put a line into the journal."""
+        """Write a message to the system journal."""
 
     def fenced(self, node: str) -> bool:
-        """Is the node surely not running guests any more, which having its agent's lock proves?"""
+        """Return whether the node is fenced. Acquiring the node's LRM lock proves that it no longer runs guests."""
 
     def steal(self, sid: str, source: str, target: str) -> None:
-        """Move a guest's configuration from a fenced node; an error ends the round."""
+        """Move a guest's configuration away from a fenced node. An exception ends the round."""
 
     def set_requested(self, sid: str, state: str) -> None:
         """Write a guest's requested state into the configuration."""
@@ -44,7 +45,7 @@ class World(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """What one round starts from: clock, nodes in the partition, agents' reports, configuration, orders."""
+    """The inputs of one CRM round: time, membership, LRM statuses, configuration and queued commands."""
 
     now: float
     members: Mapping[str, bool]
@@ -55,63 +56,66 @@ class Seen:
 
 
 class Manager:
-    """The active manager. `status` is what goes into manager_status; `nodes` follows the nodes."""
+    """The active CRM. `status` is the content of manager_status, and `nodes` tracks the node states."""
 
-    def __init__(self, status: dict[str, Any], world: World, timing: Timing, *, can_disarm: bool = True) -> None:
+    def __init__(self, status: dict[str, Any], world: CrmHost, timing: Timing, *, can_disarm: bool = True) -> None:
         self.status = status
         self.can_disarm = can_disarm
         self._world = world
         status.setdefault("node_status", {})
         status.setdefault("service_status", {})
         self.nodes = NodeStates(status["node_status"], timing, self.log)
-        self._seen = Seen(0.0, {}, {}, {}, Affinities())
+        self._inputs = Seen(0.0, {}, {}, {}, Affinities())
         self._results: dict[str, Mapping[str, Any]] = {}
 
     @property
     def services(self) -> dict[str, Service]:
-        """Every guest the manager deals with, by sid."""
+        """The status of every managed HA resource, by service ID."""
         services: dict[str, Service] = self.status["service_status"]
         return services
 
     @property
     def disarm(self) -> dict[str, str] | None:
-        """Set while HA is disarmed or on its way there."""
+        """The disarm mode and state while HA is disarming or disarmed, otherwise None."""
         return self.status.get("disarm")
 
     def log(self, message: str) -> None:
-        """A line of the manager's journal."""
+        """Write a message to the system journal."""
         self._world.log(message)
 
     def warn(self, message: str) -> None:
-        """One that tells of something amiss."""
+        """Write a warning to the system journal."""
         self._world.log(message, warning=True)
 
-    def round(self, seen: Seen) -> None:
-        """Decide once.
+    def round(self, inputs: Seen) -> None:
+        """Run one round of decisions.
 
         Raises:
-            Exception: what the world raised; nothing further is decided in this round.
+            Exception: a node operation failed. The rest of the round is skipped.
         """
-        self._seen = seen
-        modes = {node: str((agent or {}).get("mode", "")) for node, agent in seen.agents.items()}
-        self.nodes.update(seen.members, modes, seen.now)
+        self._inputs = inputs
+        modes = {node: str((lrm_status or {}).get("mode", "")) for node, lrm_status in inputs.agents.items()}
+        self.nodes.update(inputs.members, modes, inputs.now)
         self._results = {
-            uid: result for agent in seen.agents.values() if agent for uid, result in agent.get("results", {}).items()
+            uid: result
+            for lrm_status in inputs.agents.values()
+            if lrm_status
+            for uid, result in lrm_status.get("results", {}).items()
         }
-        for line in seen.orders:
+        for line in inputs.orders:
             orders.obey(self, line)
         if not (self.disarm and self.disarm["mode"] == "ignore"):
-            self._take_over_configuration()
+            self._sync_services_with_configuration()
         if self.disarm:
-            self._disarmed(modes)
+            self._advance_disarm(modes)
             return
-        self._freeze_where_agents_stop(modes)
-        for _ in range(PASSES):
-            if not self._pass(modes):
+        self._freeze_on_restarting_lrms(modes)
+        for _ in range(MAX_PASSES):
+            if not self._run_state_handlers(modes):
                 break
 
-    def _take_over_configuration(self) -> None:
-        for sid, options in self._seen.resources.items():
+    def _sync_services_with_configuration(self) -> None:
+        for sid, options in self._inputs.resources.items():
             requested = options.get("state", "started")
             owner = options.get("node")
             if requested == "ignored" or sid in self.services or owner is None:
@@ -120,22 +124,22 @@ class Manager:
             self.log(f"adding new service '{sid}' on node '{owner}'")
             self.services[sid] = {"state": state, "node": owner, "uid": new_uid()}
         for sid in list(self.services):
-            if self._seen.resources.get(sid, {}).get("state", "") == "ignored" or sid not in self._seen.resources:
+            if self._inputs.resources.get(sid, {}).get("state", "") == "ignored" or sid not in self._inputs.resources:
                 self.log(f"removing stale service '{sid}' (no config)")
                 del self.services[sid]
 
-    def _disarmed(self, modes: Mapping[str, str]) -> None:
-        """Freeze what can be frozen; when every agent has let go, HA is disarmed."""
+    def _advance_disarm(self, modes: Mapping[str, str]) -> None:
+        """Advance the disarming: freeze the resources in freeze mode, and finish when every online LRM has disarmed."""
         assert self.disarm is not None
         for service in self.services.values():
             service.pop("cmd", None)
         if self.disarm["state"] == "disarmed":
             return
-        busy = [(sid, one["state"]) for sid, one in self.services.items() if one["state"] in _BUSY]
+        busy = [(sid, service["state"]) for sid, service in self.services.items() if service["state"] in _BUSY]
         for sid, state in busy:
             self.log(f"deferring disarm - service '{sid}' is in '{state}' state")
         if busy:
-            self._pass(modes)
+            self._run_state_handlers(modes)
             return
         if self.disarm["mode"] == "freeze":
             for sid, service in sorted(self.services.items()):
@@ -147,25 +151,25 @@ class Manager:
             self.log("all LRMs disarmed, HA stack is now fully disarmed")
             self.disarm["state"] = "disarmed"
 
-    def _freeze_where_agents_stop(self, modes: Mapping[str, str]) -> None:
+    def _freeze_on_restarting_lrms(self, modes: Mapping[str, str]) -> None:
         for sid, service in sorted(self.services.items()):
             node = service["node"]
             if modes.get(node) == "restart" and self.nodes.is_alive(node) and service["state"] in _FREEZABLE:
                 self.enter(sid, "freeze")
 
-    def _pass(self, modes: Mapping[str, str]) -> bool:
-        """Go over every guest once; was anything changed?"""
-        before = {sid: one["state"] for sid, one in self.services.items()}
+    def _run_state_handlers(self, modes: Mapping[str, str]) -> bool:
+        """Run the state handler of every resource once, and return whether any state changed."""
+        before = {sid: service["state"] for sid, service in self.services.items()}
         for sid in sorted(self.services):
             service = self.services[sid]
             handler: Callable[..., None] = getattr(self, f"_in_{service['state']}", self._in_unknown_state)
             handler(sid, service, modes.get(service["node"], ""))
-        waiting = {one["node"] for one in self.services.values() if one["state"] == "fence"}
+        waiting = {service["node"] for service in self.services.values() if service["state"] == "fence"}
         for node in sorted(waiting | {node for node, state in self.nodes.states.items() if state == FENCE}):
             if node not in waiting:
                 self.log(f"node '{node}' in fence state but no services to-fence! admin interference?!")
             self._fence(node)
-        return before != {sid: one["state"] for sid, one in self.services.items()}
+        return before != {sid: service["state"] for sid, service in self.services.items()}
 
     def _fence(self, node: str) -> None:
         self.nodes.enter(node, FENCE)
@@ -177,46 +181,50 @@ class Manager:
             if self.services[sid]["node"] == node and self.services[sid]["state"] == "fence":
                 self.enter(sid, "recovery")
 
-    def enter(self, sid: str, state: str, **more: Any) -> None:
-        """Put a guest into another state, with a new order to its node."""
+    def enter(self, sid: str, state: str, **fields: Any) -> None:
+        """Change a resource's state and assign a new UID, which the LRM treats as a new command."""
         old = self.services[sid]
-        kept = {key: old[key] for key in _KEPT if key in old}
-        self.services[sid] = kept | {key: value for key, value in more.items() if value is not None}
+        kept = {key: old[key] for key in _PRESERVED_KEYS if key in old}
+        self.services[sid] = kept | {key: value for key, value in fields.items() if value is not None}
         self.services[sid] |= {"state": state, "uid": new_uid()}
-        shown = ", ".join(f"{key} = {more[key]}" for key in ("node", "target") if more.get(key))
+        shown = ", ".join(f"{key} = {fields[key]}" for key in ("node", "target") if fields.get(key))
         self.log(f"service '{sid}': state changed from '{old['state']}' to '{state}'{f'  ({shown})' if shown else ''}")
 
     def order(self, sid: str, command: list[Any]) -> None:
-        """Remember what an operator ordered for a guest."""
+        """Record an operator's command for a resource."""
         if command[0] == orders.STOP and not self.disarm:
             self._world.set_requested(sid, "stopped")
         self.services[sid]["cmd"] = command
 
     def rivals_on(self, sid: str, node: str) -> list[str]:
-        """The guests on a node that must not be there together with this one."""
-        rivals = self._seen.affinities.rivals(sid)
+        """Return the resources on *node* that have a negative affinity with *sid*."""
+        rivals = self._inputs.affinities.rivals(sid)
         return [other for other in sorted(rivals) if self.services.get(other, {}).get("node") == node]
 
     def _requested(self, sid: str) -> str:
-        return self._seen.resources.get(sid, {}).get("state", "started")
+        return self._inputs.resources.get(sid, {}).get("state", "started")
 
     def _result(self, service: Service) -> int | None:
-        """How the present order ended, once per order."""
+        """Return the exit code that the LRM reported for the resource's current UID, or None."""
         result = self._results.get(service.get("uid", ""))
         return int(result["exit_code"]) if result else None
 
-    def _lost(self, sid: str, service: Service) -> bool:
-        """Begin to fence the guest's node if it has been away too long; True when the guest can only wait."""
+    def _handle_offline_node(self, sid: str, service: Service) -> bool:
+        """Return whether the resource's node is offline, and start fencing the node once the fence delay has passed."""
         node = service["node"]
         if self.nodes.is_alive(node):
             return False
-        if self.nodes.is_lost(node, self._seen.now):
+        if self.nodes.is_lost(node, self._inputs.now):
             self.enter(sid, "fence")
         return True
 
-    def _choose(self, sid: str, service: Service, *, excluded: Sequence[str] = (), anew: bool = False) -> str | None:
-        options = self._seen.resources.get(sid, {})
-        placed = {other: self._places(one) for other, one in self.services.items() if other != sid}
+    def _select_node(
+        self, sid: str, service: Service, *, excluded: Sequence[str] = (), anew: bool = False
+    ) -> str | None:
+        options = self._inputs.resources.get(sid, {})
+        placed = {
+            other: self._occupied_nodes(other_service) for other, other_service in self.services.items() if other != sid
+        }
         question = Question(
             sid=sid,
             current="" if anew else service["node"],
@@ -226,10 +234,10 @@ class Manager:
             failback=options.get("failback", "1") == "1",
             home=service.get("maintenance_node"),
         )
-        return best_node(question, self._seen.affinities)
+        return best_node(question, self._inputs.affinities)
 
-    def _places(self, service: Service) -> list[str]:
-        """The online nodes where a guest takes a place; one that is off takes none."""
+    def _occupied_nodes(self, service: Service) -> list[str]:
+        """Return the online nodes on which the resource counts as load. A stopped resource counts on none."""
         nodes = () if service["state"] in _OFF else (service["node"], service.get("target"))
         return [str(node) for node in nodes if node in self.nodes.online]
 
@@ -240,7 +248,7 @@ class Manager:
         self.enter(sid, "started", node=service["node"])
 
     def _in_request_stop(self, sid: str, service: Service, _mode: str) -> None:
-        if self._lost(sid, service):
+        if self._handle_offline_node(sid, service):
             return
         result = self._result(service)
         if result == SUCCESS:
@@ -254,7 +262,7 @@ class Manager:
         if requested == "disabled":
             service.pop("cmd", None)
             return
-        if self._lost(sid, service):
+        if self._handle_offline_node(sid, service):
             return
         command = service.pop("cmd", None)
         if command and command[0] in (orders.MIGRATE, orders.RELOCATE):
@@ -263,14 +271,14 @@ class Manager:
             self.enter(sid, "request_start", node=service["node"])
 
     def _in_started(self, sid: str, service: Service, _mode: str) -> None:
-        if self._lost(sid, service):
+        if self._handle_offline_node(sid, service):
             return
         command = service.pop("cmd", None)
         if self._requested(sid) not in WANTS_RUN:
             timeout = command[1] if command and command[0] == orders.STOP else None
             self.enter(sid, "request_stop", timeout=timeout)
         elif command and command[0] in (orders.MIGRATE, orders.RELOCATE):
-            self.enter(sid, _how(sid, command[0]), node=service["node"], target=command[1])
+            self.enter(sid, _move_verb(sid, command[0]), node=service["node"], target=command[1])
         else:
             self._keep_running(sid, service)
 
@@ -282,22 +290,24 @@ class Manager:
         elif result not in (None, RETRY, IGNORED):
             self._start_elsewhere(sid, service)
             return
-        target = self._choose(sid, service)
+        target = self._select_node(sid, service)
         if target in (None, service["node"]):
             if service.get("maintenance_node") == service["node"]:
                 del service["maintenance_node"]
             return
         # Only a guest that leaves a node in maintenance remembers it. Any later move drops that fallback node.
         service.pop("maintenance_node", None)
-        home = service["node"] if self.nodes.states.get(service["node"]) == "maintenance" else None
+        maintenance_node = service["node"] if self.nodes.states.get(service["node"]) == "maintenance" else None
         self.log(f"migrate service '{sid}' to node '{target}' (running)")
-        self.enter(sid, _how(sid, orders.MIGRATE), node=service["node"], target=target, maintenance_node=home)
+        self.enter(
+            sid, _move_verb(sid, orders.MIGRATE), node=service["node"], target=target, maintenance_node=maintenance_node
+        )
 
     def _start_elsewhere(self, sid: str, service: Service) -> None:
         failed = [*service.get("failed_nodes", ()), service["node"]]
-        limit = int(self._seen.resources.get(sid, {}).get("max_relocate", "1"))
+        limit = int(self._inputs.resources.get(sid, {}).get("max_relocate", "1"))
         self.warn(f"starting service {sid} on node '{service['node']}' failed, relocating service.")
-        target = self._choose(sid, service, excluded=failed) if len(failed) <= limit else None
+        target = self._select_node(sid, service, excluded=failed) if len(failed) <= limit else None
         if target is None:
             self.warn(
                 f"recovery policy for service {sid} failed, entering error state. Failed nodes: {', '.join(failed)}"
@@ -306,28 +316,28 @@ class Manager:
         else:
             service.pop("maintenance_node", None)
             self.log(f"relocate service '{sid}' to node '{target}'")
-            self.enter(sid, _how(sid, orders.MIGRATE), node=service["node"], target=target, failed_nodes=failed)
+            self.enter(sid, _move_verb(sid, orders.MIGRATE), node=service["node"], target=target, failed_nodes=failed)
 
     def _in_migrate(self, sid: str, service: Service, _mode: str) -> None:
-        if self._lost(sid, service):
+        if self._handle_offline_node(sid, service):
             return
         result = self._result(service)
         if result is None or result == RETRY:
             return
-        back = "started" if self._requested(sid) in WANTS_RUN else "request_stop"
+        next_state = "started" if self._requested(sid) in WANTS_RUN else "request_stop"
         if result in (SUCCESS, IGNORED):
-            self.enter(sid, back, node=service["target"])
+            self.enter(sid, next_state, node=service["target"])
         elif result == WRONG_NODE:
             self.warn(f"service '{sid}' - migration failed: service registered on wrong node!")
             self.enter(sid, "error")
         else:
             self.warn(f"service '{sid}' - migration failed (exit code {result})")
-            self.enter(sid, back, node=service["node"])
+            self.enter(sid, next_state, node=service["node"])
 
     _in_relocate = _in_migrate
 
     def _in_fence(self, sid: str, service: Service, _mode: str) -> None:
-        """It waits until its node is fenced, whether that is back or not."""
+        """Do nothing: the resource waits until its node is fenced, even if the node has returned."""
 
     def _in_recovery(self, sid: str, service: Service, _mode: str) -> None:
         requested = self._requested(sid)
@@ -335,7 +345,7 @@ class Manager:
             self.enter(sid, "stopped")
             return
         source = service["node"]
-        target = self._choose(sid, service, anew=True)
+        target = self._select_node(sid, service, anew=True)
         if target is None:
             self.warn(f"recovering service '{sid}' from fenced node '{source}' failed, no recovery node found")
             return
@@ -355,11 +365,11 @@ class Manager:
             self.enter(sid, "stopped")
 
 
-def _how(sid: str, verb: str) -> str:
-    """A container is always relocated."""
+def _move_verb(sid: str, verb: str) -> str:
+    """Return *verb* for a VM and `relocate` for a container, which cannot migrate live."""
     return orders.RELOCATE if sid.startswith("ct:") else verb
 
 
 def new_uid() -> str:
-    """The name of an order to an agent."""
+    """Return a random UID that identifies a command to an LRM."""
     return base64.b64encode(secrets.token_bytes(16)).decode().rstrip("=")

@@ -1,4 +1,4 @@
-"""pve-ha-crm: on every node a manager in waiting; the one that holds the manager's lock decides."""
+"""The emulated pve-ha-crm. It runs on every node, and the instance that holds the manager lock is the master."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ WAIT, SLAVE, MASTER, LOST = "wait_for_quorum", "slave", "master", "lost_manager_
 
 
 class Crm:
-    """One node's manager. It is the `World` of its decisions."""
+    """The CRM daemon of one node. It implements `CrmHost` for the decision logic."""
 
     def __init__(self, settings: NodeSettings, rounds: Rounds, files: Files) -> None:
         self._settings, self._rounds, self._files = settings, rounds, files
@@ -42,19 +42,19 @@ class Crm:
         return Lock(self._files.root / LOCKS / name, self._timing.lock, self._rounds.log)
 
     def log(self, message: str, *, warning: bool = False) -> None:
-        """A line of the journal."""
+        """Write a message to the system journal."""
         self._rounds.log(message, warning=warning)
 
     def fenced(self, node: str) -> bool:
-        """Take the lock of the node's agent."""
+        """Try to acquire the node's LRM lock, and return whether that succeeded."""
         lock = self._agent_locks.setdefault(node, self._lock_of(f"ha_agent_{node}_lock"))
         return lock.hold()
 
     def steal(self, sid: str, source: str, target: str) -> None:
-        """Move the configuration file.
+        """Move the guest's configuration file to the target node.
 
         Raises:
-            ValueError: there is none where it should be.
+            ValueError: the source node has no such file.
         """
         kind, _, vmid = sid.partition(":")
         name = Path(DIRECTORIES["qemu" if kind == "vm" else "lxc"], f"{vmid}.conf")
@@ -78,7 +78,7 @@ class Crm:
         self._state = state
 
     def round(self) -> float | None:
-        """Once: see whether we manage, and if so manage."""
+        """Run one round, managing the cluster if this node is master. Return the seconds to wait, or None to exit."""
         if self._rounds.stopping:
             self._stop()
             return None
@@ -87,16 +87,16 @@ class Crm:
         if self._state in (WAIT, LOST):
             self._enter(SLAVE)
         if self._state == SLAVE:
-            if not self._wanted() or not self._lock.hold():
+            if not self._has_work() or not self._lock.hold():
                 return self._timing.idle_round
-            self._take_office()
+            self._become_master()
         if not self._lock.hold():
-            self._leave_office(LOST)
+            self._step_down(LOST)
             return self._timing.idle_round
         return self._manage()
 
-    def _wanted(self) -> bool:
-        """Is there anything to manage?"""
+    def _has_work(self) -> bool:
+        """Return whether any resource, command or request needs a master."""
         if self._files.text("ha/resources.cfg") or self._files.text("ha/crm_commands"):
             return True
         status = self._files.manager_status()
@@ -105,11 +105,11 @@ class Crm:
     def _without_quorum(self) -> float:
         if self._state == MASTER:
             self._lock.hold()
-            self._leave_office(LOST)
+            self._step_down(LOST)
         self._enter(WAIT)
         return self._timing.idle_round
 
-    def _take_office(self) -> None:
+    def _become_master(self) -> None:
         can_disarm = versions.of(self._settings.pve) >= versions.DISARM
         self._manager = Manager(self._files.manager_status(), self, self._timing, can_disarm=can_disarm)
         self._empty_rounds = 0
@@ -121,7 +121,7 @@ class Crm:
         disarm = self._manager.disarm if self._manager else None
         return disarm is not None and disarm["state"] == "disarmed"
 
-    def _leave_office(self, state: str) -> None:
+    def _step_down(self, state: str) -> None:
         self._watchdog.close()
         self._manager = None
         self._enter(state)
@@ -131,7 +131,7 @@ class Crm:
         assert manager is not None
         self._watchdog.update()
         was_disarmed = self._is_disarmed()
-        manager.round(self._look())
+        manager.round(self._collect_inputs())
         self._agent_locks = {node: lock for node, lock in self._agent_locks.items() if not lock.held}
         if self._is_disarmed() and not was_disarmed:
             self.log("HA stack fully disarmed, releasing CRM watchdog")
@@ -141,14 +141,14 @@ class Crm:
         manager.status["master_node"] = self._settings.name
         manager.status["timestamp"] = int(time.time())
         self._files.write_manager_status(manager.status)
-        self._empty_rounds = 0 if self._wanted() else self._empty_rounds + 1
+        self._empty_rounds = 0 if self._has_work() else self._empty_rounds + 1
         if self._empty_rounds > IDLE_MANAGER_ROUNDS * self._timing.haste:
             self.log("cluster had no service configured for 90 rounds, going idle.")
-            self._leave_office(SLAVE)
+            self._step_down(SLAVE)
             self._lock.release()
         return self._timing.busy_round
 
-    def _look(self) -> Seen:
+    def _collect_inputs(self) -> Seen:
         resources, groups = self._files.resources(), self._files.groups()
         for sid, options in resources.items():
             group = groups.get(options.get("group", ""))
@@ -168,10 +168,10 @@ class Crm:
         )
 
     def _agent(self, node: str) -> Mapping[str, Any] | None:
-        found = self._files.lrm_status(node)
-        if found is None and not (self._files.root / "nodes" / node).is_dir():
+        status = self._files.lrm_status(node)
+        if status is None and not (self._files.root / "nodes" / node).is_dir():
             self.log(f"unable to read file '/etc/pve/nodes/{node}/lrm_status'", warning=True)
-        return found
+        return status
 
     def _affinities(self, resources: Mapping[str, Mapping[str, str]]) -> Affinities:
         groups = self._files.groups()
@@ -189,7 +189,7 @@ class Crm:
 
 
 def main(_argv: list[str]) -> int:
-    """Be pve-ha-crm until SIGTERM."""
+    """Run pve-ha-crm until SIGTERM."""
     rounds = Rounds("pve-ha-crm")
     rounds.run(Crm(NodeSettings.load(), rounds, Files(ETC_PVE)).round)
     return 0

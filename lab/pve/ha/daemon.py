@@ -1,4 +1,4 @@
-"""What the two daemons of HA share: rounds, signals, the journal."""
+"""The main loop, signal handling and logging that the CRM and LRM daemons share."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ Log = Callable[[str], None]
 
 
 class Rounds:
-    """Calls a daemon's round again and again, each time after as many seconds as the one before returned.
+    """The main loop of a daemon. Each round returns the number of seconds until the next round.
 
-    `stopping` is set by SIGTERM, which also ends a wait.
+    SIGTERM sets `stopping` and interrupts the wait between rounds.
     """
 
     def __init__(self, name: str) -> None:
@@ -36,13 +36,13 @@ class Rounds:
         self.stopping = True
 
     def log(self, message: str, *, warning: bool = False) -> None:
-        """A line of the daemon's journal."""
+        """Write a message to the system journal."""
         syslog.syslog(syslog.LOG_WARNING if warning else syslog.LOG_INFO, message)
 
     def run(self, step: Callable[[], float | None]) -> None:
-        """Go on until a round returns None. An error costs the round alone, and is told."""
+        """Call *step* until it returns None. An error is logged and aborts only the current round."""
         self.log("starting server")
-        began = time.monotonic()
+        round_start = time.monotonic()
         while True:
             try:
                 seconds = step()
@@ -51,9 +51,9 @@ class Rounds:
                 seconds = 1.0
             if seconds is None:
                 break
-            # from begin to begin: what a round takes does not make the next one late
-            self._wait(began + seconds - time.monotonic())
-            began = max(began + seconds, time.monotonic() - seconds)
+            # The interval is measured from start to start, so a round's duration does not delay the next round.
+            self._wait(round_start + seconds - time.monotonic())
+            round_start = max(round_start + seconds, time.monotonic() - seconds)
         self.log("server stopped")
 
     def _wait(self, seconds: float) -> None:

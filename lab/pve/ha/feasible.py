@@ -1,4 +1,4 @@
-"""What is wrong with HA rules: option to messages, as PVE words them. Pure."""
+"""Pure feasibility checks of HA rules, with the error messages of Proxmox VE."""
 
 from __future__ import annotations
 
@@ -12,43 +12,45 @@ Problems = dict[str, dict[str, list[str]]]
 
 
 def members(rule: Section) -> list[str]:
-    """The guests a rule is about."""
+    """Return the service IDs that a rule lists."""
     return [sid for sid in rule.options.get("resources", "").split(",") if sid]
 
 
 def problems(rules: Mapping[str, Section]) -> Problems:
-    """By rule and option, what makes enabled rules be ignored."""
-    found: Problems = defaultdict(lambda: defaultdict(list))
+    """Return the errors that cause enabled rules to be ignored, by rule and option."""
+    errors: Problems = defaultdict(lambda: defaultdict(list))
     enabled = {name: rule for name, rule in rules.items() if "disable" not in rule.options}
-    placing = {name: rule for name, rule in enabled.items() if rule.type == "node-affinity"}
-    joining = {name: rule for name, rule in enabled.items() if rule.type != "node-affinity"}
+    node_rules = {name: rule for name, rule in enabled.items() if rule.type == "node-affinity"}
+    resource_rules = {name: rule for name, rule in enabled.items() if rule.type != "node-affinity"}
     owner: dict[str, str] = {}
-    for name, rule in placing.items():
+    for name, rule in node_rules.items():
         for sid in members(rule):
             if sid in owner:
                 text = f"resource '{sid}' is already used in another node affinity rule"
-                found[name]["resources"].append(text)
+                errors[name]["resources"].append(text)
             owner.setdefault(sid, name)
-    for name, rule in joining.items():
+    for name, rule in resource_rules.items():
         if len(set(members(rule))) < 2:
             text = "rule is ineffective as there are less than two resources"
-            found[name]["resources"].append(text)
-        elif any(_ranked(placing[owner[sid]]) for sid in members(rule) if sid in owner):
+            errors[name]["resources"].append(text)
+        elif any(_has_multiple_priorities(node_rules[owner[sid]]) for sid in members(rule) if sid in owner):
             text = "resources are in node affinity rules with multiple priorities"
-            found[name]["resources"].append(text)
-        found = _against(found, name, rule, joining)
-    return {name: dict(options) for name, options in found.items()}
+            errors[name]["resources"].append(text)
+        errors = _add_affinity_conflicts(errors, name, rule, resource_rules)
+    return {name: dict(options) for name, options in errors.items()}
 
 
-def _ranked(rule: Section) -> bool:
+def _has_multiple_priorities(rule: Section) -> bool:
     return len(set(priorities(rule.options.get("nodes", "")).values())) > 1
 
 
-def _against(found: Problems, name: str, rule: Section, joining: Mapping[str, Section]) -> Problems:
-    """No pair of guests can be both together and apart."""
-    for other in joining.values():
+def _add_affinity_conflicts(
+    errors: Problems, name: str, rule: Section, resource_rules: Mapping[str, Section]
+) -> Problems:
+    """Add an error if two resources of the rule have both a positive and a negative affinity."""
+    for other in resource_rules.values():
         shared = set(members(rule)) & set(members(other))
         if other.options.get("affinity") != rule.options.get("affinity") and len(shared) > 1:
             text = f"rule shares two or more resources with a rule of {other.options.get('affinity')} affinity"
-            found[name]["resources"].append(text)
-    return found
+            errors[name]["resources"].append(text)
+    return errors

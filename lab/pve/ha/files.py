@@ -1,4 +1,4 @@
-"""The files of HA in /etc/pve, and the cluster-wide lock around changes to them."""
+"""Access to the HA files in /etc/pve, and the cluster-wide lock that protects changes to them."""
 
 from __future__ import annotations
 
@@ -26,45 +26,46 @@ RULE_FLAGS = ("disable",)
 
 
 def _encoding(name: str, text: str) -> str:
-    """Perl writes these two files without an encoding: as Latin-1, unless a character is above U+00FF."""
+    """Return a file's encoding. Perl writes resources.cfg and groups.cfg as Latin-1 if the text allows it."""
     unencoded = name in ("ha/resources.cfg", "ha/groups.cfg")
     return "latin-1" if unencoded and max(text, default="") <= "\xff" else "utf-8"
 
 
 class Files:
-    """HA's files below `root`; a file that is not there reads as an empty one."""
+    """The HA files below `root`. A missing file reads as empty."""
 
     def __init__(self, root: Path = ETC_PVE) -> None:
         self.root = root
 
     def text(self, name: str) -> str:
-        """A file's text, by its path below the root."""
+        """Return the text of the file at the relative path *name*."""
         try:
             return cfs.read_once(self.root / name)
         except FileNotFoundError:
             return ""
 
     def resources(self) -> dict[str, dict[str, str]]:
-        """The explicitly set options of each guest under HA, by sid."""
+        """Return the explicitly set options of each HA resource, by service ID."""
         return {
-            f"{one.type}:{one.id}": dict(one.options) for one in section.parse(self.text("ha/resources.cfg")).values()
+            f"{resource.type}:{resource.id}": dict(resource.options)
+            for resource in section.parse(self.text("ha/resources.cfg")).values()
         }
 
     def rules(self) -> dict[str, Section]:
-        """The rules, comments still encoded."""
+        """Return the rules, with their comments still encoded."""
         return section.parse(self.text("ha/rules.cfg"))
 
     def groups(self) -> dict[str, Section]:
-        """The groups."""
+        """Return the HA groups."""
         return section.parse(self.text("ha/groups.cfg"))
 
     def digest(self, name: str) -> str:
-        """What `--digest` is compared with."""
+        """Return the file's SHA-1 digest, which `--digest` is compared with."""
         text = self.text(name)
         return hashlib.sha1(text.encode(_encoding(name, text)), usedforsecurity=False).hexdigest()
 
     def write(self, name: str, text: str) -> None:
-        """Replace a file; CommandError when that is not possible."""
+        """Replace a file, or raise CommandError if it cannot be written."""
         cfs.write(self.root / name, text, _encoding(name, text))
 
     def write_resources(self, resources: Mapping[str, Mapping[str, str]]) -> None:
@@ -84,52 +85,52 @@ class Files:
         self.write("ha/groups.cfg", section.text(groups))
 
     def manager_status(self) -> Status:
-        """What the manager last wrote."""
-        return _decoded(self.text("ha/manager_status"))
+        """Return the status that the CRM last wrote."""
+        return _decode_status(self.text("ha/manager_status"))
 
     def write_manager_status(self, status: Status) -> None:
-        """Write what the manager decided."""
-        self.write("ha/manager_status", _encoded(status))
+        """Write the CRM's status."""
+        self.write("ha/manager_status", _encode_status(status))
 
     def lrm_status(self, node: str) -> Status | None:
-        """What a node's agent last wrote; None when it never did."""
+        """Return the status that a node's LRM last wrote, or None if there is none."""
         text = self.text(f"nodes/{node}/lrm_status")
-        return _decoded(text) if text else None
+        return _decode_status(text) if text else None
 
     def write_lrm_status(self, node: str, status: Status) -> None:
-        """Write what an agent does."""
-        self.write(f"nodes/{node}/lrm_status", _encoded(status))
+        """Write the status of a node's LRM."""
+        self.write(f"nodes/{node}/lrm_status", _encode_status(status))
 
     def commands(self) -> list[str]:
-        """The orders that wait for the manager."""
+        """Return the queued CRM commands."""
         return self.text("ha/crm_commands").splitlines()
 
     def queue(self, command: str) -> None:
-        """Append an order for the manager."""
+        """Append a command to the CRM's queue."""
         with self.locked():
             self.write("ha/crm_commands", self.text("ha/crm_commands") + command + "\n")
 
     def take_commands(self) -> list[str]:
-        """Read the orders and empty the file."""
+        """Return the queued CRM commands and clear the queue."""
         if not self.text("ha/crm_commands"):
             return []
         with self.locked():
-            found = self.commands()
+            commands = self.commands()
             self.write("ha/crm_commands", "")
-        return found
+        return commands
 
-    def members(self, me: str) -> dict[str, bool]:
-        """Every node of the cluster, and whether it is in this partition."""
-        found = json.loads(self.text(".members") or "{}").get("nodelist") or {}
-        return {name: bool(row.get("online")) for name, row in found.items()} or {me: True}
+    def members(self, local_node: str) -> dict[str, bool]:
+        """Map each cluster node to whether it is online in this partition."""
+        nodelist = json.loads(self.text(".members") or "{}").get("nodelist") or {}
+        return {name: bool(row.get("online")) for name, row in nodelist.items()} or {local_node: True}
 
     def owner(self, vmid: str) -> tuple[str, str] | None:
-        """(node, qemu or lxc) of a guest."""
+        """Return a guest's node and type (`qemu` or `lxc`), or None if the guest does not exist."""
         entry = json.loads(self.text(".vmlist") or "{}").get("ids", {}).get(vmid)
         return (entry["node"], entry["type"]) if entry else None
 
     def is_quorate(self) -> bool:
-        """PVE's own test: the write bit of the link `local`."""
+        """Check quorum as Proxmox VE does, by the write bit of the `local` symlink."""
         try:
             return bool((self.root / "local").lstat().st_mode & 0o200)
         except OSError:
@@ -137,10 +138,10 @@ class Files:
 
     @contextlib.contextmanager
     def locked(self) -> Iterator[None]:
-        """Hold the cluster-wide lock around HA's configuration.
+        """Hold the cluster-wide lock on the HA configuration.
 
         Raises:
-            CommandError: no quorum, or somebody else held it all the time.
+            CommandError: the node has no quorum, or the lock request timed out.
         """
         lock = self.root / "priv/lock/domain-ha"
         for attempt in range(LOCK_TRIES):
@@ -163,9 +164,9 @@ class Files:
                 lock.rmdir()
 
 
-def _decoded(text: str) -> Status:
+def _decode_status(text: str) -> Status:
     return dict(json.loads(text)) if text.strip() else {}
 
 
-def _encoded(status: Status) -> str:
+def _encode_status(status: Status) -> str:
     return json.dumps(status, separators=(",", ":"))

@@ -1,4 +1,7 @@
-"""A daemon's lock in /etc/pve/priv/lock: held by renewing it, lost with quorum, free to others when it has expired."""
+"""An HA daemon's lock in /etc/pve/priv/lock.
+
+The holder must renew the lock and loses it without quorum. Another daemon can acquire the lock after it expires.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ from pathlib import Path
 
 
 class Lock:
-    """One lock of one daemon. `held` is what its last try gave."""
+    """A lock of one daemon. `held` is the result of the last attempt to acquire or renew the lock."""
 
     def __init__(self, path: Path, lifetime: float, log: Callable[[str], None]) -> None:
         self._path, self._lifetime, self._log = path, lifetime, log
@@ -17,8 +20,8 @@ class Lock:
         self.held = False
 
     def hold(self) -> bool:
-        """Take or renew it."""
-        error = self._try()
+        """Acquire or renew the lock, and return whether it is held."""
+        error = self._acquire_or_renew()
         if error and self.held:
             self._log(f"lost lock '{self._path.name} - {error}")
         if not error and not self.held:
@@ -28,25 +31,25 @@ class Lock:
             self._renewed = time.monotonic()
         return self.held
 
-    def _try(self) -> str:
-        """Why it cannot be held; '' when it is."""
-        mine = self._renewed is not None and time.monotonic() - self._renewed < self._lifetime
+    def _acquire_or_renew(self) -> str:
+        """Try to acquire or renew the lock. Return the error message, or '' on success."""
+        unexpired = self._renewed is not None and time.monotonic() - self._renewed < self._lifetime
         try:
-            if mine:
+            if unexpired:
                 os.utime(self._path)
                 return ""
             self._path.mkdir()
         except FileExistsError:
-            return self._ask()
+            return self._acquire_if_expired()
         except OSError as error:
-            if mine and isinstance(error, FileNotFoundError):
+            if unexpired and isinstance(error, FileNotFoundError):
                 self._renewed = None
-                return self._try()
-            return f"{'cfs lock update failed' if mine else 'cannot take it'} - {error.strerror}"
+                return self._acquire_or_renew()
+            return f"{'cfs lock update failed' if unexpired else 'cannot take it'} - {error.strerror}"
         return ""
 
-    def _ask(self) -> str:
-        """Somebody has it: ask pmxcfs whether its time is over, and if so take it at once."""
+    def _acquire_if_expired(self) -> str:
+        """Ask pmxcfs to remove the existing lock if it has expired, then try to acquire it. Return the error or ''."""
         try:
             os.utime(self._path, (0, 0))
             self._path.mkdir()
@@ -55,7 +58,7 @@ class Lock:
         return ""
 
     def release(self) -> None:
-        """Give it back."""
+        """Release the lock if it is held."""
         if self.held:
             self.held, self._renewed = False, None
             try:

@@ -1,6 +1,6 @@
-"""The HA agent of one node: when it holds its lock and the watchdog, and what it does with its guests.
+"""The decision logic of the LRM: when it holds its lock and the watchdog, and how it starts, stops and moves guests.
 
-As with the manager, the world is handed in.
+As with the CRM, the caller supplies all access to the node.
 """
 
 from __future__ import annotations
@@ -19,58 +19,58 @@ _MOVES = ("migrate", "relocate")
 
 
 class Node(Protocol):
-    """What the agent needs of its node."""
+    """The operations that the LRM needs from its node."""
 
     def log(self, message: str, *, warning: bool = False) -> None:
-        """Put a line into the journal."""
+        """Write a message to the system journal."""
 
     def is_quorate(self) -> bool:
-        """Has the node quorum?"""
+        """Return whether the node is quorate."""
 
     def hold_lock(self) -> bool:
-        """Take or renew the agent's lock."""
+        """Acquire or renew the LRM lock."""
 
     def release_lock(self) -> None:
-        """Give it back."""
+        """Release the LRM lock."""
 
     def open_watchdog(self) -> bool:
-        """Open the watchdog unless it is."""
+        """Open the watchdog if necessary, and return whether it is open."""
 
     def update_watchdog(self) -> None:
-        """Say that the agent lives."""
+        """Reset the watchdog timer."""
 
     def close_watchdog(self) -> None:
-        """Give the watchdog up in good order."""
+        """Close the watchdog cleanly, so that it does not reset the node."""
 
     def is_settled(self, sid: str, wanted: str) -> bool:
-        """Is the guest here and already what is wanted (`started` or `stopped`)?"""
+        """Return whether the guest is already in the wanted state (`started` or `stopped`) on this node."""
 
     def work(self, sid: str, order: str, service: Mapping[str, Any]) -> None:
-        """Begin to carry out an order without waiting for its end."""
+        """Start executing a command without waiting for it to finish."""
 
     def done(self) -> dict[str, int]:
-        """The orders that have ended since the last question: sid and exit code."""
+        """Return the exit codes of the commands that finished since the last call, by service ID."""
 
 
 def active_services(status: Mapping[str, Any], node: str) -> int:
-    """How many guests keep a node's agent, and with it its watchdog, active."""
+    """Count the resources that keep a node's LRM, and therefore its watchdog, active."""
     return sum(
-        node in (one["node"], one.get("target")) and one["state"] not in _INACTIVE
-        for one in status.get("service_status", {}).values()
+        node in (service["node"], service.get("target")) and service["state"] not in _INACTIVE
+        for service in status.get("service_status", {}).values()
     )
 
 
 def is_to_be_fenced(status: Mapping[str, Any], node: str) -> bool:
-    """Does the manager wait for a node's lock to expire?"""
+    """Return whether the CRM is waiting for the node's LRM lock to expire."""
     services = status.get("service_status", {}).values()
-    fenced = any(one["node"] == node and one["state"] == "fence" for one in services)
+    fenced = any(service["node"] == node and service["state"] == "fence" for service in services)
     return fenced or status.get("node_status", {}).get(node) == FENCE
 
 
 class Agent:
-    """The agent's state, mode and results: what stands in lrm_status.
+    """The LRM's state machine. Its state, mode and results are the content of lrm_status.
 
-    `stop` is how the daemon is to end, once it is: `restart`, `reboot` or `poweroff`.
+    `stop` is None until the daemon is asked to stop, and then gives the reason: `restart`, `reboot` or `poweroff`.
     """
 
     def __init__(self, name: str, node: Node, timing: Timing) -> None:
@@ -86,18 +86,18 @@ class Agent:
         self._drained = False
 
     def report(self, now: float) -> dict[str, Any]:
-        """The content of lrm_status."""
+        """Return the content of lrm_status."""
         return {"state": self.state, "mode": self.mode, "timestamp": int(now), "results": self.results}
 
     @property
     def busy(self) -> bool:
-        """Is anything being done?"""
+        """Whether any command is still running."""
         return bool(self._running)
 
     def round(self, status: Mapping[str, Any], resources: Mapping[str, Mapping[str, str]]) -> float | None:
-        """Act once on what the manager says; returns seconds until the next round, None when the agent may end."""
+        """Run one round on the CRM's status. Return the seconds until the next round, or None when the LRM may exit."""
         self._choose_mode(status)
-        if self.stop and self._may_end(status):
+        if self.stop and self._may_exit(status):
             return None
         if self.state == WAIT:
             return self._wait(status)
@@ -105,7 +105,7 @@ class Agent:
             return self._timing.idle_round
         self._drained = False
         if is_to_be_fenced(status, self._name):
-            return self._be_fenced()
+            return self._await_fencing()
         if not (self._node.is_quorate() and self._node.hold_lock()):
             return self._without_lock()
         if self.state == LOST:
@@ -125,7 +125,8 @@ class Agent:
         if self.stop:
             if not self._announced:
                 self._announce()
-            # Maintenance overrides the policy: the manager sends nobody home to a node that is going down.
+            # Maintenance mode overrides the shutdown policy, so the CRM moves no guest back to a node that is going
+            # down.
             if self.mode != "maintenance":
                 self.mode = "shutdown" if self.stop == "poweroff" else "restart"
         elif status.get("node_request", {}).get(self._name, {}).get("maintenance"):
@@ -142,30 +143,30 @@ class Agent:
             self._node.log(in_maintenance if self.mode == "maintenance" else "restart LRM, freeze all services")
             return
         self._node.log("got shutdown request with shutdown policy 'conditional'")
-        what = (
+        message = (
             "reboot LRM, stop and freeze all services" if self.stop == "reboot" else "shutdown LRM, stop all services"
         )
-        self._node.log(what)
+        self._node.log(message)
 
-    def _may_end(self, status: Mapping[str, Any]) -> bool:
-        """While it stops: once nothing here is active any more, it lets go of everything."""
+    def _may_exit(self, status: Mapping[str, Any]) -> bool:
+        """Return whether the stopping LRM may exit. Release the lock and the watchdog once nothing is active."""
         self._waited += self._timing.idle_round
         limit = self._timing.give_up_lost if self.state == LOST else self._timing.give_up_stop
-        stays = self._stays_for(status)
-        if self.state != WAIT and (stays or self.busy) and self._waited < limit:
+        guests_pending = self._has_pending_guests(status)
+        if self.state != WAIT and (guests_pending or self.busy) and self._waited < limit:
             return False
-        if not stays and not self.busy and self.state != LOST:
-            self._let_go()
+        if not guests_pending and not self.busy and self.state != LOST:
+            self._release_watchdog_and_lock()
         return True
 
-    def _stays_for(self, status: Mapping[str, Any]) -> bool:
-        """Is there still a guest to be frozen, or where the machine itself goes down, to be stopped?"""
+    def _has_pending_guests(self, status: Mapping[str, Any]) -> bool:
+        """Return whether a guest must still be frozen or, if the node is going down, stopped."""
         if self.stop != "poweroff" and active_services(status, self._name):
             return True
-        mine = [sid for sid, one in status.get("service_status", {}).items() if one["node"] == self._name]
-        return self.stop != "restart" and any(not self._node.is_settled(sid, "stopped") for sid in mine)
+        local_sids = [sid for sid, service in status.get("service_status", {}).items() if service["node"] == self._name]
+        return self.stop != "restart" and any(not self._node.is_settled(sid, "stopped") for sid in local_sids)
 
-    def _let_go(self) -> None:
+    def _release_watchdog_and_lock(self) -> None:
         self._node.close_watchdog()
         self._node.release_lock()
 
@@ -178,8 +179,8 @@ class Agent:
             return self._timing.busy_round
         return self._timing.idle_round
 
-    def _be_fenced(self) -> float:
-        """Renew neither lock nor watchdog: this resets the node, and then the manager gets the lock."""
+    def _await_fencing(self) -> float:
+        """Renew neither the lock nor the watchdog. The watchdog then resets the node, and the CRM acquires the lock."""
         if self.state != LOST:
             during = " during maintenance mode" if self.state == MAINTENANCE else ""
             self._node.log(f"node needs to be fenced{during} - releasing agent_lock", warning=True)
@@ -200,16 +201,19 @@ class Agent:
         if status.get("disarm"):
             ignoring = status["disarm"]["mode"] == "ignore"
             if not self.busy and (ignoring or not active_services(status, self._name)):
-                self._let_go()
+                self._release_watchdog_and_lock()
                 self._enter(WAIT)
                 self.mode = "disarm"
                 return self._timing.idle_round
             return self._timing.busy_round
-        mine = any(self._name in (one["node"], one.get("target")) for one in status.get("service_status", {}).values())
-        self._idle_rounds = 0 if mine or self.busy else self._idle_rounds + 1
+        has_services = any(
+            self._name in (service["node"], service.get("target"))
+            for service in status.get("service_status", {}).values()
+        )
+        self._idle_rounds = 0 if has_services or self.busy else self._idle_rounds + 1
         if self._idle_rounds > IDLE_AGENT_ROUNDS * self._timing.haste:
             self._node.log("node had no service configured for 60 rounds, going idle.")
-            self._let_go()
+            self._release_watchdog_and_lock()
             self._enter(WAIT)
         return self._timing.busy_round
 
@@ -217,33 +221,33 @@ class Agent:
         if self.state == ACTIVE:
             self._enter(MAINTENANCE)
         if not active_services(status, self._name) and not self.busy:
-            self._let_go()
+            self._release_watchdog_and_lock()
             self._drained = True
         return self._timing.idle_round
 
     def _work(self, status: Mapping[str, Any], resources: Mapping[str, Mapping[str, str]]) -> None:
-        """Begin what is ordered and not begun yet."""
+        """Start the commands that the CRM has issued and that have not been started yet."""
         self.collect(resources)
         services = status.get("service_status", {})
-        known = {one.get("uid") for one in services.values()}
+        known = {service.get("uid") for service in services.values()}
         sids = {result["sid"] for uid, result in self.results.items() if uid in known}
         self.results = {
             uid: result for uid, result in self.results.items() if uid in known or result["sid"] not in sids
         }
         for sid, service in sorted(services.items()):
-            order = self._order_for(service)
-            if order is None or service["node"] != self._name or sid in self._running:
+            command = self._command_for(service)
+            if command is None or service["node"] != self._name or sid in self._running:
                 continue
             if service["uid"] in self.results:
                 continue
-            if order in ("started", "stopped") and self._node.is_settled(sid, order):
+            if command in ("started", "stopped") and self._node.is_settled(sid, command):
                 self._tries.pop(sid, None)
-                self._record(service["uid"], sid, order, SUCCESS)
+                self._record(service["uid"], sid, command, SUCCESS)
             elif len(self._running) < WORKERS:
-                self._running[sid] = (service["uid"], order)
-                self._node.work(sid, order, service)
+                self._running[sid] = (service["uid"], command)
+                self._node.work(sid, command, service)
 
-    def _order_for(self, service: Mapping[str, Any]) -> str | None:
+    def _command_for(self, service: Mapping[str, Any]) -> str | None:
         if self.stop in ("reboot", "poweroff") and service["state"] in _WANTED | {"freeze": ""}:
             return "stopped"
         if self.stop:
@@ -253,11 +257,11 @@ class Agent:
         return _WANTED.get(service["state"])
 
     def collect(self, resources: Mapping[str, Mapping[str, str]]) -> bool:
-        """Take in what has ended; was there anything?"""
-        ended = self._node.done()
-        for sid, code in ended.items():
-            uid, order = self._running.pop(sid)
-            if order == "started" and code not in (SUCCESS, WRONG_NODE):
+        """Record the results of finished commands, and return whether any command finished."""
+        finished = self._node.done()
+        for sid, code in finished.items():
+            uid, command = self._running.pop(sid)
+            if command == "started" and code not in (SUCCESS, WRONG_NODE):
                 self._tries[sid] = self._tries.get(sid, 0) + 1
                 limit = int(resources.get(sid, {}).get("max_restart", "1"))
                 self._node.log(f"unable to start service {sid}", warning=True)
@@ -266,9 +270,9 @@ class Agent:
                     continue
                 code = ERROR
             self._tries.pop(sid, None)
-            self._record(uid, sid, order, code)
-        return bool(ended)
+            self._record(uid, sid, command, code)
+        return bool(finished)
 
-    def _record(self, uid: str, sid: str, order: str, code: int) -> None:
+    def _record(self, uid: str, sid: str, command: str, code: int) -> None:
         self.results = {old: result for old, result in self.results.items() if result["sid"] != sid}
-        self.results[uid] = {"sid": sid, "state": order, "exit_code": code}
+        self.results[uid] = {"sid": sid, "state": command, "exit_code": code}

@@ -1,4 +1,4 @@
-"""pve-ha-lrm: this node's agent. Guests are started, stopped and moved by processes of their own."""
+"""The emulated pve-ha-lrm. Worker processes start, stop and move the guests."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ WORK_POLL = 0.2
 
 
 class Lrm:
-    """The agent on its node; it is the `Node` of its decisions."""
+    """The LRM daemon of one node. It implements `Node` for the decision logic."""
 
     def __init__(self, settings: NodeSettings, rounds: Rounds, files: Files) -> None:
         self._settings, self._rounds, self._files = settings, rounds, files
@@ -37,64 +37,64 @@ class Lrm:
         self._next = 0.0
 
     def log(self, message: str, *, warning: bool = False) -> None:
-        """A line of the journal."""
+        """Write a message to the system journal."""
         self._rounds.log(message, warning=warning)
 
     def is_quorate(self) -> bool:
-        """Has the node quorum?"""
+        """Return whether the node is quorate."""
         return self._files.is_quorate()
 
     def hold_lock(self) -> bool:
-        """Take or renew the agent's lock."""
+        """Acquire or renew the LRM lock."""
         return self._lock.hold()
 
     def release_lock(self) -> None:
-        """Give it back."""
+        """Release the LRM lock."""
         self._lock.release()
 
     def open_watchdog(self) -> bool:
-        """Open the watchdog unless it is."""
+        """Open the watchdog if necessary, and return whether it is open."""
         return self._watchdog.open()
 
     def update_watchdog(self) -> None:
-        """Say that the agent lives."""
+        """Reset the watchdog timer."""
         self._watchdog.update()
 
     def close_watchdog(self) -> None:
-        """Give the watchdog up in good order."""
+        """Close the watchdog cleanly, so that it does not reset the node."""
         self._watchdog.close()
 
     def is_settled(self, sid: str, wanted: str) -> bool:
-        """Is the guest here and already what is wanted?"""
-        kind, vmid = _guest(sid)
+        """Return whether the guest is already in the wanted state on this node."""
+        kind, vmid = _parse_sid(sid)
         if wanted == "stopped":
             return not guests.pid(kind, vmid)
         return bool(guests.pid(kind, vmid)) and (ETC_PVE / guests.path(kind, vmid)).exists()
 
     def work(self, sid: str, order: str, service: Mapping[str, Any]) -> None:
-        """Begin in a process of its own."""
-        words = {"started": "starting", "stopped": "stopping"}
-        if order in words:
-            self.log(f"{words[order]} service {sid}")
+        """Start a worker process that executes the command."""
+        log_verbs = {"started": "starting", "stopped": "stopping"}
+        if order in log_verbs:
+            self.log(f"{log_verbs[order]} service {sid}")
         argv = [sys.executable, "-ISB", str(LIB / "main.py"), "ha.worker", sid, order, str(service.get("target", ""))]
         timeout = {"PVELAB_TIMEOUT": str(service["timeout"])} if "timeout" in service else {}
         env = {"PATH": PATH, "LANG": "C.UTF-8", "HOME": "/root", **timeout}
         self._workers[os.posix_spawn(sys.executable, argv, env)] = sid
 
     def done(self) -> dict[str, int]:
-        """The workers that have ended."""
-        ended = {}
+        """Return the exit codes of the workers that have finished, by service ID."""
+        finished = {}
         for pid in list(self._workers):
-            found, status = os.waitpid(pid, os.WNOHANG)
-            if found:
+            exited_pid, status = os.waitpid(pid, os.WNOHANG)
+            if exited_pid:
                 code = os.waitstatus_to_exitcode(status)
-                ended[self._workers.pop(pid)] = code if code in range(9) else ERROR
-        return ended
+                finished[self._workers.pop(pid)] = code if code in range(9) else ERROR
+        return finished
 
     def round(self) -> float | None:
-        """Once; while guests are being worked on it only looks whether they are ready."""
+        """Run one round. While workers are running and the next round is not due, only poll for their results."""
         if self._rounds.stopping and self._agent.stop is None:
-            self._agent.stop = _how_the_node_ends()
+            self._agent.stop = _stop_reason()
             self._next = 0.0
         if self._agent.busy and time.monotonic() < self._next:
             if self._agent.collect(self._files.resources()):
@@ -112,13 +112,13 @@ class Lrm:
             self._files.write_lrm_status(self._settings.name, self._agent.report(time.time()))
 
 
-def _guest(sid: str) -> tuple[guests.Kind, int]:
+def _parse_sid(sid: str) -> tuple[guests.Kind, int]:
     kind, _, vmid = sid.partition(":")
     return (guests.QEMU if kind == "vm" else guests.LXC), int(vmid)
 
 
-def _how_the_node_ends() -> str:
-    """`reboot` or `poweroff` when PID 1 says so, `restart` when only we are to stop."""
+def _stop_reason() -> str:
+    """Return `reboot` or `poweroff` if PID 1 reports a shutdown, or `restart` if only this daemon is stopping."""
     try:
         return str(client.ask({"op": "ending"}).get("ending") or "restart")
     except OSError:
@@ -126,7 +126,7 @@ def _how_the_node_ends() -> str:
 
 
 def main(_argv: list[str]) -> int:
-    """Be pve-ha-lrm until SIGTERM."""
+    """Run pve-ha-lrm until SIGTERM."""
     rounds = Rounds("pve-ha-lrm")
     rounds.log("status change startup => wait_for_agent_lock")
     rounds.run(Lrm(NodeSettings.load(), rounds, Files(ETC_PVE)).round)

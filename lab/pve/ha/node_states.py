@@ -1,4 +1,4 @@
-"""The manager's word for each node: online, maintenance, unknown, fence, gone."""
+"""The state that the CRM assigns to each node: online, maintenance, unknown, fence or gone."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ ONLINE, MAINTENANCE, UNKNOWN, FENCE, GONE = "online", "maintenance", "unknown", 
 
 
 class NodeStates:
-    """Follows the nodes from round to round; `states` is the `node_status` of manager_status."""
+    """The node states across CRM rounds. `states` is the `node_status` field of manager_status."""
 
     def __init__(self, states: dict[str, str], timing: Timing, log: Callable[[str], None]) -> None:
         self.states = states
@@ -19,14 +19,14 @@ class NodeStates:
         self._left: dict[str, float] = {}
 
     def enter(self, node: str, state: str) -> None:
-        """Change a node's state, and say so."""
+        """Set a node's state and log the change."""
         old = self.states.get(node, UNKNOWN)
         self.states[node] = state
         if old != state:
             self._log(f"node '{node}': state changed from '{old}' => '{state}'")
 
     def update(self, members: Mapping[str, bool], modes: Mapping[str, str], now: float) -> None:
-        """Take in who is in the partition, and the mode of every node's agent."""
+        """Update the states from the partition's membership and the mode of each node's LRM."""
         for node, online in members.items():
             self._left.pop(node, None)
             state = self.states.get(node, UNKNOWN)
@@ -45,16 +45,16 @@ class NodeStates:
                 del self.states[node]
 
     def is_alive(self, node: str) -> bool:
-        """Does it take part, be it in maintenance?"""
+        """Return whether the node is online or in maintenance."""
         return self.states.get(node) in (ONLINE, MAINTENANCE)
 
     def is_lost(self, node: str, now: float) -> bool:
-        """Has it been away for so long that it is to be fenced?"""
+        """Return whether the node has been offline for longer than the fence delay."""
         if self.is_alive(node):
             return False
         return now - self._last_online.setdefault(node, now) > self._timing.fence_delay
 
     @property
     def online(self) -> frozenset[str]:
-        """The nodes that can take guests."""
+        """The nodes that can receive guests."""
         return frozenset(node for node, state in self.states.items() if state == ONLINE)

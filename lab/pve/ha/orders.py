@@ -1,4 +1,4 @@
-"""Orders to the manager: what `ha-manager crm-command` queues, and what the manager makes of each. Pure."""
+"""The commands that `ha-manager crm-command` queues, and how the CRM applies them. This module does no I/O."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ DISARM, ARM = "disarm-ha", "arm-ha"
 
 
 def obey(manager: Manager, line: str) -> None:
-    """Do what one queued line says, or say in the journal why not: whoever queued it was told 0 long ago."""
-    words = line.split()
-    match words:
+    """Apply one queued command, or log why it is rejected. The client that queued it has already exited with 0."""
+    tokens = line.split()
+    match tokens:
         case [("migrate" | "relocate") as verb, sid, node]:
             _move(manager, line, verb, sid, node)
         case ["stop", sid, seconds] if seconds.isdigit():
@@ -42,8 +42,8 @@ def _move(manager: Manager, line: str, verb: str, sid: str, node: str) -> None:
         manager.warn(f"crm command error - node not online: {line}")
     elif service["node"] == node:
         manager.log(f"ignore crm command - service already on target node: {line}")
-    elif rivals := manager.rivals_on(sid, node):
-        conflict = f"service '{rivals[0]}' on node '{node}' in negative affinity with service '{sid}'"
+    elif conflicting := manager.rivals_on(sid, node):
+        conflict = f"service '{conflicting[0]}' on node '{node}' in negative affinity with service '{sid}'"
         manager.warn(f"crm command '{line}' error - {conflict}")
     else:
         manager.log(f"got crm command: {line}")

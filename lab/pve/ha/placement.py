@@ -1,4 +1,4 @@
-"""Where a guest of HA should be: affinity rules or groups, what is there already, the number of guests. Pure."""
+"""Pure node selection for HA resources, based on affinity rules or groups, current placement and guest counts."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from .section import Section
 
 @dataclass(frozen=True, slots=True)
 class Preference:
-    """The nodes a guest may or should be on, with priorities (larger is preferred); `strict`: on no others.
+    """A resource's node affinity: nodes with priorities, of which the highest is preferred.
 
-    `away` turns it round: they are those to avoid.
+    `strict` forbids all other nodes. `away` inverts the rule, so that `nodes` are the nodes to avoid.
     """
 
     nodes: Mapping[str, int]
@@ -21,7 +21,7 @@ class Preference:
     away: bool = False
 
     def rank(self, node: str) -> int | None:
-        """How much a node is preferred; None where the guest may not be there."""
+        """Return the node's priority, or None if the resource must not run there."""
         if (node in self.nodes) != self.away:
             return 0 if self.away else self.nodes[node]
         return None if self.strict else -1
@@ -29,35 +29,35 @@ class Preference:
 
 @dataclass(frozen=True, slots=True)
 class Affinities:
-    """What the configuration says of places: preferences by sid, and sets of guests together or apart."""
+    """The placement constraints: node affinities by service ID, and sets of resources to keep together or apart."""
 
     preferences: Mapping[str, Preference] = field(default_factory=dict)
     together: tuple[frozenset[str], ...] = ()
     apart: tuple[frozenset[str], ...] = ()
 
     def mates(self, sid: str) -> frozenset[str]:
-        """The guests that must be where this one is."""
-        return frozenset().union(*(each for each in self.together if sid in each)) - {sid}
+        """Return the resources that must run on the same node as *sid*."""
+        return frozenset().union(*(group for group in self.together if sid in group)) - {sid}
 
     def rivals(self, sid: str) -> frozenset[str]:
-        """The guests that must not be where this one is: whoever it or a mate is kept apart from, and their mates."""
-        found: set[str] = set()
-        for each in self.apart:
-            if sid in each:
-                found.update(each, *(self.mates(other) for other in each - {sid}))
-            elif mates := self.mates(sid) & each:
-                found.update(each - mates)
-        return frozenset(found) - {sid}
+        """Return the resources that must not share a node with *sid*, directly or through a positive affinity."""
+        peers: set[str] = set()
+        for group in self.apart:
+            if sid in group:
+                peers.update(group, *(self.mates(other) for other in group - {sid}))
+            elif positive_peers := self.mates(sid) & group:
+                peers.update(group - positive_peers)
+        return frozenset(peers) - {sid}
 
 
 def priorities(text: str) -> dict[str, int]:
-    """`pve01:2,pve02` as nodes with priorities, 0 where none is given."""
-    pairs = (word.partition(":") for word in text.replace(";", ",").split(",") if word.strip())
+    """Parse a list such as `pve01:2,pve02` into priorities by node. The default priority is 0."""
+    pairs = (entry.partition(":") for entry in text.replace(";", ",").split(",") if entry.strip())
     return {name.strip(): int(number or 0) for name, _, number in pairs}
 
 
 def from_rules(rules: Mapping[str, Section]) -> Affinities:
-    """The rules that are in force: enabled, and not about a single guest where they are about several."""
+    """Build the constraints from the enabled rules. A resource affinity rule with a single resource is ignored."""
     preferences: dict[str, Preference] = {}
     sets: dict[str, list[frozenset[str]]] = {"positive": [], "negative": []}
     for rule in rules.values():
@@ -66,29 +66,29 @@ def from_rules(rules: Mapping[str, Section]) -> Affinities:
             continue
         if rule.type == "node-affinity":
             strict, away = rule.options.get("strict", "0") == "1", rule.options.get("affinity") == "negative"
-            wanted = Preference(priorities(rule.options.get("nodes", "")), strict, away)
+            preference = Preference(priorities(rule.options.get("nodes", "")), strict, away)
             for sid in sids:
-                preferences.setdefault(sid, wanted)
+                preferences.setdefault(sid, preference)
         elif len(sids) > 1:
             sets.setdefault(rule.options.get("affinity", ""), []).append(frozenset(sids))
-    together = _merged(sets["positive"])
-    for each in together:
-        shared = [preferences[sid] for sid in sorted(each) if sid in preferences]
-        preferences |= dict.fromkeys(each, shared[0]) if shared else {}
+    together = _merge_overlapping(sets["positive"])
+    for group in together:
+        shared = [preferences[sid] for sid in sorted(group) if sid in preferences]
+        preferences |= dict.fromkeys(group, shared[0]) if shared else {}
     return Affinities(preferences, together, tuple(sets["negative"]))
 
 
-def _merged(sets: Iterable[frozenset[str]]) -> tuple[frozenset[str], ...]:
-    """Sets that share a guest are one."""
-    found: list[frozenset[str]] = []
-    for each in sets:
-        touched = [one for one in found if one & each]
-        found = [one for one in found if not one & each] + [each.union(*touched)]
-    return tuple(found)
+def _merge_overlapping(sets: Iterable[frozenset[str]]) -> tuple[frozenset[str], ...]:
+    """Merge the sets that share a resource."""
+    merged: list[frozenset[str]] = []
+    for group in sets:
+        overlapping = [other for other in merged if other & group]
+        merged = [other for other in merged if not other & group] + [group.union(*overlapping)]
+    return tuple(merged)
 
 
 def from_groups(groups: Mapping[str, Section], resources: Mapping[str, Mapping[str, str]]) -> Affinities:
-    """What the groups of Proxmox VE 8 ask for."""
+    """Build the constraints from Proxmox VE 8 HA groups."""
     preferences = {}
     for sid, options in resources.items():
         group = groups.get(options.get("group", ""))
@@ -100,15 +100,16 @@ def from_groups(groups: Mapping[str, Section], resources: Mapping[str, Mapping[s
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """One guest to be placed.
+    """A request to select a node for one resource.
 
     Attributes:
-        sid, current: the guest, and where it is.
-        online: the nodes that can take guests.
-        placed: on which of them every other guest of HA takes a place: on its way on both, the one it goes to last.
-        excluded: where it has failed to start.
-        failback: does it move back to a better node?
-        home: where it returns after that node's maintenance.
+        sid, current: the resource and its current node.
+        online: the nodes that can receive guests.
+        placed: the online nodes that each other resource occupies. A migrating resource occupies its source and then
+            its target.
+        excluded: the nodes on which the resource failed to start.
+        failback: whether the resource moves back to a node with a higher priority.
+        home: the node to which the resource returns after that node's maintenance.
     """
 
     sid: str
@@ -120,21 +121,21 @@ class Question:
     home: str | None = None
 
 
-def best_node(question: Question, affinities: Affinities) -> str | None:
-    """The node a guest should be on; None when no node is fit."""
-    wanted = affinities.preferences.get(question.sid, Preference({}, strict=False))
-    ranks = {node: rank for node in question.online - question.excluded if (rank := wanted.rank(node)) is not None}
-    rivals = {node for sid in affinities.rivals(question.sid) for node in question.placed.get(sid, ())}
-    mates = Counter(question.placed[sid][-1] for sid in affinities.mates(question.sid) if question.placed.get(sid))
-    current = question.current
-    if not question.failback and current in ranks and (mates[current] or current not in rivals):
+def best_node(request: Question, affinities: Affinities) -> str | None:
+    """Return the node on which the resource should run, or None if no node is eligible."""
+    preference = affinities.preferences.get(request.sid, Preference({}, strict=False))
+    ranks = {node: rank for node in request.online - request.excluded if (rank := preference.rank(node)) is not None}
+    forbidden_nodes = {node for sid in affinities.rivals(request.sid) for node in request.placed.get(sid, ())}
+    peer_counts = Counter(request.placed[sid][-1] for sid in affinities.mates(request.sid) if request.placed.get(sid))
+    current = request.current
+    if not request.failback and current in ranks and (peer_counts[current] or current not in forbidden_nodes):
         return current
-    best = {node for node, rank in ranks.items() if rank == max(ranks.values())} - rivals
-    homes = sorted(best & mates.keys(), key=lambda node: (-mates[node], node))
-    best = set(homes[:1]) or best
-    if question.home in best:
-        return question.home
+    best = {node for node, rank in ranks.items() if rank == max(ranks.values())} - forbidden_nodes
+    peer_nodes = sorted(best & peer_counts.keys(), key=lambda node: (-peer_counts[node], node))
+    best = set(peer_nodes[:1]) or best
+    if request.home in best:
+        return request.home
     if current in best:
         return current
-    load = Counter(node for places in question.placed.values() for node in places)
+    load = Counter(node for places in request.placed.values() for node in places)
     return min(best, key=lambda node: (load[node], node), default=None)

@@ -1,4 +1,4 @@
-"""What `qm` and `pct` do with a guest of HA: they ask HA for it, and return before anything has happened."""
+"""How `qm` and `pct` handle an HA resource: they send a request to HA and return before it is executed."""
 
 from __future__ import annotations
 
@@ -15,29 +15,29 @@ _SHUTDOWN_SECONDS = "60"
 
 
 def request(kind: Kind, argv: list[str]) -> int | None:
-    """Turn a command that starts, stops, moves or destroys into an order to HA; None where it is not HA's business.
+    """Turn a start, stop or migrate command into an HA request and return its exit code, or None if HA is not involved.
 
     Raises:
-        CommandError: HA refuses it, or a guest of HA is to be destroyed.
+        CommandError: HA refuses the request, or an HA resource would be destroyed without `--purge`.
     """
-    words, options = arguments.split(argv[1:])
-    if not words:
+    args, options = arguments.split(argv[1:])
+    if not args:
         return None
-    sid = f"{'vm' if kind is QEMU else 'ct'}:{words[0]}"
+    sid = f"{'vm' if kind is QEMU else 'ct'}:{args[0]}"
     files = Files()
     if not is_managed(files, sid):
         return None
     if argv[0] == "destroy":
         if "purge" not in options:
             raise CommandError(
-                f"unable to remove {kind.word} {words[0]} - used in HA resources and purge parameter not set."
+                f"unable to remove {kind.word} {args[0]} - used in HA resources and purge parameter not set."
             )
         return None
-    if argv[0] == "migrate" and len(words) < 2:
+    if argv[0] == "migrate" and len(args) < 2:
         return None
-    said, order = _order(argv[0], sid, words, options)
-    print(f"Requesting HA {said.format(guest=f'{kind.word} {words[0]}')}", flush=True)
-    return cli.run(Context(NodeSettings.load(), files), order)
+    description, ha_argv = _build_request(argv[0], sid, args, options)
+    print(f"Requesting HA {description.format(guest=f'{kind.word} {args[0]}')}", flush=True)
+    return cli.run(Context(NodeSettings.load(), files), ha_argv)
 
 
 def is_managed(files: Files, sid: str) -> bool:
@@ -48,10 +48,10 @@ def is_managed(files: Files, sid: str) -> bool:
     return (files.manager_status().get("disarm") or {}).get("mode") != "ignore"
 
 
-def _order(verb: str, sid: str, words: list[str], options: dict[str, str]) -> tuple[str, list[str]]:
+def _build_request(verb: str, sid: str, args: list[str], options: dict[str, str]) -> tuple[str, list[str]]:
     if verb == "start":
         return "start for {guest}", ["set", sid, "--state", "started"]
     if verb == "migrate":
-        return f"migration for {{guest}} to node {words[1]}", ["crm-command", "migrate", sid, words[1]]
+        return f"migration for {{guest}} to node {args[1]}", ["crm-command", "migrate", sid, args[1]]
     seconds = "0" if verb == "stop" else options.get("timeout", _SHUTDOWN_SECONDS)
     return "stop for {guest}", ["crm-command", "stop", sid, seconds]

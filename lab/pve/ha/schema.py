@@ -1,4 +1,4 @@
-"""Checks of parameters as PVE's schemas have them, with their texts."""
+"""Parameter validation with the rules and error messages of the Proxmox VE schemas."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ _RULE = re.compile(r"[a-z][a-z0-9_-]+", re.IGNORECASE)
 
 
 def refused(key: str, reason: str, usage: str) -> CommandError:
-    """The error of one parameter."""
+    """Return the verification error for one parameter."""
     return CommandError(f"400 Parameter verification failed.\n{key}: {reason}\n{usage}")
 
 
-def invalid(key: str, what: str, usage: str) -> CommandError:
-    """One whose form is wrong: perl ends that text with a line's end of its own."""
-    return refused(key, f"invalid format - {what}\n", usage)
+def invalid(key: str, reason: str, usage: str) -> CommandError:
+    """Return the error for a parameter with an invalid format. Perl ends this message with an extra newline."""
+    return refused(key, f"invalid format - {reason}\n", usage)
 
 
 def sid(text: str, files: Files, usage: str) -> str:
-    """A guest's sid; a bare number is looked up.
+    """Return a guest's service ID, looking up the guest type if *text* is only a VMID.
 
     Raises:
-        CommandError: it is none, or there is no guest of that number.
+        CommandError: the text is not a service ID, or no guest has that VMID.
     """
     if _SID.fullmatch(text):
         return text
@@ -41,51 +41,51 @@ def sid(text: str, files: Files, usage: str) -> str:
 
 
 def one_of(key: str, value: str, choices: Sequence[str], usage: str) -> None:
-    """Refuse what is not in an enumeration."""
+    """Reject a value that is not one of the choices."""
     if value not in choices:
         reason = f"value '{value}' does not have a value in the enumeration '{', '.join(choices)}'"
         raise refused(key, reason, usage)
 
 
 def rule_id(text: str, usage: str) -> None:
-    """Refuse a name that no rule or group can have."""
+    """Reject an invalid rule or group name."""
     if not _RULE.fullmatch(text):
         raise invalid("rule", f"invalid configuration ID '{text}'", usage)
 
 
 def known(options: Mapping[str, str], names: Sequence[str], usage: str) -> None:
-    """Refuse options a command does not have."""
+    """Reject options that the command does not support."""
     for name in options:
         if name not in names:
             raise CommandError(f"Unknown option: {name}\n400 unable to parse option\n{usage}")
 
 
 def flags(options: dict[str, str], names: Sequence[str], usage: str) -> None:
-    """Bring booleans into their one form."""
-    words = {"1": "1", "on": "1", "yes": "1", "true": "1", "0": "0", "off": "0", "no": "0", "false": "0"}
+    """Normalize the named boolean options to "0" or "1" in place, and reject other values."""
+    booleans = {"1": "1", "on": "1", "yes": "1", "true": "1", "0": "0", "off": "0", "no": "0", "false": "0"}
     for name in names:
         if name in options:
-            value = words.get(options[name].lower())
+            value = booleans.get(options[name].lower())
             if value is None:
                 raise refused(name, f"type check ('boolean') failed - got '{options[name]}'", usage)
             options[name] = value
 
 
 def numbers(options: Mapping[str, str], names: Sequence[str], usage: str) -> None:
-    """Refuse what is no number."""
+    """Reject the named options if they are not non-negative integers."""
     for name in names:
         if name in options and not options[name].isdigit():
             raise refused(name, f"type check ('integer') failed - got '{options[name]}'", usage)
 
 
 def same_digest(options: dict[str, str], files: Files, name: str) -> None:
-    """Refuse to change a file that is not the one the caller has read."""
+    """Remove `--digest` from the options, and reject the change if the file no longer has that digest."""
     digest = options.pop("digest", None)
     if digest is not None and digest != files.digest(name):
         raise CommandError("detected modified configuration - file changed by other user? Try again.")
 
 
 def removed(options: dict[str, str]) -> list[str]:
-    """The names given to `--delete`."""
+    """Remove `--delete` from the options, and return the names that it lists."""
     text = options.pop("delete", "")
-    return [word for word in re.split(r"[,; ]+", text) if word]
+    return [name for name in re.split(r"[,; ]+", text) if name]

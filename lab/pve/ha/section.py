@@ -1,4 +1,4 @@
-"""PVE's section files: `type: id` followed by indented `key value` lines. Pure."""
+"""Parsing and formatting of Proxmox VE section files: a `type: id` line followed by indented `key value` lines."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ _FIRST = ("comment", "disable")
 
 @dataclass(slots=True)
 class Section:
-    """One section; options keep their order of reading and are written sorted, with what PVE puts first in front."""
+    """One section. Options are kept in the order read, and written sorted with `comment` and `disable` first."""
 
     type: str
     id: str
@@ -19,7 +19,7 @@ class Section:
 
 
 def parse(text: str) -> dict[str, Section]:
-    """Sections by their id, in the file's order; an option without a value is "1"."""
+    """Return the sections by ID, in file order. An option without a value is read as "1"."""
     sections: dict[str, Section] = {}
     current: Section | None = None
     for line in text.splitlines():
@@ -36,7 +36,7 @@ def parse(text: str) -> dict[str, Section]:
 
 
 def text(sections: Mapping[str, Section], *, flags: tuple[str, ...] = ()) -> str:
-    """The file; options named in `flags` are written without a value."""
+    """Format the sections as a file. The options named in `flags` are written without a value."""
     return "".join(_section(section, flags) for section in sections.values())
 
 
@@ -48,10 +48,10 @@ def _section(section: Section, flags: tuple[str, ...]) -> str:
 
 
 def encoded(comment: str) -> str:
-    """A comment as the rules file holds it: on one line."""
+    """Percent-encode a comment so that it fits on one line of the rules file."""
     return quote(comment, safe=" !\"#$&'()*+,-./;<=>?@[\\]^_`{|}~")
 
 
 def decoded(comment: str) -> str:
-    """What `encoded` was given."""
+    """Decode a percent-encoded comment."""
     return unquote(comment)

@@ -1,4 +1,4 @@
-"""What `ha-manager status` shows, made from the files. Pure."""
+"""Pure formatting of the output of `ha-manager status` from the content of the HA files."""
 
 from __future__ import annotations
 
@@ -10,21 +10,22 @@ from typing import Any
 
 from .timing import DRIFT_SECONDS
 
-_HELD = ("active", "maintenance")
+_WATCHDOG_STATES = ("active", "maintenance")
 
 
 @dataclass(frozen=True, slots=True)
 class Inputs:
-    """Everything the status is made from.
+    """The inputs of the status report.
 
     Attributes:
-        node, quorate, now: the node that is asked.
-        old: a report older than so many seconds is that of a dead daemon.
-        manager: manager_status.
-        agents: every node's lrm_status; None where it cannot be read.
-        resources: the configuration.
-        owners: guest number to node.
-        tells_fencing: from pve-ha-manager 5.1.3 on: the `fencing` line, and watchdogs in the agents' lines.
+        node, quorate, now: the name, quorum state and time of the node that runs the command.
+        old: the age in seconds beyond which a status is attributed to a dead daemon.
+        manager: the content of manager_status.
+        agents: each node's lrm_status, or None if it cannot be read.
+        resources: the configured HA resources.
+        owners: the node of each guest, by VMID.
+        shows_fencing: whether to print the `fencing` line and the LRM watchdog states, as pve-ha-manager does since
+            5.1.3.
     """
 
     node: str
@@ -39,21 +40,21 @@ class Inputs:
 
 
 def lines(inputs: Inputs) -> list[str]:
-    """The report, a line each."""
-    found = ["quorum OK" if inputs.quorate else f"quorum No quorum on node '{inputs.node}'!"]
+    """Return the lines of the status report."""
+    output = ["quorum OK" if inputs.quorate else f"quorum No quorum on node '{inputs.node}'!"]
     manager, disarm = inputs.manager, inputs.manager.get("disarm")
     master = manager.get("master_node") if manager.get("timestamp") else None
     state = _master_state(inputs)
     if master:
         tail = f" - {disarm['state']}, resource mode: {disarm['mode']}" if disarm else ""
-        found.append(f"master {master} ({state}, {_date(manager['timestamp'])}){tail}")
+        output.append(f"master {master} ({state}, {_date(manager['timestamp'])}){tail}")
     if inputs.tells_fencing:
-        found.append(_fencing(state if master else "", disarm))
-    found += [_agent(node, inputs) for node in sorted(manager.get("node_status", {}))]
+        output.append(_fencing_line(state if master else "", disarm))
+    output += [_lrm_line(node, inputs) for node in sorted(manager.get("node_status", {}))]
     services = manager.get("service_status", {})
-    found += [_service(sid, services[sid], inputs) for sid in sorted(services)]
-    found += [_unmanaged(sid, inputs) for sid in sorted(inputs.resources) if sid not in services]
-    return found
+    output += [_service_line(sid, services[sid], inputs) for sid in sorted(services)]
+    output += [_unmanaged_line(sid, inputs) for sid in sorted(inputs.resources) if sid not in services]
+    return output
 
 
 def _master_state(inputs: Inputs) -> str:
@@ -65,7 +66,7 @@ def _master_state(inputs: Inputs) -> str:
     return "detected time drift!" if age < -DRIFT_SECONDS else "active"
 
 
-def _fencing(master_state: str, disarm: Mapping[str, str] | None) -> str:
+def _fencing_line(master_state: str, disarm: Mapping[str, str] | None) -> str:
     if disarm:
         watchdog = "released" if disarm["state"] == "disarmed" else "active"
         return f"fencing {disarm['state']}, resource mode: {disarm['mode']} (CRM watchdog {watchdog})"
@@ -77,12 +78,12 @@ def _date(epoch: int) -> str:
     return time.strftime("%a %b %e %H:%M:%S %Y", time.localtime(epoch))
 
 
-def _agent(node: str, inputs: Inputs) -> str:
-    agent = inputs.agents.get(node)
-    if agent is None:
+def _lrm_line(node: str, inputs: Inputs) -> str:
+    lrm_status = inputs.agents.get(node)
+    if lrm_status is None:
         return f"lrm {node} (unable to read lrm status)"
-    state, mode = str(agent.get("state", "unknown")), str(agent.get("mode", "unknown"))
-    age = inputs.now - agent.get("timestamp", 0)
+    state, mode = str(lrm_status.get("state", "unknown")), str(lrm_status.get("mode", "unknown"))
+    age = inputs.now - lrm_status.get("timestamp", 0)
     shown = state
     if mode in ("maintenance", "disarm"):
         shown = f"{mode} mode"
@@ -92,21 +93,21 @@ def _agent(node: str, inputs: Inputs) -> str:
         shown = "detected time drift!"
     elif mode != "active":
         shown = f"{mode} mode"
-    elif state == "wait_for_agent_lock" and not _active(node, inputs.manager):
+    elif state == "wait_for_agent_lock" and not _has_active_services(node, inputs.manager):
         shown = "idle"
-    watchdog = "active" if state in _HELD and shown != "old timestamp - dead?" else "standby"
+    watchdog = "active" if state in _WATCHDOG_STATES and shown != "old timestamp - dead?" else "standby"
     watchdog = "released" if mode == "disarm" else watchdog
-    words = [shown, *([f"watchdog {watchdog}"] if inputs.tells_fencing else []), _date(agent.get("timestamp", 0))]
-    return f"lrm {node} ({', '.join(words)})"
+    fields = [shown, *([f"watchdog {watchdog}"] if inputs.tells_fencing else []), _date(lrm_status.get("timestamp", 0))]
+    return f"lrm {node} ({', '.join(fields)})"
 
 
-def _active(node: str, manager: Mapping[str, Any]) -> bool:
+def _has_active_services(node: str, manager: Mapping[str, Any]) -> bool:
     from .lrm import active_services
 
     return active_services(manager, node) > 0
 
 
-def _service(sid: str, service: Mapping[str, Any], inputs: Inputs) -> str:
+def _service_line(sid: str, service: Mapping[str, Any], inputs: Inputs) -> str:
     disarm = inputs.manager.get("disarm")
     state, options = str(service["state"]), inputs.resources.get(sid)
     requested = (options or {}).get("state", "started").replace("enabled", "started")
@@ -127,16 +128,16 @@ def _service(sid: str, service: Mapping[str, Any], inputs: Inputs) -> str:
     return f"service {sid} ({service['node']}, {state})"
 
 
-def _unmanaged(sid: str, inputs: Inputs) -> str:
+def _unmanaged_line(sid: str, inputs: Inputs) -> str:
     owner = inputs.owners.get(sid.partition(":")[2])
     ignored = inputs.resources[sid].get("state") == "ignored"
     return f"service {sid} ({owner or '---'}, {('ignored' if ignored else 'queued') if owner else 'not found'})"
 
 
 def full(inputs: Inputs) -> str:
-    """What `--verbose` adds."""
+    """Return the full cluster state that `--verbose` adds."""
     state = {
-        "lrm_status": {node: agent for node, agent in inputs.agents.items() if agent is not None},
+        "lrm_status": {node: lrm_status for node, lrm_status in inputs.agents.items() if lrm_status is not None},
         "manager_status": inputs.manager,
         "quorum": {"node": inputs.node, "quorate": "1" if inputs.quorate else "0"},
     }
@@ -144,12 +145,12 @@ def full(inputs: Inputs) -> str:
 
 
 def pretty(value: Any, depth: int = 0) -> str:
-    """JSON as perl's JSON module lays it out: keys sorted, three blanks, ` : `."""
+    """Format JSON like Perl's JSON module: sorted keys, an indent of three spaces, and ` : ` as the separator."""
     if isinstance(value, Mapping) and value:
         inner, outer = "   " * (depth + 1), "   " * depth
         rows = [f"{inner}{json.dumps(key)} : {pretty(value[key], depth + 1)}" for key in sorted(value)]
         return "{\n" + ",\n".join(rows) + f"\n{outer}}}"
     if isinstance(value, list) and value:
         inner, outer = "   " * (depth + 1), "   " * depth
-        return "[\n" + ",\n".join(inner + pretty(one, depth + 1) for one in value) + f"\n{outer}]"
+        return "[\n" + ",\n".join(inner + pretty(item, depth + 1) for item in value) + f"\n{outer}]"
     return json.dumps(value, ensure_ascii=False)

@@ -1,4 +1,4 @@
-"""The tables of PVE's command lines: box drawing under UTF-8, ASCII in the C locale."""
+"""Tables as the Proxmox VE commands print them: box-drawing characters in UTF-8, and ASCII in the C locale."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ _ASCII = ("+++", "+++", "+++", "+++", ("-", "="), "|")
 
 
 def table(rows: Sequence[Mapping[str, str]], columns: Sequence[str], *, utf8: bool) -> str:
-    """The table, or nothing where there are no rows."""
+    """Format the rows as a table, or return '' if there are none."""
     if not rows:
         return ""
     top, head, middle, bottom, (thin, thick), wall = _UTF8 if utf8 else _ASCII

@@ -1,4 +1,4 @@
-"""How long HA takes for things: the genuine seconds, and how much of them a lab node keeps. Here and nowhere else."""
+"""All intervals and timeouts of the HA stack: the real values, scaled for the lab."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """All in seconds, for a node whose lags are the genuine ones times `scale`.
+    """The HA intervals in seconds, which are the real values multiplied by `scale`.
 
-    Rounds come `haste` times as often as that; what a node may miss before it is reset or fenced stays as long.
+    `haste` additionally divides the round intervals. It does not shorten the watchdog, lock and fencing timeouts.
     """
 
     scale: float = 1.0
@@ -17,52 +17,56 @@ class Timing:
 
     @property
     def busy_round(self) -> float:
-        """From one round of a master or an active agent to the next."""
+        """The interval between rounds of the master CRM or an active LRM."""
         return 10.0 * self.scale / self.haste
 
     @property
     def idle_round(self) -> float:
-        """From one round of everybody else to the next."""
+        """The interval between rounds of any other CRM or LRM."""
         return 5.0 * self.scale / self.haste
 
     @property
     def watchdog(self) -> float:
-        """A client of watchdog-mux that says nothing for so long has expired."""
+        """The time without an update after which a watchdog-mux client expires."""
         return 60.0 * self.scale
 
     @property
     def watchdog_warning(self) -> float:
-        """After so long its expiry is announced."""
+        """The time without an update after which watchdog-mux warns that a client is about to expire."""
         return 50.0 * self.scale
 
     @property
     def lock(self) -> float:
-        """The lifetime of a manager's or agent's lock after its last renewal."""
+        """The lifetime of a CRM or LRM lock after its last renewal."""
         return 120.0 * self.scale
 
     @property
     def fence_delay(self) -> float:
-        """From a node's leaving the quorate partition to the decision to fence it."""
+        """The time from a node leaving the quorate partition until the CRM decides to fence it."""
         return 60.0 * self.scale
 
     @property
     def gone(self) -> float:
-        """How long a node that left the cluster is still told of."""
+        """How long a node that was removed from the cluster remains in the status."""
         return 3600.0 * self.scale
 
     @property
     def old(self) -> float:
-        """A report older than this is that of a dead daemon. Not scaled: it is what people and tools judge by."""
+        """The age beyond which a status belongs to a dead daemon. It is not scaled, because operators and tools rely on
+        it.
+        """
         return 30.0
 
     @property
     def give_up_lost(self) -> float:
-        """The same for an agent that has lost its lock: it ends with its watchdog open, which resets the node."""
+        """How long a stopping LRM waits after losing its lock. It then exits with the watchdog open, which resets the
+        node.
+        """
         return 90.0 * self.scale
 
     @property
     def give_up_stop(self) -> float:
-        """How long an agent that is told to stop waits for its guests to be frozen or stopped."""
+        """How long a stopping LRM waits for its guests to be frozen or stopped."""
         return 3600.0 * self.scale
 
 

@@ -1,4 +1,4 @@
-"""watchdog-mux: keeps the machine's watchdog quiet as long as every client of its own reports in time."""
+"""The emulated watchdog-mux, which updates the node's watchdog as long as all of its clients send updates in time."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ ROUND = 1.0
 
 
 class Watchdog:
-    """A daemon's connection to watchdog-mux. Closed by the word only: a broken one lets the machine be reset."""
+    """A daemon's connection to watchdog-mux. Closing it without the magic close byte resets the node."""
 
     def __init__(self, log: Callable[[str], None], path: Path = SOCKET) -> None:
         self._log, self._path = log, path
@@ -35,11 +35,11 @@ class Watchdog:
 
     @property
     def held(self) -> bool:
-        """Is it open?"""
+        """Whether the connection is open."""
         return self._connection is not None
 
     def open(self) -> bool:
-        """Open it unless it is; False when watchdog-mux does not answer."""
+        """Connect if necessary. Return False if watchdog-mux does not accept the connection."""
         if self._connection is not None:
             return True
         connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -54,13 +54,13 @@ class Watchdog:
         return True
 
     def update(self) -> None:
-        """Say that we live."""
+        """Reset this client's watchdog timer."""
         if self._connection is not None:
             with contextlib.suppress(OSError):
                 self._connection.sendall(ALIVE)
 
     def close(self) -> None:
-        """Give it up in good order."""
+        """Send the magic close byte and disconnect."""
         if self._connection is not None:
             with contextlib.suppress(OSError):
                 self._connection.sendall(CLOSE)
@@ -71,7 +71,7 @@ class Watchdog:
 
 @dataclass(slots=True)
 class Client:
-    """A connection of watchdog-mux: who, when it was last heard of, whether it may go."""
+    """A client of watchdog-mux: its PID, the time of its last update, and whether it sent the magic close byte."""
 
     pid: int
     heard: float
@@ -80,7 +80,7 @@ class Client:
 
 
 class Mux:
-    """The clients and what they mean; sockets apart, so that a test can run it by a clock of its own."""
+    """The client tracking of watchdog-mux. It uses no sockets, so a test can drive it with a simulated clock."""
 
     def __init__(self, timing: Timing, log: Callable[[str], None], *, names_pids: bool) -> None:
         self._timing, self._log = timing, log
@@ -90,11 +90,11 @@ class Mux:
 
     @property
     def active(self) -> bool:
-        """Does anybody hold the watchdog?"""
+        """Whether any client is connected."""
         return bool(self.clients)
 
     def heard(self, fd: int, data: bytes, now: float) -> bool:
-        """What a client sent; empty when it hung up. Returns whether it is still there."""
+        """Process data from a client, and return whether it is still connected. Empty data means a disconnect."""
         client = self.clients[fd]
         if data:
             client.heard, client.warned = now, False
@@ -102,21 +102,21 @@ class Mux:
             return True
         del self.clients[fd]
         if not client.closing:
-            self._stop(f"client{self._who(client)} did not stop watchdog - disable watchdog updates")
+            self._stop(f"client{self._pid_suffix(client)} did not stop watchdog - disable watchdog updates")
         return False
 
     def check(self, now: float) -> bool:
-        """May the device be told that all is well?"""
+        """Check the clients for expiry, and return whether the watchdog device may still be updated."""
         for client in self.clients.values():
-            silent = now - client.heard
-            if silent > self._timing.watchdog:
-                self._stop(f"client{self._who(client)} watchdog expired - disable watchdog updates")
-            elif silent > self._timing.watchdog_warning and not client.warned and self._names_pids:
+            idle_seconds = now - client.heard
+            if idle_seconds > self._timing.watchdog:
+                self._stop(f"client{self._pid_suffix(client)} watchdog expired - disable watchdog updates")
+            elif idle_seconds > self._timing.watchdog_warning and not client.warned and self._names_pids:
                 client.warned = True
-                self._log(f"client{self._who(client)} watchdog is about to expire")
+                self._log(f"client{self._pid_suffix(client)} watchdog is about to expire")
         return self.updating
 
-    def _who(self, client: Client) -> str:
+    def _pid_suffix(self, client: Client) -> str:
         return f" (PID {client.pid})" if self._names_pids else ""
 
     def _stop(self, message: str) -> None:
@@ -126,7 +126,7 @@ class Mux:
 
 
 def main(_argv: list[str]) -> int:
-    """Be watchdog-mux until SIGTERM."""
+    """Run watchdog-mux until SIGTERM."""
     settings = NodeSettings.load()
     syslog.openlog("watchdog-mux", syslog.LOG_PID, syslog.LOG_DAEMON)
     if ACTIVE.exists():
@@ -158,19 +158,19 @@ def _serve(mux: Mux) -> None:
                 now = time.monotonic()
                 if key.fileobj is listener:
                     connection, _ = listener.accept()
-                    mux.clients[connection.fileno()] = Client(_peer(connection), now)
+                    mux.clients[connection.fileno()] = Client(_peer_pid(connection), now)
                     connections[connection.fileno()] = connection
                     selector.register(connection, selectors.EVENT_READ)
-                elif key.fd in connections and not mux.heard(key.fd, _received(connections[key.fd]), now):
+                elif key.fd in connections and not mux.heard(key.fd, _receive(connections[key.fd]), now):
                     selector.unregister(connections[key.fd])
                     connections.pop(key.fd).close()
-            _show(mux)
+            _update_device(mux)
     if not mux.active:
         SOCKET.unlink(missing_ok=True)
 
 
-def _show(mux: Mux) -> None:
-    """Keep the marker, and the device's timer from running out: it runs only while somebody holds the watchdog."""
+def _update_device(mux: Mux) -> None:
+    """Update the active marker and the watchdog device. The device's timer runs only while a client is connected."""
     if mux.active:
         ACTIVE.mkdir(exist_ok=True)
     if mux.check(time.monotonic()):
@@ -182,14 +182,14 @@ def _show(mux: Mux) -> None:
                 ACTIVE.rmdir()
 
 
-def _received(connection: socket.socket) -> bytes:
+def _receive(connection: socket.socket) -> bytes:
     try:
         return connection.recv(256)
     except OSError:
         return b""
 
 
-def _peer(connection: socket.socket) -> int:
+def _peer_pid(connection: socket.socket) -> int:
     size = struct.calcsize("3i")
     credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, size)
     return int(struct.unpack("3i", credentials)[0])

@@ -1,4 +1,4 @@
-"""One order to a guest of HA, carried out by the agent in a process of its own; the exit code is the result."""
+"""The LRM's worker process, which executes one command on an HA resource and returns the result as its exit code."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from .crm import ERROR, SUCCESS, WRONG_NODE
 
 SHUTDOWN_SECONDS = 60
 MIGRATE_SECONDS = 2.0
-"""How long a running VM takes to move on a genuine node of the captures; scaled."""
+"""The duration of a live migration in the captures from real nodes. It is multiplied by the node's HA scale."""
 
 
 def _start(kind: Kind, vmid: int) -> int:
@@ -38,7 +38,9 @@ def _start(kind: Kind, vmid: int) -> int:
 
 
 def _stop(kind: Kind, vmid: int) -> int:
-    """HA ignores `down=`. After the timeout it kills a VM; a container keeps running, and the order fails."""
+    """Stop the guest, ignoring `down=`. After the timeout, a VM is killed; a container keeps running and the command
+    fails.
+    """
     timeout = int(os.environ.get("PVELAB_TIMEOUT", SHUTDOWN_SECONDS))
     if timeout:
         guests.shut_down(kind, vmid, timeout, force=kind is QEMU, scale=NodeSettings.load().ha_scale)
@@ -48,9 +50,9 @@ def _stop(kind: Kind, vmid: int) -> int:
 
 
 def _move(kind: Kind, vmid: int, target: str, *, live: bool) -> int:
-    """Migrate it; a VM that runs goes on there."""
-    here = ETC_PVE / guests.path(kind, vmid)
-    if not here.exists():
+    """Move the guest to *target*. After a live migration, a running VM keeps running there."""
+    config_path = ETC_PVE / guests.path(kind, vmid)
+    if not config_path.exists():
         return WRONG_NODE
     options = guests.read(kind, vmid)
     if "lock" in options:
@@ -64,7 +66,7 @@ def _move(kind: Kind, vmid: int, target: str, *, live: bool) -> int:
 
 
 def _start_on(node: str, vmid: int) -> None:
-    """Have the other node start it, as a migration does over ssh; if that fails, HA will start it there."""
+    """Start the VM on the target node over SSH, as a migration does. If that fails, HA starts the VM there later."""
     argv = ["ssh", "-o", "BatchMode=yes", "-o", "ConnectTimeout=5", f"root@{node}"]
     argv += ["/usr/bin/python3", "-ISB", "/usr/lib/pvelab/main.py", "ha.worker", f"vm:{vmid}", "started"]
     pid = os.posix_spawnp("ssh", argv, {"PATH": PATH, "HOME": "/root", "LANG": "C.UTF-8"})
@@ -72,16 +74,16 @@ def _start_on(node: str, vmid: int) -> None:
 
 
 def main(argv: list[str]) -> int:
-    """Carry out `SID started|stopped|migrate|relocate [TARGET]`."""
-    sid, order = argv[0], argv[1]
+    """Execute the command `SID started|stopped|migrate|relocate [TARGET]`."""
+    sid, command = argv[0], argv[1]
     kind, vmid = (QEMU if sid.startswith("vm:") else LXC), int(sid.partition(":")[2])
     syslog.openlog("pve-ha-lrm", syslog.LOG_PID, syslog.LOG_DAEMON)
     try:
-        if order == "started":
+        if command == "started":
             return _start(kind, vmid)
-        if order == "stopped":
+        if command == "stopped":
             return _stop(kind, vmid)
-        return _move(kind, vmid, argv[2], live=order == "migrate" and kind is QEMU)
+        return _move(kind, vmid, argv[2], live=command == "migrate" and kind is QEMU)
     except (CommandError, OSError) as error:
         syslog.syslog(syslog.LOG_ERR, str(error))
         return ERROR

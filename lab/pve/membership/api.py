@@ -1,4 +1,4 @@
-"""The API's end of a join: a login as root, the version joins are made in, and the addition of a node."""
+"""The API endpoints that a cluster join uses: the root login, the join API version and the addition of a node."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ from .create import AUTHKEY
 ROOT = "/api2/json"
 JOIN_VERSION = 1
 _SHADOW = Path("/etc/shadow")
-_MOST = 1 << 16
-# crypt() has one place for its result, whoever asks
-_CRYPTING = threading.Lock()
+_MAX_BODY_BYTES = 1 << 16
+# crypt() returns its result in a static buffer that all threads share.
+_CRYPT_LOCK = threading.Lock()
 
 
-class Refused(Exception):
-    """An answer other than 200: its status and what it says."""
+class ApiError(Exception):
+    """An API error with its HTTP status and message."""
 
     def __init__(self, status: int, message: str) -> None:
         super().__init__(message)
@@ -40,43 +40,43 @@ class Refused(Exception):
 
 
 def is_password_of_root(password: str) -> bool:
-    """Whether it is, by the node's /etc/shadow."""
-    known = next(line.split(":")[1] for line in _SHADOW.read_text().splitlines() if line.startswith("root:"))
+    """Check the password against root's hash in the node's /etc/shadow."""
+    stored_hash = next(line.split(":")[1] for line in _SHADOW.read_text().splitlines() if line.startswith("root:"))
     crypt = ctypes.CDLL("libcrypt.so.1").crypt
     crypt.restype = ctypes.c_char_p
-    with _CRYPTING:
-        made = crypt(password.encode(), known.encode())
-    return made is not None and hmac.compare_digest(made, known.encode())
+    with _CRYPT_LOCK:
+        computed_hash = crypt(password.encode(), stored_hash.encode())
+    return computed_hash is not None and hmac.compare_digest(computed_hash, stored_hash.encode())
 
 
 class Api:
-    """What is asked of it, and the tickets given out."""
+    """The request router and the tickets that it has issued."""
 
     def __init__(self) -> None:
         self._tickets: set[str] = set()
 
     def answer(self, method: str, path: str, form: dict[str, str], cookie: str) -> Any:
-        """The data of one request.
+        """Handle one request and return the response data.
 
         Raises:
-            Refused: there is nothing of that name, or whoever asks may not.
-            CommandError: what was asked for failed.
+            ApiError: the endpoint does not exist, or the client is not authenticated.
+            CommandError: the requested operation failed.
         """
         if (method, path) == ("POST", "/access/ticket"):
             return self._login(form)
         if cookie.partition("PVEAuthCookie=")[2] not in self._tickets:
-            raise Refused(HTTPStatus.UNAUTHORIZED, "No ticket")
+            raise ApiError(HTTPStatus.UNAUTHORIZED, "No ticket")
         if (method, path) == ("GET", "/cluster/config/apiversion"):
             return JOIN_VERSION
         head, _, name = path.rpartition("/")
         if (method, head) == ("POST", "/cluster/config/nodes"):
             member.add(name, form)
             return {"corosync_authkey": AUTHKEY.read_bytes().hex(), "corosync_conf": cfs.read_once(conf.FILE)}
-        raise Refused(HTTPStatus.NOT_IMPLEMENTED, f"Method '{method} {path}' not implemented")
+        raise ApiError(HTTPStatus.NOT_IMPLEMENTED, f"Method '{method} {path}' not implemented")
 
     def _login(self, form: dict[str, str]) -> dict[str, str]:
         if form.get("username") != "root@pam" or not is_password_of_root(form.get("password", "")):
-            raise Refused(HTTPStatus.UNAUTHORIZED, "authentication failure")
+            raise ApiError(HTTPStatus.UNAUTHORIZED, "authentication failure")
         ticket = secrets.token_hex(16)
         self._tickets.add(ticket)
         return {"username": "root@pam", "ticket": ticket}
@@ -94,13 +94,13 @@ def _handler(api: Api) -> type[BaseHTTPRequestHandler]:
             self._reply("POST")
 
         def _reply(self, method: str) -> None:
-            length = min(int(self.headers.get("Content-Length") or 0), _MOST)
+            length = min(int(self.headers.get("Content-Length") or 0), _MAX_BODY_BYTES)
             form = dict(parse_qsl(self.rfile.read(length).decode()))
             status, answer = 200, {}
             try:
                 path = self.path.removeprefix(ROOT)
                 answer = {"data": api.answer(method, path, form, self.headers.get("Cookie", ""))}
-            except Refused as refusal:
+            except ApiError as refusal:
                 status, answer = refusal.status, {"data": None, "message": str(refusal)}
             except (CommandError, OSError) as error:
                 status = HTTPStatus.INTERNAL_SERVER_ERROR
@@ -114,11 +114,11 @@ def _handler(api: Api) -> type[BaseHTTPRequestHandler]:
             self.wfile.write(body)
 
         def log_message(self, *_args: Any) -> None:
-            """Say nothing: the genuine one has a log of its own."""
+            """Suppress the request log. The real pveproxy writes to a separate access log."""
 
     return Handler
 
 
 def server(listener: socket.socket, context: Callable[[], ssl.SSLContext]) -> TlsServer:
-    """The API on a socket that listens already, with the certificate that `context` gives."""
+    """Create the API server on a listening socket, with the TLS context that `context` returns."""
     return TlsServer(listener, context, _handler(Api()))

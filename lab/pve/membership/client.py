@@ -1,4 +1,4 @@
-"""A cluster's API as `pvecm add` speaks to it: the certificate is known by its fingerprint, or asked about."""
+"""The API client of `pvecm add`. It verifies the certificate by its fingerprint, or asks the user to confirm it."""
 
 from __future__ import annotations
 
@@ -15,25 +15,25 @@ from lab.pve.layout import API_PORT
 
 from .api import ROOT
 
-_SECONDS = 60.0
+_TIMEOUT_SECONDS = 60.0
 
 
 class Client:
-    """A connection to one member."""
+    """An API connection to one cluster member."""
 
     def __init__(self, host: str, fingerprint: str) -> None:
-        """Connect.
+        """Connect and verify the certificate.
 
         Args:
-            host: the member.
-            fingerprint: of its certificate; without one, standard input is asked whether it is right.
+            host: the cluster member.
+            fingerprint: the expected certificate fingerprint. If it is empty, the user is asked to confirm.
 
         Raises:
-            CommandError: nobody answers, or it is the wrong certificate.
+            CommandError: the connection failed, or the certificate was not accepted.
         """
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        self._connection = http.client.HTTPSConnection(host, API_PORT, context=context, timeout=_SECONDS)
+        self._connection = http.client.HTTPSConnection(host, API_PORT, context=context, timeout=_TIMEOUT_SECONDS)
         self._cookie = ""
         try:
             self._connection.connect()
@@ -43,15 +43,15 @@ class Client:
         certificate = self._connection.sock.getpeercert(binary_form=True)
         assert certificate is not None
         digest = hashlib.sha256(certificate).hexdigest().upper()
-        shown = ":".join(digest[at : at + 2] for at in range(0, len(digest), 2))
-        if not (shown == fingerprint.upper() if fingerprint else _is_believed(host, shown)):
-            raise CommandError(f"fingerprint '{shown}' not verified, abort!")
+        actual = ":".join(digest[offset : offset + 2] for offset in range(0, len(digest), 2))
+        if not (actual == fingerprint.upper() if fingerprint else _confirm_fingerprint(host, actual)):
+            raise CommandError(f"fingerprint '{actual}' not verified, abort!")
 
     def login(self, password: str) -> None:
         """Log in as root.
 
         Raises:
-            CommandError: it is the wrong password.
+            CommandError: the password is wrong.
         """
         status, answer = self.ask("POST", "/access/ticket", {"username": "root@pam", "password": password})
         if status != http.client.OK:
@@ -59,10 +59,10 @@ class Client:
         self._cookie = f"PVEAuthCookie={answer['data']['ticket']}"
 
     def ask(self, method: str, path: str, form: dict[str, str]) -> tuple[int, dict[str, Any]]:
-        """One request: HTTP status and answer.
+        """Send one request, and return the HTTP status and the decoded body.
 
         Raises:
-            CommandError: the member went away.
+            CommandError: the connection to the member was lost.
         """
         headers = {"Content-Type": "application/x-www-form-urlencoded", "Cookie": self._cookie}
         try:
@@ -73,8 +73,8 @@ class Client:
             raise CommandError(f"596 {error}") from None
 
 
-def _is_believed(host: str, fingerprint: str) -> bool:
-    """Ask whether that is the member's certificate."""
+def _confirm_fingerprint(host: str, fingerprint: str) -> bool:
+    """Ask the user whether to trust the fingerprint."""
     print(f"The authenticity of host '{host}' can't be established.")
     print(f"X509 SHA256 key fingerprint is {fingerprint}.")
     print("Are you sure you want to continue connecting (yes/no)? ", end="", flush=True)

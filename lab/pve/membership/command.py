@@ -1,4 +1,4 @@
-"""Running other programs as a part of a task: what they print is the task's output."""
+"""Running external programs within a task, so that their output becomes the task's output."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from lab.pve.cfs import CommandError
 
 
 def call(argv: Sequence[str], failure: str = "") -> None:
-    """Run a program to its end.
+    """Run a program, wait for it, and print its output.
 
     Args:
         argv: the program and its arguments.
-        failure: what its failure means.
+        failure: the error message to use if the program fails.
 
     Raises:
-        CommandError: it failed.
+        CommandError: the program failed.
     """
-    done = subprocess.run(
+    result = subprocess.run(
         argv, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, check=False
     )
-    print(done.stdout, end="")
-    if done.returncode:
-        raise CommandError(f"{failure or 'command ' + repr(' '.join(argv)) + ' failed'}: exit code {done.returncode}")
+    print(result.stdout, end="")
+    if result.returncode:
+        raise CommandError(f"{failure or 'command ' + repr(' '.join(argv)) + ' failed'}: exit code {result.returncode}")

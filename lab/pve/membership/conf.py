@@ -1,4 +1,4 @@
-"""corosync.conf as PVE's tools read and write it: every key sorted, comments lost, the version counted up."""
+"""corosync.conf as Proxmox VE rewrites it: keys are sorted, comments are dropped and the version is incremented."""
 
 from __future__ import annotations
 
@@ -8,20 +8,20 @@ from lab.pve import cfs
 from lab.pve.layout import ETC_PVE
 
 FILE = ETC_PVE / "corosync.conf"
-# sections that may be there several times, and the key that tells one from the other
+# The sections that may be repeated, and the key that identifies each instance.
 _REPEATED = {"node": "name", "interface": "linknumber"}
 
 
 @dataclass(slots=True)
 class Section:
-    """A section: its own keys, the sections in it, and those of a kind that may be repeated, by what names them."""
+    """A section with its values, its subsections, and its repeated subsections by type and identifying key."""
 
     values: dict[str, str] = field(default_factory=dict)
     sections: dict[str, Section] = field(default_factory=dict)
     repeated: dict[str, dict[str, Section]] = field(default_factory=dict)
 
     def text(self, indent: str = "") -> str:
-        """The section's lines as PVE writes them."""
+        """Format the section's content as Proxmox VE does."""
         blocks = {key: f"{indent}{key}: {value}\n" for key, value in self.values.items()}
         for name, section in self.sections.items():
             blocks[name] = _block(name, section, indent)
@@ -31,40 +31,40 @@ class Section:
 
 
 def _block(name: str, section: Section, indent: str) -> str:
-    # a blank line follows each section of the first level
+    # A blank line follows each top-level section.
     return f"{indent}{name} {{\n{section.text(f'{indent}  ')}{indent}}}\n" + ("" if indent else "\n")
 
 
 def parse(text: str) -> Section:
-    """Read a configuration; what stands behind `#` is dropped."""
+    """Parse a configuration, dropping comments."""
     top = Section()
-    above: list[tuple[Section, str]] = []
-    here = top
+    stack: list[tuple[Section, str]] = []
+    current = top
     for line in text.splitlines():
         line = line.partition("#")[0].strip()
         if line.endswith("{"):
-            above.append((here, line[:-1].strip()))
-            here = Section()
+            stack.append((current, line[:-1].strip()))
+            current = Section()
         elif line == "}":
-            parent, name = above.pop()
+            parent, name = stack.pop()
             if name in _REPEATED:
-                parent.repeated.setdefault(name, {})[here.values[_REPEATED[name]]] = here
+                parent.repeated.setdefault(name, {})[current.values[_REPEATED[name]]] = current
             else:
-                parent.sections[name] = here
-            here = parent
+                parent.sections[name] = current
+            current = parent
         elif line:
             key, _, value = line.partition(":")
-            here.values[key.strip()] = value.strip()
+            current.values[key.strip()] = value.strip()
     return top
 
 
 def read() -> Section:
-    """The cluster's configuration."""
+    """Read the cluster's configuration."""
     return parse(cfs.read_once(FILE))
 
 
 def write(conf: Section) -> None:
-    """Replace the cluster's configuration by its next version; in a cluster this waits for the reload.
+    """Increment config_version and write the configuration. In a cluster, the write waits for corosync's reload.
 
     Raises:
         CommandError: the file cannot be written.
@@ -75,30 +75,30 @@ def write(conf: Section) -> None:
 
 
 def nodes(conf: Section) -> dict[str, Section]:
-    """The nodes by name, to be changed in place."""
+    """Return the node sections by name. Changes to the result modify *conf*."""
     return conf.sections["nodelist"].repeated.setdefault("node", {})
 
 
 def links(node: Section) -> dict[int, str]:
-    """A node's addresses by the number of their link."""
-    found = {key: value for key, value in node.values.items() if key.startswith("ring") and key.endswith("_addr")}
-    return {int(key[4:-5]): value for key, value in sorted(found.items())}
+    """Return a node's addresses by link number."""
+    addresses = {key: value for key, value in node.values.items() if key.startswith("ring") and key.endswith("_addr")}
+    return {int(key[4:-5]): value for key, value in sorted(addresses.items())}
 
 
 def errors(conf: Section) -> list[str]:
-    """What is wrong with the links: where there are interfaces, all nodes have them all, and no other links."""
+    """Return the link errors. All nodes must have the same links, and these must match any interface sections."""
     interfaces = {int(number) for number in conf.sections["totem"].repeated.get("interface", {})}
-    found = {name: set(links(node)) for name, node in sorted(nodes(conf).items())}
-    wrong = []
-    for number in sorted(interfaces.union(*found.values())):
-        for name, there in found.items():
-            if not interfaces and number not in there:
-                wrong.append(f"node '{name}' is missing link {number}, which is configured on other nodes")
-            elif number not in there:
-                # the genuine text lacks that blank, too
-                wrong.append(f"node '{name}' is missing address forinterface number {number}")
+    links_by_node = {name: set(links(node)) for name, node in sorted(nodes(conf).items())}
+    messages = []
+    for number in sorted(interfaces.union(*links_by_node.values())):
+        for name, node_links in links_by_node.items():
+            if not interfaces and number not in node_links:
+                messages.append(f"node '{name}' is missing link {number}, which is configured on other nodes")
+            elif number not in node_links:
+                # The real message also lacks the space in "forinterface".
+                messages.append(f"node '{name}' is missing address forinterface number {number}")
             elif interfaces and number not in interfaces:
-                wrong.append(
+                messages.append(
                     f"node '{name}' has 'ring{number}_addr', but there is no interface number {number} configured"
                 )
-    return wrong
+    return messages

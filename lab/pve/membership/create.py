@@ -1,4 +1,4 @@
-"""`pvecm create`: a cluster of this one node."""
+"""`pvecm create`, which creates a cluster that consists of this node."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ LOCK = locking.DIRECTORY / "pvecm.lock"
 LOCK_SECONDS = 10.0
 TOKEN_COEFFICIENT = "125"
 WITH_COEFFICIENT = ("9.2", "9.3")
-"""Releases that write the coefficient; with others it is corosync's own, 650."""
+"""The releases that write token_coefficient. On other releases, corosync uses its default of 650."""
 COROSYNC_TOKEN = 3000
-"""What corosync takes without a token in its configuration."""
+"""Corosync's default token timeout, in milliseconds."""
 
 
 def run(name: str, options: dict[str, str]) -> int:
-    """Make a cluster; 0 even where it failed, as the task's end is not looked at.
+    """Create a cluster. Return 0 even if the task fails, because pvecm ignores the task's result.
 
     Raises:
-        CommandError: there is one.
+        CommandError: the node already belongs to a cluster.
     """
     if conf.FILE.exists():
         raise CommandError(f"cluster config '{conf.FILE}' already exists")
@@ -45,10 +45,10 @@ def run(name: str, options: dict[str, str]) -> int:
 
 
 def keygen(file: Path) -> int:
-    """Make a key for corosync; 0.
+    """Generate a corosync authentication key and return 0.
 
     Raises:
-        CommandError: the file exists.
+        CommandError: the file already exists.
     """
     if file.exists():
         raise CommandError(f"key file '{file}' already exists")
@@ -57,17 +57,17 @@ def keygen(file: Path) -> int:
 
 
 def first(name: str, node: NodeSettings, options: dict[str, str]) -> Section:
-    """The configuration of a cluster of one node, before its first version is written.
+    """Build the configuration of a single-node cluster, with config_version 0.
 
-    The lab's token is the one thing a genuine one does not have.
+    The lab's token timeout is the only setting that a real cluster does not have.
     """
-    given = links.of(options) or {0: links.Link(node.links[0])}
+    node_links = links.of(options) or {0: links.Link(node.links[0])}
     member = Section(
         {
             "name": node.name,
             "nodeid": options.get("nodeid", "1"),
             "quorum_votes": options.get("votes", "1"),
-            **{f"ring{number}_addr": link.address for number, link in given.items()},
+            **{f"ring{number}_addr": link.address for number, link in node_links.items()},
         }
     )
     totem = Section(
@@ -84,7 +84,7 @@ def first(name: str, node: NodeSettings, options: dict[str, str]) -> Section:
         totem.values["token_coefficient"] = options.get("token-coefficient", TOKEN_COEFFICIENT)
     if node.token != COROSYNC_TOKEN:
         totem.values["token"] = str(node.token)
-    totem.repeated["interface"] = {str(number): _interface(number, link) for number, link in given.items()}
+    totem.repeated["interface"] = {str(number): _interface(number, link) for number, link in node_links.items()}
     return Section(
         sections={
             "logging": Section({"debug": "off", "to_syslog": "yes"}),

@@ -1,4 +1,4 @@
-"""The second half of a join, on the new node: the cluster's files in, its own database out, and all daemons anew."""
+"""The second half of a join: the new node installs the cluster's files, discards its database and restarts daemons."""
 
 from __future__ import annotations
 
@@ -15,16 +15,17 @@ from .command import call
 from .create import AUTHKEY
 
 DATABASE = PMXCFS_DIR / "config.db"
-KEPT = 10
+MAX_BACKUPS = 10
 
 
 def finish(name: str, corosync_conf: str, authkey: bytes) -> None:
-    """Take over the cluster's configuration and wait, for ever if need be, for its quorum.
+    """Install the cluster's configuration and wait for quorum, without a timeout.
 
     Args:
-        name: this node.
-        corosync_conf: as it was when the cluster took the node: a change since then keeps corosync from staying up.
-        authkey: the cluster's.
+        name: this node's name.
+        corosync_conf: the configuration at the time the node was added. If the cluster has changed it since, corosync
+            exits.
+        authkey: the cluster's corosync key.
 
     Raises:
         CommandError: a daemon could not be stopped or started.
@@ -35,8 +36,8 @@ def finish(name: str, corosync_conf: str, authkey: bytes) -> None:
     print("stopping pve-cluster service")
     call(["systemctl", "stop", "pve-cluster"], "can't stop pve-cluster service")
     print(f"backup old database to '{back_up(DATABASE)}'")
-    for left in (DATABASE, *DATABASE.parent.glob(f"{DATABASE.name}-*")):
-        left.unlink()
+    for path in (DATABASE, *DATABASE.parent.glob(f"{DATABASE.name}-*")):
+        path.unlink()
     call(["systemctl", "start", "corosync", "pve-cluster"], "starting pve-cluster failed")
     _wait_for_quorum()
     updatecerts.put_in(force=True)
@@ -63,12 +64,12 @@ def _is_quorate() -> bool:
 
 
 def back_up(database: Path) -> Path:
-    """Write a database as SQL into the folder `backup` beside it, which keeps the last ten; return the file."""
-    folder = database.parent / "backup"
-    folder.mkdir(mode=0o755, exist_ok=True)
-    file = folder / f"config-{int(time.time())}.sql.gz"
+    """Dump the database as SQL into the adjacent `backup` directory, keep the ten newest dumps, and return the path."""
+    directory = database.parent / "backup"
+    directory.mkdir(mode=0o755, exist_ok=True)
+    file = directory / f"config-{int(time.time())}.sql.gz"
     with closing(sqlite3.connect(database)) as source, gzip.open(file, "wt") as target:
         target.writelines(f"{line}\n" for line in source.iterdump())
-    for old in sorted(folder.glob("config-*.sql.gz"))[:-KEPT]:
+    for old in sorted(directory.glob("config-*.sql.gz"))[:-MAX_BACKUPS]:
         old.unlink()
     return file

@@ -1,4 +1,4 @@
-"""`pvecm add`: this node joins a cluster, over the API of one of its members or over ssh."""
+"""`pvecm add`, which joins this node to a cluster through a member's API or over SSH."""
 
 from __future__ import annotations
 
@@ -27,23 +27,23 @@ _KEY = "/root/.ssh/id_rsa"
 
 
 def run(host: str, options: dict[str, str]) -> int:
-    """Join the cluster that `host` is in; 0 whatever came of it, as the task's end is not looked at.
+    """Join the cluster of *host*. Return 0 even if the task fails, because pvecm ignores the task's result.
 
     Raises:
-        CommandError: started from within /etc/pve, which the join takes away.
+        CommandError: the working directory is in /etc/pve, which the join unmounts.
     """
     if Path.cwd().is_relative_to(ETC_PVE):
         raise CommandError(f"Navigate out of {ETC_PVE} before running 'pvecm add', for example by running 'cd'.")
 
     def work(task: tasks.Task) -> None:
-        with contextlib.ExitStack() as held:
+        with contextlib.ExitStack() as stack:
             if options.get("use_ssh", "0") != "0":
                 accepted = _over_ssh(host, options)
             else:
                 password = read_password(f"Please enter superuser (root) password for '{host}': ")
-                held.enter_context(locking.held(LOCK, LOCK_SECONDS))
+                stack.enter_context(locking.held(LOCK, LOCK_SECONDS))
                 accepted = _over_api(host, password, options)
-            # the cluster counts on this node from here on
+            # From here on, the cluster counts this node as a member.
             task.work()
             finish(NodeSettings.load().name, *accepted)
 
@@ -51,11 +51,11 @@ def run(host: str, options: dict[str, str]) -> int:
     return 0
 
 
-def _check(node: NodeSettings, given: dict[int, Link], *, force: bool) -> None:
-    """Refuse to join with what a join would destroy, or with addresses of somebody else.
+def _check_may_join(node: NodeSettings, given: dict[int, Link], *, force: bool) -> None:
+    """Check that the join would not destroy existing state, and that the link addresses belong to this node.
 
     Raises:
-        CommandError: something was found, all of which is printed.
+        CommandError: a check failed and *force* is not set. All errors are printed first.
     """
     errors = []
     if AUTHKEY.exists():
@@ -66,12 +66,12 @@ def _check(node: NodeSettings, given: dict[int, Link], *, force: bool) -> None:
         errors.append("this host already contains virtual guests")
     if subprocess.run(["corosync-quorumtool", "-l"], capture_output=True, check=False).returncode == 0:
         errors.append("corosync is already running, is this node already in a cluster?!")
-    for where, address in {
+    for label, address in {
         "local node address": node.links[0],
         **{f"link{number}": link.address for number, link in given.items()},
     }.items():
         if not _is_local(address):
-            errors.append(f"{where}: cannot use IP '{address}', not found on local node!\n")
+            errors.append(f"{label}: cannot use IP '{address}', not found on local node!\n")
     if not errors:
         return
     print("detected the following error(s):")
@@ -82,7 +82,7 @@ def _check(node: NodeSettings, given: dict[int, Link], *, force: bool) -> None:
 
 
 def _is_local(address: str) -> bool:
-    """Whether the address is one of this node's: only those can be bound to."""
+    """Return whether the address belongs to this node, by trying to bind to it."""
     try:
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
             probe.bind((address, 0))
@@ -92,19 +92,19 @@ def _is_local(address: str) -> bool:
 
 
 def _request(node: NodeSettings, options: dict[str, str]) -> dict[str, str]:
-    """What the member is asked for: our links, or our one address where none were given."""
+    """Return the parameters of the join request. Without explicit links, the node's default address is sent."""
     given = links.of(options)
-    wanted = {key: options[key] for key in ("nodeid", "votes") if key in options} | links.options(given)
+    parameters = {key: options[key] for key in ("nodeid", "votes") if key in options} | links.options(given)
     if not given:
         print(f"No cluster network links passed explicitly, fallback to local node IP '{node.links[0]}'")
-        wanted["new_node_ip"] = node.links[0]
-    return wanted
+        parameters["new_node_ip"] = node.links[0]
+    return parameters
 
 
 def _over_api(host: str, password: str, options: dict[str, str]) -> tuple[str, bytes]:
-    """Ask a member's API for admission; return the cluster's corosync.conf and authkey."""
+    """Request the join through a member's API, and return the cluster's corosync.conf and authkey."""
     node, force = NodeSettings.load(), options.get("force", "0") != "0"
-    _check(node, links.of(options), force=force)
+    _check_may_join(node, links.of(options), force=force)
     print(f"Establishing API connection with host '{host}'")
     member = Client(host, options.get("fingerprint", ""))
     member.login(password)
@@ -129,10 +129,10 @@ def _require_version(version: int) -> None:
 
 
 def _over_ssh(host: str, options: dict[str, str]) -> tuple[str, bytes]:
-    """Call the member's own `pvecm addnode`, told to take over an entry of our name; return the same as `_over_api`."""
+    """Run `pvecm addnode --force` on a member over SSH, and return the cluster's corosync.conf and authkey."""
     node = NodeSettings.load()
-    _check(node, links.of(options), force=options.get("force", "0") != "0")
-    # it may have to ask for a password, and reads it from our terminal
+    _check_may_join(node, links.of(options), force=options.get("force", "0") != "0")
+    # ssh-copy-id may have to read a password from the terminal.
     copied = subprocess.run(["ssh-copy-id", "-i", _KEY, f"root@{host}"], capture_output=True, check=False)
     if copied.returncode:
         raise CommandError(f"unable to copy ssh ID: exit code {copied.returncode}")
@@ -140,10 +140,10 @@ def _over_ssh(host: str, options: dict[str, str]) -> tuple[str, bytes]:
     version = subprocess.run([*remote, "pvecm", "apiver"], capture_output=True, text=True, check=False).stdout
     _require_version(int(version or 0))
     request = {"force": "1"} | _request(node, options)
-    words = [word for key, value in request.items() for word in (f"--{key}", value)]
-    call([*remote, "pvecm", "addnode", node.name, *words], "unable to add node: command failed")
+    args = [arg for key, value in request.items() for arg in (f"--{key}", value)]
+    call([*remote, "pvecm", "addnode", node.name, *args], "unable to add node: command failed")
     print("copy corosync auth key")
-    with tempfile.TemporaryDirectory(dir="/run") as folder:
+    with tempfile.TemporaryDirectory(dir="/run") as directory:
         files = [f"[{host}]:{path}" for path in (AUTHKEY, conf.FILE)]
-        call(["scp", "-q", "-o", "BatchMode=yes", *files, folder], f"can't rsync data from host '{host}'")
-        return Path(folder, COROSYNC_CONF.name).read_text(), Path(folder, AUTHKEY.name).read_bytes()
+        call(["scp", "-q", "-o", "BatchMode=yes", *files, directory], f"can't rsync data from host '{host}'")
+        return Path(directory, COROSYNC_CONF.name).read_text(), Path(directory, AUTHKEY.name).read_bytes()

@@ -9,14 +9,14 @@ MAX_LINKS = 8
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """An address on a link, and the link's priority where one is given."""
+    """A link address with an optional priority."""
 
     address: str
     priority: str = ""
 
     @classmethod
     def parse(cls, text: str) -> Link:
-        """From `ADDRESS[,priority=N]`."""
+        """Parse `ADDRESS[,priority=N]`."""
         address, _, rest = text.partition(",")
         return cls(address.removeprefix("address="), rest.removeprefix("priority="))
 
@@ -25,10 +25,10 @@ class Link:
 
 
 def of(options: dict[str, str]) -> dict[int, Link]:
-    """The links among a command's options, by number."""
+    """Return the links in a command's options, by link number."""
     return {number: Link.parse(options[f"link{number}"]) for number in range(MAX_LINKS) if f"link{number}" in options}
 
 
 def options(links: dict[int, Link]) -> dict[str, str]:
-    """The options that `of` reads."""
+    """Convert links into `linkN` options."""
     return {f"link{number}": str(link) for number, link in links.items()}

@@ -1,4 +1,4 @@
-"""What a node of the cluster does for one that comes or goes: `pvecm addnode` and `pvecm delnode`."""
+"""`pvecm addnode` and `pvecm delnode`, which a cluster member runs to add or remove another node."""
 
 from __future__ import annotations
 
@@ -18,60 +18,61 @@ from .links import Link
 
 
 class Invalid(CommandError):
-    """The cluster's configuration is wrong in itself: what exactly is in `errors`."""
+    """The existing corosync.conf is invalid. `errors` lists the problems."""
 
     def __init__(self, errors: list[str]) -> None:
         super().__init__(
-            "\n".join(["invalid corosync.conf", *(f"error{at}: {each}" for at, each in enumerate(errors))])
+            "\n".join(["invalid corosync.conf", *(f"error{index}: {error}" for index, error in enumerate(errors))])
         )
         self.errors = errors
 
 
 def add(name: str, options: dict[str, str]) -> None:
-    """Enter a node into the nodelist and reload corosync everywhere, before the newcomer is up.
+    """Add a node to the nodelist and reload corosync on all members, before the new node starts corosync.
 
     Args:
         name: the new node.
         options: `linkN`, `new_node_ip`, `nodeid`, `votes`, `force`, `apiversion`.
 
     Raises:
-        CommandError: no quorum, no lock, or the cluster does not take it.
+        CommandError: there is no quorum, the lock is unavailable, or the node is rejected.
     """
     cfs.require_quorum()
-    with _changed() as now:
-        enter(now, name, options)
+    with _edit_config() as config:
+        enter(config, name, options)
         for directory in NODE_DIRECTORIES:
             (ETC_PVE / "nodes" / name / directory).mkdir(parents=True, exist_ok=True)
         cfs.log(f"adding node {name} to cluster", tag="pvecm")
 
 
-def enter(now: Section, name: str, options: dict[str, str]) -> None:
-    """Put a node into a configuration; `options` as for `add`.
+def enter(config: Section, name: str, options: dict[str, str]) -> None:
+    """Add a node to the parsed configuration. `options` are the same as for `add`.
 
     Raises:
-        CommandError: its name, its links or their addresses do not go with the nodes there are.
-        Invalid: the configuration was wrong before.
+        CommandError: the node's name, links or addresses conflict with the existing nodes.
+        InvalidConfigError: the configuration was already invalid.
     """
-    if errors := conf.errors(now):
+    if errors := conf.errors(config):
         raise Invalid(errors)
-    known = conf.nodes(now)
+    nodes = conf.nodes(config)
     given, fallback = links.of(options), options.get("new_node_ip", "")
-    _require_free(known, name, given)
+    _require_unused_addresses(nodes, name, given)
     if len(given) == 1 and not fallback and "apiversion" not in options:
-        # a join over ssh does not tell its version: its one link is taken for that of the cluster, whatever its number
-        if (there := len(conf.links(next(iter(known.values()))))) > 1:
-            raise CommandError(f"cluster has {there} links, but only 1 given")
+        # A join over SSH sends no API version. Its single link is used for the cluster's link, regardless of its
+        # number.
+        if (link_count := len(conf.links(next(iter(nodes.values()))))) > 1:
+            raise CommandError(f"cluster has {link_count} links, but only 1 given")
         given, fallback = {}, next(iter(given.values())).address
-    found = _matched(known, given, fallback)
-    numbers = _numbers(known, name, options)
-    addresses = {f"ring{number}_addr": link.address for number, link in found.items()}
-    known[name] = Section({"name": name, **numbers, **addresses})
+    node_links = _match_links(nodes, given, fallback)
+    id_and_votes = _node_id_and_votes(nodes, name, options)
+    addresses = {f"ring{number}_addr": link.address for number, link in node_links.items()}
+    nodes[name] = Section({"name": name, **id_and_votes, **addresses})
 
 
-def _require_free(known: dict[str, Section], name: str, given: dict[int, Link]) -> None:
-    """Refuse an address that another node has."""
+def _require_unused_addresses(nodes: dict[str, Section], name: str, given: dict[int, Link]) -> None:
+    """Reject a link address that another node uses."""
     for link in given.values():
-        for other, section in known.items():
+        for other, section in nodes.items():
             for number, address in conf.links(section).items():
                 if other != name and address == link.address:
                     raise CommandError(
@@ -79,64 +80,64 @@ def _require_free(known: dict[str, Section], name: str, given: dict[int, Link]) 
                     )
 
 
-def _matched(known: dict[str, Section], given: dict[int, Link], fallback: str) -> dict[int, Link]:
-    """The new node's links, when they are the cluster's."""
-    there = set(conf.links(next(iter(known.values()))))
+def _match_links(nodes: dict[str, Section], given: dict[int, Link], fallback: str) -> dict[int, Link]:
+    """Return the new node's links, after checking that their numbers match the cluster's links."""
+    cluster_links = set(conf.links(next(iter(nodes.values()))))
     if not given:
         if not fallback:
             raise CommandError("no links and no fallback ip (new_node_ip) given, cannot join cluster")
-        if len(there) > 1:
+        if len(cluster_links) > 1:
             raise CommandError(
                 "no links given but multiple links found on other nodes, "
                 "fallback only supported on single-link clusters"
             )
-        return dict.fromkeys(there, Link(fallback))
-    for number in sorted(there ^ set(given)):
-        if number in there:
+        return dict.fromkeys(cluster_links, Link(fallback))
+    for number in sorted(cluster_links ^ set(given)):
+        if number in cluster_links:
             raise CommandError(f"corosync: link {number} exists in cluster config but wasn't specified for new node")
         raise CommandError(f"corosync: link {number} specified for new node doesn't exist in cluster config")
     return given
 
 
-def _numbers(known: dict[str, Section], name: str, options: dict[str, str]) -> dict[str, str]:
-    """Node id, the lowest that is free unless given, and votes; an entry of that name is only taken over by force."""
-    if name in known:
-        present = {key: known[name].values[key] for key in ("nodeid", "quorum_votes")}
-        asked = {"nodeid": options.get("nodeid"), "quorum_votes": options.get("votes")}
-        if "force" not in options or any(value not in (None, present[key]) for key, value in asked.items()):
+def _node_id_and_votes(nodes: dict[str, Section], name: str, options: dict[str, str]) -> dict[str, str]:
+    """Return the node ID (by default the lowest free ID) and the votes. Reusing an existing entry requires `force`."""
+    if name in nodes:
+        present = {key: nodes[name].values[key] for key in ("nodeid", "quorum_votes")}
+        requested = {"nodeid": options.get("nodeid"), "quorum_votes": options.get("votes")}
+        if "force" not in options or any(value not in (None, present[key]) for key, value in requested.items()):
             raise CommandError(f"can't add existing node '{name}'")
         print(f"forcing overwrite of configured node '{name}'")
         return present
-    taken = {int(section.values["nodeid"]) for section in known.values()}
+    taken = {int(section.values["nodeid"]) for section in nodes.values()}
     free = next(number for number in range(1, len(taken) + 2) if number not in taken)
     return {"nodeid": options.get("nodeid", str(free)), "quorum_votes": options.get("votes", "1")}
 
 
 def delete(name: str) -> None:
-    """Take a node out of the nodelist, alive or dead; what it has in /etc/pve stays.
+    """Remove a node from the nodelist, whether it is online or not. Its files in /etc/pve remain.
 
     Raises:
-        CommandError: it is this one, or unknown; no quorum, no lock.
+        CommandError: the node is the local node or unknown, there is no quorum, or the lock is unavailable.
     """
     if name == node_name():
         raise CommandError("Cannot delete myself from cluster!")
     cfs.require_quorum()
-    with _changed() as now:
-        known = conf.nodes(now)
-        if name not in known:
+    with _edit_config() as config:
+        nodes = conf.nodes(config)
+        if name not in nodes:
             raise CommandError(f"Node/IP: {name} is not a known host of the cluster.")
         cfs.log(f"deleting node {name} from cluster", tag="pvecm")
-        nodeid = known.pop(name).values["nodeid"]
-        # a dead one cannot be killed: corosync says so, and nobody minds
+        nodeid = nodes.pop(name).values["nodeid"]
+        # If the node is already down, corosync-cfgtool prints an error, which is ignored.
         subprocess.run(["corosync-cfgtool", "-k", nodeid], stdin=subprocess.DEVNULL, check=False)
 
 
 @contextlib.contextmanager
-def _changed() -> Iterator[Section]:
-    """The cluster's configuration, written when the block ends; a lone node does without the cluster's lock."""
-    with locking.held(LOCK, LOCK_SECONDS), contextlib.ExitStack() as held:
+def _edit_config() -> Iterator[Section]:
+    """Yield the cluster's configuration and write it afterwards. A single-node cluster skips the cluster-wide lock."""
+    with locking.held(LOCK, LOCK_SECONDS), contextlib.ExitStack() as stack:
         if len(conf.nodes(conf.read())) > 1:
-            held.enter_context(cfs_lock.held("file-corosync_conf"))
-        now = conf.read()
-        yield now
-        conf.write(now)
+            stack.enter_context(cfs_lock.held("file-corosync_conf"))
+        config = conf.read()
+        yield config
+        conf.write(config)

@@ -1,4 +1,4 @@
-"""Reading a password as PVE's commands do: with stars on a terminal, else one line of standard input."""
+"""Password input as in the Proxmox VE commands: masked with asterisks on a terminal, otherwise a line from stdin."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from lab.pve.cfs import CommandError
 
 
 def read_password(prompt: str) -> str:
-    """The password; nobody is prompted who is no terminal.
+    """Read a password. The prompt is printed only if standard input is a terminal.
 
     Raises:
-        CommandError: standard input has ended.
+        CommandError: standard input is at end of file.
     """
     if not sys.stdin.isatty():
         line = sys.stdin.readline()
@@ -29,22 +29,22 @@ def _from_terminal(prompt: str) -> str:
     import tty
 
     descriptor = sys.stdin.fileno()
-    # a task has a process group of its own, which the terminal of a login does not listen to by itself
+    # A task runs in its own process group, which must become the terminal's foreground group before it can read.
     signal.signal(signal.SIGTTOU, signal.SIG_IGN)
     with contextlib.suppress(OSError):
         os.tcsetpgrp(descriptor, os.getpgrp())
-    before = termios.tcgetattr(descriptor)
+    saved_attributes = termios.tcgetattr(descriptor)
     print(prompt, end="", flush=True)
-    typed = ""
+    password = ""
     try:
         tty.setcbreak(descriptor, termios.TCSADRAIN)
         while (key := sys.stdin.read(1)) not in ("\n", "\r", ""):
             if key in ("\x7f", "\b"):
-                typed, echo = typed[:-1], "\b \b" if typed else ""
+                password, echo = password[:-1], "\b \b" if password else ""
             else:
-                typed, echo = typed + key, "*"
+                password, echo = password + key, "*"
             print(echo, end="", flush=True)
     finally:
-        termios.tcsetattr(descriptor, termios.TCSADRAIN, before)
+        termios.tcsetattr(descriptor, termios.TCSADRAIN, saved_attributes)
     print()
-    return typed
+    return password

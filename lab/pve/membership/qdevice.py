@@ -1,6 +1,6 @@
-"""`pvecm qdevice`: corosync's own tools on every node and on the QNetd server, called over ssh one after another.
+"""`pvecm qdevice`, which runs corosync's tools over SSH on each node and on the QNetd server, one at a time.
 
-Nothing is taken back where one of them fails: what was done until then stays, and is in the way of the next try.
+Nothing is rolled back if a tool fails. The completed steps remain in effect and block the next attempt.
 """
 
 from __future__ import annotations
@@ -27,46 +27,46 @@ USAGE = "pvecm qdevice setup <address> [OPTIONS]"
 STATE = Path("/etc/corosync/qdevice")
 _NODE_DB = STATE / "net/nssdb"
 _QNETD_DB = "/etc/corosync/qnetd/nssdb"
-_AUTHORITY, _REQUEST, _KEYS = "qnetd-cacert.crt", "qdevice-net-node.crq", "qdevice-net-node.p12"
+_CA_CERT, _REQUEST, _KEYS = "qnetd-cacert.crt", "qdevice-net-node.crq", "qdevice-net-node.p12"
 _NODE_TOOL, _QNETD_TOOL = "corosync-qdevice-net-certutil", "corosync-qnetd-certutil"
 _BATCH = ("-o", "BatchMode=yes")
-# where PVE looks for programs, and in what order: some print by what path they were called
+# The PATH order of Proxmox VE matters, because some tools print the path by which they were called.
 _PATH = {"PATH": "/sbin:/bin:/usr/sbin:/usr/bin", "HOME": "/root", "LANG": "C"}
 
 
 class _Report:
-    """What is printed between the tools' own output. Each part begins with the end of the line before it."""
+    """The progress messages between the tools' output. Each message first terminates the previous line."""
 
     def __init__(self) -> None:
         self._line_is_open = False
 
     def step(self, text: str) -> None:
-        """What comes next."""
+        """Announce the next step."""
         print(f"{'' if self._line_is_open else chr(10)}INFO: {text}", flush=True)
         self._line_is_open = False
 
-    def said(self, node: str, line: str) -> None:
-        """A line that a tool printed on a node."""
+    def node_output(self, node: str, line: str) -> None:
+        """Print a line of a tool's output, prefixed with the node's name."""
         print(f"{'' if self._line_is_open else chr(10)}node '{node}': {line}", flush=True)
         self._line_is_open = True
 
 
 def setup(address: str, *, force: bool) -> int:
-    """Give the cluster the vote of a QNetd server.
+    """Set up a QDevice that uses a QNetd server.
 
     Args:
         address: the server's IP address.
-        force: overwrite certificates that are there, and take an odd number of nodes.
+        force: overwrite existing certificates, and allow an odd number of nodes.
 
     Raises:
-        CommandError: the cluster is not ready for it, or one of the tools failed.
+        CommandError: the cluster does not meet the requirements, or a tool failed.
     """
     try:
         ipaddress.ip_address(address)
     except ValueError:
         problem = "address: invalid format - value does not look like a valid IP address"
         raise CommandError(f"400 Parameter verification failed.\n{problem}\n\n{USAGE}") from None
-    nodes = _online()
+    nodes = _require_all_online()
     before = conf.read()
     if "device" in before.sections["quorum"].sections and not force:
         raise CommandError("QDevice already configured!")
@@ -81,11 +81,11 @@ def setup(address: str, *, force: bool) -> int:
     _exchange_certificates(address, nodes, before.sections["totem"].values["cluster_name"], report)
     report.step("add QDevice to cluster configuration")
     with cfs_lock.held("file-corosync_conf"):
-        now = conf.read()
-        if "device" in now.sections["quorum"].sections:
+        config = conf.read()
+        if "device" in config.sections["quorum"].sections:
             raise CommandError("Qdevice already configured, must be removed before setting up new one!")
-        now.sections["quorum"].sections["device"] = device(address, len(nodes))
-        conf.write(now)
+        config.sections["quorum"].sections["device"] = device(address, len(nodes))
+        conf.write(config)
     for node in nodes:
         report.step(f"start and enable corosync qdevice daemon on node '{node}'...")
         for verb in ("start", "enable"):
@@ -95,17 +95,17 @@ def setup(address: str, *, force: bool) -> int:
 
 
 def remove() -> int:
-    """Take the device out of the cluster; the server goes on knowing it.
+    """Remove the QDevice from the cluster. The QNetd server is left unchanged.
 
     Raises:
-        CommandError: there is none, or a node is away.
+        CommandError: no QDevice is configured, or a node is offline.
     """
-    nodes = _online()
+    nodes = _require_all_online()
     with cfs_lock.held("file-corosync_conf"):
-        now = conf.read()
-        if now.sections["quorum"].sections.pop("device", None) is None:
+        config = conf.read()
+        if config.sections["quorum"].sections.pop("device", None) is None:
             raise CommandError("No QDevice configured!")
-        conf.write(now)
+        conf.write(config)
         for node in nodes:
             _on_node(node, ["rm", "-rf", str(STATE)])
     for node in nodes:
@@ -117,17 +117,17 @@ def remove() -> int:
 
 
 def device(address: str, nodes: int) -> Section:
-    """The section of corosync.conf: one vote for an even number of nodes, else one less than there are nodes."""
+    """Return the `device` section: ffsplit (one vote) for an even node count N, otherwise lms (N - 1 votes)."""
     algorithm, votes = ("lms", {}) if nodes % 2 else ("ffsplit", {"votes": "1"})
     net = Section({"algorithm": algorithm, "host": address, "tls": "on"})
     return Section({"model": "net", **votes}, {"net": net})
 
 
-def _online() -> list[str]:
-    """The cluster's nodes by name.
+def _require_all_online() -> list[str]:
+    """Return the sorted names of the cluster's nodes.
 
     Raises:
-        CommandError: there is no cluster, or not all of them are there.
+        CommandError: this node is not in a cluster, or a node is offline.
     """
     if not conf.FILE.exists():
         raise CommandError(f"Error: Corosync config '{conf.FILE}' does not exist - is this node part of a cluster?", 2)
@@ -139,15 +139,15 @@ def _online() -> list[str]:
 
 
 def _exchange_certificates(address: str, nodes: Sequence[str], cluster: str, report: _Report) -> None:
-    """Have the server sign a certificate for the cluster, and give it to every node by way of /etc/pve."""
+    """Have the server sign a certificate for the cluster, and distribute it to all nodes through /etc/pve."""
     server, at_server = ["ssh", *_BATCH, "-lroot", address], f"root@[{address}]"
     report.step("initializing qnetd server")
     _run([*server, _QNETD_TOOL, "-i"], check=False)
     report.step("copying CA cert and initializing on all nodes")
-    _copy(f"{at_server}:{_QNETD_DB}/{_AUTHORITY}", f"{ETC_PVE}/{_AUTHORITY}")
+    _copy(f"{at_server}:{_QNETD_DB}/{_CA_CERT}", f"{ETC_PVE}/{_CA_CERT}")
     for node in nodes:
-        _on_node(node, [_NODE_TOOL, "-i", "-c", f"{ETC_PVE}/{_AUTHORITY}"], report, check=False)
-    (ETC_PVE / _AUTHORITY).unlink()
+        _on_node(node, [_NODE_TOOL, "-i", "-c", f"{ETC_PVE}/{_CA_CERT}"], report, check=False)
+    (ETC_PVE / _CA_CERT).unlink()
     report.step("generating cert request")
     _run([_NODE_TOOL, "-r", "-n", cluster])
     report.step("copying exported cert request to qnetd server")
@@ -170,22 +170,22 @@ def _copy(source: str, target: str) -> None:
 
 
 def _on_node(node: str, argv: list[str], report: _Report | None = None, *, check: bool = True) -> None:
-    """Run a program on a node, this one included; with a report, what it prints is told with the node's name."""
-    _run(Remote(node).argv(argv), partial(report.said, node) if report else None, check=check)
+    """Run a program on a node, which may be this one. With a report, its output is prefixed with the node's name."""
+    _run(Remote(node).argv(argv), partial(report.node_output, node) if report else None, check=check)
 
 
-def _run(argv: Sequence[str], told: Callable[[str], None] | None = None, *, check: bool = True) -> None:
-    """Run a program; its errors are ours.
+def _run(argv: Sequence[str], on_line: Callable[[str], None] | None = None, *, check: bool = True) -> None:
+    """Run a program that inherits standard error. If *on_line* is given, it receives each line of standard output.
 
     Raises:
-        CommandError: it failed, or there is no such program.
+        CommandError: the program failed or does not exist.
     """
     sys.stdout.flush()
     try:
-        with subprocess.Popen(argv, stdout=subprocess.PIPE if told else None, text=True, env=_PATH) as process:
+        with subprocess.Popen(argv, stdout=subprocess.PIPE if on_line else None, text=True, env=_PATH) as process:
             for line in process.stdout or ():
-                assert told is not None
-                told(line.rstrip("\n"))
+                assert on_line is not None
+                on_line(line.rstrip("\n"))
         code = process.returncode
     except FileNotFoundError:
         raise CommandError(f"command '{shlex.join(argv)}' failed: failed to execute") from None

@@ -1,4 +1,4 @@
-"""The cluster's nodes and the text of `.members`."""
+"""The cluster's node list and the content of `.members`."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 
 @dataclass(frozen=True, slots=True)
 class ClusterNode:
-    """A node of corosync's nodelist; the address is that of its first link."""
+    """A node in corosync's nodelist. `address` is the address of its first link."""
 
     name: str
     nodeid: int
@@ -16,7 +16,7 @@ class ClusterNode:
 
 @dataclass(frozen=True, slots=True)
 class ClusterInfo:
-    """Cluster name, configuration version and nodes as the running corosync has them."""
+    """The cluster name, configuration version and nodes of the running corosync."""
 
     name: str
     version: int
@@ -25,7 +25,7 @@ class ClusterInfo:
 
 @dataclass(slots=True)
 class Members:
-    """What `.members` shows; `online` holds node ids, `addresses` what nodes have told of themselves by name."""
+    """The content of `.members`. `online` contains node IDs, and `addresses` the announced addresses by name."""
 
     nodename: str
     version: int = 0
@@ -35,18 +35,18 @@ class Members:
     addresses: dict[str, str] = field(default_factory=dict)
 
     def set_info(self, info: ClusterInfo) -> None:
-        """The cluster was read anew."""
+        """Record the cluster information that was just read from corosync."""
         self.info = info
         self.version += 1
 
     def set_online(self, online: set[int]) -> None:
-        """Those nodes' pmxcfs are in our group."""
+        """Record the IDs of the nodes whose pmxcfs is in the process group."""
         if online != self.online:
             self.online = online
             self.version += 1
 
     def set_quorate(self, quorate: bool) -> None:
-        """Quorum was won or lost."""
+        """Record whether the node is quorate."""
         if quorate != self.quorate:
             self.quorate = quorate
             self.version += 1

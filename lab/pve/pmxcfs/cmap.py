@@ -1,4 +1,4 @@
-"""Name, version and nodes of the cluster as corosync runs it, through libcmap."""
+"""A libcmap client that reads the cluster name, configuration version and nodes from the running corosync."""
 
 from __future__ import annotations
 
@@ -37,10 +37,10 @@ class Cmap:
     """A connection to corosync's configuration map."""
 
     def __init__(self, reloaded: Callable[[], None]) -> None:
-        """Connect; `reloaded` is called from `dispatch` after a reload of corosync's configuration.
+        """Connect to corosync. `dispatch` calls `reloaded` after corosync has reloaded its configuration.
 
         Raises:
-            CorosyncError: corosync does not run, or is not ready yet.
+            CorosyncError: corosync is not running or not ready yet.
         """
         self._lib = library("cmap", 4)
         self._handle = c_uint64()
@@ -63,16 +63,16 @@ class Cmap:
 
     @property
     def fd(self) -> int:
-        """Readable when `dispatch` has something to do."""
+        """The file descriptor that becomes readable when `dispatch` has events to process."""
         fd = c_int()
         check("cmap_fd_get", self._lib.cmap_fd_get(self._handle, byref(fd)))
         return fd.value
 
     def dispatch(self) -> None:
-        """Call back for every change that has come.
+        """Run the callback for every pending change.
 
         Raises:
-            CorosyncError: corosync is gone.
+            CorosyncError: the connection to corosync was lost.
         """
         check("cmap_dispatch", self._lib.cmap_dispatch(self._handle, c_int(DISPATCH_ALL)))
 
@@ -91,7 +91,7 @@ class Cmap:
         return large.value if self._lib.cmap_get_uint64(self._handle, key.encode(), byref(large)) == CS_OK else None
 
     def cluster(self) -> ClusterInfo:
-        """The cluster as configured in the running corosync."""
+        """Return the cluster configuration of the running corosync."""
         nodes = []
         for position in range(_MAX_NODES):
             name, nodeid = (
@@ -100,7 +100,7 @@ class Cmap:
             )
             address = self._text(f"nodelist.node.{position}.ring0_addr")
             if nodeid is None:
-                # positions of removed nodes stay empty until the reload that follows
+                # The position of a removed node stays empty until the next reload.
                 if self._text(f"nodelist.node.{position + 1}.name") is None:
                     break
                 continue

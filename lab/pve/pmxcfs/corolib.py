@@ -1,4 +1,4 @@
-"""What corosync's client libraries have in common."""
+"""Return codes and helpers shared by the bindings to corosync's client libraries."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ DISPATCH_ALL = 2
 
 
 class CorosyncError(OSError):
-    """A call failed; `code` is corosync's own number."""
+    """A corosync library call failed. `code` is corosync's error code."""
 
     def __init__(self, call: str, code: int) -> None:
-        # whoever writes to /etc/pve just then gets this errno: measured
+        # On a real node, a process that writes to /etc/pve at this time gets EBUSY.
         super().__init__(errno.EBUSY, f"{call} failed: {code}")
         self.call, self.code = call, code
 
@@ -28,7 +28,7 @@ class CorosyncError(OSError):
 
 @functools.cache
 def library(name: str, version: int) -> ctypes.CDLL:
-    """A client library by its soname.
+    """Load a client library by its soname.
 
     Raises:
         OSError: corosync is not installed.
@@ -37,20 +37,20 @@ def library(name: str, version: int) -> ctypes.CDLL:
 
 
 def check(call: str, code: int) -> None:
-    """Raise unless a call succeeded.
+    """Check the return code of a library call.
 
     Raises:
-        CorosyncError: it did not.
+        CorosyncError: the call failed.
     """
     if code != CS_OK:
         raise CorosyncError(call, code)
 
 
 def retry(call: Callable[[], int], seconds: float) -> int:
-    """Repeat a call while corosync says TRY_AGAIN, as it does during a membership change; return its last answer."""
-    end = time.monotonic() + seconds
+    """Retry a call while it returns TRY_AGAIN, as it does during a membership change. Return the last return code."""
+    deadline = time.monotonic() + seconds
     while True:
         code = call()
-        if code != CS_ERR_TRY_AGAIN or time.monotonic() > end:
+        if code != CS_ERR_TRY_AGAIN or time.monotonic() > deadline:
             return code
         time.sleep(0.01)

@@ -1,4 +1,4 @@
-"""Carrying /etc/pve/corosync.conf over to /etc/corosync/corosync.conf, with pmxcfs's rules about versions."""
+"""Copying /etc/pve/corosync.conf to /etc/corosync/corosync.conf, following the version rules of pmxcfs."""
 
 from __future__ import annotations
 
@@ -15,33 +15,33 @@ _VERSION = re.compile(rb"config_version\s*:\s*(\d+)")
 
 
 def version(text: bytes) -> int:
-    """The config_version; 0 when there is none."""
+    """Return the config_version, or 0 if there is none."""
     match = _VERSION.search(text)
     return int(match[1]) if match else 0
 
 
 def carry_over(text: bytes, log: Callable[[str, str], None], local: Path = COROSYNC_CONF) -> bool:
-    """Write the local file unless it is the same or newer; nothing checks the content.
+    """Write the local file unless it is identical or newer. Only the version is validated.
 
     Args:
-        text: what /etc/pve/corosync.conf holds.
-        log: takes a level and a line.
-        local: the file corosync reads.
+        text: the content of /etc/pve/corosync.conf.
+        log: a function that takes a log level and a message.
+        local: the file that corosync reads.
 
     Returns:
-        whether it was written.
+        Whether the file was written.
     """
     try:
-        present: bytes | None = local.read_bytes()
+        current: bytes | None = local.read_bytes()
     except FileNotFoundError:
-        present = None
-    if present == text:
+        current = None
+    if current == text:
         return False
-    new = version(text)
-    if not new:
+    new_version = version(text)
+    if not new_version:
         log("crit", "unable to parse cluster config_version")
         return False
-    if present is not None and new < version(present):
+    if current is not None and new_version < version(current):
         log("crit", "local corosync.conf is newer")
         return False
     local.parent.mkdir(parents=True, exist_ok=True)
@@ -49,12 +49,12 @@ def carry_over(text: bytes, log: Callable[[str, str], None], local: Path = COROS
     temporary.write_bytes(text)
     temporary.chmod(0o644)
     temporary.rename(local)
-    log("notice", f"wrote new corosync config '{COROSYNC_CONF}' (version = {new})")
+    log("notice", f"wrote new corosync config '{COROSYNC_CONF}' (version = {new_version})")
     return True
 
 
 def reload(log: Callable[[str, str], None]) -> None:
-    """Have every node's corosync read its own file again, a second after the change went out."""
+    """Wait one second for the change to reach all nodes, then make corosync reload its configuration on every node."""
     time.sleep(RELOAD_DELAY_SECONDS)
     argv = ["corosync-cfgtool", "-R"]
     try:

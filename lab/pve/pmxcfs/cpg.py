@@ -1,4 +1,4 @@
-"""Closed process groups: ordered multicast among the nodes corosync sees, through libcpg."""
+"""A libcpg client for closed process groups, which provide ordered multicast among the corosync members."""
 
 from __future__ import annotations
 
@@ -46,22 +46,22 @@ class _Callbacks(Structure):
 
 
 class Group:
-    """Membership in one group, from construction to `close`."""
+    """The membership in one process group, from construction until `close`."""
 
     def __init__(
         self, name: str, deliver: Callable[[Member, bytes], None], confchg: Callable[[tuple[Member, ...]], None]
     ) -> None:
-        """Join.
+        """Join the group.
 
         Raises:
-            CorosyncError: corosync does not run, or is not ready yet.
+            CorosyncError: corosync is not running or not ready yet.
         """
         self._lib = library("cpg", 4)
         self._handle = c_uint64()
         self._deliver, self._confchg = deliver, confchg
         self._error: BaseException | None = None
         self._sending = threading.Lock()
-        # kept for as long as the handle: the library holds their addresses
+        # The callbacks must live as long as the handle, because the library keeps their addresses.
         self._callbacks = _Callbacks(_Deliver(self._on_deliver), _Confchg(self._on_confchg))
         check("cpg_initialize", self._lib.cpg_initialize(byref(self._handle), byref(self._callbacks)))
         try:
@@ -76,16 +76,16 @@ class Group:
 
     @property
     def fd(self) -> int:
-        """Readable when `dispatch` has something to do."""
+        """The file descriptor that becomes readable when `dispatch` has events to process."""
         fd = c_int()
         check("cpg_fd_get", self._lib.cpg_fd_get(self._handle, byref(fd)))
         return fd.value
 
     def dispatch(self) -> None:
-        """Call back for everything that has come.
+        """Run the callbacks for all pending messages and membership changes.
 
         Raises:
-            CorosyncError: corosync is gone.
+            CorosyncError: the connection to corosync was lost.
         """
         check("cpg_dispatch", self._lib.cpg_dispatch(self._handle, DISPATCH_ALL))
         if self._error is not None:
@@ -93,10 +93,11 @@ class Group:
             raise error
 
     def send(self, data: bytes) -> None:
-        """Multicast to every member, ourselves included; any thread may.
+        """Multicast a message to all members, including the sender. This method is thread-safe.
 
         Raises:
-            CorosyncError: corosync is gone, or accepted nothing for ten seconds.
+            CorosyncError: the connection to corosync was lost, or corosync did not accept the message within ten
+                seconds.
         """
         buffer = ctypes.create_string_buffer(data, len(data))
         iovec = _Iovec(ctypes.cast(buffer, c_void_p), len(data))
@@ -105,7 +106,7 @@ class Group:
         check("cpg_send_message", code)
 
     def close(self) -> None:
-        """Leave."""
+        """Leave the group."""
         self._lib.cpg_finalize(self._handle)
 
     def _on_deliver(self, _h: int, _name: object, node: int, pid: int, data: int, length: int) -> None:

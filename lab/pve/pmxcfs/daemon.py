@@ -1,4 +1,4 @@
-"""The daemon without FUSE: the tree, its database, the services that replicate it, and what else /etc/pve shows."""
+"""The pmxcfs daemon without its FUSE layer: the tree, its database, its replication and the generated files."""
 
 from __future__ import annotations
 
@@ -31,12 +31,12 @@ _LEVELS = {"notice": syslog.LOG_NOTICE, "crit": syslog.LOG_CRIT}
 
 
 def log(domain: str, level: str, message: str) -> None:
-    """A line of the journal in pmxcfs's form."""
+    """Write a message to the system journal in the format of pmxcfs."""
     syslog.syslog(_LEVELS[level], f"[{domain}] {level}: {message}")
 
 
 class Daemon:
-    """pmxcfs; `local` is its `-l`: no cluster, always writable."""
+    """The state of one pmxcfs process. With `local` (option `-l`), it ignores the cluster and is always writable."""
 
     def __init__(self, settings: NodeSettings, *, local: bool, directory: Path = PMXCFS_DIR) -> None:
         self.settings = settings
@@ -59,7 +59,7 @@ class Daemon:
         self._thread: threading.Thread | None = None
 
     def _seed(self, installed: Path, *, import_conf: bool) -> None:
-        """Fill a new database; corosync.conf comes from the local file, as after a reinstallation."""
+        """Populate a new database. As after a reinstallation, corosync.conf is imported from the local file."""
         if not installed.exists():
             seed.fill(self.memdb, self.settings, COROSYNC_CONF)
             installed.touch()
@@ -78,10 +78,10 @@ class Daemon:
         )
 
     def start(self) -> None:
-        """Begin to replicate."""
+        """Connect to corosync and start replicating, unless the node is standalone or in local mode."""
         if not self.clustered:
             return
-        self._carry_over(notify=True, pending=None)
+        self._update_corosync_conf(notify=True, pending=None)
         services = [
             Service("quorum", self._connect_quorum, self._lost_quorum),
             Service("confdb", self._connect_cmap, lambda: None),
@@ -100,13 +100,13 @@ class Daemon:
         self._store.close()
 
     def submit(self, operation: Operation) -> int:
-        """Change the tree of the whole cluster; waits until it has happened.
+        """Apply an operation on all nodes, and wait for its result.
 
         Returns:
-            0 or the bytes written, or a negative errno: EACCES without quorum, EBUSY while not in the group.
+            0, the number of bytes written, or a negative errno: EACCES without quorum, EBUSY while outside the group.
         """
         if not self.clustered:
-            return self._apply_alone(operation)
+            return self._apply_locally(operation)
         if not self.members.quorate:
             return -errno.EACCES
         if self._dcdb is None:
@@ -115,7 +115,7 @@ class Daemon:
         pending.done.wait(SUBMIT_SECONDS)
         return pending.result
 
-    def _apply_alone(self, operation: Operation) -> int:
+    def _apply_locally(self, operation: Operation) -> int:
         with self.lock:
             if operation.name == "unlock-request":
                 entry = self.memdb.lookup(operation.path)
@@ -128,7 +128,7 @@ class Daemon:
         return result
 
     def _lock_expired(self, path: str) -> bool:
-        """Whether a lock's time is over; the locks of HA keep the time of its other waits."""
+        """Return whether a lock has expired. The lifetime of HA locks is scaled like the other HA timeouts."""
         factor = self.settings.ha_scale if path.startswith(_HA_LOCKS) else 1.0
         return self.memdb.lock_expired(path, time.time(), LOCK_SECONDS * factor)
 
@@ -140,17 +140,17 @@ class Daemon:
         if operation.touched == paths.COROSYNC_CONF and operation.name in ("create", "write", "rename"):
             if pending is not None:
                 pending.result = result
-            self._carry_over(notify=pending is not None, pending=pending)
+            self._update_corosync_conf(notify=pending is not None, pending=pending)
         elif pending is not None:
             pending.settle(result)
 
     def _synced(self, changed: bool) -> None:
         if changed:
             self._store.save(self.memdb.last_change)
-        self._carry_over(notify=False, pending=None)
+        self._update_corosync_conf(notify=False, pending=None)
 
-    def _carry_over(self, *, notify: bool, pending: Pending | None) -> None:
-        """Write the local corosync.conf; whoever changed it waits for the reload, a second later, as measured."""
+    def _update_corosync_conf(self, *, notify: bool, pending: Pending | None) -> None:
+        """Update the local corosync.conf. As on a real node, the writer waits for the reload a second later."""
         entry = self.memdb.lookup(paths.COROSYNC_CONF)
         written = entry is not None and corosync_conf.carry_over(
             entry.data, lambda level, line: log("dcdb", level, line)
@@ -173,7 +173,7 @@ class Daemon:
             log("status", "notice", "node has quorum" if quorate else "node lost quorum")
         self.members.set_quorate(quorate)
         if quorate:
-            with contextlib.suppress(OSError):  # not in the group: who joins agrees anew
+            with contextlib.suppress(OSError):  # A node outside the group synchronizes when it joins.
                 self.dfsm.has_quorum()
 
     def _lost_quorum(self) -> None:
@@ -212,7 +212,7 @@ class Daemon:
         return self._status
 
     def _lost_status(self) -> None:
-        # what is online is not known any more and is shown as it was last seen: measured
+        # As on a real node, `.members` keeps showing the nodes that were last known to be online.
         self._status = None
 
     def _send_status(self, data: bytes) -> None:
@@ -222,7 +222,7 @@ class Daemon:
                 group.send(data)
 
     def virtual(self, name: str) -> str | None:
-        """The text of a generated file of the top directory; None when it is none."""
+        """Return the content of a generated file in the root directory, or None if *name* is not such a file."""
         if name == ".rrd":
             return self._statistics.text()
         with self.lock:

@@ -1,11 +1,15 @@
-"""The replicated state machine: every node applies the same operations in the same order, and agrees anew on one
-tree whenever the membership changes. Pure but for the functions it is given; the transport must deliver in one order
-to all (CPG's agreed order), membership changes included.
+"""The distributed state machine that replicates the tree.
 
-Agreeing: the lowest member sends `start`; each answers with `state`, the digests of its entries; who has the highest
-version (then the latest change) leads, sends what others lack, then `complete`. Operations that arrive meanwhile wait,
-through further changes of the membership, too. Who let operations pass for want of quorum, while others may have had it
-and applied them, asks for the same with `again` once it has quorum.
+Every node applies the same operations in the same order, and the nodes resynchronize after each membership change. All
+I/O goes through `Hooks`. The transport must deliver messages and membership changes to all nodes in the same order
+(CPG's agreed order).
+
+To synchronize, the lowest member sends `start`, and each member replies with `state`, the digests of its entries. The
+member with the highest version (then the latest change) becomes the leader. It sends the entries that others lack,
+followed by `complete`. Operations that arrive in the meantime are queued, even across further membership changes.
+
+A node without quorum skips operations that quorate nodes may have applied. When it regains quorum, it sends `again` to
+request another synchronization.
 """
 
 from __future__ import annotations
@@ -24,28 +28,28 @@ from .operations import Operation
 
 @dataclass(slots=True)
 class Pending:
-    """An operation on its way; `result` is valid once `done` is set."""
+    """A submitted operation. `result` is valid once `done` is set."""
 
     done: threading.Event = field(default_factory=threading.Event)
     result: int = -errno.EBUSY
 
     def settle(self, result: int) -> None:
-        """Say how it ended."""
+        """Set the result and wake the waiting thread."""
         self.result = result
         self.done.set()
 
 
 @dataclass(frozen=True, slots=True)
 class Hooks:
-    """What the machine needs of the world.
+    """The callbacks through which the state machine reaches the rest of the daemon.
 
     Attributes:
-        send: multicast to the group, myself included.
-        log: one line for the journal.
-        is_quorate: asks corosync itself, now.
-        applied: called with each operation that changed the tree, whether it is ours, and whom to tell the result.
-        synced: called when a tree was agreed upon; whether anything changed here.
-        lock_expired: whether a lock's lifetime is over, by this node's clock.
+        send: multicasts a message to the group, including this node.
+        log: writes a message to the system journal.
+        is_quorate: returns corosync's current quorum state.
+        applied: receives each successful operation, its result and, if this node submitted it, its `Pending`.
+        synced: is called after a synchronization, with whether the local tree changed.
+        lock_expired: returns whether a lock has expired according to this node's clock.
     """
 
     send: Callable[[bytes], None]
@@ -58,7 +62,7 @@ class Hooks:
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """What a member has: its version, when and by whom it was last changed, and a digest of every entry."""
+    """A member's tree: its version, the time and writer of the last change, and the digest of every entry."""
 
     version: int
     mtime: int
@@ -67,7 +71,7 @@ class State:
 
 
 class Dfsm:
-    """One node's half of the machine. Everything but `submit` is called by the one thread that dispatches messages."""
+    """The state machine of one node. Only the dispatch thread may call methods other than `submit`."""
 
     def __init__(self, memdb: Memdb, hooks: Hooks) -> None:
         self.memdb = memdb
@@ -83,10 +87,10 @@ class Dfsm:
         self._queue: list[tuple[Member, dict[str, Any], bytes]] = []
         self._pending: dict[int, Pending] = {}
         self._number = 0
-        self._let_pass = False
+        self._skipped_operations = False
 
     def submit(self, operation: Operation) -> Pending:
-        """Send an operation; it has happened when, and as, the group delivers it."""
+        """Multicast an operation. It takes effect when the group delivers it."""
         pending = Pending()
         with self.lock:
             self._number += 1
@@ -99,44 +103,44 @@ class Dfsm:
         return pending
 
     def joined(self, me: Member) -> None:
-        """The transport is there, under this name; the membership follows."""
+        """Record that this node joined the group as *me*. A membership change follows."""
         self.me, self.synced, self.members = me, False, ()
 
     def lost(self) -> None:
-        """The transport is gone: nothing that is under way will be heard of again."""
+        """Handle the loss of the transport by failing all pending operations with EBUSY."""
         self.synced, self.members, self._epoch, self._queue = False, (), [], []
         for number in list(self._pending):
             self._settle(number, -errno.EBUSY)
 
     def confchg(self, members: tuple[Member, ...]) -> None:
-        """The membership is now this: agree anew."""
+        """Handle a membership change by starting a new synchronization."""
         newcomers = set(members) - set(self.members)
         self.members, self.synced = members, False
         self._epoch, self._states, self._updates = [], {}, {}
-        self._let_pass = False
+        self._skipped_operations = False
         self._keep_queue(everybody_has_it=not newcomers)
         self._hooks.log(f"members: {', '.join(f'{node}/{pid}' for node, pid in members)}")
         self._hooks.log("starting data syncronisation")
         self._start()
 
     def has_quorum(self) -> None:
-        """Corosync says that this node has quorum: agree anew if operations were let pass meanwhile.
+        """Handle gaining quorum: request a synchronization if operations were skipped without it.
 
-        Nodes learn of it one after the other, and at a boot this one may be in the group before it can ask at all.
+        Nodes learn about quorum at different times. At boot, a node may join the group before it can query quorum.
         """
-        if self._let_pass and self.members:
-            self._let_pass = False
+        if self._skipped_operations and self.members:
+            self._skipped_operations = False
             self._send("again")
 
     def _start(self) -> None:
-        """Let all agree, if that is this node's part."""
+        """Start a synchronization if this node is the lowest member."""
         if self.me == min(self.members, default=None):
             self._counter += 1
             self._send("start", epoch=[*self.me, self._counter])
 
     def _keep_queue(self, *, everybody_has_it: bool) -> None:
-        """What waits goes on waiting where all have the same; else each sends its own again, for all to have it."""
-        waiting = [each for each in self._queue if each[0] in self.members]
+        """Keep the queued operations if all members have them. Otherwise, drop them and resend this node's own."""
+        waiting = [message for message in self._queue if message[0] in self.members]
         self._queue = waiting if everybody_has_it else []
         if not everybody_has_it:
             for sender, fields, payload in waiting:
@@ -153,7 +157,7 @@ class Dfsm:
             pending.settle(result)
 
     def deliver(self, sender: Member, data: bytes) -> None:
-        """A message of the group, perhaps our own."""
+        """Handle a message from the group, which may come from this node."""
         fields, payload = messages.decode(data)
         if fields["kind"] == "op":
             if self.synced:
@@ -175,7 +179,7 @@ class Dfsm:
             self._states[sender] = State(fields["version"], fields["mtime"], fields["writer"], index)
             if set(self._states) >= set(self.members):
                 self._hooks.log("received all states")
-                self._all_states()
+                self._on_all_states()
         elif fields["kind"] == "update":
             self._update(fields, payload)
         elif fields["kind"] == "complete":
@@ -191,29 +195,35 @@ class Dfsm:
 
     @property
     def _leader(self) -> Member:
-        """Highest version, then latest change, then lowest node id; quorum has no say in it, as in the genuine one."""
-        return max(self._states, key=lambda who: (self._states[who].version, self._states[who].mtime, -who[0]))
+        """The member with the highest version, then latest change, then lowest ID. As in the real pmxcfs, quorum is
+        ignored.
+        """
+        return max(
+            self._states, key=lambda member: (self._states[member].version, self._states[member].mtime, -member[0])
+        )
 
-    def _all_states(self) -> None:
-        leader, lead = self._leader, self._states[self._leader]
+    def _on_all_states(self) -> None:
+        leader, leader_state = self._leader, self._states[self._leader]
         self._hooks.log(f"leader is {leader[0]}/{leader[1]}")
-        behind = [state for state in self._states.values() if state != lead]
-        same = [who for who, state in sorted(self._states.items()) if state == lead]
-        self._hooks.log(f"synced members: {', '.join(f'{node}/{pid}' for node, pid in same)}")
+        behind = [state for state in self._states.values() if state != leader_state]
+        synced_members = [member for member, state in sorted(self._states.items()) if state == leader_state]
+        self._hooks.log(f"synced members: {', '.join(f'{node}/{pid}' for node, pid in synced_members)}")
         if not behind:
             self._become_synced(changed=False)
             return
         if leader == self.me:
             self._hooks.log("start sending inode updates")
             missing = [
-                inode for inode, digest in lead.index.items() if any(s.index.get(inode) != digest for s in behind)
+                inode
+                for inode, digest in leader_state.index.items()
+                if any(s.index.get(inode) != digest for s in behind)
             ]
             for inode in missing:
                 self._send_entry(inode)
             self._hooks.log(f"sent all ({len(missing)}) updates")
             root = self.memdb.root
             self._send("complete", epoch=self._epoch, version=root.version, mtime=root.mtime, writer=root.writer)
-        elif self._states[self.me] != lead:
+        elif self._states[self.me] != leader_state:
             self._hooks.log("waiting for updates from leader")
 
     def _send_entry(self, inode: int) -> None:
@@ -232,18 +242,18 @@ class Dfsm:
             self._send("update", entry.data[offset : offset + CHUNK], epoch=self._epoch, entry=head)
 
     def _update(self, fields: dict[str, Any], payload: bytes) -> None:
-        """A part of an entry; parts come in order, so each goes behind what is there."""
+        """Append a chunk to an entry. The chunks arrive in order."""
         inode = fields["entry"]["inode"]
         known = self._updates.get(inode)
         self._updates[inode] = Entry(**fields["entry"], data=(known.data if known else b"") + payload)
 
     def _complete(self, fields: dict[str, Any]) -> None:
-        lead, mine = self._states[self._leader], self._states[self.me]
-        if mine == lead:
+        leader_state, own_state = self._states[self._leader], self._states[self.me]
+        if own_state == leader_state:
             self._become_synced(changed=False)
             return
         entries = [Entry(ROOT, ROOT, fields["version"], fields["writer"], fields["mtime"], True, "")]
-        for inode in lead.index:
+        for inode in leader_state.index:
             entry = self._updates.get(inode) or self.memdb.entry(inode)
             if entry is None:
                 self._hooks.log(f"inode {inode} is missing in the updates")
@@ -269,8 +279,8 @@ class Dfsm:
         operation = Operation.decode(fields, payload)
         own = sender == self.me
         if not self._hooks.is_quorate():
-            # quorum was lost while it was on its way; measured: the writer gets EPERM, not EACCES
-            self._let_pass = True
+            # Quorum was lost while the operation was in flight. On a real node, the writer gets EPERM, not EACCES.
+            self._skipped_operations = True
             if own:
                 self._settle(fields["id"], -errno.EPERM)
             return

@@ -1,4 +1,4 @@
-"""/etc/pve as FUSE sees it: the tree, the links to this node's own directories, and the generated files."""
+"""The FUSE operations of /etc/pve, which expose the tree, the links to this node's directories and generated files."""
 
 from __future__ import annotations
 
@@ -24,33 +24,33 @@ if TYPE_CHECKING:
 BLOCK = 4096
 VIRTUAL = (".version", ".members", ".vmlist", ".clusterlog", ".rrd")
 WRITE_BITS = 0o222
-# how a touch without a time arrives: no seconds, and this for nanoseconds
+# A touch without an explicit time arrives as zero seconds and this number of nanoseconds.
 UTIME_NOW = (1 << 30) - 1
 
 _threads = threading.local()
 
 
-def _stay() -> None:
-    """Let Python keep what it has for this thread, one of libfuse's: making it anew takes longer than most requests."""
+def _keep_thread_state() -> None:
+    """Keep the Python thread state of this libfuse thread, because recreating it takes longer than most requests."""
     if not hasattr(_threads, "state"):
         _threads.state = ctypes.pythonapi.PyGILState_Ensure()
 
 
 class PveFilesystem(Operations):  # type: ignore[misc]
-    """The operations pmxcfs has; others, links among them, are not implemented and fail with ENOSYS."""
+    """The operations that pmxcfs supports. Others, such as creating links, fail with ENOSYS."""
 
     use_ns = True
 
     def __init__(self, daemon: Daemon, ready: Callable[[], None], *, remembers: bool = False) -> None:
         self._daemon = daemon
         self._ready = ready
-        self._remembers = remembers
-        self._gid = _group("www-data")
+        self._kernel_cache = remembers
+        self._gid = _group_id("www-data")
         node = f"nodes/{daemon.settings.name}"
         self._links = {"local": node} | {name: f"{node}/{name}" for name in ("lxc", "openvz", "qemu-server")}
 
     def init(self, _path: str) -> None:
-        """The file system is mounted."""
+        """Start the daemon and report readiness once the file system is mounted."""
         self._daemon.start()
         self._ready()
 
@@ -64,7 +64,7 @@ class PveFilesystem(Operations):  # type: ignore[misc]
         return mode if self._daemon.members.quorate else mode & ~WRITE_BITS
 
     def _attributes(self, mode: int, size: int, mtime: int, links: int = 1) -> dict[str, Any]:
-        when = mtime * 10**9
+        mtime_ns = mtime * 10**9
         return {
             "st_mode": mode,
             "st_nlink": links,
@@ -73,14 +73,14 @@ class PveFilesystem(Operations):  # type: ignore[misc]
             "st_size": size,
             "st_blocks": (size + BLOCK - 1) // BLOCK,
             "st_blksize": BLOCK,
-            "st_mtime": when,
-            "st_atime": when,
-            "st_ctime": when,
+            "st_mtime": mtime_ns,
+            "st_atime": mtime_ns,
+            "st_ctime": mtime_ns,
         }
 
     def getattr(self, path: str, _fh: int | None = None) -> dict[str, Any]:
-        """Modes lose their write bits without quorum, the links' too: PVE's own tools look at `local`."""
-        _stay()
+        """Return a path's attributes. Without quorum, no path has write bits; Proxmox VE checks those of `local`."""
+        _keep_thread_state()
         path = paths.normal(path)
         if path in self._links:
             return self._attributes(stat.S_IFLNK | self._mode(0o755), 0, 0)
@@ -96,7 +96,7 @@ class PveFilesystem(Operations):  # type: ignore[misc]
         return self._attributes(stat.S_IFREG | self._mode(0o600 if private else 0o640), len(entry.data), entry.mtime)
 
     def readdir(self, path: str, _fh: int) -> Iterable[str]:
-        """What is in a directory."""
+        """List a directory."""
         path = paths.normal(path)
         with self._daemon.lock:
             names = self._daemon.memdb.names(path)
@@ -104,16 +104,16 @@ class PveFilesystem(Operations):  # type: ignore[misc]
         return [".", "..", *names, *extra]
 
     def readlink(self, path: str) -> str:
-        """Where `local` and its like point to."""
+        """Return the target of `local` or another link to this node's directories."""
         target = self._links.get(paths.normal(path))
         if target is None:
             raise FuseOSError(errno.EINVAL)
         return target
 
     def open(self, path: str, info: Any) -> int:
-        """Opening asks for no quorum, writing does, and so does cutting off; generated files can only be read."""
+        """Open a file. Only truncating and writing require quorum, and generated files are read-only."""
         path, flags = paths.normal(path), info.flags
-        self._unbuffered(info)
+        self._set_direct_io(info)
         if path in VIRTUAL:
             if flags & (os.O_WRONLY | os.O_RDWR):
                 raise FuseOSError(errno.EACCES)
@@ -124,12 +124,12 @@ class PveFilesystem(Operations):  # type: ignore[misc]
                 self.truncate(path, 0)
         return 0
 
-    def _unbuffered(self, info: Any) -> None:
-        """Have a file read to its end, and not to where the kernel believes it to be, unless that is wanted."""
-        info.direct_io = not self._remembers
+    def _set_direct_io(self, info: Any) -> None:
+        """Enable direct I/O unless kernel caching is on, so that a read is not cut off at a stale cached size."""
+        info.direct_io = not self._kernel_cache
 
     def read(self, path: str, size: int, offset: int, _fh: int) -> bytes:
-        """Bytes of a file."""
+        """Read bytes from a file."""
         path = paths.normal(path)
         text = self._daemon.virtual(path) if path in VIRTUAL else None
         if text is not None:
@@ -137,32 +137,32 @@ class PveFilesystem(Operations):  # type: ignore[misc]
         with self._daemon.lock:
             return self._entry(path).data[offset : offset + size]
 
-    def _submit(self, name: str, path: str, **more: Any) -> int:
+    def _submit(self, name: str, path: str, **fields: Any) -> int:
         path = paths.normal(path)
         if path in self._links or path in VIRTUAL:
             raise FuseOSError(errno.EACCES)
-        result = self._daemon.submit(Operation(name, path, more.pop("mtime", int(time.time())), **more))
+        result = self._daemon.submit(Operation(name, path, fields.pop("mtime", int(time.time())), **fields))
         if result < 0:
             raise FuseOSError(-result)
         return result
 
     def write(self, path: str, data: bytes, offset: int, _fh: int) -> int:
-        """Each write is an operation of its own."""
+        """Submit the write as a separate operation."""
         return self._submit("write", path, data=data, offset=offset)
 
     def truncate(self, path: str, length: int, _fh: int | None = None) -> int:
-        """Cut a file off, or fill it with zeros."""
+        """Shorten a file, or extend it with zeros."""
         self._submit("write", path, offset=length, truncate=True)
         return 0
 
     def create(self, path: str, _mode: int, info: Any = None) -> int:
-        """The mode asked for is ignored, as modes follow from the path."""
-        self._unbuffered(info)
+        """Create a file. The requested mode is ignored, because the path determines the mode."""
+        self._set_direct_io(info)
         self._submit("create", path)
         return 0
 
     def mkdir(self, path: str, _mode: int) -> int:
-        """A directory; in priv/lock a lock."""
+        """Create a directory. A directory in priv/lock is a lock."""
         return self._submit("mkdir", path)
 
     def unlink(self, path: str) -> int:
@@ -174,14 +174,14 @@ class PveFilesystem(Operations):  # type: ignore[misc]
         return self._submit("delete", path)
 
     def rename(self, old: str, new: str) -> int:
-        """Move within /etc/pve."""
+        """Rename a file or directory within /etc/pve."""
         if paths.normal(new) in self._links or paths.normal(new) in VIRTUAL:
             raise FuseOSError(errno.EACCES)
         self._submit("rename", old, target=paths.normal(new))
         return 0
 
     def utimens(self, path: str, times: tuple[int, int] | None = None) -> int:
-        """Touch; a lock set to time 0 is a question whether it may expire, for the lowest node to answer."""
+        """Set the mtime. An mtime of 0 on a lock asks the lowest node to remove the lock if it has expired."""
         mtime = int(time.time()) if times is None or times[1] == UTIME_NOW else times[1] // 10**9
         if mtime == 0 and paths.is_lock(paths.normal(path)):
             self._submit("unlock-request", path)
@@ -190,21 +190,21 @@ class PveFilesystem(Operations):  # type: ignore[misc]
         return 0
 
     def chmod(self, path: str, mode: int) -> int:
-        """Only to the mode a path has anyway."""
+        """Accept only the mode that the path already has."""
         wanted = 0o600 if paths.is_private(paths.normal(path)) else 0o640
         if mode & 0o7777 != wanted:
             raise FuseOSError(errno.EPERM)
         return 0
 
     def chown(self, _path: str, uid: int, gid: int) -> int:
-        """Only to the owner it has anyway; -1 leaves it."""
+        """Accept only the existing owner and group, or -1 for no change."""
         unchanged = (-1, 0xFFFFFFFF)
         if uid not in (0, *unchanged) or gid not in (self._gid, *unchanged):
             raise FuseOSError(errno.EPERM)
         return 0
 
     def statfs(self, _path: str) -> dict[str, int]:
-        """128 MiB at most, as the tree allows."""
+        """Report the usage against the tree's size limit of 128 MiB."""
         used, inodes = self._daemon.memdb.usage()
         blocks = MAX_TOTAL // BLOCK
         free = blocks - (used + BLOCK - 1) // BLOCK
@@ -221,7 +221,7 @@ class PveFilesystem(Operations):  # type: ignore[misc]
         }
 
 
-def _group(name: str) -> int:
+def _group_id(name: str) -> int:
     try:
         return grp.getgrnam(name).gr_gid
     except KeyError:

@@ -1,4 +1,7 @@
-"""The socket the tools reach pmxcfs by: one JSON request a connection. Without it they print `ipcc_send_rec` errors."""
+"""The socket through which tools reach pmxcfs, with one JSON request per connection.
+
+If the socket is missing, the tools print `ipcc_send_rec` errors.
+"""
 
 from __future__ import annotations
 
@@ -17,8 +20,8 @@ SOCKET: Path = PMXCFS_SOCKET
 
 
 def serve(daemon: Daemon) -> None:
-    """Answer in a thread of our own."""
-    # Every command asks, and none serves.
+    """Listen on the socket and answer requests in a background thread."""
+    # The import is deferred, because every command loads this module as a client and only the daemon needs threads.
     import threading
 
     SOCKET.parent.mkdir(parents=True, exist_ok=True)
@@ -46,10 +49,10 @@ def _answer(request: dict[str, Any], daemon: Daemon) -> dict[str, Any]:
 
 
 def ask(request: dict[str, Any]) -> dict[str, Any]:
-    """One request of a tool.
+    """Send a request to pmxcfs and return the response.
 
     Raises:
-        OSError: pmxcfs does not run.
+        OSError: pmxcfs is not running.
     """
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
         connection.connect(str(SOCKET))

@@ -1,4 +1,4 @@
-"""The second group, `pve_kvstore_v1`: who is online, nodes' addresses, and the cluster log."""
+"""The process group `pve_kvstore_v1`, which tracks the online nodes, their addresses and the cluster log."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MAX_LOG = 5000
 
 @dataclass(frozen=True, slots=True)
 class LogEntry:
-    """A line of the cluster log, in the order of its JSON."""
+    """An entry of the cluster log. The fields are in the order of the JSON output."""
 
     uid: int
     time: int
@@ -30,7 +30,7 @@ class LogEntry:
 
 
 class KvStore:
-    """State of the group; `send` multicasts to it. Tools log from threads of their own."""
+    """The state of the group. `send` multicasts to the group, and `log` may be called from other threads."""
 
     def __init__(self, members: Members, address: str, send: Callable[[bytes], None]) -> None:
         self._members, self._address, self._send = members, address, send
@@ -39,22 +39,22 @@ class KvStore:
         self._lock = threading.Lock()
 
     def confchg(self, members: tuple[Member, ...]) -> None:
-        """These are online; tell the newcomers our address and what we have logged."""
+        """Record the online nodes, and send this node's address and recent log entries for any new members."""
         self._members.set_online({node for node, _ in members})
         self._send(messages.encode("ip", name=self._members.nodename, ip=self._address))
         if entries := self._entries()[-200:]:
             self._send(messages.encode("log", entries=[asdict(entry) for entry in entries]))
 
     def deliver(self, _sender: Member, data: bytes) -> None:
-        """A message of the group."""
+        """Handle a message from the group."""
         fields, _ = messages.decode(data)
         if fields["kind"] == "ip":
             self._members.addresses[fields["name"]] = fields["ip"]
         elif fields["kind"] == "log":
-            self._keep([LogEntry(**each) for each in fields["entries"]])
+            self._add_entries([LogEntry(**entry) for entry in fields["entries"]])
 
-    def _keep(self, entries: list[LogEntry]) -> None:
-        """Add lines; those that came first make room."""
+    def _add_entries(self, entries: list[LogEntry]) -> None:
+        """Add entries to the log, and drop the oldest entries beyond the limit."""
         with self._lock:
             self._log |= {(entry.node, entry.uid): entry for entry in entries}
             while len(self._log) > MAX_LOG:
@@ -70,14 +70,14 @@ class KvStore:
             self._uid += 1
             uid = self._uid
         entry = LogEntry(uid, int(time.time()), priority, tag, pid, self._members.nodename, user, message)
-        self._keep([entry])
+        self._add_entries([entry])
         try:
             self._send(messages.encode("log", entries=[asdict(entry)]))
         except OSError:
-            return  # the others get it when they are met again
+            return  # The other nodes receive the entry at the next membership change.
 
     def clusterlog(self) -> str:
-        """The text of `.clusterlog`, newest line first."""
+        """Return the content of `.clusterlog`, newest entry first."""
         entries = sorted(self._entries(), key=lambda entry: (entry.time, entry.uid), reverse=True)
         rows = ",\n".join(json.dumps(asdict(entry), ensure_ascii=False, separators=(", ", ": ")) for entry in entries)
         newline = "\n" if rows else ""

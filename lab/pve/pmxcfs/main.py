@@ -1,4 +1,4 @@
-"""`pmxcfs [-f] [-l]`: mounts /etc/pve; `-f` stays in the foreground, `-l` is local mode without a cluster."""
+"""The emulated `pmxcfs [-f] [-l]`, which mounts /etc/pve. `-f` stays in the foreground, and `-l` is local mode."""
 
 from __future__ import annotations
 
@@ -19,16 +19,19 @@ from .load_check import CannotLoad
 
 LOCK_TRIES = 10
 MNT_DETACH = 2
-REMEMBERS = Path("/etc/pvelab/kernel-remembers")
-"""With this file the kernel remembers names and sizes for a second, as on a genuine node: what another one has changed
-is seen late, and a file that has grown is cut off. Without it every change is seen at once."""
-AT_ONCE = 0.01
-"""Seconds for which it remembers a size then: as long as one command takes for one file, or it asks five times."""
+KERNEL_CACHE_MARKER = Path("/etc/pvelab/kernel-remembers")
+"""If this file exists, the kernel caches names and sizes for one second, as on a real node. Changes from other nodes
+then appear late, and a file that has grown is read truncated. Otherwise, every change is visible immediately.
+"""
+MINIMAL_ATTR_TIMEOUT = 0.01
+"""The seconds for which the kernel caches attributes without the marker. This covers one command's access to one file,
+which would otherwise query them five times.
+"""
 
 
 def main(argv: list[str]) -> int:
     """Run the daemon, or start it and return once /etc/pve is mounted."""
-    unknown = [word for word in argv if word not in ("-f", "-l", "-d", "--foreground", "--local", "--debug")]
+    unknown = [arg for arg in argv if arg not in ("-f", "-l", "-d", "--foreground", "--local", "--debug")]
     if unknown:
         print(f"too many arguments\nUsage:\n  pmxcfs [OPTION...]\nunknown: {unknown[0]}", file=sys.stderr)
         return 255
@@ -48,7 +51,7 @@ def main(argv: list[str]) -> int:
 
 
 def _lock() -> int | None:
-    """The lock that keeps a second pmxcfs off; tried for ten seconds."""
+    """Acquire the lock that excludes a second pmxcfs. Return its descriptor, or None after ten seconds."""
     fd = os.open(PMXCFS_DIR / ".pmxcfs.lockfile", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     for attempt in range(LOCK_TRIES):
         try:
@@ -70,23 +73,23 @@ def _daemonise(settings: NodeSettings, *, local: bool) -> int:
         return 0 if os.read(reader, 1) == b"+" else 255
     os.close(reader)
     null = os.open(os.devnull, os.O_RDWR)
-    by_hand = "INVOCATION_ID" not in os.environ
-    if by_hand:
-        os.setsid()  # under PID 1 the session tells which unit we are
+    started_manually = "INVOCATION_ID" not in os.environ
+    if started_manually:
+        os.setsid()  # Under PID 1, the session must be kept, because it identifies the unit.
 
     def ready() -> None:
         os.dup2(null, 2)
         os.write(writer, b"+")
         os.close(writer)
 
-    for fd in (0, 1) if by_hand else (0, 1, 2):
+    for fd in (0, 1) if started_manually else (0, 1, 2):
         os.dup2(null, fd)
     return _run(settings, local=local, ready=ready)
 
 
 def _run(settings: NodeSettings, *, local: bool, ready: object) -> int:
     syslog.openlog("pmxcfs", syslog.LOG_PID, syslog.LOG_DAEMON)
-    threading.excepthook = _end
+    threading.excepthook = _exit_on_thread_exception
     try:
         return _mount(settings, local=local, ready=ready)
     except CannotLoad as error:
@@ -100,9 +103,9 @@ def _run(settings: NodeSettings, *, local: bool, ready: object) -> int:
         return 255
 
 
-def _end(found: threading.ExceptHookArgs) -> None:
-    """End as one does that has crashed: without one of its threads it would hang for good, and say nothing."""
-    for line in "".join(traceback.format_exception(found.exc_value)).splitlines():
+def _exit_on_thread_exception(args: threading.ExceptHookArgs) -> None:
+    """Log an uncaught thread exception and exit. Without the thread, the daemon would hang silently."""
+    for line in "".join(traceback.format_exception(args.exc_value)).splitlines():
         syslog.syslog(syslog.LOG_CRIT, f"[main] crit: {line}")
     os._exit(255)
 
@@ -112,15 +115,15 @@ def _mount(settings: NodeSettings, *, local: bool, ready: object) -> int:
     from .daemon import Daemon, log
     from .fuse_ops import PveFilesystem
 
-    def say(message: str) -> None:
+    def notice(message: str) -> None:
         log("main", "notice", message)
         print(f"[main] notice: {message}", file=sys.stderr, flush=True)
 
-    say(f"resolved node name '{settings.name}' to '{settings.links[0]}' for default node IP address")
+    notice(f"resolved node name '{settings.name}' to '{settings.links[0]}' for default node IP address")
     daemon = Daemon(settings, local=local)
     if not daemon.clustered:
-        say("forcing local mode (although corosync.conf exists)" if local else "no corosync.conf: local mode")
-    # left by a pmxcfs that was killed: nothing can be mounted over it
+        notice("forcing local mode (although corosync.conf exists)" if local else "no corosync.conf: local mode")
+    # A killed pmxcfs leaves a stale mount, which prevents a new mount.
     with contextlib.suppress(OSError):
         ctypes.CDLL(None).umount2(str(ETC_PVE).encode(), MNT_DETACH)
 
@@ -132,12 +135,12 @@ def _mount(settings: NodeSettings, *, local: bool, ready: object) -> int:
 
     from mfusepy import FUSE
 
-    remembers = REMEMBERS.exists()
-    entry, size = (1.0, 1.0) if remembers else (0, AT_ONCE)
+    kernel_cache = KERNEL_CACHE_MARKER.exists()
+    entry, size = (1.0, 1.0) if kernel_cache else (0, MINIMAL_ATTR_TIMEOUT)
     timeouts = {"entry_timeout": entry, "attr_timeout": size, "negative_timeout": 0}
     try:
         FUSE(
-            PveFilesystem(daemon, mounted, remembers=remembers),
+            PveFilesystem(daemon, mounted, remembers=kernel_cache),
             str(ETC_PVE),
             raw_fi=True,
             foreground=True,

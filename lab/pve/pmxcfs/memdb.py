@@ -1,6 +1,6 @@
-"""The tree behind /etc/pve in memory, with pmxcfs's rules. Pure: the same operations give the same tree on every node.
+"""The in-memory tree behind /etc/pve, with the rules of pmxcfs.
 
-Every operation returns 0 or a negative errno, as the messages between nodes carry it.
+The same operations produce the same tree on every node. An operation returns 0, a byte count or a negative errno.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ ROOT = 0
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """A file or directory: `version` is the tree's version when it was last changed, `writer` the node id that did."""
+    """A file or directory. `version` is the tree's version at the entry's last change, and `writer` is the node ID."""
 
     inode: int
     parent: int
@@ -35,21 +35,21 @@ class Entry:
 
     @property
     def digest(self) -> str:
-        """Changes with anything of the entry."""
+        """A hash that covers every field of the entry."""
         head = f"{self.inode}:{self.parent}:{self.version}:{self.writer}:{self.mtime}:{self.is_dir}:{self.name}:"
         return hashlib.sha1(head.encode() + self.data, usedforsecurity=False).hexdigest()[:16]
 
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """What an operation did: entries put in, inodes taken out; for the database on disk."""
+    """The entries that an operation wrote and the inodes that it removed, to be saved in the database."""
 
     put: tuple[Entry, ...] = ()
     gone: tuple[int, ...] = ()
 
 
 class Memdb:
-    """The tree. `root` carries the version of the whole and the time and writer of the last change."""
+    """The tree. `root` carries the tree's version and the time and writer of the last change."""
 
     def __init__(self, entries: Iterable[Entry] = ()) -> None:
         self.vmlist = VmList()
@@ -69,7 +69,7 @@ class Memdb:
             if entry.inode != ROOT:
                 self._children[entry.parent][entry.name] = entry.inode
         self._total = sum(len(entry.data) for entry in self._entries.values())
-        self.vmlist.rebuild(found for path, _ in self.walk() if (found := paths.guest(path)) is not None)
+        self.vmlist.rebuild(guest for path, _ in self.walk() if (guest := paths.guest(path)) is not None)
         self.locks = {path: lock for path, lock in self.locks.items() if self.lookup(path) is not None}
 
     @property
@@ -79,23 +79,23 @@ class Memdb:
 
     @property
     def version(self) -> int:
-        """Counts the changes of the tree."""
+        """The number of changes to the tree."""
         return self.root.version
 
     def entries(self) -> list[Entry]:
-        """Every entry, the root first, parents before what is in them."""
+        """Return all entries, starting with the root and with each directory before its content."""
         return [self.root, *(entry for _, entry in self.walk())]
 
     def index(self) -> dict[int, str]:
-        """inode -> digest of every entry but the root, whose version and time are compared apart."""
+        """Return the digests by inode. The root is omitted, because its version and time are compared separately."""
         return {inode: entry.digest for inode, entry in self._entries.items() if inode != ROOT}
 
     def entry(self, inode: int) -> Entry | None:
-        """The entry of an inode."""
+        """Return the entry of an inode, or None."""
         return self._entries.get(inode)
 
     def walk(self, top: int = ROOT, prefix: str = "") -> Iterator[tuple[str, Entry]]:
-        """(path, entry) of everything below a directory."""
+        """Yield the path and entry of everything below a directory."""
         for name, inode in self._children[top].items():
             entry = self._entries[inode]
             yield prefix + name, entry
@@ -103,36 +103,36 @@ class Memdb:
                 yield from self.walk(inode, f"{prefix}{name}/")
 
     def lookup(self, path: str) -> Entry | None:
-        """The entry at a path; "" is the root."""
+        """Return the entry at a path, or None. The path of the root is ""."""
         inode = ROOT
         for name in path.split("/") if path else ():
-            found = self._children.get(inode, {}).get(name)
-            if found is None:
+            child = self._children.get(inode, {}).get(name)
+            if child is None:
                 return None
-            inode = found
+            inode = child
         return self._entries[inode]
 
     def names(self, path: str) -> list[str]:
-        """What is in a directory."""
+        """Return the names in a directory."""
         entry = self.lookup(path)
         return list(self._children[entry.inode]) if entry is not None and entry.is_dir else []
 
     def usage(self) -> tuple[int, int]:
-        """(bytes, inodes) in use."""
+        """Return the number of bytes and inodes in use."""
         return self._total, len(self._entries)
 
     def create(self, path: str, writer: int, now: int) -> int:
-        """An empty file, unless its VMID exists already anywhere in the cluster."""
-        found = paths.guest(path)
-        if found is not None and self.vmlist.get(found[2]) is not None:
+        """Create an empty file. A guest configuration is refused if its VMID exists anywhere in the cluster."""
+        guest = paths.guest(path)
+        if guest is not None and self.vmlist.get(guest[2]) is not None:
             return -errno.EEXIST
         result = self._add(path, writer, now, is_dir=False)
-        if result == 0 and found is not None:
-            self.vmlist.register(*found)
+        if result == 0 and guest is not None:
+            self.vmlist.register(*guest)
         return result
 
     def mkdir(self, path: str, writer: int, now: int) -> int:
-        """A directory; one right in priv/lock is a lock, held from now."""
+        """Create a directory. A directory directly in priv/lock is a lock, whose lifetime starts now."""
         result = self._add(path, writer, now, is_dir=True)
         entry = self.lookup(path)
         if result == 0 and entry is not None and paths.is_lock(path):
@@ -155,7 +155,7 @@ class Memdb:
         return 0
 
     def write(self, path: str, writer: int, now: int, data: bytes, offset: int, *, truncate: bool) -> int:
-        """Put bytes at an offset; with `truncate` the file ends behind them, whatever its length was before."""
+        """Write bytes at an offset. With `truncate`, the file ends after the written bytes."""
         entry = self.lookup(path)
         if entry is None:
             return -errno.ENOENT
@@ -173,7 +173,7 @@ class Memdb:
         return len(data)
 
     def set_mtime(self, path: str, writer: int, now: int) -> int:
-        """Touch; of a lock only by the node that holds it."""
+        """Set an entry's mtime. Only the node that holds a lock may touch it."""
         entry = self.lookup(path)
         if entry is None:
             return -errno.ENOENT
@@ -194,13 +194,13 @@ class Memdb:
             return -errno.ENOTEMPTY
         self._commit(writer, now, gone=(entry.inode,))
         self.locks.pop(path, None)
-        found = paths.guest(path)
-        if found is not None:
-            self.vmlist.delete(found[2])
+        guest = paths.guest(path)
+        if guest is not None:
+            self.vmlist.delete(guest[2])
         return 0
 
     def rename(self, source: str, target: str, writer: int, now: int) -> int:
-        """Move; this is how a guest changes its node. A file at the target is lost without a word."""
+        """Rename an entry, silently replacing a file at the target. This is how a guest moves to another node."""
         entry = self.lookup(source)
         parent = self.lookup(paths.split(target)[0])
         if entry is None or parent is None:
@@ -229,7 +229,7 @@ class Memdb:
         return 0
 
     def lock_expired(self, path: str, now: float, seconds: float = LOCK_SECONDS) -> bool:
-        """Whether a lock has not been touched for its lifetime; the clock starts anew whenever it was touched."""
+        """Return whether a lock has been untouched for longer than its lifetime. Any change restarts the lifetime."""
         entry = self.lookup(path)
         if entry is None:
             return False
@@ -240,7 +240,7 @@ class Memdb:
         return now - since > seconds
 
     def replace_all(self, entries: Iterable[Entry]) -> None:
-        """Take over a leader's tree, telling the database what that changes."""
+        """Replace the tree with the leader's, and record the difference in `last_change`."""
         old = dict(self._entries)
         self.load(entries)
         put = tuple(entry for inode, entry in self._entries.items() if old.get(inode) != entry)
@@ -253,11 +253,11 @@ class Memdb:
             del self._children[entry.parent][entry.name]
             self._children.pop(inode, None)
         for entry in put:
-            known = self._entries.get(entry.inode)
-            if known is not None:
-                self._total -= len(known.data)
-                if (known.parent, known.name) != (entry.parent, entry.name):
-                    del self._children[known.parent][known.name]
+            previous = self._entries.get(entry.inode)
+            if previous is not None:
+                self._total -= len(previous.data)
+                if (previous.parent, previous.name) != (entry.parent, entry.name):
+                    del self._children[previous.parent][previous.name]
             self._entries[entry.inode] = entry
             self._children[entry.parent][entry.name] = entry.inode
             self._total += len(entry.data)

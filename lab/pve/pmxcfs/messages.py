@@ -1,4 +1,4 @@
-"""What pmxcfs instances of a lab say to each other: one line of JSON, then raw bytes. (Not the genuine wire format.)"""
+"""The messages between the lab's pmxcfs instances: a line of JSON, then raw bytes. The real wire format differs."""
 
 from __future__ import annotations
 
@@ -10,15 +10,15 @@ CHUNK = 256 * 1024
 
 
 def encode(kind: str, payload: bytes = b"", **fields: Any) -> bytes:
-    """A message of a kind with its fields."""
+    """Encode a message with the given kind, fields and payload."""
     return json.dumps({"kind": kind, **fields}, separators=(",", ":")).encode() + b"\n" + payload
 
 
 def decode(data: bytes) -> tuple[dict[str, Any], bytes]:
-    """The fields, `kind` among them, and the payload.
+    """Return a message's fields, including `kind`, and its payload.
 
     Raises:
-        ValueError: not one of our messages.
+        ValueError: the data is not a valid message.
     """
     head, _, payload = data.partition(b"\n")
     fields = json.loads(head)

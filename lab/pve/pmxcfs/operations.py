@@ -1,4 +1,4 @@
-"""A change of the tree as a message, and a message applied to a tree."""
+"""An operation on the tree, which can be encoded as a message and applied on each node."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ from .memdb import Memdb
 
 @dataclass(frozen=True, slots=True)
 class Operation:
-    """One change: `name` is create, mkdir, write, delete, rename, mtime, unlock-request or unlock.
+    """One change to the tree. `name` is create, mkdir, write, delete, rename, mtime, unlock-request or unlock.
 
     Attributes:
-        mtime: epoch seconds by the clock of the node that asks for it.
-        target: where a rename goes; the digest of the lock for the unlock operations.
+        mtime: the Unix time on the node that submits the operation.
+        target: the new path of a rename, or the lock's digest for an unlock.
     """
 
     name: str
@@ -28,7 +28,7 @@ class Operation:
     truncate: bool = False
 
     def encode(self, number: int) -> bytes:
-        """The message; `number` lets its sender know it again."""
+        """Encode the operation as a message. The sender uses `number` to recognize it on delivery."""
         return messages.encode(
             "op",
             self.data,
@@ -43,12 +43,12 @@ class Operation:
 
     @classmethod
     def decode(cls, fields: dict[str, Any], payload: bytes) -> Operation:
-        """From a message's parts."""
+        """Build an operation from the fields and payload of a message."""
         names = ("name", "path", "mtime", "target", "offset", "truncate")
         return cls(**{name: fields[name] for name in names}, data=payload)
 
     def apply(self, memdb: Memdb, writer: int) -> int:
-        """Carry it out; 0 or bytes written, or a negative errno."""
+        """Apply the operation, and return 0, the number of bytes written or a negative errno."""
         match self.name:
             case "create":
                 return memdb.create(self.path, writer, self.mtime)
@@ -71,5 +71,5 @@ class Operation:
 
     @property
     def touched(self) -> str:
-        """The path at which there is new content afterwards."""
+        """The path that has new content after the operation."""
         return self.target if self.name == "rename" else self.path

@@ -1,4 +1,4 @@
-"""What a path inside /etc/pve means. Paths here have no leading slash: `nodes/pve01/qemu-server/100.conf`."""
+"""Classification of paths in /etc/pve. Paths have no leading slash: `nodes/pve01/qemu-server/100.conf`."""
 
 from __future__ import annotations
 
@@ -12,27 +12,27 @@ _KINDS = {"qemu-server": "qemu", "lxc": "lxc"}
 
 
 def normal(path: str) -> str:
-    """A path as the kernel gives it, without slashes at the ends."""
+    """Strip the leading and trailing slashes from a path that the kernel passed."""
     return path.strip("/")
 
 
 def split(path: str) -> tuple[str, str]:
-    """(directory, name)."""
+    """Split a path into its directory and name."""
     directory, _, name = path.rpartition("/")
     return directory, name
 
 
 def guest(path: str) -> tuple[str, str, int] | None:
-    """(node, "qemu" or "lxc", VMID) of a guest's configuration file, else None."""
+    """Return the node, type ("qemu" or "lxc") and VMID for a guest configuration file, or None for any other path."""
     match = _GUEST.fullmatch(path)
     return (match[1], _KINDS[match[2]], int(match[3])) if match else None
 
 
 def is_private(path: str) -> bool:
-    """Whether only root may read it: /etc/pve/priv and each node's own priv."""
+    """Return whether only root may read the path, as in /etc/pve/priv and each node's priv directory."""
     return _PRIVATE.fullmatch(path) is not None
 
 
 def is_lock(path: str) -> bool:
-    """Whether it is a cluster-wide lock, that is a directory right in priv/lock."""
+    """Return whether the path is a cluster-wide lock, which is an entry directly in priv/lock."""
     return path.startswith(f"{LOCK_DIR}/") and path.count("/") == 2

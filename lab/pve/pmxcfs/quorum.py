@@ -1,4 +1,4 @@
-"""Whether this node's partition has quorum, through libquorum."""
+"""A libquorum client that reports whether this node's partition is quorate."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from ctypes import CFUNCTYPE, POINTER, Structure, byref, c_int, c_uint32, c_uint
 from .corolib import CS_OK, DISPATCH_ALL, CorosyncError, check, library, retry
 
 _TRACK_CURRENT_AND_CHANGES = 0x01 | 0x02
-_ASK_SECONDS = 2.0
+_QUERY_TIMEOUT = 2.0
 _Notify = CFUNCTYPE(None, c_uint64, c_uint32, c_uint64, c_uint32, POINTER(c_uint32))
 
 
@@ -21,20 +21,20 @@ class Quorum:
     """A connection to corosync's quorum service."""
 
     def __init__(self, notify: Callable[[bool], None]) -> None:
-        """Connect and track; `notify` is called from `dispatch`, the first time with the present state.
+        """Connect and track quorum. `dispatch` calls `notify` with the initial state and with each change.
 
         Raises:
-            CorosyncError: corosync does not run, or is not ready yet.
+            CorosyncError: corosync is not running or not ready yet.
         """
         self._lib = library("quorum", 5)
         self._handle = c_uint64()
         self._quorate = False
 
-        def told(_handle: int, quorate: int, *_view: object) -> None:
+        def on_notification(_handle: int, quorate: int, *_view: object) -> None:
             self._quorate = bool(quorate)
             notify(self._quorate)
 
-        self._callbacks = _Callbacks(_Notify(told))
+        self._callbacks = _Callbacks(_Notify(on_notification))
         kind = c_uint32()
         code = self._lib.quorum_initialize(byref(self._handle), byref(self._callbacks), byref(kind))
         check("quorum_initialize", code)
@@ -46,28 +46,29 @@ class Quorum:
 
     @property
     def fd(self) -> int:
-        """Readable when `dispatch` has something to do."""
+        """The file descriptor that becomes readable when `dispatch` has events to process."""
         fd = c_int()
         check("quorum_fd_get", self._lib.quorum_fd_get(self._handle, byref(fd)))
         return fd.value
 
     def dispatch(self) -> None:
-        """Call back for every change that has come.
+        """Run the callback for every pending change.
 
         Raises:
-            CorosyncError: corosync is gone.
+            CorosyncError: the connection to corosync was lost.
         """
         check("quorum_dispatch", self._lib.quorum_dispatch(self._handle, c_int(DISPATCH_ALL)))
 
     def is_quorate(self) -> bool:
-        """Has this node's partition quorum now? Corosync is asked, where it has said something that was not read yet.
+        """Return whether the partition is quorate now. Corosync is queried only if a notification is pending.
 
-        It says so before it delivers what was sent under the new state. Where it does not answer, there is none.
+        Corosync sends the notification before it delivers messages sent in the new state. A failed query counts as no
+        quorum.
         """
         if not select.select([self.fd], [], [], 0)[0]:
             return self._quorate
         quorate = c_int()
-        code = retry(lambda: int(self._lib.quorum_getquorate(self._handle, byref(quorate))), _ASK_SECONDS)
+        code = retry(lambda: int(self._lib.quorum_getquorate(self._handle, byref(quorate))), _QUERY_TIMEOUT)
         return code == CS_OK and bool(quorate.value)
 
     def close(self) -> None:

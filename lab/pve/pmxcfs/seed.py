@@ -1,4 +1,4 @@
-"""What a new database holds: at a node's first boot what an installation leaves, later next to nothing."""
+"""The initial content of a database: that of a fresh installation at the first boot, and only corosync.conf later."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from lab.pve.layout import NodeSettings
 from . import paths
 from .memdb import Memdb
 
-# the files whose version `.version` tells
+# The files whose versions `.version` lists.
 VERSIONED = (
     "corosync.conf",
     "corosync.conf.new",
@@ -43,11 +43,11 @@ NODE_DIRECTORIES = ("lxc", "openvz", "priv", "qemu-server")
 
 
 INSTALLED = ".installed"
-"""This file beside the database tells that a node has had its first boot."""
+"""This file next to the database marks that the node has booted before."""
 
 
 def adopt(memdb: Memdb, corosync_conf: Path) -> None:
-    """Take over the local corosync.conf, where there is one: all else comes from the cluster or `pvecm updatecerts`."""
+    """Import the local corosync.conf if it exists. Everything else comes from the cluster or `pvecm updatecerts`."""
     if corosync_conf.exists():
         now = int(time.time())
         memdb.create(paths.COROSYNC_CONF, 0, now)
@@ -55,13 +55,13 @@ def adopt(memdb: Memdb, corosync_conf: Path) -> None:
 
 
 def fill(memdb: Memdb, settings: NodeSettings, corosync_conf: Path, home: Path = Path("/root")) -> None:
-    """Make the directories and files a PVE node starts with.
+    """Create the directories and files of a freshly installed Proxmox VE node.
 
     Args:
         memdb: an empty tree.
-        settings: of this node.
-        corosync_conf: the local file, imported when it is there.
-        home: where this node's own ssh key is.
+        settings: this node's settings.
+        corosync_conf: the local file, which is imported if it exists.
+        home: the home directory that contains this node's SSH key.
     """
     now = int(time.time())
     node = f"nodes/{settings.name}"

@@ -1,6 +1,6 @@
-"""Keeps the connections to corosync: each is made anew some seconds after it was lost, as in the genuine one.
+"""The connections to corosync's services. As in the real pmxcfs, a lost connection is retried after a few seconds.
 
-That wait is why /etc/pve becomes writable only seconds after corosync is quorate again.
+Because of this delay, /etc/pve becomes writable a few seconds after corosync is quorate again.
 """
 
 from __future__ import annotations
@@ -22,17 +22,17 @@ class Connection(Protocol):
 
     @property
     def fd(self) -> int:
-        """Readable when `dispatch` has something to do."""
+        """The file descriptor that becomes readable when `dispatch` has events to process."""
 
     def dispatch(self) -> None:
-        """Call back for what has come; CorosyncError when corosync is gone."""
+        """Run the callbacks for pending events, or raise CorosyncError if the connection was lost."""
 
     def close(self) -> None:
         """Disconnect."""
 
 
 class Service:
-    """One connection that is to be kept; `connect` makes it, `lost` is told when it is gone."""
+    """A connection that is reopened if it fails. `connect` opens it, and `lost` is called when it is dropped."""
 
     def __init__(self, name: str, connect: Callable[[], Connection], lost: Callable[[], None]) -> None:
         self.name = name
@@ -41,11 +41,11 @@ class Service:
         self._connect, self._lost = connect, lost
 
     def try_connect(self, log: Log, retry_seconds: float) -> None:
-        """Connect; a failure is logged and tried again later."""
+        """Try to connect. Log a failure and schedule a retry."""
         self.next_try = time.monotonic() + retry_seconds
         try:
             self.connection = self._connect()
-            # what the service has to say first (the state of quorum, say) must not wait for its next change
+            # Dispatch now, so that the initial event (such as the quorum state) does not wait for the next change.
             self.connection.dispatch()
         except CorosyncError as error:
             log(self.name, "crit", str(error))
@@ -53,7 +53,7 @@ class Service:
             self._drop()
 
     def dispatch(self, log: Log, retry_seconds: float) -> None:
-        """Handle what has come; a lost connection is dropped."""
+        """Process pending events, and drop the connection if it was lost."""
         if self.connection is None:
             return
         try:
@@ -71,7 +71,7 @@ class Service:
 
 
 class Loop:
-    """The thread that talks to corosync."""
+    """The event loop of the thread that communicates with corosync."""
 
     def __init__(self, services: list[Service], log: Log, retry_seconds: float) -> None:
         self._services, self._log, self._retry = services, log, retry_seconds
@@ -79,7 +79,7 @@ class Loop:
         self._running = True
 
     def run(self) -> None:
-        """Connect, dispatch, connect again, until `stop`."""
+        """Connect, dispatch events and reconnect until `stop` is called."""
         while self._running:
             now = time.monotonic()
             for service in self._services:
@@ -89,7 +89,7 @@ class Loop:
             timeout = max(0.0, min(waiting) - time.monotonic()) if waiting else 30.0
             by_fd = {service.connection.fd: service for service in self._services if service.connection is not None}
             ready, _, _ = select.select([self._wake, *by_fd], [], [], timeout)
-            # quorum first: whether messages count is asked before they are handled
+            # The quorum service comes first, so that the quorum state is current when messages are handled.
             for service in self._services:
                 if service.connection is not None and service.connection.fd in ready:
                     service.dispatch(self._log, self._retry)
@@ -98,6 +98,6 @@ class Loop:
                 service.connection.close()
 
     def stop(self) -> None:
-        """End `run` from another thread."""
+        """Make `run` return. Call this from another thread."""
         self._running = False
         os.write(self._waker, b"x")

@@ -26,7 +26,7 @@ def _clock_skew() -> float:
 
 
 class Statistics:
-    """The lines of one node. They are refreshed on access, at most as often as pvestatd would."""
+    """The .rrd lines of one node. They are refreshed on access, at most as often as pvestatd would refresh them."""
 
     def __init__(self, node: str, read_storage_cfg: Callable[[], str], *, legacy_keys: bool) -> None:
         self._node, self._read_storage_cfg, self._legacy_keys = node, read_storage_cfg, legacy_keys

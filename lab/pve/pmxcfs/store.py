@@ -1,4 +1,4 @@
-"""The tree on disk: /var/lib/pve-cluster/config.db, with the columns of the genuine database."""
+"""The on-disk copy of the tree, /var/lib/pve-cluster/config.db, which has the columns of the real database."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ _ROOT_NAME = "__version__"
 
 
 class Store:
-    """One open database."""
+    """An open config.db."""
 
     def __init__(self, path: Path) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         self._db = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
         path.chmod(0o600)
-        # a lab node dies by the death of its processes, never of its kernel: no need to wait for the disk
+        # A lab node crashes by having its processes killed while the kernel survives, so no fsync is needed.
         for statement, failure in (
             ("PRAGMA journal_mode=WAL", "unable to set WAL mode"),
             ("PRAGMA synchronous=OFF", "unable to set synchronous mode"),
@@ -45,11 +45,11 @@ class Store:
                 self._db.execute(statement).fetchall()
             except sqlite3.DatabaseError as error:
                 self._db.close()
-                # The genuine message ends in a line break, which the journal shows as #010.
+                # The real message ends in a line break, which the journal shows as #010.
                 raise CannotLoad(f"[database] crit: {failure}: {error}#010") from error
 
     def load(self) -> list[Entry]:
-        """Return every entry; none if the database is new. Raise CannotLoad where the genuine pmxcfs gives up."""
+        """Return all entries (none in a new database). Raise CannotLoad if the real pmxcfs would refuse to start."""
         try:
             rows = self._db.execute(f"SELECT {_COLUMNS} FROM tree ORDER BY inode").fetchall()
         except sqlite3.DatabaseError as error:
@@ -58,7 +58,7 @@ class Store:
         return [_entry(*row) for row in rows]
 
     def save(self, change: Change) -> None:
-        """Write what an operation changed, all or nothing."""
+        """Save the changes of an operation in one transaction."""
         self._db.execute("BEGIN")
         self._db.executemany("DELETE FROM tree WHERE inode = ?", [(inode,) for inode in change.gone])
         rows = [
@@ -78,7 +78,7 @@ class Store:
         self._db.execute("COMMIT")
 
     def close(self) -> None:
-        """Close it; the write-ahead log goes into the database."""
+        """Close the database, which checkpoints the write-ahead log."""
         self._db.close()
 
 

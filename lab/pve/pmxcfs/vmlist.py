@@ -1,17 +1,17 @@
-"""Which guest is where, as `.vmlist` tells it, with glib's order of a hash table of VMIDs."""
+"""The content of `.vmlist`, which maps guests to nodes in the iteration order of a GLib hash table."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-# glib's primes: the largest below each power of two from 2**3 on
+# GLib's hash moduli: the largest prime below each power of two, starting at 2**3.
 _PRIMES = {3: 7, 4: 13, 5: 31, 6: 61, 7: 127, 8: 251, 9: 509, 10: 1021, 11: 2039, 12: 4093, 13: 8191, 14: 16381}
 
 
 @dataclass(frozen=True, slots=True)
 class Guest:
-    """A guest's place; `version` counts registrations over all guests."""
+    """A guest's node and type. `version` is the value of the registration counter, which all guests share."""
 
     vmid: int
     node: str
@@ -20,7 +20,7 @@ class Guest:
 
 
 class VmList:
-    """The guests and the counters pmxcfs shows: one of every change of the list, one of registrations."""
+    """The guests and the two counters that pmxcfs shows: changes to the list, and registrations."""
 
     def __init__(self) -> None:
         self.version = 0
@@ -28,32 +28,32 @@ class VmList:
         self._guests: dict[int, Guest] = {}
 
     def get(self, vmid: int) -> Guest | None:
-        """Where a guest is."""
+        """Return the guest with this VMID, or None."""
         return self._guests.get(vmid)
 
     def elsewhere(self, node: str, kind: str, vmid: int) -> bool:
-        """Whether the VMID is taken by a guest of another node or of another kind."""
-        known = self._guests.get(vmid)
-        return known is not None and (known.node, known.kind) != (node, kind)
+        """Return whether the VMID belongs to a guest on another node or of another type."""
+        existing = self._guests.get(vmid)
+        return existing is not None and (existing.node, existing.kind) != (node, kind)
 
     def register(self, node: str, kind: str, vmid: int) -> None:
-        """A configuration file has appeared."""
+        """Record that a guest's configuration file was created."""
         self.version += 1
         self._registered += 1
         self._guests[vmid] = Guest(vmid, node, kind, self._registered)
 
     def delete(self, vmid: int) -> None:
-        """A configuration file has gone."""
+        """Record that a guest's configuration file was removed."""
         if self._guests.pop(vmid, None) is not None:
             self.version += 1
 
-    def rebuild(self, found: Iterable[tuple[str, str, int]]) -> None:
-        """Take over what another node's database says; guests that stay as they are keep their version."""
+    def rebuild(self, guests: Iterable[tuple[str, str, int]]) -> None:
+        """Replace the list with the guests of a newly loaded tree. Unchanged guests keep their version."""
         old, self._guests = self._guests, {}
-        for node, kind, vmid in found:
-            known = old.get(vmid)
-            if known is not None and (known.node, known.kind) == (node, kind):
-                self._guests[vmid] = known
+        for node, kind, vmid in guests:
+            existing = old.get(vmid)
+            if existing is not None and (existing.node, existing.kind) == (node, kind):
+                self._guests[vmid] = existing
             else:
                 self._registered += 1
                 self._guests[vmid] = Guest(vmid, node, kind, self._registered)
@@ -61,7 +61,7 @@ class VmList:
             self.version += 1
 
     def ordered(self) -> list[Guest]:
-        """The guests in the order glib's hash table would give them."""
+        """Return the guests in the iteration order of a GLib hash table."""
         return [self._guests[vmid] for vmid in glib_order(self._guests)]
 
     def __str__(self) -> str:
@@ -73,7 +73,7 @@ class VmList:
 
 
 def glib_order(keys: Iterable[int]) -> list[int]:
-    """Integer keys in the order a GHashTable they were put into, one after the other, iterates over them."""
+    """Return the order in which a GHashTable iterates over integer keys that were inserted in the given order."""
     shift = 3
     slots: dict[int, int] = {}
     for key in keys:
@@ -81,8 +81,8 @@ def glib_order(keys: Iterable[int]) -> list[int]:
         if 1 << shift <= len(slots) + len(slots) // 16:
             shift = max(3, int(len(slots) * 1.333).bit_length())
             old, slots = [slots[index] for index in sorted(slots)], {}
-            for each in old:
-                _insert(slots, each, shift)
+            for old_key in old:
+                _insert(slots, old_key, shift)
     return [slots[index] for index in sorted(slots)]
 
 

@@ -1,0 +1,1 @@
+"""The emulated storage replication: `pvesr`, `pvescheduler`, and the configuration, state and execution of jobs."""

@@ -1,4 +1,4 @@
-"""Calendar events as the node's scheduler reads them: `*/15`, `mon..fri 22:30`, `hourly`; in the local time zone."""
+"""Calendar events such as `*/15`, `mon..fri 22:30` and `hourly`. Times are local unless the event ends in `UTC`."""
 
 from __future__ import annotations
 
@@ -17,12 +17,12 @@ _LIST = r"(?:\*(?:/\d+)?|\d+(?:\.\.\d+)?(?:/\d+)?(?:,\d+(?:\.\.\d+)?(?:/\d+)?)*)
 _DATE = re.compile(rf"(?:({_LIST})-)?({_LIST})-({_LIST})(?:[ \t]+|$)")
 _TIME = re.compile(rf"(?:({_LIST}):)?({_LIST})(?::({_LIST}))?$")
 _DAY = re.compile(r"([A-Za-z]+)(?:\.\.([A-Za-z]+))?")
-_ROUNDS = 1000
+_MAX_SEARCH_STEPS = 1000
 
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """The values that each unit may have; None for every one."""
+    """A calendar event: the allowed values of each unit, or None if any value matches."""
 
     weekdays: frozenset[int] | None
     year: frozenset[int] | None
@@ -35,10 +35,10 @@ class Event:
 
 
 def _values(text: str | None, low: int, high: int) -> frozenset[int] | None:
-    """The values of a list.
+    """Return the values in a comma-separated list of ranges, or None for any value.
 
     Raises:
-        ValueError: one is beyond the unit.
+        ValueError: a value is out of range.
     """
     if text is None or text == "*":
         return None
@@ -47,7 +47,7 @@ def _values(text: str | None, low: int, high: int) -> frozenset[int] | None:
         if not 0 < step < high:
             raise ValueError
         return frozenset(range(low, high, step))
-    found: set[int] = set()
+    values: set[int] = set()
     for part in text.split(","):
         span, _, step_text = part.partition("/")
         first, dots, last = span.partition("..")
@@ -56,23 +56,23 @@ def _values(text: str | None, low: int, high: int) -> frozenset[int] | None:
             raise ValueError
         step = int(step_text) if step_text else 1
         stop = high if step_text and not dots else end + 1
-        found |= {start} if step == 0 else set(range(start, stop, step))
-    return frozenset(found)
+        values |= {start} if step == 0 else set(range(start, stop, step))
+    return frozenset(values)
 
 
 def _weekdays(text: str) -> frozenset[int] | None:
-    found: set[int] = set()
+    days: set[int] = set()
     for part in text.split(","):
         match = _DAY.fullmatch(part)
         if match is None:
             return None
         ends = [_weekday(name) for name in match.groups() if name]
-        at = ends[0]
-        found.add(at)
-        while at != ends[-1]:
-            at = (at + 1) % 7
-            found.add(at)
-    return frozenset(found)
+        day = ends[0]
+        days.add(day)
+        while day != ends[-1]:
+            day = (day + 1) % 7
+            days.add(day)
+    return frozenset(days)
 
 
 def _weekday(name: str) -> int:
@@ -83,17 +83,17 @@ def _weekday(name: str) -> int:
 
 
 def parse(text: str) -> Event:
-    """Read an event.
+    """Parse a calendar event.
 
     Raises:
-        ValueError: it is none; with the text the genuine parser has for it.
+        ValueError: the text is invalid. The message is that of the real parser.
     """
-    wanted = text.strip()
-    if not wanted:
+    spec = text.strip()
+    if not spec:
         raise ValueError("unable to parse calendar event - event is empty")
-    problem = f"unable to parse calendar event at '{wanted}' - Context(\"date or time specification\")"
-    utc = wanted.endswith("UTC")
-    rest = _KEYWORDS.get(body := wanted.removesuffix("UTC").strip(), body)
+    problem = f"unable to parse calendar event at '{spec}' - Context(\"date or time specification\")"
+    utc = spec.endswith("UTC")
+    rest = _KEYWORDS.get(body := spec.removesuffix("UTC").strip(), body)
     try:
         weekdays = None
         first, _, after = rest.partition(" ")
@@ -105,7 +105,7 @@ def parse(text: str) -> Event:
         parts: tuple[str | None, ...] = date.groups() if date else (None, None, None)
         rest = rest[date.end() :] if date else rest
         year, month, day = (_values(part, *limits) for part, limits in zip(parts, _DATES, strict=True))
-        hour, minute, second = _clock(rest)
+        hour, minute, second = _parse_time(rest)
     except ValueError:
         raise ValueError(problem) from None
     return Event(weekdays, year, month, day, hour, minute, second, utc)
@@ -114,7 +114,7 @@ def parse(text: str) -> Event:
 _DATES = ((1970, 2200), (0, 13), (0, 32))
 
 
-def _clock(rest: str) -> tuple[frozenset[int] | None, frozenset[int] | None, frozenset[int] | None]:
+def _parse_time(rest: str) -> tuple[frozenset[int] | None, frozenset[int] | None, frozenset[int] | None]:
     zero = frozenset({0})
     if not rest:
         return zero, zero, zero
@@ -125,7 +125,7 @@ def _clock(rest: str) -> tuple[frozenset[int] | None, frozenset[int] | None, fro
     try:
         hours = _values(hour, 0, 24)
     except ValueError:
-        # what is no hour is taken for minutes
+        # A first field that is not a valid hour is interpreted as minutes.
         if second is not None:
             raise
         hours, minute, second = None, hour, minute
@@ -133,24 +133,24 @@ def _clock(rest: str) -> tuple[frozenset[int] | None, frozenset[int] | None, fro
 
 
 def next_event(event: Event, last: int) -> int | None:
-    """The first time after `last` (epoch seconds) at which it is due; None where it never comes."""
-    broken = time.gmtime if event.utc else time.localtime
-    at = last + 1
-    for _ in range(_ROUNDS):
-        now = broken(at)
-        later = _later(event, now)
+    """Return the first Unix time after *last* at which the event occurs, or None if it never does."""
+    to_struct_time = time.gmtime if event.utc else time.localtime
+    candidate = last + 1
+    for _ in range(_MAX_SEARCH_STEPS):
+        now = to_struct_time(candidate)
+        later = _next_candidate(event, now)
         if later is None:
-            return at
+            return candidate
         if later[0] >= 2200:
             return None
         following = _epoch(later, utc=event.utc)
-        # a change of the clocks must not lead back
-        at = following if following > at else at + 60
+        # A daylight saving change must not move the search backwards.
+        candidate = following if following > candidate else candidate + 60
     return None
 
 
-def _later(event: Event, now: time.struct_time) -> tuple[int, ...] | None:
-    """Where to look next; None where `now` is right."""
+def _next_candidate(event: Event, now: time.struct_time) -> tuple[int, ...] | None:
+    """Return the next date and time that could match the event, or None if *now* matches."""
     if event.year is not None and now.tm_year not in event.year:
         later = [year for year in event.year if year > now.tm_year]
         return (min(later, default=9999), 1, 1, 0, 0, 0)
@@ -171,7 +171,7 @@ def _later(event: Event, now: time.struct_time) -> tuple[int, ...] | None:
 
 
 def _next(allowed: frozenset[int], value: int, clock: tuple[int, ...], place: int, *, first: int) -> tuple[int, ...]:
-    later = [each for each in allowed if each > value]
+    later = [candidate for candidate in allowed if candidate > value]
     if later:
         return (*clock[:place], min(later), *clock[place + 1 :])
     return (clock[0] + 1, first, *clock[2:])

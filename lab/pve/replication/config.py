@@ -1,4 +1,4 @@
-"""/etc/pve/replication.cfg: the jobs of the cluster, changed under a lock of the whole cluster."""
+"""The replication jobs in /etc/pve/replication.cfg, which is modified under a cluster-wide lock."""
 
 from __future__ import annotations
 
@@ -21,52 +21,52 @@ _FIRST = ("comment", "disable", "target")
 
 @dataclass(slots=True)
 class Job:
-    """One job; `options` as they stand in the file."""
+    """A replication job. `options` contains the options that are set in the file."""
 
     id: str
     options: dict[str, str] = field(default_factory=dict)
 
     @property
     def guest(self) -> int:
-        """The guest's number."""
+        """The guest's VMID."""
         return int(self.id.partition("-")[0])
 
     @property
     def number(self) -> int:
-        """The number behind the guest's."""
+        """The job number, which follows the VMID in the job ID."""
         return int(self.id.partition("-")[2])
 
     @property
     def target(self) -> str:
-        """The node it writes to."""
+        """The node to which the job replicates."""
         return self.options["target"]
 
     @property
     def source(self) -> str:
-        """The node it was last known to run on."""
+        """The node on which the job last ran, as far as the configuration knows."""
         return self.options.get("source", "")
 
     @property
     def schedule(self) -> str:
-        """When it runs."""
+        """The job's schedule, as a calendar event."""
         return self.options.get("schedule", DEFAULT_SCHEDULE)
 
     @property
     def is_disabled(self) -> bool:
-        """Whether it does not run."""
+        """Whether the job is disabled."""
         return "disable" in self.options
 
     @property
     def removal(self) -> str:
-        """`local` or `full` while it waits to be removed."""
+        """`local` or `full` if the job is marked for removal, otherwise ''."""
         return self.options.get("remove_job", "")
 
 
 def job_id(text: str) -> str:
-    """A job's id without leading zeros.
+    """Normalize a job ID by removing leading zeros from the job number.
 
     Raises:
-        ValueError: it is none.
+        ValueError: the text is not a job ID.
     """
     match = _ID.fullmatch(text)
     if match is None:
@@ -75,7 +75,7 @@ def job_id(text: str) -> str:
 
 
 def parse(text: str) -> dict[str, Job]:
-    """Jobs by their id."""
+    """Parse replication.cfg into jobs by ID."""
     jobs: dict[str, Job] = {}
     current: Job | None = None
     for line in text.splitlines():
@@ -93,7 +93,7 @@ def parse(text: str) -> dict[str, Job]:
 
 
 def text(jobs: dict[str, Job]) -> str:
-    """The file."""
+    """Format the jobs as replication.cfg."""
     return "".join(
         _section(jobs[name]) for name in sorted(jobs, key=lambda name: (jobs[name].guest, jobs[name].number))
     )
@@ -113,7 +113,7 @@ def _section(job: Job) -> str:
 
 
 def read() -> dict[str, Job]:
-    """Every job of the cluster."""
+    """Return all jobs of the cluster, by ID."""
     try:
         return parse(FILE.read_text())
     except FileNotFoundError:
@@ -121,16 +121,16 @@ def read() -> dict[str, Job]:
 
 
 def of_guest(vmid: int) -> list[Job]:
-    """The jobs of one guest."""
+    """Return the jobs of one guest."""
     return [job for job in read().values() if job.guest == vmid]
 
 
 @contextlib.contextmanager
 def changed() -> Iterator[dict[str, Job]]:
-    """The jobs, to be changed; written when the block ends, if they differ then.
+    """Yield the jobs under the cluster-wide lock, and write them afterwards if they were modified.
 
     Raises:
-        CommandError: the lock is not to be had, for want of quorum or because somebody keeps it.
+        CommandError: the lock is unavailable, because there is no quorum or another process holds it.
     """
     with cfs_lock.held(_LOCK):
         jobs = read()

@@ -1,4 +1,4 @@
-"""`pvesr`: jobs listed, made, changed, removed, run; and the commands one node runs on another."""
+"""The emulated `pvesr` command, including the internal subcommands that one node runs on another."""
 
 from __future__ import annotations
 
@@ -34,23 +34,23 @@ _USAGE = {
 _SETTABLE = ("schedule", "rate", "comment", "disable", "source", "remove_job")
 
 
-def _refused(command: str, problem: str) -> CommandError:
+def _parameter_error(command: str, problem: str) -> CommandError:
     return CommandError(f"400 Parameter verification failed.\n{problem}\n{_USAGE[command]}", 2)
 
 
-def _id(command: str, words: list[str]) -> str:
-    arguments.count(words[:1], _USAGE[command], least=1)
+def _parse_job_id(command: str, args: list[str]) -> str:
+    arguments.count(args[:1], _USAGE[command], least=1)
     try:
-        return config.job_id(words[0])
+        return config.job_id(args[0])
     except ValueError as error:
-        raise _refused(command, f"id: invalid format - {error}\n") from None
+        raise _parameter_error(command, f"id: invalid format - {error}\n") from None
 
 
 def _flag(options: Options, name: str) -> bool:
     return options.get(name, "0").lower() in ("1", "on", "yes", "true")
 
 
-def _list(_words: list[str], _options: Options) -> int:
+def _list(_args: list[str], _options: Options) -> int:
     print(f"{'JobID':<20} {'Target':<20} {'Schedule':>10} {'Rate':>5} {'Enabled':>8}")
     for job in sorted(config.read().values(), key=lambda job: (job.guest, job.id)):
         rate, enabled = job.options.get("rate", "-"), "no" if job.is_disabled else "yes"
@@ -58,18 +58,18 @@ def _list(_words: list[str], _options: Options) -> int:
     return 0
 
 
-def _status(_words: list[str], options: Options) -> int:
-    found = state.jobs()
+def _status(_args: list[str], options: Options) -> int:
+    jobs = state.jobs()
     columns = "{:<10} {:<10} {:<20} {:>20} {:>20} {:>10} {:>10} {}"
     heads = ("JobID", "Enabled", "Target", "LastSync", "NextSync", "Duration", "FailCount", "State")
     print(columns.format(*heads))
     now = time.time()
-    for due in found:
+    for due in jobs:
         if options.get("guest", str(due.job.guest)) != str(due.job.guest):
             continue
         fields = due.entry
         last, following = int(fields["last_sync"]), due.next_sync
-        word = "SYNCING" if state.is_running(fields) else fields.get("error", "OK")
+        job_state = "SYNCING" if state.is_running(fields) else fields.get("error", "OK")
         shown_next = "-" if not following else "pending" if following <= now else state.shown_time(following)
         print(
             columns.format(
@@ -80,16 +80,16 @@ def _status(_words: list[str], options: Options) -> int:
                 shown_next,
                 fields.get("duration", "-"),
                 fields["fail_count"],
-                word,
+                job_state,
             )
         )
     return 0
 
 
-def _read(words: list[str], _options: Options) -> int:
-    job = config.read().get(_id("read", words))
+def _read(args: list[str], _options: Options) -> int:
+    job = config.read().get(_parse_job_id("read", args))
     if job is None:
-        raise CommandError(f"no such replication job '{words[0]}'", 2)
+        raise CommandError(f"no such replication job '{args[0]}'", 2)
     fields: dict[str, object] = dict(job.options)
     if job.is_disabled:
         fields["disable"] = 1
@@ -99,8 +99,8 @@ def _read(words: list[str], _options: Options) -> int:
     return 0
 
 
-def _checked(command: str, options: Options) -> Options:
-    """The options that go into the file, each in its form."""
+def _validate_options(command: str, options: Options) -> Options:
+    """Validate the options, and return the job options to store in replication.cfg."""
     given = {key: value for key, value in options.items() if key in _SETTABLE}
     for key in options:
         if key not in (*_SETTABLE, "delete", "digest"):
@@ -111,25 +111,25 @@ def _checked(command: str, options: Options) -> Options:
             calendar.parse(given["schedule"])
         except ValueError as error:
             problem = f"schedule: invalid format - invalid calendar event '{given['schedule']}' - {error}\n"
-            raise _refused(command, problem) from None
+            raise _parameter_error(command, problem) from None
     if "rate" in given:
         try:
             enough = float(given["rate"]) >= 1
         except ValueError:
-            raise _refused(command, f"rate: type check ('number') failed - got '{given['rate']}'") from None
+            raise _parameter_error(command, f"rate: type check ('number') failed - got '{given['rate']}'") from None
         if not enough:
-            raise _refused(command, "rate: value must have a minimum value of 1")
+            raise _parameter_error(command, "rate: value must have a minimum value of 1")
     if "disable" in given and not _flag(given, "disable"):
         del given["disable"]
     return given
 
 
-def _create(words: list[str], options: Options) -> int:
+def _create(args: list[str], options: Options) -> int:
     command = "create-local-job"
-    job = _id(command, words)
-    arguments.count(words, _USAGE[command], least=2)
-    given = _checked(command, options)
-    vmid, target = int(job.partition("-")[0]), words[1]
+    job = _parse_job_id(command, args)
+    arguments.count(args, _USAGE[command], least=2)
+    given = _validate_options(command, options)
+    vmid, target = int(job.partition("-")[0]), args[1]
     entry = json.loads(cfs.read_once(ETC_PVE / ".vmlist")).get("ids", {}).get(str(vmid))
     if entry is None:
         raise CommandError(f"Guest '{vmid}' does not exist.", 2)
@@ -147,15 +147,15 @@ def _create(words: list[str], options: Options) -> int:
     with config.changed() as jobs:
         if job in jobs:
             raise CommandError(f"replication job '{job}' already exists")
-        if any(one.guest == vmid and one.target == target for one in jobs.values()):
+        if any(other.guest == vmid and other.target == target for other in jobs.values()):
             raise CommandError(f"replication job for guest '{vmid}' to target 'local/{target}' already exists")
         jobs[job] = Job(job, given | {"target": target, "source": source})
     return 0
 
 
-def _update(words: list[str], options: Options) -> int:
-    job = _id("update", words)
-    given = _checked("update", options)
+def _update(args: list[str], options: Options) -> int:
+    job = _parse_job_id("update", args)
+    given = _validate_options("update", options)
     with config.changed() as jobs:
         if job not in jobs:
             raise CommandError(f"no such job '{job}'", 2)
@@ -168,8 +168,8 @@ def _update(words: list[str], options: Options) -> int:
 
 
 def _switch(command: str, *, enabled: bool) -> Callable[[list[str], Options], int]:
-    def change(words: list[str], _options: Options) -> int:
-        job = _id(command, words)
+    def change(args: list[str], _options: Options) -> int:
+        job = _parse_job_id(command, args)
         with config.changed() as jobs:
             if job not in jobs:
                 raise CommandError(f"no such job '{job}'", 2)
@@ -181,11 +181,11 @@ def _switch(command: str, *, enabled: bool) -> Callable[[list[str], Options], in
     return change
 
 
-def _delete(words: list[str], options: Options) -> int:
-    job = _id("delete", words)
+def _delete(args: list[str], options: Options) -> int:
+    job = _parse_job_id("delete", args)
     keep, force = _flag(options, "keep"), _flag(options, "force")
     if keep and force:
-        raise _refused("delete", "keep: conflicts with parameter 'force'")
+        raise _parameter_error("delete", "keep: conflicts with parameter 'force'")
     with config.changed() as jobs:
         if force:
             jobs.pop(job, None)
@@ -197,9 +197,9 @@ def _delete(words: list[str], options: Options) -> int:
     return 0
 
 
-def _schedule_now(words: list[str], _options: Options) -> int:
-    """Have it run at the next pass; of a job that does not run here it does not know, and says nothing."""
-    name = _id("schedule-now", words)
+def _schedule_now(args: list[str], _options: Options) -> int:
+    """Schedule the job for the next scheduler pass. A job without state on this node is silently ignored."""
+    name = _parse_job_id("schedule-now", args)
     job = config.read().get(name)
     if job is None:
         raise CommandError(f"no such job '{name}'", 2)
@@ -209,8 +209,8 @@ def _schedule_now(words: list[str], _options: Options) -> int:
     return 0
 
 
-def _run(words: list[str], options: Options) -> int:
-    arguments.count(words, _USAGE["run"], least=0)
+def _run(args: list[str], options: Options) -> int:
+    arguments.count(args, _USAGE["run"], least=0)
     if "id" in options and "mail" in options:
         raise CommandError("Mail and id are mutually exclusive!")
     verbose = (lambda line: print(line, flush=True)) if _flag(options, "verbose") else None
@@ -218,7 +218,7 @@ def _run(words: list[str], options: Options) -> int:
         if "id" not in options:
             iterate(verbose=verbose)
             return 0
-        name = _id("run", [options["id"]])
+        name = _parse_job_id("run", [options["id"]])
         job = config.read().get(name)
         if job is None:
             raise CommandError("no such job")
@@ -237,14 +237,14 @@ def _run(words: list[str], options: Options) -> int:
 
 
 def iterate(*, verbose: Callable[[str], None] | None = None, fail: Callable[[str], None] | None = None) -> None:
-    """One pass of the scheduler: every job that is due, one after the other, each once at most.
+    """Run one scheduler pass, which runs each due job at most once, sequentially.
 
     Args:
-        verbose: takes the lines of the logs.
-        fail: takes what the journal is told of a job that failed.
+        verbose: receives the lines of the job logs.
+        fail: receives the journal message for each failed job.
     """
     if not config.read() and not state.read():
-        # nothing to look after: that spares a large lab a lock of the whole cluster, taken by all nodes at once
+        # Returning early keeps all nodes of a large lab from contending for the cluster-wide lock at the same time.
         return
     iteration = int(time.time())
     done: set[str] = set()
@@ -258,7 +258,7 @@ def iterate(*, verbose: Callable[[str], None] | None = None, fail: Callable[[str
         ]
         if not ready:
             return
-        due = min(ready, key=lambda one: one.order)
+        due = min(ready, key=lambda candidate: candidate.order)
         done.add(due.job.id)
         try:
             run.run(due, iteration, verbose=verbose)
@@ -267,40 +267,40 @@ def iterate(*, verbose: Callable[[str], None] | None = None, fail: Callable[[str
                 fail(f"{due.job.id}: got unexpected replication job error - {error}")
 
 
-def _prepare(words: list[str], options: Options) -> int:
-    """On the target: delete stale snapshots and replicas that are not asked for any more, and tell what is there."""
-    job, last = config.job_id(words[0]), int(options.get("last_sync", "0"))
+def _prepare(args: list[str], options: Options) -> int:
+    """On the target node, delete stale snapshots and replicas, and print the remaining snapshots as JSON."""
+    job, last = config.job_id(args[0]), int(options.get("last_sync", "0"))
     vmid, zfs = int(job.partition("-")[0]), ZfsPlugin()
     entry = json.loads(cfs.read_once(ETC_PVE / ".vmlist")).get("ids", {}).get(str(vmid))
     if entry and entry["node"] == node_name():
         raise CommandError(f"guest '{vmid}' is on local node")
-    wanted = [storage.volume(volid) for volid in words[1:]]
-    for one in wanted:
-        if not one.storage.is_on(node_name()):
-            raise CommandError(f"storage '{one.storage.name}' is not available on node '{node_name()}'")
-    names = sorted({one.storage.name for one in wanted} | set(filter(None, options.get("scan", "").split(","))))
-    ids = {one.id for one in wanted}
+    wanted = [storage.volume(volid) for volid in args[1:]]
+    for volume in wanted:
+        if not volume.storage.is_on(node_name()):
+            raise CommandError(f"storage '{volume.storage.name}' is not available on node '{node_name()}'")
+    names = sorted({volume.storage.name for volume in wanted} | set(filter(None, options.get("scan", "").split(","))))
+    ids = {volume.id for volume in wanted}
     existing = volumes.of_guest_on_storages(vmid, names, zfs)
-    for one in existing:
-        if one.id not in ids and any(volumes.is_of(job, name) for name in zfs.snapshots(one.dataset)):
-            print(f"delete stale volume '{one.id}'", file=sys.stderr)
-            storage.free(one, zfs)
-    replicas = [volume for volume in existing if volume.id in ids]
+    for volume in existing:
+        if volume.id not in ids and any(volumes.is_of(job, name) for name in zfs.snapshots(volume.dataset)):
+            print(f"delete stale volume '{volume.id}'", file=sys.stderr)
+            storage.free(volume, zfs)
+    replicas = [replica for replica in existing if replica.id in ids]
     present = volumes.prepare(replicas, job, last, zfs, lambda line: print(line, file=sys.stderr))
     print(json.dumps(present))
     return 0
 
 
-def _finalize(words: list[str], options: Options) -> int:
-    job, last = config.job_id(words[0]), int(options.get("last_sync", "0"))
-    wanted = [storage.volume(volid) for volid in words[1:]]
+def _finalize(args: list[str], options: Options) -> int:
+    job, last = config.job_id(args[0]), int(options.get("last_sync", "0"))
+    wanted = [storage.volume(volid) for volid in args[1:]]
     volumes.prepare(wanted, job, last, ZfsPlugin(), lambda line: print(line, file=sys.stderr))
     return 0
 
 
-def _set_state(words: list[str], _options: Options) -> int:
-    arguments.count(words, "pvesr set-state <vmid> <state>", least=2)
-    state.replace_guest(int(words[0]), json.loads(words[1]))
+def _set_state(args: list[str], _options: Options) -> int:
+    arguments.count(args, "pvesr set-state <vmid> <state>", least=2)
+    state.replace_guest(int(args[0]), json.loads(args[1]))
     return 0
 
 
@@ -327,8 +327,8 @@ def main(argv: list[str]) -> int:
 
     def body() -> int:
         if command is None:
-            wrong = f"ERROR: unknown command 'pvesr {argv[0]}'\n" if argv else "ERROR: no command specified\n"
-            raise CommandError(f"{wrong}USAGE: pvesr <COMMAND> [ARGS] [OPTIONS]")
+            message = f"ERROR: unknown command 'pvesr {argv[0]}'\n" if argv else "ERROR: no command specified\n"
+            raise CommandError(f"{message}USAGE: pvesr <COMMAND> [ARGS] [OPTIONS]")
         return command(*arguments.split(argv[1:]))
 
     return cfs.run(body)

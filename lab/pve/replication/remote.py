@@ -1,4 +1,4 @@
-"""Commands on another node over ssh, as PVE runs them, and how long it takes until a dead one is given up."""
+"""Commands on another node, run over SSH as Proxmox VE does, with realistic timeouts for unreachable nodes."""
 
 from __future__ import annotations
 
@@ -14,20 +14,20 @@ from lab.pve.cfs import CommandError, read_once
 from lab.pve.layout import ETC_PVE, NodeSettings
 
 _CONNECT_SECONDS = 133.0
-"""So long a genuine node's kernel tries to reach one that is off."""
+"""How long a real node's kernel tries to connect to a node that is powered off."""
 _ALIVE_SECONDS = 300.0
-"""So long, about, it takes to give up a connection whose other end died."""
+"""The approximate time until a connection to a crashed node is dropped."""
 _ALIVE_COUNT = 3
 _UNREACHABLE = re.compile(r"(No route to host|Connection timed out)")
 
-Say = Callable[[str], None]
+Log = Callable[[str], None]
 
 
 def address(node: str) -> str:
-    """A node's address.
+    """Return a node's IP address.
 
     Raises:
-        CommandError: it is unknown.
+        CommandError: the address is unknown.
     """
     nodes = json.loads(read_once(ETC_PVE / ".members")).get("nodelist", {})
     ip = nodes.get(node, {}).get("ip")
@@ -37,7 +37,7 @@ def address(node: str) -> str:
 
 
 class Remote:
-    """One other node."""
+    """Another node on which commands run over SSH."""
 
     def __init__(self, node: str) -> None:
         self._node = node
@@ -51,45 +51,45 @@ class Remote:
         self._scale = NodeSettings.load().scale
 
     def argv(self, command: list[str]) -> list[str]:
-        """What is really run: with the limits that make this node's patience what its scale says."""
+        """Return the actual SSH command line, with timeouts that follow this node's time scale."""
         limits = [
             f"ConnectTimeout={max(1, math.ceil(_CONNECT_SECONDS * self._scale))}",
             f"ServerAliveInterval={max(1, math.ceil(_ALIVE_SECONDS * self._scale / _ALIVE_COUNT))}",
             f"ServerAliveCountMax={_ALIVE_COUNT}",
         ]
-        options = [word for option in [*self._options, *limits] for word in ("-o", option)]
+        options = [arg for option in [*self._options, *limits] for arg in ("-o", option)]
         return ["/usr/bin/ssh", "-e", "none", *options, self._login, "--", *command]
 
     def shown(self, command: list[str]) -> str:
-        """The same as error messages show it."""
+        """Return the SSH command line as error messages show it, without the lab's timeouts."""
         options = " ".join(f"-o '{option}'" for option in self._options)
         return f"/usr/bin/ssh -e none {options} {self._login} -- {' '.join(command)}"
 
-    def run(self, command: list[str], say: Say, *, stdin: IO[bytes] | None = None) -> str:
-        """Run a command there; what it says on standard error is passed on.
+    def run(self, command: list[str], log: Log, *, stdin: IO[bytes] | None = None) -> str:
+        """Run a command on the node, and pass each line of its standard error to *log*.
 
         Returns:
-            its output.
+            The command's standard output.
 
         Raises:
-            CommandError: it failed, or the node was not reached.
+            CommandError: the command failed, or the node was unreachable.
         """
-        began = time.monotonic()
-        given = subprocess.DEVNULL if stdin is None else stdin
-        done = subprocess.run(self.argv(command), stdin=given, capture_output=True, text=True, check=False)
-        errors = self.patience(done.stderr, began)
+        start_time = time.monotonic()
+        source = subprocess.DEVNULL if stdin is None else stdin
+        result = subprocess.run(self.argv(command), stdin=source, capture_output=True, text=True, check=False)
+        errors = self.emulate_connect_timeout(result.stderr, start_time)
         for line in errors.splitlines():
-            say(line)
-        if done.returncode:
-            raise CommandError(f"command '{self.shown(command)}' failed: exit code {done.returncode}")
-        return done.stdout
+            log(line)
+        if result.returncode:
+            raise CommandError(f"command '{self.shown(command)}' failed: exit code {result.returncode}")
+        return result.stdout
 
-    def patience(self, errors: str, began: float) -> str:
-        """Where nobody answered, wait as long as a genuine node does, and say what it says then.
+    def emulate_connect_timeout(self, errors: str, start_time: float) -> str:
+        """If the node was unreachable, wait as long as a real node would. Return *errors* as a real node prints them.
 
-        On a switch of its own, as the lab's, nobody at an address shows after three seconds; across a router, or with
-        the address still known, it is the time that TCP tries.
+        On an isolated switch like the lab's, connecting to an unused address fails after three seconds. Across a
+        router, or with a cached ARP entry, it fails only after the TCP connect timeout.
         """
         if _UNREACHABLE.search(errors):
-            time.sleep(max(0.0, began + _CONNECT_SECONDS * self._scale - time.monotonic()))
+            time.sleep(max(0.0, start_time + _CONNECT_SECONDS * self._scale - time.monotonic()))
         return _UNREACHABLE.sub("Connection timed out", errors)

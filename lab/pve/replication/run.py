@@ -1,4 +1,4 @@
-"""One run of a replication job, from the log's first line to what the state says of it afterwards."""
+"""One run of a replication job, including its log and the update of its state."""
 
 from __future__ import annotations
 
@@ -27,103 +27,108 @@ _GUEST_LOCK_SECONDS = 2.0
 
 
 class Run:
-    """A job that runs now."""
+    """A running replication job."""
 
     def __init__(self, due: Due, log: TextIO, *, verbose: Callable[[str], None] | None = None) -> None:
         self._due, self._job, self._log, self._verbose = due, due.job, log, verbose
         self._kind = QEMU if due.kind == "qemu" else LXC
         self._zfs = ZfsPlugin()
 
-    def say(self, text: str) -> None:
-        """A line of the log."""
+    def write_log(self, text: str) -> None:
+        """Write text to the job log, with a timestamp on each line."""
         for line in text.split("\n"):
             stamp = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime())
             print(f"{stamp} {self._job.id}: {line}", file=self._log, flush=True)
             if self._verbose:
                 self._verbose(line)
 
-    def _remotely(self, what: str) -> Callable[[str], None]:
-        return lambda line: self.say(f"({what}) {line}")
+    def _remote_logger(self, label: str) -> Callable[[str], None]:
+        return lambda line: self.write_log(f"({label}) {line}")
 
     def work(self, start: int) -> None:
-        """Do it; `start` is the epoch the new snapshots are named by.
+        """Replicate the guest or remove the job. *start* is the Unix time in the names of the new snapshots.
 
         Raises:
-            CommandError: it failed.
+            CommandError: the job failed.
         """
         vmid, job = self._job.guest, self._job.id
-        here = guest_config.load(self._kind, vmid)
-        mine = volumes.replicatable(self._kind, vmid, here)
-        self.say("start replication job")
-        if not mine and not self._job.removal:
+        guest_conf = guest_config.load(self._kind, vmid)
+        guest_volumes = volumes.replicatable(self._kind, vmid, guest_conf)
+        self.write_log("start replication job")
+        if not guest_volumes and not self._job.removal:
             raise CommandError("No replicatable volumes found")
-        self.say(f"guest => {self._kind.word} {vmid}, running => {guests.pid(self._kind, vmid)}")
-        self.say(f"volumes => {','.join(one.id for one in mine)}")
+        self.write_log(f"guest => {self._kind.word} {vmid}, running => {guests.pid(self._kind, vmid)}")
+        self.write_log(f"volumes => {','.join(volume.id for volume in guest_volumes)}")
         if self._job.removal:
-            self._remove(mine)
+            self._remove(guest_volumes)
             return
         last = int(self._due.entry["last_sync"])
         if start <= last:
             raise CommandError(f"start time before last sync ({start} <= {last}) - abort sync")
         remote = Remote(self._job.target)
-        local = volumes.prepare(mine, job, last, self._zfs, self.say)
-        argv = ["pvesr", "prepare-local-job", job, *(one.id for one in mine), "--last_sync", str(last)]
-        if "parent" in here.options:
-            argv += ["--parent_snapname", here.options["parent"]]
-        answer = remote.run(argv, self._remotely("remote_prepare_local_job"))
-        base = volumes.bases(local, _decoded(answer), job, last, here)
-        self._transfer(mine, base, remote, start)
+        local = volumes.prepare(guest_volumes, job, last, self._zfs, self.write_log)
+        argv = ["pvesr", "prepare-local-job", job, *(volume.id for volume in guest_volumes), "--last_sync", str(last)]
+        if "parent" in guest_conf.options:
+            argv += ["--parent_snapname", guest_conf.options["parent"]]
+        answer = remote.run(argv, self._remote_logger("remote_prepare_local_job"))
+        base = volumes.bases(local, _parse_remote_snapshots(answer), job, last, guest_conf)
+        self._transfer(guest_volumes, base, remote, start)
         state.update(self._job, last_sync=start)
-        for one in mine:
-            for name in local.get(one.id, {}):
+        for volume in guest_volumes:
+            for name in local.get(volume.id, {}):
                 if volumes.is_of(job, name) and name == volumes.snapshot_name(job, last):
-                    self._drop(one, name)
-        argv = ["pvesr", "finalize-local-job", job, *(one.id for one in mine), "--last_sync", str(start)]
+                    self._delete_snapshot(volume, name)
+        argv = ["pvesr", "finalize-local-job", job, *(volume.id for volume in guest_volumes), "--last_sync", str(start)]
         with contextlib.suppress(CommandError):
-            remote.run(argv, self._remotely("remote_finalize_local_job"))
+            remote.run(argv, self._remote_logger("remote_finalize_local_job"))
 
-    def _transfer(self, mine: list[Volume], base: dict[str, str], remote: Remote, start: int) -> None:
-        """Snapshot every volume, then send one after the other; a failure takes the new snapshots back here."""
+    def _transfer(self, guest_volumes: list[Volume], base: dict[str, str], remote: Remote, start: int) -> None:
+        """Snapshot all volumes, then send them one at a time. After a failure, delete the new local snapshots."""
         new = volumes.snapshot_name(self._job.id, start)
-        made: list[Volume] = []
+        snapshotted: list[Volume] = []
         try:
-            for one in mine:
-                self.say(f"create snapshot '{new}' on {one.id}")
-                storage.take_snapshot(one, new, self._zfs)
-                made.append(one)
+            for volume in guest_volumes:
+                self.write_log(f"create snapshot '{new}' on {volume.id}")
+                storage.take_snapshot(volume, new, self._zfs)
+                snapshotted.append(volume)
             rate = self._job.options.get("rate")
-            self.say(f"using secure transmission, rate limit: {f'{rate} MByte/s' if rate else 'none'}")
-            for one in mine:
-                self.send(one, new, base.get(one.id, ""), remote, rate)
+            self.write_log(f"using secure transmission, rate limit: {f'{rate} MByte/s' if rate else 'none'}")
+            for volume in guest_volumes:
+                self.send(volume, new, base.get(volume.id, ""), remote, rate)
         except CommandError:
-            for one in made:
-                self._drop(one, new)
+            for volume in snapshotted:
+                self._delete_snapshot(volume, new)
             raise
 
-    def _drop(self, one: Volume, name: str) -> None:
-        self.say(f"delete previous replication snapshot '{name}' on {one.id}")
-        volumes.drop(one, name, self._zfs, self.say)
+    def _delete_snapshot(self, volume: Volume, name: str) -> None:
+        self.write_log(f"delete previous replication snapshot '{name}' on {volume.id}")
+        volumes.drop(volume, name, self._zfs, self.write_log)
 
-    def send(self, one: Volume, new: str, base: str, remote: Remote, rate: str | None, *, live: bool = False) -> None:
-        """Send a volume's snapshot to the other node, from a base that both have, or whole.
+    def send(
+        self, volume: Volume, new: str, base: str, remote: Remote, rate: str | None, *, live: bool = False
+    ) -> None:
+        """Send a volume's snapshot to the other node, as an incremental or a full stream.
 
         Args:
-            one, new: the volume and its snapshot.
-            base: the snapshot that both have; empty for none.
+            volume, new: the volume and the snapshot to send.
+            base: a snapshot that both nodes have, or '' for a full stream.
             remote: the other node.
-            rate: the limit in MB/s.
-            live: whether it stands for what a machine that runs carries over itself: no stream of ZFS is in that.
+            rate: the bandwidth limit in MB/s.
+            live: whether the transfer stands in for a running VM's disk mirroring. Mirroring uses no ZFS stream, so
+                encryption does not block it.
         """
-        self.say(f"incremental sync '{one.id}' ({base} => {new})" if base else f"full sync '{one.id}' ({new})")
+        self.write_log(
+            f"incremental sync '{volume.id}' ({base} => {new})" if base else f"full sync '{volume.id}' ({new})"
+        )
         if rate:
             limit = int(1_000_000 * float(rate))
-            self.say(f"using a bandwidth limit of {limit} bytes per second for transferring '{one.id}'")
+            self.write_log(f"using a bandwidth limit of {limit} bytes per second for transferring '{volume.id}'")
         options = ["-with-snapshots", "1", "-snapshot", new]
-        command = ["pvesm", "import", one.id, "zfs", "-", *options, "-allow-rename", "0"]
+        command = ["pvesm", "import", volume.id, "zfs", "-", *options, "-allow-rename", "0"]
         command += ["-base", base] if base else []
-        export = send_argv(one.dataset, new, base, unencrypted=live or _sends_plainly())
+        export = send_argv(volume.dataset, new, base, unencrypted=live or _sends_unencrypted())
         if code := self._pipe(export, remote.argv(command)):
-            exporting = f"pvesm export {one.id} zfs - -with-snapshots 1 -snapshot {new}" + (
+            exporting = f"pvesm export {volume.id} zfs - -with-snapshots 1 -snapshot {new}" + (
                 f" -base {base}" if base else ""
             )
             raise CommandError(
@@ -140,30 +145,30 @@ class Run:
         os.close(writer)
         with os.fdopen(reader, errors="replace") as messages:
             for line in messages:
-                self.say(line.rstrip("\n"))
+                self.write_log(line.rstrip("\n"))
         sent, received = sending.wait(), receiving.wait()
         return received or sent
 
-    def _remove(self, mine: list[Volume]) -> None:
-        """Take the job's snapshots away, and with `full` the replicas; then the job is no more."""
+    def _remove(self, guest_volumes: list[Volume]) -> None:
+        """Delete the job's snapshots and, for a `full` removal, its replicas. Then delete the job."""
         job = self._job
-        names = sorted({one.storage.name for one in mine} | set(self._due.entry.get("storeid_list", [])))
+        names = sorted({volume.storage.name for volume in guest_volumes} | set(self._due.entry.get("storeid_list", [])))
         if job.removal == "full" and job.target != node_name():
             argv = ["pvesr", "prepare-local-job", job.id, "--last_sync", "1", "--force", "1", "--scan", ",".join(names)]
-            Remote(job.target).run(argv, self._remotely("remote_prepare_local_job"))
-        volumes.prepare(mine, job.id, 1, self._zfs, self.say)
+            Remote(job.target).run(argv, self._remote_logger("remote_prepare_local_job"))
+        volumes.prepare(guest_volumes, job.id, 1, self._zfs, self.write_log)
         with config.changed() as jobs:
             jobs.pop(job.id, None)
-        self.say("job removed")
+        self.write_log("job removed")
 
 
-def _sends_plainly() -> bool:
-    """Whether this node's storage library leaves the encryption out of what it sends: since 9.1.3."""
+def _sends_unencrypted() -> bool:
+    """Return whether libpve-storage-perl sends encrypted datasets unencrypted, which it does since 9.1.3."""
     version = pveversion.package(NodeSettings.load().pve, "libpve-storage-perl")
     return tuple(map(int, version.split("."))) >= (9, 1, 3)
 
 
-def _decoded(answer: str) -> volumes.Known:
+def _parse_remote_snapshots(answer: str) -> volumes.Known:
     try:
         return dict(json.loads(answer))
     except ValueError:
@@ -178,49 +183,49 @@ def _log(job: str) -> Iterator[TextIO]:
 
 
 def run(due: Due, iteration: int, *, verbose: Callable[[str], None] | None = None) -> None:
-    """Run a job and write down how it went.
+    """Run a job and record the result in its state.
 
     Args:
         due: the job.
-        iteration: when the scheduler's pass began.
-        verbose: takes the lines of the log, too.
+        iteration: the start time of the scheduler pass.
+        verbose: also receives the lines of the job log.
 
     Raises:
-        CommandError: the guest is busy, which counts as no try at all; or the job failed, and its state says so.
+        CommandError: the job failed, which is recorded; or the guest is locked, which does not count as an attempt.
     """
     with locking.guest(due.job.guest, _GUEST_LOCK_SECONDS):
         run_locked(due, iteration, verbose=verbose)
 
 
 def run_locked(due: Due, iteration: int, *, verbose: Callable[[str], None] | None = None) -> None:
-    """Do what :func:`run` does for somebody who holds the guest's lock already, as a migration does."""
+    """Run a job like :func:`run`, for a caller that already holds the guest's lock, such as a migration."""
     job = due.job
     start = int(time.time())
-    began = time.monotonic()
+    start_time = time.monotonic()
     pid = os.getpid()
     running = {"pid": pid, "ptime": tasks.start_ticks(pid), "storeid_list": _storages(due)}
     state.update(job, last_node=node_name(), last_try=start, last_iteration=iteration, **running)
     with _log(job.id) as file:
-        one = Run(due, file, verbose=verbose)
-        ended = {"pid": None, "ptime": None}
+        job_run = Run(due, file, verbose=verbose)
+        cleared_process = {"pid": None, "ptime": None}
         try:
-            one.work(start)
+            job_run.work(start)
         except (CommandError, OSError) as error:
-            one.say(f"end replication job with error: {error}")
+            job_run.write_log(f"end replication job with error: {error}")
             failures = int(due.entry["fail_count"]) + 1
-            took = round(time.monotonic() - began, 6)
-            state.update(job, fail_count=failures, error=str(error), duration=took, **ended)
+            duration = round(time.monotonic() - start_time, 6)
+            state.update(job, fail_count=failures, error=str(error), duration=duration, **cleared_process)
             raise CommandError(str(error)) from None
-        one.say("end replication job")
+        job_run.write_log("end replication job")
     if not job.removal:
-        took = round(time.monotonic() - began, 6)
-        state.update(job, last_sync=start, fail_count=0, error=None, duration=took, **ended)
+        duration = round(time.monotonic() - start_time, 6)
+        state.update(job, last_sync=start, fail_count=0, error=None, duration=duration, **cleared_process)
     else:
         state.forget(job)
 
 
 def _storages(due: Due) -> list[str]:
     kind = QEMU if due.kind == "qemu" else LXC
-    here = guest_config.load(kind, due.job.guest)
-    named = {volid.partition(":")[0] for volid in guest_config.all_volumes(kind, here)}
-    return sorted(name for name, one in storage.read().items() if one.is_zfs and name in named)
+    guest_conf = guest_config.load(kind, due.job.guest)
+    named = {volid.partition(":")[0] for volid in guest_config.all_volumes(kind, guest_conf)}
+    return sorted(name for name, definition in storage.read().items() if definition.is_zfs and name in named)

@@ -1,4 +1,4 @@
-"""`pvescheduler`: every minute, on the minute, a worker that runs the replication jobs that are due."""
+"""The emulated `pvescheduler`, which forks a worker at the start of every minute to run the due replication jobs."""
 
 from __future__ import annotations
 
@@ -17,22 +17,22 @@ _MINUTE = 60.0
 
 
 def main(_argv: list[str]) -> int:
-    """Run until told to end. A minute is as long as the node's scale says."""
+    """Run until terminated. The length of a minute depends on the node's `scale` and `haste`."""
     settings = NodeSettings.load()
     period = max(1.0, _MINUTE * settings.scale / settings.haste)
     worker = 0
     while True:
         time.sleep(period - time.time() % period)
         if worker and os.waitpid(worker, os.WNOHANG) == (0, 0):
-            # a pass that is not over yet, say towards a dead node, delays all others
+            # An unfinished pass, such as one that waits for an unreachable node, delays all other jobs.
             continue
         sys.stdout.flush()
         worker = os.fork()
         if worker == 0:
-            os._exit(_pass())
+            os._exit(_run_pass())
 
 
-def _pass() -> int:
+def _run_pass() -> int:
     syslog.openlog("pvescheduler", syslog.LOG_PID, syslog.LOG_DAEMON)
     try:
         cfs.require()

@@ -1,4 +1,4 @@
-"""How the jobs of a node's guests went, in /var/lib/pve-manager/pve-replication-state.json, and when they are due."""
+"""The state of a node's replication jobs in /var/lib/pve-manager/pve-replication-state.json, and their due times."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ State = dict[str, dict[str, Entry]]
 
 
 def read(file: Path = FILE) -> State:
-    """The whole state; nothing where there is no file."""
+    """Return the state of all jobs, which is empty if the file is missing or invalid."""
     try:
         return dict(json.loads(file.read_text()))
     except (FileNotFoundError, ValueError):
@@ -34,7 +34,7 @@ def read(file: Path = FILE) -> State:
 
 
 def write(state: State, file: Path = FILE) -> None:
-    """Replace the file."""
+    """Replace the state file atomically."""
     file.parent.mkdir(parents=True, exist_ok=True)
     temporary = file.with_name(f"{file.name}.tmp.{os.getpid()}")
     temporary.write_text(json.dumps(state, separators=(",", ":")))
@@ -42,18 +42,18 @@ def write(state: State, file: Path = FILE) -> None:
 
 
 def key(job: Job) -> str:
-    """The key of a job's entry: jobs of a guest are told apart by their targets."""
+    """Return the key of a job's entry. The jobs of a guest are distinguished by their target."""
     return f"local/{job.target}"
 
 
 def entry(state: State, job: Job) -> Entry:
-    """A job's entry, or what counts as one before its first run."""
+    """Return a job's entry, with default values if the job has never run."""
     blank = {"last_iteration": 0, "last_try": 0, "last_sync": 0, "fail_count": 0}
     return blank | state.get(str(job.guest), {}).get(key(job), {})
 
 
 def update(job: Job, **values: Any) -> None:
-    """Change a job's entry; a value of None takes a field away."""
+    """Update a job's entry. A value of None removes the field."""
     with locking.held(_LOCK, 10):
         state = read()
         fields = entry(state, job) | values
@@ -64,7 +64,7 @@ def update(job: Job, **values: Any) -> None:
 
 
 def forget(job: Job) -> None:
-    """Take a job's entry away."""
+    """Remove a job's entry."""
     with locking.held(_LOCK, 10):
         state = read()
         state.get(str(job.guest), {}).pop(key(job), None)
@@ -72,14 +72,14 @@ def forget(job: Job) -> None:
 
 
 def replace_guest(vmid: int, entries: dict[str, Entry]) -> None:
-    """Have a guest's state be that; it came with a migration."""
+    """Replace a guest's entries with those that a migration transferred."""
     with locking.held(_LOCK, 10):
         write(read() | {str(vmid): entries})
 
 
 @dataclass(frozen=True, slots=True)
 class Due:
-    """A job of this node with its state."""
+    """A job of this node with its state, its next sync time and its guest type."""
 
     job: Job
     entry: Entry
@@ -88,18 +88,18 @@ class Due:
 
     @property
     def order(self) -> tuple[int, int, int, str]:
-        """By this the scheduler takes one after the other."""
+        """The sort key that determines the order in which the scheduler runs jobs."""
         return (int(self.entry["last_iteration"]), self.next_sync, self.job.guest, self.job.id)
 
 
 def online() -> set[str]:
-    """The nodes that are members just now."""
+    """Return the names of the nodes that are online."""
     members = json.loads(read_once(ETC_PVE / ".members"))
     return {name for name, node in members.get("nodelist", {}).items() if node["online"]}
 
 
 def next_sync(job: Job, fields: Entry, members: set[str]) -> int:
-    """When a job is due, in epoch seconds: 1 at once, 0 never."""
+    """Return the Unix time at which a job is due, where 1 means immediately and 0 means never."""
     if job.removal:
         return 1
     failures, last = int(fields["fail_count"]), int(fields["last_try"])
@@ -112,43 +112,44 @@ def next_sync(job: Job, fields: Entry, members: set[str]) -> int:
 
 
 def jobs() -> list[Due]:
-    """The jobs of this node's guests, after what a guest's move asks for has been done to them.
+    """Return the jobs of this node's guests, after updating the jobs of guests that have moved.
 
-    A job whose guest has come here by hand gets this node as its source; one that had this node as its target then
-    has the old source for a target. State of guests that are not here goes.
+    If a guest was moved here manually, this node becomes the job's source. If this node was the target, the old source
+    becomes the target. The state of guests that are no longer on this node is deleted.
     """
-    here = node_name()
-    with config.changed() as present:
-        # Under the lock: a guest that leaves meanwhile has its job turned round, and that must not be undone.
+    local_node = node_name()
+    with config.changed() as all_jobs:
+        # Read the guest list under the lock. A guest that migrates away meanwhile has its job reversed, which must not
+        # be undone.
         kinds = {
             int(vmid): guest["type"]
             for vmid, guest in json.loads(read_once(ETC_PVE / ".vmlist")).get("ids", {}).items()
-            if guest["node"] == here
+            if guest["node"] == local_node
         }
-        for job in present.values():
-            if job.guest in kinds and job.source != here:
-                if job.target == here and job.source:
+        for job in all_jobs.values():
+            if job.guest in kinds and job.source != local_node:
+                if job.target == local_node and job.source:
                     job.options["target"] = job.source
-                job.options["source"] = here
-        mine = [job for job in present.values() if job.guest in kinds and job.target != here]
+                job.options["source"] = local_node
+        local_jobs = [job for job in all_jobs.values() if job.guest in kinds and job.target != local_node]
     with locking.held(_LOCK, 10):
         state = read()
         kept = {vmid: entries for vmid, entries in state.items() if int(vmid) in kinds}
         if kept != state or not FILE.exists():
             write(kept)
     members = online()
-    found = []
-    for job in mine:
+    scheduled = []
+    for job in local_jobs:
         fields = entry(kept, job)
-        found.append(Due(job, fields, next_sync(job, fields, members), kinds[job.guest]))
-    return sorted(found, key=lambda due: (due.job.guest, due.job.number))
+        scheduled.append(Due(job, fields, next_sync(job, fields, members), kinds[job.guest]))
+    return sorted(scheduled, key=lambda due: (due.job.guest, due.job.number))
 
 
 def is_running(fields: Entry) -> bool:
-    """Whether a job's process lives."""
+    """Return whether the job's process is still running."""
     return "pid" in fields and tasks.start_ticks(int(fields["pid"])) == int(fields.get("ptime", -1))
 
 
 def shown_time(epoch: int) -> str:
-    """An instant as `pvesr status` prints it."""
+    """Format a Unix time as `pvesr status` does."""
     return time.strftime("%Y-%m-%d_%H:%M:%S", time.localtime(epoch))

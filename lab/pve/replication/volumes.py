@@ -1,4 +1,4 @@
-"""Which volumes of a guest replication takes, and the snapshots by which it knows what both sides have."""
+"""The selection of a guest's volumes for replication, and the snapshots that the source and target have in common."""
 
 from __future__ import annotations
 
@@ -15,35 +15,35 @@ from lab.pve.layout import ETC_PVE
 from lab.pve.storage import Volume
 from lab.pve.zfs_plugin import ZfsPlugin
 
-Say = Callable[[str], None]
+Log = Callable[[str], None]
 Known = dict[str, dict[str, dict[str, Any]]]
 
 
 def snapshot_name(job: str, epoch: int) -> str:
-    """A job's snapshot of the run that began then."""
+    """Return the name of the snapshot that a job creates in the run that started at *epoch*."""
     return f"{storage.REPLICATION}{job}_{epoch}__"
 
 
 def is_of(job: str, snapshot: str) -> bool:
-    """Whether a snapshot is one of that job's."""
+    """Return whether the snapshot belongs to the job."""
     return snapshot.startswith(f"{storage.REPLICATION}{job}_") and snapshot.endswith("__")
 
 
 def replicatable(
     kind: Kind, vmid: int, config: GuestConfig, storage_cfg: Path = ETC_PVE / "storage.cfg"
 ) -> list[Volume]:
-    """Every volume that a run takes.
+    """Return the guest's volumes that are replicated.
 
     Raises:
-        CommandError: one cannot be replicated, which stops the whole job.
+        CommandError: a volume cannot be replicated, which fails the whole job.
     """
-    found: dict[str, Volume] = {}
+    selected: dict[str, Volume] = {}
     storages = storage.read(storage_cfg)
     for options in (config.options, *config.snapshots.values()):
         wanted = guest_config.volumes(kind, options)
         wanted |= {key: value for key, value in options.items() if re.fullmatch(r"unused\d+|vmstate", key)}
         for key, volid in wanted.items():
-            if "replicate=0" in options[key] or volid in found:
+            if "replicate=0" in options[key] or volid in selected:
                 continue
             if volid.startswith("/"):
                 raise CommandError(f"unable to replicate local file/device '{volid}'")
@@ -52,9 +52,9 @@ def replicatable(
                 continue
             if not volume.storage.is_zfs:
                 raise CommandError(f"missing replicate feature on volume '{volid}'")
-            found[volid] = volume
+            selected[volid] = volume
         _refuse_binds(kind, options)
-    return [found[volid] for volid in sorted(found)]
+    return [selected[volid] for volid in sorted(selected)]
 
 
 def _refuse_binds(kind: Kind, options: dict[str, str]) -> None:
@@ -64,8 +64,8 @@ def _refuse_binds(kind: Kind, options: dict[str, str]) -> None:
             raise CommandError("unable to replicate mountpoint type 'bind'")
 
 
-def known(volumes: list[Volume], zfs: ZfsPlugin) -> Known:
-    """The snapshots of each volume: guid and time by name, oldest first."""
+def list_snapshots(volumes: list[Volume], zfs: ZfsPlugin) -> Known:
+    """Return the GUID and time of each snapshot, by volume ID and snapshot name, oldest first."""
     return {
         volume.id: {
             name: {"id": guid, "timestamp": time} for name, (guid, time) in zfs.snapshots(volume.dataset).items()
@@ -74,61 +74,65 @@ def known(volumes: list[Volume], zfs: ZfsPlugin) -> Known:
     }
 
 
-def prepare(volumes: list[Volume], job: str, last_sync: int, zfs: ZfsPlugin, say: Say) -> Known:
-    """Delete what a job's failed runs left; where its last good snapshot is missing nothing is touched.
+def prepare(volumes: list[Volume], job: str, last_sync: int, zfs: ZfsPlugin, log: Log) -> Known:
+    """Delete the snapshots left by a job's failed runs. A volume without the last successful snapshot is skipped.
 
     Args:
-        volumes: that are looked at.
-        job: the job's id.
-        last_sync: the time of its last good run; 1 deletes all its snapshots.
-        zfs: the node's pool.
-        say: takes a line for the log.
+        volumes: the volumes to clean up.
+        job: the job ID.
+        last_sync: the time of the last successful run. The value 1 deletes all of the job's snapshots.
+        zfs: the node's ZFS storage plugin.
+        log: receives the lines for the job log.
 
     Returns:
-        what is there then.
+        The remaining snapshots.
     """
     last = snapshot_name(job, last_sync)
-    found = known(volumes, zfs)
+    by_volume = list_snapshots(volumes, zfs)
     for volume in volumes:
-        snapshots = found[volume.id]
+        snapshots = by_volume[volume.id]
         if last not in snapshots and last_sync != 1:
             continue
         for name in list(snapshots):
             if is_of(job, name) and name != last:
-                say(f"delete stale replication snapshot '{name}' on {volume.id}")
-                drop(volume, name, zfs, say)
+                log(f"delete stale replication snapshot '{name}' on {volume.id}")
+                drop(volume, name, zfs, log)
                 del snapshots[name]
-    return found
+    return by_volume
 
 
-def drop(volume: Volume, name: str, zfs: ZfsPlugin, say: Say) -> None:
-    """Delete a snapshot; that it cannot be is said, and no error."""
+def drop(volume: Volume, name: str, zfs: ZfsPlugin, log: Log) -> None:
+    """Delete a snapshot. A failure is logged instead of raised."""
     try:
         storage.drop_snapshot(volume, name, zfs)
     except CommandError as error:
-        say(str(error))
+        log(str(error))
 
 
 def bases(local: Known, remote: Known, job: str, last_sync: int, config: GuestConfig) -> dict[str, str]:
-    """The snapshot that each volume's stream starts from; a volume the target does not have gets none.
+    """Return the incremental base snapshot of each volume. Volumes that the target does not have are omitted.
 
     Raises:
-        CommandError: the target has volumes that share none with ours.
+        CommandError: a volume on the target has no snapshot in common with the local volume.
     """
     chosen: dict[str, str] = {}
     problems: list[str] = []
     preferred = [snapshot_name(job, last_sync), config.options.get("parent", "")]
-    for volid, mine in local.items():
-        theirs = remote.get(volid)
-        if theirs is None:
+    for volid, local_snapshots in local.items():
+        remote_snapshots = remote.get(volid)
+        if remote_snapshots is None:
             continue
-        common = [name for name, one in mine.items() if theirs.get(name, {}).get("id") == one["id"]]
+        common = [
+            name
+            for name, snapshot in local_snapshots.items()
+            if remote_snapshots.get(name, {}).get("id") == snapshot["id"]
+        ]
         usable = [name for name in common if name in config.snapshots or name.startswith(storage.REPLICATION)]
-        wanted = next((name for name in preferred if name in common), usable[-1] if usable else None)
-        if wanted is None:
+        base = next((name for name in preferred if name in common), usable[-1] if usable else None)
+        if base is None:
             problems.append(volid)
         else:
-            chosen[volid] = wanted
+            chosen[volid] = base
     if problems:
         raise CommandError(
             f"No common base snapshot on volume(s) {','.join(problems)}\nPlease remove the problematic volume(s) "
@@ -138,7 +142,7 @@ def bases(local: Known, remote: Known, job: str, last_sync: int, config: GuestCo
 
 
 def of_guest_on_storages(vmid: int, names: list[str], zfs: ZfsPlugin) -> list[Volume]:
-    """The volumes that a guest has on ZFS storages of this node."""
+    """Return the guest's volumes on the named ZFS storages of this node."""
     storages = storage.read()
     chosen = [storages[name] for name in names if name in storages and storages[name].is_zfs]
     listed = (Volume(entry, name) for entry in chosen for name in zfs.volume_sizes(entry.options["pool"]))

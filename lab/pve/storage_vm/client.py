@@ -80,7 +80,7 @@ def _send(argv: list[str]) -> int:
         del held[:-_STREAM_TRAILER]
 
     # Only Proxmox's build of OpenZFS has -U.
-    status = run(["-Rpv" if word == "-RpvU" else word for word in argv], print_all_but_trailer, _print_error)
+    status = run(["-Rpv" if arg == "-RpvU" else arg for arg in argv], print_all_but_trailer, _print_error)
     time.sleep(seconds)
     _print(bytes(held))
     return status

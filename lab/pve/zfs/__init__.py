@@ -1,0 +1,1 @@
+"""The emulated `zfs` and `zpool` commands, which keep datasets and snapshots in ordinary directories."""

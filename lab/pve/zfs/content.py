@@ -152,7 +152,9 @@ def _new_bytes(old: Path | None, new: Path) -> int:
             return _BLOCK * len(blocks)
         with _open(old) as other:
             first, second = file.fileno(), other.fileno()
-            return _BLOCK * sum(os.pread(first, _BLOCK, at) != os.pread(second, _BLOCK, at) for at in blocks)
+            return _BLOCK * sum(
+                os.pread(first, _BLOCK, offset) != os.pread(second, _BLOCK, offset) for offset in blocks
+            )
     return 0
 
 

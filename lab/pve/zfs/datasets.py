@@ -37,7 +37,7 @@ def create(store: Store, argv: list[str]) -> None:
         if keys.status(store, parent) == keys.LOCKED:
             raise ZfsError(f"cannot create '{name}': encryption root's key is not loaded or provided")
         reserved = max(int(properties.get(key, 0)) for key in _RESERVATIONS)
-        if reserved and (above := store.find(parent)) and reserved > Space(store).unreserved(above):
+        if reserved and (parent_dataset := store.find(parent)) and reserved > Space(store).unreserved(parent_dataset):
             raise ZfsError(f"cannot create '{name}': out of space")
         dataset = store.create(name, kind, properties)
         if keys.DIGEST in properties:

@@ -51,7 +51,7 @@ def command(store: Store, argv: list[str]) -> None:
     options, operands = parse(argv, "RpvUwLcei:I:")
     if os.isatty(1):
         raise ZfsError("Error: Stream can not be written to a terminal.\nYou must redirect standard output.")
-    what = Sending(
+    request = Sending(
         full=require(operands, "snapshot")[0],
         base=(options.get("I") or options.get("i") or [""])[0],
         between="I" in options,
@@ -60,33 +60,33 @@ def command(store: Store, argv: list[str]) -> None:
         verbose="v" in options,
         plain=bool({"U", "w"} & options.keys()),
     )
-    send(store, what, sys.stdout.buffer, seconds=durations.seconds("zfs-send"))
+    send(store, request, sys.stdout.buffer, seconds=durations.seconds("zfs-send"))
 
 
-def send(store: Store, what: Sending, out: IO[bytes], *, seconds: float = 0.0) -> None:
+def send(store: Store, request: Sending, out: IO[bytes], *, seconds: float = 0.0) -> None:
     """Write a stream. It pauses for *seconds* before the data of each snapshot, while the receive is pending."""
-    with_properties = what.properties or what.replicate
+    with_properties = request.properties or request.replicate
     with store.lock():
-        dataset, last = store.get_snapshot(what.full)
-        if with_properties and not what.plain and keys.encryption_root(store, dataset.name):
+        dataset, last = store.get_snapshot(request.full)
+        if with_properties and not request.plain and keys.encryption_root(store, dataset.name):
             problem = f"encrypted dataset {dataset.name} may not be sent with properties without the raw flag"
-            raise ZfsError(f"cannot send {what.full}: {problem}")
+            raise ZfsError(f"cannot send {request.full}: {problem}")
         if keys.status(store, dataset.name) == keys.LOCKED:
-            raise ZfsError(f"warning: cannot send '{what.full}': dataset key must be loaded")
-        chosen, base = _chosen(dataset, last, what)
-        pinned = {snapshot.name: busy.pin(store.data(dataset, snapshot)) for snapshot in (base, *chosen) if snapshot}
+            raise ZfsError(f"warning: cannot send '{request.full}': dataset key must be loaded")
+        snapshots, base = _select_snapshots(dataset, last, request)
+        pinned = {snapshot.name: busy.pin(store.data(dataset, snapshot)) for snapshot in (base, *snapshots) if snapshot}
     try:
-        if what.verbose:
-            print(*_estimates(store, dataset, chosen, base), sep="\n", file=sys.stderr, flush=True)
+        if request.verbose:
+            print(*_estimates(store, dataset, snapshots, base), sep="\n", file=sys.stderr, flush=True)
         properties = {key: value for key, value in dataset.properties.items() if key not in _NOT_SENT}
         head = {
             "kind": dataset.kind,
             "properties": properties if with_properties else values.geometry(properties),
             "from": base.guid if base else None,
-            "all": [snapshot.guid for snapshot in dataset.snapshots] if what.replicate else None,
+            "all": [snapshot.guid for snapshot in dataset.snapshots] if request.replicate else None,
         }
         out.write(MAGIC + _line(head))
-        for snapshot in chosen:
+        for snapshot in snapshots:
             sent = replace(snapshot, properties=snapshot.properties if with_properties else {}, holds={}, clones=[])
             out.write(_line({"snapshot": asdict(sent)}))
             out.flush()
@@ -100,27 +100,27 @@ def send(store: Store, what: Sending, out: IO[bytes], *, seconds: float = 0.0) -
             os.close(descriptor)
 
 
-def _chosen(dataset: Dataset, last: Snapshot, what: Sending) -> tuple[list[Snapshot], Snapshot | None]:
+def _select_snapshots(dataset: Dataset, last: Snapshot, request: Sending) -> tuple[list[Snapshot], Snapshot | None]:
     end = dataset.snapshots.index(last)
-    if not what.base:
-        return (dataset.snapshots[: end + 1] if what.replicate else [last]), None
-    base = dataset.snapshot(what.base.rpartition("@")[2])
+    if not request.base:
+        return (dataset.snapshots[: end + 1] if request.replicate else [last]), None
+    base = dataset.snapshot(request.base.rpartition("@")[2])
     if base is None:
-        name = what.base.rpartition("@")[2]
-        raise ZfsError(f"cannot send '{what.full}': incremental source (@{name}) does not exist")
+        name = request.base.rpartition("@")[2]
+        raise ZfsError(f"cannot send '{request.full}': incremental source (@{name}) does not exist")
     start = dataset.snapshots.index(base)
     if start >= end:
-        raise ZfsError(f"cannot send '{what.full}': not an earlier snapshot from the same fs")
-    return (dataset.snapshots[start + 1 : end + 1] if what.between else [last]), base
+        raise ZfsError(f"cannot send '{request.full}': not an earlier snapshot from the same fs")
+    return (dataset.snapshots[start + 1 : end + 1] if request.between else [last]), base
 
 
 def _line(data: dict[str, Any]) -> bytes:
     return json.dumps(data).encode() + b"\n"
 
 
-def _estimates(store: Store, dataset: Dataset, chosen: list[Snapshot], base: Snapshot | None) -> Iterator[str]:
+def _estimates(store: Store, dataset: Dataset, snapshots: list[Snapshot], base: Snapshot | None) -> Iterator[str]:
     total, before = 0, base
-    for snapshot in chosen:
+    for snapshot in snapshots:
         estimate = 624 + content.measure(store.kept(dataset.name, snapshot.name))
         total += estimate + 12288
         start = f"send from @{before.name} to" if before else "full send of"
@@ -128,5 +128,5 @@ def _estimates(store: Store, dataset: Dataset, chosen: list[Snapshot], base: Sna
         yield f"{start} {dataset.name}@{snapshot.name} estimated size is {shown}"
         before = snapshot
     yield f"total estimated size is {values.nice(total)}"
-    for snapshot in chosen:
+    for snapshot in snapshots:
         yield f"TIME        SENT   SNAPSHOT {dataset.name}@{snapshot.name}"
