@@ -219,7 +219,7 @@ class Manager:
         return True
 
     def _select_node(
-        self, sid: str, service: Service, *, excluded: Sequence[str] = (), anew: bool = False
+        self, sid: str, service: Service, *, excluded: Sequence[str] = (), ignore_current: bool = False
     ) -> str | None:
         options = self._inputs.resources.get(sid, {})
         placed = {
@@ -227,7 +227,7 @@ class Manager:
         }
         question = Question(
             sid=sid,
-            current="" if anew else service["node"],
+            current="" if ignore_current else service["node"],
             online=self.nodes.online,
             placed=placed,
             excluded=frozenset(excluded),
@@ -345,7 +345,7 @@ class Manager:
             self.enter(sid, "stopped")
             return
         source = service["node"]
-        target = self._select_node(sid, service, anew=True)
+        target = self._select_node(sid, service, ignore_current=True)
         if target is None:
             self.warn(f"recovering service '{sid}' from fenced node '{source}' failed, no recovery node found")
             return
