@@ -1,4 +1,4 @@
-"""SSH servers in this process, and nodes that lead to them."""
+"""Fixtures that provide in-process SSH servers and the nodes that connect to them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ HOST_KEYS = {name: paramiko.ECDSAKey.generate() for name in ("pve01", "pve02", "
 
 
 class Site:
-    """A folder with a private key and pinned host keys, servers under these names, and nodes that lead to them."""
+    """A test network: a directory with a private key and pinned host keys, SSH servers, and nodes that use them."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -36,14 +36,14 @@ class Site:
         )
         self.known_hosts.write_text("".join(pinned))
 
-    def server(self, name: str = "pve01", behaviour: Behaviour | None = None, **how: object) -> SshServer:
+    def server(self, name: str = "pve01", behaviour: Behaviour | None = None, **behaviour_fields: object) -> SshServer:
         """Start a server with the host key of *name*."""
-        server = SshServer(HOST_KEYS[name], behaviour or Behaviour(**how))  # type: ignore[arg-type]
+        server = SshServer(HOST_KEYS[name], behaviour or Behaviour(**behaviour_fields))  # type: ignore[arg-type]
         self.servers.append(server)
         return server
 
     def entry(self, name: str, *endpoints: Endpoint, links: tuple[str, ...] = (), gateway: str = "") -> NodeEntry:
-        """Describe a node at *endpoints*."""
+        """Return an inventory entry whose address is the first of *endpoints*. The others are its alternatives."""
         return NodeEntry(
             name=name,
             pve_name=name,
@@ -59,7 +59,7 @@ class Site:
     def connect(
         self, *entries: NodeEntry, gateways: tuple[GatewayEntry, ...] = (), seconds: float = 5.0, **options: object
     ) -> tuple[SshNode, ...]:
-        """Make nodes of *entries*."""
+        """Return a node for each of *entries*. A node connects when it runs its first command."""
         policy = Policy(connect_seconds=seconds)
         clusters = (ClusterEntry("lab", True, entries, policy),)
         inventory = Inventory(self.folder / "hosts.toml", clusters, (), gateways, self.known_hosts)
@@ -73,7 +73,7 @@ class Site:
         return nodes
 
     def node(self, server: SshServer, name: str = "pve01", seconds: float = 5.0) -> SshNode:
-        """Make a node of *server*."""
+        """Return a node whose only address is that of *server*."""
         return self.connect(self.entry(name, server.endpoint), seconds=seconds)[0]
 
     def close(self) -> None:
@@ -84,7 +84,7 @@ class Site:
 
 @pytest.fixture
 def site(tmp_path: Path) -> Iterator[Site]:
-    """A site of its own for each test."""
-    made = Site(tmp_path)
-    yield made
-    made.close()
+    """Yield a new test network, and close its nodes and servers after the test."""
+    network = Site(tmp_path)
+    yield network
+    network.close()

@@ -1,4 +1,4 @@
-"""An SSH server inside the test process that really runs commands, and fails in the ways it is told to."""
+"""An in-process SSH server that runs real commands and can be configured to fail at each stage of a connection."""
 
 from __future__ import annotations
 
@@ -28,15 +28,16 @@ Command = Callable[["Session"], None]
 
 @dataclass
 class Behaviour:
-    """How the server treats whoever connects; may be changed while it runs.
+    """The settings that determine how the server treats a client. They may be changed while the server runs.
 
     Attributes:
-        greeting: ``ssh``, ``slow`` (after a second), or what happens instead: ``silent`` or ``close``.
-        full: how many more connections to close right away, as an sshd without a free place does.
+        greeting: ``ssh`` sends the banner, ``slow`` sends it after a second, ``silent`` never sends it, and ``close``
+            closes the connection.
+        full: the number of further connections to close immediately, as an sshd does that has reached MaxStartups.
         login: ``accept``, ``reject``, ``hang`` or ``close``.
         session: ``accept``, ``reject`` or ``hang``.
-        command: what a command does; None refuses to run any.
-        forwards: where connections through it really go; None forbids them.
+        command: the function that handles a command. None rejects all commands.
+        forwards: the real endpoint for each destination of a forwarded connection. None prohibits forwarding.
     """
 
     greeting: str = "ssh"
@@ -48,15 +49,15 @@ class Behaviour:
 
 
 class SshServer:
-    """Listens on a loopback address until closed.
+    """An SSH server that listens on a loopback address until it is closed.
 
     Attributes:
-        endpoint: where.
+        endpoint: the address and port on which the server listens.
         behaviour: see :class:`Behaviour`.
-        logins: how many were accepted.
-        busiest: the most logins that were under way at the same time.
-        closing: set when it closes.
-        thaw: ends a hang of ``session``.
+        logins: the number of accepted logins.
+        peak_concurrent_logins: the highest number of logins that were in progress at the same time.
+        closing: an event that is set when the server closes.
+        thaw: an event that releases the requests that ``session="hang"`` has blocked.
     """
 
     def __init__(self, host_key: paramiko.PKey, behaviour: Behaviour | None = None, host: str = "127.0.0.1") -> None:
@@ -67,7 +68,7 @@ class SshServer:
         self.busiest = 0
         self.closing = threading.Event()
         self.thaw = threading.Event()
-        self._under_way = 0
+        self._logins_in_progress = 0
         self._lock = threading.Lock()
         self._transports: list[paramiko.Transport] = []
         self._sockets: list[socket.socket] = []
@@ -85,7 +86,7 @@ class SshServer:
         self.drop()
 
     def drop(self) -> None:
-        """Cut every connection, as a node does that loses power."""
+        """Drop every connection, as if the node had lost power."""
         for client in self._sockets:
             with contextlib.suppress(OSError):
                 client.shutdown(socket.SHUT_RDWR)
@@ -105,11 +106,11 @@ class SshServer:
                 self.behaviour.full -= 1
                 client.close()
             elif self.behaviour.greeting == "slow":
-                threading.Timer(1.0, self._speak, (client,)).start()
+                threading.Timer(1.0, self._start_ssh, (client,)).start()
             elif self.behaviour.greeting == "ssh":
-                self._speak(client)
+                self._start_ssh(client)
 
-    def _speak(self, client: socket.socket) -> None:
+    def _start_ssh(self, client: socket.socket) -> None:
         self.count(+1)
         transport = paramiko.Transport(client)
         for key in (self.host_key, *self.other_host_keys):
@@ -119,15 +120,15 @@ class SshServer:
 
     def count(self, step: int) -> None:
         with self._lock:
-            self._under_way += step
-            self.busiest = max(self.busiest, self._under_way)
+            self._logins_in_progress += step
+            self.busiest = max(self.busiest, self._logins_in_progress)
             self.logins += step < 0
 
 
 class _SilentOnceClosed:
-    """The transport as one channel sees it: after its close nothing more is sent (RFC 4254, 5.3), as with sshd.
+    """A transport wrapper for one channel that sends nothing after the channel's close (RFC 4254, 5.3), like sshd.
 
-    paramiko would still send an exit status, and ssh take it for that of the next command with the channel's number.
+    paramiko would still send an exit status, which ssh would attribute to the next command with that channel number.
     """
 
     def __init__(self, transport: paramiko.Transport) -> None:
@@ -146,7 +147,7 @@ class _SilentOnceClosed:
 
 
 class Session:
-    """One command on its channel."""
+    """A command that a client has requested, with its channel."""
 
     def __init__(self, server: SshServer, transport: paramiko.Transport, channel: paramiko.Channel, line: str) -> None:
         self.server = server
@@ -155,25 +156,25 @@ class Session:
         self.line = line
 
     def started(self) -> Session:
-        """Wait until the client has heard that its command was accepted: only then it ends its input."""
+        """Wait for the end of stdin, which the client only sends after it has learned that its command was accepted."""
         while self.channel.recv(1 << 16):
             pass
         return self
 
     def cut(self) -> None:
-        """Lose the connection."""
+        """Drop the TCP connection."""
         self.transport.sock.shutdown(socket.SHUT_RDWR)
 
 
 def run_here(session: Session) -> None:
-    """Run the line with /bin/sh on this machine as sshd does: output as it comes, exit status, end of file, close."""
+    """Run the command with /bin/sh, as sshd does: stream the output, send the exit status and EOF, and close."""
     process = subprocess.Popen(
         ["/bin/sh", "-c", session.line],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
         bufsize=0,
-        # Not that of whoever runs the tests: it may have folders that they cannot read.
+        # The caller's PATH is replaced because it may contain directories that the user cannot read.
         env=os.environ | {"PATH": "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"},
     )
     assert process.stdin is not None
@@ -250,19 +251,19 @@ class _Interface(paramiko.ServerInterface):
         if target is None:
             return OPEN_FAILED_CONNECT_FAILED
         try:
-            far = socket.create_connection((target.host, target.port), timeout=2)
+            upstream = socket.create_connection((target.host, target.port), timeout=2)
         except OSError:
             return OPEN_FAILED_CONNECT_FAILED
-        far.settimeout(None)
-        threading.Thread(target=self._join, args=(chanid, far), daemon=True).start()
+        upstream.settimeout(None)
+        threading.Thread(target=self._join, args=(chanid, upstream), daemon=True).start()
         return OPEN_SUCCEEDED
 
-    def _join(self, chanid: int, far: socket.socket) -> None:
+    def _join(self, chanid: int, upstream: socket.socket) -> None:
         channel = self._transport._channels.get(chanid)
         while channel is None and self._transport.is_active():
             channel = self._transport._channels.get(chanid)
         if channel is None:
-            far.close()
+            upstream.close()
             return
         channel.transport = _SilentOnceClosed(self._transport)
 
@@ -273,5 +274,5 @@ class _Interface(paramiko.ServerInterface):
             with contextlib.suppress(OSError, EOFError):
                 end()
 
-        threading.Thread(target=pump, args=(channel.recv, far.sendall, far.close), daemon=True).start()
-        pump(far.recv, channel.sendall, channel.close)
+        threading.Thread(target=pump, args=(channel.recv, upstream.sendall, upstream.close), daemon=True).start()
+        pump(upstream.recv, channel.sendall, channel.close)

@@ -1,4 +1,4 @@
-"""The event log of a BMC, as ipmitool prints it and as Redfish returns it."""
+"""Tests for reading the event log of a BMC from ipmitool's output and through Redfish."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ SEL = """\
   30 | 11/15/2019 | 18:50:40 | Power Unit Pwr Unit Status | Power off/down | Asserted
 12/27/26 12:09:47 UTC
 """
-"""ipmitool 1.8.19 against OpenIPMI's simulator. The third line is from an older release (sosreport/sos#2015)."""
+"""Output of ipmitool 1.8.19 against OpenIPMI's simulator. Line 3 is from an older release (sosreport/sos#2015)."""
 
 
 class Dell(RedfishBmc):
@@ -46,7 +46,7 @@ class Dell(RedfishBmc):
         return dict(self.documents[path])
 
 
-def test_ipmitool_entries_are_read_with_both_date_formats() -> None:
+def test_ipmitool_event_log_entries_are_parsed_with_two_and_four_digit_years() -> None:
     assert parse_sel(SEL) == BmcLog(
         (
             BmcEvent(1798373376, "Power Unit #0x01 | AC lost | Asserted"),
@@ -56,7 +56,7 @@ def test_ipmitool_entries_are_read_with_both_date_formats() -> None:
     )
 
 
-def test_redfish_follows_the_pages_of_the_hardware_log() -> None:
+def test_redfish_event_log_includes_the_entries_of_all_pages() -> None:
     events = (
         BmcEvent(1545215312, "The input power | Deasserted", entry_code="Deassert"),
         BmcEvent(1545213854, "Power supply redundancy is lost."),
@@ -65,11 +65,11 @@ def test_redfish_follows_the_pages_of_the_hardware_log() -> None:
     assert Dell().event_log() == BmcLog(events, clock=1545217200)
 
 
-def test_redfish_without_a_hardware_log_returns_none() -> None:
+def test_redfish_event_log_is_none_if_the_bmc_has_no_hardware_log() -> None:
     assert Dell(has_log=False).event_log() is None
 
 
-def test_a_redfish_log_without_an_end_is_marked_incomplete() -> None:
+def test_redfish_event_log_with_endless_pagination_is_marked_incomplete() -> None:
     bmc = Dell()
     bmc.documents[f"{MANAGER}/Logs/Sel"]["Members@odata.nextLink"] = f"{MANAGER}/Logs/Sel"
 
@@ -80,7 +80,7 @@ def test_a_redfish_log_without_an_end_is_marked_incomplete() -> None:
 
 
 @pytest.mark.parametrize("sel", [{}, {"Entries": {"@odata.id": "/empty"}}])
-def test_redfish_reads_the_next_log_if_the_sel_is_not_used(sel: dict[str, Any]) -> None:
+def test_redfish_event_log_falls_back_to_the_next_log_if_the_sel_is_empty(sel: dict[str, Any]) -> None:
     bmc = Dell()
     bmc.documents[f"{MANAGER}/LogServices"]["Members"].append({"@odata.id": "/PlatformLog"})
     bmc.documents |= {"/PlatformLog": {"Entries": {"@odata.id": "/page/2"}}, f"{MANAGER}/LogServices/Sel": sel}
@@ -90,7 +90,9 @@ def test_redfish_reads_the_next_log_if_the_sel_is_not_used(sel: dict[str, Any]) 
 
 
 @pytest.mark.parametrize(("other", "is_read"), [({}, True), ({"LogServices": {"@odata.id": "/logs"}}, False)])
-def test_a_system_that_names_no_manager_uses_the_only_one_with_logs(other: dict[str, Any], is_read: bool) -> None:
+def test_redfish_system_without_a_manager_link_uses_the_only_manager_that_has_logs(
+    other: dict[str, Any], is_read: bool
+) -> None:
     bmc = Dell()
     bmc.documents["/redfish/v1/"]["Managers"] = {"@odata.id": "/managers"}
     bmc.documents["/managers"] = {"Members": [{"@odata.id": "/mcu"}, {"@odata.id": MANAGER}]}
@@ -99,7 +101,7 @@ def test_a_system_that_names_no_manager_uses_the_only_one_with_logs(other: dict[
     assert bmc.event_log() == (Dell().event_log() if is_read else None)
 
 
-def test_an_entry_with_raw_event_data_gets_its_sensor_type_and_its_own_time() -> None:
+def test_redfish_log_entry_with_raw_event_data_uses_its_sensor_type_and_event_time() -> None:
     bmc = Dell()
     times = {"Created": "2022-03-09T20:02:22+00:00", "EventTimestamp": "2021-02-16T18:14:21+00:00"}
     entry = {"Message": "0x01FFFF", "SensorType": "Processor", "SensorNumber": 7, "EntryCode": "Assert"}

@@ -1,4 +1,4 @@
-"""A BMC switches a machine on for real, by the word that it offers, or says that it cannot."""
+"""Tests for powering a server on through Redfish, with a reset type that the BMC supports."""
 
 from __future__ import annotations
 
@@ -20,18 +20,18 @@ pytestmark = pytest.mark.clocked
 
 @pytest.fixture
 def machine(tmp_path: Path) -> Iterator[Machine]:
-    one = Machine(write_self_signed(tmp_path / "bmc.pem"))
-    one.power = "off"
-    yield one
-    one.service.stop()
+    server = Machine(write_self_signed(tmp_path / "bmc.pem"))
+    server.power = "off"
+    yield server
+    server.service.stop()
 
 
-def switch(machine: Machine) -> Bmc:
+def open_machine_bmc(machine: Machine) -> Bmc:
     return open_bmc("pve02", machine.entry, password=lambda: machine.service.password, clock=time.time, path="")
 
 
-def test_it_switches_a_machine_on(machine: Machine) -> None:
-    bmc = switch(machine)
+def test_redfish_power_on_switches_the_server_on(machine: Machine) -> None:
+    bmc = open_machine_bmc(machine)
     assert bmc.status().power is Power.OFF
 
     bmc.on()
@@ -39,8 +39,8 @@ def test_it_switches_a_machine_on(machine: Machine) -> None:
     assert (machine.power, bmc.status().power) == ("on", Power.ON)
 
 
-class Offering(RedfishBmc):
-    """A controller that offers what it is told to, and notes what it is asked for."""
+class RecordingBmc(RedfishBmc):
+    """A BMC that advertises the reset action in ``reset`` and records the reset request that it receives."""
 
     reset: Any = None
     asked = ""
@@ -54,17 +54,20 @@ class Offering(RedfishBmc):
 
 
 @pytest.mark.parametrize(
-    ("offers", "asked"), [(None, "On"), (["ForceOff", "On", "ForceOn"], "On"), (["ForceOn", "ForceOff"], "ForceOn")]
+    ("supported", "reset_type"),
+    [(None, "On"), (["ForceOff", "On", "ForceOn"], "On"), (["ForceOn", "ForceOff"], "ForceOn")],
 )
-def test_it_is_ordered_by_the_word_that_is_offered(machine: Machine, offers: list[str] | None, asked: str) -> None:
-    bmc = Offering("pve02", machine.entry, str, time.time)
-    bmc.reset = {"target": "/reset", "ResetType@Redfish.AllowableValues": offers}
+def test_redfish_power_on_uses_a_reset_type_that_the_bmc_supports(
+    machine: Machine, supported: list[str] | None, reset_type: str
+) -> None:
+    bmc = RecordingBmc("pve02", machine.entry, str, time.time)
+    bmc.reset = {"target": "/reset", "ResetType@Redfish.AllowableValues": supported}
     bmc.on()
-    assert bmc.asked == f"/reset {asked}"
+    assert bmc.asked == f"/reset {reset_type}"
 
 
 @pytest.mark.parametrize(
-    ("reset", "why"),
+    ("reset", "message"),
     [
         (
             {"target": "/reset", "ResetType@Redfish.AllowableValues": ["ForceOff"]},
@@ -74,9 +77,11 @@ def test_it_is_ordered_by_the_word_that_is_offered(machine: Machine, offers: lis
         (None, "does not provide the Redfish action"),
     ],
 )
-def test_one_that_cannot_says_so_and_is_asked_for_nothing(machine: Machine, reset: Any, why: str) -> None:
-    bmc = Offering("pve02", machine.entry, str, time.time)
+def test_redfish_power_on_fails_without_a_post_if_the_bmc_does_not_support_it(
+    machine: Machine, reset: Any, message: str
+) -> None:
+    bmc = RecordingBmc("pve02", machine.entry, str, time.time)
     bmc.reset = reset
-    with pytest.raises(BmcError, match=why):
+    with pytest.raises(BmcError, match=message):
         bmc.on()
     assert bmc.asked == ""

@@ -1,4 +1,4 @@
-"""The settings for older BMCs, from hosts.toml to ipmitool's command line and the TLS handshake."""
+"""Tests that the settings for older BMCs in hosts.toml reach ipmitool's command line and the TLS handshake."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ NOT_A_DEFAULT = "AES128-CCM"
 """A cipher with RSA key exchange that no build of Python offers by default. Debian's build offers AES128-SHA."""
 
 
-def configured(folder: Path, settings: str, port: int = 1) -> Bmc:
+def open_configured_bmc(directory: Path, settings: str, port: int = 1) -> Bmc:
     table = f'[clusters.prod.nodes.pve01.bmc]\naddress = "127.0.0.1:{port}"\nuser = "fleet"\n{settings}\n'
-    (node,) = loaded(folder, NODE + table).nodes
+    (node,) = loaded(directory, NODE + table).nodes
     assert node.bmc is not None
-    return open_bmc("pve01", node.bmc, password=lambda: "hunter2", clock=lambda: 0.0, path=f"{folder}:/bin")
+    return open_bmc("pve01", node.bmc, password=lambda: "hunter2", clock=lambda: 0.0, path=f"{directory}:/bin")
 
 
-def install_ipmitool(folder: Path, script: str) -> None:
-    (folder / "ipmitool").write_text(f"#!/bin/sh\n{script}\n")
-    (folder / "ipmitool").chmod(0o755)
+def install_ipmitool(directory: Path, script: str) -> None:
+    (directory / "ipmitool").write_text(f"#!/bin/sh\n{script}\n")
+    (directory / "ipmitool").chmod(0o755)
 
 
 @pytest.mark.parametrize(
@@ -48,9 +48,9 @@ def install_ipmitool(folder: Path, script: str) -> None:
         (REDFISH + "timeout_seconds = nan", "between 1 and 60"),
     ],
 )
-def test_an_invalid_setting_is_refused(tmp_path: Path, settings: str, reason: str) -> None:
+def test_invalid_bmc_setting_in_hosts_toml_is_an_inventory_error(tmp_path: Path, settings: str, reason: str) -> None:
     with pytest.raises(InventoryError, match=reason):
-        configured(tmp_path, settings)
+        open_configured_bmc(tmp_path, settings)
 
 
 @pytest.mark.parametrize(
@@ -60,9 +60,11 @@ def test_an_invalid_setting_is_refused(tmp_path: Path, settings: str, reason: st
         ('privilege = "Operator"\ncipher_suite = 3\ntimeout_seconds = 30', "-E -L OPERATOR -C 3 -N 5 -R 2"),
     ],
 )
-def test_every_ipmitool_command_gets_the_settings(tmp_path: Path, settings: str, options: str) -> None:
+def test_every_ipmitool_command_uses_the_configured_privilege_cipher_and_timeout(
+    tmp_path: Path, settings: str, options: str
+) -> None:
     install_ipmitool(tmp_path, f'echo "$*" >>{tmp_path}/calls')
-    bmc = configured(tmp_path, IPMI + settings)
+    bmc = open_configured_bmc(tmp_path, IPMI + settings)
 
     for request in (bmc.status, bmc.off, bmc.on, bmc.event_log):
         request()
@@ -93,7 +95,7 @@ def test_an_ipmitool_error_quotes_the_reason_and_names_a_setting(
     install_ipmitool(tmp_path, f"echo '{output}' >&2; exit 1")
 
     with pytest.raises(BmcError) as caught:
-        configured(tmp_path, IPMI).off()
+        open_configured_bmc(tmp_path, IPMI).off()
 
     assert caught.value.message.endswith(f"): {'; '.join(lines)}")
     assert setting in caught.value.hint
@@ -133,24 +135,31 @@ def certificate(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.mark.clocked
 class TestLegacyCiphers:
-    def test_a_failed_handshake_names_the_setting(self, tmp_path: Path, certificate: Path) -> None:
+    def test_failed_tls_handshake_with_a_bmc_suggests_the_legacy_ciphers_setting(
+        self, tmp_path: Path, certificate: Path
+    ) -> None:
         with (
             legacy_server(certificate, NOT_A_DEFAULT) as port,
             pytest.raises(BmcError, match="TLS handshake") as caught,
         ):
-            configured(tmp_path, f'{REDFISH}cafile = "{certificate}"', port).status()
+            open_configured_bmc(tmp_path, f'{REDFISH}cafile = "{certificate}"', port).status()
 
         assert "legacy_ciphers = true" in caught.value.hint
 
     @pytest.mark.parametrize("cipher", [NOT_A_DEFAULT, "AES128-SHA", "ECDHE-RSA-AES256-SHA"])
-    def test_the_setting_enables_the_cipher(self, tmp_path: Path, certificate: Path, cipher: str) -> None:
+    def test_legacy_ciphers_setting_connects_to_a_bmc_that_offers_only_an_old_cipher(
+        self, tmp_path: Path, certificate: Path, cipher: str
+    ) -> None:
         with legacy_server(certificate, cipher) as port:
             for trust in (f'cafile = "{certificate}"', f'fingerprint = "{fingerprint(certificate)}"'):
-                assert configured(tmp_path, f"{REDFISH}legacy_ciphers = true\n{trust}", port).status().power is Power.ON
+                assert (
+                    open_configured_bmc(tmp_path, f"{REDFISH}legacy_ciphers = true\n{trust}", port).status().power
+                    is Power.ON
+                )
 
     @pytest.mark.parametrize("trust", ["", f'fingerprint = "{"00" * 32}"', 'cafile = "weak.pem"'])
-    def test_the_certificate_is_still_verified(self, tmp_path: Path, trust: str) -> None:
+    def test_bmc_certificate_is_still_verified_with_legacy_ciphers_enabled(self, tmp_path: Path, trust: str) -> None:
         weak = write_self_signed(tmp_path / "weak.pem", rsa_bits=1024)
 
         with legacy_server(weak, "AES128-SHA") as port, pytest.raises(BmcError, match="certificate verification"):
-            configured(tmp_path, f"{REDFISH}legacy_ciphers = true\n{trust}", port).status()
+            open_configured_bmc(tmp_path, f"{REDFISH}legacy_ciphers = true\n{trust}", port).status()

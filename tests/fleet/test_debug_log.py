@@ -1,4 +1,7 @@
-"""The debug log: one line for each connection attempt, route, command and BMC request, and no secrets."""
+"""Tests for the debug log, which has one line for each connection attempt, route, command and BMC request.
+
+The log must not contain secrets.
+"""
 
 from __future__ import annotations
 
@@ -64,7 +67,7 @@ def node(site: Site, request: pytest.FixtureRequest) -> Node:
 
 @pytest.fixture
 def refusing() -> Iterator[Endpoint]:
-    """A port that is bound but does not listen."""
+    """Yield an endpoint that refuses connections, because its port is bound but does not listen."""
     with closing(socket.socket()) as bound:
         bound.bind(("127.0.0.1", 0))
         yield Endpoint(*bound.getsockname())
@@ -91,7 +94,7 @@ def test_each_attempt_and_the_route_are_logged(
     ]
 
 
-def test_an_attempt_that_times_out_is_logged(ssh_site: Site, log: pytest.LogCaptureFixture) -> None:
+def test_debug_log_records_a_connection_attempt_that_times_out(ssh_site: Site, log: pytest.LogCaptureFixture) -> None:
     with socket.create_server(("127.0.0.1", 0)) as mute:
         endpoint = Endpoint(*mute.getsockname())
         (node,) = ssh_site.connect(ssh_site.entry("pve01", endpoint), seconds=1)
@@ -111,18 +114,18 @@ def test_stdin_and_output_are_not_logged(node: Node, log: pytest.LogCaptureFixtu
     assert SECRET not in log.text
 
 
-def test_a_timeout_is_logged_as_an_error(node: Node, log: pytest.LogCaptureFixture) -> None:
+def test_debug_log_records_a_command_timeout_as_an_error(node: Node, log: pytest.LogCaptureFixture) -> None:
     with pytest.raises(TimedOut):
         node.run(("sleep", "30"), timeout=0.2)
     assert re.match(r"pve01: run sleep 30 .* -> error: sleep on pve01 timed out", lines(log)[-1])
 
 
-def test_nothing_is_logged_by_default(node: Node, caplog: pytest.LogCaptureFixture) -> None:
+def test_commands_are_not_logged_unless_debug_logging_is_enabled(node: Node, caplog: pytest.LogCaptureFixture) -> None:
     node.run(("true",), timeout=10)
     assert lines(caplog) == []
 
 
-def test_a_long_script_is_shortened_to_one_line(log: pytest.LogCaptureFixture) -> None:
+def test_debug_log_shortens_a_long_script_to_one_line(log: pytest.LogCaptureFixture) -> None:
     LocalNode("pve01").run(("/bin/sh", "-c", ": \x1b\n" + "true\n" * 500, "pvefleet-write", "/tmp/file"), timeout=10)
     assert re.match(r"pve01: run /bin/sh -c ': \? true [true ]{40,50}\.\.\.' pvefleet-write /tmp/file ", lines(log)[0])
 
@@ -137,7 +140,9 @@ def test_a_long_script_is_shortened_to_one_line(log: pytest.LogCaptureFixture) -
         ("-H", f"Authorization: Bearer {SECRET}"),
     ],
 )
-def test_options_that_look_like_secrets_are_hidden(arguments: tuple[str, ...], log: pytest.LogCaptureFixture) -> None:
+def test_debug_log_masks_arguments_that_look_like_secrets(
+    arguments: tuple[str, ...], log: pytest.LogCaptureFixture
+) -> None:
     LocalNode("pve01").run(("true", *arguments), timeout=10)
     assert "***" in log.text
     assert SECRET[:4] not in log.text
@@ -170,7 +175,7 @@ def test_ipmitool_is_logged_without_the_password(
     assert server.service.password not in log.text
 
 
-def test_debug_output_prints_each_of_our_records_once_and_no_others() -> None:
+def test_debug_output_prints_each_pvefleet_record_once_and_no_library_records() -> None:
     program = """
 import logging
 from invoke.util import enable_logging
@@ -210,16 +215,16 @@ def stderr_of(site: Site, program: str, *arguments: str) -> list[str]:
         ("fab", "cluster.exec pve01 -d"),
     ],
 )
-def test_the_option_prints_only_our_records(site: Site, program: str, arguments: str) -> None:
+def test_debug_option_prints_only_the_log_records_of_pvefleet(site: Site, program: str, arguments: str) -> None:
     printed = stderr_of(site, program, *arguments.split(), "--", "echo hello")
     assert [line.split()[2:4] for line in printed] == [["pve01:", "connect"], ["pve01:", "find"], ["pve01:", "run"]]
 
 
-def test_stock_fabric_logs_nothing_of_its_own_after_loading_the_tasks(site: Site) -> None:
+def test_stock_fab_with_debug_prints_no_library_records_after_loading_the_tasks(site: Site) -> None:
     printed = stderr_of(site, "fab", "-d", "cluster.exec", "pve01", "--", "echo hello")
     assert [line.startswith("debug ") for line in printed[-4:]] == [False, True, True, True]
     assert not any(line.startswith(("paramiko", "invoke.executor", "invoke.parser")) for line in printed)
 
 
-def test_nothing_is_printed_without_the_option(site: Site) -> None:
+def test_successful_command_prints_nothing_on_stderr_without_the_debug_option(site: Site) -> None:
     assert stderr_of(site, "pvefleet", "cluster.exec", "pve01", "--", "echo hello") == []

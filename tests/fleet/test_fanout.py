@@ -1,4 +1,4 @@
-"""Work on many nodes side by side."""
+"""Tests for running a function on many nodes in parallel."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.clocked
 NODES = [LocalNode(f"pve{number:02}") for number in range(1, 7)]
 
 
-def test_outcomes_come_in_the_order_of_the_nodes_whoever_is_done_first() -> None:
+def test_fan_out_returns_outcomes_in_node_order_regardless_of_completion_order() -> None:
     gates = {node.name: threading.Event() for node in NODES}
     gates[NODES[-1].name].set()
 
@@ -44,26 +44,26 @@ def test_outcomes_come_in_the_order_of_the_nodes_whoever_is_done_first() -> None
     assert all(outcome.error is None and outcome.via == "local" for outcome in outcomes)
 
 
-def test_never_more_than_the_limit_at_once_and_as_many_as_allowed() -> None:
-    meeting = threading.Barrier(3)
+def test_fan_out_concurrency_reaches_but_never_exceeds_the_limit() -> None:
+    barrier = threading.Barrier(3)
     busy: set[str] = set()
-    most = 0
+    peak = 0
     lock = threading.Lock()
 
     def work(node: Node) -> None:
-        nonlocal most
+        nonlocal peak
         with lock:
             busy.add(node.name)
-            most = max(most, len(busy))
-        meeting.wait(5)
+            peak = max(peak, len(busy))
+        barrier.wait(5)
         with lock:
             busy.discard(node.name)
 
     assert all(outcome.error is None for outcome in fan_out(NODES, work, limit=3, seconds=5))
-    assert most == 3
+    assert peak == 3
 
 
-def test_one_nodes_error_is_its_own() -> None:
+def test_fan_out_records_an_exception_only_in_the_outcome_of_its_node() -> None:
     unreachable = Unreachable("pve02", "pve02 cannot be reached", reason=UnreachableReason.TIMEOUT)
 
     def work(node: Node) -> int:
@@ -78,16 +78,20 @@ def test_one_nodes_error_is_its_own() -> None:
     outcomes = {outcome.node: outcome for outcome in fan_out(NODES, work, limit=2, seconds=5)}
     assert outcomes["pve01"].value == 1
     assert outcomes["pve02"].error is unreachable
-    strange, bug = outcomes["pve03"].error, outcomes["pve04"].error
-    assert isinstance(strange, NodeError)
-    assert (strange.message, strange.hint, strange.exit_code) == ("what is this", "look at it", ExitCode.NOT_UNDERSTOOD)
+    unparsable, bug = outcomes["pve03"].error, outcomes["pve04"].error
+    assert isinstance(unparsable, NodeError)
+    assert (unparsable.message, unparsable.hint, unparsable.exit_code) == (
+        "what is this",
+        "look at it",
+        ExitCode.NOT_UNDERSTOOD,
+    )
     assert isinstance(bug, ProcessingFailure)
     assert bug.exit_code is ExitCode.BUG
     assert "ValueError: x" in bug.message
     assert isinstance(bug.__cause__, ValueError)
 
 
-def test_a_stuck_node_is_given_up_on_and_its_place_goes_to_the_next() -> None:
+def test_fan_out_times_out_a_stuck_node_and_gives_its_slot_to_the_next() -> None:
     release = threading.Event()
 
     def work(node: Node) -> int:
@@ -106,7 +110,7 @@ def test_a_stuck_node_is_given_up_on_and_its_place_goes_to_the_next() -> None:
     assert time.monotonic() - start < 3
 
 
-def test_a_stuck_node_does_not_keep_the_process_from_ending() -> None:
+def test_stuck_fan_out_worker_does_not_prevent_the_process_from_exiting() -> None:
     program = (
         "import threading\n"
         "from pvefleet.fleet.fanout import fan_out\n"
@@ -114,25 +118,25 @@ def test_a_stuck_node_does_not_keep_the_process_from_ending() -> None:
         "print(fan_out([LocalNode('x')], lambda n: threading.Event().wait(), limit=1, seconds=0.2)[0].error)\n"
     )
     root = Path(__file__).parents[2]
-    ended = subprocess.run([sys.executable, "-c", program], cwd=root, capture_output=True, text=True, timeout=20)
-    assert (ended.returncode, ended.stderr) == (0, "")
-    assert "timed out after" in ended.stdout
+    process = subprocess.run([sys.executable, "-c", program], cwd=root, capture_output=True, text=True, timeout=20)
+    assert (process.returncode, process.stderr) == (0, "")
+    assert "timed out after" in process.stdout
 
 
-def test_no_nodes_no_outcomes() -> None:
+def test_fan_out_over_no_nodes_returns_no_outcomes() -> None:
     assert fan_out([], lambda _node: 1, limit=1, seconds=1) == ()
 
 
-def test_a_limit_of_nothing_is_a_mistake() -> None:
+def test_fan_out_with_a_limit_of_zero_raises_a_value_error() -> None:
     with pytest.raises(ValueError, match="at least 1"):
         fan_out(NODES, lambda _node: 1, limit=0, seconds=1)
 
 
-def test_what_goes_on_beside_is_waited_for_when_it_is_asked_for() -> None:
-    goes_on = threading.Event()
-    end = start_in_background(lambda: goes_on.wait(5))
-    goes_on.set()
+def test_waiting_for_a_background_call_returns_its_result_or_raises_its_exception() -> None:
+    release = threading.Event()
+    wait_for_result = start_in_background(lambda: release.wait(5))
+    release.set()
 
-    assert end() is True
+    assert wait_for_result() is True
     with pytest.raises(ZeroDivisionError):
         start_in_background(lambda: 1 / 0)()

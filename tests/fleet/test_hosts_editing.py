@@ -1,4 +1,4 @@
-"""Changing a hosts.toml as people write them: comments, order and style stay."""
+"""Tests for editing a hand-written hosts.toml while preserving its comments, order and style."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pvefleet.fleet.hosts_editing import CannotEditError, HostsChange, apply_cha
 from pvefleet.fleet.hosts_file import read_hosts_file
 
 NODE = ("clusters", "prod", "nodes", "pve02")
-NEW = HostsChange(NODE, {"address": "10.0.1.12", "links": ["10.0.2.12"]}, "more of it")
+ADD_NODE = HostsChange(NODE, {"address": "10.0.1.12", "links": ["10.0.2.12"]}, "more of it")
 
 TABLES = """\
 # ours
@@ -68,13 +68,13 @@ INLINE = """\
         ),
     ],
 )
-def test_a_node_is_written_as_the_others_are(before: str, after: str) -> None:
-    assert apply_changes(before, [NEW]) == after
+def test_new_node_is_added_to_hosts_toml_in_the_style_of_the_existing_nodes(before: str, after: str) -> None:
+    assert apply_changes(before, [ADD_NODE]) == after
 
 
-def test_a_node_in_a_table_that_is_closed_joins_it() -> None:
+def test_new_node_is_added_inside_an_inline_table_in_hosts_toml() -> None:
     before = 'clusters.prod = { nodes = { pve01 = { address = "10.0.1.11" } } }  # all in one\n'
-    assert apply_changes(before, [NEW]) == (
+    assert apply_changes(before, [ADD_NODE]) == (
         'clusters.prod = { nodes = { pve01 = { address = "10.0.1.11" }, '
         'pve02 = { address = "10.0.1.12", links = ["10.0.2.12"] } } }  # all in one\n'
     )
@@ -89,7 +89,7 @@ def test_a_node_in_a_table_that_is_closed_joins_it() -> None:
         ("", 'links = ["10.0.2.11"]\n'),
     ],
 )
-def test_a_value_takes_the_place_of_the_old_one(line: str, after: str) -> None:
+def test_setting_a_hosts_toml_value_replaces_or_adds_it_and_keeps_comments(line: str, after: str) -> None:
     keys = ("clusters", "prod", "nodes", "pve01")
     before = f"[clusters.prod.nodes.pve01]\n{line}\n"
     assert (
@@ -98,13 +98,13 @@ def test_a_value_takes_the_place_of_the_old_one(line: str, after: str) -> None:
     )
 
 
-def test_a_table_that_has_only_tables_gets_a_heading_of_its_own() -> None:
+def test_setting_a_key_in_an_implicit_toml_table_adds_a_table_header() -> None:
     before = "# all\n\n# first\n[clusters.prod.nodes.pve01]\naddress = '10.0.1.11'\n"
     after = "# all\n\n[clusters.prod]\ndefault = true\n\n# first\n[clusters.prod.nodes.pve01]\naddress = '10.0.1.11'\n"
     assert apply_changes(before, [HostsChange(("clusters", "prod", "default"), True)]) == after
 
 
-def test_what_cannot_be_said_beside_the_rest_is_left_to_the_operator() -> None:
+def test_hosts_toml_edit_that_conflicts_with_the_layout_fails_and_shows_the_line() -> None:
     with pytest.raises(CannotEditError, match=r"clusters\.prod\.nodes\.pve01\.links = "):
         apply_changes(
             '[clusters.prod.nodes.pve01.links]\n0 = "10.0.2.11"\n',
@@ -114,7 +114,9 @@ def test_what_cannot_be_said_beside_the_rest_is_left_to_the_operator() -> None:
 
 @pytest.mark.parametrize("mark", [b"", b"\xef\xbb\xbf"])
 @pytest.mark.parametrize("end", [b"\n", b"\r\n"])
-def test_marks_line_ends_links_and_rights_of_the_file_stay(tmp_path: Path, mark: bytes, end: bytes) -> None:
+def test_editing_hosts_toml_preserves_bom_line_endings_symlink_and_permissions(
+    tmp_path: Path, mark: bytes, end: bytes
+) -> None:
     real = tmp_path / "real.toml"
     real.write_bytes(mark + TABLES.encode().replace(b"\n", end))
     real.chmod(0o640)
@@ -122,28 +124,28 @@ def test_marks_line_ends_links_and_rights_of_the_file_stay(tmp_path: Path, mark:
     link.symlink_to(real.name)
 
     file = read_hosts_file(link)
-    text, inventory = file.with_changes([NEW])
+    text, inventory = file.with_changes([ADD_NODE])
     file.write(text)
 
     assert link.is_symlink()
     assert real.stat().st_mode & 0o777 == 0o640
-    assert real.read_bytes() == mark + apply_changes(TABLES, [NEW]).encode().replace(b"\n", end)
+    assert real.read_bytes() == mark + apply_changes(TABLES, [ADD_NODE]).encode().replace(b"\n", end)
     assert [node.name for node in inventory.nodes] == ["pve01", "pve02"]
-    assert sorted(one.name for one in tmp_path.iterdir()) == ["hosts.toml", "real.toml"]
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["hosts.toml", "real.toml"]
 
 
-def test_a_file_that_somebody_has_changed_meanwhile_stays_theirs(tmp_path: Path) -> None:
+def test_hosts_toml_is_not_overwritten_if_it_changed_after_it_was_read(tmp_path: Path) -> None:
     path = tmp_path / "hosts.toml"
     path.write_text(TABLES)
     file = read_hosts_file(path)
     path.write_text(ONE_LINERS)
 
     with pytest.raises(Refused, match="has not been overwritten"):
-        file.write(file.with_changes([NEW])[0])
+        file.write(file.with_changes([ADD_NODE])[0])
     assert path.read_text() == ONE_LINERS
 
 
-def test_what_would_be_no_hosts_toml_is_refused(tmp_path: Path) -> None:
+def test_edit_that_would_make_hosts_toml_invalid_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "hosts.toml"
     path.write_text(TABLES)
 

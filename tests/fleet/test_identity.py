@@ -1,4 +1,4 @@
-"""Private keys: every format and every way in which a file can turn out to be none."""
+"""Tests for loading SSH private keys: supported formats, passphrases, invalid files and ssh-agent."""
 
 from __future__ import annotations
 
@@ -25,27 +25,27 @@ KINDS: dict[str, Callable[[], ed25519.Ed25519PrivateKey | ec.EllipticCurvePrivat
 SECRET = "open sesame"
 
 
-def written(path: Path, kind: str, form: serialization.PrivateFormat = OPENSSH, secret: str = "") -> Path:
-    how = serialization.BestAvailableEncryption(secret.encode()) if secret else serialization.NoEncryption()
-    path.write_bytes(KINDS[kind]().private_bytes(serialization.Encoding.PEM, form, how))
+def write_key(path: Path, kind: str, form: serialization.PrivateFormat = OPENSSH, secret: str = "") -> Path:
+    encryption = serialization.BestAvailableEncryption(secret.encode()) if secret else serialization.NoEncryption()
+    path.write_bytes(KINDS[kind]().private_bytes(serialization.Encoding.PEM, form, encryption))
     return path
 
 
-def armoured(kind: str) -> bytes:
+def invalid_pem_key(kind: str) -> bytes:
     return f"-----BEGIN {kind} PRIVATE KEY-----\nAAAA\n-----END {kind} PRIVATE KEY-----\n".encode()
 
 
-def unasked(path: Path) -> str:
-    raise AssertionError(f"nobody should be asked for {path}")
+def fail_on_prompt(path: Path) -> str:
+    raise AssertionError(f"unexpected passphrase prompt for {path}")
 
 
-def loaded(path: Path | None, passphrase: Callable[[Path], str | None] = unasked) -> Identity:
+def load_identity(path: Path | None, passphrase: Callable[[Path], str | None] = fail_on_prompt) -> Identity:
     identity = Keyring(passphrase).identity(path)
     assert isinstance(identity, Identity), identity
     return identity
 
 
-def refused(path: Path, passphrase: Callable[[Path], str | None] = unasked) -> KeyFileError:
+def key_error(path: Path, passphrase: Callable[[Path], str | None] = fail_on_prompt) -> KeyFileError:
     error = Keyring(passphrase).identity(path)
     assert isinstance(error, KeyFileError)
     return error
@@ -56,68 +56,72 @@ class TestFormats:
         ("kind", "form"), [*((kind, OPENSSH) for kind in KINDS), ("ssh-rsa", PEM), ("ecdsa-sha2-nistp256", PEM)]
     )
     @pytest.mark.parametrize("secret", ["", SECRET])
-    def test_keys(self, tmp_path: Path, kind: str, form: serialization.PrivateFormat, secret: str) -> None:
-        path = written(tmp_path / "id", kind, form, secret)
-        identity = loaded(path, lambda _path: secret)
+    def test_private_key_loads_in_every_supported_format_with_or_without_a_passphrase(
+        self, tmp_path: Path, kind: str, form: serialization.PrivateFormat, secret: str
+    ) -> None:
+        path = write_key(tmp_path / "id", kind, form, secret)
+        identity = load_identity(path, lambda _path: secret)
         assert identity.key is not None
         assert identity.key.get_name() == kind
         with identity.offered() as key:
             assert key is identity.key
 
-    def test_none_means_whatever_the_agent_has(self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def test_no_specific_key_is_offered_without_a_configured_or_default_key(
+        self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
         monkeypatch.setenv("HOME", str(tmp_path))
-        with loaded(None).offered() as key:
+        with load_identity(None).offered() as key:
             assert key is None
 
 
-class TestUsualKeys:
-    """What ssh offers by itself, where hosts.toml names no key."""
+class TestDefaultKeys:
+    """Tests for the default keys in ~/.ssh, which are used if hosts.toml names no key."""
 
     @pytest.fixture(autouse=True)
-    def folder(self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    def ssh_directory(self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         monkeypatch.setenv("HOME", str(tmp_path))
         monkeypatch.delenv("SSH_AUTH_SOCK", raising=False)
         (tmp_path / ".ssh").mkdir()
         return tmp_path / ".ssh"
 
-    def test_those_without_a_passphrase_are_offered(self, folder: Path) -> None:
-        written(folder / "id_ed25519", "ssh-ed25519", secret=SECRET)
-        written(folder / "id_ecdsa", "ecdsa-sha2-nistp256")
-        written(folder / "mine", "ssh-ed25519")
-        (folder / "id_rsa").write_text("no key\n")
-        assert loaded(None) == Identity(files=(folder / "id_ecdsa",))
+    def test_only_valid_unencrypted_default_ssh_keys_are_offered(self, ssh_directory: Path) -> None:
+        write_key(ssh_directory / "id_ed25519", "ssh-ed25519", secret=SECRET)
+        write_key(ssh_directory / "id_ecdsa", "ecdsa-sha2-nistp256")
+        write_key(ssh_directory / "mine", "ssh-ed25519")
+        (ssh_directory / "id_rsa").write_text("no key\n")
+        assert load_identity(None) == Identity(files=(ssh_directory / "id_ecdsa",))
 
-    def test_a_passphrase_is_asked_for_where_nothing_else_is_left(self, folder: Path) -> None:
-        path = written(folder / "id_ed25519", "ssh-ed25519", secret=SECRET)
+    def test_passphrase_is_requested_if_the_only_default_ssh_key_is_encrypted(self, ssh_directory: Path) -> None:
+        path = write_key(ssh_directory / "id_ed25519", "ssh-ed25519", secret=SECRET)
         asked: list[Path] = []
-        identity = loaded(None, lambda path: asked.append(path) or SECRET)
+        identity = load_identity(None, lambda path: asked.append(path) or SECRET)
         assert (identity.key is not None, identity.files, asked) == (True, (), [path])
 
 
-class TestPublicHalf:
+class TestPublicKey:
     @pytest.mark.parametrize(
         ("form", "secret", "known"),
         [(OPENSSH, "", True), (OPENSSH, SECRET, True), (PEM, "", True), (PEM, SECRET, False)],
     )
-    def test_it_needs_no_file_beside_the_key_unless_only_a_passphrase_gives_it(
+    def test_public_key_is_derived_from_the_private_key_file_unless_it_is_encrypted_pem(
         self, tmp_path: Path, form: serialization.PrivateFormat, secret: str, known: bool
     ) -> None:
-        path = written(tmp_path / "id", "ecdsa-sha2-nistp256", form, secret)
-        key = loaded(path, lambda _path: secret).key
+        path = write_key(tmp_path / "id", "ecdsa-sha2-nistp256", form, secret)
+        key = load_identity(path, lambda _path: secret).key
         assert key is not None
         assert public_key_of(path) == (f"{key.get_name()} {key.get_base64()}" if known else "")
 
-    def test_a_file_beside_it_has_its_comment_as_well(self, tmp_path: Path) -> None:
+    def test_public_key_from_a_pub_file_keeps_its_comment(self, tmp_path: Path) -> None:
         (tmp_path / "id.pub").write_text("ssh-ed25519 AAAA me@here\n")
         assert public_key_of(tmp_path / "id") == "ssh-ed25519 AAAA me@here"
 
-    def test_where_there_is_no_key_there_is_no_half_of_it(self, tmp_path: Path) -> None:
+    def test_public_key_of_a_missing_key_file_is_empty(self, tmp_path: Path) -> None:
         assert public_key_of(tmp_path / "id") == ""
 
 
 class TestPassphrases:
-    def test_asked_once_even_if_there_is_none(self, tmp_path: Path) -> None:
-        path = written(tmp_path / "id", "ssh-ed25519", secret=SECRET)
+    def test_key_passphrase_is_requested_only_once_even_if_none_is_given(self, tmp_path: Path) -> None:
+        path = write_key(tmp_path / "id", "ssh-ed25519", secret=SECRET)
         asked: list[Path] = []
         keyring = Keyring(lambda path: asked.append(path))
         for _ in range(3):
@@ -128,44 +132,46 @@ class TestPassphrases:
         assert asked == [path]
 
     @pytest.mark.parametrize("kind", KINDS)
-    def test_a_wrong_one(self, tmp_path: Path, kind: str) -> None:
-        path = written(tmp_path / "id", kind, secret=SECRET)
-        assert str(refused(path, lambda _path: "wrong")) == f"incorrect passphrase for the private key {path}"
+    def test_wrong_key_passphrase_is_an_error_that_names_the_key_file(self, tmp_path: Path, kind: str) -> None:
+        path = write_key(tmp_path / "id", kind, secret=SECRET)
+        assert str(key_error(path, lambda _path: "wrong")) == f"incorrect passphrase for the private key {path}"
 
 
-class TestNoKey:
+class TestInvalidKeyFiles:
     @pytest.mark.parametrize(
-        ("content", "says", "advises"),
+        ("content", "message", "hint"),
         [
             (b"ssh-ed25519 AAAA me\n", "is a public key", "specify the private key"),
             (b"PuTTY-User-Key-File-3: ssh-ed25519\n", "is a PuTTY key", "puttygen"),
             (b"", "is not a private key", "specify the private key with 'identity' in hosts.toml"),
             (b"\x00\xff\x00", "is not a private key", "specify the private key with 'identity' in hosts.toml"),
-            (armoured("OPENSSH"), "invalid or has an unsupported format", "ssh-keygen"),
-            (armoured("RSA"), "invalid or has an unsupported format", "ssh-keygen"),
+            (invalid_pem_key("OPENSSH"), "invalid or has an unsupported format", "ssh-keygen"),
+            (invalid_pem_key("RSA"), "invalid or has an unsupported format", "ssh-keygen"),
         ],
     )
-    def test_other_files(self, tmp_path: Path, content: bytes, says: str, advises: str) -> None:
+    def test_file_that_is_not_a_usable_private_key_is_an_error_with_a_specific_hint(
+        self, tmp_path: Path, content: bytes, message: str, hint: str
+    ) -> None:
         path = tmp_path / "id"
         path.write_bytes(content)
-        error = refused(path)
-        assert says in str(error)
+        error = key_error(path)
+        assert message in str(error)
         assert str(path) in str(error)
-        assert advises in error.hint
+        assert hint in error.hint
 
-    def test_a_format_that_paramiko_does_not_read(self, tmp_path: Path) -> None:
-        path = written(tmp_path / "id", "ssh-rsa", PKCS8)
-        assert refused(path).hint == f"if the key has an older format, convert it: ssh-keygen -p -f {path}"
+    def test_pkcs8_private_key_is_refused_with_a_conversion_hint(self, tmp_path: Path) -> None:
+        path = write_key(tmp_path / "id", "ssh-rsa", PKCS8)
+        assert key_error(path).hint == f"if the key has an older format, convert it: ssh-keygen -p -f {path}"
 
-    def test_missing_and_unreadable(self, tmp_path: Path) -> None:
-        assert "does not exist" in str(refused(tmp_path / "id"))
-        assert "could not be read: Is a directory" in str(refused(tmp_path))
+    def test_missing_or_unreadable_private_key_file_is_an_error_that_states_the_cause(self, tmp_path: Path) -> None:
+        assert "does not exist" in str(key_error(tmp_path / "id"))
+        assert "could not be read: Is a directory" in str(key_error(tmp_path))
 
 
 class TestAgent:
     @pytest.fixture
     def agent(self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[Path], None]]:
-        """An ssh-agent of the test's own, and how to give it a key."""
+        """Start a private ssh-agent, and yield a function that adds a key to it."""
         address = tmp_path / "agent"
         try:
             process = subprocess.Popen(["ssh-agent", "-D", "-a", str(address)], stdout=subprocess.DEVNULL)
@@ -183,35 +189,39 @@ class TestAgent:
         process.terminate()
         process.wait()
 
-    def test_an_encrypted_key_that_it_holds_needs_no_passphrase(
+    def test_encrypted_key_that_ssh_agent_holds_needs_no_passphrase(
         self, tmp_path: Path, agent: Callable[[Path], None]
     ) -> None:
-        path = written(tmp_path / "id", "ssh-ed25519")
+        path = write_key(tmp_path / "id", "ssh-ed25519")
         agent(path)
         subprocess.run(["ssh-keygen", "-q", "-p", "-N", SECRET, "-f", str(path)], check=True, capture_output=True)
         public = subprocess.run(["ssh-add", "-L"], check=True, capture_output=True, text=True).stdout.split()[1]
-        with loaded(path).offered() as key:
+        with load_identity(path).offered() as key:
             assert key is not None
             assert key.get_base64() == public
             assert key.sign_ssh_data(b"challenge")
 
-    def test_its_public_keys_are_known(self, tmp_path: Path, agent: Callable[[Path], None]) -> None:
-        agent(written(tmp_path / "id", "ssh-ed25519"))
+    def test_agent_keys_lists_the_public_keys_that_ssh_agent_holds(
+        self, tmp_path: Path, agent: Callable[[Path], None]
+    ) -> None:
+        agent(write_key(tmp_path / "id", "ssh-ed25519"))
         public = subprocess.run(["ssh-add", "-L"], check=True, capture_output=True, text=True).stdout.split()[:2]
         assert agent_keys() == (" ".join(public),)
 
-    def test_other_keys_that_it_holds_are_not_offered_instead(
+    def test_configured_key_is_loaded_from_its_file_if_ssh_agent_holds_only_other_keys(
         self, tmp_path: Path, agent: Callable[[Path], None]
     ) -> None:
-        agent(written(tmp_path / "other", "ssh-ed25519"))
-        path = written(tmp_path / "id", "ssh-ed25519", secret=SECRET)
-        assert loaded(path, lambda _path: SECRET).key is not None
+        agent(write_key(tmp_path / "other", "ssh-ed25519"))
+        path = write_key(tmp_path / "id", "ssh-ed25519", secret=SECRET)
+        assert load_identity(path, lambda _path: SECRET).key is not None
 
-    def test_a_key_it_has_lost_meanwhile(self, tmp_path: Path, agent: Callable[[Path], None]) -> None:
-        path = written(tmp_path / "id", "ssh-ed25519")
+    def test_key_that_was_removed_from_ssh_agent_after_loading_is_an_error(
+        self, tmp_path: Path, agent: Callable[[Path], None]
+    ) -> None:
+        path = write_key(tmp_path / "id", "ssh-ed25519")
         agent(path)
         subprocess.run(["ssh-keygen", "-q", "-p", "-N", SECRET, "-f", str(path)], check=True, capture_output=True)
-        identity = loaded(path)
+        identity = load_identity(path)
         subprocess.run(["ssh-add", "-q", "-D"], check=True, capture_output=True)
         with pytest.raises(KeyFileError, match="no longer holds the private key"), identity.offered():
             pass

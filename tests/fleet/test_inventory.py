@@ -1,4 +1,4 @@
-"""hosts.toml: what it may say, and the one sentence that each mistake earns."""
+"""Tests for the valid settings of hosts.toml, and for selecting its nodes by name."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from pvefleet.fleet.inventory import load_inventory, select_nodes
 from tests.support.scenarios.fleet_inventory import NODE, TWO, loaded, written
 
 
-class TestWhatItSays:
-    def test_the_least_that_makes_a_cluster(self, tmp_path: Path) -> None:
+class TestSettings:
+    def test_hosts_toml_with_only_a_node_address_gets_the_default_settings(self, tmp_path: Path) -> None:
         inventory = loaded(tmp_path, NODE)
         (node,) = inventory.nodes
         assert (node.name, node.pve_name, node.cluster) == ("pve01", "pve01", "prod")
@@ -32,16 +32,18 @@ class TestWhatItSays:
             ("box", "pve01", "pve01"),
         ],
     )
-    def test_the_name_in_the_cluster_has_no_domain(self, tmp_path: Path, key: str, stated: str, name: str) -> None:
+    def test_proxmox_node_name_from_hosts_toml_has_its_domain_removed(
+        self, tmp_path: Path, key: str, stated: str, name: str
+    ) -> None:
         text = f'[clusters.c.nodes."{key}"]\naddress = "10.0.1.11"\n' + (f'pve_name = "{stated}"\n' if stated else "")
         (node,) = loaded(tmp_path, text).nodes
         assert (node.name, node.pve_name) == (key, name)
 
-    def test_names_that_only_a_domain_tells_apart_are_kept(self, tmp_path: Path) -> None:
+    def test_node_names_are_not_shortened_if_they_differ_only_after_the_first_dot(self, tmp_path: Path) -> None:
         text = '[clusters.c.nodes."10.0.1.11"]\naddress = "a"\n[clusters.c.nodes."10.0.1.12"]\naddress = "b"\n'
         assert [node.pve_name for node in loaded(tmp_path, text).nodes] == ["10.0.1.11", "10.0.1.12"]
 
-    def test_a_node_overrides_what_its_cluster_says(self, tmp_path: Path) -> None:
+    def test_node_settings_in_hosts_toml_override_those_of_the_cluster(self, tmp_path: Path) -> None:
         text = """
             [gateways.bastion]
             address = "b"
@@ -67,7 +69,7 @@ class TestWhatItSays:
         assert (node.identity, node.pve_name) == (tmp_path / "a", "m")
 
     @pytest.mark.parametrize(
-        ("written_as", "means"),
+        ("written_as", "expected"),
         [
             ("pve01.example.net", Endpoint("pve01.example.net", 22)),
             ("10.0.1.11:2222", Endpoint("10.0.1.11", 2222)),
@@ -77,23 +79,27 @@ class TestWhatItSays:
             ("fe80::1%eth0", Endpoint("fe80::1%eth0", 22)),
         ],
     )
-    def test_addresses(self, tmp_path: Path, written_as: str, means: Endpoint) -> None:
+    def test_node_address_may_be_a_host_name_ipv4_or_ipv6_with_an_optional_port(
+        self, tmp_path: Path, written_as: str, expected: Endpoint
+    ) -> None:
         (node,) = loaded(tmp_path, f'[clusters.c.nodes.n]\naddress = "{written_as}"\n').nodes
-        assert node.endpoint == means
+        assert node.endpoint == expected
 
     @pytest.mark.parametrize(
-        ("written_as", "means"),
+        ("written_as", "expected"),
         [
             ('["10.0.2.1", "10.0.3.1"]', ((0, "10.0.2.1"), (1, "10.0.3.1"))),
             ('{ 2 = "10.0.3.1", 0 = "10.0.2.1" }', ((0, "10.0.2.1"), (2, "10.0.3.1"))),
             ("[]", ()),
         ],
     )
-    def test_links_as_a_list_or_by_number(self, tmp_path: Path, written_as: str, means: tuple[object, ...]) -> None:
+    def test_corosync_links_in_hosts_toml_may_be_a_list_or_a_table_by_link_number(
+        self, tmp_path: Path, written_as: str, expected: tuple[object, ...]
+    ) -> None:
         (node,) = loaded(tmp_path, f"{NODE}links = {written_as}\n").nodes
-        assert node.links == means
+        assert node.links == expected
 
-    def test_paths_are_relative_to_the_file_and_know_the_home_directory(
+    def test_paths_in_hosts_toml_are_relative_to_the_file_and_expand_a_tilde(
         self, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         monkeypatch.chdir("/")
@@ -104,22 +110,22 @@ class TestWhatItSays:
         assert inventory.known_hosts == tmp_path / "keys/known"
         assert inventory.nodes[0].identity == Path("/srv/fleet/.ssh/id")
 
-    def test_policy_takes_whole_numbers_for_seconds(self, tmp_path: Path) -> None:
+    def test_cluster_policy_accepts_an_integer_for_a_duration_in_seconds(self, tmp_path: Path) -> None:
         inventory = loaded(tmp_path, NODE + "[clusters.prod.policy]\nconnect_seconds = 3\nparallel = 4\n")
         assert inventory.clusters[0].policy == Policy(connect_seconds=3.0, parallel=4)
 
-    def test_series_of_snapshots_are_named_by_their_key(self, tmp_path: Path) -> None:
+    def test_snapshot_policy_is_named_after_its_table_and_rejects_a_negative_count(self, tmp_path: Path) -> None:
         text = NODE + '[clusters.prod.snapshots.daily]\nguests = "@tag-prod"\nkeep_daily = 7\nolder_than = "2d"\n'
         daily = SnapshotPolicy("daily", "@tag-prod", keep_daily=7, older_than="2d")
         assert loaded(tmp_path, text).clusters[0].policy.snapshots == (daily,)
         with pytest.raises(InventoryError, match=r"snapshots\.daily\.keep_daily: must not be negative"):
             loaded(tmp_path, text.replace("7", "-7"))
 
-    def test_the_least_that_makes_a_bmc(self, tmp_path: Path) -> None:
+    def test_minimal_redfish_bmc_entry_defaults_to_port_443_and_a_password_prompt(self, tmp_path: Path) -> None:
         (node,) = loaded(tmp_path, NODE + 'bmc = { type = "redfish", address = "10.0.9.1", user = "u" }').nodes
         assert node.bmc == BmcEntry("redfish", Endpoint("10.0.9.1", 443), "u", PasswordSource("prompt"))
 
-    def test_everything_a_bmc_can_say(self, tmp_path: Path) -> None:
+    def test_bmc_entry_accepts_port_system_id_fingerprint_and_cafile(self, tmp_path: Path) -> None:
         text = NODE + "bmc = { type='redfish', address='[fd00::9]:8443', user='u', system='Self', fingerprint='%s' }"
         (node,) = loaded(tmp_path, text % ("SHA256:" + ":".join(["0A"] * 32))).nodes
         assert node.bmc is not None
@@ -130,7 +136,7 @@ class TestWhatItSays:
         assert node.bmc.cafile == tmp_path / "ca.pem"
 
     @pytest.mark.parametrize(
-        ("written_as", "means"),
+        ("written_as", "expected"),
         [
             ('"prompt"', PasswordSource("prompt")),
             ('{ env = "BMC_PASSWORD" }', PasswordSource("env", ("BMC_PASSWORD",))),
@@ -138,16 +144,18 @@ class TestWhatItSays:
             ('{ command = ["pass", "show", "bmc"] }', PasswordSource("command", ("pass", "show", "bmc"))),
         ],
     )
-    def test_where_its_password_comes_from(self, tmp_path: Path, written_as: str, means: PasswordSource) -> None:
+    def test_bmc_password_source_may_be_a_prompt_variable_file_or_command(
+        self, tmp_path: Path, written_as: str, expected: PasswordSource
+    ) -> None:
         text = f'{NODE}bmc = {{ type = "ipmitool", address = "b", user = "u", password = {written_as} }}'
         (node,) = loaded(tmp_path, text).nodes
-        assert node.bmc == BmcEntry("ipmitool", Endpoint("b", 623), "u", means)
+        assert node.bmc == BmcEntry("ipmitool", Endpoint("b", 623), "u", expected)
 
-    def test_policy_says_how_much_evidence_is_needed(self, tmp_path: Path) -> None:
+    def test_cluster_policy_sets_the_required_evidence_level(self, tmp_path: Path) -> None:
         inventory = loaded(tmp_path, NODE + '[clusters.prod.policy]\nevidence = "E3"\n')
         assert inventory.clusters[0].policy.evidence is Level.E3
 
-    def test_every_cluster_is_a_group(self, tmp_path: Path) -> None:
+    def test_every_cluster_in_hosts_toml_is_also_a_node_group(self, tmp_path: Path) -> None:
         inventory = loaded(tmp_path, TWO + '[groups]\nrack = ["pve02", "pve02"]\n')
         assert inventory.groups == (("prod", ("pve01", "pve02")), ("rack", ("pve02",)))
 
@@ -166,7 +174,9 @@ class TestSelect:
             (["@rack", "@prod"], ["pve02", "pve01"]),
         ],
     )
-    def test_order_groups_blanks_repetitions(self, inventory: Inventory, typed: list[str], picked: list[str]) -> None:
+    def test_node_selection_keeps_order_expands_groups_and_drops_blanks_and_duplicates(
+        self, inventory: Inventory, typed: list[str], picked: list[str]
+    ) -> None:
         assert [node.name for node in select_nodes(inventory, typed)] == picked
 
     @pytest.mark.parametrize(
@@ -180,14 +190,14 @@ class TestSelect:
             ("web.berlin.test", "web.berlin.test"),
         ],
     )
-    def test_a_name_is_found_with_its_domain_without_it_and_by_what_the_cluster_says(
+    def test_node_is_selected_by_short_name_fqdn_or_pve_name_in_any_case(
         self, tmp_path: Path, typed: str, picked: str
     ) -> None:
         more = '[clusters.prod.nodes.box]\naddress = "10.0.1.17"\npve_name = "pve07"\n'
         more += '[clusters.prod.nodes."web.berlin.test"]\naddress = "10.0.1.18"\n'
         assert [node.name for node in select_nodes(loaded(tmp_path, TWO + more), [typed])] == [picked]
 
-    def test_a_name_that_several_nodes_have_is_refused_but_as_a_key(self, tmp_path: Path) -> None:
+    def test_name_that_matches_several_nodes_is_refused_unless_it_is_an_exact_key(self, tmp_path: Path) -> None:
         more = '[clusters.test.nodes.t1]\naddress = "10.0.2.11"\npve_name = "pve01"\n'
         inventory = loaded(tmp_path, TWO + more)
 
@@ -197,7 +207,7 @@ class TestSelect:
         assert caught.value.hint == "specify pve01 or t1"
         assert [node.name for node in select_nodes(inventory, ["pve01"])] == ["pve01"]
 
-    def test_a_namesake_in_another_domain_is_another_machine(self, tmp_path: Path) -> None:
+    def test_same_short_name_in_another_domain_does_not_select_the_node(self, tmp_path: Path) -> None:
         inventory = loaded(tmp_path, '[clusters.c.nodes."web.berlin.test"]\naddress = "10.0.1.18"\n')
         with pytest.raises(UsageError, match=r"node 'web\.paris\.test' is not defined"):
             select_nodes(inventory, ["web.paris.test"])
@@ -214,19 +224,25 @@ class TestSelect:
             ([" ", ""], "known nodes: pve01, pve02"),
         ],
     )
-    def test_unknown_names_are_refused_with_advice(self, inventory: Inventory, typed: list[str], hint: str) -> None:
+    def test_unknown_node_or_group_name_is_a_usage_error_with_a_hint(
+        self, inventory: Inventory, typed: list[str], hint: str
+    ) -> None:
         with pytest.raises(UsageError) as caught:
             select_nodes(inventory, typed)
         assert hint in caught.value.hint
 
     @pytest.mark.parametrize("typed", ["pve03", "pvx01", "@rick"])
-    def test_a_command_that_could_end_a_node_suggests_no_other(self, inventory: Inventory, typed: str) -> None:
+    def test_selection_without_guessing_lists_known_names_instead_of_a_similar_node(
+        self, inventory: Inventory, typed: str
+    ) -> None:
         with pytest.raises(UsageError) as caught:
             select_nodes(inventory, [typed], guess=False)
         assert caught.value.hint.startswith("known names: ")
 
-    @pytest.mark.parametrize(("typed", "meant"), [("pve2", "pve02"), ("@rak", "@rack")])
-    def test_but_it_names_the_one_that_was_mistyped(self, inventory: Inventory, typed: str, meant: str) -> None:
+    @pytest.mark.parametrize(("typed", "intended"), [("pve2", "pve02"), ("@rak", "@rack")])
+    def test_selection_without_guessing_still_suggests_the_name_for_an_obvious_typo(
+        self, inventory: Inventory, typed: str, intended: str
+    ) -> None:
         with pytest.raises(UsageError) as caught:
             select_nodes(inventory, [typed], guess=False)
-        assert caught.value.hint == f"did you mean {meant}?"
+        assert caught.value.hint == f"did you mean {intended}?"

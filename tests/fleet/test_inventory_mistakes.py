@@ -1,4 +1,4 @@
-"""Mistakes in hosts.toml: each is named with file, key, reason and what to do."""
+"""Tests that the error for a mistake in hosts.toml names the file, the key, the reason and the fix."""
 
 from __future__ import annotations
 
@@ -189,7 +189,7 @@ MISTAKES = {
 }
 
 
-SHOWN = {
+CORRECTIONS = {
     "a node that is an address": (
         '[clusters.prod.nodes]\nalpha = "10.0.1.11"',
         'change line 2 to: alpha.address = "10.0.1.11"',
@@ -244,8 +244,8 @@ SHOWN = {
         'change line 3 to: bmc = { type = "ipmitool", address = "x", user = "u", password = "prompt" }',
     ),
 }
-"""Files, and the end of the hint: the line that stands there with the operator's own values, as it should be."""
-TWICE = {
+"""Invalid files, each with the end of its hint: the corrected line, which keeps the operator's own values."""
+DUPLICATES = {
     "a node": (TWO + NODE, "lines 1 and 5: [clusters.prod.nodes.pve01] is defined twice"),
     "a key": (NODE + "user = 'a'\nuser = 'b'", "lines 3 and 4: user is defined twice"),
     "a node of two clusters": (
@@ -261,20 +261,22 @@ TWICE = {
 
 
 class TestMistakes:
-    @pytest.mark.parametrize(("text", "shown"), SHOWN.values(), ids=SHOWN.keys())
-    def test_the_line_is_shown_as_it_should_be(self, tmp_path: Path, text: str, shown: str) -> None:
+    @pytest.mark.parametrize(("text", "shown"), CORRECTIONS.values(), ids=CORRECTIONS.keys())
+    def test_hosts_toml_error_hint_shows_the_corrected_line(self, tmp_path: Path, text: str, shown: str) -> None:
         with pytest.raises(InventoryError) as caught:
             loaded(tmp_path, text)
         assert caught.value.hint.endswith(shown)
 
-    @pytest.mark.parametrize(("text", "message"), TWICE.values(), ids=TWICE.keys())
-    def test_both_lines_are_named_where_something_stands_twice(self, tmp_path: Path, text: str, message: str) -> None:
+    @pytest.mark.parametrize(("text", "message"), DUPLICATES.values(), ids=DUPLICATES.keys())
+    def test_duplicate_definition_in_hosts_toml_is_reported_with_both_line_numbers(
+        self, tmp_path: Path, text: str, message: str
+    ) -> None:
         path = written(tmp_path, text)
         with pytest.raises(InventoryError) as caught:
             load_inventory(path)
         assert caught.value.message.startswith(f"{path}: {message}")
 
-    def test_no_name_is_proposed_where_two_are_as_near(self, tmp_path: Path) -> None:
+    def test_no_corrected_line_is_shown_if_two_node_names_are_equally_similar(self, tmp_path: Path) -> None:
         with pytest.raises(InventoryError) as caught:
             loaded(tmp_path, TWO + "[groups]\nr = ['pve03']")
         assert not re.search(r"change line|add the node's|add a line", caught.value.hint)
@@ -282,7 +284,7 @@ class TestMistakes:
     @pytest.mark.parametrize(
         "bmc", ["passwort = 'hunter2'", "password = hunter2", "typ = 'ipmitool'\npassword = 'hunter2'"]
     )
-    def test_no_shown_line_has_a_password(self, tmp_path: Path, bmc: str) -> None:
+    def test_error_for_a_malformed_bmc_table_never_contains_the_password(self, tmp_path: Path, bmc: str) -> None:
         inline = ", ".join(["address = 'x'", "user = 'u'", *bmc.split("\n")])
         for text in (f"[clusters.prod.nodes.pve01.bmc]\n{bmc}", f"bmc = {{ {inline} }}"):
             with pytest.raises(InventoryError) as caught:
@@ -290,7 +292,9 @@ class TestMistakes:
             assert "hunter2" not in caught.value.message + caught.value.hint
 
     @pytest.mark.parametrize(("text", "message", "hint"), MISTAKES.values(), ids=MISTAKES.keys())
-    def test_file_key_reason_and_what_to_do(self, tmp_path: Path, text: str, message: str, hint: str) -> None:
+    def test_hosts_toml_error_names_the_file_the_key_the_reason_and_the_fix(
+        self, tmp_path: Path, text: str, message: str, hint: str
+    ) -> None:
         path = written(tmp_path, text)
         with pytest.raises(InventoryError) as caught:
             load_inventory(path)
@@ -299,26 +303,26 @@ class TestMistakes:
         assert hint in caught.value.hint
 
     @pytest.mark.parametrize("text", ["known_hosts = 'x'\nclusters = = 1\n", "known_hosts = 'x'\n[clusters"])
-    def test_not_toml_names_the_line(self, tmp_path: Path, text: str) -> None:
+    def test_syntax_error_in_hosts_toml_is_reported_with_its_line_number(self, tmp_path: Path, text: str) -> None:
         with pytest.raises(InventoryError, match=r"hosts\.toml: line 2: invalid TOML: "):
             loaded(tmp_path, text)
 
-    def test_a_password_that_stands_there_all_the_same_is_not_repeated(self, tmp_path: Path) -> None:
+    def test_plaintext_bmc_password_in_hosts_toml_is_not_repeated_in_the_error(self, tmp_path: Path) -> None:
         with pytest.raises(InventoryError) as caught:
             loaded(tmp_path, MISTAKES["a password"][0])
         assert "hunter2" not in caught.value.message + caught.value.hint
 
-    def test_not_utf8_names_the_line(self, tmp_path: Path) -> None:
+    def test_invalid_utf8_in_hosts_toml_is_reported_with_its_line_number(self, tmp_path: Path) -> None:
         path = tmp_path / "hosts.toml"
         path.write_bytes(b"known_hosts = 'x'\n# \xff\n")
         with pytest.raises(InventoryError, match="line 2: not UTF-8"):
             load_inventory(path)
 
-    def test_no_file(self, tmp_path: Path) -> None:
+    def test_missing_hosts_toml_is_an_error_that_mentions_pvefleet_hosts(self, tmp_path: Path) -> None:
         with pytest.raises(InventoryError, match="no such file") as caught:
             load_inventory(tmp_path / "hosts.toml")
         assert "PVEFLEET_HOSTS" in caught.value.hint
 
-    def test_a_folder_in_its_place(self, tmp_path: Path) -> None:
+    def test_directory_in_place_of_hosts_toml_is_an_inventory_error(self, tmp_path: Path) -> None:
         with pytest.raises(InventoryError, match="could not be read: Is a directory"):
             load_inventory(tmp_path)

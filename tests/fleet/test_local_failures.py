@@ -1,4 +1,4 @@
-"""Errors of this host are never attributed to a node, and calls that only Linux has are optional."""
+"""Tests that errors on the workstation are never attributed to a node, and that Linux-only calls are optional."""
 
 from __future__ import annotations
 
@@ -47,14 +47,14 @@ def without_linux_calls(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("without_linux_calls")
 @pytest.mark.parametrize("by_system_ssh", [False, True])
-def test_ssh_works_without_linux_calls(site: Site, by_system_ssh: bool) -> None:
+def test_ssh_command_works_without_linux_only_system_calls(site: Site, by_system_ssh: bool) -> None:
     site.by_system_ssh = by_system_ssh
 
     assert site.node(site.server()).run(("echo", "hello"), timeout=10).text == "hello\n"
 
 
 @pytest.mark.usefixtures("without_linux_calls")
-def test_local_commands_end_and_time_out_without_linux_calls() -> None:
+def test_local_command_exits_and_times_out_without_linux_only_system_calls() -> None:
     node = LocalNode("pve01")
 
     assert node.run(("sh", "-c", "exec >&- 2>&-; sleep 0.05; exit 7"), timeout=30).exit == 7
@@ -64,7 +64,7 @@ def test_local_commands_end_and_time_out_without_linux_calls() -> None:
 
 @pytest.mark.parametrize("call", ["route_race.dial", "connection.set_tcp_options"])
 @pytest.mark.parametrize(("error", "message"), LOCAL_ERRORS)
-def test_a_local_error_during_login_is_not_an_unreachable_node(
+def test_local_error_during_login_is_not_reported_as_an_unreachable_node(
     site: Site, monkeypatch: pytest.MonkeyPatch, call: str, error: BaseException, message: str
 ) -> None:
     monkeypatch.setattr(f"pvefleet.fleet.ssh.{call}", raising(error))
@@ -76,7 +76,7 @@ def test_a_local_error_during_login_is_not_an_unreachable_node(
 
 
 @pytest.mark.parametrize(("error", "message"), LOCAL_ERRORS)
-def test_fan_out_raises_a_local_error_after_all_nodes_had_their_turn(error: BaseException, message: str) -> None:
+def test_fan_out_raises_a_local_error_only_after_it_has_run_on_all_nodes(error: BaseException, message: str) -> None:
     visited = []
 
     def work(node: Node) -> None:
@@ -89,7 +89,7 @@ def test_fan_out_raises_a_local_error_after_all_nodes_had_their_turn(error: Base
     assert visited == ["pve01", "pve02"]
 
 
-def test_fan_out_recognizes_a_local_error_behind_a_node_error() -> None:
+def test_fan_out_recognizes_a_local_error_that_is_the_cause_of_a_node_error() -> None:
     def work(node: Node) -> None:
         raise NodeError(node.name, "the connection was lost") from NO_DESCRIPTORS
 
@@ -105,11 +105,11 @@ def test_a_process_that_cannot_start_is_a_local_failure(monkeypatch: pytest.Monk
 
 
 @pytest.mark.parametrize("error", [ConnectionResetError(), EOFError(), socket.gaierror(errno.ENOMEM, "bad hints")])
-def test_network_errors_are_not_local(error: BaseException) -> None:
+def test_network_errors_are_not_classified_as_local_failures(error: BaseException) -> None:
     raise_if_local(error)
 
 
-def test_host_is_down_on_macos_is_not_a_response_from_the_node() -> None:
+def test_host_is_down_error_on_macos_is_classified_as_no_route() -> None:
     failure = login_failure(OSError(errno.EHOSTDOWN, "Host is down"), LoginStage.CONNECTING)
 
     assert failure.reason is UnreachableReason.NO_ROUTE

@@ -1,4 +1,4 @@
-"""The command line of the system's ssh: the same way, login, key and host keys as our own connections."""
+"""Tests that the command line for the system's ssh has the route, user, key and host keys of pvefleet's own logins."""
 
 from __future__ import annotations
 
@@ -22,17 +22,17 @@ BASTION = GatewayEntry("bastion", Endpoint("bastion.example.net", 22), "ops", No
 INVENTORY = Inventory(
     Path("/hosts.toml"), (ClusterEntry("lab", True, (PVE01, PVE02)),), (), (BASTION,), Path("/known_hosts")
 )
-AT = Hop("pve02", Endpoint("10.0.1.12", 22), "root", None)
+DIRECT_HOP = Hop("pve02", Endpoint("10.0.1.12", 22), "root", None)
 
 
-def options(argv: tuple[str, ...]) -> dict[str, str]:
-    """Return the settings, by name."""
+def ssh_options(argv: tuple[str, ...]) -> dict[str, str]:
+    """Return the ``-o`` options of an ssh command line, by name."""
     assert argv[:3] == ("ssh", "-F", "none")
     return dict(value.split("=", 1) for flag, value in pairwise(argv) if flag == "-o")
 
 
 @pytest.mark.parametrize(
-    ("vias", "way"),
+    ("vias", "hops"),
     [
         ({}, [("pve01", "10.0.1.11:22", "root")]),
         ({"pve01": "192.168.5.11:2022"}, [("pve01", "192.168.5.11:2022", "root")]),
@@ -50,14 +50,16 @@ def options(argv: tuple[str, ...]) -> dict[str, str]:
         ),
     ],
 )
-def test_the_way_is_the_one_that_was_taken(vias: dict[str, str], way: list[tuple[str, str, str]]) -> None:
-    assert [(stop.name, str(stop.endpoint), stop.user) for stop in hops_to("pve01", INVENTORY, vias)] == way
+def test_ssh_hops_follow_the_route_by_which_the_node_was_reached(
+    vias: dict[str, str], hops: list[tuple[str, str, str]]
+) -> None:
+    assert [(hop.name, str(hop.endpoint), hop.user) for hop in hops_to("pve01", INVENTORY, vias)] == hops
 
 
-def test_a_shell_by_the_agents_key_on_a_host_key_that_is_pinned() -> None:
-    argv = ssh_argv((AT,), Path("/my hosts/known_hosts"))
+def test_ssh_command_line_without_a_key_file_checks_only_the_pinned_host_key() -> None:
+    argv = ssh_argv((DIRECT_HOP,), Path("/my hosts/known_hosts"))
 
-    assert options(argv) == {
+    assert ssh_options(argv) == {
         "StrictHostKeyChecking": "yes",
         "HostKeyAlias": "pve02",
         "UserKnownHostsFile": '"/my hosts/known_hosts"',
@@ -75,34 +77,36 @@ def test_a_shell_by_the_agents_key_on_a_host_key_that_is_pinned() -> None:
         (Endpoint("pve02.example.net", 22), "22", "pve02.example.net"),
     ],
 )
-def test_addresses_and_ports(endpoint: Endpoint, port: str, host: str) -> None:
+def test_ssh_command_line_passes_host_port_and_command_as_separate_arguments(
+    endpoint: Endpoint, port: str, host: str
+) -> None:
     argv = ssh_argv((Hop("pve02", endpoint, "root", None),), Path("/k"), "uptime -p; id")
 
     assert argv[argv.index("-p") + 1] == port
     assert argv[-3:] == ("--", host, "uptime -p; id")
 
 
-def test_through_a_gateway_it_is_reached_by_a_second_one_with_its_own_login() -> None:
+def test_ssh_command_line_reaches_a_gateway_by_a_proxy_command_with_its_own_login() -> None:
     gateway = Hop("bastion", Endpoint("bastion.example.net", 2200), "ops", Path("/keys/100% mine"))
     target = Hop("pve02", Endpoint("fd00::12", 22), "root", KEY)
     argv = ssh_argv((gateway, target), Path("/k"), "id")
 
-    assert options(argv)["IdentityFile"] == '"/keys/my id"'
-    assert options(argv)["IdentitiesOnly"] == "yes"
-    # ssh itself makes one sign of two.
-    first = tuple(shlex.split(options(argv)["ProxyCommand"].replace("%%", "%")))
-    assert options(first)["IdentityFile"] == '"/keys/100%% mine"'
-    assert options(first)["HostKeyAlias"] == "bastion"
-    assert first[-8:] == ("-p", "2200", "-l", "ops", "-W", "[fd00::12]:22", "--", "bastion.example.net")
+    assert ssh_options(argv)["IdentityFile"] == '"/keys/my id"'
+    assert ssh_options(argv)["IdentitiesOnly"] == "yes"
+    # ssh expands %% to % in a ProxyCommand.
+    proxy_argv = tuple(shlex.split(ssh_options(argv)["ProxyCommand"].replace("%%", "%")))
+    assert ssh_options(proxy_argv)["IdentityFile"] == '"/keys/100%% mine"'
+    assert ssh_options(proxy_argv)["HostKeyAlias"] == "bastion"
+    assert proxy_argv[-8:] == ("-p", "2200", "-l", "ops", "-W", "[fd00::12]:22", "--", "bastion.example.net")
 
 
-@pytest.mark.skipif(shutil.which("ssh") is None, reason="there is no ssh here")
-def test_ssh_understands_it_so() -> None:
-    way = (Hop("bastion", Endpoint("b", 22), "ops", None), Hop("pve02", Endpoint("fd00::12", 2222), "admin", KEY))
-    argv = ssh_argv(way, Path('/a "b" 5%/known hosts'))
-    told = subprocess.run([argv[0], "-G", *argv[1:]], capture_output=True, text=True, check=True, timeout=20).stdout
+@pytest.mark.skipif(shutil.which("ssh") is None, reason="ssh is not installed")
+def test_real_ssh_parses_the_generated_command_line_as_intended() -> None:
+    hops = (Hop("bastion", Endpoint("b", 22), "ops", None), Hop("pve02", Endpoint("fd00::12", 2222), "admin", KEY))
+    argv = ssh_argv(hops, Path('/a "b" 5%/known hosts'))
+    output = subprocess.run([argv[0], "-G", *argv[1:]], capture_output=True, text=True, check=True, timeout=20).stdout
 
-    lines = told.splitlines()
+    lines = output.splitlines()
     for line in (
         "user admin",
         "hostname fd00::12",
@@ -112,4 +116,4 @@ def test_ssh_understands_it_so() -> None:
         'userknownhostsfile /a "b" 5%/known hosts',
         "stricthostkeychecking true",
     ):
-        assert line in lines, told
+        assert line in lines, output

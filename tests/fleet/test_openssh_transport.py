@@ -1,4 +1,4 @@
-"""``transport = "openssh"`` with the real ssh: host key pins, failures on our side, and the life of a master."""
+"""Tests for ``transport = "openssh"`` with the real ssh: pinned host keys, local failures and the control master."""
 
 from __future__ import annotations
 
@@ -67,7 +67,7 @@ def jump_config(site: Site, jump_host: Endpoint) -> str:
     )
 
 
-def test_hosts_toml_overrides_only_what_it_states(site: Site, configure: Configure) -> None:
+def test_hosts_toml_overrides_only_the_ssh_config_values_that_it_sets(site: Site, configure: Configure) -> None:
     configure("Host a b\nHostName 127.0.0.5\nPort 2200\nUser ops\nHost c\nProxyCommand false\n")
     file = site.folder / "hosts.toml"
     file.write_text(
@@ -99,7 +99,9 @@ def test_hosts_toml_overrides_only_what_it_states(site: Site, configure: Configu
         "HostKeyAlias pve02",
     ],
 )
-def test_no_setting_makes_ssh_accept_another_host_key(site: Site, configure: Configure, setting: str) -> None:
+def test_no_ssh_config_setting_makes_ssh_accept_a_host_key_that_is_not_pinned(
+    site: Site, configure: Configure, setting: str
+) -> None:
     trusted = site.folder / "trusted"
     trusted.write_text(key_line("*", "pve02") + "\n")
     configure(setting.format(trusted=trusted))
@@ -108,12 +110,12 @@ def test_no_setting_makes_ssh_accept_another_host_key(site: Site, configure: Con
     assert (login_error(site.node(server)).reason, server.logins) == (Reason.HOST_KEY_CHANGED, 0)
 
 
-def test_a_revoked_host_key_is_refused(site: Site) -> None:
+def test_openssh_transport_refuses_a_revoked_host_key(site: Site) -> None:
     site.known_hosts.write_text(f"{key_line('pve01', 'pve01')}\n@revoked {key_line('*', 'pve01')}\n")
     assert "is revoked" in login_error(site.node(site.server())).message
 
 
-def test_settings_for_interactive_sessions_do_not_affect_commands(site: Site, configure: Configure) -> None:
+def test_ssh_config_settings_for_interactive_sessions_do_not_affect_commands(site: Site, configure: Configure) -> None:
     touched = site.folder / "touched"
     configure(
         f"RemoteCommand echo tmux\nRequestTTY force\nPermitLocalCommand yes\nLocalCommand touch {touched}\n"
@@ -128,12 +130,12 @@ def test_settings_for_interactive_sessions_do_not_affect_commands(site: Site, co
 
 
 @pytest.mark.parametrize("command", ["false", "no-such-program", "sleep 30", "sh -c 'echo Connection timed out >&2'"])
-def test_a_failing_proxy_command_is_not_the_nodes_failure(site: Site, configure: Configure, command: str) -> None:
+def test_failing_proxy_command_is_reported_as_a_gateway_failure(site: Site, configure: Configure, command: str) -> None:
     configure(f"ProxyCommand {command}")
     assert login_error(site.node(site.server(), seconds=1)).reason is Reason.GATEWAY
 
 
-def test_a_jump_host_tells_its_own_failure_from_the_nodes(site: Site, configure: Configure) -> None:
+def test_jump_host_failure_is_distinguished_from_a_failure_of_the_node(site: Site, configure: Configure) -> None:
     def reason(jump_host: Endpoint) -> Reason:
         configure(jump_config(site, jump_host))
         return login_error(site.connect(site.entry("pve01", INNER), seconds=2)[0]).reason
@@ -145,7 +147,9 @@ def test_a_jump_host_tells_its_own_failure_from_the_nodes(site: Site, configure:
     assert reason(site.server("bastion", forwards=frozen).endpoint) is Reason.NO_BANNER
 
 
-def test_a_gateway_in_hosts_toml_replaces_the_proxy_and_is_pinned(site: Site, configure: Configure) -> None:
+def test_gateway_in_hosts_toml_replaces_the_proxy_command_and_has_a_pinned_host_key(
+    site: Site, configure: Configure
+) -> None:
     configure(f"StrictHostKeyChecking no\nHost {INNER.host}\nProxyCommand false\n")
     forwards = {(INNER.host, INNER.port): site.server().endpoint}
 
@@ -166,7 +170,7 @@ def test_a_node_whose_proxy_fails_is_reached_through_a_peer(site: Site, configur
     assert (node.run(("true",), timeout=5).exit, node.via) == (0, "127.0.0.9:22 via pve02")
 
 
-def test_a_missing_or_hanging_agent_is_a_local_failure(site: Site, configure: Configure) -> None:
+def test_missing_or_hung_ssh_agent_is_reported_as_a_local_key_problem(site: Site, configure: Configure) -> None:
     entry = replace(site.entry("pve01", site.server().endpoint), identity=None)
     with tempfile.TemporaryDirectory() as directory, socket.socket(socket.AF_UNIX) as agent:
         configure(f"IdentityAgent {directory}/agent")
@@ -180,7 +184,7 @@ def test_a_missing_or_hanging_agent_is_a_local_failure(site: Site, configure: Co
     assert "SSH agent" in hanging.message
 
 
-def test_offered_keys_include_a_configured_public_key(site: Site, configure: Configure) -> None:
+def test_offered_public_keys_include_a_pub_file_named_in_the_ssh_config(site: Site, configure: Configure) -> None:
     key = paramiko.ECDSAKey.generate()
     (site.folder / "vault.pub").write_text(f"{key.get_name()} {key.get_base64()} comment\n")
     configure(f"IdentityFile {site.folder}/vault.pub\nIdentitiesOnly yes")
@@ -189,7 +193,7 @@ def test_offered_keys_include_a_configured_public_key(site: Site, configure: Con
     assert offered_public_keys(entry) == (f"{key.get_name()} {key.get_base64()}",)
 
 
-def test_a_command_waits_for_a_free_session(site: Site) -> None:
+def test_openssh_command_waits_until_the_server_allows_another_session(site: Site) -> None:
     server = site.server()
     node = site.node(server)
     started = site.folder / "started"
@@ -209,7 +213,7 @@ def master_pid(master_socket: Path) -> int:
 
 
 def has_exited(pid: int) -> bool:
-    """A zombie counts, because a container may have no init that reaps orphans."""
+    """Return whether the process has exited. A zombie counts, because a container may have no init to reap it."""
     stat = Path(f"/proc/{pid}/stat")
     try:
         return stat.read_text().rpartition(") ")[2].startswith("Z")
@@ -217,7 +221,7 @@ def has_exited(pid: int) -> bool:
         return True
 
 
-def test_a_hung_master_is_replaced_and_the_command_is_not_run(site: Site) -> None:
+def test_hung_ssh_control_master_is_replaced_and_the_pending_command_is_not_run(site: Site) -> None:
     node = site.node(site.server(), seconds=2)
     node.run(("true",), timeout=5)
     pid = master_pid(node.open_connection.socket)
@@ -244,7 +248,7 @@ sys.stdin.read()
 """
 
 
-def test_the_master_and_its_directory_disappear_after_a_kill(site: Site) -> None:
+def test_ssh_control_master_and_its_directory_disappear_after_pvefleet_is_killed(site: Site) -> None:
     hosts = site.folder / "hosts.toml"
     hosts.write_text(
         f'[clusters.lab]\ntransport = "openssh"\nidentity = "id"\nnodes.pve01.address = "{site.server().endpoint}"\n'
@@ -258,7 +262,9 @@ def test_the_master_and_its_directory_disappear_after_a_kill(site: Site) -> None
     assert wait_until(lambda: has_exited(pid) and not master_socket.parent.exists())
 
 
-def test_the_socket_path_fits_on_macos_despite_a_long_tmpdir(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ssh_control_socket_path_fits_the_macos_limit_despite_a_long_tmpdir(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(os, "access", lambda _path, _mode: False)
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / ("x" * 60)))
     directory = make_socket_directory()

@@ -1,4 +1,4 @@
-"""Which hosts.toml holds, and what is said where none does."""
+"""Tests for locating hosts.toml, and for the errors about an untrusted hosts.toml or an unwritable known_hosts."""
 
 from __future__ import annotations
 
@@ -22,92 +22,96 @@ from pvefleet.trust.command import verify_and_pin
 NOBODY = 65534
 
 
-def found(**variables: str) -> Path:
+def locate_hosts_toml(**variables: str) -> Path:
     return require_hosts_toml(Environment(variables, interactive=False))
 
 
 @contextmanager
-def somebody_else() -> Iterator[None]:
-    """Be a user without any rights; whoever is not root is one already."""
-    me = os.getuid()
-    if me == 0:
+def unprivileged_user() -> Iterator[None]:
+    """Switch from root to the user ``nobody``. Any other user is already unprivileged."""
+    uid = os.getuid()
+    if uid == 0:
         os.setresuid(NOBODY, NOBODY, 0)
     try:
         yield
     finally:
-        if me == 0:
+        if uid == 0:
             os.setresuid(0, 0, 0)
 
 
 @pytest.fixture(autouse=True)
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A home without any settings."""
+    """Use a home directory without any configuration."""
     monkeypatch.setenv("HOME", str(tmp_path / "home"))
     monkeypatch.delenv("XDG_CONFIG_HOME", raising=False)
     return tmp_path / "home"
 
 
-def test_the_named_one_comes_first_then_the_one_here_then_the_trees_own(
+def test_hosts_toml_is_searched_in_the_variable_then_the_cwd_then_the_project_root(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    assert found() == project_root() / "hosts.toml"
+    assert locate_hosts_toml() == project_root() / "hosts.toml"
 
     (tmp_path / "hosts.toml").touch()
-    assert found() == tmp_path / "hosts.toml"
-    assert found(PVEFLEET_HOSTS="") == tmp_path / "hosts.toml"
+    assert locate_hosts_toml() == tmp_path / "hosts.toml"
+    assert locate_hosts_toml(PVEFLEET_HOSTS="") == tmp_path / "hosts.toml"
 
-    assert found(PVEFLEET_HOSTS="other.toml") == tmp_path / "other.toml"
-    assert found(PVEFLEET_HOSTS="~/other.toml") == tmp_path / "home/other.toml"
+    assert locate_hosts_toml(PVEFLEET_HOSTS="other.toml") == tmp_path / "other.toml"
+    assert locate_hosts_toml(PVEFLEET_HOSTS="~/other.toml") == tmp_path / "home/other.toml"
 
 
-def test_a_link_that_leads_nowhere_is_told_and_not_passed_over(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_dangling_hosts_toml_symlink_is_selected_instead_of_being_skipped(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     (tmp_path / "hosts.toml").symlink_to("gone.toml")
-    assert found() == tmp_path / "hosts.toml"
+    assert locate_hosts_toml() == tmp_path / "hosts.toml"
 
 
-def test_a_folder_that_is_gone_has_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    gone = tmp_path / "gone"
-    gone.mkdir()
-    monkeypatch.chdir(gone)
-    gone.rmdir()
-    assert found() == project_root() / "hosts.toml"
+def test_hosts_toml_search_skips_a_deleted_working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    deleted = tmp_path / "gone"
+    deleted.mkdir()
+    monkeypatch.chdir(deleted)
+    deleted.rmdir()
+    assert locate_hosts_toml() == project_root() / "hosts.toml"
 
 
-@pytest.mark.skipif(os.getuid() != 0, reason="only root can give a file to somebody else")
-def test_a_strangers_file_where_anybody_can_put_one_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.skipif(os.getuid() != 0, reason="only root can change the owner of a file")
+def test_hosts_toml_of_another_user_in_a_world_writable_directory_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     file = tmp_path / "hosts.toml"
     file.touch()
     os.chown(file, NOBODY, NOBODY)
-    assert found() == file, "in a folder of our own it can only have been put there by us"
+    assert locate_hosts_toml() == file, "no other user can create a file in a private directory"
 
     tmp_path.chmod(0o1777)
     with pytest.raises(InventoryError, match="belongs to another user") as refused:
-        found()
+        locate_hosts_toml()
     assert refused.value.hint.endswith(f"PVEFLEET_HOSTS={file}")
-    assert found(PVEFLEET_HOSTS=str(file)) == file
+    assert locate_hosts_toml(PVEFLEET_HOSTS=str(file)) == file
 
     os.chown(file, 0, 0)
-    assert found() == file
+    assert locate_hosts_toml() == file
 
 
 @pytest.fixture
-def shared() -> Iterator[Path]:
-    """A folder that everybody reads and nobody writes; those of pytest are its user's alone."""
+def read_only_directory() -> Iterator[Path]:
+    """Yield a directory that all users can read and none can write. Only its owner can read pytest's ``tmp_path``."""
     with TemporaryDirectory() as name:
-        folder = Path(name)
-        folder.chmod(0o555)
-        yield folder
-        folder.chmod(0o700)
+        directory = Path(name)
+        directory.chmod(0o555)
+        yield directory
+        directory.chmod(0o700)
 
 
-def test_host_keys_that_are_not_ours_to_write_are_told_before_anybody_is_asked(shared: Path) -> None:
-    inventory = Inventory(shared / "hosts.toml", (), (), (), shared / "known_hosts")
+def test_unwritable_known_hosts_is_reported_before_the_host_key_prompt(read_only_directory: Path) -> None:
+    inventory = Inventory(read_only_directory / "hosts.toml", (), (), (), read_only_directory / "known_hosts")
     key = HostKey("pve01", "ssh-ed25519", "AAAA")
     fleet = empty_fleet(Environment({}, interactive=False))
 
-    with somebody_else(), pytest.raises(UsageError, match=re.escape(str(inventory.known_hosts))) as refused:
+    with unprivileged_user(), pytest.raises(UsageError, match=re.escape(str(inventory.known_hosts))) as refused:
         verify_and_pin(fleet, inventory, "192.0.2.1", key, fingerprint="", yes=True)
     assert "known_hosts = " in refused.value.hint

@@ -51,7 +51,9 @@ def read_alerts(path: Path) -> object:
         (lambda path: read_answers(FLEET, str(path), HaAnswers, example=""), 'guests = "104"\nrestarts = ', "3"),
     ],
 )
-def test_quotes_do_not_change_a_number(tmp_path: Path, read: Callable[[Path], object], text: str, number: str) -> None:
+def test_quoted_and_unquoted_numbers_are_equivalent_in_every_configuration_file(
+    tmp_path: Path, read: Callable[[Path], object], text: str, number: str
+) -> None:
     path = tmp_path / "file.toml"
     path.touch(0o600)
     path.write_text(f"{text}{number}\n")
@@ -63,12 +65,12 @@ def test_quotes_do_not_change_a_number(tmp_path: Path, read: Callable[[Path], ob
 
 
 @pytest.mark.parametrize("text", ["", "1,500", "1 000", "nan", "inf", "10s", "1.2.3", "0x10", "9" * 30])
-def test_text_that_is_not_plainly_a_number_is_not_converted(text: str) -> None:
+def test_quoted_text_that_is_not_a_plain_number_is_not_converted(text: str) -> None:
     assert unquote_number(text) == text
 
 
 @pytest.mark.parametrize("rate", ["0", "fast", "1,500", ""])
-def test_a_quoted_rate_is_validated(tmp_path: Path, rate: str) -> None:
+def test_invalid_quoted_replication_rate_limit_is_a_usage_error(tmp_path: Path, rate: str) -> None:
     (tmp_path / "jobs.toml").write_text(f'{JOB}"{rate}"\n')
 
     with pytest.raises(UsageError, match="entry 1: the rate limit must be a number"):

@@ -1,4 +1,4 @@
-"""Who has left for good in the middle of a run is not waited for; who is only away is asked anew each time."""
+"""Tests for skipping nodes during a run. A removed node is no longer polled, but an offline member still is."""
 
 from __future__ import annotations
 
@@ -15,46 +15,46 @@ from pvefleet.fleet.skipped_node import skip_direct_logins, skip_removed_nodes
 from tests.support.world import World
 
 
-def fleet(world: World) -> Fleet:
+def make_fleet(world: World) -> Fleet:
     nodes = tuple(LocalNode(name) for name in world.nodes)
     return Fleet(current_environment(), world.name, (), (), nodes, Policy())
 
 
-def test_a_node_that_was_removed_says_at_once_why_it_is_not_read() -> None:
+def test_unresponsive_node_that_was_removed_is_skipped_and_keeps_its_last_error() -> None:
     world = World(3)
     world.kill("pve02")
     world.kill("pve03")
     world.alone.add("pve03")
 
-    asked = skip_removed_nodes(fleet(world), ("pve02", "pve03"), world.facts())
+    filtered = skip_removed_nodes(make_fleet(world), ("pve02", "pve03"), world.facts())
 
-    assert [type(node).__name__ for node in asked.nodes] == ["LocalNode", "LocalNode", "SkippedNode"]
+    assert [type(node).__name__ for node in filtered.nodes] == ["LocalNode", "LocalNode", "SkippedNode"]
     with pytest.raises(Unreachable, match="pve03: no answer"):
-        asked.nodes[2].run(("true",), timeout=1.0)
+        filtered.nodes[2].run(("true",), timeout=1.0)
 
 
-def test_one_that_is_still_listed_or_still_answers_is_asked() -> None:
+def test_node_that_is_still_a_member_or_still_responds_is_not_skipped() -> None:
     world = World(3)
     world.kill("pve03")
     world.newcomer("pve04")
-    before = fleet(world)
+    before = make_fleet(world)
 
     assert skip_removed_nodes(before, ("pve03", "pve04"), world.facts()) is before
 
 
-def test_a_login_on_a_node_that_is_taken_for_dead_is_left_out_unless_it_is_the_only_look() -> None:
+def test_login_to_a_node_presumed_down_is_skipped_unless_it_is_behind_a_gateway() -> None:
     world = World(3)
     entries = tuple(
         NodeEntry(name, name, world.name, Endpoint("192.0.2.1", 22), gateway="jump" if name == "pve03" else "")
         for name in world.nodes
     )
-    before = replace(fleet(world), entries=entries)
+    before = replace(make_fleet(world), entries=entries)
 
-    asked = skip_direct_logins(before, ("pve02", "pve03"))
+    filtered = skip_direct_logins(before, ("pve02", "pve03"))
 
-    assert [type(node).__name__ for node in asked.nodes] == ["LocalNode", "SkippedNode", "LocalNode"]
+    assert [type(node).__name__ for node in filtered.nodes] == ["LocalNode", "SkippedNode", "LocalNode"]
     with pytest.raises(Unreachable) as raised:
-        asked.nodes[1].run(("true",), timeout=1.0)
-    assert raised.value.reason is UnreachableReason.NOT_TRIED, "neither silence nor a sign of life"
+        filtered.nodes[1].run(("true",), timeout=1.0)
+    assert raised.value.reason is UnreachableReason.NOT_TRIED, "a skipped login is no evidence either way"
     assert skip_direct_logins(before, ()) is before
     assert skip_direct_logins(before, ("pve03",)) is before

@@ -1,4 +1,4 @@
-"""Logging in: every way in which a node can refuse, and the sentence and advice that each one earns."""
+"""Tests for SSH logins: each cause of a failure, with its error message and hint."""
 
 from __future__ import annotations
 
@@ -20,10 +20,10 @@ pytestmark = pytest.mark.clocked
 
 Reason = UnreachableReason
 SLACK = 2.0
-"""Seconds that a busy machine may add; what is asserted with it would otherwise take much longer, or for ever."""
+"""Extra seconds for a busy test host. Without the tested behaviour, the call would take much longer or hang."""
 
 
-def refusal(node: SshNode) -> tuple[Unreachable, float]:
+def login_error(node: SshNode) -> tuple[Unreachable, float]:
     start = time.monotonic()
     with pytest.raises(Unreachable) as caught:
         node.run(("true",), timeout=5)
@@ -36,70 +36,72 @@ def closed_port() -> Endpoint:
 
 
 class TestHostKeys:
-    def test_nothing_is_connected_to_before_the_first_command(self, site: Site) -> None:
+    def test_ssh_node_does_not_connect_before_its_first_command(self, site: Site) -> None:
         server = site.server()
         node = site.node(server)
         assert (node.via, server.busiest) == ("", 0)
         node.run(("true",), timeout=5)
         assert node.via == str(server.endpoint)
 
-    def test_an_unknown_key_ends_it_before_any_connection(self, site: Site) -> None:
+    def test_node_without_a_pinned_host_key_is_refused_before_connecting(self, site: Site) -> None:
         server = site.server()
         site.known_hosts.write_text("# nothing yet\n")
-        error, _ = refusal(site.node(server))
+        error, _ = login_error(site.node(server))
         assert error.reason is Reason.HOST_KEY_UNKNOWN
         assert error.message == f"pve01 is unreachable: its SSH host key is not in {site.known_hosts}"
         assert "review and trust the host key: fab -H pve01 cluster.trust" in error.hint
         assert server.busiest == 0
 
-    def test_a_key_pinned_for_another_name_does_not_count(self, site: Site) -> None:
+    def test_host_key_that_is_pinned_for_another_node_is_refused(self, site: Site) -> None:
         server = site.server("pve02")
-        error, _ = refusal(site.node(server, "pve01"))
+        error, _ = login_error(site.node(server, "pve01"))
         assert error.reason is Reason.HOST_KEY_CHANGED
         assert server.logins == 0
 
-    def test_a_changed_key_shows_both_and_which_line_to_remove(self, site: Site) -> None:
+    def test_changed_host_key_error_shows_both_fingerprints_and_the_line_to_remove(self, site: Site) -> None:
         server = site.server("stranger")
-        error, took = refusal(site.node(server))
+        error, elapsed = login_error(site.node(server))
         assert error.reason is Reason.HOST_KEY_CHANGED
         assert HOST_KEYS["stranger"].fingerprint in error.message
         assert f"{HOST_KEYS['pve01'].fingerprint} (ecdsa-sha2-nistp256, line 1)" in error.message
         assert f"remove line 1 of {site.known_hosts}" in error.hint
         assert "run: fab -H pve01 cluster.trust" in error.hint
         assert server.logins == 0
-        assert took < SLACK
+        assert elapsed < SLACK
 
-    def test_a_revoked_key(self, site: Site) -> None:
+    def test_ssh_login_is_refused_if_the_host_key_is_revoked(self, site: Site) -> None:
         server = site.server()
         key = HOST_KEYS["pve01"]
         with site.known_hosts.open("a") as file:
             file.write(f"@revoked * {key.get_name()} {key.get_base64()}\n")
-        error, _ = refusal(site.node(server))
+        error, _ = login_error(site.node(server))
         assert error.reason is Reason.HOST_KEY_CHANGED
         assert "is revoked in" in error.message
 
-    def test_a_broken_line_is_named_where_the_key_is_missing(self, site: Site) -> None:
+    def test_login_error_names_an_invalid_known_hosts_line_if_the_node_has_no_key(self, site: Site) -> None:
         site.known_hosts.write_text("pve01 ssh-ed25519 nonsense\n")
-        error, _ = refusal(site.node(site.server()))
+        error, _ = login_error(site.node(site.server()))
         assert error.reason is Reason.HOST_KEY_UNKNOWN
         assert "line 1: the key does not match" in error.message
 
-    def test_a_broken_line_elsewhere_does_no_harm(self, site: Site) -> None:
+    def test_invalid_known_hosts_line_does_not_block_a_node_with_a_valid_key(self, site: Site) -> None:
         site.known_hosts.write_text("nonsense\n" + site.known_hosts.read_text())
         assert site.node(site.server()).run(("true",), timeout=5).exit == 0
 
-    def test_the_pinned_type_is_asked_for_first(self, site: Site) -> None:
+    def test_pinned_rsa_host_key_is_accepted_and_a_key_of_another_type_is_refused(self, site: Site) -> None:
         server = site.server()
         rsa = paramiko.RSAKey.generate(2048)
         site.known_hosts.write_text(f"pve01 {rsa.get_name()} {rsa.get_base64()}\n")
         with_both = SshServer(rsa)
         site.servers.append(with_both)
         assert site.node(with_both).run(("true",), timeout=5).exit == 0
-        error, _ = refusal(site.node(server))
+        error, _ = login_error(site.node(server))
         assert error.reason is Reason.HOST_KEY_CHANGED
 
 
-def test_no_configuration_but_hosts_toml_has_a_say(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_default_transport_ignores_the_users_ssh_and_fabric_configuration(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
     home = site.folder / "home"
     (home / ".ssh").mkdir(parents=True)
     (home / ".ssh/config").write_text("Host *\n  User nobody\n  HostName 127.0.0.2\n  ProxyCommand false\n")
@@ -112,7 +114,7 @@ def test_no_configuration_but_hosts_toml_has_a_say(site: Site, monkeypatch: pyte
     assert node.open_connection.transport.get_username() == "root"
 
 
-def test_a_cipher_that_authenticates_in_the_same_pass_is_preferred(site: Site) -> None:
+def test_ssh_connection_prefers_the_aes_gcm_cipher(site: Site) -> None:
     node = site.node(site.server())
     node.run(("true",), timeout=5)
     assert node.open_connection is not None
@@ -120,7 +122,7 @@ def test_a_cipher_that_authenticates_in_the_same_pass_is_preferred(site: Site) -
 
 
 class TestTrust:
-    def test_fetch_pin_connect(self, site: Site) -> None:
+    def test_login_succeeds_after_fetching_and_pinning_the_host_key(self, site: Site) -> None:
         server = site.server()
         site.known_hosts.unlink()
         key = hostkeys.fetch_host_key(site.entry("pve01", server.endpoint))
@@ -129,63 +131,65 @@ class TestTrust:
         assert site.node(server).run(("true",), timeout=5).exit == 0
         assert server.logins == 1
 
-    def test_fetching_takes_an_alternative_address_too(self, site: Site) -> None:
+    def test_host_key_is_fetched_from_an_alternative_address_if_the_first_refuses(self, site: Site) -> None:
         entry = site.entry("pve01", closed_port(), site.server().endpoint)
         assert hostkeys.fetch_host_key(entry).base64 == HOST_KEYS["pve01"].get_base64()
 
-    def test_nobody_there(self, site: Site) -> None:
+    def test_fetching_a_host_key_from_a_closed_port_reports_connection_refused(self, site: Site) -> None:
         with pytest.raises(Unreachable) as caught:
             hostkeys.fetch_host_key(site.entry("pve01", closed_port()))
         assert caught.value.reason is Reason.REFUSED
 
 
 class TestRefusals:
-    def test_no_sshd(self, site: Site) -> None:
-        place = closed_port()
-        error, took = refusal(site.connect(site.entry("pve01", place))[0])
+    def test_login_to_a_closed_port_fails_quickly_with_a_hint_to_start_sshd(self, site: Site) -> None:
+        endpoint = closed_port()
+        error, elapsed = login_error(site.connect(site.entry("pve01", endpoint))[0])
         assert error.reason is Reason.REFUSED
-        assert error.message == f"pve01 is unreachable: {place}: connection refused (sshd is not listening)"
-        assert error.tried == (str(place),)
+        assert error.message == f"pve01 is unreachable: {endpoint}: connection refused (sshd is not listening)"
+        assert error.tried == (str(endpoint),)
         assert "systemctl start ssh" in error.hint
-        assert took < SLACK
+        assert elapsed < SLACK
 
-    def test_a_name_that_does_not_resolve(self, site: Site) -> None:
-        error, _ = refusal(site.connect(site.entry("pve01", Endpoint("no-such-host.invalid", 22)))[0])
+    def test_login_to_an_unresolvable_host_name_reports_the_resolution_failure(self, site: Site) -> None:
+        error, _ = login_error(site.connect(site.entry("pve01", Endpoint("no-such-host.invalid", 22)))[0])
         assert error.reason is Reason.NAME
         assert "no-such-host.invalid:22: cannot resolve" in error.message
 
-    def test_no_answer_to_tcp(self, site: Site) -> None:
+    def test_login_times_out_if_the_tcp_handshake_gets_no_response(self, site: Site) -> None:
         with socket.socket() as full:
             full.bind(("127.0.0.1", 0))
             full.listen(0)
-            place = Endpoint("127.0.0.1", full.getsockname()[1])
+            endpoint = Endpoint("127.0.0.1", full.getsockname()[1])
             fillers = [socket.socket() for _ in range(4)]
             for filler in fillers:
                 filler.setblocking(False)
-                filler.connect_ex((place.host, place.port))
-            error, took = refusal(site.connect(site.entry("pve01", place), seconds=0.6)[0])
+                filler.connect_ex((endpoint.host, endpoint.port))
+            error, elapsed = login_error(site.connect(site.entry("pve01", endpoint), seconds=0.6)[0])
             for filler in fillers:
                 filler.close()
         assert error.reason is Reason.TIMEOUT
-        assert f"{place}: SSH connection timed out" in error.message
+        assert f"{endpoint}: SSH connection timed out" in error.message
         assert "console or BMC" in error.hint
-        assert 0.5 < took < 0.6 + SLACK
+        assert 0.5 < elapsed < 0.6 + SLACK
 
     @pytest.mark.parametrize(
-        ("greeting", "reason", "says"),
+        ("greeting", "reason", "message"),
         [
             ("silent", Reason.NO_BANNER, "TCP connection accepted, but no SSH banner received"),
             ("close", Reason.CLOSED, "SSH connection closed before authentication"),
         ],
     )
-    def test_no_greeting(self, site: Site, greeting: str, reason: Reason, says: str) -> None:
-        error, took = refusal(site.node(site.server(greeting=greeting), seconds=0.8))
+    def test_login_without_an_ssh_banner_distinguishes_silence_from_a_closed_connection(
+        self, site: Site, greeting: str, reason: Reason, message: str
+    ) -> None:
+        error, elapsed = login_error(site.node(site.server(greeting=greeting), seconds=0.8))
         assert error.reason is reason
-        assert says in error.message
-        assert took < 0.8 + SLACK
+        assert message in error.message
+        assert elapsed < 0.8 + SLACK
 
     @pytest.mark.parametrize(
-        ("login", "seconds", "reason", "says", "advises"),
+        ("login", "seconds", "reason", "message", "hint"),
         [
             ("reject", 5.0, Reason.AUTH_REJECTED, "SSH key rejected (permission denied)", "node.prepare"),
             (
@@ -198,22 +202,24 @@ class TestRefusals:
             ("close", 5.0, Reason.CLOSED, "SSH connection closed during authentication", "console or BMC"),
         ],
     )
-    def test_no_login(self, site: Site, login: str, seconds: float, reason: Reason, says: str, advises: str) -> None:
-        error, took = refusal(site.node(site.server(login=login), seconds=seconds))
+    def test_rejected_hung_and_closed_authentication_each_have_their_own_error_and_hint(
+        self, site: Site, login: str, seconds: float, reason: Reason, message: str, hint: str
+    ) -> None:
+        error, elapsed = login_error(site.node(site.server(login=login), seconds=seconds))
         assert error.reason is reason
-        assert says in error.message
-        assert advises in error.hint
-        assert took < seconds + SLACK
+        assert message in error.message
+        assert hint in error.hint
+        assert elapsed < seconds + SLACK
 
-    def test_a_private_key_that_is_missing_ends_it_before_any_connection(self, site: Site) -> None:
+    def test_missing_private_key_fails_the_login_before_connecting(self, site: Site) -> None:
         server = site.server()
         site.identity.unlink()
-        error, _ = refusal(site.node(server))
+        error, _ = login_error(site.node(server))
         assert error.reason is Reason.KEY_FILE
         assert error.message == f"pve01 is unreachable: the private key {site.identity} does not exist"
         assert server.busiest == 0
 
-    def test_an_encrypted_key_is_asked_for_once_for_all_nodes(self, site: Site) -> None:
+    def test_passphrase_of_an_encrypted_key_is_requested_once_for_all_nodes(self, site: Site) -> None:
         key = paramiko.ECDSAKey.generate()
         key.write_private_key_file(str(site.identity), password="open sesame")
         asked: list[Path] = []
@@ -228,8 +234,8 @@ class TestRefusals:
         assert [node.run(("true",), timeout=5).exit for node in nodes] == [0, 0, 0]
         assert asked == [site.identity]
 
-    def test_the_same_refusal_goes_to_all_who_waited_for_the_login(self, site: Site) -> None:
+    def test_repeated_login_after_a_rejected_key_reports_the_same_reason(self, site: Site) -> None:
         node = site.node(site.server(login="reject"))
-        first, _ = refusal(node)
-        again, _ = refusal(node)
+        first, _ = login_error(node)
+        again, _ = login_error(node)
         assert first.reason is again.reason is Reason.AUTH_REJECTED

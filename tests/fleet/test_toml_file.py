@@ -1,4 +1,4 @@
-"""Files that people write: what is wrong is said in one sentence that names the place, at once, whatever it is."""
+"""Tests for reading hand-written TOML files. Every mistake fails quickly, with one sentence that names its location."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pvefleet.fleet.toml_file import read_toml
 pytestmark = pytest.mark.clocked
 
 
-def refused(path: Path, text: str | bytes) -> UsageError:
+def read_error(path: Path, text: str | bytes) -> UsageError:
     path.write_bytes(text if isinstance(text, bytes) else text.encode())
     with pytest.raises(UsageError) as caught:
         read_toml(path)
@@ -20,18 +20,18 @@ def refused(path: Path, text: str | bytes) -> UsageError:
     return caught.value
 
 
-def test_a_mark_in_front_of_the_first_line_is_none_of_it(tmp_path: Path) -> None:
+def test_byte_order_mark_at_the_start_of_a_toml_file_is_ignored(tmp_path: Path) -> None:
     (tmp_path / "f").write_bytes(b"\xef\xbb\xbfkey = 1\r\n")
     assert read_toml(tmp_path / "f") == {"key": 1}
 
 
-def test_line_ends_may_be_of_any_system(tmp_path: Path) -> None:
+def test_toml_file_may_use_carriage_returns_as_line_endings(tmp_path: Path) -> None:
     (tmp_path / "f").write_bytes(b"key = 1\rlist = [\r 1]\r")
     assert read_toml(tmp_path / "f") == {"key": 1, "list": [1]}
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "message"),
     [
         ("a = 1\nport = " + "9" * 5000, "line 2: port: number is too large (5000 digits)"),
         ("[t]\nport = 0x" + "f" * 5000, "t.port: number does not fit in 64 bits"),
@@ -46,19 +46,22 @@ def test_line_ends_may_be_of_any_system(tmp_path: Path) -> None:
         ("a = 1\n" + "#" * 10_000_000, "file is larger than 10 MB"),
     ],
 )
-def test_what_nobody_means(tmp_path: Path, text: str | bytes, says: str) -> None:
-    assert says in refused(tmp_path / "f", text).message
+def test_oversized_too_deeply_nested_or_malformed_toml_is_a_usage_error(
+    tmp_path: Path, text: str | bytes, message: str
+) -> None:
+    assert message in read_error(tmp_path / "f", text).message
 
 
 @pytest.mark.parametrize(
-    ("text", "sign"), [("a\u00a0= 1", "no-break space (U+00A0)"), ("a = “x”", "left double quotation mark (U+201C)")]
+    ("text", "character"),
+    [("a\u00a0= 1", "no-break space (U+00A0)"), ("a = “x”", "left double quotation mark (U+201C)")],
 )
-def test_a_sign_that_only_looks_right_is_named(tmp_path: Path, text: str, sign: str) -> None:
-    assert sign in refused(tmp_path / "f", f"# “fine” here\n{text}").hint
+def test_toml_error_hint_names_a_look_alike_unicode_character(tmp_path: Path, text: str, character: str) -> None:
+    assert character in read_error(tmp_path / "f", f"# “fine” here\n{text}").hint
 
 
 @pytest.mark.parametrize(
-    ("line", "right"),
+    ("line", "corrected"),
     [
         ("address = 10.0.1.11  # the first", 'address = "10.0.1.11"'),
         ("address: 10.0.1.11", 'address = "10.0.1.11"'),
@@ -74,33 +77,33 @@ def test_a_sign_that_only_looks_right_is_named(tmp_path: Path, text: str, sign: 
         ("[clusters.prod", "[clusters.prod]"),
     ],
 )
-def test_a_line_that_is_none_is_shown_as_it_should_be(tmp_path: Path, line: str, right: str) -> None:
-    error = refused(tmp_path / "f", f"a = [\n  1,\n]\n{line}\nb = 2\n")
+def test_toml_syntax_error_hint_shows_the_corrected_line(tmp_path: Path, line: str, corrected: str) -> None:
+    error = read_error(tmp_path / "f", f"a = [\n  1,\n]\n{line}\nb = 2\n")
 
     assert ": line 4: invalid TOML: " in error.message
-    assert error.hint.endswith(f"change line 4 to: {right}")
+    assert error.hint.endswith(f"change line 4 to: {corrected}")
 
 
 @pytest.mark.parametrize("line", ["address =", "pve01", "passphrase = secret", "a = { b = c }", "<<<<<<< HEAD"])
-def test_nothing_is_proposed_where_nobody_can_tell(tmp_path: Path, line: str) -> None:
-    assert refused(tmp_path / "f", line).hint == "put strings in quotes and table names in [brackets]"
+def test_toml_syntax_error_gets_a_generic_hint_if_the_correction_is_unclear(tmp_path: Path, line: str) -> None:
+    assert read_error(tmp_path / "f", line).hint == "put strings in quotes and table names in [brackets]"
 
 
-def test_what_surrounds_a_file_in_a_chat_is_named(tmp_path: Path) -> None:
-    assert "a Markdown code fence, not TOML" in refused(tmp_path / "f", "```toml\na = 1\n```").hint
+def test_toml_error_hint_names_a_pasted_markdown_code_fence(tmp_path: Path) -> None:
+    assert "a Markdown code fence, not TOML" in read_error(tmp_path / "f", "```toml\na = 1\n```").hint
 
 
-def test_two_lines_that_say_the_same_are_named_also_with_tables_of_one_name(tmp_path: Path) -> None:
+def test_duplicate_key_in_an_array_of_tables_is_reported_with_both_line_numbers(tmp_path: Path) -> None:
     several = "[[job]]\nid = 1\n[[job]]\nid = 2\n"
-    assert ": lines 4 and 5: id is defined twice" in refused(tmp_path / "f", f"{several}id = 3").message
+    assert ": lines 4 and 5: id is defined twice" in read_error(tmp_path / "f", f"{several}id = 3").message
 
 
-def test_a_file_without_end_is_refused() -> None:
+def test_endless_toml_file_is_refused_at_the_size_limit() -> None:
     with pytest.raises(UsageError, match="/dev/zero: file is larger than 10 MB"):
         read_toml(Path("/dev/zero"))
 
 
-def test_what_is_no_file(tmp_path: Path) -> None:
-    for path, says in ((tmp_path, "could not be read: Is a directory"), (tmp_path / "none", "no such file")):
-        with pytest.raises(UsageError, match=says):
+def test_reading_a_directory_or_a_missing_file_as_toml_is_a_usage_error(tmp_path: Path) -> None:
+    for path, message in ((tmp_path, "could not be read: Is a directory"), (tmp_path / "none", "no such file")):
+        with pytest.raises(UsageError, match=message):
             read_toml(path)

@@ -40,7 +40,9 @@ def trust_with_rsa_pin(site: Site, server: SshServer, pinned: paramiko.PKey) -> 
 
 
 @pytest.mark.parametrize("has_new_rsa_key", [False, True])
-def test_a_node_without_its_pinned_key_is_changed(site: Site, pinned: paramiko.PKey, has_new_rsa_key: bool) -> None:
+def test_trust_reports_a_changed_host_key_if_the_node_lacks_its_pinned_rsa_key(
+    site: Site, pinned: paramiko.PKey, has_new_rsa_key: bool
+) -> None:
     server = site.server()
     server.other_host_keys = [paramiko.RSAKey.generate(1024)] if has_new_rsa_key else []
 
@@ -50,7 +52,9 @@ def test_a_node_without_its_pinned_key_is_changed(site: Site, pinned: paramiko.P
     assert f"{pinned.fingerprint} (ssh-rsa, line 1)" in report.nodes[0].note
 
 
-def test_a_node_that_still_has_its_pinned_key_is_known(site: Site, pinned: paramiko.PKey) -> None:
+def test_trust_recognizes_a_node_by_its_pinned_rsa_key_although_it_prefers_ecdsa(
+    site: Site, pinned: paramiko.PKey
+) -> None:
     server = site.server()
     server.other_host_keys = [pinned]
 

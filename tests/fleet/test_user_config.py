@@ -1,4 +1,4 @@
-"""What the user's own ssh would do, by its own word."""
+"""Tests for reading the user's SSH configuration from the output of ``ssh -G``."""
 
 from __future__ import annotations
 
@@ -13,40 +13,45 @@ from pvefleet.core.inventory import Endpoint, SshDestination
 from pvefleet.fleet.ssh.user_config import SshSettings, parse_destination, ssh_settings
 from tests.support.ssh_client import path_with_own_ssh
 
-pytestmark = [pytest.mark.clocked, pytest.mark.skipif(shutil.which("ssh") is None, reason="there is no ssh here")]
+pytestmark = [pytest.mark.clocked, pytest.mark.skipif(shutil.which("ssh") is None, reason="ssh is not installed")]
 
-Ask = Callable[..., SshSettings]
+Resolve = Callable[..., SshSettings]
 
 
 @pytest.fixture
-def ask(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Ask:
-    """Ask the real ssh, which is handed these settings: it reads no other than its user's."""
+def resolve(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Resolve:
+    """Return a function that resolves a destination with the real ssh, using the given text as its configuration."""
     monkeypatch.setenv("PATH", path_with_own_ssh(tmp_path / "config"))
 
-    def asked(settings: str, login: str = "box") -> SshSettings:
+    def resolve_with(settings: str, login: str = "box") -> SshSettings:
         (tmp_path / "config").write_text(settings)
         return ssh_settings(parse_destination(login))
 
-    return asked
+    return resolve_with
 
 
-def test_without_settings_nothing_is_named(ask: Ask) -> None:
-    said = ask("")
-    assert (said.endpoint, said.has_explicit_user, said.identity, said.jump) == (Endpoint("box", 22), False, None, None)
+def test_empty_ssh_config_gives_port_22_and_no_user_key_or_jump_host(resolve: Resolve) -> None:
+    resolved = resolve("")
+    assert (resolved.endpoint, resolved.has_explicit_user, resolved.identity, resolved.jump) == (
+        Endpoint("box", 22),
+        False,
+        None,
+        None,
+    )
 
 
-def test_everything_that_leads_there(ask: Ask, tmp_path: Path) -> None:
+def test_ssh_config_supplies_address_user_existing_key_file_and_jump_host(resolve: Resolve, tmp_path: Path) -> None:
     (tmp_path / "box-ops").touch()
     files = f"IdentityFile {tmp_path}/gone\nIdentityFile {tmp_path}/box-ops"
-    said = ask(f"Host box\nHostName 10.0.1.11\nPort 2200\nUser ops\n{files}\nProxyJump me@jump:2201\n")
+    resolved = resolve(f"Host box\nHostName 10.0.1.11\nPort 2200\nUser ops\n{files}\nProxyJump me@jump:2201\n")
 
-    assert (said.endpoint, said.user, said.has_explicit_user) == (Endpoint("10.0.1.11", 2200), "ops", True)
-    assert (said.identity, said.jump) == (tmp_path / "box-ops", SshDestination("jump", 2201, "me"))
+    assert (resolved.endpoint, resolved.user, resolved.has_explicit_user) == (Endpoint("10.0.1.11", 2200), "ops", True)
+    assert (resolved.identity, resolved.jump) == (tmp_path / "box-ops", SshDestination("jump", 2201, "me"))
 
 
-def test_what_is_typed_comes_first(ask: Ask) -> None:
-    said = ask("Host box\nHostName 10.0.1.11\nPort 2200\nUser ops\n", "root@box:22")
-    assert (said.endpoint, said.user, said.has_explicit_user) == (Endpoint("10.0.1.11", 22), "root", True)
+def test_user_and_port_in_the_destination_override_the_ssh_config(resolve: Resolve) -> None:
+    resolved = resolve("Host box\nHostName 10.0.1.11\nPort 2200\nUser ops\n", "root@box:22")
+    assert (resolved.endpoint, resolved.user, resolved.has_explicit_user) == (Endpoint("10.0.1.11", 22), "root", True)
 
 
 @pytest.mark.parametrize(
@@ -59,25 +64,25 @@ def test_what_is_typed_comes_first(ask: Ask) -> None:
         ("ProxyJump [fd00::1]:2200", "[fd00::1]:2200", SshDestination("fd00::1", 2200)),
     ],
 )
-def test_only_a_single_proxy_jump_is_a_gateway(
-    ask: Ask, settings: str, proxy: str, jump: SshDestination | None
+def test_only_a_single_proxy_jump_in_the_ssh_config_becomes_a_gateway(
+    resolve: Resolve, settings: str, proxy: str, jump: SshDestination | None
 ) -> None:
-    said = ask(f"Host box\n{settings}\n")
-    assert (said.proxy, said.jump) == (proxy, jump)
+    resolved = resolve(f"Host box\n{settings}\n")
+    assert (resolved.proxy, resolved.jump) == (proxy, jump)
 
 
-def test_an_invalid_configuration_is_a_usage_error(ask: Ask) -> None:
+def test_invalid_ssh_config_is_a_usage_error(resolve: Resolve) -> None:
     with pytest.raises(UsageError, match="rejected its configuration"):
-        ask("Prot 22\n")
+        resolve("Prot 22\n")
 
 
-def test_without_an_ssh_there_are_no_settings(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_default_ssh_settings_are_used_if_ssh_is_not_installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
-    said = ssh_settings(SshDestination("box"))
-    assert (said.endpoint, said.user, said.identity) == (Endpoint("box", 22), "", None)
+    resolved = ssh_settings(SshDestination("box"))
+    assert (resolved.endpoint, resolved.user, resolved.identity) == (Endpoint("box", 22), "", None)
 
 
 @pytest.mark.parametrize("text", ["", "ops@", "10.0.1.11/24", "box:0", "https://box", "-oProxyCommand=x"])
-def test_what_is_no_login(text: str) -> None:
+def test_invalid_ssh_destination_is_a_usage_error(text: str) -> None:
     with pytest.raises(UsageError):
         parse_destination(text)

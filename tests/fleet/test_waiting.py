@@ -1,4 +1,4 @@
-"""Who has answered and who is waited for, also where several threads wait at the same time."""
+"""Tests for tracking which nodes have responded and which are awaited, also with several waiting threads."""
 
 from __future__ import annotations
 
@@ -16,11 +16,11 @@ pytestmark = pytest.mark.clocked
 ALL = ("pve01", "pve02", "pve03", "pve04")
 
 
-def came(node: str) -> Outcome[int]:
+def success_on(node: str) -> Outcome[int]:
     return Outcome(node, 1, None, 0.1)
 
 
-def test_while_a_node_is_busy_it_is_waited_for_and_who_failed_is_not() -> None:
+def test_wait_tracker_lists_a_busy_node_as_awaited_but_not_a_failed_node() -> None:
     fleet = fleet_of(World(4))
 
     def work(node: Node) -> WaitSnapshot:
@@ -30,26 +30,26 @@ def test_while_a_node_is_busy_it_is_waited_for_and_who_failed_is_not() -> None:
             wait_until(lambda: fleet.waits.now().awaited == ("pve03",))
         return fleet.waits.now()
 
-    seen = fleet.fan_out(work, nodes=fleet.nodes, seconds=10)[2].value
+    snapshot = fleet.fan_out(work, nodes=fleet.nodes, seconds=10)[2].value
 
-    assert seen == WaitSnapshot(ALL, answered=("pve01", "pve04"), awaited=("pve03",))
+    assert snapshot == WaitSnapshot(ALL, answered=("pve01", "pve04"), awaited=("pve03",))
     assert fleet.waits.now() == WaitSnapshot(ALL, answered=("pve01", "pve03", "pve04"))
 
 
-def test_a_node_is_waited_for_until_nobody_waits_for_it() -> None:
+def test_node_stays_awaited_until_every_waiter_has_received_its_outcome() -> None:
     waits = WaitTracker(ALL[:2])
     assert waits.now() == WaitSnapshot(ALL[:2], awaited=ALL[:2])
 
-    with waits.waiting_for(ALL) as one, waits.waiting_for(["pve02"]) as other:
-        one(came("pve02"))
+    with waits.waiting_for(ALL) as notify_first, waits.waiting_for(["pve02"]) as notify_second:
+        notify_first(success_on("pve02"))
         assert waits.now().awaited == ALL
-        other(came("pve02"))
+        notify_second(success_on("pve02"))
         assert waits.now() == WaitSnapshot(ALL, answered=("pve02",), awaited=("pve01", "pve03", "pve04"))
-    # An interrupt, or nobody wants to know any more.
+    # The wait has ended without the other outcomes, as after an interrupt or when the caller no longer needs them.
     assert waits.now() == WaitSnapshot(ALL, answered=("pve02",))
 
 
-def test_whoever_may_be_down_is_looked_for_until_the_end() -> None:
+def test_node_is_listed_as_probed_until_its_last_probe_ends() -> None:
     waits = WaitTracker()
     with waits.probing(["pve02"]):
         with waits.probing(["pve02", "pve03"]):
