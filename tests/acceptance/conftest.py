@@ -1,6 +1,7 @@
-"""A suite for real nodes: ``pytest tests/acceptance --hosts=fabric://@prod``, or any other backend of testinfra.
+"""Fixtures of the acceptance suite, which runs against real nodes.
 
-Without ``--hosts`` nothing of it is collected: it would judge the machine that the tests run on.
+Run ``pytest tests/acceptance --hosts=fabric://@prod``, or use any other testinfra backend. Without ``--hosts`` no test
+is collected, because testinfra would check the local machine.
 """
 
 from __future__ import annotations
@@ -20,19 +21,19 @@ register()
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Leave the suite out where no host is named."""
+    """Skip collection of the suite if ``--hosts`` is not given."""
     return None if config.getoption("hosts", None) else True
 
 
 @pytest.fixture(scope="session")
 def everybody(request: pytest.FixtureRequest) -> tuple[Host, ...]:
-    """All nodes that were named."""
+    """Return all nodes that ``--hosts`` names."""
     return tuple(testinfra.get_hosts(request.config.getoption("hosts").split(",")))
 
 
 @pytest.fixture(scope="session")
 def addresses(everybody: tuple[Host, ...]) -> dict[str, str]:
-    """The nodes by what they call themselves, each with the address that it gives itself."""
+    """Map the host name of each node to the address that this name resolves to on that node."""
     names = [host.check_output("uname -n") for host in everybody]
     return {
         name: host.check_output("getent ahosts %s", name).split()[0]
@@ -42,31 +43,34 @@ def addresses(everybody: tuple[Host, ...]) -> dict[str, str]:
 
 @pytest.fixture
 def others(host: Host, addresses: dict[str, str]) -> dict[str, str]:
-    """Every other node that was named."""
-    me = host.check_output("uname -n")
-    return {name: address for name, address in addresses.items() if name != me}
+    """Map the host names of all nodes except the node under test to their addresses."""
+    own_name = host.check_output("uname -n")
+    return {name: address for name, address in addresses.items() if name != own_name}
 
 
 @pytest.fixture(scope="session")
 def clocks(everybody: tuple[Host, ...]) -> dict[str, tuple[float, float]]:
-    """Each node's clock minus that of this machine, and how far that may be off: ours need not be right."""
-    found = {}
+    """Map each host name to the offset of the node's clock from the local clock and its uncertainty, in seconds.
+
+    The tests only compare offsets with each other, so the local clock does not have to be correct.
+    """
+    offsets = {}
     for host in everybody:
         name, before = host.check_output("uname -n"), time.time()
         clock, after = float(host.check_output("date +%s.%N")), time.time()
-        found[name] = clock - (before + after) / 2, (after - before) / 2
-    return found
+        offsets[name] = clock - (before + after) / 2, (after - before) / 2
+    return offsets
 
 
 @pytest.fixture(scope="session")
 def members(everybody: tuple[Host, ...]) -> dict[str, Host]:
-    """Those of the nodes that are in a cluster, by what they call themselves."""
+    """Return the nodes that are cluster members, by host name."""
     return {host.check_output("uname -n"): host for host in everybody if host.file("/etc/pve/corosync.conf").exists}
 
 
 @pytest.fixture
 def member(newcomer: Host, members: dict[str, Host]) -> Host:
-    """A member of the cluster that a node is to join."""
+    """Return a member of the cluster that the node under test will join. Skip the test if there is no member."""
     if not members:
         pytest.skip(f"no cluster member was given to compare {newcomer.backend.hostname} with")
     return next(iter(members.values()))
@@ -74,21 +78,24 @@ def member(newcomer: Host, members: dict[str, Host]) -> Host:
 
 @pytest.fixture(scope="session")
 def conf(members: dict[str, Host]) -> CorosyncConf | None:
-    """What the cluster's corosync is configured to; None without a member."""
+    """Return the parsed corosync.conf of the cluster, or None if no node is a member."""
     texts = (host.check_output("cat /etc/pve/corosync.conf") for host in members.values())
     return next((corosync_conf.read(f"{text}\n") for text in texts), None)
 
 
 @pytest.fixture
 def ways(others: dict[str, str], conf: CorosyncConf | None) -> set[tuple[str, str]]:
-    """Every other node with each of its addresses: that of its name, and one for each link of a member."""
+    """Return (name, address) pairs of the other nodes: the host name's address and each corosync link address."""
     links = {(node.name or "", address) for node in conf.nodes for _, address in node.addresses} if conf else set()
     return {*others.items(), *((name, address) for name, address in links if name in others)}
 
 
 @pytest.fixture
 def joiner(newcomer: Host, everybody: tuple[Host, ...], members: dict[str, Host]) -> Host:
-    """The node, where it is to join: the first that is named begins a cluster that is not there yet."""
+    """Return the node under test if it will join a cluster.
+
+    If there is no cluster yet, the first node in ``--hosts`` creates it, and the test is skipped for that node.
+    """
     first = everybody[0].check_output("uname -n")
     if not members and newcomer.check_output("uname -n") == first:
         pytest.skip("the node creates the cluster and keeps its guests")
@@ -97,7 +104,7 @@ def joiner(newcomer: Host, everybody: tuple[Host, ...], members: dict[str, Host]
 
 @pytest.fixture
 def newcomer(host: Host) -> Host:
-    """The node, where it is in no cluster yet: members have every right to a key and to guests."""
+    """Return the node under test. Skip the test for a cluster member, which may have an authkey and guests."""
     if host.file("/etc/pve/corosync.conf").exists:
         pytest.skip("the node is already a cluster member")
     return host

@@ -1,4 +1,4 @@
-"""What has to hold on every node before a cluster is made of them, or takes in one more."""
+"""Requirements that every node must meet before a cluster is created or another node joins it."""
 
 from __future__ import annotations
 
@@ -9,23 +9,24 @@ from testinfra.host import Host
 
 from parsers import storage_cfg
 
-LATENCY_MS = 5.0
-SECONDS_APART = 1.0
-PLACES = {
+MAX_LATENCY_MS = 5.0
+MAX_CLOCK_SKEW_SECONDS = 1.0
+LOCAL_STORAGE_CHECKS = {
     "zfspool": ("pool", "zfs list -H -o name %s"),
     "lvm": ("vgname", "vgs %s"),
     "lvmthin": ("vgname", "vgs %s"),
 }
-"""Type of a storage that every node has for itself, to the option that says where, and what looks there.
+"""Map each local storage type to the option that names its pool or volume group, and a command that finds it.
 
-Proxmox VE makes directories itself."""
+Directory storages are not listed, because Proxmox VE creates their directories itself.
+"""
 
 
 def test_host_name_resolves_to_a_local_address(host: Host) -> None:
-    named = {line.split()[0] for line in host.check_output("getent ahosts $(uname -n)").splitlines()}
-    own = set(re.findall(r"inet6? ([^/ ]+)", host.check_output("ip -o addr show scope global")))
-    assert named & own
-    assert not {address for address in named if address.startswith("127.") or address == "::1"}
+    resolved = {line.split()[0] for line in host.check_output("getent ahosts $(uname -n)").splitlines()}
+    local_addresses = set(re.findall(r"inet6? ([^/ ]+)", host.check_output("ip -o addr show scope global")))
+    assert resolved & local_addresses
+    assert not {address for address in resolved if address.startswith("127.") or address == "::1"}
 
 
 def test_other_node_names_resolve_correctly(host: Host, others: dict[str, str]) -> None:
@@ -51,11 +52,13 @@ def test_node_has_no_leftover_cluster_configuration(newcomer: Host) -> None:
 
 
 def test_clock_matches_the_other_nodes(host: Host, clocks: dict[str, tuple[float, float]]) -> None:
-    own, doubt = clocks[host.check_output("uname -n")]
-    far = {
-        name: clock - own for name, (clock, more) in clocks.items() if abs(clock - own) > SECONDS_APART + doubt + more
+    own_offset, own_uncertainty = clocks[host.check_output("uname -n")]
+    skewed = {
+        name: offset - own_offset
+        for name, (offset, uncertainty) in clocks.items()
+        if abs(offset - own_offset) > MAX_CLOCK_SKEW_SECONDS + own_uncertainty + uncertainty
     }
-    assert far == {}
+    assert skewed == {}
 
 
 def test_clock_is_synchronized_by_ntp(host: Host) -> None:
@@ -67,10 +70,10 @@ def test_ssh_key_login_works_between_members(host: Host, others: dict[str, str],
         pytest.skip("SSH keys are exchanged when the node joins")
     refused = {}
     for name in others.keys() & members.keys():
-        known = f"/etc/pve/nodes/{name}/ssh_known_hosts /etc/ssh/ssh_known_hosts"
-        options = f"-o BatchMode=yes -o ConnectTimeout=5 -o HostKeyAlias={name} -o UserKnownHostsFile='{known}'"
-        said = host.run(f"ssh {options} root@{others[name]} true </dev/null")
-        refused |= {name: said.stderr.strip()} if said.failed else {}
+        known_hosts = f"/etc/pve/nodes/{name}/ssh_known_hosts /etc/ssh/ssh_known_hosts"
+        options = f"-o BatchMode=yes -o ConnectTimeout=5 -o HostKeyAlias={name} -o UserKnownHostsFile='{known_hosts}'"
+        result = host.run(f"ssh {options} root@{others[name]} true </dev/null")
+        refused |= {name: result.stderr.strip()} if result.failed else {}
     assert refused == {}
 
 
@@ -78,8 +81,10 @@ def test_node_has_the_pools_and_volume_groups_of_local_storages(newcomer: Host, 
     missing = [
         storage.id
         for storage in storage_cfg.read(f"{member.check_output('cat /etc/pve/storage.cfg')}\n")
-        if storage.type in PLACES and not (storage.disabled or storage.nodes or storage.shared)
-        if newcomer.run(PLACES[storage.type][1], storage.get(PLACES[storage.type][0])).failed
+        if storage.type in LOCAL_STORAGE_CHECKS and not (storage.disabled or storage.nodes or storage.shared)
+        if newcomer.run(
+            LOCAL_STORAGE_CHECKS[storage.type][1], storage.get(LOCAL_STORAGE_CHECKS[storage.type][0])
+        ).failed
     ]
     assert missing == []
 
@@ -88,8 +93,8 @@ def test_node_has_the_bridges_common_to_all_members(newcomer: Host, member: Host
     def bridges(host: Host) -> set[str]:
         return {path.split("/")[4] for path in host.run("ls -d /sys/class/net/*/bridge").stdout.split()}
 
-    everywhere = bridges(member).intersection(*map(bridges, members.values()))
-    assert everywhere - bridges(newcomer) == set()
+    common_bridges = bridges(member).intersection(*map(bridges, members.values()))
+    assert common_bridges - bridges(newcomer) == set()
 
 
 def test_cluster_has_no_qdevice(member: Host) -> None:
@@ -116,7 +121,7 @@ def test_full_size_packets_reach_other_nodes_with_low_latency(host: Host, ways: 
         device = re.search(r"dev (\S+)", host.check_output("ip -o route get %s", address))
         assert device, name
         size = int(host.check_output("cat /sys/class/net/%s/mtu", device[1])) - (48 if ":" in address else 28)
-        said = host.run("ping -n -c 3 -i 0.2 -w 3 -M do -s %s %s", str(size), address).stdout
-        times = sorted(float(one) for one in re.findall(r" time[=<]([\d.]+) ms", said))
+        output = host.run("ping -n -c 3 -i 0.2 -w 3 -M do -s %s %s", str(size), address).stdout
+        times = sorted(float(milliseconds) for milliseconds in re.findall(r" time[=<]([\d.]+) ms", output))
         assert times, f"{name} does not reply to packets of {size} bytes to {address}"
-        assert times[len(times) // 2] < LATENCY_MS, f"{name}, {address}"
+        assert times[len(times) // 2] < MAX_LATENCY_MS, f"{name}, {address}"

@@ -1,4 +1,4 @@
-"""What has to hold of a cluster that is to take in one more node, and between the two."""
+"""Requirements that a cluster, and the network between it and a new node, must meet before that node joins."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from parsers.corosync_conf import CorosyncConf
 from parsers.corosync_quorumtool import QuorumStatus
 from pvefleet.corosync.link_edit import link_port
 
-HEARS = """\
+UDP_LISTENER = """\
 import socket, sys
 address, port, wanted = sys.argv[1], int(sys.argv[2]), set(sys.argv[3:])
 ear = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM)
@@ -25,12 +25,12 @@ try:
 except TimeoutError:
     print(*sorted(wanted))
 """
-"""Listens until every one of the addresses was heard, and names those that were not."""
+"""A program that waits for a UDP packet from each given address and prints the addresses from which none arrived."""
 
 
 @pytest.fixture
 def quorum(host: Host, members: dict[str, Host]) -> QuorumStatus:
-    """What a member sees of the cluster."""
+    """Return the quorum status that the node under test reports. Skip the test if the node is not a member."""
     if host.check_output("uname -n") not in members:
         pytest.skip("the node is not a cluster member")
     return corosync_quorumtool.read(host.run("corosync-quorumtool -s").stdout)
@@ -59,19 +59,24 @@ def test_corosync_configuration_is_not_locked(member: Host) -> None:
 def test_corosync_packets_arrive_on_every_link(
     newcomer: Host, members: dict[str, Host], conf: CorosyncConf | None
 ) -> None:
-    """From the members alone: on them, corosync itself has the ports."""
+    """Only the direction from the members to the new node is tested, because corosync holds the members' ports."""
     if conf is None:
         pytest.skip("no cluster member was given")
-    there = [node for node in conf.nodes if node.name in members]
-    for link, address in there[0].addresses:
-        own = re.search(r" src (\S+)", newcomer.check_output("ip -o route get %s", address))
-        assert own, f"no route for link {link}"
-        port, theirs = str(link_port(conf, link)), [dict(node.addresses)[link] for node in there]
-        with ThreadPoolExecutor(1) as aside:
-            unheard = aside.submit(
-                newcomer.check_output, f"python3 -c %s{' %s' * (2 + len(theirs))}", HEARS, own[1], port, *theirs
+    member_nodes = [node for node in conf.nodes if node.name in members]
+    for link, address in member_nodes[0].addresses:
+        source = re.search(r" src (\S+)", newcomer.check_output("ip -o route get %s", address))
+        assert source, f"no route for link {link}"
+        port, member_addresses = str(link_port(conf, link)), [dict(node.addresses)[link] for node in member_nodes]
+        with ThreadPoolExecutor(1) as executor:
+            missing_senders = executor.submit(
+                newcomer.check_output,
+                f"python3 -c %s{' %s' * (2 + len(member_addresses))}",
+                UDP_LISTENER,
+                source[1],
+                port,
+                *member_addresses,
             )
-            while not unheard.done():
+            while not missing_senders.done():
                 for host in members.values():
-                    host.run("bash -c %s", f"echo >/dev/udp/{own[1]}/{port}")
-        assert unheard.result() == "", f"link {link}, UDP port {port}"
+                    host.run("bash -c %s", f"echo >/dev/udp/{source[1]}/{port}")
+        assert missing_senders.result() == "", f"link {link}, UDP port {port}"

@@ -1,4 +1,7 @@
-"""One node that acts by itself: on its own guests, never on another node; and what its silence proves."""
+"""Tests for running pvefleet on a node without access to the other nodes.
+
+The node changes only its own guests, and its failed probes are weaker evidence that another node is down.
+"""
 
 from __future__ import annotations
 
@@ -31,13 +34,13 @@ from tests.support.world import World
 
 
 @dataclass
-class Console(StageNode):
-    """The node that somebody stands at, with its own corosync.conf."""
+class ConsoleNode(StageNode):
+    """The node on whose console pvefleet runs. It can read its local corosync.conf."""
 
     via: str = VIA_LOCAL
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
-        """Print that file, or do what any node does."""
+        """Answer ``cat`` with the local corosync.conf, and run other commands like any in-memory node."""
         if argv[0] != "cat":
             return StageNode.run(self, argv, timeout=timeout, stdin=stdin)
         code, text, error = self.reached_by.stage.world.answer(self.name, "conf-local")
@@ -45,28 +48,29 @@ class Console(StageNode):
         return CommandResult(code, text.encode(), error.encode())
 
 
-def three_guests(folder: Path) -> SnapshotStage:
-    """Three nodes with a guest each."""
+def make_three_guest_stage(directory: Path) -> SnapshotStage:
+    """Return an in-memory cluster of three nodes with one guest each."""
     world = SnapshotWorld()
     for number in (1, 2, 3):
         world.vm(100 + number, f"pve{number:02d}")
-    return staged(folder, world)
+    return staged(directory, world)
 
 
 @pytest.fixture
 def stage(tmp_path: Path) -> SnapshotStage:
-    """A stage of them."""
-    return three_guests(tmp_path / "stage")
+    return make_three_guest_stage(tmp_path / "stage")
 
 
-def alone(stage: SnapshotStage, folder: Path, *, named: bool = False) -> Fleet:
-    """The cluster as pve01 can change it."""
-    environment = fleet_on(stage, folder).environment
-    return single_node_fleet(environment, Console(stage.process("console"), "pve01"), named=named)
+def fleet_on_pve01(stage: SnapshotStage, directory: Path, *, named: bool = False) -> Fleet:
+    """Return the fleet that pvefleet builds when it runs on pve01 and contacts no other node."""
+    environment = fleet_on(stage, directory).environment
+    return single_node_fleet(environment, ConsoleNode(stage.process("console"), "pve01"), named=named)
 
 
-def test_it_knows_the_others_and_asks_none(stage: SnapshotStage, tmp_path: Path) -> None:
-    fleet = alone(stage, tmp_path / "state")
+def test_single_node_fleet_lists_all_members_but_contacts_only_the_local_node(
+    stage: SnapshotStage, tmp_path: Path
+) -> None:
+    fleet = fleet_on_pve01(stage, tmp_path / "state")
 
     assert (fleet.cluster, [entry.name for entry in fleet.entries]) == ("lab", ["pve01", "pve02", "pve03"])
     assert [node.error is None for node in fleet.facts().nodes] == [True, False, False]
@@ -75,8 +79,10 @@ def test_it_knows_the_others_and_asks_none(stage: SnapshotStage, tmp_path: Path)
             node.run(("true",), timeout=1.0)
 
 
-def test_snapshots_are_those_of_its_own_guests(stage: SnapshotStage, tmp_path: Path) -> None:
-    fleet = alone(stage, tmp_path / "state", named=True)
+def test_single_node_fleet_creates_and_deletes_snapshots_of_local_guests_only(
+    stage: SnapshotStage, tmp_path: Path
+) -> None:
+    fleet = fleet_on_pve01(stage, tmp_path / "state", named=True)
     yes = ChangeOptions(yes=True)
 
     taken = run_change(fleet, create(fleet, "@all", "before", label="", wait="60"), yes)
@@ -90,79 +96,89 @@ def test_snapshots_are_those_of_its_own_guests(stage: SnapshotStage, tmp_path: P
     assert stage.guests.snapshots(101) == []
 
 
-def test_a_run_that_was_killed_is_gone_on_with_on_the_node(stage: SnapshotStage, tmp_path: Path) -> None:
+def test_killed_run_can_be_resumed_locally_on_the_node(stage: SnapshotStage, tmp_path: Path) -> None:
     def begin(stage: SnapshotStage, kill_at: int | None) -> int:
         for name in ("pve02", "pve03"):
             stage.world[name].unreachable = UnreachableReason.NOT_TRIED
         process = stage.process("console", kill_at=kill_at)
-        fleet = single_node_fleet(fleet_on(stage, tmp_path).environment, Console(process, "pve01"), named=True)
+        fleet = single_node_fleet(fleet_on(stage, tmp_path).environment, ConsoleNode(process, "pve01"), named=True)
         site = replace(process.site(), nodes={node.name: node for node in fleet.nodes})
         procedure = CreateSnapshots("@all", "before", on=fleet.selected_node_names)
         runs.start(planning.plan(procedure, site.observe(procedure.reads), ()), site, "20261121-032104-0001")
         return process.moments
 
-    moments = begin(three_guests(tmp_path / "undisturbed"), None)
+    kill_points = begin(make_three_guest_stage(tmp_path / "undisturbed"), None)
     with pytest.raises(Killed):
-        begin(stage, moments // 2)
+        begin(stage, kill_points // 2)
 
-    report = resume_run(alone(stage, tmp_path / "state"), "", ChangeOptions(yes=True))
+    report = resume_run(fleet_on_pve01(stage, tmp_path / "state"), "", ChangeOptions(yes=True))
 
     assert isinstance(report, RunReport)
     assert report.state is RunState.DONE
     assert stage.run == ["qm snapshot 101 before"]
 
 
-def test_what_needs_the_others_is_refused(stage: SnapshotStage, tmp_path: Path) -> None:
+def test_single_node_fleet_refuses_a_change_that_needs_the_other_nodes(stage: SnapshotStage, tmp_path: Path) -> None:
     with pytest.raises(Refused, match="pve02"):
-        run_change(alone(stage, tmp_path / "state"), RestartCorosync(("pve01",)), ChangeOptions(yes=True))
+        run_change(fleet_on_pve01(stage, tmp_path / "state"), RestartCorosync(("pve01",)), ChangeOptions(yes=True))
 
     assert stage.asked == []
 
 
-def test_a_node_without_a_cluster_is_by_itself(tmp_path: Path) -> None:
+def test_single_node_fleet_of_a_standalone_node_contains_only_that_node(tmp_path: Path) -> None:
     stage = staged(tmp_path / "stage", SnapshotWorld())
     World.newcomer(stage.world, "pve04")
     environment = fleet_on(stage, tmp_path / "state").environment
 
-    fleet = single_node_fleet(environment, Console(stage.process("console"), "pve04"), named=True)
+    fleet = single_node_fleet(environment, ConsoleNode(stage.process("console"), "pve04"), named=True)
 
     assert (fleet.cluster, [entry.name for entry in fleet.entries]) == ("", ["pve04"])
 
 
-def proven(stage: SnapshotStage, folder: Path, *, stated: bool = True, via: str = VIA_LOCAL) -> Proof:
-    """What pve01 proves of pve02, of which it hears nothing."""
-    fleet = alone(stage, folder)
+def evaluate_pve02_evidence(
+    stage: SnapshotStage, directory: Path, *, stated: bool = True, via: str = VIA_LOCAL
+) -> Proof:
+    """Evaluate the evidence on pve01 that pve02 is down, given that no probe of pve02 gets a response."""
+    fleet = fleet_on_pve01(stage, directory)
     facts = fleet.facts(HA, EVIDENCE)
     lost = next(entry for entry in fleet.entries if entry.name == "pve02")
-    where = probe_targets(lost, facts)
-    silent = (ProbeSign.SILENT, "no answer")
+    targets = probe_targets(lost, facts)
+    no_response = (ProbeSign.SILENT, "no answer")
     probed = {
-        name: ProbeRound(tuple(ProbeResult(name, way, at, *silent) for place in places for way, at in place.paths))
-        for name, places in ((WORKSTATION, where.from_here), ("pve01", where.from_peers))
+        name: ProbeRound(
+            tuple(
+                ProbeResult(name, method, address, *no_response) for place in places for method, address in place.paths
+            )
+        )
+        for name, places in ((WORKSTATION, targets.from_here), ("pve01", targets.from_peers))
     }
-    word = OperatorStatement("pve02 is off", "its cord is pulled") if stated else None
+    statement = OperatorStatement("pve02 is off", "its cord is pulled") if stated else None
     facts = replace(facts, nodes=tuple(replace(node, via=via) for node in facts.nodes))
-    return evaluate_evidence(build_evidence(lost, facts, Observations(probed), word), Level.E2)
+    return evaluate_evidence(build_evidence(lost, facts, Observations(probed), statement), Level.E2)
 
 
-def test_silence_counts_once_while_another_member_could_be_asked(stage: SnapshotStage, tmp_path: Path) -> None:
-    """From the machine and from the node is one place; from a workstation the same looks are two."""
+def test_failed_probes_from_the_local_node_alone_do_not_suffice_while_a_peer_is_up(
+    stage: SnapshotStage, tmp_path: Path
+) -> None:
+    """On a node, the workstation's probes and the node's probes come from one host. Over SSH, they come from two."""
     stage.world.kill("pve02")
 
-    proof = proven(stage, tmp_path)
+    proof = evaluate_pve02_evidence(stage, tmp_path)
 
     assert not proof.suffices
     assert "all probes must fail from two hosts" in proof.findings[0].message
-    assert proven(stage, tmp_path, via="192.0.2.1:22").suffices
+    assert evaluate_pve02_evidence(stage, tmp_path, via="192.0.2.1:22").suffices
 
 
-def test_the_last_node_goes_by_the_operators_word_and_never_by_watchdogs(stage: SnapshotStage, tmp_path: Path) -> None:
-    """Its own cable may be out, and the others well."""
+def test_last_node_needs_an_operator_statement_and_does_not_rely_on_watchdog_fencing(
+    stage: SnapshotStage, tmp_path: Path
+) -> None:
+    """The last node may itself be isolated while the other nodes are healthy."""
     for name in ("pve02", "pve03"):
         stage.world.kill(name)
 
-    unstated = proven(stage, tmp_path, stated=False)
+    unstated = evaluate_pve02_evidence(stage, tmp_path, stated=False)
 
     assert not unstated.suffices
     assert unstated.rungs[1].why == "pve01 itself may be the isolated node"
-    assert proven(stage, tmp_path).level is Level.E3
+    assert evaluate_pve02_evidence(stage, tmp_path).level is Level.E3

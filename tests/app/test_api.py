@@ -29,7 +29,7 @@ nodes = { other01.address = "127.0.0.4:1" }
 
 @pytest.fixture
 def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> api.Cluster:
-    """The cluster ``lab``, with the nodes and the clock of a stage in place of SSH connections."""
+    """Open the cluster ``lab``, with the nodes and the clock of an in-memory cluster instead of SSH connections."""
     stage = Stage(tmp_path / "stage", World(3), restarts)
     environment = fleet_on(stage, tmp_path / "state").environment
 
@@ -48,21 +48,21 @@ def cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> api.Cluster:
     return api.open_inventory("hosts.toml")
 
 
-def test_report_returns_the_dataclass_of_the_command(cluster: api.Cluster) -> None:
+def test_api_report_returns_the_report_dataclass_of_the_command(cluster: api.Cluster) -> None:
     report = cluster.report("cluster.status")
 
     assert isinstance(report, StatusReport)
     assert [node.name for node in report.nodes] == list(cluster.nodes) == ["pve01", "pve02", "pve03"]
 
 
-def test_plan_starts_no_run(cluster: api.Cluster) -> None:
+def test_api_plan_returns_the_steps_without_starting_a_run(cluster: api.Cluster) -> None:
     plan = cluster.plan("cluster.restart-corosync", nodes=["pve02"])
 
     assert (bool(plan.steps), plan.refusals, plan.next_command) == (True, (), "")
     assert cluster.report("run.list").runs == ()
 
 
-def test_apply_runs_the_change_and_prints_nothing(cluster: api.Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_api_apply_runs_the_change_and_prints_nothing(cluster: api.Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     report = cluster.apply("cluster.restart-corosync", nodes="pve02")
 
     assert isinstance(report, api.RunReport)
@@ -71,7 +71,9 @@ def test_apply_runs_the_change_and_prints_nothing(cluster: api.Cluster, capsys: 
     assert capsys.readouterr() == ("", "")
 
 
-def test_apply_raises_if_the_plan_is_refused(cluster: api.Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_api_apply_raises_refused_if_the_plan_is_refused(
+    cluster: api.Cluster, capsys: pytest.CaptureFixture[str]
+) -> None:
     plan = cluster.plan("cluster.expected", votes=1)
 
     with pytest.raises(api.Refused, match=re.escape(plan.reasons[0])):
@@ -95,7 +97,7 @@ def test_apply_raises_if_the_plan_is_refused(cluster: api.Cluster, capsys: pytes
         ("apply", "snapshot.create", {"guests": 100}, "snapshot.create requires name"),
     ],
 )
-def test_a_wrong_call_is_a_usage_error(
+def test_api_call_with_an_invalid_command_or_option_raises_a_usage_error(
     cluster: api.Cluster, method: str, command: str, options: dict[str, object], message: str
 ) -> None:
     with pytest.raises(api.UsageError, match=message):
@@ -108,12 +110,14 @@ def test_open_inventory_selects_a_cluster_by_name(cluster: api.Cluster) -> None:
         api.open_inventory("hosts.toml", cluster="prod")
 
 
-def test_every_listed_report_is_a_task_that_changes_nothing() -> None:
+def test_every_report_that_the_api_lists_is_a_read_only_task() -> None:
     tasks = api.mount()
     assert [name for name in library.OTHER_REPORTS if tasks[name].changes or tasks[name].follows] == []
 
 
-def test_the_manuals_first_example_prints_a_plan(cluster: api.Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+def test_first_python_api_example_in_the_manual_prints_a_plan(
+    cluster: api.Cluster, capsys: pytest.CaptureFixture[str]
+) -> None:
     example = re.findall(r"```python\n(.*?)```", (ROOT / "docs/python.md").read_text(), re.DOTALL)[0]
     names: dict[str, Any] = {}
 

@@ -1,4 +1,4 @@
-"""A change as it is typed: what its plan names to type next, what is asked, and what a refusal says."""
+"""Tests for running a change from the command line: the plan's next command, the prompt and refusal messages."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def fleet(stage: Stage, tmp_path: Path) -> Fleet:
         (["/bin/pvefleet", "snapshot.prune", "@all"], "pvefleet snapshot.prune @all --apply"),
     ],
 )
-def test_a_plan_names_the_command_that_does_it(
+def test_plan_report_names_the_command_that_applies_the_change(
     fleet: Fleet, monkeypatch: pytest.MonkeyPatch, typed: list[str], command: str
 ) -> None:
     monkeypatch.setattr(sys, "argv", typed)
@@ -49,7 +49,7 @@ def test_a_plan_names_the_command_that_does_it(
     assert (report.summary, report.next_command) == ("restart corosync on 3 nodes", command)
 
 
-def test_the_question_says_what_is_done_and_where(
+def test_confirmation_prompt_names_the_action_the_node_and_the_cluster(
     stage: Stage, fleet: Fleet, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     object.__setattr__(fleet.environment, "interactive", True)
@@ -58,25 +58,27 @@ def test_the_question_says_what_is_done_and_where(
     with pytest.raises(Refused, match="canceled at the prompt"):
         run_change(fleet, RestartCorosync(("pve02",)), ChangeOptions())
 
-    said = capsys.readouterr().err
-    assert said.startswith("Plan for lab: restart corosync on pve02, all pre-checks passed\n")
-    assert said.endswith("\nRestart corosync on pve02 (lab)? [y/N] ")
+    stderr = capsys.readouterr().err
+    assert stderr.startswith("Plan for lab: restart corosync on pve02, all pre-checks passed\n")
+    assert stderr.endswith("\nRestart corosync on pve02 (lab)? [y/N] ")
     assert stage.asked == []
 
 
-def test_a_refusal_says_why_and_what_to_look_at(stage: Stage, fleet: Fleet, capsys: pytest.CaptureFixture[str]) -> None:
+def test_refused_change_states_the_reason_and_suggests_a_diagnostic_command(
+    stage: Stage, fleet: Fleet, capsys: pytest.CaptureFixture[str]
+) -> None:
     stage.world.cut.add(("pve02", 1))
 
     with pytest.raises(Refused) as caught:
         run_change(fleet, RestartCorosync(), ChangeOptions(yes=True))
 
-    why = "restart corosync on pve01: corosync link 1 from pve01 to pve02 is down"
-    assert caught.value.message == f"refused, no changes were made: {why}"
+    reason = "restart corosync on pve01: corosync link 1 from pve01 to pve02 is down"
+    assert caught.value.message == f"refused, no changes were made: {reason}"
     assert caught.value.hint == "fab cluster.status"
     assert capsys.readouterr().err == "", "the error is the only statement of the refusal"
 
 
-def test_where_all_is_so_already_nobody_is_asked(fleet: Fleet) -> None:
+def test_change_with_nothing_to_do_succeeds_without_a_prompt(fleet: Fleet) -> None:
     report = run_change(fleet, RestoreExpectedVotes(), ChangeOptions())
 
     assert isinstance(report, PlanReport)
@@ -104,7 +106,7 @@ def test_refusal_by_a_finding_states_its_message_once(
 
 
 @pytest.mark.parametrize("as_json", [False, True])
-def test_impact_is_directly_above_the_prompt(
+def test_impact_of_a_change_is_printed_directly_above_the_confirmation_prompt(
     fleet: Fleet, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], as_json: bool
 ) -> None:
     object.__setattr__(fleet.environment, "interactive", True)

@@ -1,4 +1,4 @@
-"""Somebody sets this machine's clock while it works: only times follow, never durations."""
+"""Tests that a jump of the workstation's wall clock affects timestamps but never durations."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ from tests.support.world import World
 
 @pytest.mark.slow
 @pytest.mark.parametrize("jump", [3600.0, -3600.0])
-def test_a_rolling_restart_goes_on(tmp_path: Path, jump: float) -> None:
+def test_rolling_corosync_restart_completes_although_the_wall_clock_jumps(tmp_path: Path, jump: float) -> None:
     def effects(stage: Stage, name: str, argv: list[str]) -> None:
-        # While it is waited for.
+        # The clock jumps while the run waits for the restart.
         stage.later(1.0, lambda: object.__setattr__(fleet.environment, "set_by", jump))
         restarts(stage, name, argv)
 
@@ -33,11 +33,11 @@ def test_a_rolling_restart_goes_on(tmp_path: Path, jump: float) -> None:
 
 
 @pytest.mark.clocked
-def test_seconds_go_up_evenly_whatever_the_clock_says(monkeypatch: pytest.MonkeyPatch) -> None:
-    here = Environment({}, interactive=False)
-    began = here.monotonic()
-    assert abs(began - here.clock()) < 60
+def test_monotonic_time_is_not_affected_by_a_wall_clock_jump(monkeypatch: pytest.MonkeyPatch) -> None:
+    environment = Environment({}, interactive=False)
+    start = environment.monotonic()
+    assert abs(start - environment.clock()) < 60
 
-    monkeypatch.setattr(time, "time", lambda: began + 3600.0)
+    monkeypatch.setattr(time, "time", lambda: start + 3600.0)
 
-    assert 0 <= here.monotonic() - began < 60
+    assert 0 <= environment.monotonic() - start < 60

@@ -1,4 +1,4 @@
-"""The command as a process of its own, on input that cannot be meant: a sentence and an exit code, no traceback."""
+"""Tests that the pvefleet process answers invalid input with a message and an exit code, never a traceback."""
 
 from __future__ import annotations
 
@@ -30,14 +30,16 @@ def environment_of(hosts: Path) -> dict[str, str]:
     return {"PATH": os.environ["PATH"], "HOME": str(hosts.parent), "PVEFLEET_HOSTS": str(hosts)}
 
 
-def command(hosts: Path, *typed: str | bytes, **more: str) -> tuple[int, str]:
-    """Return the exit code and what is said on standard error."""
-    environment = environment_of(hosts) | more
+def run_pvefleet(hosts: Path, *typed: str | bytes, **variables: str) -> tuple[int, str]:
+    """Run pvefleet, and return its exit code and its standard error."""
+    environment = environment_of(hosts) | variables
     argv = [sys.executable, "-m", "pvefleet", *typed]
-    ran = subprocess.run(argv, cwd=ROOT, env=environment, stdin=subprocess.DEVNULL, capture_output=True, check=False)
-    said = ran.stderr.decode()
-    assert "Traceback" not in said
-    return ran.returncode, said
+    process = subprocess.run(
+        argv, cwd=ROOT, env=environment, stdin=subprocess.DEVNULL, capture_output=True, check=False
+    )
+    stderr = process.stderr.decode()
+    assert "Traceback" not in stderr
+    return process.returncode, stderr
 
 
 @pytest.mark.slow
@@ -50,17 +52,17 @@ def command(hosts: Path, *typed: str | bytes, **more: str) -> tuple[int, str]:
         ("-H", b"caf\xe9", "cluster.status"),
     ],
 )
-def test_an_argument_that_is_no_text_is_refused(hosts: Path, typed: tuple[str | bytes, ...]) -> None:
-    code, said = command(hosts, *typed)
+def test_argument_that_is_not_valid_utf8_is_a_usage_error(hosts: Path, typed: tuple[str | bytes, ...]) -> None:
+    code, stderr = run_pvefleet(hosts, *typed)
 
     assert code == 2
-    assert "an argument is not valid UTF-8: " in said
-    assert r"caf\xe9" in said
+    assert "an argument is not valid UTF-8: " in stderr
+    assert r"caf\xe9" in stderr
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("typed", "says"),
+    ("typed", "message"),
     [
         (("cluster.logs", "--lines", "²"), "--lines must be a number"),
         (("cluster.logs", "--lines", "9" * 5000), "--lines contains a number with more than 1000 digits"),
@@ -69,26 +71,28 @@ def test_an_argument_that_is_no_text_is_refused(hosts: Path, typed: tuple[str | 
         (("-t", "99999999999999999999", "cluster.status"), "--connect-timeout must be between"),
     ],
 )
-def test_numbers_that_nobody_means(hosts: Path, typed: tuple[str, ...], says: str) -> None:
-    code, said = command(hosts, *typed)
+def test_malformed_or_huge_number_in_an_option_is_a_usage_error(
+    hosts: Path, typed: tuple[str, ...], message: str
+) -> None:
+    code, stderr = run_pvefleet(hosts, *typed)
 
     assert code == 2
-    assert says in said
+    assert message in stderr
 
 
 @pytest.mark.parametrize(
-    ("text", "says"),
+    ("text", "message"),
     [
         (f"{HOSTS}port = {'9' * 5000}", "hosts.toml: line 3: port: number is too large (5000 digits)"),
         (f"{HOSTS}[clusters.one.policy]\nconnect_seconds = 1e300", "connect_seconds: must be at most 86400"),
     ],
 )
-def test_a_hosts_toml_that_nobody_means(hosts: Path, text: str, says: str) -> None:
+def test_huge_number_in_hosts_toml_is_a_usage_error(hosts: Path, text: str, message: str) -> None:
     hosts.write_text(text)
-    code, said = command(hosts, "cluster.status")
+    code, stderr = run_pvefleet(hosts, "cluster.status")
 
     assert code == 2
-    assert says in said
+    assert message in stderr
 
 
 PROGRAMS = [("-m", "pvefleet"), (str(Path(sys.executable).with_name("fab")),)]
@@ -96,9 +100,11 @@ PROGRAMS = [("-m", "pvefleet"), (str(Path(sys.executable).with_name("fab")),)]
 
 @pytest.mark.slow
 @pytest.mark.parametrize("program", PROGRAMS, ids=["pvefleet", "fab"])
-def test_nodes_are_words_and_one_command_line_says_one_thing_of_them(hosts: Path, program: tuple[str, ...]) -> None:
+def test_invalid_or_conflicting_node_arguments_are_usage_errors_in_both_programs(
+    hosts: Path, program: tuple[str, ...]
+) -> None:
     name = "python3 -m pvefleet" if "-m" in program else "fab"
-    for typed, says in {
+    for typed, message in {
         "cluster.join pve01 pve09": "node 'pve09' is not defined",
         "-H pve01 cluster.join pve09": "node 'pve09' is not defined",
         "-H @one cluster.logs pve01 --lines x": "--lines must be a number",
@@ -108,43 +114,43 @@ def test_nodes_are_words_and_one_command_line_says_one_thing_of_them(hosts: Path
         "-H pve01 cluster.status -- uptime -p": f"{name} -H pve01 cluster.exec -- uptime -p",
     }.items():
         argv = [sys.executable, *program, *typed.split()]
-        ran = subprocess.run(argv, cwd=ROOT, env=environment_of(hosts), capture_output=True, text=True, check=False)
+        process = subprocess.run(argv, cwd=ROOT, env=environment_of(hosts), capture_output=True, text=True, check=False)
 
-        assert (ran.returncode, ran.stdout) == (2, "")
-        assert says in ran.stderr
+        assert (process.returncode, process.stdout) == (2, "")
+        assert message in process.stderr
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
-def test_an_interrupt_before_the_task_runs_ends_with_130(tmp_path: Path, program: tuple[str, ...]) -> None:
-    """A hosts.toml that somebody is still to write into keeps it there."""
+def test_sigint_before_the_task_starts_exits_silently_with_130(tmp_path: Path, program: tuple[str, ...]) -> None:
+    """hosts.toml is a FIFO that receives no data, so the process blocks before the task starts."""
     hosts = tmp_path / "hosts.toml"
     os.mkfifo(hosts)
-    ran = subprocess.Popen(
+    process = subprocess.Popen(
         [sys.executable, *program, "cluster.status"], cwd=ROOT, env=environment_of(hosts), stderr=subprocess.PIPE
     )
-    # It waits for a writer; whoever opens the other end does so once it is there.
+    # Opening the FIFO for writing blocks until the process has opened it for reading.
     writer = os.open(hosts, os.O_WRONLY)
-    while "pipe_read" not in Path(f"/proc/{ran.pid}/wchan").read_text():
-        assert ran.poll() is None
-    ran.send_signal(signal.SIGINT)
+    while "pipe_read" not in Path(f"/proc/{process.pid}/wchan").read_text():
+        assert process.poll() is None
+    process.send_signal(signal.SIGINT)
 
-    _, said = ran.communicate(timeout=HANGS)
+    _, stderr = process.communicate(timeout=HANGS)
     os.close(writer)
-    assert (ran.returncode, said) == (130, b"")
+    assert (process.returncode, stderr) == (130, b"")
 
 
 @pytest.mark.slow
-def test_a_home_that_nobody_has(hosts: Path) -> None:
+def test_path_in_the_home_of_an_unknown_user_is_a_usage_error(hosts: Path) -> None:
     for typed in (("cluster.check", "--waivers"), ("-H", "pve01", "cluster.backup", "--to")):
-        code, said = command(hosts, *typed, "~no-such-user/file")
+        code, stderr = run_pvefleet(hosts, *typed, "~no-such-user/file")
 
         assert code == 2
-        assert "cannot expand ~no-such-user" in said
+        assert "cannot expand ~no-such-user" in stderr
 
 
 @pytest.mark.slow
-def test_without_a_standard_input(hosts: Path) -> None:
-    ran = subprocess.run(
+def test_cluster_status_runs_normally_with_a_closed_stdin(hosts: Path) -> None:
+    process = subprocess.run(
         ["sh", "-c", 'exec "$@" <&-', "sh", sys.executable, "-m", "pvefleet", "cluster.status"],
         cwd=ROOT,
         env=environment_of(hosts),
@@ -152,26 +158,26 @@ def test_without_a_standard_input(hosts: Path) -> None:
         check=False,
     )
 
-    assert (ran.returncode, ran.stderr) == (11, b"")
+    assert (process.returncode, process.stderr) == (11, b"")
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root can be somebody else")
-def test_a_user_without_a_name() -> None:
+@pytest.mark.skipif(os.geteuid() != 0, reason="only root can switch to another user")
+def test_user_id_without_a_passwd_entry_gets_a_numeric_name_and_a_default_home() -> None:
     program = """
 from pvefleet.fleet.environment import current_environment
 from pvefleet.fleet.local import LocalNode
 print(current_environment().user(), LocalNode("pve01").run(("sh", "-c", "echo $HOME"), timeout=1800).text, end="")
 """
-    ran = subprocess.run(
+    process = subprocess.run(
         [sys.executable, "-c", program], cwd=ROOT, env={}, user=54321, capture_output=True, text=True, check=False
     )
 
-    assert (ran.stdout, ran.stderr) == ("54321 /\n", "")
+    assert (process.stdout, process.stderr) == ("54321 /\n", "")
 
 
-def test_a_password_may_be_any_bytes(hosts: Path) -> None:
-    """It comes as far as the node, whose host key nobody knows."""
-    ran = subprocess.run(
+def test_backup_password_on_stdin_does_not_have_to_be_valid_utf8(hosts: Path) -> None:
+    """The command gets past the password and fails only at the node, whose host key is not pinned."""
+    process = subprocess.run(
         [
             sys.executable,
             "-m",
@@ -190,4 +196,4 @@ def test_a_password_may_be_any_bytes(hosts: Path) -> None:
         check=False,
     )
 
-    assert (ran.returncode, ran.stderr) == (11, b"")
+    assert (process.returncode, process.stderr) == (11, b"")

@@ -1,4 +1,4 @@
-"""What stands behind a task, as Invoke's own parser takes it: nodes as words, --help anywhere, options said twice."""
+"""Tests for rewriting a command line for Invoke's parser: positional arguments, ``--help`` and repeated values."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from pvefleet.core.errors import UsageError
 CORE = list(SshProgram(lambda: ns).initial_context.args.values())
 
 
-def put(line: str, hosts: str = "") -> str:
+def rewrite(line: str, hosts: str = "") -> str:
     return " ".join(rewrite_for_invoke(line.split(), ns, CORE, hosts))
 
 
 @pytest.mark.parametrize(
-    ("typed", "taken"),
+    ("typed", "rewritten"),
     [
         ("cluster.join pve04 pve05 --plan", "cluster.join --node pve04,pve05 --plan"),
         ("cluster.join --plan pve04,pve05 pve06", "cluster.join --node pve04,pve05,pve06 --plan"),
@@ -36,12 +36,12 @@ def put(line: str, hosts: str = "") -> str:
         ("run.undo --yes", "run.undo --yes"),
     ],
 )
-def test_words_stand_for_options(typed: str, taken: str) -> None:
-    assert put(typed) == taken
+def test_positional_arguments_are_rewritten_as_named_options(typed: str, rewritten: str) -> None:
+    assert rewrite(typed) == rewritten
 
 
 @pytest.mark.parametrize(
-    ("typed", "taken"),
+    ("typed", "rewritten"),
     [
         ("status", "cluster.status"),
         ("--json status --wide", "cluster.status --json --wide"),
@@ -56,15 +56,15 @@ def test_words_stand_for_options(typed: str, taken: str) -> None:
         ("nope status", "nope status"),
     ],
 )
-def test_the_first_task_may_be_two_words_and_follow_its_options(typed: str, taken: str) -> None:
-    assert put(typed) == taken
+def test_first_task_name_may_be_split_into_two_words_and_may_follow_its_options(typed: str, rewritten: str) -> None:
+    assert rewrite(typed) == rewritten
 
 
-def test_every_task_can_be_typed_as_two_words() -> None:
-    assert [name for name in ns.task_names if put(name.replace(".", " ")) != name] == []
+def test_every_task_name_can_be_typed_with_a_space_instead_of_the_dot() -> None:
+    assert [name for name in ns.task_names if rewrite(name.replace(".", " ")) != name] == []
 
 
-def test_dry_run_is_a_name_of_every_plan_option() -> None:
+def test_dry_run_is_an_alias_of_the_plan_option_in_every_task() -> None:
     options = {name: {option.name: option.names for option in ns[name].get_arguments()} for name in ns.task_names}
     with_plan = {name for name, found in options.items() if "plan" in found}
 
@@ -72,17 +72,17 @@ def test_dry_run_is_a_name_of_every_plan_option() -> None:
     assert {options[name]["plan"] for name in with_plan} == {("plan", "dry-run")}
 
 
-def test_a_task_begins_where_the_one_before_needs_no_word() -> None:
-    assert put("node.prepare pve01 pve02 cluster.status --json") == (
+def test_task_name_starts_a_second_task_only_if_the_first_has_all_its_arguments() -> None:
+    assert rewrite("node.prepare pve01 pve02 cluster.status --json") == (
         "node.prepare --node pve01,pve02 cluster.status --json"
     )
-    assert put("snapshot.create 100 run.list run.list") == "snapshot.create --guests 100 --name run.list run.list"
+    assert rewrite("snapshot.create 100 run.list run.list") == "snapshot.create --guests 100 --name run.list run.list"
 
 
-def test_whoever_has_named_the_nodes_before_need_not_do_so_again() -> None:
-    assert put("node.power off", "pve02") == put("node.power off -H pve02").replace(" -H pve02", "")
-    assert put("node.power off", "pve02") == "node.power --action off"
-    assert put("node.power pve02 off", "pve02") == "node.power --node pve02 --action off"
+def test_positional_node_may_be_omitted_if_the_hosts_option_names_it() -> None:
+    assert rewrite("node.power off", "pve02") == rewrite("node.power off -H pve02").replace(" -H pve02", "")
+    assert rewrite("node.power off", "pve02") == "node.power --action off"
+    assert rewrite("node.power pve02 off", "pve02") == "node.power --node pve02 --action off"
 
 
 @pytest.mark.parametrize(
@@ -93,47 +93,47 @@ def test_whoever_has_named_the_nodes_before_need_not_do_so_again() -> None:
         "cluster.join pve04 pve05 --node pve05,pve04",
     ],
 )
-def test_what_is_said_twice_may_agree(typed: str) -> None:
+def test_value_may_be_given_both_as_argument_and_as_option_if_they_agree(typed: str) -> None:
     words = typed.split()
-    options = words[next(at for at, word in enumerate(words) if word.startswith("--")) :]
+    options = words[next(index for index, word in enumerate(words) if word.startswith("--")) :]
 
-    assert put(typed).endswith(" ".join(options))
-    assert put(typed).split().count(options[0]) == 1
+    assert rewrite(typed).endswith(" ".join(options))
+    assert rewrite(typed).split().count(options[0]) == 1
 
 
 @pytest.mark.parametrize(
-    ("typed", "says"),
+    ("typed", "message"),
     [
         ("guest.failover pve02 --lost pve03", "guest.failover: the argument pve02 conflicts with --lost pve03"),
         ("guest.migrate 100 pve03 --to=pve02", "guest.migrate: the argument pve03 conflicts with --to pve02"),
         ("cluster.join pve04 --node pve05", "cluster.join: the argument pve04 conflicts with --node pve05"),
     ],
 )
-def test_else_it_is_refused(typed: str, says: str) -> None:
+def test_positional_argument_that_conflicts_with_its_option_is_a_usage_error(typed: str, message: str) -> None:
     with pytest.raises(UsageError) as caught:
-        put(typed)
+        rewrite(typed)
 
-    assert caught.value.message == says
+    assert caught.value.message == message
 
 
 @pytest.mark.parametrize("flag", ["--help", "-h"])
-def test_help_is_no_word(flag: str) -> None:
-    """Invoke takes it for one that is missing: then none is."""
-    assert put(f"snapshot.create 100 {flag}") == f"snapshot.create --guests 100 --name ? {flag}"
-    assert put(f"cluster.join pve04 {flag}") == f"cluster.join --node pve04 {flag}"
+def test_help_flag_is_not_consumed_as_a_positional_argument(flag: str) -> None:
+    """Invoke would use the flag as the value of a missing argument, so the rewrite inserts a placeholder."""
+    assert rewrite(f"snapshot.create 100 {flag}") == f"snapshot.create --guests 100 --name ? {flag}"
+    assert rewrite(f"cluster.join pve04 {flag}") == f"cluster.join --node pve04 {flag}"
 
 
-def test_nor_is_an_option_that_there_is_not() -> None:
-    assert put("explain --jsn") == "explain --code ? --jsn"
+def test_unknown_option_is_not_consumed_as_a_positional_argument() -> None:
+    assert rewrite("explain --jsn") == "explain --code ? --jsn"
 
 
 @pytest.mark.parametrize(
     "typed",
     ["cluster.stauts pve01", "--jsn", "lab.up --nodes 3", "cluster.status pve01", "cluster.status --jsn", ""],
 )
-def test_what_is_not_ours_or_not_there_is_left_to_invoke(typed: str) -> None:
-    assert put(typed) == typed
+def test_unknown_tasks_unknown_arguments_and_lab_tasks_reach_invoke_unchanged(typed: str) -> None:
+    assert rewrite(typed) == typed
 
 
-def test_an_option_that_there_is_not_comes_before_the_word_behind_it() -> None:
-    assert put("cluster.status pve01 --replai x") == "cluster.status --replai pve01 x"
+def test_unknown_option_is_moved_before_unexpected_positional_arguments() -> None:
+    assert rewrite("cluster.status pve01 --replai x") == "cluster.status --replai pve01 x"

@@ -1,4 +1,7 @@
-"""What a shell proposes: tasks, options, and names from hosts.toml and earlier reports. No node is asked for it."""
+"""Tests for shell completion of tasks, options and names.
+
+The names come from hosts.toml and from earlier reports. Completion never contacts a node.
+"""
 
 from __future__ import annotations
 
@@ -78,11 +81,15 @@ def environment(tmp_path: Path) -> Environment:
         ("fab cluster.check --waivers ", ""),
     ],
 )
-def test_what_may_come_next(environment: Environment, line: str, proposed: str) -> None:
+def test_completion_offers_the_tasks_options_and_names_valid_at_the_cursor(
+    environment: Environment, line: str, proposed: str
+) -> None:
     assert " ".join(completions(line, ns, CORE, environment)) == proposed
 
 
-def test_reports_leave_names_behind(tmp_path: Path, environment: Environment) -> None:
+def test_completion_offers_guest_and_snapshot_names_cached_by_earlier_reports(
+    tmp_path: Path, environment: Environment
+) -> None:
     fleet = fleet_on(staged(tmp_path / "stage", world()), tmp_path / "state")
     assert completions("fab snapshot.unlock ", ns, CORE, environment) == []
 
@@ -100,7 +107,9 @@ def test_reports_leave_names_behind(tmp_path: Path, environment: Environment) ->
     assert proposed("fab snapshot.rollback 102 ") == ""
 
 
-def test_runs_are_those_that_were_listed_and_those_of_this_machine(environment: Environment, tmp_path: Path) -> None:
+def test_completion_offers_run_ids_from_run_list_and_from_the_local_state_directory(
+    environment: Environment, tmp_path: Path
+) -> None:
     (tmp_path / "state/runs/20261125-1").mkdir(parents=True)
     row = RunRow("20261124-1", "cluster.join", RunState.DONE, "root@here", "", (1, 1), 0)
     cache_report_names(environment, "lab", RunListReport("lab", (row,), (), (), all_unread=False))
@@ -109,11 +118,13 @@ def test_runs_are_those_that_were_listed_and_those_of_this_machine(environment: 
     assert completions("fab run.show ", ns, CORE, environment) == ["20261124-1", "20261125-1"]
 
 
-@pytest.mark.parametrize("kept", ["", "{", "[]", '{"guests": 5}', '{"what": {}}', "\udcff"])
-def test_a_file_that_is_not_ours_is_no_error(environment: Environment, tmp_path: Path, kept: str) -> None:
+@pytest.mark.parametrize("content", ["", "{", "[]", '{"guests": 5}', '{"what": {}}', "\udcff"])
+def test_corrupt_completion_cache_is_ignored_and_then_replaced(
+    environment: Environment, tmp_path: Path, content: str
+) -> None:
     file = tmp_path / "state/names/lab.json"
     file.parent.mkdir(parents=True)
-    file.write_text(kept, errors="surrogateescape")
+    file.write_text(content, errors="surrogateescape")
     assert load_known_names(environment, ["lab"]) == KnownNames()
 
     row = RunRow("20261124-1", "cluster.join", RunState.DONE, "root@here", "", (1, 1), 0)
@@ -122,7 +133,7 @@ def test_a_file_that_is_not_ours_is_no_error(environment: Environment, tmp_path:
     assert [path.name for path in file.parent.iterdir()] == ["lab.json"]
 
 
-def test_nor_is_a_folder_that_cannot_be_made(tmp_path: Path) -> None:
+def test_completion_cache_is_skipped_if_its_directory_cannot_be_created(tmp_path: Path) -> None:
     (tmp_path / "state").write_text("no folder can be made here")
     environment = Environment({"PVEFLEET_STATE": str(tmp_path / "state")}, interactive=False)
     row = RunRow("20261124-1", "cluster.join", RunState.DONE, "root@here", "", (1, 1), 0)
@@ -166,28 +177,32 @@ FISH = 'fab completion fish | source; complete -C "$argv[1]"'
     ],
 )
 @pytest.mark.clocked
-def test_a_shell_asks_the_program(environment: Environment, shell: str, script: str, answers: list[str]) -> None:
-    found = shutil.which(shell)
-    if found is None:
-        pytest.skip(f"there is no {shell} here")
+def test_completion_script_gets_its_candidates_from_fab_in_bash_zsh_and_fish(
+    environment: Environment, shell: str, script: str, answers: list[str]
+) -> None:
+    shell_path = shutil.which(shell)
+    if shell_path is None:
+        pytest.skip(f"{shell} is not installed")
     home = Path(environment.variables["PVEFLEET_HOSTS"]).parent
     for line, answer in zip(LINES, answers, strict=True):
-        argv = [found, "-c", script, *(["x"] if shell != "fish" else []), line]
+        argv = [shell_path, "-c", script, *(["x"] if shell != "fish" else []), line]
         variables = {"PATH": f"{FAB.parent}:{os.environ['PATH']}", "HOME": str(home), **environment.variables}
-        ran = subprocess.run(argv, cwd=ROOT, env=variables, capture_output=True, text=True, timeout=60, check=False)
+        process = subprocess.run(argv, cwd=ROOT, env=variables, capture_output=True, text=True, timeout=60, check=False)
 
-        assert (ran.stdout, ran.stderr) == (answer, "")
+        assert (process.stdout, process.stderr) == (answer, "")
 
 
 @pytest.mark.alone
-def test_it_takes_little_longer_than_with_an_empty_fabfile(environment: Environment, tmp_path: Path) -> None:
+def test_completion_takes_less_than_one_and_a_half_times_that_of_an_empty_fabfile(
+    environment: Environment, tmp_path: Path
+) -> None:
     (tmp_path / "fabfile.py").touch()
-    taken: dict[Path, list[float]] = {tmp_path: [], ROOT: []}
+    durations: dict[Path, list[float]] = {tmp_path: [], ROOT: []}
     for _ in range(10):
-        for folder, times in taken.items():
-            began = time.perf_counter()
+        for directory, times in durations.items():
+            start = time.perf_counter()
             argv = [FAB, "--complete", "--", "fab cluster.join "]
-            subprocess.run(argv, cwd=folder, env=dict(environment.variables), capture_output=True, check=True)
-            times.append(time.perf_counter() - began)
+            subprocess.run(argv, cwd=directory, env=dict(environment.variables), capture_output=True, check=True)
+            times.append(time.perf_counter() - start)
 
-    assert median(taken[ROOT]) < 1.5 * median(taken[tmp_path])
+    assert median(durations[ROOT]) < 1.5 * median(durations[tmp_path])

@@ -13,49 +13,53 @@ from pvefleet.core.errors import Refused
 from pvefleet.fleet.environment import Environment
 from pvefleet.views.prompt import ask_yes
 
-WANTED = "pve03 is off"
+CONFIRMATION_TEXT = "pve03 is off"
 
 
-def with_option(confirm: str, *alternatives: str) -> str:
+def confirm_with_option(confirm: str, *alternatives: str) -> str:
     script = Environment({}, interactive=False)
     return require_confirmation_text(
-        WANTED, "fail over", confirm=confirm, environment=script, alternatives=alternatives
+        CONFIRMATION_TEXT, "fail over", confirm=confirm, environment=script, alternatives=alternatives
     )
 
 
-def at_the_prompt(monkeypatch: pytest.MonkeyPatch, *answers: str) -> str:
+def confirm_at_prompt(monkeypatch: pytest.MonkeyPatch, *answers: str) -> str:
     monkeypatch.setattr(sys, "stdin", io.StringIO("".join(f"{answer}\n" for answer in answers)))
-    return require_confirmation_text(WANTED, "fail over", confirm="", environment=Environment({}, interactive=True))
+    return require_confirmation_text(
+        CONFIRMATION_TEXT, "fail over", confirm="", environment=Environment({}, interactive=True)
+    )
 
 
 @pytest.mark.parametrize("text", ["pve03 is off", "PVE03 Is Off", " pve03  is\toff ", "pve03isoff"])
-def test_spacing_and_case_are_ignored(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
-    assert with_option(text) == at_the_prompt(monkeypatch, text) == WANTED
+def test_confirmation_text_matches_regardless_of_spacing_and_case(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
+    assert confirm_with_option(text) == confirm_at_prompt(monkeypatch, text) == CONFIRMATION_TEXT
 
 
 @pytest.mark.parametrize("text", ["pve02 is off", "pve03", "yes", " ", "pve03 is off, lose 5 s"])
-def test_any_other_text_is_refused(text: str) -> None:
+def test_confirm_option_is_refused_if_it_does_not_match_the_confirmation_text(text: str) -> None:
     with pytest.raises(Refused, match="does not match the confirmation text 'pve03 is off'"):
-        with_option(text, "pve03 is off, lose 4 s")
+        confirm_with_option(text, "pve03 is off, lose 4 s")
 
 
-def test_text_of_an_older_release_is_accepted() -> None:
-    assert with_option("pve03 is off, lose 4s", "pve03 is off, lose 4 s") == WANTED
+def test_confirmation_text_of_an_older_release_is_still_accepted() -> None:
+    assert confirm_with_option("pve03 is off, lose 4s", "pve03 is off, lose 4 s") == CONFIRMATION_TEXT
 
 
-def test_third_attempt_is_accepted(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
-    assert at_the_prompt(monkeypatch, "y", "yes", WANTED) == WANTED
+def test_confirmation_prompt_accepts_the_correct_text_on_the_third_attempt(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert confirm_at_prompt(monkeypatch, "y", "yes", CONFIRMATION_TEXT) == CONFIRMATION_TEXT
     assert "1 attempt left" in capsys.readouterr().err
 
 
-def test_there_is_no_fourth_attempt(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_confirmation_prompt_refuses_after_three_wrong_answers(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(Refused, match="'c' does not match"):
-        at_the_prompt(monkeypatch, "a", "b", "c", WANTED)
+        confirm_at_prompt(monkeypatch, "a", "b", "c", CONFIRMATION_TEXT)
 
 
-def test_empty_answer_cancels_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_empty_answer_at_the_confirmation_prompt_cancels_immediately(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(Refused, match="canceled at the prompt"):
-        at_the_prompt(monkeypatch, "", WANTED)
+        confirm_at_prompt(monkeypatch, "", CONFIRMATION_TEXT)
 
 
 class Terminal(io.StringIO):
@@ -63,7 +67,7 @@ class Terminal(io.StringIO):
         return 2
 
 
-def test_long_question_is_broken_between_words(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_long_confirmation_question_wraps_between_words_at_the_terminal_width(monkeypatch: pytest.MonkeyPatch) -> None:
     terminal = Terminal()
     monkeypatch.setattr(sys, "stderr", terminal)
     monkeypatch.setattr(sys, "stdin", io.StringIO("y\n"))

@@ -1,4 +1,4 @@
-"""run.resume, run.undo and run.clean with the ID of a run that closed itself after a failure."""
+"""Tests for run.resume, run.undo and run.clean with the ID of a run that closed itself after a failure."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ YES = ChangeOptions(yes=True)
 SET_RESTARTS = SetGuests("102", options=(("max_restart", "3"),))
 
 
-def fail(stage: Stage, procedure: Any, options: ChangeOptions = YES) -> tuple[Fleet, str]:
+def make_failed_run(stage: Stage, procedure: Any, options: ChangeOptions = YES) -> tuple[Fleet, str]:
     """Run a procedure while native commands have no effect, and return the fleet and the ID of the closed run."""
     fleet = fleet_on(stage, stage.root / "state")
     effects, stage.effects = stage.effects, lambda *_: None
@@ -36,10 +36,10 @@ def fail(stage: Stage, procedure: Any, options: ChangeOptions = YES) -> tuple[Fl
     return fleet, report.id
 
 
-def test_resume_with_the_id_plans_the_change_again_and_carries_it_out(tmp_path: Path) -> None:
+def test_resume_with_the_id_of_a_failed_run_plans_and_applies_the_change_again(tmp_path: Path) -> None:
     creation = CHANGES["replication.create"]
     stage = creation.stage(tmp_path)
-    fleet, failed = fail(stage, creation.procedure)
+    fleet, failed = make_failed_run(stage, creation.procedure)
 
     report = resume_run(fleet, failed, YES)
 
@@ -51,7 +51,7 @@ def test_resume_with_the_id_plans_the_change_again_and_carries_it_out(tmp_path: 
 @pytest.mark.slow
 def test_resume_without_an_id_does_not_repeat_a_closed_run(tmp_path: Path) -> None:
     stage = staged(tmp_path)
-    fleet, _ = fail(stage, SET_RESTARTS)
+    fleet, _ = make_failed_run(stage, SET_RESTARTS)
 
     report = resume_run(fleet, "", YES)
 
@@ -60,10 +60,12 @@ def test_resume_without_an_id_does_not_repeat_a_closed_run(tmp_path: Path) -> No
 
 
 @pytest.mark.slow
-def test_repeated_change_asks_for_its_typed_confirmation_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_resume_of_a_failed_run_asks_for_the_confirmation_text_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(SetGuests, "confirmation_text", lambda _self, _premise: "vm:102")
     stage = staged(tmp_path)
-    fleet, failed = fail(stage, SET_RESTARTS, ChangeOptions(confirm="vm:102"))
+    fleet, failed = make_failed_run(stage, SET_RESTARTS, ChangeOptions(confirm="vm:102"))
 
     with pytest.raises(Refused, match="cannot ask for the confirmation text"):
         resume_run(fleet, failed, YES)
@@ -106,7 +108,7 @@ def test_resume_repeats_only_the_check_when_all_commands_had_succeeded(tmp_path:
 def test_undo_reverts_the_latest_failed_run(tmp_path: Path) -> None:
     stage = staged(tmp_path)
     assert isinstance(stage.world, HaCluster)
-    fleet, failed = fail(stage, SET_RESTARTS)
+    fleet, failed = make_failed_run(stage, SET_RESTARTS)
     stage.world.ha_manager("set", "vm:102", "--max_restart=3")
 
     report = undo_run(fleet, failed, YES)
@@ -119,7 +121,7 @@ def test_undo_reverts_the_latest_failed_run(tmp_path: Path) -> None:
 @pytest.mark.slow
 def test_undo_refuses_a_failed_run_after_a_later_change(tmp_path: Path) -> None:
     stage = staged(tmp_path)
-    fleet, failed = fail(stage, SET_RESTARTS)
+    fleet, failed = make_failed_run(stage, SET_RESTARTS)
     later = run_change(fleet, SetGuests("102", options=(("max_restart", "5"),)), YES)
     assert isinstance(later, RunReport)
 
@@ -129,6 +131,6 @@ def test_undo_refuses_a_failed_run_after_a_later_change(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_clean_of_a_failed_run_that_closed_itself_succeeds(tmp_path: Path) -> None:
-    fleet, failed = fail(staged(tmp_path), SET_RESTARTS)
+    fleet, failed = make_failed_run(staged(tmp_path), SET_RESTARTS)
 
     assert clean_run(fleet, failed, YES).exit_code is ExitCode.OK

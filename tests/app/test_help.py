@@ -1,4 +1,4 @@
-"""Help where one looks for it: with each task, for a group of them, and where something is misspelt."""
+"""Tests for the help of tasks and command groups, and for the hints after a mistyped command line."""
 
 from __future__ import annotations
 
@@ -19,54 +19,61 @@ from tests.support.presented import present
 from tests.support.waiting import HANGS
 
 ROOT = Path(__file__).resolve().parents[2]
-WORDS = [name for name in ns.task_names if ns[name].positional]
+TASKS_WITH_ARGUMENTS = [name for name in ns.task_names if ns[name].positional]
 
 
-def helped(*argv: str) -> str:
-    ran = subprocess.run([sys.executable, *argv], cwd=ROOT, capture_output=True, text=True, timeout=HANGS, check=False)
-    assert (ran.returncode, ran.stderr) == (0, "")
-    return ran.stdout
+def help_output(*argv: str) -> str:
+    result = subprocess.run(
+        [sys.executable, *argv], cwd=ROOT, capture_output=True, text=True, timeout=HANGS, check=False
+    )
+    assert (result.returncode, result.stderr) == (0, "")
+    return result.stdout
 
 
 def first_line(task: str) -> str:
     return (ns[task].__doc__ or "").partition("\n")[0]
 
 
-@pytest.mark.parametrize("task", [*WORDS, "cluster.status"])
-def test_a_task_that_takes_words_shows_its_help_without_them(task: str) -> None:
-    ran = pvefleet(task, "--help")
+@pytest.mark.parametrize("task", [*TASKS_WITH_ARGUMENTS, "cluster.status"])
+def test_task_help_is_shown_without_the_required_positional_arguments(task: str) -> None:
+    result = pvefleet(task, "--help")
 
-    assert (ran.exit, ran.err) == (0, "")
-    assert first_line(task) in ran.out
+    assert (result.exit, result.err) == (0, "")
+    assert first_line(task) in result.out
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("program", ["fab", "inv"])
-def test_so_it_does_beside_a_word_and_by_its_short_name(program: str) -> None:
+def test_stock_fab_and_inv_show_task_help_although_arguments_are_missing(program: str) -> None:
     command = str(Path(sys.executable).with_name(program))
 
-    assert first_line("cluster.expected") in helped(command, "cluster.expected", "-h")
+    assert first_line("cluster.expected") in help_output(command, "cluster.expected", "-h")
     if program == "fab":
-        assert first_line("snapshot.create") in helped(command, "snapshot.create", "100", "--help")
+        assert first_line("snapshot.create") in help_output(command, "snapshot.create", "100", "--help")
 
 
-def test_a_group_alone_lists_its_tasks() -> None:
-    assert f"  snapshot.rollback  {first_line('snapshot.rollback')}\n" in helped("-m", "pvefleet", "snapshot")
+def test_command_group_name_without_a_task_lists_the_tasks_of_the_group() -> None:
+    assert f"  snapshot.rollback  {first_line('snapshot.rollback')}\n" in help_output("-m", "pvefleet", "snapshot")
 
 
-def test_every_task_is_in_a_list_and_each_list_on_a_screen() -> None:
-    found = tasks_by_group(ns)
-    assert sorted([*ns.tasks, *(task for tasks in found.values() for task in tasks)]) == sorted(ns.task_names)
-    named = {f"{group}.{task}" for group, about in SUBJECTS.items() for some in about.values() for task in some.split()}
+def test_every_task_is_in_a_help_listing_and_each_listing_fits_on_one_screen() -> None:
+    groups = tasks_by_group(ns)
+    assert sorted([*ns.tasks, *(task for tasks in groups.values() for task in tasks)]) == sorted(ns.task_names)
+    named = {
+        f"{group}.{task}"
+        for group, subjects in SUBJECTS.items()
+        for task_names in subjects.values()
+        for task in task_names.split()
+    }
     assert named < set(ns.task_names)
 
-    for name in ("", *found):
+    for name in ("", *groups):
         out = io.StringIO()
         present(task_list(ns, name), as_json=False, out=out, width=80)
         assert 3 < out.getvalue().count("\n") < 24, name
 
 
-def test_a_list_that_there_is_not_is_answered_with_one_that_there_is() -> None:
+def test_help_for_a_misspelled_command_group_suggests_the_closest_group() -> None:
     with pytest.raises(UsageError) as caught:
         task_list(ns, "cluser")
 
@@ -93,19 +100,19 @@ def test_a_list_that_there_is_not_is_answered_with_one_that_there_is() -> None:
     ],
 )
 def test_an_invalid_command_line_gets_an_error_and_a_hint(program: str, typed: str, message: str, hint: str) -> None:
-    ran = run(program, *typed.split(), env={})
+    result = run(program, *typed.split(), env={})
 
-    assert (ran.exit, ran.out, ran.err.splitlines()[0]) == (1, "", f"error: {message}")
-    assert " ".join(ran.err.split()).endswith(hint.format(program))
+    assert (result.exit, result.out, result.err.splitlines()[0]) == (1, "", f"error: {message}")
+    assert " ".join(result.err.split()).endswith(hint.format(program))
 
 
 @pytest.mark.parametrize("typed", [(), ("--help",), ("-h",), ("help",)], ids=str)
 def test_the_main_help_lists_every_command_and_exit_code_in_80_columns(typed: tuple[str, ...]) -> None:
-    ran = pvefleet(*typed, columns=200)
-    words = set(ran.out.replace(",", " ").split())
+    result = pvefleet(*typed, columns=200)
+    words = set(result.out.replace(",", " ").split())
 
-    assert (ran.exit, ran.err) == (0, "")
-    assert max(map(len, ran.out.splitlines())) <= 80
+    assert (result.exit, result.err) == (0, "")
+    assert max(map(len, result.out.splitlines())) <= 80
     assert {part for name in ns.task_names for part in name.split(".")} <= words
     assert {"demo", "lab", "--dry-run", *(str(int(code)) for code in ExitCode)} <= words
     assert not {"--write-pyc", "--pty", "--dry"} & words
@@ -114,32 +121,32 @@ def test_the_main_help_lists_every_command_and_exit_code_in_80_columns(typed: tu
 @pytest.mark.parametrize("program", ["pvefleet", "fab"])
 @pytest.mark.parametrize("typed", ["help node reboot", "help node.reboot", "--help node reboot", "node reboot -h"])
 def test_the_help_of_a_task_uses_the_name_that_the_program_was_started_with(program: str, typed: str) -> None:
-    ran = run(program, *typed.split(), env={})
+    result = run(program, *typed.split(), env={})
 
-    assert (ran.exit, ran.err) == (0, "")
-    assert ran.out.startswith(f"Usage: {program} node.reboot ")
-    assert set(re.findall(r"(\w+) node\.reboot ", ran.out)) == {program}
+    assert (result.exit, result.err) == (0, "")
+    assert result.out.startswith(f"Usage: {program} node.reboot ")
+    assert set(re.findall(r"(\w+) node\.reboot ", result.out)) == {program}
 
 
 @pytest.mark.parametrize("typed", ["--version", "version", "status --version"])
-def test_the_version_is_printed_and_no_task_runs(typed: str) -> None:
-    ran = pvefleet(*typed.split())
+def test_version_option_prints_the_version_and_runs_no_task(typed: str) -> None:
+    result = pvefleet(*typed.split())
 
-    assert (ran.exit, ran.out.splitlines()[0], ran.err) == (0, f"pvefleet {VERSION}", "")
+    assert (result.exit, result.out.splitlines()[0], result.err) == (0, f"pvefleet {VERSION}", "")
 
 
-def test_a_command_for_nodes_without_its_task_is_refused_before_anything_connects() -> None:
+def test_remote_command_without_cluster_exec_is_refused_with_the_correct_command_line() -> None:
     fab = Path(sys.executable).with_name("fab")
-    ran = subprocess.run([fab, "-H", "pve01", "--", "uptime", "-p"], capture_output=True, text=True, check=False)
+    result = subprocess.run([fab, "-H", "pve01", "--", "uptime", "-p"], capture_output=True, text=True, check=False)
 
-    assert (ran.returncode, ran.stdout) == (2, "")
-    assert ran.stderr.endswith("  hint: fab -H pve01 cluster.exec -- uptime -p\n")
+    assert (result.returncode, result.stdout) == (2, "")
+    assert result.stderr.endswith("  hint: fab -H pve01 cluster.exec -- uptime -p\n")
 
 
 @pytest.mark.slow
-def test_stock_fab_lists_a_group_by_its_name_alone() -> None:
+def test_stock_fab_lists_the_tasks_of_a_group_when_given_only_the_group_name() -> None:
     fab = str(Path(sys.executable).with_name("fab"))
 
-    assert f"  snapshot.rollback  {first_line('snapshot.rollback')}\n" in helped(fab, "snapshot")
-    # In a pipe every task has a line of its own.
-    assert "  snapshot.rollback " in helped(fab, "--list")
+    assert f"  snapshot.rollback  {first_line('snapshot.rollback')}\n" in help_output(fab, "snapshot")
+    # If stdout is a pipe, every task is listed on its own line.
+    assert "  snapshot.rollback " in help_output(fab, "--list")

@@ -1,4 +1,8 @@
-"""cluster.expected --hold: what a reload drops is set anew, on new evidence, until somebody is back or says stop."""
+"""Tests for ``cluster.expected --hold``.
+
+When a corosync reload resets the expected votes, the task collects new evidence and sets them again. It does so until a
+node rejoins or the operator interrupts it.
+"""
 
 from __future__ import annotations
 
@@ -20,140 +24,145 @@ from pvefleet.fleet.environment import Environment
 from pvefleet.fleet.fleet import Fleet
 from tests.support.world import World
 
-HELD = HoldExpectedVotes(SetExpectedVotes(1, (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled"))))
-WISHES = ChangeOptions(confirm="pve02 is off, pve03 is off")
+HOLD = HoldExpectedVotes(SetExpectedVotes(1, (("pve02", "its cord is pulled"), ("pve03", "its cord is pulled"))))
+CONFIRMED_OPTIONS = ChangeOptions(confirm="pve02 is off, pve03 is off")
 
 
 @dataclass(frozen=True)
-class Answer:
-    """What became of one change."""
+class ChangeResult:
+    """The result of one simulated change."""
 
     exit_code: ExitCode = ExitCode.OK
 
 
 @dataclass(frozen=True, slots=True)
-class Told(Environment):
-    """An environment in which something happens whenever somebody waits."""
+class ScriptedEnvironment(Environment):
+    """An environment that runs the next scripted event instead of sleeping."""
 
     then: Iterator[Callable[[], None]] = field(default_factory=lambda: iter(()))
 
     def pause(self, seconds: float) -> None:
-        """Let the next thing happen; the operator interrupts behind the last."""
-        happens = next(self.then, None)
-        if happens is None:
+        """Run the next event. After the last event, simulate Ctrl-C."""
+        event = next(self.then, None)
+        if event is None:
             raise KeyboardInterrupt
-        happens()
+        event()
 
 
 @dataclass(frozen=True, slots=True)
-class Seen(Fleet):
-    """A fleet whose nodes are those of a world."""
+class ModelFleet(Fleet):
+    """A fleet that reads its facts from a cluster model."""
 
     world: World = field(default_factory=lambda: World(3))
 
     def facts(self, *sections: Section) -> ClusterFacts:
-        """Look at them."""
         names = {entry.name for entry in self.entries}
         facts = self.world.facts(*sections)
         return module.replace(facts, nodes=tuple(node for node in facts.nodes if node.name in names))
 
 
-class Scene:
-    """Two of three are dead, and their votes are made up for."""
+class Scenario:
+    """A three-node cluster in which pve02 and pve03 are down. Changes of the expected votes are simulated."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.world = World(3)
         for name in ("pve02", "pve03"):
             self.world.kill(name)
         self.asked: list[ChangeOptions] = []
-        self.answers: list[Answer | Refused] = []
+        self.answers: list[ChangeResult | Refused] = []
         monkeypatch.setattr(module, "run_change", self._change)
 
     def _change(self, _fleet: Fleet, procedure: SetExpectedVotes, options: ChangeOptions) -> Any:
         self.asked.append(options)
-        answer = self.answers.pop(0) if self.answers else Answer()
+        answer = self.answers.pop(0) if self.answers else ChangeResult()
         if isinstance(answer, Refused):
             raise answer
         self.world.expected = procedure.votes
         return answer
 
-    def held(self, *then: Callable[[], None], options: ChangeOptions = WISHES) -> Any:
+    def held(self, *events: Callable[[], None], options: ChangeOptions = CONFIRMED_OPTIONS) -> Any:
         entries = tuple(NodeEntry(name, name, "lab", Endpoint("", 0)) for name in self.world.nodes)
-        fleet = Seen(Told({}, False, then=iter(then)), "lab", entries, entries, (), Policy(), world=self.world)
-        return hold_expected_votes(fleet, HELD, options)
+        fleet = ModelFleet(
+            ScriptedEnvironment({}, False, then=iter(events)), "lab", entries, entries, (), Policy(), world=self.world
+        )
+        return hold_expected_votes(fleet, HOLD, options)
 
     def reload(self) -> None:
         self.world.expected = None
 
     def nothing(self) -> None:
-        """Two seconds pass."""
+        """Let one polling interval pass without an event."""
 
     def back(self) -> None:
         self.world["pve02"].corosync = "running"
 
 
 @pytest.fixture
-def scene(monkeypatch: pytest.MonkeyPatch) -> Scene:
-    return Scene(monkeypatch)
+def scenario(monkeypatch: pytest.MonkeyPatch) -> Scenario:
+    return Scenario(monkeypatch)
 
 
-def until_interrupted(reports: Iterator[Any]) -> list[Any]:
-    found = []
+def collect_until_interrupted(reports: Iterator[Any]) -> list[Any]:
+    collected = []
     try:
         for report in reports:
-            found.append(report)
+            collected.append(report)
     except KeyboardInterrupt:
-        return found
-    pytest.fail("it ended by itself")
+        return collected
+    pytest.fail("the hold ended without an interrupt")
 
 
-def test_a_reload_has_the_votes_set_anew_without_asking_again(scene: Scene) -> None:
-    reports = until_interrupted(scene.held(scene.nothing, scene.reload, scene.nothing, scene.reload))
+def test_hold_sets_expected_votes_again_after_a_corosync_reload_without_a_prompt(scenario: Scenario) -> None:
+    reports = collect_until_interrupted(
+        scenario.held(scenario.nothing, scenario.reload, scenario.nothing, scenario.reload)
+    )
 
     assert len(reports) == 3
-    assert [(one.yes, one.confirm) for one in scene.asked] == [
+    assert [(options.yes, options.confirm) for options in scenario.asked] == [
         (False, "pve02 is off, pve03 is off"),
         (True, "pve02 is off, pve03 is off"),
         (True, "pve02 is off, pve03 is off"),
     ]
 
 
-def test_it_ends_once_one_of_them_is_back(scene: Scene, capsys: pytest.CaptureFixture[str]) -> None:
-    assert len(list(scene.held(scene.nothing, scene.back))) == 1
+def test_holding_expected_votes_ends_when_a_missing_node_rejoins(
+    scenario: Scenario, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert len(list(scenario.held(scenario.nothing, scenario.back))) == 1
     assert "stopped holding expected votes: pve02 rejoined" in capsys.readouterr().err
 
 
-def test_who_was_back_between_two_looks_is_not_taken_for_off_any_more(scene: Scene) -> None:
-    """It may live, and only be cut off again: the word that was given for it is of before."""
+def test_holding_expected_votes_is_refused_if_a_node_was_online_between_two_polls(scenario: Scenario) -> None:
+    """The node may be running and only isolated again. The operator's statement that it is off is out of date."""
 
-    def back_and_cut_off() -> None:
-        scene.world.changed_at += 300
-        scene.reload()
+    def rejoin_and_disconnect() -> None:
+        scenario.world.changed_at += 300
+        scenario.reload()
 
     with pytest.raises(Refused, match="was online again"):
-        list(scene.held(scene.nothing, back_and_cut_off, scene.nothing))
-    assert len(scene.asked) == 1
+        list(scenario.held(scenario.nothing, rejoin_and_disconnect, scenario.nothing))
+    assert len(scenario.asked) == 1
 
 
-def test_a_plan_or_a_run_that_stopped_holds_nothing(scene: Scene) -> None:
-    scene.answers = [Answer(), Answer(ExitCode.STOPPED_MIDWAY)]
+def test_expected_votes_are_not_held_after_a_dry_run_or_a_run_that_stopped(scenario: Scenario) -> None:
+    scenario.answers = [ChangeResult(), ChangeResult(ExitCode.STOPPED_MIDWAY)]
 
-    assert scene.held(options=ChangeOptions(plan=True)) == Answer()
-    assert scene.held() == Answer(ExitCode.STOPPED_MIDWAY)
+    assert scenario.held(options=ChangeOptions(plan=True)) == ChangeResult()
+    assert scenario.held() == ChangeResult(ExitCode.STOPPED_MIDWAY)
 
 
-def test_a_refusal_may_be_of_the_moment_and_ends_it_only_where_it_stays(scene: Scene) -> None:
+def test_holding_expected_votes_retries_a_transient_refusal_and_ends_on_a_lasting_one(scenario: Scenario) -> None:
     refused = Refused("no node says which members it sees")
-    scene.answers = [Answer(), refused, refused, Answer()]
-    assert len(until_interrupted(scene.held(scene.reload, *[scene.nothing] * 3))) == 2
+    scenario.answers = [ChangeResult(), refused, refused, ChangeResult()]
+    assert len(collect_until_interrupted(scenario.held(scenario.reload, *[scenario.nothing] * 3))) == 2
 
-    scene.answers = [Answer(), *[refused] * 9]
+    scenario.answers = [ChangeResult(), *[refused] * 9]
     with pytest.raises(Refused):
-        list(scene.held(scene.reload, *[scene.nothing] * 9))
-    assert len(scene.answers) == 4
+        list(scenario.held(scenario.reload, *[scenario.nothing] * 9))
+    assert len(scenario.answers) == 4
 
 
-def test_setting_them_anew_that_stops_midway_is_the_last_word(scene: Scene) -> None:
-    scene.answers = [Answer(), Answer(ExitCode.STOPPED_MIDWAY)]
+def test_holding_expected_votes_ends_with_the_report_of_a_repeat_that_stops_midway(scenario: Scenario) -> None:
+    scenario.answers = [ChangeResult(), ChangeResult(ExitCode.STOPPED_MIDWAY)]
 
-    assert list(scene.held(scene.reload, scene.nothing))[-1] == Answer(ExitCode.STOPPED_MIDWAY)
+    assert list(scenario.held(scenario.reload, scenario.nothing))[-1] == ChangeResult(ExitCode.STOPPED_MIDWAY)

@@ -1,4 +1,7 @@
-"""Looking at the cluster for a change: what is decided by a node's silence rests on the cluster as it is at its end."""
+"""Tests for polling the cluster before a change that depends on an unresponsive node.
+
+The change must get facts that were collected at the end of the period in which the node was probed.
+"""
 
 from __future__ import annotations
 
@@ -19,14 +22,14 @@ from tests.support.world import World
 
 
 @dataclass
-class Silence:
-    """pve02 is dead, and looked for during so many seconds after the first read. Each read takes a second.
+class FakeLivenessMonitor:
+    """A liveness monitor for the dead node pve02, with a simulated clock. Each poll takes one second.
 
     Attributes:
-        seconds: how long that is.
-        doubted: did the first read show a sign of life?
-        now: the time.
-        reads: what was read.
+        seconds: how long pve02 is still probed after the first poll.
+        doubted: whether the first poll shows a sign of life.
+        now: the simulated time.
+        reads: the facts that each poll returned.
     """
 
     seconds: float
@@ -35,11 +38,10 @@ class Silence:
     reads: list[ClusterFacts] = field(default_factory=list)
 
     def seconds_until_ready(self, *_: Any) -> float:
-        """As the monitor says it."""
         return self.seconds
 
     def read(self) -> ClusterFacts:
-        """Read the cluster."""
+        """Poll the cluster model."""
         world = World(3)
         world.kill("pve02")
         self.now += 1.0
@@ -47,11 +49,11 @@ class Silence:
         return self.reads[-1]
 
     def pause(self, seconds: float) -> None:
-        """Let time go by."""
+        """Advance the simulated clock."""
         self.now += seconds
 
     def observed(self, monkeypatch: pytest.MonkeyPatch) -> ClusterFacts:
-        """What a change is handed."""
+        """Return the facts that a change would receive."""
         monkeypatch.setattr(Environment, "monotonic", lambda _: self.now)
         monkeypatch.setattr(Environment, "pause", lambda _, seconds: self.pause(seconds))
         monkeypatch.setattr(Fleet, "facts", lambda *_: self.read())
@@ -66,20 +68,20 @@ class Silence:
 
 
 @pytest.mark.parametrize(("seconds", "reads", "ended"), [(0.0, 1, 1.0), (0.2, 1, 1.0), (0.6, 2, 2.0), (2.5, 2, 3.5)])
-def test_it_is_read_again_so_that_it_is_as_new_as_the_evidence(
+def test_facts_are_collected_again_so_that_they_are_as_recent_as_the_probe_evidence(
     monkeypatch: pytest.MonkeyPatch, seconds: float, reads: int, ended: float
 ) -> None:
-    silence = Silence(seconds)
-    facts = silence.observed(monkeypatch)
+    monitor = FakeLivenessMonitor(seconds)
+    facts = monitor.observed(monkeypatch)
 
-    assert (len(silence.reads), silence.now) == (reads, ended)
-    assert facts.nodes is silence.reads[-1].nodes
+    assert (len(monitor.reads), monitor.now) == (reads, ended)
+    assert facts.nodes is monitor.reads[-1].nodes
     assert facts.proofs[0].suffices
 
 
-def test_a_sign_of_life_at_the_first_read_counts_though_there_is_none_at_the_second(
+def test_node_counts_as_alive_if_only_the_first_of_two_polls_shows_a_sign_of_life(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    facts = Silence(2.5, doubted=True).observed(monkeypatch)
+    facts = FakeLivenessMonitor(2.5, doubted=True).observed(monkeypatch)
 
     assert facts.proofs[0].alive

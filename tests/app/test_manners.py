@@ -1,4 +1,7 @@
-"""Every task, typed by somebody who does not know it, while no node answers: a sentence, an exit code, no traceback."""
+"""Tests that every task prints a message and sets an exit code, never a traceback, while no node is reachable.
+
+Each task is run as a new user would try it: with ``--help``, with a misspelled option and without arguments.
+"""
 
 from __future__ import annotations
 
@@ -53,43 +56,43 @@ WITHOUT_ARGUMENTS = {
         snapshot.list snapshot.orphans node.check-db
     """,
 }
-"""With which exit code a task ends that is given nothing: 1 is Invoke's own, where it demands a word."""
-CODES = {task: code for code, tasks in WITHOUT_ARGUMENTS.items() for task in tasks.split()}
+"""The tasks by the exit code that they return without arguments. Invoke returns 1 if an argument is missing."""
+EXIT_CODES = {task: code for code, tasks in WITHOUT_ARGUMENTS.items() for task in tasks.split()}
 
 
 @pytest.fixture(scope="module")
 def command(tmp_path_factory: pytest.TempPathFactory) -> Command:
-    folder = tmp_path_factory.mktemp("home")
-    (folder / "hosts.toml").write_text(HOSTS)
-    places = {"HOME": folder, "PVEFLEET_HOSTS": folder / "hosts.toml", "PVEFLEET_STATE": folder / "state"}
-    return partial(pvefleet, **{name: str(place) for name, place in places.items()})
+    directory = tmp_path_factory.mktemp("home")
+    (directory / "hosts.toml").write_text(HOSTS)
+    paths = {"HOME": directory, "PVEFLEET_HOSTS": directory / "hosts.toml", "PVEFLEET_STATE": directory / "state"}
+    return partial(pvefleet, **{name: str(path) for name, path in paths.items()})
 
 
-def first_line(ran: Ran) -> str:
-    """Return the first line that is said, which has to tell something."""
-    assert "Traceback" not in ran.out + ran.err
-    line = (ran.out or ran.err).partition("\n")[0]
+def first_line(result: Ran) -> str:
+    """Return the first line of output, after checking that it has several words and that there is no traceback."""
+    assert "Traceback" not in result.out + result.err
+    line = (result.out or result.err).partition("\n")[0]
     assert len(line.split()) > 1, line
     return line
 
 
-def test_the_table_has_every_task() -> None:
-    assert sorted(CODES) == sorted(ns.task_names)
+def test_table_of_expected_exit_codes_covers_every_task() -> None:
+    assert sorted(EXIT_CODES) == sorted(ns.task_names)
 
 
 @pytest.mark.parametrize("task", sorted(ns.task_names))
-def test_manners(command: Command, task: str) -> None:
+def test_task_handles_help_a_misspelled_option_no_arguments_and_a_closed_pipe(command: Command, task: str) -> None:
     for columns in (80, 200):
-        helped = command(task, "--help", columns=columns)
-        assert (helped.exit, helped.err) == (0, "")
-        assert first_line(helped).startswith(f"Usage: pvefleet {task} ")
-        assert [line for line in helped.out.splitlines() if len(line) > 80] == []
+        with_help = command(task, "--help", columns=columns)
+        assert (with_help.exit, with_help.err) == (0, "")
+        assert first_line(with_help).startswith(f"Usage: pvefleet {task} ")
+        assert [line for line in with_help.out.splitlines() if len(line) > 80] == []
 
     misspelt = command(task, "--jsn")
     assert (misspelt.exit, misspelt.err) == (1, f"error: {task} has no option --jsn\n  hint: did you mean --json?\n")
 
-    alone = command(task, columns=200)
-    assert (alone.exit, first_line(alone) != "") == (CODES[task], True)
+    without_arguments = command(task, columns=200)
+    assert (without_arguments.exit, first_line(without_arguments) != "") == (EXIT_CODES[task], True)
 
-    left = command(task, head=True)
-    assert (left.exit, first_line(left) != "") == (CODES[task], True)
+    with_closed_pipe = command(task, head=True)
+    assert (with_closed_pipe.exit, first_line(with_closed_pipe) != "") == (EXIT_CODES[task], True)

@@ -1,4 +1,4 @@
-"""Something within a second: while nodes are read, the terminal says who is waited for, and then no trace is left."""
+"""Tests for the progress line that names the nodes that a command is waiting for, and that is erased afterwards."""
 
 from __future__ import annotations
 
@@ -23,101 +23,109 @@ from tests.support.world import World
 pytestmark = pytest.mark.clocked
 
 ROOT = Path(__file__).resolve().parents[2]
-WAITS = "pve01, pve03 responded; waiting for pve02"
+PROGRESS_LINE = "pve01, pve03 responded; waiting for pve02"
 
 
-def read(fleet: Fleet, there: Terminal, meanwhile: list[str]) -> None:
-    """Read all nodes; pve02 answers only once the others have, and the terminal has told so or will not."""
+def poll_nodes(fleet: Fleet, tty: Terminal, captured: list[str]) -> None:
+    """Poll all nodes. pve02 responds only after the terminal has shown the progress line, or after a timeout.
+
+    Append the terminal's output to *captured*, or an empty string if the progress line did not appear.
+    """
 
     def work(node: Node) -> None:
         if node.name == "pve02":
-            told = there.has(WAITS, seconds=1 if meanwhile else 15)
-            meanwhile.append(there.written if told else "")
+            shown = tty.has(PROGRESS_LINE, seconds=1 if captured else 15)
+            captured.append(tty.written if shown else "")
 
     fleet.fan_out(work, nodes=fleet.nodes, seconds=10)
 
 
-def test_a_report_is_waited_for_and_whoever_watches_has_the_last_one_to_look_at() -> None:
-    fleet, meanwhile = fleet_of(World(3)), list[str]()
-    with standard_error() as there:
-        report = with_poll_progress(lambda: read(fleet, there, meanwhile), fleet)
+def test_progress_line_is_shown_for_the_first_report_of_a_watch_only() -> None:
+    fleet, captured = fleet_of(World(3)), list[str]()
+    with standard_error() as tty:
+        report = with_poll_progress(lambda: poll_nodes(fleet, tty, captured), fleet)
         report()
-        assert there.shows()
-        there.written = ""
+        assert tty.shows()
+        tty.written = ""
         report()
 
-    assert [WAITS in one for one in meanwhile] == [True, False]
+    assert [PROGRESS_LINE in output for output in captured] == [True, False]
 
 
-def test_of_reports_that_go_on_the_first_is_waited_for() -> None:
-    fleet, meanwhile = fleet_of(World(3)), list[str]()
+def test_progress_line_is_shown_for_the_first_report_of_a_stream_only() -> None:
+    fleet, captured = fleet_of(World(3)), list[str]()
 
     def reports() -> Iterator[int]:
         for number in range(2):
-            read(fleet, there, meanwhile)
+            poll_nodes(fleet, tty, captured)
             yield number
 
-    with standard_error() as there:
-        made = with_poll_progress(reports, fleet)()
-        assert next(made) == 0
-        assert there.shows()
-        there.written = ""
-        assert list(made) == [1]
+    with standard_error() as tty:
+        stream = with_poll_progress(reports, fleet)()
+        assert next(stream) == 0
+        assert tty.shows()
+        tty.written = ""
+        assert list(stream) == [1]
 
-    assert [WAITS in one for one in meanwhile] == [True, False]
+    assert [PROGRESS_LINE in output for output in captured] == [True, False]
 
 
 @pytest.fixture
-def on_a_terminal(tmp_path: Path) -> Iterator[Callable[..., tuple[str, int]]]:
-    """Run a command on a terminal, while its only node takes connections and says nothing for three seconds."""
-    with socket.create_server(("127.0.0.1", 0)) as frozen:
+def run_on_terminal(tmp_path: Path) -> Iterator[Callable[..., tuple[str, int]]]:
+    """Yield a function that runs pvefleet on a terminal, with a connect timeout of three seconds.
+
+    The only node accepts TCP connections but never sends an SSH banner.
+    """
+    with socket.create_server(("127.0.0.1", 0)) as listener:
         hosts, key = tmp_path / "hosts.toml", ECDSAKey.generate()
-        hosts.write_text(f'[clusters.one.nodes.pve01]\naddress = "127.0.0.1:{frozen.getsockname()[1]}"\n')
+        hosts.write_text(f'[clusters.one.nodes.pve01]\naddress = "127.0.0.1:{listener.getsockname()[1]}"\n')
         hosts.write_text(f"{hosts.read_text()}[clusters.one.snapshots.daily]\nkeep_last = 1\n")
         (tmp_path / "known_hosts").write_text(f"pve01 {key.get_name()} {key.get_base64()}\n")
 
-        def ran(*typed: str, term: str = "xterm") -> tuple[str, int]:
+        def run(*typed: str, term: str = "xterm") -> tuple[str, int]:
             environment = {"PATH": os.environ["PATH"], "HOME": str(tmp_path), "PVEFLEET_HOSTS": str(hosts)}
-            with terminal() as there:
+            with terminal() as tty:
                 code = subprocess.run(
                     [sys.executable, "-m", "pvefleet", "-t", "3", *typed],
                     cwd=ROOT,
                     env=environment | {"TERM": term},
                     timeout=60,
-                    stdin=there.its,
+                    stdin=tty.its,
                     stdout=subprocess.DEVNULL,
-                    stderr=there.its,
+                    stderr=tty.its,
                     check=False,
                 ).returncode
-                os.write(there.its, b"end")
-                assert there.has("end")
-                return there.written.removesuffix("end"), code
+                os.write(tty.its, b"end")
+                assert tty.has("end")
+                return tty.written.removesuffix("end"), code
 
-        yield ran
+        yield run
 
 
-def test_a_command_says_whom_it_waits_for(on_a_terminal: Callable[..., tuple[str, int]]) -> None:
-    began = time.monotonic()
-    written, code = on_a_terminal("cluster.status")
+def test_command_on_a_terminal_shows_the_node_it_waits_for_and_then_erases_the_line(
+    run_on_terminal: Callable[..., tuple[str, int]],
+) -> None:
+    start = time.monotonic()
+    written, code = run_on_terminal("cluster.status")
 
     assert (code, written.count("\n")) == (11, 0)
     assert written.startswith("\rwaiting for pve01\x1b[K")
     assert written.endswith("\r\x1b[K")
-    assert time.monotonic() - began > 3
+    assert time.monotonic() - start > 3
 
 
 @pytest.mark.parametrize(
-    ("typed", "how"),
+    ("typed", "options"),
     [
         (("cluster.status", "--json"), {}),
         (("cluster.status",), {"term": "dumb"}),
         (("snapshot.apply", "daily"), {}),
     ],
 )
-def test_nobody_who_reads_a_log_or_a_document_is_told(
-    on_a_terminal: Callable[..., tuple[str, int]], typed: tuple[str, ...], how: dict[str, str]
+def test_progress_line_is_omitted_for_json_dumb_terminals_and_unattended_changes(
+    run_on_terminal: Callable[..., tuple[str, int]], typed: tuple[str, ...], options: dict[str, str]
 ) -> None:
-    written, _ = on_a_terminal(*typed, **how)
+    written, _ = run_on_terminal(*typed, **options)
 
     assert "waiting" not in written
     assert "\x1b[K" not in written

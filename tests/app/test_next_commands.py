@@ -1,4 +1,4 @@
-"""The last line of a refusal or of a stopped run works when it is pasted."""
+"""Tests that the command in the last line of a refusal or of a stopped run works when it is pasted."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def test_pasting_each_hint_leads_from_a_refusal_to_the_change(tmp_path: Path, mo
 
 
 @pytest.mark.slow
-def test_pasting_each_last_line_finishes_a_runbook_without_a_terminal(tmp_path: Path) -> None:
+def test_pasting_each_suggested_resume_command_finishes_a_runbook_without_a_terminal(tmp_path: Path) -> None:
     file = tmp_path / "reload.md"
     file.write_text(RUNBOOK)
     stage = Stage(tmp_path / "stage", DrainWorld(), restarts)
@@ -66,7 +66,7 @@ def test_pasting_each_last_line_finishes_a_runbook_without_a_terminal(tmp_path: 
     assert (report.state, stage.asked) == (RunState.DONE, [("pve01", "systemctl reload pveproxy")])
 
 
-def test_accepting_a_risk_keeps_the_options_that_limit_a_failover() -> None:
+def test_suggested_accept_command_keeps_the_options_that_limit_a_failover() -> None:
     typed = ["fab", "guest.failover", "pve02", "--guests", "105", "--off", "pve02=unplugged", "--confirm", "old text"]
     risk = DATA_LOSS_EXCEEDS_RPO.finding("105", "too old", lost="pve02")
     plan = replace(PlanReport("lab", "guest.failover", (), (), (), (), ""), findings=(risk,))
@@ -77,5 +77,5 @@ def test_accepting_a_risk_keeps_the_options_that_limit_a_failover() -> None:
     assert (finding.commands, finding.fix.endswith(f": {command}")) == ((command,), True)
 
 
-def test_a_wizard_is_not_repeated_for_a_change_that_it_started() -> None:
+def test_wizard_command_is_not_suggested_for_repeating_a_change_that_it_started() -> None:
     assert typed_command(["fab", "ha.wizard"], "ha.add") == ""

@@ -1,4 +1,4 @@
-"""A change that nobody attends: one node that is ill, renamed or away keeps no other's guests from it."""
+"""Tests that an unhealthy, renamed or offline node does not block an unattended change on the other nodes."""
 
 from __future__ import annotations
 
@@ -19,37 +19,39 @@ from tests.support.staged_fleet import fleet_on
 
 
 def full(stage: SnapshotStage) -> None:
-    """The disk of pve02 is full."""
-    place = stage.root / "nodes" / "pve02" / "pvefleet"
-    place.parent.mkdir(parents=True, exist_ok=True)
-    place.write_text("no folder can be made here")
+    """Simulate a full disk on pve02."""
+    state_directory = stage.root / "nodes" / "pve02" / "pvefleet"
+    state_directory.parent.mkdir(parents=True, exist_ok=True)
+    state_directory.write_text("no folder can be made here")
 
 
 def renamed(stage: SnapshotStage) -> None:
-    """Somebody has given pve02 another host name."""
+    """Give pve02 another host name."""
     stage.world["pve02"].hostname = "web"
 
 
 def away(stage: SnapshotStage) -> None:
-    """pve02 has no power."""
+    """Power off pve02."""
     stage.world.kill("pve02")
 
 
 def hung(stage: SnapshotStage) -> None:
-    """Whatever reads /etc/pve on pve02 hangs."""
+    """Make every read of /etc/pve on pve02 hang."""
     stage.world["pve02"].pmxcfs = "hung"
 
 
 def unlisted(stage: SnapshotStage) -> None:
-    """Somebody has taken pve02 out of hosts.toml."""
+    """Remove pve02 from hosts.toml."""
     stage.world.listed.remove("pve02")
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("what", [full, renamed, away, hung, unlisted])
-def test_the_others_guests_get_their_snapshots(tmp_path: Path, what: Callable[[SnapshotStage], None]) -> None:
+@pytest.mark.parametrize("inject_fault", [full, renamed, away, hung, unlisted])
+def test_unattended_snapshots_are_taken_on_healthy_nodes_when_one_node_is_faulty(
+    tmp_path: Path, inject_fault: Callable[[SnapshotStage], None]
+) -> None:
     stage = staged(tmp_path / "stage", world())
-    what(stage)
+    inject_fault(stage)
 
     report = change_unattended(fleet_on(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
 
@@ -60,8 +62,8 @@ def test_the_others_guests_get_their_snapshots(tmp_path: Path, what: Callable[[S
 
 
 @pytest.mark.slow
-def test_a_node_that_went_down_in_one_night_keeps_nothing_from_the_next(tmp_path: Path) -> None:
-    """It has missed the end of the run, and comes back with its lease."""
+def test_node_that_failed_during_an_unattended_run_does_not_block_the_next_run(tmp_path: Path) -> None:
+    """The node missed the end of the first run, so it still holds that run's lease when it returns."""
     stage = staged(tmp_path / "stage", world())
     stage.later(1.0, lambda: stage.world.kill("pve02"))
     first = change_unattended(fleet_on(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
@@ -76,24 +78,24 @@ def test_a_node_that_went_down_in_one_night_keeps_nothing_from_the_next(tmp_path
 
 
 @pytest.mark.slow
-def test_a_run_that_was_killed_in_one_night_is_closed_in_the_next_with_a_node_of_it_away(tmp_path: Path) -> None:
-    """One power cut took this machine and pve02 along."""
+def test_unattended_run_closes_a_killed_earlier_run_although_one_node_is_offline(tmp_path: Path) -> None:
+    """One power failure has stopped both the workstation and pve02."""
 
-    def dies(_seconds: float) -> NoReturn:
+    def raise_killed(_seconds: float) -> NoReturn:
         raise Killed
 
     stage = staged(tmp_path / "stage", world())
     fleet = fleet_on(stage, tmp_path / "state")
-    object.__setattr__(fleet.environment, "pause", dies)
+    object.__setattr__(fleet.environment, "pause", raise_killed)
     with pytest.raises(Killed):
         change_unattended(fleet, APPLY, ChangeOptions(unattended=True))
     stage.pass_time(60.0)
     stage.world.kill("pve02")
 
-    for back in (False, True):
-        if back:
+    for is_online in (False, True):
+        if is_online:
             stage.world["pve02"].unreachable, stage.world["pve02"].corosync = None, "running"
         report = change_unattended(fleet_on(stage, tmp_path / "state"), APPLY, ChangeOptions(unattended=True))
 
         assert isinstance(report, RunReport)
-        assert {step.id for step in report.steps if step.phase == "refused"} == (set() if back else {"create/101"})
+        assert {step.id for step in report.steps if step.phase == "refused"} == (set() if is_online else {"create/101"})

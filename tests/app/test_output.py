@@ -1,4 +1,4 @@
-"""The form of a report: -o json, wide and name, and the flags that say the same."""
+"""Tests for the output formats of a report: ``-o json``, ``-o name`` and the equivalent flags."""
 
 from __future__ import annotations
 
@@ -31,12 +31,12 @@ def replay(tmp_path_factory: pytest.TempPathFactory) -> str:
     world = ReplicationWorld(3)
     world.vm(100, "pve01", "memory: 64\n", status="running")
     world.vm(102, "pve02", "memory: 64\n[first]\nsnaptime: 1794990000\n", status="running")
-    folder = tmp_path_factory.mktemp("replay") / "rec"
-    recording.save(world.look(*all_sections().values()), folder)
-    return str(folder)
+    directory = tmp_path_factory.mktemp("replay") / "rec"
+    recording.save(world.look(*all_sections().values()), directory)
+    return str(directory)
 
 
-def ran(*argv: str) -> subprocess.CompletedProcess[str]:
+def run_pvefleet(*argv: str) -> subprocess.CompletedProcess[str]:
     command = [sys.executable, "-m", "pvefleet", *argv]
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=HANGS, check=False)
 
@@ -50,32 +50,32 @@ def ran(*argv: str) -> subprocess.CompletedProcess[str]:
         ("snapshot.list", ["102 first"]),
     ],
 )
-def test_names_alone_are_for_a_loop(replay: str, task: str, names: list[str]) -> None:
-    assert ran(task, "--replay", replay, "-o", "name").stdout.splitlines() == names
+def test_output_format_name_prints_one_name_per_line(replay: str, task: str, names: list[str]) -> None:
+    assert run_pvefleet(task, "--replay", replay, "-o", "name").stdout.splitlines() == names
 
 
 @pytest.mark.slow
-def test_json_is_the_same_by_either_name(replay: str) -> None:
-    by_flag = ran("guest.list", "--replay", replay, "--json").stdout
+def test_json_flag_and_output_format_json_print_the_same_document(replay: str) -> None:
+    by_flag = run_pvefleet("guest.list", "--replay", replay, "--json").stdout
 
-    assert ran("guest.list", "--replay", replay, "-o", "json").stdout == by_flag
+    assert run_pvefleet("guest.list", "--replay", replay, "-o", "json").stdout == by_flag
     assert json.loads(by_flag)["guests_total"] == 2
 
 
-def test_a_form_that_a_report_does_not_have_is_refused(replay: str) -> None:
-    refused = ran("cluster.status", "--replay", replay, "-o", "name")
+def test_output_format_that_a_report_does_not_support_is_a_usage_error(replay: str) -> None:
+    refused = run_pvefleet("cluster.status", "--replay", replay, "-o", "name")
 
     assert (refused.returncode, refused.stdout) == (2, "")
     assert refused.stderr == "error: invalid output format 'name': -o accepts json, wide or html\n"
 
 
-def test_a_document_says_whose_it_is_and_when_it_was_made(capsys: pytest.CaptureFixture[str]) -> None:
+def test_json_report_includes_the_cluster_name_and_a_timestamp(capsys: pytest.CaptureFixture[str]) -> None:
     report = ExecReport("true", (), ExitCode.OK)
     context = FleetContext(Config(), replace(empty_fleet(current_environment()), cluster="lab"))
     before = current_environment().timestamp()
 
     for body in (lambda: report, lambda: iter([report])):
         run_and_print(body, context, None, output=Output.JSON)
-        said = json.loads(capsys.readouterr().out)
-        assert said["cluster"] == "lab"
-        assert before <= said["taken_at"] <= current_environment().timestamp()
+        printed = json.loads(capsys.readouterr().out)
+        assert printed["cluster"] == "lab"
+        assert before <= printed["taken_at"] <= current_environment().timestamp()

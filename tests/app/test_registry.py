@@ -1,4 +1,4 @@
-"""Each entry of the table of views and procedures is there."""
+"""Tests that every entry in the registries of procedures and views can be imported."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from pvefleet.app.registry import PROCEDURES, VIEWS, procedure_class
 
 
 @pytest.mark.parametrize("name", sorted(PROCEDURES))
-def test_a_procedure_has_the_name_under_which_a_journal_finds_it(name: str) -> None:
+def test_registered_procedure_class_has_the_name_that_journals_use_to_find_it(name: str) -> None:
     assert procedure_class(name).name == name
 
 
 @pytest.mark.parametrize("report", sorted(VIEWS))
-def test_a_view_is_there_for_each_report(report: str) -> None:
+def test_registered_view_of_every_report_can_be_imported_and_is_callable(report: str) -> None:
     module, _, name = VIEWS[report].partition(":")
     assert callable(getattr(import_module(module), name))

@@ -1,4 +1,4 @@
-"""What is typed for a command on a node: one line, asked for once, and found nowhere else."""
+"""Tests for reading a secret that a command on a node needs. Each secret is one line, read once and never shown."""
 
 from __future__ import annotations
 
@@ -10,21 +10,21 @@ from pvefleet.app.consent import SecretSource
 from pvefleet.core.errors import Refused
 from pvefleet.fleet.environment import Environment
 
-ALONE = Environment({}, interactive=False)
+NO_TERMINAL = Environment({}, interactive=False)
 
 
-def test_without_a_terminal_it_is_the_next_line_of_standard_input(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_secret_is_read_once_per_prompt_from_stdin_when_there_is_no_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO("hunter2\nanother\n"))
-    typed = SecretSource(ALONE)
+    read_secret = SecretSource(NO_TERMINAL)
 
-    assert typed("Password of root on pve01") == b"hunter2\n"
-    assert typed("Password of root on pve01") == b"hunter2\n"
-    assert typed("Password of root on pve04") == b"another\n"
-    assert "hunter2" not in repr(typed)
+    assert read_secret("Password of root on pve01") == b"hunter2\n"
+    assert read_secret("Password of root on pve01") == b"hunter2\n"
+    assert read_secret("Password of root on pve04") == b"another\n"
+    assert "hunter2" not in repr(read_secret)
 
 
-def test_where_there_is_none_nothing_begins(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reading_a_secret_is_refused_when_stdin_is_empty(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO(""))
 
     with pytest.raises(Refused, match="required input is missing: Password of root on pve01"):
-        SecretSource(ALONE)("Password of root on pve01")
+        SecretSource(NO_TERMINAL)("Password of root on pve01")

@@ -1,4 +1,4 @@
-"""``--watch`` as an operator has it: on a terminal that is too small, gets another size, or closes; and in a pipe."""
+"""Tests for ``--watch`` on a terminal that is too small or is resized, and in a pipe that is closed."""
 
 from __future__ import annotations
 
@@ -25,47 +25,47 @@ from tests.support.replication_world import ReplicationWorld
 pytestmark = pytest.mark.clocked
 
 ROOT = Path(__file__).resolve().parents[2]
-LIMIT = 60.0
+TIMEOUT = 60.0
 
 
-def recorded(folder: Path, *dead: str) -> Path:
-    """Put a recording of three nodes at *folder*, in the place of the one that is there."""
+def write_recording(directory: Path, *dead: str) -> Path:
+    """Write a recording of three nodes to *directory*, replacing any existing one. The nodes in *dead* are down."""
     world = ReplicationWorld(3)
     for name in dead:
         world.kill(name)
-    fresh = folder.with_name("fresh")
+    fresh = directory.with_name("fresh")
     recording.save(world.look(*all_sections().values()), fresh)
-    shutil.rmtree(folder, ignore_errors=True)
-    return fresh.rename(folder)
+    shutil.rmtree(directory, ignore_errors=True)
+    return fresh.rename(directory)
 
 
 class Terminal:
-    """A terminal of its own with ``cluster.status --watch`` on it."""
+    """A pseudo-terminal on which ``cluster.status --watch`` runs."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         self._master, slave = pty.openpty()
         self.resize(12, 80)
-        command = [sys.executable, "-m", "pvefleet", "cluster.status", "--replay", str(folder), "--watch", "3"]
+        command = [sys.executable, "-m", "pvefleet", "cluster.status", "--replay", str(directory), "--watch", "3"]
         variables = {name: value for name, value in os.environ.items() if name not in ("COLUMNS", "LINES")}
         variables["TERM"] = "xterm"
         self.process = subprocess.Popen(command, cwd=ROOT, env=variables, stdin=slave, stdout=slave, stderr=slave)
         os.close(slave)
-        self._said = ""
+        self._output = ""
 
     def resize(self, rows: int, columns: int) -> None:
         fcntl.ioctl(self._master, termios.TIOCSWINSZ, struct.pack("HHHH", rows, columns, 0, 0))
 
     def screen(self, wanted: str) -> list[str]:
-        """Return the lines of the first whole screen from now on that has this text."""
-        end = time.monotonic() + LIMIT
+        """Return the lines of the next complete screen that contains *wanted*."""
+        end = time.monotonic() + TIMEOUT
         while time.monotonic() < end:
-            for shown in re.findall(r"\x1b\[H(.*?)\x1b\[J", self._said, re.DOTALL):
+            for shown in re.findall(r"\x1b\[H(.*?)\x1b\[J", self._output, re.DOTALL):
                 if wanted in shown:
-                    self._said = self._said.partition(shown)[2]
+                    self._output = self._output.partition(shown)[2]
                     return [re.sub(r"\x1b\[[0-9;]*[mK]", "", line) for line in shown.splitlines()]
             if select.select([self._master], [], [], 0.1)[0]:
-                self._said += os.read(self._master, 65536).decode()
-        raise AssertionError(f"{wanted!r} never came: {self._said[-2000:]!r}")
+                self._output += os.read(self._master, 65536).decode()
+        raise AssertionError(f"{wanted!r} did not appear: {self._output[-2000:]!r}")
 
     def close(self) -> None:
         self.process.kill()
@@ -75,45 +75,57 @@ class Terminal:
 
 @pytest.fixture
 def terminal(tmp_path: Path) -> Iterator[Terminal]:
-    made = Terminal(recorded(tmp_path / "rec"))
-    yield made
-    made.close()
+    watch_terminal = Terminal(write_recording(tmp_path / "rec"))
+    yield watch_terminal
+    watch_terminal.close()
 
 
-def test_the_first_and_the_last_line_stay_whatever_happens(terminal: Terminal, tmp_path: Path) -> None:
-    well = terminal.screen("no problems found")
-    assert well[0] == "  OK  lab: 3 of 3 nodes, quorate, no problems found with basic checks"
-    assert not [line for line in well if line.startswith(">")]
+def test_watch_keeps_the_summary_and_the_next_step_visible_on_a_small_terminal(
+    terminal: Terminal, tmp_path: Path
+) -> None:
+    healthy = terminal.screen("no problems found")
+    assert healthy[0] == "  OK  lab: 3 of 3 nodes, quorate, no problems found with basic checks"
+    assert not [line for line in healthy if line.startswith(">")]
 
-    recorded(tmp_path / "rec", "pve02")
-    dead = terminal.screen("CRITICAL")
-    assert len(dead) <= 11
-    assert dead[0].startswith("> CRITICAL  lab: pve02 appears to be down")
-    assert re.match(r"  \.\.\. \d+ more lines, \d+ of them changed", dead[-4])
-    assert dead[-3].startswith("> next: Check the console")
-    assert dead[-1].endswith(" node.why pve02")
-    assert [line for line in dead if line.startswith("  HA ")], "what is as it was has no sign"
+    write_recording(tmp_path / "rec", "pve02")
+    truncated = terminal.screen("CRITICAL")
+    assert len(truncated) <= 11
+    assert truncated[0].startswith("> CRITICAL  lab: pve02 appears to be down")
+    assert re.match(r"  \.\.\. \d+ more lines, \d+ of them changed", truncated[-4])
+    assert truncated[-3].startswith("> next: Check the console")
+    assert truncated[-1].endswith(" node.why pve02")
+    assert [line for line in truncated if line.startswith("  HA ")], "an unchanged line has no change marker"
 
     terminal.resize(60, 100)
-    whole = terminal.screen("CRITICAL")
-    assert not [line for line in whole if "more lines" in line]
+    complete = terminal.screen("CRITICAL")
+    assert not [line for line in complete if "more lines" in line]
 
     terminal.process.send_signal(2)
-    assert terminal.process.wait(LIMIT) == 5
+    assert terminal.process.wait(TIMEOUT) == 5
 
 
 @pytest.mark.parametrize("options", [(), ("--json",)])
-def test_it_ends_quietly_once_nobody_reads(tmp_path: Path, options: tuple[str, ...]) -> None:
-    """At once, and not when the next report is due."""
-    folder = recorded(tmp_path / "rec", "pve02")
-    command = [sys.executable, "-m", "pvefleet", "cluster.status", "--replay", str(folder), "--watch", "3600", *options]
+def test_watch_exits_quietly_when_its_output_pipe_is_closed(tmp_path: Path, options: tuple[str, ...]) -> None:
+    """The process must exit immediately, without waiting until the next report is due."""
+    directory = write_recording(tmp_path / "rec", "pve02")
+    command = [
+        sys.executable,
+        "-m",
+        "pvefleet",
+        "cluster.status",
+        "--replay",
+        str(directory),
+        "--watch",
+        "3600",
+        *options,
+    ]
     with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
         assert process.stdout is not None
         assert process.stderr is not None
         assert process.stdout.readline()
         process.stdout.close()
 
-        assert process.wait(LIMIT) == 5
+        assert process.wait(TIMEOUT) == 5
         assert process.stderr.read() == b""
 
 
@@ -136,10 +148,10 @@ sys.exit(int(stream_reports(notes(), empty_fleet(current_environment()), output=
 """
 
 
-def test_what_is_followed_ends_with_its_reader_too() -> None:
+def test_report_stream_ends_when_its_output_pipe_is_closed() -> None:
     with subprocess.Popen([sys.executable, "-c", _FOLLOWING], cwd=ROOT, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         assert process.stdout.readline()
         process.stdout.close()
 
-        assert process.wait(LIMIT) == 7
+        assert process.wait(TIMEOUT) == 7

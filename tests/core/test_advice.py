@@ -1,4 +1,4 @@
-"""Text, commands and the next step are rendered from the steps of a fix."""
+"""Tests for rendering the steps of a fix as text, as commands and as the "next" line of a report."""
 
 from __future__ import annotations
 
@@ -41,27 +41,27 @@ FAILOVER = pvefleet_step("fail over", "fab -H pve01 guest.failover pve02", condi
         ((CAUTION,), ""),
     ],
 )
-def test_the_next_line_has_everything_that_its_command_depends_on(fix, line):
+def test_next_step_line_includes_the_manual_steps_and_conditions_of_its_command(fix, line):
     assert fix_text(next_steps(fix)) == line
 
 
-def test_only_a_pvefleet_step_has_a_task():
+def test_advice_step_has_a_task_name_only_if_it_runs_pvefleet():
     assert [step.task for step in (STATUS, FAILOVER, PING, CABLE)] == ["cluster.status", "guest.failover", "", ""]
 
 
-def test_a_command_inside_plain_text_is_not_extracted():
+def test_command_of_does_not_extract_a_command_from_plain_text():
     assert command_of("check the cluster: fab cluster.status") == ""
     assert command_of(STATUS.line) == command_of("fab cluster.status") == "fab cluster.status"
 
 
-def test_a_line_keeps_its_steps_when_it_is_sanitized_or_copied():
+def test_advice_line_keeps_its_steps_when_it_is_sanitized_or_copied():
     line = AdviceLine(remark("A name\x1b[2J"), PING)
 
     assert steps_of(sanitized(line)) == (remark("A name [2J"), PING)
     assert steps_of(copy.deepcopy(line)) == line.steps
 
 
-def test_json_has_the_steps_of_a_run_and_of_its_findings():
+def test_json_run_report_has_the_advice_steps_of_the_run_and_of_its_findings():
     finding = QUORUM_LOST.finding("lab", "no quorum", votes=1)
     report = RunReport("r", "lab", "p", RunState.DONE, "", "", (), next=(PING.line,), findings=(finding,))
 

@@ -1,4 +1,4 @@
-"""Why a native command has failed: the line of its output that says so, as genuine ones print it."""
+"""Tests for extracting the reason for a failure from the output of a native command, as the real tools print it."""
 
 from __future__ import annotations
 
@@ -6,31 +6,31 @@ import pytest
 
 from pvefleet.core.failure_reason import failure_reason
 
-AT = "2026-11-21 04:10:23"
+TIME = "2026-11-21 04:10:23"
 
 
 @pytest.mark.parametrize(
-    ("printed", "why"),
+    ("printed", "reason"),
     [
         ("", ""),
         ("first\nVM is locked (migrate)\n\n", "VM is locked (migrate)"),
         (
-            f"{AT} # ssh root@10.0.0.2 /bin/true\n{AT} ssh: connect to host 10.0.0.2 port 22: Connection refused\n"
-            f"{AT} ERROR: migration aborted (duration 00:00:00): "
+            f"{TIME} # ssh root@10.0.0.2 /bin/true\n{TIME} ssh: connect to host 10.0.0.2 port 22: Connection refused\n"
+            f"{TIME} ERROR: migration aborted (duration 00:00:00): "
             "Can't connect to destination address using public key\n"
             "migration aborted",
             "Can't connect to destination address using public key",
         ),
         (
-            f"{AT} can't migrate local disk 'local:iso/x.iso': local cdrom image\n"
-            f"{AT} ERROR: Problem found while scanning volumes - can't migrate VM - check log\n"
-            f"{AT} aborting phase 1 - cleanup resources\n"
-            f"{AT} ERROR: migration aborted (duration 00:00:01): Problem found while scanning volumes - "
+            f"{TIME} can't migrate local disk 'local:iso/x.iso': local cdrom image\n"
+            f"{TIME} ERROR: Problem found while scanning volumes - can't migrate VM - check log\n"
+            f"{TIME} aborting phase 1 - cleanup resources\n"
+            f"{TIME} ERROR: migration aborted (duration 00:00:01): Problem found while scanning volumes - "
             "can't migrate VM - check log\nmigration aborted",
             "can't migrate local disk 'local:iso/x.iso': local cdrom image",
         ),
         (
-            f"{AT} ERROR: migration finished with problems (duration 00:00:30)\nTASK ERROR: migration problems",
+            f"{TIME} ERROR: migration finished with problems (duration 00:00:30)\nTASK ERROR: migration problems",
             "migration problems",
         ),
         (
@@ -45,6 +45,6 @@ AT = "2026-11-21 04:10:23"
         ("usage: nothing else", "usage: nothing else"),
     ],
 )
-def test_the_line_that_says_why(printed: str, why: str) -> None:
-    assert failure_reason(printed.splitlines()).startswith(why)
-    assert bool(failure_reason(printed.splitlines())) is bool(why)
+def test_failure_reason_is_the_output_line_that_states_the_cause(printed: str, reason: str) -> None:
+    assert failure_reason(printed.splitlines()).startswith(reason)
+    assert bool(failure_reason(printed.splitlines())) is bool(reason)

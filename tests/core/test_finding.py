@@ -1,4 +1,4 @@
-"""The commands of a fix are a field of the finding."""
+"""Tests for the commands of a fix, which a finding stores in a field of their own."""
 
 from pvefleet.core.advice import fix_parts, native_step, pvefleet_step
 from pvefleet.findings.kind import Kind
@@ -18,11 +18,11 @@ def test_a_finding_lists_the_commands_of_its_fix():
     assert finding.commands == ("uptime", "fab node.drain pve02")
 
 
-def test_a_backtick_in_a_name_does_not_start_a_command():
+def test_backtick_in_a_finding_subject_is_quoted_and_does_not_start_a_command():
     assert KIND.finding("`id`", "slow").commands == ("uptime", "fab node.drain '`id`'")
 
 
-def test_a_fix_is_split_at_its_commands_and_not_at_the_same_word_in_its_prose():
+def test_fix_text_is_split_at_its_commands_and_not_at_the_same_word_in_its_prose():
     finding = KIND.finding("pve02", "pve02 is slow")
     assert fix_parts(finding.advice) == [
         ("Check the uptime on pve02:", False),

@@ -1,4 +1,4 @@
-"""Durations and byte counts in messages and tables."""
+"""Tests for formatting durations and byte counts in messages and tables."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pvefleet.core.formatting import compact_size, size, span
     ("seconds", "text"),
     [(7.9, "7s"), (2520, "42m"), (7200, "2h"), (7260, "2h 1m"), (86400, "1d"), (273600, "3d 4h")],
 )
-def test_span_has_two_units_at_most_and_omits_a_zero(seconds: float, text: str) -> None:
+def test_duration_is_formatted_with_at_most_two_units_and_omits_a_zero_unit(seconds: float, text: str) -> None:
     assert span(seconds) == text
 
 
@@ -25,5 +25,5 @@ def test_span_has_two_units_at_most_and_omits_a_zero(seconds: float, text: str) 
         (1 << 60, "1024.0 PiB", "1024.0P"),
     ],
 )
-def test_both_size_formats_choose_the_same_unit(number: int, long: str, compact: str) -> None:
+def test_long_and_compact_byte_size_formats_choose_the_same_unit(number: int, long: str, compact: str) -> None:
     assert (size(number), compact_size(number)) == (long, compact)

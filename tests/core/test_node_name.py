@@ -1,4 +1,4 @@
-"""From a machine's host name to what Proxmox VE calls it, and whether two names may be one machine's."""
+"""Tests for deriving a node name from a host name, comparing host names, and suggesting a name after a typo."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ from pvefleet.core.node_name import node_name, same_host, unknown_node_hint
     ("host_name", "name"),
     [("pve03", "pve03"), ("pve03.lab.test", "pve03"), ("PVE03.Lab.Test", "PVE03"), ("pve-3.", "pve-3")],
 )
-def test_a_node_is_called_what_stands_before_the_first_dot(host_name: str, name: str) -> None:
+def test_node_name_is_the_host_name_up_to_the_first_dot(host_name: str, name: str) -> None:
     assert node_name(host_name) == name
 
 
 @pytest.mark.parametrize(
-    ("one", "other", "may_be"),
+    ("first", "second", "expected"),
     [
         ("pve03", "PVE03", True),
         ("pve03", "pve03.lab.test", True),
@@ -26,14 +26,14 @@ def test_a_node_is_called_what_stands_before_the_first_dot(host_name: str, name:
         ("pve03.lab", "pve03.lab.test", False),
     ],
 )
-def test_capitals_never_tell_machines_apart_and_a_domain_only_does_where_both_have_one(
-    one: str, other: str, may_be: bool
+def test_same_host_ignores_case_and_compares_domains_only_if_both_names_have_one(
+    first: str, second: str, expected: bool
 ) -> None:
-    assert (same_host(one, other), same_host(other, one)) == (may_be, may_be)
+    assert (same_host(first, second), same_host(second, first)) == (expected, expected)
 
 
 @pytest.mark.parametrize("typed", ["pve2", "PVE-02", "pev02", "pv02", "pvee002"])
-def test_a_slip_of_the_keys_is_answered_with_its_node(typed: str) -> None:
+def test_hint_for_a_mistyped_node_name_suggests_the_intended_node(typed: str) -> None:
     assert unknown_node_hint(typed, ["pve01", "pve02", "pve20"]) == "did you mean pve02?"
 
 
@@ -48,5 +48,5 @@ def test_a_slip_of_the_keys_is_answered_with_its_node(typed: str) -> None:
         ("rack1", ["racka1", "rackb1"]),
     ],
 )
-def test_what_may_be_another_nodes_name_is_answered_with_all(typed: str, known: list[str]) -> None:
+def test_hint_lists_all_known_nodes_if_an_unknown_name_is_not_a_clear_typo(typed: str, known: list[str]) -> None:
     assert unknown_node_hint(typed, known) == f"known names: {', '.join(known)}"

@@ -1,4 +1,4 @@
-"""The program's name in messages."""
+"""Tests for the program name that messages use in suggested commands."""
 
 import pytest
 
@@ -17,11 +17,11 @@ from pvefleet.core.program import program_name, with_program_name
         ("", "pvefleet"),
     ],
 )
-def test_the_program_name_is_what_the_operator_would_type_again(argv0, name):
+def test_program_name_is_the_command_that_the_operator_would_type_again(argv0, name):
     assert program_name(argv0) == name
 
 
-def test_only_command_lines_get_the_program_name():
+def test_program_name_is_substituted_in_command_lines_but_not_in_prose_or_paths():
     text = "pvefleet reads ~/.config/pvefleet -- run pvefleet -H pve01 cluster.join, or pvefleet\nexplain CODE"
     expected = "pvefleet reads ~/.config/pvefleet -- run fab -H pve01 cluster.join, or fab\nexplain CODE"
     assert with_program_name(text) == expected

@@ -28,7 +28,7 @@ REPORT = Report((Guest("recovered"),), ("note",))
 STORED = {"guests": [{"fate": "recovered"}], "told": ["note"], "exit_code": 0}
 
 
-def test_a_json_document_has_the_stored_keys_and_kind():
+def test_json_document_uses_the_stored_keys_and_kind_instead_of_the_python_names():
     head = {"kind": "OldReport", "version": 1, "cluster": "", "taken_at": "", "findings": []}
     assert json.loads("".join(document(REPORT))) == head | STORED
 
@@ -45,18 +45,18 @@ def test_a_journal_with_the_python_name_or_without_the_key_is_refused(data, mess
         decode(Guest, data)
 
 
-def test_the_schema_has_the_stored_keys():
+def test_json_schema_uses_the_stored_keys_instead_of_the_field_names():
     assert list(TypeAdapter(Report).json_schema(mode="serialization")["properties"]) == list(STORED)
 
 
-def test_a_subclass_has_its_own_kind():
+def test_report_subclass_does_not_inherit_the_stored_kind_of_its_base_class():
     class Detailed(Report):
         pass
 
     assert kind_name(Detailed) == "Detailed"
 
 
-def test_two_fields_cannot_share_a_key():
+def test_two_dataclass_fields_with_the_same_stored_key_raise_a_type_error():
     @dataclass
     class Ambiguous:
         fate: str

@@ -1,4 +1,4 @@
-"""The one parser for the times that an operator types."""
+"""Tests for the parser of the times that an operator passes to options such as ``--since``."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def _in_paris() -> Iterator[None]:
     time.tzset()
 
 
-def read(text: str, zone=None) -> str:
+def parse_to_utc(text: str, zone=None) -> str:
     seconds = parse_time("--before", text, now=NOW, default_zone=zone).seconds
     return f"{datetime.fromtimestamp(seconds, UTC):%m-%d %H:%M:%S}"
 
@@ -48,16 +48,19 @@ def read(text: str, zone=None) -> str:
         ("2026-10-25 02:30 cet", "10-25 01:30:00"),
     ],
 )
-def test_a_time_is_local_unless_it_names_a_zone(text: str, utc: str) -> None:
-    assert read(text) == utc
+def test_time_argument_is_parsed_as_local_time_unless_it_names_a_zone(text: str, utc: str) -> None:
+    assert parse_to_utc(text) == utc
 
 
 def test_the_default_zone_applies_only_to_a_time_without_a_zone() -> None:
-    assert (read("2026-11-18 03:10", UTC), read("2026-11-18 03:10 CET", UTC)) == ("11-18 03:10:00", "11-18 02:10:00")
+    assert (parse_to_utc("2026-11-18 03:10", UTC), parse_to_utc("2026-11-18 03:10 CET", UTC)) == (
+        "11-18 03:10:00",
+        "11-18 02:10:00",
+    )
 
 
 @pytest.mark.parametrize("seconds", [NOW, 1792888200, 1792891800, 1784336400])
-def test_every_printed_time_is_read_back(seconds: float) -> None:
+def test_printed_local_time_parses_back_to_the_same_timestamp(seconds: float) -> None:
     assert parse_time("--since", local_time(seconds), now=NOW, default_zone=UTC).seconds == seconds
 
 
@@ -68,19 +71,22 @@ def test_every_printed_time_is_read_back(seconds: float) -> None:
         *("2026-11-18 03:10 EST", "2026-11-18 03:10 CEST", "2026-03-29 02:30", "0001-01-01", "03:10 +99", ""),
     ],
 )
-def test_other_text_is_refused(text: str) -> None:
+def test_time_parser_refuses_malformed_and_nonexistent_times(text: str) -> None:
     with pytest.raises(UsageError, match="is not a valid time"):
-        read(text)
+        parse_to_utc(text)
 
 
-def test_a_local_time_that_occurred_twice_is_refused_with_both_choices() -> None:
+def test_local_time_that_is_ambiguous_at_the_end_of_dst_is_refused_with_both_choices() -> None:
     with pytest.raises(UsageError, match="is ambiguous") as raised:
-        read("2026-10-25 02:30")
+        parse_to_utc("2026-10-25 02:30")
 
-    assert [read(choice) for choice in raised.value.hint.split("'")[1::2]] == ["10-25 00:30:00", "10-25 01:30:00"]
+    assert [parse_to_utc(choice) for choice in raised.value.hint.split("'")[1::2]] == [
+        "10-25 00:30:00",
+        "10-25 01:30:00",
+    ]
 
 
-def test_the_reading_names_both_zones() -> None:
+def test_parsed_time_is_described_in_both_the_default_and_the_local_zone() -> None:
     typed = parse_time("--since", "05:10", now=NOW, default_zone=UTC)
 
     assert typed.reading == "--since 05:10 is read as 2026-12-28 05:10:00 UTC, which is 2026-12-28 06:10:00 CET"

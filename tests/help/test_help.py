@@ -1,4 +1,4 @@
-"""``fab emergency`` and ``fab explain``: what to type, and the catalogue of findings in a terminal."""
+"""Tests for ``fab emergency``, which lists commands, and ``fab explain``, which shows the finding catalogue."""
 
 from __future__ import annotations
 
@@ -13,23 +13,23 @@ from tests.support.parsed import parse
 from tests.support.presented import present
 
 
-def text(code: str) -> str:
+def explain_output(code: str) -> str:
     out = io.StringIO()
     present(explain_code(code), as_json=False, out=out, width=80)
     return out.getvalue()
 
 
-def test_the_tool_takes_what_it_shows_for_an_emergency() -> None:
+def test_emergency_commands_fit_80_columns_and_are_accepted_by_the_parser() -> None:
     out = io.StringIO()
     present(EmergencyReport(), as_json=False, out=out, width=80)
 
     assert max(map(len, out.getvalue().splitlines())) <= 80
-    for one in EmergencyReport().commands:
-        parse(one.command.split()[1:])
+    for entry in EmergencyReport().commands:
+        parse(entry.command.split()[1:])
 
 
-def test_one_is_explained_with_what_to_do() -> None:
-    lines = text("qdv-w-0002").splitlines()
+def test_explain_shows_the_name_severity_and_fix_of_a_finding_code() -> None:
+    lines = explain_output("qdv-w-0002").splitlines()
 
     assert lines[0] == f"QDV-W-0002  {QDEVICE_NOT_RUNNING.name}"
     assert lines[1] == "warning, can be accepted with --accept QDV-W-0002:SUBJECT='REASON'"
@@ -37,14 +37,14 @@ def test_one_is_explained_with_what_to_do() -> None:
     assert [lines[-1].strip()] == [step.command for step in QDEVICE_NOT_RUNNING.generic_fix]
 
 
-def test_the_beginning_of_a_code_lists_all_of_them() -> None:
+def test_explain_with_a_code_prefix_lists_all_matching_findings() -> None:
     kinds = [QDEVICE_NOT_CONNECTED, QDEVICE_NOT_RUNNING, QDEVICE_WITHOUT_VOTE]
 
-    assert text("QDV").splitlines() == ["CODE        FINDING", *(f"{kind}  {kind.name}" for kind in kinds)]
+    assert explain_output("QDV").splitlines() == ["CODE        FINDING", *(f"{kind}  {kind.name}" for kind in kinds)]
 
 
 @pytest.mark.parametrize(("code", "hint"), [("NOD-W-9", "did you mean NOD-W-0009?"), ("", "fab explain QUO")])
-def test_one_that_there_is_not_is_answered_with_the_nearest(code: str, hint: str) -> None:
+def test_explain_with_an_unknown_or_empty_code_raises_a_usage_error_with_a_hint(code: str, hint: str) -> None:
     with pytest.raises(UsageError) as caught:
         explain_code(code)
     assert caught.value.hint.endswith(hint)
