@@ -1,4 +1,4 @@
-"""Labs for tests. Each ends with the process that runs the tests, however that ends."""
+"""Fixtures that provide labs. A lab stops when the test process exits, even if that process is killed."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ FIRST_TEST_BLOCK = 87
 
 @pytest.fixture(scope="module")
 def formed_lab(tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    """Three nodes, one cluster, no guests; for all tests of this folder."""
+    """Return the three-node cluster without guests that all tests in this directory share."""
 
     def start() -> Lab:
         return Lab.up(tmp_path_factory.mktemp("lab"), guests=0, block=free_block(FIRST_TEST_BLOCK), tied=True)
@@ -26,15 +26,15 @@ def formed_lab(tmp_path_factory: pytest.TempPathFactory) -> Lab:
 
 @pytest.fixture
 def lab(formed_lab: Lab) -> Iterator[Lab]:
-    """The shared lab, whole and healthy; whatever the test breaks is mended afterwards."""
+    """Yield the shared lab in a healthy state, and repair any faults that the test injected afterwards."""
     yield formed_lab
     formed_lab.restore()
 
 
 @pytest.fixture
 def state_dir(tmp_path: Path) -> Iterator[Path]:
-    """A folder for a lab of the test's own; one that still lives there afterwards is ended."""
-    folder = tmp_path / "state"
-    yield folder
-    if Lab.lives_in(folder):
-        Lab.attach(folder).down()
+    """Yield a state directory for the test's own lab, and stop that lab afterwards if it is still running."""
+    directory = tmp_path / "state"
+    yield directory
+    if Lab.lives_in(directory):
+        Lab.attach(directory).down()

@@ -1,4 +1,4 @@
-"""What a BMC of the lab answers, without a lab: the paths, the logins, and each of its faults."""
+"""Test the lab's emulated Redfish BMC without starting a lab: its paths, authentication and injected faults."""
 
 from __future__ import annotations
 
@@ -23,11 +23,11 @@ RESET = f"{SYSTEM}/Actions/ComputerSystem.Reset"
 
 
 class Bmc:
-    """One node's BMC, asked without a network."""
+    """The emulated BMC of one node, called directly instead of over the network."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, directory: Path) -> None:
         self.power = "on"
-        self.service = BmcService(self._switch, write_self_signed(folder / "bmc.pem"))
+        self.service = BmcService(self._switch, write_self_signed(directory / "bmc.pem"))
         self.service.serve("pve01", socket.create_server(("127.0.0.1", 0)))
 
     def _switch(self, _node: str, action: str) -> str:
@@ -43,18 +43,18 @@ class Bmc:
 
 @pytest.fixture
 def bmc(tmp_path: Path) -> Iterator[Bmc]:
-    one = Bmc(tmp_path)
-    yield one
-    one.service.stop()
+    bmc = Bmc(tmp_path)
+    yield bmc
+    bmc.service.stop()
 
 
-def test_the_root_is_open_and_nothing_else(bmc: Bmc) -> None:
+def test_lab_bmc_requires_authentication_for_every_path_except_the_service_root(bmc: Bmc) -> None:
     assert bmc.service.answer("pve01", "GET", "/redfish/v1/", "", b"")[0] == 200
     for path in ("/redfish/v1/Systems", SYSTEM, RESET):
         assert bmc.ask("GET", path, password="guess")[0] == 401
 
 
-def test_it_leads_from_the_collection_to_the_power(bmc: Bmc) -> None:
+def test_lab_bmc_lists_its_system_and_switches_the_power_on_a_reset_request(bmc: Bmc) -> None:
     _, systems = bmc.ask("GET", "/redfish/v1/Systems")
     assert systems["Members"] == [{"@odata.id": SYSTEM}]
     _, system = bmc.ask("GET", SYSTEM)
@@ -75,29 +75,31 @@ def test_it_leads_from_the_collection_to_the_power(bmc: Bmc) -> None:
         ("POST", RESET, {"ResetType": "GracefulShutdown"}, 400),
     ],
 )
-def test_what_it_does_not_know(bmc: Bmc, method: str, path: str, body: object, status: int) -> None:
+def test_lab_bmc_rejects_unknown_paths_and_invalid_resets_without_switching_power(
+    bmc: Bmc, method: str, path: str, body: object, status: int
+) -> None:
     assert bmc.ask(method, path, body)[0] == status
     assert bmc.power == "on"
 
 
-def test_one_that_lies_says_off_and_obeys_in_words_only(bmc: Bmc) -> None:
+def test_lab_bmc_with_the_lie_fault_reports_off_while_the_node_stays_on(bmc: Bmc) -> None:
     bmc.service.break_("pve01", "lie")
     assert bmc.ask("POST", RESET, {"ResetType": "ForceOff"})[0] == 204
     assert (bmc.power, bmc.ask("GET", SYSTEM)[1]["PowerState"]) == ("on", "Off")
 
 
-def test_one_that_denies_knows_no_login(bmc: Bmc) -> None:
+def test_lab_bmc_with_the_deny_fault_rejects_valid_credentials_until_cleared(bmc: Bmc) -> None:
     bmc.service.break_("pve01", "deny")
     assert bmc.ask("GET", SYSTEM)[0] == 401
     bmc.service.break_("pve01", "ok")
     assert bmc.ask("GET", SYSTEM)[0] == 200
 
 
-def test_an_unknown_fault_is_refused(bmc: Bmc) -> None:
+def test_lab_bmc_rejects_an_unknown_fault_name_and_lists_the_valid_ones(bmc: Bmc) -> None:
     with pytest.raises(LabError, match="unknown BMC fault 'explode'; choose from ok, hang, deny, lie"):
         bmc.service.break_("pve01", "explode")
 
 
-def test_the_inventory_names_it_only_with_its_fingerprint() -> None:
+def test_lab_inventory_lists_bmcs_only_when_a_certificate_fingerprint_is_given() -> None:
     assert "bmc" not in hosts_toml_text(LabSpec())
     assert hosts_toml_text(LabSpec(), "ab" * 32).count(f'fingerprint = "SHA256:{"ab" * 32}"') == 3

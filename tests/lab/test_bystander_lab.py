@@ -1,4 +1,4 @@
-"""The bystander sees every moment without a majority, however short, and no other."""
+"""Test that the bystander, a quorum monitor, records every loss of the majority, however brief, and nothing else."""
 
 from __future__ import annotations
 
@@ -22,24 +22,26 @@ def _killed(lab: Lab, *names: str) -> None:
         lab.kill(name)
 
 
-@pytest.mark.parametrize("strike", [_started_anew, _killed])
-def test_it_sees_two_of_three_go_and_not_one(lab: Lab, strike: Callable[..., None]) -> None:
-    with bystander(lab) as lost:
-        strike(lab, "pve03")
+@pytest.mark.parametrize("inject_fault", [_started_anew, _killed])
+def test_quorum_monitor_reports_a_loss_when_two_of_three_nodes_leave_but_not_one(
+    lab: Lab, inject_fault: Callable[..., None]
+) -> None:
+    with bystander(lab) as quorum_losses:
+        inject_fault(lab, "pve03")
         lab.wait_quorate(["pve01", "pve02"])
-    assert lost == []
+    assert quorum_losses == []
 
     lab.restore()
-    with bystander(lab) as lost:
-        strike(lab, "pve02", "pve03")
+    with bystander(lab) as quorum_losses:
+        inject_fault(lab, "pve02", "pve03")
         lab.exec("pve01", ["sleep", "4"])
-    assert lost
+    assert quorum_losses
 
 
-def test_it_sees_two_of_three_freeze(lab: Lab) -> None:
-    with bystander(lab) as lost:
+def test_quorum_monitor_reports_a_loss_when_two_of_three_nodes_freeze(lab: Lab) -> None:
+    with bystander(lab) as quorum_losses:
         lab.freeze("pve02")
-        assert lost == []
+        assert quorum_losses == []
         lab.freeze("pve03")
         lab.exec("pve01", ["sleep", "4"])
-    assert lost
+    assert quorum_losses

@@ -1,4 +1,4 @@
-"""`inv lab.up --ceph`, and what the lab adds to real Ceph: pveceph, ceph-volume and the units."""
+"""Test `inv lab.up --ceph` and the parts that the lab emulates around real Ceph: pveceph, ceph-volume and the units."""
 
 from __future__ import annotations
 
@@ -49,13 +49,13 @@ def test_ceph_is_healthy_with_two_osds_on_each_node(ceph: Lab) -> None:
         ("mon create", "monitor address '10.77.0.1' already in use"),
     ],
 )
-def test_pveceph_refuses(ceph: Lab, command: str, error: str) -> None:
+def test_emulated_pveceph_refuses_invalid_osd_and_monitor_changes(ceph: Lab, command: str, error: str) -> None:
     code, _, err = ceph.exec("pve01", ["pveceph", *command.split()], timeout=60)
 
     assert (code, err.decode().strip()) == (255, error)
 
 
-def test_a_daemon_at_its_start_limit_starts_only_after_reset_failed(ceph: Lab) -> None:
+def test_ceph_daemon_at_its_start_limit_starts_only_after_reset_failed(ceph: Lab) -> None:
     restart = ["systemctl", "restart", "ceph-mgr@pve02"]
 
     assert [ceph.exec("pve02", restart, timeout=120)[0] for _ in range(3)] == [0, 0, 1]
@@ -64,7 +64,7 @@ def test_a_daemon_at_its_start_limit_starts_only_after_reset_failed(ceph: Lab) -
     assert scenes.shell(ceph, "pve02", "systemctl is-active ceph-mgr@pve02") == "active\n"
 
 
-def test_a_monitor_is_destroyed_and_created_again(ceph: Lab) -> None:
+def test_ceph_monitor_rejoins_the_quorum_after_it_is_destroyed_and_recreated(ceph: Lab) -> None:
     scenes.shell(ceph, "pve03", "pveceph mon destroy pve03 && ! grep 10.77.0.3 /etc/pve/ceph.conf")
     assert len(ceph_faults.query(ceph, "mon", "dump")["mons"]) == 2
 

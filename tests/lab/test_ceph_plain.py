@@ -1,4 +1,4 @@
-"""The parts of a lab with Ceph that work without starting one."""
+"""Test the lab's Ceph support without starting a lab."""
 
 from __future__ import annotations
 
@@ -19,26 +19,26 @@ def test_only_a_lab_with_ceph_downloads_its_packages(tmp_path: Path) -> None:
     assert rootfs.location("trixie", tmp_path) != rootfs.location("trixie", tmp_path, ceph=True)
 
 
-def test_a_blank_lab_and_three_osds_on_a_node_are_refused() -> None:
+def test_lab_spec_rejects_ceph_without_a_cluster_or_with_three_osds_per_node() -> None:
     with pytest.raises(LabError, match="needs a cluster"):
         LabSpec(ceph=1, blank=True)
     with pytest.raises(LabError, match="at most 2 OSDs"):
         LabSpec(ceph=3)
 
 
-def test_ceph_fails_on_a_lab_without_it(capsys: pytest.CaptureFixture[str]) -> None:
+def test_ceph_command_fails_with_a_config_error_on_a_lab_without_ceph(capsys: pytest.CaptureFixture[str]) -> None:
     assert ceph.main(["status"]) == 1
     assert "conf_read_file" in capsys.readouterr().err
 
 
-def test_ceph_conf_is_read_with_spaces_in_keys_and_written_back() -> None:
+def test_ceph_conf_parser_normalises_spaces_in_keys_and_round_trips() -> None:
     config = ceph_config.parse("[global]\n# a = b\n  mon host = 10.0.0.1 10.0.0.2\n[mon.a]\npublic_addr=10.0.0.1\n")
 
     assert config == {"global": {"mon_host": "10.0.0.1 10.0.0.2"}, "mon.a": {"public_addr": "10.0.0.1"}}
     assert ceph_config.parse(ceph_config.render(config)) == config
 
 
-def test_an_instance_of_a_template_starts_at_boot_through_its_target(tmp_path: Path) -> None:
+def test_template_unit_instance_is_enabled_at_boot_through_its_target(tmp_path: Path) -> None:
     etc, lib = dirs = (tmp_path / "etc", tmp_path / "lib")
     (lib / "osd@.service.d").mkdir(parents=True)
     (lib / "osd@.service").write_text("[Service]\nExecStart=/bin/osd --id %i\n[Install]\nWantedBy=osd.target\n")
@@ -63,7 +63,7 @@ def test_an_instance_of_a_template_starts_at_boot_through_its_target(tmp_path: P
         ("used=0.7", [("free_space",)]),
     ],
 )
-def test_the_released_ceph_order_injects_the_same_fault(field, expected, monkeypatch) -> None:
+def test_released_ceph_lab_order_injects_the_matching_disk_or_capacity_fault(field, expected, monkeypatch) -> None:
     calls = []
     for name in ("kill_disk", "fill", "free_space"):
         monkeypatch.setattr(ceph_faults, name, lambda _lab, *words, name=name: calls.append((name, *words)))

@@ -1,4 +1,4 @@
-"""The story of `make demo` ends as it should, and leaves nothing behind."""
+"""Test that the scenario of `make demo` succeeds and stops its lab afterwards."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ pytestmark = [pytest.mark.lab, pytest.mark.smoke, pytest.mark.timeout(300)]
 TREE = Path(__file__).resolve().parents[2]
 
 
-def test_its_shop_loses_no_more_than_the_plan_says() -> None:
-    done = subprocess.run(
+def test_demo_ends_with_the_vm_back_on_its_original_node_and_stops_its_lab() -> None:
+    result = subprocess.run(
         [Path(sys.executable).with_name("inv"), "demo"], cwd=TREE, capture_output=True, text=True, check=False
     )
 
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert "VM 101 is back on pve02" in done.stdout
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert "VM 101 is back on pve02" in result.stdout
     assert not Lab.lives_in(TREE / ".lab" / "demo")

@@ -27,6 +27,6 @@ def test_an_expected_exit_code_does_not_stop_the_demo(tmp_path: Path, capsys: py
     assert capsys.readouterr().out == "\n$ fab cluster.status\n(exit code 5)\n"
 
 
-def test_a_command_without_a_document_stops_the_demo_with_its_error(tmp_path: Path) -> None:
+def test_demo_stops_with_the_commands_error_when_it_prints_no_json_document(tmp_path: Path) -> None:
     with pytest.raises(LabError, match=r"guest\.failover exited with code 11\. no route"):
         tool(tmp_path, "echo no route >&2; exit 11").document("guest.failover", "--plan")

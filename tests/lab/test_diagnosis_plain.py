@@ -1,4 +1,4 @@
-"""What is written down when a lab does not come up."""
+"""Test the diagnosis file that is written when a lab fails to start."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from lab.errors import LabError
 
 @dataclass
 class Node:
-    """As much of a machine as is asked."""
+    """A stub of a lab node, with only the members that the diagnosis uses."""
 
     root: Path
     state: str = "running"
@@ -26,21 +26,21 @@ class Node:
         return subprocess.CompletedProcess(argv, 0, b"ActiveState=failed\n", b"Cannot initialize CMAP service\n")
 
 
-def written(tmp_path: Path, node: Node) -> str:
+def write_diagnosis(tmp_path: Path, node: Node) -> str:
     site: Any = SimpleNamespace(machines={"pve03": node})
     file = tmp_path / "diagnosis.txt"
     assert diagnosis.written(site, file) == f"the nodes' status and logs are in {file}"
     return file.read_text()
 
 
-def test_state_of_the_units_and_the_end_of_their_logs(tmp_path: Path) -> None:
+def test_lab_diagnosis_contains_the_unit_states_and_the_last_log_lines(tmp_path: Path) -> None:
     logs = tmp_path / "root/var/log/pvelab"
     logs.mkdir(parents=True)
     (logs / "corosync.log").write_text(
         "".join(f"{n}.000000 <6> corosync[4]: line {n}\n" for n in range(100, 130)), encoding="utf-8"
     )
 
-    text = written(tmp_path, Node(tmp_path / "root"))
+    text = write_diagnosis(tmp_path, Node(tmp_path / "root"))
 
     assert "== pve03: running" in text
     assert "ActiveState=failed" in text
@@ -49,5 +49,5 @@ def test_state_of_the_units_and_the_end_of_their_logs(tmp_path: Path) -> None:
     assert "line 117\n" not in text
 
 
-def test_a_node_that_is_off_says_that(tmp_path: Path) -> None:
-    assert "pve03 is off" in written(tmp_path, Node(tmp_path / "root", state="off"))
+def test_lab_diagnosis_reports_a_node_that_is_powered_off(tmp_path: Path) -> None:
+    assert "pve03 is off" in write_diagnosis(tmp_path, Node(tmp_path / "root", state="off"))

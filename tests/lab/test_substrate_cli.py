@@ -1,4 +1,4 @@
-"""What a person types: `inv lab.*`, run as a program."""
+"""Test the `inv lab.*` tasks by running them as a subprocess."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ pytestmark = pytest.mark.lab
 TREE = Path(__file__).parents[2]
 
 
-def inv(*words: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
+def inv(*args: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
     return subprocess.run(
-        [sys.executable, "-m", "invoke", *words],
+        [sys.executable, "-m", "invoke", *args],
         cwd=TREE,
         input=stdin,
         capture_output=True,
@@ -28,7 +28,7 @@ def inv(*words: str, stdin: str = "") -> subprocess.CompletedProcess[str]:
     )
 
 
-def test_a_lab_is_started_shown_and_ended(state_dir: Path) -> None:
+def test_inv_lab_up_status_and_down_start_show_and_stop_a_lab(state_dir: Path) -> None:
     block = free_block(147)
 
     up = inv("lab.up", "--blank", "--state", str(state_dir), "--block", str(block))
@@ -45,27 +45,27 @@ def test_a_lab_is_started_shown_and_ended(state_dir: Path) -> None:
     assert (down.returncode, down.stdout) == (0, "the lab is stopped\n")
 
 
-def test_exec_passes_input_output_and_exit_status(lab: Lab) -> None:
-    done = inv("lab.exec", "pve02", "--state", str(lab.state.path), "--", "sh", "-c", "cat; exit 7", stdin="given")
+def test_inv_lab_exec_forwards_stdin_stdout_and_the_exit_status(lab: Lab) -> None:
+    result = inv("lab.exec", "pve02", "--state", str(lab.state.path), "--", "sh", "-c", "cat; exit 7", stdin="given")
 
-    assert (done.returncode, done.stdout) == (7, "given")
+    assert (result.returncode, result.stdout) == (7, "given")
 
 
-def test_every_fault_says_what_it_did_and_status_shows_it(lab: Lab) -> None:
-    def said(*words: str) -> str:
-        done = inv(words[0], *words[1:], "--state", str(lab.state.path))
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+def test_inv_lab_fault_tasks_report_their_effect_and_lab_status_shows_it(lab: Lab) -> None:
+    def run_task(*args: str) -> str:
+        result = inv(args[0], *args[1:], "--state", str(lab.state.path))
+        assert result.returncode == 0, result.stderr
+        return result.stdout
 
-    assert said("lab.cut", "pve03", "--link", "1") == "link 1 of pve03 is disconnected\n"
-    assert said("lab.cut", "pve02", "--outside") == "every link from this workstation to pve02 is disconnected\n"
-    assert said("lab.hang", "pve02") == "/etc/pve hangs on pve02\n"
-    assert said("lab.partition", "pve01,pve02/pve03") == "partitioned: pve01,pve02 / pve03\n"
-    assert said("lab.kill", "pve03") == "pve03 is powered off\n"
-    assert said("lab.bmc", "pve03") == "Chassis Power is off\n"
-    assert "a simulated offset of -3 s" in said("lab.skew", "pve01", "--seconds", "-3")
-    assert "a simulated round-trip time of 8 ms" in said("lab.latency", "pve01", "--milliseconds", "8")
-    status = said("lab.status")
+    assert run_task("lab.cut", "pve03", "--link", "1") == "link 1 of pve03 is disconnected\n"
+    assert run_task("lab.cut", "pve02", "--outside") == "every link from this workstation to pve02 is disconnected\n"
+    assert run_task("lab.hang", "pve02") == "/etc/pve hangs on pve02\n"
+    assert run_task("lab.partition", "pve01,pve02/pve03") == "partitioned: pve01,pve02 / pve03\n"
+    assert run_task("lab.kill", "pve03") == "pve03 is powered off\n"
+    assert run_task("lab.bmc", "pve03") == "Chassis Power is off\n"
+    assert "a simulated offset of -3 s" in run_task("lab.skew", "pve01", "--seconds", "-3")
+    assert "a simulated round-trip time of 8 ms" in run_task("lab.latency", "pve01", "--milliseconds", "8")
+    status = run_task("lab.status")
     assert "date -3 s, simulated\n" in status
     assert "ping 8 ms, simulated\n" in status
     assert [line for line in status.splitlines() if len(line) > 80 and "hosts.toml" not in line] == []
@@ -74,18 +74,20 @@ def test_every_fault_says_what_it_did_and_status_shows_it(lab: Lab) -> None:
         ["up", "up", "cut", "pmxcfs", "hung"],
         ["up", "cut", f"127.{lab.spec.block}.1.3:2222"],
     ]
-    assert said("lab.unhang", "pve02") == "/etc/pve responds again on pve02\n"
-    assert said("lab.start", "pve03") == "pve03 is booting\n"
-    assert said("lab.uninstall", "pve01") == "removed corosync-qdevice from pve01\n"
-    assert said("lab.qnetd") == f"qnetd is up: 10.77.0.250 for the nodes, 127.{lab.spec.block}.1.250:2222 from here\n"
-    status = said("lab.status")
+    assert run_task("lab.unhang", "pve02") == "/etc/pve responds again on pve02\n"
+    assert run_task("lab.start", "pve03") == "pve03 is booting\n"
+    assert run_task("lab.uninstall", "pve01") == "removed corosync-qdevice from pve01\n"
+    assert (
+        run_task("lab.qnetd") == f"qnetd is up: 10.77.0.250 for the nodes, 127.{lab.spec.block}.1.250:2222 from here\n"
+    )
+    status = run_task("lab.status")
     assert " without corosync-qdevice\n" in status
     assert "\nqnetd running " in status
-    assert said("lab.install", "pve01") == "reinstalled corosync-qdevice on pve01\n"
-    assert said("lab.freeze", "pve03") == "pve03 is frozen\n"
-    assert said("lab.thaw", "pve03") == "pve03 is running again\n"
-    assert said("lab.heal", "pve03", "--link", "1") == "link 1 of pve03 is connected\n"
-    assert said("lab.join") == "the network partition is removed\n"
+    assert run_task("lab.install", "pve01") == "reinstalled corosync-qdevice on pve01\n"
+    assert run_task("lab.freeze", "pve03") == "pve03 is frozen\n"
+    assert run_task("lab.thaw", "pve03") == "pve03 is running again\n"
+    assert run_task("lab.heal", "pve03", "--link", "1") == "link 1 of pve03 is connected\n"
+    assert run_task("lab.join") == "the network partition is removed\n"
 
 
 @pytest.mark.parametrize(
@@ -98,9 +100,9 @@ def test_every_fault_says_what_it_did_and_status_shows_it(lab: Lab) -> None:
         (["lab.exec", "pve01"], "no command was given. Usage: inv lab.exec NODE -- COMMAND"),
     ],
 )
-def test_what_cannot_be_done_is_one_line_on_standard_error_and_exit_3(
+def test_inv_lab_task_errors_print_one_line_on_stderr_and_exit_with_3(
     tmp_path: Path, words: list[str], reason: str
 ) -> None:
-    done = inv(*words, "--state", str(tmp_path))
+    result = inv(*words, "--state", str(tmp_path))
 
-    assert (done.returncode, done.stdout, done.stderr) == (3, "", f"lab: {reason}\n")
+    assert (result.returncode, result.stdout, result.stderr) == (3, "", f"lab: {reason}\n")

@@ -1,4 +1,4 @@
-"""How a lab ends: asked, killed, with its owner; and that nothing of it is left."""
+"""Test that a lab leaves nothing behind when it is stopped or killed, or when the process that started it exits."""
 
 from __future__ import annotations
 
@@ -31,22 +31,22 @@ time.sleep(600)
 """
 
 
-def start_elsewhere(state_dir: Path, block: int, how: str) -> subprocess.Popen[str]:
-    """Another process that starts a lab and then only waits."""
+def start_lab_in_subprocess(state_dir: Path, block: int, how: str) -> subprocess.Popen[str]:
+    """Start a subprocess that starts a lab and then sleeps."""
     return subprocess.Popen(
         [sys.executable, "-c", STARTER, str(state_dir), str(block), how], stdout=subprocess.PIPE, text=True, cwd=TREE
     )
 
 
 def lab_processes(state_dir: Path) -> list[processes.Process]:
-    """Every process of the lab in that folder; its name is on the command line of the outermost."""
+    """Return all processes of the lab in *state_dir*. That path is on the command line of the lab's outer process."""
     outer = [process for process in processes.all_processes() if f'"state": "{state_dir}"' in process.command]
     inner = [found for process in outer for found in processes.descendants(process.pid).values()]
     return [*outer, *inner]
 
 
-def inside_a_namespace_of(state_dir: Path) -> list[int]:
-    """Every process outside of the nodes that has the memory file system of the lab in that folder mounted."""
+def pids_with_lab_mount(state_dir: Path) -> list[int]:
+    """Return the PIDs of the processes outside the nodes that have the tmpfs of the lab in *state_dir* mounted."""
     found = []
     for process in processes.all_processes():
         with contextlib.suppress(OSError):
@@ -55,36 +55,36 @@ def inside_a_namespace_of(state_dir: Path) -> list[int]:
     return found
 
 
-def are_gone(pids: set[int]) -> bool:
+def have_exited(pids: set[int]) -> bool:
     return all(process is None or process.state == "Z" for process in map(processes.read_process, pids))
 
 
-def test_a_lab_that_is_asked_to_end_has_ended_when_the_call_returns(state_dir: Path) -> None:
+def test_lab_down_returns_only_after_all_lab_processes_have_exited(state_dir: Path) -> None:
     lab = Lab.up(state_dir, blank=True, block=free_block(FIRST_BLOCK))
     pids = {process.pid for process in lab_processes(state_dir)}
 
     lab.down()
 
     assert len(pids) > 3 * 3
-    assert are_gone(pids)
+    assert have_exited(pids)
     assert not Lab.lives_in(state_dir)
     assert not lab.state.control.exists()
     assert free_block(lab.spec.block) == lab.spec.block
 
 
-def test_a_lab_whose_outer_process_is_killed_leaves_no_process_and_no_namespace(state_dir: Path) -> None:
+def test_killing_the_labs_outer_process_leaves_no_process_and_no_namespace(state_dir: Path) -> None:
     lab = Lab.up(state_dir, blank=True, block=free_block(FIRST_BLOCK))
-    everything = lab_processes(state_dir)
-    assert len(inside_a_namespace_of(state_dir)) >= 2
+    started_processes = lab_processes(state_dir)
+    assert len(pids_with_lab_mount(state_dir)) >= 2
 
     os.kill(lab.state.pid(), signal.SIGKILL)
 
-    wait_until(lambda: are_gone({process.pid for process in everything}))
-    assert inside_a_namespace_of(state_dir) == []
+    wait_until(lambda: have_exited({process.pid for process in started_processes}))
+    assert pids_with_lab_mount(state_dir) == []
     lab.down()
 
 
-def test_a_new_lab_starts_over_what_a_killed_one_left(state_dir: Path) -> None:
+def test_new_lab_starts_in_the_state_directory_of_a_killed_lab(state_dir: Path) -> None:
     block = free_block(FIRST_BLOCK)
     killed = Lab.up(state_dir, blank=True, block=block)
     old_key = killed.identity.read_bytes()
@@ -101,8 +101,8 @@ def test_a_new_lab_starts_over_what_a_killed_one_left(state_dir: Path) -> None:
 
 
 @pytest.mark.parametrize("how", ["tied", "free"])
-def test_only_a_tied_lab_ends_with_the_process_that_started_it(state_dir: Path, how: str) -> None:
-    with start_elsewhere(state_dir, free_block(FIRST_BLOCK), how) as starter:
+def test_lab_exits_with_the_process_that_started_it_only_when_tied(state_dir: Path, how: str) -> None:
+    with start_lab_in_subprocess(state_dir, free_block(FIRST_BLOCK), how) as starter:
         assert starter.stdout is not None
         assert starter.stdout.readline() == "up\n"
         pids = {process.pid for process in lab_processes(state_dir)}
@@ -111,26 +111,26 @@ def test_only_a_tied_lab_ends_with_the_process_that_started_it(state_dir: Path, 
         starter.wait()
 
         if how == "tied":
-            wait_until(lambda: are_gone(pids))
+            wait_until(lambda: have_exited(pids))
         else:
             lab = Lab.attach(state_dir)
             assert lab.exec("pve02", ["true"])[0] == 0
             lab.down()
-            assert are_gone(pids)
+            assert have_exited(pids)
 
 
-def test_a_start_that_is_killed_halfway_leaves_nothing(state_dir: Path) -> None:
-    with start_elsewhere(state_dir, free_block(FIRST_BLOCK), "free") as starter:
+def test_killing_lab_up_during_startup_leaves_no_lab_processes(state_dir: Path) -> None:
+    with start_lab_in_subprocess(state_dir, free_block(FIRST_BLOCK), "free") as starter:
         wait_until(lambda: len(lab_processes(state_dir)) > 3)
         pids = {process.pid for process in lab_processes(state_dir)}
 
         starter.kill()
         starter.wait()
 
-        wait_until(lambda: are_gone(pids) and not Lab.lives_in(state_dir))
+        wait_until(lambda: have_exited(pids) and not Lab.lives_in(state_dir))
 
 
-def test_a_second_lab_in_the_same_folder_or_on_the_same_addresses_is_refused(state_dir: Path, tmp_path: Path) -> None:
+def test_second_lab_in_the_same_directory_or_on_the_same_addresses_is_refused(state_dir: Path, tmp_path: Path) -> None:
     lab = Lab.up(state_dir, blank=True, block=free_block(FIRST_BLOCK), tied=True)
 
     with pytest.raises(LabError, match="a lab is already running in"):
@@ -142,17 +142,17 @@ def test_a_second_lab_in_the_same_folder_or_on_the_same_addresses_is_refused(sta
     lab.down()
 
 
-def test_two_labs_live_side_by_side(state_dir: Path, tmp_path: Path) -> None:
-    one = Lab.up(state_dir, blank=True, block=free_block(FIRST_BLOCK), tied=True)
-    other = Lab.up(tmp_path / "other", blank=True, block=free_block(FIRST_BLOCK), prefix="node", tied=True)
+def test_two_labs_run_concurrently_and_stop_independently(state_dir: Path, tmp_path: Path) -> None:
+    first = Lab.up(state_dir, blank=True, block=free_block(FIRST_BLOCK), tied=True)
+    second = Lab.up(tmp_path / "other", blank=True, block=free_block(FIRST_BLOCK), prefix="node", tied=True)
 
-    assert one.exec("pve01", ["uname", "-n"])[1] == b"pve01\n"
-    assert other.exec("node01", ["uname", "-n"])[1] == b"node01\n"
-    one.down()
-    assert other.exec("node01", ["true"])[0] == 0
-    other.down()
+    assert first.exec("pve01", ["uname", "-n"])[1] == b"pve01\n"
+    assert second.exec("node01", ["uname", "-n"])[1] == b"node01\n"
+    first.down()
+    assert second.exec("node01", ["true"])[0] == 0
+    second.down()
 
 
-def test_where_no_lab_runs_it_says_how_to_start_one(state_dir: Path) -> None:
+def test_attaching_without_a_running_lab_explains_how_to_start_one(state_dir: Path) -> None:
     with pytest.raises(LabError, match=r"no lab is running here\. Start one: inv lab\.up"):
         Lab.attach(state_dir)

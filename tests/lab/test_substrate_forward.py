@@ -1,4 +1,4 @@
-"""The way in, without a lab: what happens inside is what a client sees outside."""
+"""Test the TCP forwarder that leads into the lab, without a lab: the client must see what the inner server does."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.clocked
 
 
 @pytest.fixture
-def inside() -> Iterator[socket.socket]:
+def inner_listener() -> Iterator[socket.socket]:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.settimeout(5)
         yield listener
@@ -27,18 +27,18 @@ def forward_to(port: int) -> tuple[Forwarder, Route]:
     return forwarder, route
 
 
-def dial(route: Route) -> socket.socket:
+def connect(route: Route) -> socket.socket:
     return socket.create_connection(route.listener.getsockname(), timeout=5)
 
 
 @pytest.fixture
-def way(inside: socket.socket) -> Iterator[tuple[Forwarder, Route]]:
-    forwarder, route = forward_to(inside.getsockname()[1])
+def forwarding(inner_listener: socket.socket) -> Iterator[tuple[Forwarder, Route]]:
+    forwarder, route = forward_to(inner_listener.getsockname()[1])
     yield forwarder, route
     forwarder.stop()
 
 
-def silent(connection: socket.socket) -> bool:
+def receives_nothing(connection: socket.socket) -> bool:
     connection.settimeout(0.3)
     try:
         connection.recv(1)
@@ -49,9 +49,11 @@ def silent(connection: socket.socket) -> bool:
     return False
 
 
-def test_bytes_pass_both_ways_and_an_end_passes_as_an_end(inside: socket.socket, way: tuple[Forwarder, Route]) -> None:
-    with dial(way[1]) as client:
-        server, _ = inside.accept()
+def test_forwarder_relays_data_and_end_of_file_in_both_directions(
+    inner_listener: socket.socket, forwarding: tuple[Forwarder, Route]
+) -> None:
+    with connect(forwarding[1]) as client:
+        server, _ = inner_listener.accept()
         with server:
             client.sendall(b"up")
             assert server.recv(10) == b"up"
@@ -62,9 +64,11 @@ def test_bytes_pass_both_ways_and_an_end_passes_as_an_end(inside: socket.socket,
         assert client.recv(10) == b""
 
 
-def test_a_large_answer_arrives_whole(inside: socket.socket, way: tuple[Forwarder, Route]) -> None:
-    with dial(way[1]) as client:
-        server, _ = inside.accept()
+def test_forwarder_relays_a_large_transfer_without_losing_bytes(
+    inner_listener: socket.socket, forwarding: tuple[Forwarder, Route]
+) -> None:
+    with connect(forwarding[1]) as client:
+        server, _ = inner_listener.accept()
         with server:
             client.sendall(b"?" * 3_000_000)
             client.shutdown(socket.SHUT_WR)
@@ -72,20 +76,22 @@ def test_a_large_answer_arrives_whole(inside: socket.socket, way: tuple[Forwarde
         assert received == 3_000_000
 
 
-def test_a_refusal_inside_is_a_reset_outside() -> None:
+def test_forwarder_resets_the_client_when_the_inner_connection_is_refused() -> None:
     with socket.create_server(("127.0.0.1", 0)) as closed:
         port = closed.getsockname()[1]
     forwarder, route = forward_to(port)
 
-    # The reset may come before the dialling has returned.
-    with pytest.raises(ConnectionResetError), dial(route) as client:
+    # The reset may arrive before connect() returns.
+    with pytest.raises(ConnectionResetError), connect(route) as client:
         client.recv(1)
     forwarder.stop()
 
 
-def test_a_reset_inside_is_a_reset_outside(inside: socket.socket, way: tuple[Forwarder, Route]) -> None:
-    with dial(way[1]) as client:
-        server, _ = inside.accept()
+def test_forwarder_resets_the_client_when_the_inner_connection_is_reset(
+    inner_listener: socket.socket, forwarding: tuple[Forwarder, Route]
+) -> None:
+    with connect(forwarding[1]) as client:
+        server, _ = inner_listener.accept()
         client.sendall(b"unread")
         server.recv(1)
         server.close()
@@ -93,66 +99,70 @@ def test_a_reset_inside_is_a_reset_outside(inside: socket.socket, way: tuple[For
             client.recv(1)
 
 
-def test_a_cut_holds_both_directions_and_a_heal_lets_them_go(
-    inside: socket.socket, way: tuple[Forwarder, Route]
+def test_forwarder_holds_data_in_both_directions_until_a_cut_link_heals(
+    inner_listener: socket.socket, forwarding: tuple[Forwarder, Route]
 ) -> None:
-    forwarder, route = way
-    with dial(route) as client:
-        server, _ = inside.accept()
+    forwarder, route = forwarding
+    with connect(route) as client:
+        server, _ = inner_listener.accept()
         with server:
             forwarder.set_cut("pve01", (0,), True)
             client.sendall(b"up")
             server.sendall(b"down")
-            assert silent(client)
-            assert silent(server)
+            assert receives_nothing(client)
+            assert receives_nothing(server)
             forwarder.set_cut("pve01", (0,), False)
             assert server.recv(10) == b"up"
             assert client.recv(10) == b"down"
 
 
-def test_a_cut_that_comes_while_the_connection_is_being_made_holds_what_was_said_already(
-    monkeypatch: pytest.MonkeyPatch, inside: socket.socket, way: tuple[Forwarder, Route]
+def test_forwarder_holds_early_data_when_the_link_is_cut_while_connecting(
+    monkeypatch: pytest.MonkeyPatch, inner_listener: socket.socket, forwarding: tuple[Forwarder, Route]
 ) -> None:
-    """The other end accepts before the forwarder hears of it."""
-    forwarder, route = way
-    made = _Side.connection_made
+    """The inner server accepts the connection before the forwarder is notified that it is established."""
+    forwarder, route = forwarding
+    original_connection_made = _Side.connection_made
 
     def cut_right_before(side: _Side, transport: asyncio.BaseTransport) -> None:
         route.cut = side is side.joint.inner
-        made(side, transport)
+        original_connection_made(side, transport)
 
     monkeypatch.setattr(_Side, "connection_made", cut_right_before)
-    with dial(route) as client:
+    with connect(route) as client:
         client.sendall(b"up")
-        server, _ = inside.accept()
+        server, _ = inner_listener.accept()
         with server:
-            assert silent(server)
+            assert receives_nothing(server)
             forwarder.set_cut("pve01", (0,), False)
             assert server.recv(10) == b"up"
 
 
-def test_what_was_dialled_during_a_cut_connects_after_it(inside: socket.socket, way: tuple[Forwarder, Route]) -> None:
-    forwarder, route = way
+def test_forwarder_completes_a_connection_opened_during_a_cut_once_the_link_heals(
+    inner_listener: socket.socket, forwarding: tuple[Forwarder, Route]
+) -> None:
+    forwarder, route = forwarding
     forwarder.set_cut("pve01", (0,), True)
-    with dial(route) as client:
+    with connect(route) as client:
         client.sendall(b"early")
-        assert silent(client)
+        assert receives_nothing(client)
         forwarder.set_cut("pve01", (0,), False)
-        server, _ = inside.accept()
+        server, _ = inner_listener.accept()
         with server:
             assert server.recv(10) == b"early"
 
 
-def test_connections_that_hang_stay_bounded_and_the_oldest_has_to_go(way: tuple[Forwarder, Route]) -> None:
-    forwarder, route = way
+def test_forwarder_resets_the_oldest_held_connection_when_its_limit_is_exceeded(
+    forwarding: tuple[Forwarder, Route],
+) -> None:
+    forwarder, route = forwarding
     forwarder.set_cut("pve01", (0,), True)
-    first = dial(route)
-    others = [dial(route) for _ in range(HELD_MOST)]
+    first = connect(route)
+    others = [connect(route) for _ in range(HELD_MOST)]
 
     with pytest.raises(ConnectionResetError):
         first.recv(1)
-    assert silent(others[0])
-    assert silent(others[-1])
+    assert receives_nothing(others[0])
+    assert receives_nothing(others[-1])
     assert len(route.joints) == HELD_MOST
     for client in (first, *others):
         client.close()

@@ -1,4 +1,4 @@
-"""A lab of more nodes than start at once: corosync in groups, the rest node by node."""
+"""Test a lab with more nodes than can start at once: corosync starts in groups, the other services node by node."""
 
 from __future__ import annotations
 
@@ -17,18 +17,18 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
 
 @pytest.fixture
 def large_lab(tmp_path: Path) -> Iterator[Lab]:
-    """Ten nodes; no other lab runs meanwhile."""
+    """Yield a ten-node lab. The shared lab is stopped first, so that only this lab runs."""
     labs.end()
     lab = Lab.up(tmp_path / "state", nodes=10, guests=0, block=free_block(FIRST_TEST_BLOCK), tied=True)
     yield lab
     lab.down()
 
 
-def test_ten_nodes_come_together_and_one_comes_back(large_lab: Lab) -> None:
+def test_ten_node_lab_forms_a_cluster_and_a_restarted_node_rejoins(large_lab: Lab) -> None:
     lab = large_lab
-    view = ["sh", "-c", "corosync-quorumtool -s; systemctl is-active pve-cluster pvescheduler"]
+    status_command = ["sh", "-c", "corosync-quorumtool -s; systemctl is-active pve-cluster pvescheduler"]
     for name in lab.names:
-        _, out, _ = lab.exec(name, view)
+        _, out, _ = lab.exec(name, status_command)
         assert b"Total votes:      10" in out
         assert out.endswith(b"active\nactive\n")
 
@@ -36,4 +36,4 @@ def test_ten_nodes_come_together_and_one_comes_back(large_lab: Lab) -> None:
     lab.start("pve07")
     lab.settle()
 
-    assert b"Total votes:      10" in lab.exec("pve07", view)[1]
+    assert b"Total votes:      10" in lab.exec("pve07", status_command)[1]

@@ -1,4 +1,4 @@
-"""What needs no lab: what a lab may look like, and the texts its programs are fed."""
+"""Test the validation of a lab specification and the configuration generated from it, without starting a lab."""
 
 from __future__ import annotations
 
@@ -34,18 +34,18 @@ from lab.state import hosts_toml_text
         ({"links": 3}, "links in a lab"),
     ],
 )
-def test_a_lab_that_cannot_be_is_refused_by_name(wrong: dict[str, Any], reason: str) -> None:
+def test_lab_spec_rejects_an_invalid_option_and_gives_the_reason(wrong: dict[str, Any], reason: str) -> None:
     with pytest.raises(LabError, match=reason):
         LabSpec(**wrong)
 
 
-def test_a_spec_survives_being_written_down() -> None:
+def test_lab_spec_is_unchanged_after_a_json_round_trip() -> None:
     spec = LabSpec(nodes=5, pve="8", blank=True, block=90)
 
     assert LabSpec.from_json(spec.to_json()) == spec
 
 
-def test_names_and_addresses_follow_from_number_and_block() -> None:
+def test_lab_node_name_and_addresses_derive_from_its_number_and_the_address_block() -> None:
     last = LabSpec(nodes=32, block=91).members[-1]
 
     assert (last.name, last.id, last.address(1), last.outside(0), last.outside(1)) == (
@@ -57,7 +57,7 @@ def test_names_and_addresses_follow_from_number_and_block() -> None:
     )
 
 
-def test_every_neighbour_is_permanent_and_has_the_mac_address_of_its_port() -> None:
+def test_lab_network_has_permanent_neighbour_entries_with_each_ports_mac_address() -> None:
     nodes = LabSpec(nodes=32).members
     plugged = plug_batch(nodes[16], 4711, cut=[1])
 
@@ -70,21 +70,21 @@ def test_every_neighbour_is_permanent_and_has_the_mac_address_of_its_port() -> N
     assert "10.77.0.1 " not in node_batch(1, 32)
 
 
-def test_a_partition_drops_what_passes_between_any_two_sides_in_both_directions() -> None:
-    one, two, three = LabSpec().members
+def test_partition_ruleset_drops_traffic_between_all_sides_in_both_directions() -> None:
+    pve01, pve02, pve03 = LabSpec().members
 
-    ruleset = partition_ruleset([[one], [two], [three]])
+    ruleset = partition_ruleset([[pve01], [pve02], [pve03]])
 
     for left, right in [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)]:
         for link in (0, 1):
             assert f"port{left}.{link} . port{right}.{link}" in ruleset
 
 
-def test_no_partition_is_an_empty_ruleset() -> None:
+def test_partition_ruleset_without_sides_only_deletes_the_nftables_table() -> None:
     assert partition_ruleset([]) == "table bridge labswitch\ndelete table bridge labswitch\n"
 
 
-def test_corosync_conf_has_every_node_with_both_links_and_a_token_that_does_not_grow() -> None:
+def test_lab_corosync_conf_lists_every_node_with_both_links_and_a_fixed_token() -> None:
     conf = corosync_conf(LabSpec(token=700))
 
     assert conf.count("  node {") == 3
@@ -97,19 +97,19 @@ def test_corosync_conf_has_every_node_with_both_links_and_a_token_that_does_not_
 
 
 @pytest.mark.parametrize(("nodes", "line"), [(8, ""), (16, "  join: 256\n"), (32, "  join: 512\n")])
-def test_many_nodes_send_their_join_messages_more_slowly(nodes: int, line: str) -> None:
+def test_lab_corosync_conf_raises_the_join_timeout_for_large_clusters(nodes: int, line: str) -> None:
     conf = corosync_conf(LabSpec(nodes=nodes))
 
     assert "".join(re.findall(r"^ *join:.*\n", conf, re.MULTILINE)) == line
 
 
 @pytest.mark.parametrize(("nodes", "token"), [(3, 1000), (8, 1000), (16, 2000), (32, 4000)])
-def test_many_nodes_get_a_longer_token_unless_one_is_given(nodes: int, token: int) -> None:
+def test_lab_corosync_token_grows_with_the_node_count_unless_set_explicitly(nodes: int, token: int) -> None:
     assert f"  token: {token}\n" in corosync_conf(LabSpec(nodes=nodes))
     assert "  token: 1500\n" in corosync_conf(LabSpec(nodes=nodes, token=1500))
 
 
-def test_the_inventory_is_toml_with_paths_beside_itself() -> None:
+def test_lab_inventory_is_valid_toml_with_a_relative_known_hosts_path() -> None:
     inventory = tomllib.loads(hosts_toml_text(LabSpec()))
 
     assert inventory["known_hosts"] == "known_hosts"
@@ -117,7 +117,7 @@ def test_the_inventory_is_toml_with_paths_beside_itself() -> None:
     assert list(inventory["clusters"]["lab"]["nodes"]) == ["pve01", "pve02", "pve03"]
 
 
-def test_sample_guests_are_numbered_from_100_of_both_kinds_some_running() -> None:
+def test_sample_guests_start_at_vmid_100_and_mix_types_and_run_states() -> None:
     guests = sample(6)
 
     assert [guest.vmid for guest in guests] == [100, 101, 102, 103, 104, 105]
@@ -126,7 +126,7 @@ def test_sample_guests_are_numbered_from_100_of_both_kinds_some_running() -> Non
     assert len({guest.name for guest in sample(40)}) == 40
 
 
-def test_a_lab_like_a_cluster_has_its_names_and_links() -> None:
+def test_lab_spec_applies_custom_node_names_cluster_name_and_link_count() -> None:
     spec = LabSpec(nodes=2, names=("north", "south"), cluster="office", links=1)
 
     conf, nodes = corosync_conf(spec), tomllib.loads(hosts_toml_text(spec))["clusters"]["office"]["nodes"]
@@ -134,12 +134,12 @@ def test_a_lab_like_a_cluster_has_its_names_and_links() -> None:
     assert LabSpec.from_json(spec.to_json()) == spec
     assert re.findall(r"name: (.*)", conf) == ["north", "south", "office"]
     assert re.findall(r"ring\d_addr|linknumber: \d", conf) == ["ring0_addr", "ring0_addr", "linknumber: 0"]
-    assert {name: one["links"] for name, one in nodes.items()} == {"north": ["10.77.0.1"], "south": ["10.77.0.2"]}
+    assert {name: node["links"] for name, node in nodes.items()} == {"north": ["10.77.0.1"], "south": ["10.77.0.2"]}
 
 
 @pytest.mark.parametrize(
     ("words", "reason"), [(["melt"], "action melt; choose from shell"), (["cut"], "invalid arguments")]
 )
-def test_an_order_that_the_lab_cannot_take_is_refused_by_name(words: list[str], reason: str) -> None:
+def test_lab_order_with_an_unknown_action_or_invalid_arguments_is_rejected(words: list[str], reason: str) -> None:
     with pytest.raises(LabError, match=reason):
         obey(cast("Any", None), words)

@@ -1,4 +1,4 @@
-"""What a running lab offers: nodes, commands in them, SSH to them, and no trace on the machine."""
+"""Test a running lab: its nodes, command execution, SSH access and its isolation from the workstation."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from lab.errors import LabError
 pytestmark = pytest.mark.lab
 
 
-def test_every_node_runs_and_shows_its_pid_on_this_machine(lab: Lab) -> None:
+def test_lab_status_lists_every_node_as_running_with_the_pid_of_its_init(lab: Lab) -> None:
     rows = lab.status()["nodes"]
 
     assert [(row["name"], row["state"]) for row in rows] == [
@@ -25,36 +25,36 @@ def test_every_node_runs_and_shows_its_pid_on_this_machine(lab: Lab) -> None:
         ("pve03", "running"),
     ]
     for row in rows:
-        numbers = Path(f"/proc/{row['pid']}/status").read_text()
-        assert [line.split()[-1] for line in numbers.splitlines() if line.startswith("NSpid")] == ["1"]
+        proc_status = Path(f"/proc/{row['pid']}/status").read_text()
+        assert [line.split()[-1] for line in proc_status.splitlines() if line.startswith("NSpid")] == ["1"]
 
 
-def test_the_cluster_is_quorate_on_every_node(lab: Lab) -> None:
+def test_lab_cluster_is_quorate_with_three_votes_on_every_node(lab: Lab) -> None:
     for node in lab.names:
         status, out, _ = lab.exec(node, ["corosync-quorumtool", "-s"])
         assert status == 0
         assert b"Total votes:      3" in out
 
 
-def test_both_links_of_every_node_are_connected(lab: Lab) -> None:
+def test_both_corosync_links_of_every_lab_node_are_connected(lab: Lab) -> None:
     for node in lab.names:
         _, out, _ = lab.exec(node, ["corosync-cfgtool", "-n"])
         assert out.count(b"enabled connected") == 4
 
 
-def test_a_command_gets_its_input_and_gives_back_output_errors_and_status(lab: Lab) -> None:
+def test_lab_exec_passes_stdin_and_returns_stdout_stderr_and_the_exit_status(lab: Lab) -> None:
     status, out, err = lab.exec("pve02", ["sh", "-c", "cat; uname -n; echo bad >&2; exit 7"], stdin=b"given\n")
 
     assert (status, out, err) == (7, b"given\npve02\n", b"bad\n")
 
 
-def test_a_command_killed_by_a_signal_has_the_shells_status(lab: Lab) -> None:
+def test_lab_exec_returns_128_plus_the_signal_number_for_a_killed_command(lab: Lab) -> None:
     status, _, _ = lab.exec("pve01", ["sh", "-c", "kill -9 $$"])
 
     assert status == 128 + 9
 
 
-def test_a_command_that_takes_too_long_is_killed(lab: Lab) -> None:
+def test_lab_exec_kills_a_command_that_exceeds_its_timeout(lab: Lab) -> None:
     with pytest.raises(TimeoutError):
         lab.exec("pve01", ["sleep", "4711"], timeout=0.5)
 
@@ -64,14 +64,14 @@ def test_a_command_that_takes_too_long_is_killed(lab: Lab) -> None:
     assert status == 0
 
 
-def test_an_unknown_node_is_refused_with_the_names_there_are(lab: Lab) -> None:
+def test_lab_exec_rejects_an_unknown_node_and_lists_the_valid_names(lab: Lab) -> None:
     with pytest.raises(LabError, match=r"no node 'pve9'; its nodes are pve01, pve02, pve03"):
         lab.exec("pve9", ["true"])
 
 
 @pytest.mark.parametrize("link", [0, 1])
 @pytest.mark.parametrize("number", [0, 2])
-def test_ssh_leads_to_the_node_of_that_address_and_its_key_is_known_by_name(lab: Lab, number: int, link: int) -> None:
+def test_ssh_to_each_lab_address_reaches_its_node_with_the_known_host_key(lab: Lab, number: int, link: int) -> None:
     node = lab.spec.members[number]
     known = paramiko.HostKeys(str(lab.known_hosts))
 
@@ -88,7 +88,7 @@ def test_ssh_leads_to_the_node_of_that_address_and_its_key_is_known_by_name(lab:
             transport.close()
 
 
-def test_the_inventory_has_every_node_with_both_ways_in_and_its_links(lab: Lab) -> None:
+def test_lab_inventory_lists_a_nodes_ssh_addresses_links_and_bmc(lab: Lab) -> None:
     inventory = tomllib.loads(lab.hosts_toml.read_text())
     block = lab.spec.block
 
@@ -109,17 +109,17 @@ def test_the_inventory_has_every_node_with_both_ways_in_and_its_links(lab: Lab) 
         assert (lab.hosts_toml.parent / key).is_file()
 
 
-def test_the_identity_is_for_its_owner_only(lab: Lab) -> None:
+def test_lab_ssh_private_key_is_readable_only_by_its_owner(lab: Lab) -> None:
     assert lab.identity.stat().st_mode & 0o777 == 0o600
 
 
-def test_nothing_of_it_is_mounted_or_plugged_on_this_machine(lab: Lab) -> None:
+def test_lab_mounts_and_network_devices_are_invisible_on_the_workstation(lab: Lab) -> None:
     assert str(lab.state.path) not in Path("/proc/self/mountinfo").read_text()
     assert list(lab.state.mount_point.iterdir()) == []
     assert not [device for device in Path("/sys/class/net").iterdir() if device.name.startswith(("port", "bridge"))]
 
 
-def test_a_node_sees_its_own_disk_devices_and_processes_only(lab: Lab) -> None:
+def test_lab_node_sees_only_its_own_file_systems_and_processes(lab: Lab) -> None:
     _, out, _ = lab.exec("pve01", ["sh", "-c", "stat -f -c %T / /dev /run; ps -e -o args=; ls /dev/shm"])
     text = out.decode()
 

@@ -1,4 +1,4 @@
-"""The captures the emulation is held against, and a lab to hold."""
+"""Fixtures for testing the Proxmox VE emulation: captures of the real commands, and a lab to compare with them."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def formed_lab(tmp_path_factory: pytest.TempPathFactory) -> Lab:
 
 @pytest.fixture
 def lab(formed_lab: Lab) -> Iterator[Lab]:
-    """Three nodes, one cluster; whatever a test breaks is mended afterwards."""
+    """Yield the shared three-node cluster, and repair any faults that the test injected afterwards."""
     yield formed_lab
     for row in formed_lab.status()["nodes"]:
         if row["state"] == "running" and not row["hung"]:

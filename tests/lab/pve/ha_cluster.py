@@ -1,4 +1,4 @@
-"""A cluster of HA's decisions in memory: one manager, an agent a node, and a clock that tests turn."""
+"""An in-memory cluster for testing the emulated HA stack: one CRM, one LRM per node, and a simulated clock."""
 
 from __future__ import annotations
 
@@ -16,7 +16,11 @@ ROUND = 5.0
 
 @dataclass
 class Machine:
-    """A node as its agent sees it. `works` says how orders end, success unless told; orders end a round later."""
+    """A node as its LRM sees it.
+
+    `works` maps a resource and a command to the exit code, which defaults to success. The result of a command is
+    reported one round later.
+    """
 
     cluster: Cluster
     name: str
@@ -93,14 +97,14 @@ class Machine:
 
 
 class Cluster:
-    """Three nodes; `vm:100` and `ct:101` run on the first and second. Seconds are genuine ones."""
+    """Three nodes, with `vm:100` running on pve01 and `ct:101` on pve02. Timeouts are the real, unscaled ones."""
 
     def __init__(self, *, resources: Mapping[str, Mapping[str, str]] | None = None) -> None:
         self.now = 0.0
         self.timing = Timing()
         self.status: dict[str, Any] = {}
         self.owners = {"vm:100": "pve01", "ct:101": "pve02"}
-        self.resources = {sid: dict(one) for sid, one in (resources or {"vm:100": {}, "ct:101": {}}).items()}
+        self.resources = {sid: dict(options) for sid, options in (resources or {"vm:100": {}, "ct:101": {}}).items()}
         self.affinities = Affinities()
         self.orders: list[str] = []
         self.locks: dict[str, str] = {}
@@ -142,7 +146,7 @@ class Cluster:
         self.machines[node].running.clear()
 
     def reset(self, node: str) -> None:
-        """A watchdog expires: the machine is up again half a minute later, with nothing running."""
+        """Simulate a watchdog reset: the node is up again after 30 seconds, with no guests running."""
         machine = self.machines[node]
         machine.watchdog = machine.lock = False
         machine.running.clear()
@@ -151,7 +155,7 @@ class Cluster:
         self._next[node] = self.now + 30.0
 
     def step(self) -> None:
-        """Five seconds pass: whoever's round is due has it."""
+        """Advance the clock by five seconds, and run each LRM or CRM round that is due."""
         for name, machine in self.machines.items():
             if machine.up and machine.watchdog and self.now - machine.fed > self.timing.watchdog:
                 self.reset(name)
@@ -178,7 +182,7 @@ class Cluster:
         self.manager.round(Seen(self.now, members, reports, found, self.affinities, waiting))
 
     def until(self, sid: str, state: str, *, seconds: float = 600.0) -> float:
-        """Let time pass until a guest is in that state; returns how much did."""
+        """Advance the clock until the HA resource is in *state*, and return the elapsed seconds."""
         began = self.now
         while sid not in self.status.get("service_status", {}) or self.state(sid) != state:
             assert self.now - began < seconds, f"{sid} is still {self.state(sid)}: {self.journal[-5:]}"
@@ -186,13 +190,13 @@ class Cluster:
         return self.now - began
 
     def run(self, seconds: float) -> None:
-        """Let time pass."""
+        """Advance the clock by *seconds*."""
         end = self.now + seconds
         while self.now < end:
             self.step()
 
     def settled(self) -> Cluster:
-        """Well, with everything started."""
+        """Advance the clock by one minute, assert that every HA resource is running, and return the cluster."""
         self.run(60.0)
-        assert all(one.get("running") for one in self.status["service_status"].values())
+        assert all(service.get("running") for service in self.status["service_status"].values())
         return self

@@ -1,4 +1,4 @@
-"""Captures of genuine commands, and commands on the nodes of a lab to hold against them."""
+"""Helpers that run commands on lab nodes and compare the results with captures from real Proxmox VE nodes."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ MASKS = [
 
 @dataclass(frozen=True, slots=True)
 class Capture:
-    """What a genuine command printed, and how it ended."""
+    """A command that was run on a real Proxmox VE node, with its output and exit code."""
 
     command: str
     out: str
@@ -42,7 +42,7 @@ class Capture:
 
 @dataclass(frozen=True, slots=True)
 class Shell:
-    """Commands on the nodes of a lab."""
+    """A runner for shell scripts on the nodes of a lab."""
 
     lab: Lab
 
@@ -51,7 +51,7 @@ class Shell:
         return code, out.decode(), err.decode()
 
     def out(self, node: str, script: str) -> str:
-        """Its output; it must succeed."""
+        """Run *script*, assert that it succeeds, and return its standard output."""
         code, out, err = self.run(node, script)
         assert code == 0, f"{script}: exit {code}: {err}"
         return out
@@ -60,40 +60,40 @@ class Shell:
         return self.run(node, script)[0] == 0
 
     def until(self, node: str, script: str, *, seconds: float = 30.0) -> str:
-        """Its output once it succeeds."""
-        code, out, err = last_of(lambda: self.run(node, script), lambda ran: ran[0] == 0, seconds, min_pause=0.1)
+        """Retry *script* until it succeeds, for at most *seconds*, and return its standard output."""
+        code, out, err = last_of(lambda: self.run(node, script), lambda result: result[0] == 0, seconds, min_pause=0.1)
         assert code == 0, f"{script} never succeeded on {node}: {err}"
         return out
 
 
 def shape(text: str) -> str:
-    """A text without what differs between any two clusters."""
+    """Mask the parts of *text* that differ between clusters, such as names, addresses and times."""
     for pattern, replacement in MASKS:
         text = re.sub(pattern, replacement, text)
     return text
 
 
 def here(command: str) -> str:
-    """A captured command, for the names our nodes have."""
+    """Replace the node names in a captured command with those of the lab."""
     return re.sub(r"\bpve(\d)\b", r"pve0\1", command)
 
 
 def hold(shell: Shell, node: str, case: str, *, seconds: float = 0.0) -> None:
-    """Run a captured command on a node and compare output, errors and exit code.
+    """Run a captured command on a node and compare its output, errors and exit code with the capture.
 
     Args:
-        shell: of the lab.
-        node: where.
-        case: the capture's name.
-        seconds: what the genuine command was run on had come to rest: so long ours may take for that.
+        shell: the lab's shell.
+        node: the node to run the command on.
+        case: the name of the capture.
+        seconds: how long to retry. The captured cluster had settled, and the lab may need time to do so.
     """
-    genuine, end = Capture.read(case), time.monotonic() + seconds
-    wanted = (shape(genuine.out).splitlines(), shape(genuine.err), genuine.code)
+    genuine, deadline = Capture.read(case), time.monotonic() + seconds
+    expected = (shape(genuine.out).splitlines(), shape(genuine.err), genuine.code)
     while True:
         code, out, err = shell.run(node, here(genuine.command))
-        said = (shape(out).splitlines(), shape(err), code)
-        if said == wanted or time.monotonic() >= end:
+        actual = (shape(out).splitlines(), shape(err), code)
+        if actual == expected or time.monotonic() >= deadline:
             break
         time.sleep(0.2)
-    assert said[0] == wanted[0]
-    assert said[1:] == wanted[1:]
+    assert actual[0] == expected[0]
+    assert actual[1:] == expected[1:]

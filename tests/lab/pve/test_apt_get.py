@@ -1,4 +1,4 @@
-"""apt-get of a node: the mirror's steps, in apt's own form, which the product's parser reads."""
+"""Test that the emulated apt-get prints the mirror's package changes in apt's format, which pvefleet parses."""
 
 from __future__ import annotations
 
@@ -16,15 +16,17 @@ STEPS = [
 ]
 
 
-def test_a_simulation_reads_as_a_genuine_one() -> None:
+def test_emulated_apt_get_simulation_is_readable_by_the_apt_parser() -> None:
     found = apt_get_s.read(apt_get.simulation(STEPS))
 
     assert (found.upgraded, found.new, found.removed) == (1, 1, 1)
-    assert [one.name for one in found.installs] == ["pve-manager", "proxmox-kernel-6.17.4-1-pve-signed"]
+    assert [package.name for package in found.installs] == ["pve-manager", "proxmox-kernel-6.17.4-1-pve-signed"]
     assert apt_get_s.read(apt_get.simulation([])).installs == ()
 
 
-def test_new_lists_are_the_mirrors_unless_a_source_refuses(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_emulated_apt_get_update_copies_the_mirror_lists_unless_a_repository_fails(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     (tmp_path / "mirror").write_text(f"{STEPS[1]}\n")
     (tmp_path / "refused").write_text("https://enterprise.proxmox.com/debian/pve  401  Unauthorized")
 
@@ -37,7 +39,7 @@ def test_new_lists_are_the_mirrors_unless_a_source_refuses(tmp_path: Path, capsy
     assert apt_get.steps(tmp_path, "lists") == [STEPS[1]]
 
 
-def test_an_upgrade_leaves_nothing_to_do_and_changed_files_as_they_were(
+def test_emulated_dist_upgrade_keeps_modified_conffiles_and_refuses_an_interrupted_dpkg(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     changed = tmp_path / "vzdump.conf"

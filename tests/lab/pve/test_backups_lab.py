@@ -1,4 +1,4 @@
-"""The lab's backups and restores, compared with captures of the genuine commands and of what they leave behind."""
+"""Compare the lab's backup and restore commands, and the files that they leave behind, with real captures."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ MASKS = [
     (r"\b[0-9a-f]{8}-[0-9a-f-]{27}", "UUID"),
     (r"(?m)^(CFG: size: )\d+", r"\1*"),
     (r"(?m)^(CTIME:|Total bytes read:).*", r"\1"),
-    # What the stand-ins of the genuine cluster, qemu-img and tar print, and the rate limit.
+    # Drop the rate limit and the lines printed by qemu-img, tar and the stub programs of the captured cluster.
     (r"(?m)^(Can't exec \"udevadm|Formatting |tar: |zstd: |applying read rate|rate limit for).*\n", ""),
     (r"cstream -t \d+ -- (\S+) \| zstd -q -d -c -", r"zstd -q -d -c \1"),
     (r"(?m)^\S+( : (Read|Decoding) error)", r"FILE\1"),
@@ -41,7 +41,7 @@ def masked(text: str) -> str:
 
 
 def remains(text: str) -> list[str]:
-    """Return the lines that describe what is left. An empty configuration differs from a missing one."""
+    """Return the lines that describe the remaining files. An empty configuration differs from a missing one."""
     text = re.sub(r"(?m)^cat: .*No such file.*", "missing", masked(text))
     return sorted(line for line in text.splitlines() if not line.startswith("ls: "))
 
@@ -63,7 +63,7 @@ def write_config(shell: Shell, node: str, path: str, case: str) -> None:
 
 @pytest.fixture(scope="module")
 def nodes(formed_lab: Lab) -> Iterator[Shell]:
-    """The storages, guests and archives that the captures were taken with."""
+    """Create the storages, guests and archives that existed when the captures were taken."""
     shell = Shell(formed_lab)
     shell.out(
         "pve01",
@@ -110,31 +110,33 @@ def nodes(formed_lab: Lab) -> Iterator[Shell]:
         *(("pve03", f"pct-restore-{case}") for case in ("unsuitable", "no-archive", "in-use", "in-use-elsewhere")),
     ],
 )
-def test_a_command_prints_and_leaves_what_the_genuine_one_does(nodes: Shell, node: str, case: str) -> None:
+def test_emulated_backup_commands_match_the_captured_output_and_remaining_files(
+    nodes: Shell, node: str, case: str
+) -> None:
     compare(nodes, node, case)
 
 
 @pytest.mark.parametrize(("restore", "files"), [("as", "files"), ("rootfs", "rootfs-files")])
-def test_a_container_gets_the_files_of_its_included_mount_points(nodes: Shell, restore: str, files: str) -> None:
+def test_restored_container_has_the_files_of_its_backed_up_mount_points(nodes: Shell, restore: str, files: str) -> None:
     compare(nodes, "pve03", f"pct-restore-{restore}")
     genuine = Capture.read(f"backup/pct-restore-{files}")
     assert sorted(nodes.out("pve03", genuine.command).split()) == sorted(genuine.out.split())
 
 
-def test_the_listings_have_the_genuine_columns_and_keys(nodes: Shell) -> None:
+def test_emulated_backup_listings_have_the_captured_columns_and_json_keys(nodes: Shell) -> None:
     table, content = Capture.read("backup/pvesm-list"), Capture.read("backup/pvesh-content")
 
-    def words(text: str) -> list[list[str]]:
+    def columns(text: str) -> list[list[str]]:
         return [[*row[:3], *row[4:]] for row in map(str.split, text.splitlines())]
 
     def items(text: str) -> list[dict[str, object]]:
         return [item | {"size": 0, "ctime": 0} for item in json.loads(text)]
 
-    assert words(nodes.out("pve01", table.command)) == words(table.out)
+    assert columns(nodes.out("pve01", table.command)) == columns(table.out)
     assert items(nodes.out("pve01", here(content.command))) == items(content.out)
 
 
-def test_a_storage_for_containers_hides_the_volumes_of_a_vmid_without_a_configuration(nodes: Shell) -> None:
+def test_pvesm_list_on_a_rootdir_storage_hides_volumes_of_a_vmid_without_a_config(nodes: Shell) -> None:
     nodes.out("pve01", "pvesm add dir containers --path /srv/containers --content rootdir")
     nodes.out("pve01", "rm -f /etc/pve/nodes/*/*/220.conf; mkdir -p /srv/containers/images/220")
     nodes.out("pve01", "truncate -s 1M /srv/containers/images/220/vm-220-disk-0.raw")
@@ -144,7 +146,7 @@ def test_a_storage_for_containers_hides_the_volumes_of_a_vmid_without_a_configur
     nodes.out("pve01", "rm -r /srv/containers /etc/pve/local/lxc/220.conf")
 
 
-def test_a_damaged_container_archive_fails_and_leaves_nothing(nodes: Shell) -> None:
+def test_restore_of_a_damaged_container_archive_fails_and_leaves_nothing(nodes: Shell) -> None:
     nodes.out(
         "pve02",
         f"""set -e; mkdir -p {DUMP}; cd {DUMP}; archive={SHARED_DIRECTORY}/dump/{CT}
@@ -170,7 +172,7 @@ def test_old_volumes_survive_a_restore_under_the_same_id(nodes: Shell) -> None:
     compare(nodes, "pve03", "pct-restore-old-volumes")
 
 
-def test_a_backup_server_needs_its_password_and_key(nodes: Shell) -> None:
+def test_emulated_pbs_storage_needs_its_key_to_restore_and_its_password_to_list(nodes: Shell) -> None:
     nodes.out(
         "pve01",
         """set -e; pvesm add pbs vault --server pbs --datastore main --password secret --encryption-key autogen

@@ -1,4 +1,4 @@
-"""Every emulated command, run on a real node, prints what the genuine one printed: names, numbers and times apart."""
+"""Test that emulated commands on lab nodes print what the real commands printed, except for names, IDs and times."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ CONF = "cores: 1\nmemory: 64\nname: vm{vmid}\nscsihw: virtio-scsi-pci\n"
 
 @pytest.fixture(scope="class")
 def nodes(formed_lab: Lab) -> Iterator[Shell]:
-    """The cluster, with the guests the captures were taken with."""
+    """Yield the cluster with the guests that existed when the captures were taken."""
     shell = Shell(formed_lab)
     for node, vmids in ((1, (100, 101)), (2, (200,)), (3, (300,))):
         for vmid in vmids:
@@ -30,7 +30,7 @@ def nodes(formed_lab: Lab) -> Iterator[Shell]:
 
 
 def stop_corosync(shell: Shell, *nodes: str) -> Iterator[Shell]:
-    """Take corosync away from some nodes, and give it back afterwards."""
+    """Stop corosync on *nodes*, yield the shell, and start corosync again afterwards."""
     for node in nodes:
         shell.out(node, "systemctl stop corosync")
     shell.until("pve01", f"corosync-quorumtool -s | grep -q 'Total votes: *{3 - len(nodes)}'")
@@ -42,14 +42,14 @@ def stop_corosync(shell: Shell, *nodes: str) -> Iterator[Shell]:
 
 
 @pytest.fixture(scope="class")
-def two(nodes: Shell) -> Iterator[Shell]:
-    """pve01 and pve02; the third is down."""
+def two_of_three(nodes: Shell) -> Iterator[Shell]:
+    """Yield the cluster with corosync stopped on pve03."""
     yield from stop_corosync(nodes, "pve03")
 
 
 @pytest.fixture(scope="class")
-def lone(nodes: Shell) -> Iterator[Shell]:
-    """pve01 alone, without quorum."""
+def inquorate(nodes: Shell) -> Iterator[Shell]:
+    """Yield the cluster with corosync running only on pve01, which therefore has no quorum."""
     yield from stop_corosync(nodes, "pve02", "pve03")
 
 
@@ -79,18 +79,20 @@ class TestWithQuorum:
             ("pve01", "pct/list-empty"),
         ],
     )
-    def test_prints_what_the_genuine_one_printed(self, nodes: Shell, node: str, case: str) -> None:
+    def test_emulated_command_matches_its_capture_in_a_quorate_cluster(
+        self, nodes: Shell, node: str, case: str
+    ) -> None:
         hold(nodes, node, case)
 
-    def test_stopping_on_the_wrong_node(self, nodes: Shell) -> None:
+    def test_qm_stop_on_a_node_that_does_not_own_the_vm_fails_as_captured(self, nodes: Shell) -> None:
         genuine = Capture.read("qm/stop-wrong-node")
         code, out, err = nodes.run("pve03", "qm stop 100")
         assert (code, out, shape(err)) == (genuine.code, "", shape(genuine.err).replace("pve1", "pve3"))
 
-    def test_stopping_what_is_stopped(self, nodes: Shell) -> None:
+    def test_qm_stop_of_a_stopped_vm_succeeds_without_output(self, nodes: Shell) -> None:
         assert nodes.run("pve01", "qm stop 100") == (0, "", "")
 
-    def test_moving_configurations(self, nodes: Shell) -> None:
+    def test_moving_guest_configs_between_node_directories_matches_the_captures(self, nodes: Shell) -> None:
         hold(nodes, "pve01", "pve/mv-quorate")
         nodes.out("pve01", "mv /etc/pve/nodes/pve02/qemu-server/101.conf /etc/pve/nodes/pve01/qemu-server/")
         nodes.out("pve01", "sed -i '/scsihw/d' /etc/pve/nodes/pve01/qemu-server/101.conf")
@@ -102,7 +104,7 @@ class TestWithQuorum:
 class TestGuests:
     @pytest.fixture
     def shell(self, formed_lab: Lab) -> Iterator[Shell]:
-        """Nodes whose guests go afterwards."""
+        """Yield the lab's shell, and remove all guests afterwards."""
         shell = Shell(formed_lab)
         yield shell
         for node in formed_lab.names:
@@ -112,7 +114,7 @@ class TestGuests:
             shell.out(node, "rm -rf /var/lib/vz/images")
         shell.out("pve01", "rm -f /etc/pve/nodes/*/*/*.conf")
 
-    def test_virtual_machines_as_listed(self, shell: Shell) -> None:
+    def test_qm_list_and_status_match_the_captures_for_stopped_and_running_vms(self, shell: Shell) -> None:
         hold(shell, "pve01", "qm/list-empty")
         shell.out("pve01", "qm create 100 --name web1 --memory 64 --cores 1 --scsi0 local:1")
         hold(shell, "pve01", "qm/list")
@@ -120,11 +122,11 @@ class TestGuests:
         hold(shell, "pve01", "qm/list-running")
         hold(shell, "pve01", "qm/status-running")
 
-    def test_containers_as_listed(self, shell: Shell) -> None:
+    def test_pct_create_config_status_and_list_match_the_captures(self, shell: Shell) -> None:
         hold(shell, "pve01", "pct/list-empty")
         genuine = Capture.read("pct/create-110")
         code, out, err = shell.run("pve01", genuine.command)
-        # the capture goes on with a word on the template's unknown architecture
+        # The capture continues with a message about the template's unknown architecture.
         assert (code, out, err) == (0, "".join(genuine.out.splitlines(keepends=True)[:2]), "")
         hold(shell, "pve01", "pct/config-110")
         hold(shell, "pve01", "pct/status")
@@ -132,7 +134,9 @@ class TestGuests:
         shell.out("pve01", "pct create 111 local:vztmpl/x.tar.gz --rootfs local:1 --hostname ct111")
         hold(shell, "pve01", "pct/list-two")
 
-    def test_a_created_machine_has_what_pve_writes(self, shell: Shell, capture: Callable[[str], Capture]) -> None:
+    def test_qm_create_writes_a_sorted_config_with_the_generated_default_options(
+        self, shell: Shell, capture: Callable[[str], Capture]
+    ) -> None:
         shell.out("pve01", "qm create 100 --name web1 --memory 64 --cores 1 --net0 virtio,bridge=vmbr0 --scsi0 local:1")
         config = dict(line.split(": ", 1) for line in shell.out("pve01", "qm config 100").splitlines())
         assert list(config) == sorted(config)
@@ -153,9 +157,9 @@ class TestGuests:
     ],
 )
 class TestWithOneNodeDown:
-    def test_prints_what_the_genuine_one_printed(self, two: Shell, case: str) -> None:
-        hold(two, "pve01", case)
-        two.out("pve01", "pvecm expected 3")
+    def test_emulated_pvecm_matches_its_capture_with_one_node_down(self, two_of_three: Shell, case: str) -> None:
+        hold(two_of_three, "pve01", case)
+        two_of_three.out("pve01", "pvecm expected 3")
 
 
 class TestWithoutQuorum:
@@ -178,21 +182,23 @@ class TestWithoutQuorum:
             "qm/noquorum-set",
         ],
     )
-    def test_is_refused_as_genuinely(self, lone: Shell, case: str) -> None:
-        hold(lone, "pve01", case)
+    def test_emulated_command_matches_its_capture_on_a_node_without_quorum(self, inquorate: Shell, case: str) -> None:
+        hold(inquorate, "pve01", case)
 
-    def test_modes_have_lost_their_write_bits(self, lone: Shell) -> None:
+    def test_etc_pve_files_lose_their_write_permission_bits_without_quorum(self, inquorate: Shell) -> None:
         genuine = shape(Capture.read("pve/noquorum-ls-l").out).splitlines()
-        shown = shape(lone.out("pve01", "ls -la /etc/pve/nodes/pve01/qemu-server; mount | grep /etc/pve")).splitlines()
+        shown = shape(
+            inquorate.out("pve01", "ls -la /etc/pve/nodes/pve01/qemu-server; mount | grep /etc/pve")
+        ).splitlines()
         assert [line.split()[:4] for line in shown] == [line.split()[:4] for line in genuine]
         assert shown[-1] == genuine[-1]
 
     @pytest.mark.parametrize("command", ["qm start 100", "qm create 999 --memory 64", "pct create 999 local:vztmpl/x"])
-    def test_guests_are_neither_started_nor_made(self, lone: Shell, command: str) -> None:
-        assert lone.run("pve01", command) == (255, "", "cluster not ready - no quorum?\n")
+    def test_starting_or_creating_a_guest_is_refused_without_quorum(self, inquorate: Shell, command: str) -> None:
+        assert inquorate.run("pve01", command) == (255, "", "cluster not ready - no quorum?\n")
 
 
-def test_expected_one_makes_a_lone_node_quorate(shell: Shell) -> None:
+def test_pvecm_expected_1_makes_a_single_remaining_node_quorate(shell: Shell) -> None:
     for node in ("pve02", "pve03"):
         shell.out(node, "systemctl stop corosync")
     shell.until("pve01", "[ $(stat -c %A /etc/pve/local) = lr-xr-xr-x ]")
@@ -203,9 +209,9 @@ def test_expected_one_makes_a_lone_node_quorate(shell: Shell) -> None:
 
 
 class TestDaemonsStopped:
-    def test_pmxcfs(self, shell: Shell) -> None:
+    def test_pvecm_qm_and_pct_fail_as_captured_while_pmxcfs_is_stopped(self, shell: Shell) -> None:
         genuine = Capture.read("pve/pmxcfs-stopped")
-        # the emulation has no ha-manager yet; what follows `touch` is corosync's and the shell's own
+        # The capture's ha-manager lines are not compared. Its lines after `touch` come from corosync and the shell.
         shell.out("pve02", "systemctl stop pve-cluster")
         expected = "\n".join([*genuine.err.splitlines()[:4], ""])
         for command in ("pvecm status", "qm list", "pct list"):
@@ -215,7 +221,7 @@ class TestDaemonsStopped:
         shell.out("pve02", "systemctl start pve-cluster")
         assert "corosync.conf" in shell.out("pve02", "ls /etc/pve")
 
-    def test_corosync(self, shell: Shell) -> None:
+    def test_pvecm_and_writes_to_etc_pve_fail_as_captured_while_corosync_is_stopped(self, shell: Shell) -> None:
         shell.out("pve02", "systemctl stop corosync")
         genuine = Capture.read("pve/corosync-stopped")
         shell.until("pve02", "grep -q '\"quorate\": 0' /etc/pve/.members")
@@ -223,16 +229,16 @@ class TestDaemonsStopped:
         assert shape(out) == shape("\n".join(genuine.out.splitlines()[:9]) + "\n")
         assert err == f"{2 * genuine.err.splitlines(keepends=True)[0]}{genuine.err.splitlines(keepends=True)[-1]}"
         assert code == 1
-        # who is online is not known any more: shown as it was last seen
+        # Without corosync, pmxcfs keeps reporting the last known online state of each node.
         assert shell.out("pve02", "grep -c '\"online\": 1' /etc/pve/.members") == "3\n"
 
 
 @pytest.mark.parametrize("case", ["pvecm/status-before-create", "pvecm/nodes-before-create"])
-def test_before_there_is_a_cluster(blank: Shell, case: str) -> None:
+def test_pvecm_status_and_nodes_match_the_captures_on_a_standalone_node(blank: Shell, case: str) -> None:
     hold(blank, "pve01", case)
 
 
-def test_a_node_without_a_cluster_can_write(blank: Shell) -> None:
+def test_etc_pve_is_writable_on_a_standalone_node(blank: Shell) -> None:
     assert blank.out("pve01", "touch /etc/pve/x; stat -c %A /etc/pve/local; cat /etc/pve/.members") == (
         'lrwxr-xr-x\n{\n"nodename": "pve01",\n"version": 0\n}\n'
     )
@@ -240,7 +246,7 @@ def test_a_node_without_a_cluster_can_write(blank: Shell) -> None:
 
 @pytest.fixture(scope="module")
 def blank(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shell]:
-    """Nodes that have not joined anything."""
+    """Yield a lab whose nodes are all standalone."""
     lab = Lab.up(tmp_path_factory.mktemp("blank"), blank=True, block=free_block(117), tied=True)
     yield Shell(lab)
     lab.down()

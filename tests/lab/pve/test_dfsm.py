@@ -1,4 +1,8 @@
-"""Nodes agree on one tree, whatever partitions and heals in between; only quorum decides what may be written."""
+"""Test the distributed state machine (DFSM) of the emulated pmxcfs.
+
+The nodes converge on one file tree after any sequence of partitions and merges. Only quorum decides whether a node may
+write.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ NODES = (1, 2, 3)
 
 
 class Bus:
-    """A group as CPG gives it: one order for all of a partition, membership changes in that order."""
+    """A simulated corosync process group (CPG): a partition sees messages and membership changes in one order."""
 
     def __init__(self, *, votes: Callable[[int], bool] = lambda members: members * 2 > len(NODES)) -> None:
         self._votes = votes
@@ -28,7 +32,7 @@ class Bus:
         self.queues: dict[tuple[int, ...], deque[tuple[int, bytes]]] = {}
         self.saved: dict[int, int] = dict.fromkeys(NODES, 0)
         self.unaware: set[int] = set()
-        """Nodes that do not know yet that they have quorum."""
+        """The nodes that have not yet been notified that they have quorum."""
         self.nodes = {node: Dfsm(Memdb(), self._hooks(node)) for node in NODES}
         for node, dfsm in self.nodes.items():
             dfsm.joined((node, 1000 + node))
@@ -52,15 +56,15 @@ class Bus:
         return next(part for part in self.parts if node in part)
 
     def split(self, *parts: tuple[int, ...], lost_in: tuple[int, ...] = ()) -> None:
-        """The membership changes.
+        """Change the membership to the partitions *parts*.
 
-        What was on its way still reaches those that stay together, but for parts with a node of `lost_in`; what they
-        send meanwhile comes in their new membership.
+        Messages in flight still reach the nodes that stay together, except in a changed partition that contains a node
+        of `lost_in`. Messages that the nodes send meanwhile are delivered in the new membership.
         """
         for old, queue in self.queues.items():
-            under_way, self.queues[old] = list(queue), deque()
+            in_flight, self.queues[old] = list(queue), deque()
             for part in parts:
-                for sender, data in () if part != old and set(part) & set(lost_in) else under_way:
+                for sender, data in () if part != old and set(part) & set(lost_in) else in_flight:
                     for node in set(part) & set(old):
                         self.nodes[node].deliver((sender, 1000 + sender), data)
         late = [message for queue in self.queues.values() for message in queue]
@@ -69,14 +73,14 @@ class Bus:
         for part in parts:
             for node in part:
                 known = [member for member in part if (member, 1000 + member) in self.nodes[node].members]
-                # Who leaves is told at once, who comes one by one.
+                # Departures are reported in a single change, and arrivals one node at a time.
                 views = [known] if set(known) != {member for member, _ in self.nodes[node].members} else []
                 views += [known + new for new in _growing([member for member in part if member not in known])]
                 for view in views:
                     self.nodes[node].confchg(tuple(sorted((member, 1000 + member) for member in view)))
 
-    def learn(self) -> None:
-        """Corosync tells every node with quorum that it has it."""
+    def announce_quorum(self) -> None:
+        """Notify every quorate node that it has quorum, as corosync does."""
         self.unaware.clear()
         for part in self.parts:
             for node in part if self._votes(len(part)) else ():
@@ -90,7 +94,7 @@ class Bus:
             sender, data = self.queues[part].popleft()
             for node in part:
                 self.nodes[node].deliver((sender, 1000 + sender), data)
-        assert steps < 10_000, "the nodes never stop talking"
+        assert steps < 10_000, "the message queues never became empty"
 
     def write(self, node: int, path: str, text: bytes) -> Pending:
         self.nodes[node].submit(Operation("create", path, 1))
@@ -105,15 +109,15 @@ def _growing(members: list[int]) -> list[list[int]]:
     return [members[: count + 1] for count in range(len(members))]
 
 
-def whole() -> Bus:
+def make_synced_bus() -> Bus:
     bus = Bus()
     bus.split(NODES)
     bus.run()
     return bus
 
 
-def test_a_change_is_on_every_node_once_its_writer_is_told() -> None:
-    bus = whole()
+def test_dfsm_write_is_applied_on_every_node_when_it_completes() -> None:
+    bus = make_synced_bus()
     pending = bus.write(2, "f", b"text")
     assert not pending.done.is_set()
     bus.run()
@@ -122,8 +126,8 @@ def test_a_change_is_on_every_node_once_its_writer_is_told() -> None:
     assert [bus.text(node, "f") for node in NODES] == [b"text"] * 3
 
 
-def test_two_writers_of_one_lock_have_one_winner() -> None:
-    bus = whole()
+def test_dfsm_grants_a_lock_to_only_the_first_of_two_competing_nodes() -> None:
+    bus = make_synced_bus()
     bus.nodes[1].submit(Operation("mkdir", "priv", 1))
     bus.nodes[1].submit(Operation("mkdir", "priv/lock", 1))
     first, second = (bus.nodes[node].submit(Operation("mkdir", "priv/lock/x", 1)) for node in (3, 1))
@@ -131,8 +135,8 @@ def test_two_writers_of_one_lock_have_one_winner() -> None:
     assert (first.result, second.result) == (0, -errno.EEXIST)
 
 
-def test_an_isolated_node_keeps_its_view_and_catches_up() -> None:
-    bus = whole()
+def test_dfsm_isolated_node_keeps_its_old_data_and_catches_up_after_rejoining() -> None:
+    bus = make_synced_bus()
     bus.write(1, "f", b"before")
     bus.run()
     bus.split((1, 2), (3,))
@@ -146,8 +150,8 @@ def test_an_isolated_node_keeps_its_view_and_catches_up() -> None:
     assert "waiting for updates from leader" in bus.logs[3]
 
 
-def test_quorum_lost_on_the_way_is_eperm() -> None:
-    bus = whole()
+def test_dfsm_write_fails_with_eperm_after_the_node_loses_quorum() -> None:
+    bus = make_synced_bus()
     pending = bus.write(3, "f", b"x")
     bus.queues[NODES].clear()
     bus.split((1, 2), (3,))
@@ -159,21 +163,21 @@ def test_quorum_lost_on_the_way_is_eperm() -> None:
 
 
 @pytest.mark.parametrize("late", NODES)
-def test_who_learns_of_its_quorum_after_the_others_has_missed_nothing(late: int) -> None:
-    bus = whole()
+def test_dfsm_node_that_is_notified_of_quorum_late_misses_no_writes(late: int) -> None:
+    bus = make_synced_bus()
     bus.unaware.add(late)
     bus.write(2, "f", b"x")
     bus.run()
     assert bus.text(late, "f") is None
 
-    bus.learn()
+    bus.announce_quorum()
     bus.write(1, "g", b"meanwhile")
     bus.run()
 
     assert [(bus.text(node, "f"), bus.text(node, "g")) for node in NODES] == [(b"x", b"meanwhile")] * 3
 
 
-def test_what_waits_while_nodes_agree_is_done_afterwards() -> None:
+def test_dfsm_write_submitted_during_synchronisation_is_applied_afterwards() -> None:
     bus = Bus()
     bus.split(NODES)
     pending = bus.write(2, "f", b"early")
@@ -185,7 +189,7 @@ def test_what_waits_while_nodes_agree_is_done_afterwards() -> None:
 @pytest.mark.parametrize(
     ("before", "after"), [((NODES,), ((1, 2), (3,))), (((1, 2), (3,)), (NODES,))], ids=["left", "joined"]
 )
-def test_what_waits_goes_on_waiting_when_the_membership_changes_again(
+def test_dfsm_queued_write_survives_a_second_membership_change(
     before: tuple[tuple[int, ...], ...], after: tuple[tuple[int, ...], ...]
 ) -> None:
     bus = Bus()
@@ -198,7 +202,7 @@ def test_what_waits_goes_on_waiting_when_the_membership_changes_again(
     assert bus.text(1, "f") == bus.text(2, "f") == b"early"
 
 
-def test_the_highest_version_wins_whatever_quorum_says() -> None:
+def test_dfsm_merge_keeps_the_highest_version_even_if_it_is_the_minoritys() -> None:
     bus = Bus(votes=lambda _members: True)
     bus.split(NODES)
     bus.run()
@@ -215,7 +219,7 @@ def test_the_highest_version_wins_whatever_quorum_says() -> None:
     assert [bus.text(node, "minority") for node in NODES] == [b"x"] * 3
 
 
-def test_of_equal_versions_the_later_change_wins() -> None:
+def test_dfsm_merge_of_equal_versions_keeps_the_most_recent_change() -> None:
     bus = Bus(votes=lambda _members: True)
     bus.split((1,), (2,), (3,))
     bus.run()
@@ -227,8 +231,8 @@ def test_of_equal_versions_the_later_change_wins() -> None:
     assert [bus.nodes[node].memdb.names("") for node in NODES] == [["of-2"]] * 3
 
 
-def test_large_files_travel_in_parts() -> None:
-    bus = whole()
+def test_dfsm_synchronises_a_file_that_is_larger_than_one_chunk() -> None:
+    bus = make_synced_bus()
     bus.split((1, 2), (3,))
     bus.run()
     text = bytes(range(256)) * (CHUNK // 128) + b"tail"
@@ -239,19 +243,19 @@ def test_large_files_travel_in_parts() -> None:
     assert bus.text(3, "big") == text
 
 
-def test_an_expired_lock_goes_on_every_node_when_somebody_asks() -> None:
-    bus = whole()
+def test_dfsm_unlock_request_removes_an_expired_lock_on_every_node() -> None:
+    bus = make_synced_bus()
     for path in ("priv", "priv/lock", "priv/lock/x"):
         bus.nodes[2].submit(Operation("mkdir", path, 1))
     bus.run()
-    asked = bus.nodes[3].submit(Operation("unlock-request", "priv/lock/x", 1))
+    request = bus.nodes[3].submit(Operation("unlock-request", "priv/lock/x", 1))
     bus.run()
-    assert asked.result == 0
+    assert request.result == 0
     assert [bus.nodes[node].memdb.names("priv/lock") for node in NODES] == [[]] * 3
 
 
-def test_losing_the_transport_settles_everything() -> None:
-    bus = whole()
+def test_dfsm_fails_pending_writes_with_ebusy_when_the_transport_is_lost() -> None:
+    bus = make_synced_bus()
     pending = bus.write(1, "f", b"x")
     bus.nodes[1].lost()
     assert pending.done.is_set()
@@ -270,8 +274,10 @@ ACTIONS = st.one_of(
 
 
 @given(st.lists(ACTIONS, max_size=30), st.one_of(st.none(), SPLITS))
-def test_whatever_happens_the_nodes_of_a_partition_agree(actions: list[tuple[object, ...]], last: object) -> None:
-    bus = whole()
+def test_dfsm_nodes_in_a_partition_converge_after_any_sequence_of_events(
+    actions: list[tuple[object, ...]], last: object
+) -> None:
+    bus = make_synced_bus()
     for action in actions:
         if action[0] == "write":
             bus.write(action[1], action[2], action[3])  # type: ignore[arg-type]
@@ -282,12 +288,12 @@ def test_whatever_happens_the_nodes_of_a_partition_agree(actions: list[tuple[obj
         elif action[0] == "unaware":
             bus.unaware.add(action[1])  # type: ignore[arg-type]
         elif action[0] == "learn":
-            bus.learn()
+            bus.announce_quorum()
         else:
             bus.run(action[1])  # type: ignore[arg-type]
     if last:
         bus.split(*last)  # type: ignore[misc]
-    bus.learn()
+    bus.announce_quorum()
     bus.run()
     for part in bus.parts:
         trees = [bus.nodes[node].memdb for node in part]

@@ -1,4 +1,4 @@
-"""`ha-manager` on a tree that stands for /etc/pve: what it writes, prints and refuses, by release."""
+"""Test what the emulated `ha-manager` writes, prints and refuses in each release, with a directory as /etc/pve."""
 
 from __future__ import annotations
 
@@ -22,12 +22,12 @@ TIME = re.compile(r"[A-Z][a-z]{2} [A-Z][a-z]{2} [ \d]\d [\d:]+ \d{4}")
 
 
 class HaManager:
-    """Somebody at the command line of a node of one release."""
+    """The `ha-manager` command on a node that runs the given Proxmox VE release."""
 
     def __init__(self, root: Path, capsys: pytest.CaptureFixture[str], release: str) -> None:
         self.root, self._capsys = root, capsys
-        for folder in ("priv/lock", "ha", *(f"nodes/{name}" for name in NODES)):
-            (root / folder).mkdir(parents=True, exist_ok=True)
+        for directory in ("priv/lock", "ha", *(f"nodes/{name}" for name in NODES)):
+            (root / directory).mkdir(parents=True, exist_ok=True)
         members = {name: {"id": number, "online": 1} for number, name in enumerate(NODES, 1)}
         (root / ".members").write_text(json.dumps({"nodelist": members}))
         guests = {vmid: {"node": node, "type": kind} for vmid, (node, kind) in GUESTS.items()}
@@ -37,12 +37,12 @@ class HaManager:
         self.context = Context(NodeSettings("pve1", (), pve=release), self.files)
 
     def __call__(self, *argv: str) -> str:
-        """What it prints; it must succeed."""
+        """Run the command, assert that it succeeds, and return its output."""
         assert cli.run(self.context, list(argv)) == 0
         return self._capsys.readouterr().out
 
     def refuses(self, *argv: str) -> tuple[str, int]:
-        """What it says, and its exit code."""
+        """Run the command, assert that it fails, and return its error message and exit code."""
         with pytest.raises(CommandError) as caught:
             cli.run(self.context, list(argv))
         return str(caught.value), caught.value.code
@@ -64,8 +64,8 @@ def pve8(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> HaManager:
     return HaManager(tmp_path, capsys, "8")
 
 
-def genuine(case: str) -> list[str]:
-    """The words of a captured command."""
+def captured_args(case: str) -> list[str]:
+    """Return the arguments of a captured command."""
     return re.findall(r'"[^"]*"|\S+', Capture.read(f"ha/{case}").command.replace('"', ""))[1:]
 
 
@@ -81,42 +81,42 @@ def genuine(case: str) -> list[str]:
         "set-missing",
     ],
 )
-def test_it_refuses_in_the_genuine_words_and_with_the_genuine_exit_code(pve9: HaManager, case: str) -> None:
+def test_ha_manager_errors_match_the_captured_messages_and_exit_codes(pve9: HaManager, case: str) -> None:
     capture = Capture.read(f"ha/{case}")
-    said, code = pve9.refuses(*genuine(case))
-    assert (f"{said}\n", code) == (capture.err, capture.code)
+    message, code = pve9.refuses(*captured_args(case))
+    assert (f"{message}\n", code) == (capture.err, capture.code)
 
 
-def test_it_shows_what_is_set_explicitly_and_nothing_else(pve9: HaManager) -> None:
+def test_ha_manager_config_shows_only_explicitly_set_options(pve9: HaManager) -> None:
     pve9("add", "vm:100", "--state", "stopped")
     options = ["--max_restart", "2", "--max_relocate", "2", "--comment", "tiny guest"]
     pve9("add", "vm:101", "--state", "started", *options)
     assert pve9("config") == Capture.read("ha/config").out
 
 
-def test_a_guest_added_without_a_state_is_one_that_runs(pve9: HaManager) -> None:
+def test_ha_manager_add_without_a_state_writes_no_state_option(pve9: HaManager) -> None:
     pve9("add", "100")
     assert pve9.text("ha/resources.cfg") == "vm: 100\n\n"
     (resource,) = ha_resources_cfg.read(pve9.text("ha/resources.cfg"))
     assert (resource.sid, resource.state) == ("vm:100", None)
 
 
-def test_what_it_prints_of_rules_is_a_table_without_their_nodes(pve9: HaManager) -> None:
+def test_ha_manager_rules_tables_match_the_captures_and_json_includes_the_nodes(pve9: HaManager) -> None:
     pve9("add", "vm:101")
-    pve9(*genuine_rule())
+    pve9(*captured_rule_args())
     assert pve9("rules", "list") == Capture.read("ha/rules-list").out
     assert pve9("rules", "config") == Capture.read("ha/rules-config").out
     (rule,) = json.loads(pve9("rules", "config", "--output-format", "json"))
     assert (rule["nodes"], rule["resources"], rule["state"]) == ("pve1:2,pve2:1", "vm:101", "in use")
 
 
-def genuine_rule() -> list[str]:
+def captured_rule_args() -> list[str]:
     command = "rules add node-affinity prefer12 --resources vm:101 --nodes pve1:2,pve2:1"
     return command.split()
 
 
 @pytest.mark.parametrize(
-    ("argv", "said"),
+    ("argv", "expected_error"),
     [
         (["add", "vm:888"], "resource 'vm:888' does not exist in cluster"),
         (["add", "888"], "unable to detect SID from VMID - VM/CT 888 does not exist"),
@@ -126,17 +126,19 @@ def genuine_rule() -> list[str]:
         (["rules", "remove"], "400 not enough arguments\nha-manager rules remove <rule>"),
     ],
 )
-def test_it_refuses(pve9: HaManager, argv: list[str], said: str) -> None:
-    assert pve9.refuses(*argv)[0] == said
+def test_ha_manager_rejects_invalid_resources_and_arguments_with_a_specific_error(
+    pve9: HaManager, argv: list[str], expected_error: str
+) -> None:
+    assert pve9.refuses(*argv)[0] == expected_error
 
 
-def test_a_guest_is_defined_once(pve9: HaManager) -> None:
+def test_ha_manager_add_refuses_a_resource_that_is_already_defined(pve9: HaManager) -> None:
     pve9("add", "vm:100")
     assert pve9.refuses("add", "vm:100")[0] == "create resource failed: resource ID 'vm:100' already defined"
 
 
 @pytest.mark.parametrize(
-    ("rule", "said"),
+    ("rule", "expected_error"),
     [
         (
             "location x1 --resources vm:100 --nodes pve1",
@@ -167,15 +169,17 @@ def test_a_guest_is_defined_once(pve9: HaManager) -> None:
         ),
     ],
 )
-def test_it_refuses_rules_that_cannot_hold(pve9: HaManager, rule: str, said: str) -> None:
+def test_ha_manager_rules_add_refuses_invalid_or_conflicting_rules(
+    pve9: HaManager, rule: str, expected_error: str
+) -> None:
     for sid in ("vm:100", "vm:101", "ct:110"):
         pve9("add", sid)
     pve9("rules", "add", "node-affinity", "both", "--resources", "vm:101", "--nodes", "pve1:2,pve2:1")
-    assert said in pve9.refuses("rules", "add", *rule.split())[0]
+    assert expected_error in pve9.refuses("rules", "add", *rule.split())[0]
 
 
 @pytest.mark.parametrize(("release", "taken"), [("9.0", False), ("9.2", True)])
-def test_from_9_2_on_a_rule_can_name_nodes_to_avoid(
+def test_ha_manager_accepts_negative_node_affinity_only_from_release_9_2(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], release: str, taken: bool
 ) -> None:
     node = HaManager(tmp_path, capsys, release)
@@ -188,9 +192,9 @@ def test_from_9_2_on_a_rule_can_name_nodes_to_avoid(
         assert "affinity: property is not defined" in node.refuses(*rule, "--affinity", "negative")[0]
 
 
-def test_a_rule_is_switched_off_and_only_a_delete_switches_it_on(pve9: HaManager) -> None:
+def test_disabled_ha_rule_is_enabled_again_only_by_deleting_the_disable_option(pve9: HaManager) -> None:
     pve9("add", "vm:101")
-    pve9(*genuine_rule())
+    pve9(*captured_rule_args())
     pve9("rules", "set", "node-affinity", "prefer12", "--disable", "1", "--comment", "why: 100 %")
     (rule,) = ha_rules_cfg.read(pve9.text("ha/rules.cfg"))
     assert (rule.disabled, rule.comment) == (True, "why: 100 %")
@@ -200,7 +204,7 @@ def test_a_rule_is_switched_off_and_only_a_delete_switches_it_on(pve9: HaManager
     assert not ha_rules_cfg.read(pve9.text("ha/rules.cfg"))[0].disabled
 
 
-def test_removing_a_guest_takes_it_out_of_its_rules_unless_told_not_to(pve9: HaManager) -> None:
+def test_ha_manager_remove_drops_the_resource_from_its_rules_unless_purge_is_0(pve9: HaManager) -> None:
     for sid in ("vm:100", "vm:101", "ct:110"):
         pve9("add", sid)
     pve9("rules", "add", "resource-affinity", "apart", "--resources", "vm:100,vm:101,ct:110", "--affinity", "negative")
@@ -209,7 +213,7 @@ def test_removing_a_guest_takes_it_out_of_its_rules_unless_told_not_to(pve9: HaM
     assert ha_rules_cfg.read(pve9.text("ha/rules.cfg"))[0].resources == ("vm:101", "ct:110")
 
 
-def test_a_change_of_something_else_than_was_read_is_refused(pve9: HaManager) -> None:
+def test_ha_manager_set_refuses_a_stale_configuration_digest(pve9: HaManager) -> None:
     pve9("add", "vm:100")
     digest = pve9.files.digest("ha/resources.cfg")
     pve9("set", "vm:100", "--comment", "x", "--digest", digest)
@@ -218,17 +222,17 @@ def test_a_change_of_something_else_than_was_read_is_refused(pve9: HaManager) ->
     )
 
 
-def test_a_guest_in_error_can_only_be_disabled(pve9: HaManager) -> None:
+def test_ha_resource_in_error_state_can_only_be_disabled(pve9: HaManager) -> None:
     pve9("add", "vm:100")
     service = {"vm:100": {"state": "error", "node": "pve1", "uid": "x"}}
     pve9.files.write_manager_status({"node_status": {}, "service_status": service})
-    said = "service 'vm:100' in error state, must be disabled and fixed first"
-    assert pve9.refuses("set", "vm:100", "--state", "started")[0] == said
-    assert pve9.refuses("migrate", "vm:100", "pve2")[0] == said
+    message = "service 'vm:100' in error state, must be disabled and fixed first"
+    assert pve9.refuses("set", "vm:100", "--state", "started")[0] == message
+    assert pve9.refuses("migrate", "vm:100", "pve2")[0] == message
     pve9("set", "vm:100", "--state", "disabled")
 
 
-def test_orders_are_queued_and_nothing_is_known_of_their_end(pve9: HaManager) -> None:
+def test_ha_manager_crm_command_queues_commands_without_reporting_a_result(pve9: HaManager) -> None:
     pve9("add", "vm:100")
     for order in (
         "migrate vm:100 nowhere",
@@ -251,14 +255,14 @@ def test_orders_are_queued_and_nothing_is_known_of_their_end(pve9: HaManager) ->
     ]
 
 
-def test_an_order_against_affinity_is_refused_after_it_was_queued(pve9: HaManager) -> None:
+def test_ha_migration_that_violates_an_affinity_rule_is_refused_but_still_queued(pve9: HaManager) -> None:
     for sid in ("vm:100", "ct:110"):
         pve9("add", sid)
     pve9("rules", "add", "resource-affinity", "apart", "--resources", "vm:100,ct:110", "--affinity", "negative")
     service = {"ct:110": {"state": "started", "node": "pve2", "uid": "x"}}
     pve9.files.write_manager_status({"node_status": {}, "service_status": service})
-    said, _ = pve9.refuses("migrate", "vm:100", "pve2")
-    assert said.splitlines() == [
+    message, _ = pve9.refuses("migrate", "vm:100", "pve2")
+    assert message.splitlines() == [
         "cannot migrate resource 'vm:100' to node 'pve2':",
         "",
         "- resource 'ct:110' on target node 'pve2' in negative affinity with resource 'vm:100'",
@@ -267,17 +271,17 @@ def test_an_order_against_affinity_is_refused_after_it_was_queued(pve9: HaManage
 
 
 @pytest.mark.parametrize("argv", ["add vm:100", "crm-command arm-ha", "rules remove x1", "set vm:100 --comment x"])
-def test_without_quorum_nothing_is_written(pve9: HaManager, argv: str) -> None:
+def test_ha_manager_refuses_every_change_without_quorum(pve9: HaManager, argv: str) -> None:
     pve9.lose_quorum()
     assert pve9.refuses(*argv.split())[0] == "cluster not ready - no quorum?"
 
 
-def test_without_quorum_the_status_still_speaks(pve9: HaManager) -> None:
+def test_ha_manager_status_prints_the_captured_output_without_quorum(pve9: HaManager) -> None:
     pve9.lose_quorum()
     assert pve9("status") == Capture.read("ha/noquorum-status").out
 
 
-def test_groups_are_for_proxmox_ve_8(pve8: HaManager) -> None:
+def test_ha_manager_manages_ha_groups_on_proxmox_ve_8(pve8: HaManager) -> None:
     pve8("groupadd", "g1", "--nodes", "pve1:2,pve2:1", "--nofailback", "1")
     pve8("add", "vm:100", "--group", "g1")
     assert pve8("groupconfig") == "group: g1\n\tnodes pve1:2,pve2:1\n\tnofailback 1\n\n"
@@ -289,33 +293,35 @@ def test_groups_are_for_proxmox_ve_8(pve8: HaManager) -> None:
     pve8("groupremove", "never-there")
 
 
-def test_proxmox_ve_8_has_neither_rules_nor_disarming(pve8: HaManager) -> None:
+def test_ha_manager_on_proxmox_ve_8_has_neither_rules_nor_disarm_ha(pve8: HaManager) -> None:
     assert pve8.refuses("rules", "list")[1] == 255
     assert pve8.refuses("crm-command", "disarm-ha", "freeze")[1] == 255
     assert "disarm-ha" not in pve8("help", "crm-command")
     assert "rules" not in pve8("help")
 
 
-def test_what_a_release_can_do_is_in_its_help(pve9: HaManager) -> None:
+def test_ha_manager_help_on_proxmox_ve_9_2_lists_rules_and_disarm_ha(pve9: HaManager) -> None:
     assert "USAGE: ha-manager crm-command disarm-ha" in pve9("help", "crm-command")
     assert "USAGE: ha-manager rules add" in pve9("help", "rules")
 
 
-def as_captured(manager: HaManager, case: str) -> None:
-    """Put the files there that a captured `status --verbose` was made from, as if just written."""
+def write_captured_status(manager: HaManager, case: str) -> None:
+    """Write the CRM and LRM status files behind the captured `status --verbose`, with fresh timestamps."""
     full = Capture.read("ha/status-verbose").out.partition("full cluster state:\n")[2]
     state = json.loads(full)
     now = 2_000_000_000
     state["manager_status"]["timestamp"] = now
     manager.files.write_manager_status(state["manager_status"])
-    for node, agent in state["lrm_status"].items():
-        manager.files.write_lrm_status(node, agent | {"timestamp": now})
+    for node, lrm in state["lrm_status"].items():
+        manager.files.write_lrm_status(node, lrm | {"timestamp": now})
 
 
-def test_the_status_is_laid_out_as_the_genuine_one(pve9: HaManager, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ha_manager_verbose_status_matches_the_capture_and_is_parsable(
+    pve9: HaManager, monkeypatch: pytest.MonkeyPatch
+) -> None:
     pve9("add", "vm:100", "--state", "stopped")
     pve9("add", "vm:101")
-    as_captured(pve9, "status-verbose")
+    write_captured_status(pve9, "status-verbose")
     monkeypatch.setattr("time.time", lambda: 2_000_000_001.0)
     shown = pve9("status", "--verbose", "1")
     stamps = re.compile(r'("timestamp" : )\d+')
@@ -329,13 +335,15 @@ def test_the_status_is_laid_out_as_the_genuine_one(pve9: HaManager, monkeypatch:
     assert lrm_status.read(pve9.text("nodes/pve1/lrm_status")).state == "active"
 
 
-def test_an_old_report_is_that_of_a_dead_daemon(pve9: HaManager, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ha_manager_status_marks_daemons_with_an_old_timestamp_as_dead(
+    pve9: HaManager, monkeypatch: pytest.MonkeyPatch
+) -> None:
     pve9("add", "vm:100")
-    as_captured(pve9, "status-verbose")
+    write_captured_status(pve9, "status-verbose")
     monkeypatch.setattr("time.time", lambda: 2_000_000_031.0)
-    seen = ha_manager_status.read(pve9("status"))
-    assert seen.master is not None
-    assert seen.master.state == "old timestamp - dead?"
-    assert {lrm.state for lrm in seen.lrms} == {"old timestamp - dead?"}
-    assert seen.fencing is not None
-    assert seen.fencing.state == "standby"
+    status = ha_manager_status.read(pve9("status"))
+    assert status.master is not None
+    assert status.master.state == "old timestamp - dead?"
+    assert {lrm.state for lrm in status.lrms} == {"old timestamp - dead?"}
+    assert status.fencing is not None
+    assert status.fencing.state == "standby"

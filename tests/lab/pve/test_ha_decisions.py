@@ -1,4 +1,8 @@
-"""What HA decides: guests taken up, moved, recovered, given up; nodes fenced, drained, disarmed. In genuine seconds."""
+"""Test the decisions of the emulated CRM and LRM on a simulated clock, with the real timeouts.
+
+The tests cover starting, migrating and recovering HA resources, the error state, fencing, maintenance mode and
+disarming.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ def cluster() -> Cluster:
     return Cluster().settled()
 
 
-def test_a_new_guest_is_taken_up_and_confirmed_by_its_node() -> None:
+def test_crm_starts_a_new_ha_resource_and_its_lrm_confirms_that_it_runs() -> None:
     cluster = Cluster()
     cluster.until("vm:100", "started")
     assert cluster.until("ct:101", "started") <= 10
@@ -23,33 +27,33 @@ def test_a_new_guest_is_taken_up_and_confirmed_by_its_node() -> None:
     assert cluster.status["service_status"]["vm:100"]["running"] == 1
 
 
-def test_a_stopped_guest_that_is_to_run_is_started(cluster: Cluster) -> None:
+def test_lrm_restarts_a_stopped_guest_whose_requested_state_is_started(cluster: Cluster) -> None:
     cluster.machines["pve01"].running.clear()
     cluster.run(30)
     assert "vm:100" in cluster.machines["pve01"].running
 
 
-def test_only_nodes_with_guests_of_ha_hold_a_watchdog(cluster: Cluster) -> None:
-    assert {name: one.watchdog for name, one in cluster.machines.items()} == {
+def test_only_nodes_with_ha_resources_keep_a_watchdog_open(cluster: Cluster) -> None:
+    assert {name: machine.watchdog for name, machine in cluster.machines.items()} == {
         "pve01": True,
         "pve02": True,
         "pve03": False,
     }
 
 
-def test_a_guest_that_is_to_stop_is_stopped_and_stays_so(cluster: Cluster) -> None:
+def test_ha_stops_a_guest_whose_requested_state_is_stopped(cluster: Cluster) -> None:
     cluster.resources["vm:100"]["state"] = "stopped"
     cluster.until("vm:100", "stopped")
     assert "vm:100" not in cluster.machines["pve01"].running
 
 
-def test_the_order_to_stop_is_written_into_the_configuration(cluster: Cluster) -> None:
+def test_crm_stop_command_sets_the_requested_state_to_stopped(cluster: Cluster) -> None:
     cluster.orders.append("stop vm:100 0")
     cluster.until("vm:100", "stopped")
     assert cluster.resources["vm:100"]["state"] == "stopped"
 
 
-def test_a_vm_migrates_and_a_container_relocates(cluster: Cluster) -> None:
+def test_crm_migrate_command_migrates_a_vm_but_relocates_a_container(cluster: Cluster) -> None:
     cluster.orders += ["migrate vm:100 pve03", "migrate ct:101 pve03"]
     cluster.until("vm:100", "migrate")
     assert cluster.state("ct:101") == "relocate"
@@ -59,7 +63,7 @@ def test_a_vm_migrates_and_a_container_relocates(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize(
-    ("order", "said"),
+    ("order", "expected_log"),
     [
         ("migrate vm:100 pve09", "crm command error - node not online: migrate vm:100 pve09"),
         ("migrate vm:777 pve02", "crm command error - no such service: migrate vm:777 pve02"),
@@ -68,15 +72,17 @@ def test_a_vm_migrates_and_a_container_relocates(cluster: Cluster) -> None:
         ("dance", "unable to parse crm command: dance"),
     ],
 )
-def test_what_cannot_be_done_is_told_to_the_journal_alone(cluster: Cluster, order: str, said: str) -> None:
-    before = {sid: one["node"] for sid, one in cluster.status["service_status"].items()}
+def test_crm_only_logs_an_invalid_command_and_moves_no_resource(
+    cluster: Cluster, order: str, expected_log: str
+) -> None:
+    before = {sid: service["node"] for sid, service in cluster.status["service_status"].items()}
     cluster.orders.append(order)
     cluster.run(20)
-    assert said in cluster.journal
-    assert {sid: one["node"] for sid, one in cluster.status["service_status"].items()} == before
+    assert expected_log in cluster.journal
+    assert {sid: service["node"] for sid, service in cluster.status["service_status"].items()} == before
 
 
-def test_a_dead_nodes_guest_is_started_elsewhere_after_two_minutes(cluster: Cluster) -> None:
+def test_ha_recovers_the_guest_of_a_dead_node_after_about_two_minutes(cluster: Cluster) -> None:
     cluster.pull_plug("pve02")
     died = cluster.now
     cluster.until("ct:101", "fence")
@@ -89,7 +95,7 @@ def test_a_dead_nodes_guest_is_started_elsewhere_after_two_minutes(cluster: Clus
     assert f"recover service 'ct:101' from fenced node 'pve02' to node '{cluster.place('ct:101')}'" in cluster.journal
 
 
-def test_a_node_that_is_back_before_a_minute_is_not_fenced(cluster: Cluster) -> None:
+def test_crm_does_not_fence_a_node_that_returns_within_a_minute(cluster: Cluster) -> None:
     cluster.machines["pve02"].connected = False
     cluster.run(40)
     assert cluster.status["node_status"]["pve02"] == "unknown"
@@ -101,7 +107,7 @@ def test_a_node_that_is_back_before_a_minute_is_not_fenced(cluster: Cluster) -> 
 
 
 @pytest.mark.parametrize("seconds", [0, 15, 40])
-def test_a_node_that_is_to_be_fenced_is_reset_and_its_guests_recovered_although_it_is_back(
+def test_node_in_fence_state_is_reset_and_its_guests_recovered_even_if_it_reconnects(
     cluster: Cluster, seconds: int
 ) -> None:
     cluster.machines["pve02"].connected = False
@@ -120,7 +126,7 @@ def test_a_node_that_is_to_be_fenced_is_reset_and_its_guests_recovered_although_
     ]
 
 
-def test_an_agent_lets_its_lock_expire_once_its_node_is_to_be_fenced(cluster: Cluster) -> None:
+def test_lrm_lets_its_lock_expire_once_its_node_is_in_fence_state(cluster: Cluster) -> None:
     cluster.status["node_status"]["pve02"] = "fence"
     cluster.run(20)
 
@@ -132,14 +138,14 @@ def test_an_agent_lets_its_lock_expire_once_its_node_is_to_be_fenced(cluster: Cl
     assert "node 'pve02' in fence state but no services to-fence! admin interference?!" in cluster.journal
 
 
-def test_an_agent_without_quorum_keeps_its_watchdog_open_and_silent(cluster: Cluster) -> None:
+def test_lrm_without_quorum_loses_its_lock_and_keeps_the_watchdog_open(cluster: Cluster) -> None:
     cluster.machines["pve02"].connected = False
     cluster.run(20)
     assert cluster.agents["pve02"].state == "lost_agent_lock"
     assert cluster.machines["pve02"].watchdog
 
 
-def test_without_a_node_to_go_to_a_guest_waits_in_recovery(cluster: Cluster) -> None:
+def test_ha_resource_stays_in_recovery_when_no_node_is_eligible(cluster: Cluster) -> None:
     cluster.affinities = Affinities({"ct:101": Preference({"pve02": 0}, strict=True)})
     cluster.pull_plug("pve02")
     cluster.until("ct:101", "recovery")
@@ -148,7 +154,7 @@ def test_without_a_node_to_go_to_a_guest_waits_in_recovery(cluster: Cluster) -> 
     assert "recovering service 'ct:101' from fenced node 'pve02' failed, no recovery node found" in cluster.journal
 
 
-def test_one_guest_without_configuration_stops_every_decision(cluster: Cluster) -> None:
+def test_crm_round_fails_when_a_guest_to_be_recovered_has_no_configuration(cluster: Cluster) -> None:
     cluster.pull_plug("pve02")
     cluster.until("ct:101", "fence")
     del cluster.owners["ct:101"]
@@ -156,7 +162,7 @@ def test_one_guest_without_configuration_stops_every_decision(cluster: Cluster) 
         cluster.run(200)
 
 
-def test_a_guest_that_starts_nowhere_ends_in_error_and_leaves_it_disabled(cluster: Cluster) -> None:
+def test_ha_resource_that_starts_on_no_node_enters_error_state_until_disabled(cluster: Cluster) -> None:
     for machine in cluster.machines.values():
         machine.works["vm:100", "started"] = ERROR
     cluster.machines["pve01"].running.clear()
@@ -167,13 +173,13 @@ def test_a_guest_that_starts_nowhere_ends_in_error_and_leaves_it_disabled(cluste
     cluster.until("vm:100", "stopped", seconds=20)
 
 
-def test_a_configuration_moved_by_hand_ends_in_error(cluster: Cluster) -> None:
+def test_ha_resource_enters_error_state_when_its_config_is_moved_manually(cluster: Cluster) -> None:
     cluster.owners["ct:101"] = "pve03"
     cluster.until("ct:101", "error", seconds=90)
     assert cluster.place("ct:101") == "pve02"
 
 
-def test_maintenance_drains_a_node_and_its_guests_come_back(cluster: Cluster) -> None:
+def test_ha_maintenance_mode_drains_a_node_and_its_guests_return_afterwards(cluster: Cluster) -> None:
     cluster.orders.append("enable-node-maintenance pve02")
     cluster.until("ct:101", "relocate")
     assert cluster.status["node_status"]["pve02"] == "maintenance"
@@ -191,7 +197,7 @@ def test_maintenance_drains_a_node_and_its_guests_come_back(cluster: Cluster) ->
 
 
 @pytest.mark.parametrize("how", ["reboot", "poweroff"])
-def test_nobody_is_sent_home_to_a_node_that_goes_down_in_maintenance(cluster: Cluster, how: str) -> None:
+def test_crm_does_not_move_guests_back_to_a_node_that_shuts_down_in_maintenance(cluster: Cluster, how: str) -> None:
     cluster.orders.append("enable-node-maintenance pve02")
     cluster.until("ct:101", "relocate")
     cluster.run(60)
@@ -203,7 +209,7 @@ def test_nobody_is_sent_home_to_a_node_that_goes_down_in_maintenance(cluster: Cl
     assert (service["state"], service.get("maintenance_node")) == ("started", "pve02")
 
 
-def test_an_agent_in_maintenance_mode_manages_a_guest_that_arrives_late(cluster: Cluster) -> None:
+def test_lrm_in_maintenance_mode_manages_a_guest_that_arrives_late(cluster: Cluster) -> None:
     cluster.orders += ["enable-node-maintenance pve01", "enable-node-maintenance pve02"]
     cluster.run(10)
     cluster.orders.append("enable-node-maintenance pve03")
@@ -215,7 +221,7 @@ def test_an_agent_in_maintenance_mode_manages_a_guest_that_arrives_late(cluster:
     assert {(cluster.place(sid), cluster.state(sid)) for sid in ("vm:100", "ct:101")} == {("pve01", "started")}
 
 
-def test_a_stopping_agent_has_its_guests_frozen_and_leaves_in_good_order(cluster: Cluster) -> None:
+def test_lrm_restart_freezes_its_resources_and_releases_the_lock_and_watchdog(cluster: Cluster) -> None:
     cluster.agents["pve01"].stop = "restart"
     cluster.run(30)
     assert cluster.state("vm:100") == "freeze"
@@ -224,7 +230,7 @@ def test_a_stopping_agent_has_its_guests_frozen_and_leaves_in_good_order(cluster
     assert "vm:100" in cluster.machines["pve01"].running
 
 
-def test_a_rebooting_node_stops_its_guests_and_a_frozen_guest_is_not_recovered(cluster: Cluster) -> None:
+def test_node_reboot_stops_its_ha_guests_and_frozen_guests_are_not_recovered(cluster: Cluster) -> None:
     cluster.agents["pve01"].stop = "reboot"
     cluster.run(40)
     assert cluster.machines["pve01"].running == set()
@@ -233,7 +239,7 @@ def test_a_rebooting_node_stops_its_guests_and_a_frozen_guest_is_not_recovered(c
     assert (cluster.state("vm:100"), cluster.place("vm:100")) == ("freeze", "pve01")
 
 
-def test_disarming_freezes_lets_every_watchdog_go_and_arming_restores(cluster: Cluster) -> None:
+def test_disarm_ha_freezes_resources_and_closes_all_watchdogs_until_arm_ha(cluster: Cluster) -> None:
     cluster.orders.append("disarm-ha freeze")
     began = cluster.now
     while (cluster.manager.disarm or {}).get("state") != "disarmed":
@@ -255,7 +261,7 @@ def test_disarming_freezes_lets_every_watchdog_go_and_arming_restores(cluster: C
     assert cluster.machines["pve01"].watchdog
 
 
-def test_disarming_waits_for_a_guest_that_moves(cluster: Cluster) -> None:
+def test_disarm_ha_is_deferred_until_a_running_migration_finishes(cluster: Cluster) -> None:
     cluster.orders.append("migrate vm:100 pve03")
     cluster.until("vm:100", "migrate")
     cluster.orders.append("disarm-ha freeze")
@@ -265,26 +271,26 @@ def test_disarming_waits_for_a_guest_that_moves(cluster: Cluster) -> None:
     assert cluster.manager.disarm == {"mode": "freeze", "state": "disarmed"}
 
 
-def test_the_node_with_the_larger_priority_is_preferred_and_returned_to(cluster: Cluster) -> None:
+def test_ha_moves_a_guest_to_the_node_with_the_higher_affinity_priority(cluster: Cluster) -> None:
     cluster.affinities = Affinities({"vm:100": Preference({"pve01": 1, "pve03": 2}, strict=False)})
     cluster.run(60)
     assert cluster.place("vm:100") == "pve03"
 
 
-def test_a_guest_leaves_a_node_that_it_is_to_avoid(cluster: Cluster) -> None:
+def test_ha_moves_a_guest_off_a_node_named_in_a_negative_node_affinity_rule(cluster: Cluster) -> None:
     cluster.affinities = Affinities({"vm:100": Preference({"pve01": 0, "pve02": 0}, strict=True, away=True)})
     cluster.run(60)
     assert cluster.place("vm:100") == "pve03"
 
 
-def test_without_failback_a_guest_stays_where_it_is(cluster: Cluster) -> None:
+def test_ha_leaves_a_guest_on_a_lower_priority_node_when_failback_is_off(cluster: Cluster) -> None:
     cluster.resources["vm:100"]["failback"] = "0"
     cluster.affinities = Affinities({"vm:100": Preference({"pve01": 1, "pve03": 2}, strict=False)})
     cluster.run(60)
     assert cluster.place("vm:100") == "pve01"
 
 
-def test_guests_that_must_be_apart_are_kept_apart_and_together_together(cluster: Cluster) -> None:
+def test_ha_places_guests_together_or_apart_according_to_resource_affinity(cluster: Cluster) -> None:
     both = frozenset({"vm:100", "ct:101"})
     cluster.affinities = Affinities(together=(both,))
     cluster.run(60)
@@ -294,7 +300,7 @@ def test_guests_that_must_be_apart_are_kept_apart_and_together_together(cluster:
     assert cluster.place("vm:100") != cluster.place("ct:101")
 
 
-def test_a_guest_taken_out_of_ha_goes_on_running(cluster: Cluster) -> None:
+def test_guest_keeps_running_after_it_is_removed_from_ha(cluster: Cluster) -> None:
     del cluster.resources["vm:100"]
     cluster.run(20)
     assert "vm:100" not in cluster.status["service_status"]

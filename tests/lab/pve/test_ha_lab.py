@@ -1,4 +1,4 @@
-"""HA on a lab: orders and their lies, a watchdog that really resets, guests recovered from a dead node."""
+"""Test HA on a lab: commands that succeed without effect, watchdog resets, and recovery from a dead node."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
 FIRST_BLOCK = 131
 MARKER = "/run/watchdog-mux.active"
-# Of one answer: one without any guest has none that is not started.
+# Both checks use the same status output, because an output without any service would pass the second check alone.
 STARTED = 'guests=$(ha-manager status | grep ^service) && ! grep -v started <<<"$guests"'
 
 
 class Ha:
-    """The lab's HA, as `ha-manager` and the nodes show it."""
+    """The lab's HA state, as reported by `ha-manager` and the nodes."""
 
     def __init__(self, lab: Lab) -> None:
         self.lab, self.shell = lab, Shell(lab)
@@ -30,7 +30,7 @@ class Ha:
         return self.shell.out(node, "ha-manager status")
 
     def started(self) -> None:
-        """Every guest of HA is started, and says so."""
+        """Wait until `ha-manager status` reports every HA resource as started."""
         self.shell.until("pve01", STARTED, seconds=90)
 
     def armed(self) -> set[str]:
@@ -39,8 +39,8 @@ class Ha:
     def boots(self) -> dict[str, int]:
         return {row["name"]: row["boots"] for row in self.lab.status()["nodes"]}
 
-    def until(self, true: Callable[[], bool], *, seconds: float) -> None:
-        assert last_of(true, bool, seconds, min_pause=0.2), self.lab.status()
+    def until(self, condition: Callable[[], bool], *, seconds: float) -> None:
+        assert last_of(condition, bool, seconds, min_pause=0.2), self.lab.status()
 
     def place(self, sid: str, node: str = "pve01") -> str:
         line = next(line for line in self.status(node).splitlines() if line.startswith(f"service {sid} "))
@@ -54,14 +54,14 @@ def formed(tmp_path_factory: pytest.TempPathFactory) -> Lab:
 
 @pytest.fixture
 def ha(formed: Lab) -> Iterator[Ha]:
-    """HA on a whole cluster: guests on pve01 and pve03, none on pve02."""
-    made = Ha(formed)
-    made.started()
-    yield made
+    """Yield the HA state of a healthy cluster with HA resources on pve01 and pve03, and none on pve02."""
+    ha = Ha(formed)
+    ha.started()
+    yield ha
     formed.restore()
 
 
-def test_disarmed_nobody_holds_a_watchdog_and_armed_again_all_is_as_before(ha: Ha) -> None:
+def test_disarm_ha_closes_all_lab_watchdogs_and_arm_ha_restores_the_previous_state(ha: Ha) -> None:
     before = ha.status().splitlines()[-3:]
     assert {"pve01", "pve03"} <= ha.armed()
 
@@ -82,7 +82,7 @@ def test_disarmed_nobody_holds_a_watchdog_and_armed_again_all_is_as_before(ha: H
     assert {"pve01", "pve03"} <= ha.armed()
 
 
-def test_without_quorum_the_watchdog_resets_nodes_with_guests_of_ha_and_no_others(ha: Ha) -> None:
+def test_quorum_loss_makes_the_watchdog_reset_only_nodes_with_ha_resources(ha: Ha) -> None:
     ha.until(lambda: {"pve01", "pve03"} <= ha.armed(), seconds=30)
     before = ha.boots()
 
@@ -90,7 +90,7 @@ def test_without_quorum_the_watchdog_resets_nodes_with_guests_of_ha_and_no_other
     ha.until(lambda: all(ha.boots()[name] > before[name] for name in ("pve01", "pve03")), seconds=60)
 
     assert ha.boots()["pve02"] == before["pve02"]
-    # where it was the manager that held one, it has let go by itself
+    # If the CRM on pve02 had a watchdog open, it has closed that watchdog by now.
     assert "pve02" not in ha.armed()
 
     ha.lab.join()
@@ -98,19 +98,19 @@ def test_without_quorum_the_watchdog_resets_nodes_with_guests_of_ha_and_no_other
     ha.started()
 
 
-def test_a_dead_nodes_guest_runs_elsewhere_and_stays_there(ha: Ha) -> None:
+def test_ha_guest_of_a_killed_node_is_recovered_and_does_not_fail_back(ha: Ha) -> None:
     assert ha.place("ct:102") == "pve03"
 
     ha.lab.kill("pve03")
     ha.until(lambda: ha.place("ct:102") != "pve03", seconds=90)
     ha.started()
 
-    taker = ha.place("ct:102")
-    assert ha.shell.out(taker, "pct status 102") == "status: running\n", (ha.status(), ha.boots())
-    said = f"recover service 'ct:102' from fenced node 'pve03' to node '{taker}'"
-    assert any(said in ha.shell.out(name, "journalctl -u pve-ha-crm") for name in ("pve01", "pve02"))
+    recovery_node = ha.place("ct:102")
+    assert ha.shell.out(recovery_node, "pct status 102") == "status: running\n", (ha.status(), ha.boots())
+    message = f"recover service 'ct:102' from fenced node 'pve03' to node '{recovery_node}'"
+    assert any(message in ha.shell.out(name, "journalctl -u pve-ha-crm") for name in ("pve01", "pve02"))
 
     ha.lab.start("pve03")
     ha.lab.settle()
-    assert ha.place("ct:102") == taker
+    assert ha.place("ct:102") == recovery_node
     assert "102" not in ha.shell.out("pve03", "pct list")

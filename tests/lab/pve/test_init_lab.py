@@ -1,4 +1,4 @@
-"""PID 1 of a node: services, timers, transient units and the journal, as operators and testinfra use them."""
+"""Test the lab's systemd emulation (PID 1) as operators and testinfra use it: services, timers and the journal."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ pytestmark = pytest.mark.lab
 
 
 class TestServices:
-    def test_what_a_node_runs(self, shell: Shell) -> None:
-        # the last to come up: its start puts this node's keys into a cluster that must have formed
+    def test_lab_node_runs_ssh_corosync_pve_cluster_and_pveproxy_after_boot(self, shell: Shell) -> None:
+        # pveproxy starts last, because its start writes the node's keys to the cluster, which must have formed by then.
         shell.until("pve01", "systemctl is-active pveproxy")
         assert shell.run("pve01", "systemctl is-active ssh corosync pve-cluster pveproxy") == (0, "active\n" * 4, "")
         assert shell.out("pve01", "systemctl is-system-running") == "running\n"
@@ -34,7 +34,9 @@ class TestServices:
             ("frobnicate", 1, ""),
         ],
     )
-    def test_exit_codes(self, shell: Shell, command: str, code: int, out: str) -> None:
+    def test_emulated_systemctl_returns_systemds_exit_code_for_each_unit_state(
+        self, shell: Shell, command: str, code: int, out: str
+    ) -> None:
         assert shell.run("pve01", f"systemctl {command}")[:2] == (code, out)
 
     @pytest.mark.parametrize(
@@ -50,10 +52,12 @@ class TestServices:
             "journalctl -q --no-pager -o cat -u nosuch --since @0",
         ],
     )
-    def test_what_is_answered_without_python_is_what_python_answers(self, shell: Shell, command: str) -> None:
+    def test_shell_fast_path_of_systemd_commands_matches_the_python_implementation(
+        self, shell: Shell, command: str
+    ) -> None:
         assert shell.run("pve01", command) == shell.run("pve01", f"/usr/lib/pvelab/{command}")
 
-    def test_stopping_and_starting(self, shell: Shell) -> None:
+    def test_systemctl_status_reflects_stopping_and_starting_a_service(self, shell: Shell) -> None:
         shell.out("pve01", "systemctl stop pvestatd")
         code, out, _ = shell.run("pve01", "systemctl status pvestatd")
         assert code == 3
@@ -61,13 +65,15 @@ class TestServices:
         shell.out("pve01", "systemctl start pvestatd")
         assert "Active: active (exited)" in shell.out("pve01", "systemctl status pvestatd")
 
-    def test_restarting_gives_another_process(self, shell: Shell) -> None:
+    def test_systemctl_restart_gives_the_service_a_new_main_pid(self, shell: Shell) -> None:
         pid = shell.out("pve01", "systemctl show corosync -p MainPID --value")
         shell.out("pve01", "systemctl restart corosync")
         assert shell.out("pve01", "systemctl show corosync -p MainPID --value") != pid
 
     @pytest.mark.parametrize(("whom", "left"), [("", ""), ("--kill-whom=main", "sleep\n")])
-    def test_killing_a_unit_ends_all_of_its_processes(self, shell: Shell, whom: str, left: str) -> None:
+    def test_systemctl_kill_signals_all_unit_processes_unless_limited_to_the_main_one(
+        self, shell: Shell, whom: str, left: str
+    ) -> None:
         work = "sleep 60 & echo $! >/run/child; wait"
         shell.out("pve01", f"systemd-run --quiet --collect --unit=parent /bin/sh -c '{work}'")
         shell.until("pve01", "test -s /run/child")
@@ -76,19 +82,19 @@ class TestServices:
         child = "child=$(cat /run/child); rm /run/child; cat /proc/$child/comm 2>/dev/null; kill $child 2>/dev/null"
         assert shell.run("pve01", child)[1] == left
 
-    def test_enabling_lasts(self, shell: Shell) -> None:
+    def test_systemctl_is_enabled_reflects_disabling_and_enabling_a_unit(self, shell: Shell) -> None:
         shell.out("pve01", "systemctl disable pvestatd")
         assert shell.run("pve01", "systemctl is-enabled pvestatd")[0] == 1
         shell.out("pve01", "systemctl enable pvestatd")
         assert shell.run("pve01", "systemctl is-enabled pvestatd")[0] == 0
 
-    def test_masking_prevents_starting(self, shell: Shell) -> None:
+    def test_systemctl_start_fails_for_a_masked_unit(self, shell: Shell) -> None:
         shell.out("pve01", "systemctl stop pvestatd && systemctl mask pvestatd")
         code, _, err = shell.run("pve01", "systemctl start pvestatd")
         assert (code, err) == (1, "Failed to start pvestatd.service: Unit pvestatd.service is masked.\n")
         shell.out("pve01", "systemctl unmask pvestatd && systemctl start pvestatd")
 
-    def test_properties(self, shell: Shell) -> None:
+    def test_systemctl_show_prints_the_requested_unit_properties(self, shell: Shell) -> None:
         out = shell.out("pve01", "systemctl show corosync -p ActiveState,SubState,LoadState,UnitFileState,Result")
         assert dict(line.split("=", 1) for line in out.splitlines()) == {
             "ActiveState": "active",
@@ -99,7 +105,7 @@ class TestServices:
         }
         assert shell.out("pve01", "systemctl show nosuch -p LoadState --value") == "not-found\n"
 
-    def test_a_failing_start_says_so(self, shell: Shell) -> None:
+    def test_systemctl_start_reports_a_failing_service_and_marks_it_failed(self, shell: Shell) -> None:
         unit = "[Service]\\nType=oneshot\\nExecStart=/bin/false\\n"
         shell.out("pve01", f"printf '{unit}' > /etc/systemd/system/bad.service && systemctl daemon-reload")
         code, _, err = shell.run("pve01", "systemctl start bad")
@@ -109,13 +115,13 @@ class TestServices:
         assert shell.out("pve01", "systemctl list-units --failed --no-legend").split()[0] == "bad.service"
         shell.out("pve01", "systemctl reset-failed bad; rm /etc/systemd/system/bad.service")
 
-    def test_a_service_without_its_condition_is_skipped(self, shell: Shell) -> None:
+    def test_systemctl_start_skips_a_service_whose_condition_is_not_met(self, shell: Shell) -> None:
         shell.out("pve03", "systemctl stop corosync; mv /etc/corosync/corosync.conf /root/ && systemctl start corosync")
         assert shell.run("pve03", "systemctl is-active corosync")[1] == "inactive\n"
         assert "unmet condition check" in shell.out("pve03", "journalctl -u corosync -o cat -n 1")
         shell.out("pve03", "mv /root/corosync.conf /etc/corosync/ && systemctl start corosync")
 
-    def test_a_unit_file_of_ones_own_survives_a_reboot(self, shell: Shell) -> None:
+    def test_enabled_custom_unit_starts_again_after_a_reboot(self, shell: Shell) -> None:
         unit = "[Service]\\nExecStart=/bin/sleep 1000\\n[Install]\\nWantedBy=multi-user.target\\n"
         shell.out("pve03", f"printf '{unit}' > /etc/systemd/system/mine.service && systemctl enable --now mine")
         shell.lab.kill("pve03")
@@ -125,13 +131,13 @@ class TestServices:
 
 
 class TestTransientUnits:
-    def test_a_timer_fires(self, shell: Shell) -> None:
+    def test_systemd_run_timer_runs_its_command_and_then_becomes_inactive(self, shell: Shell) -> None:
         start = "rm -f /tmp/fired; systemd-run --on-active=3 --unit=later --collect touch /tmp/fired"
         assert shell.out("pve01", f"{start}; systemctl is-active later.timer") == "active\n"
         shell.until("pve01", "test -e /tmp/fired")
         shell.until("pve01", "! systemctl is-active later.timer later.service")
 
-    def test_a_stopped_timer_does_not(self, shell: Shell) -> None:
+    def test_stopped_transient_timer_never_runs_its_command_and_is_unloaded(self, shell: Shell) -> None:
         start = "rm -f /tmp/fired; systemd-run --on-active=3 --unit=never --collect touch /tmp/fired"
         shell.out("pve01", f"{start}; systemctl stop never.timer")
         shell.out("pve01", "systemd-run --on-active=3500ms --unit=after --collect touch /tmp/after")
@@ -143,7 +149,7 @@ class TestTransientUnits:
             "Failed to stop never.timer: Unit never.timer not loaded.\n",
         )
 
-    def test_a_timer_of_an_instant_survives_a_reboot(self, shell: Shell) -> None:
+    def test_persistent_calendar_timer_survives_a_reboot_and_fires_only_once(self, shell: Shell) -> None:
         timer = "[Timer]\\nOnCalendar=@$(($(date +%s) + 3))\\nPersistent=true\\n[Install]\\nWantedBy=timers.target\\n"
         service = "[Service]\\nType=oneshot\\nExecStart=/usr/bin/touch /root/fired\\n"
         shell.out("pve03", f'cd /etc/systemd/system; printf "{timer}" > t.timer; printf "{service}" > t.service')
@@ -155,22 +161,22 @@ class TestTransientUnits:
         shell.lab.kill("pve03")
         shell.lab.start("pve03")
         shell.until("pve03", "systemctl is-active t.timer pve-cluster ssh")
-        assert not shell.ok("pve03", "test -e /root/fired"), "it fires once, not at every boot"
+        assert not shell.ok("pve03", "test -e /root/fired"), "the timer must fire once, not at every boot"
         shell.out("pve03", "systemctl disable --now t.timer; rm /etc/systemd/system/t.*")
 
-    def test_timers_are_listed(self, shell: Shell) -> None:
+    def test_systemctl_list_timers_includes_a_transient_timer(self, shell: Shell) -> None:
         shell.out("pve01", "systemd-run --on-active=100 --unit=listed --collect true")
         assert "listed.timer" in shell.out("pve01", "systemctl list-timers")
         shell.out("pve01", "systemctl stop listed.timer")
 
-    def test_waiting_gives_the_exit_status(self, shell: Shell) -> None:
+    def test_systemd_run_wait_returns_the_exit_status_of_the_command(self, shell: Shell) -> None:
         assert shell.run("pve01", "systemd-run -q --wait --collect sh -c 'exit 7'") == (7, "", "")
 
-    def test_a_pipe_carries_input_and_output(self, shell: Shell) -> None:
+    def test_systemd_run_pipe_forwards_stdin_and_stdout(self, shell: Shell) -> None:
         code, out, err = shell.run("pve01", "echo text | systemd-run -q --pipe --wait --collect cat; echo x >&2")
         assert (code, out, err) == (0, "text\n", "x\n")
 
-    def test_a_running_name_is_taken(self, shell: Shell) -> None:
+    def test_systemd_run_refuses_the_name_of_a_running_unit(self, shell: Shell) -> None:
         shell.out("pve01", "systemd-run --unit=mine --collect sleep 100")
         code, _, err = shell.run("pve01", "systemd-run --unit=mine --collect true")
         assert code == 1
@@ -178,7 +184,7 @@ class TestTransientUnits:
         shell.out("pve01", "systemctl stop mine")
         assert shell.run("pve01", "systemctl is-active mine")[0] == 4
 
-    def test_a_failed_unit_stays_until_collected(self, shell: Shell) -> None:
+    def test_failed_transient_unit_stays_loaded_until_reset_failed(self, shell: Shell) -> None:
         shell.run("pve01", "systemd-run -q --wait --unit=failing false")
         assert shell.out("pve01", "systemctl show failing -p ActiveState,Result,ExecMainStatus").splitlines() == [
             "Result=exit-code",
@@ -188,47 +194,47 @@ class TestTransientUnits:
         shell.out("pve01", "systemctl reset-failed failing")
         assert shell.run("pve01", "systemctl is-active failing")[0] == 4
 
-    def test_time_runs_out(self, shell: Shell) -> None:
+    def test_transient_unit_that_exceeds_runtime_max_sec_fails_with_a_timeout(self, shell: Shell) -> None:
         shell.run("pve01", "systemd-run -q --wait --unit=long -p RuntimeMaxSec=300ms sleep 100")
         assert shell.out("pve01", "systemctl show long -p Result --value") == "timeout\n"
         shell.out("pve01", "systemctl reset-failed long")
 
-    def test_it_outlives_the_session_that_started_it(self, shell: Shell) -> None:
+    def test_transient_unit_outlives_the_ssh_session_that_started_it(self, shell: Shell) -> None:
         shell.out("pve01", "ssh -o BatchMode=yes pve02 systemd-run -q --unit=outlives --collect sleep 100")
         assert shell.out("pve02", "systemctl is-active outlives") == "active\n"
         shell.out("pve02", "systemctl stop outlives")
 
 
 class TestJournal:
-    def test_what_a_service_prints_is_in_it(self, shell: Shell) -> None:
+    def test_journal_records_the_stdout_and_stderr_of_a_service(self, shell: Shell) -> None:
         shell.run("pve01", "systemd-run -q --wait --unit=talks sh -c 'echo out; echo err >&2'")
         lines = shell.out("pve01", "journalctl -u talks -o cat").splitlines()
         assert {"out", "err", "Started talks.service - sh -c echo out; echo err >&2."} <= set(lines)
 
-    def test_logger_writes_to_it(self, shell: Shell) -> None:
+    def test_journal_records_a_logger_message_with_its_tag(self, shell: Shell) -> None:
         shell.out("pve01", "logger -t mytag 'a line'")
         line = shell.until("pve01", "journalctl -t mytag -o short-iso -q | grep 'a line'")
         assert re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d[+-]\d\d:\d\d pve01 mytag\[?\d*\]?: a line\n", line)
 
-    def test_since_an_instant(self, shell: Shell) -> None:
+    def test_journalctl_since_shows_only_records_after_the_timestamp(self, shell: Shell) -> None:
         now = shell.out("pve01", "date +%s.%N").strip()
         shell.out("pve01", "logger -t since later")
         shell.until("pve01", f"journalctl --since=@{now} -t since -o cat -q | grep later")
         assert "Started" not in shell.out("pve01", f"journalctl --since @{now} -u ssh -o cat")
 
-    def test_corosync_and_pmxcfs_have_theirs(self, shell: Shell) -> None:
+    def test_journal_contains_the_startup_messages_of_corosync_and_pmxcfs(self, shell: Shell) -> None:
         assert "[MAIN  ] Corosync Cluster Engine" in shell.out("pve01", "journalctl -u corosync -o cat")
         both = shell.out("pve01", "journalctl -u corosync -u pve-cluster -o cat --no-pager")
         assert "[dcdb] notice: all data is up to date" in both
         assert "[QUORUM] Members[3]: 1 2 3" in both
 
-    def test_json(self, shell: Shell) -> None:
+    def test_journalctl_json_output_has_the_unit_and_timestamp_fields(self, shell: Shell) -> None:
         records = [json.loads(line) for line in shell.out("pve01", "journalctl -u corosync -n 2 -o json").splitlines()]
         assert len(records) == 2
         assert all(record["_SYSTEMD_UNIT"] == "corosync.service" for record in records)
         assert all(record["__REALTIME_TIMESTAMP"].isdigit() for record in records)
 
-    def test_each_boot_has_its_own_id_and_records(self, shell: Shell) -> None:
+    def test_each_boot_of_a_lab_node_has_its_own_boot_id_and_journal_records(self, shell: Shell) -> None:
         before = shell.out("pve03", "cat /proc/sys/kernel/random/boot_id")
         assert before != shell.out("pve02", "cat /proc/sys/kernel/random/boot_id")
         shell.out("pve03", "logger -t boots earlier")
@@ -240,12 +246,12 @@ class TestJournal:
         assert shell.out("pve03", "journalctl -b -t boots") == "-- No entries --\n"
         assert "earlier" in shell.out("pve03", "journalctl -b -1 -t boots")
 
-    def test_grep_finds_nothing_with_exit_code_one(self, shell: Shell) -> None:
+    def test_journalctl_grep_exits_with_1_when_nothing_matches(self, shell: Shell) -> None:
         assert shell.run("pve01", "journalctl -u ssh -g nothing-like-this") == (1, "-- No entries --\n", "")
 
 
 class TestGuestProcesses:
-    def test_a_running_machine_is_a_process_of_its_own(self, shell: Shell) -> None:
+    def test_running_lab_vm_is_a_kvm_process_in_its_own_scope(self, shell: Shell) -> None:
         shell.out("pve01", "qm create 800 --name eight --memory 16 && qm start 800")
         pid = shell.out("pve01", "cat /run/qemu-server/800.pid").strip()
         command = shell.out("pve01", f"tr '\\0' ' ' < /proc/{pid}/cmdline")
@@ -255,7 +261,7 @@ class TestGuestProcesses:
         shell.out("pve01", "qm stop 800 && qm destroy 800")
         assert not shell.ok("pve01", f"test -d /proc/{pid}")
 
-    def test_a_machine_whose_configuration_went_is_a_ghost(self, shell: Shell) -> None:
+    def test_vm_keeps_running_unlisted_after_its_config_moves_to_another_node(self, shell: Shell) -> None:
         shell.out("pve01", "qm create 801 --memory 16 && qm start 801")
         shell.until("pve01", "test -d /etc/pve/nodes/pve02/qemu-server")
         shell.out("pve01", "mv /etc/pve/nodes/pve01/qemu-server/801.conf /etc/pve/nodes/pve02/qemu-server/")
@@ -267,7 +273,7 @@ class TestGuestProcesses:
         assert not shell.ok("pve01", f"test -d /proc/{pid}")
         shell.out("pve02", "qm destroy 801")
 
-    def test_a_ghost_quits_when_its_monitor_is_told(self, shell: Shell) -> None:
+    def test_lab_vm_process_exits_on_a_qmp_quit_command(self, shell: Shell) -> None:
         shell.out("pve01", "qm create 802 --memory 16 && qm start 802")
         quit_ = (
             "import socket; s = socket.socket(socket.AF_UNIX); s.connect('/run/qemu-server/802.qmp'); s.recv(999); "
@@ -277,14 +283,14 @@ class TestGuestProcesses:
         shell.until("pve01", "qm status 802 | grep stopped")
         shell.out("pve01", "qm destroy 802")
 
-    def test_a_running_container_is_a_process_of_its_own(self, shell: Shell) -> None:
+    def test_running_lab_container_is_an_lxc_start_process_in_its_own_unit(self, shell: Shell) -> None:
         shell.out("pve01", "pct create 803 local:vztmpl/x.tar.gz --hostname three && pct start 803")
         assert shell.out("pve01", "pct status 803") == "status: running\n"
         assert shell.out("pve01", "pgrep -cf '/usr/bin/lxc-start -F -n 803'").strip() != "0"
         assert shell.out("pve01", "systemctl is-active pve-container@803") == "active\n"
         shell.out("pve01", "pct stop 803 && pct destroy 803")
 
-    def test_guests_die_with_their_node(self, shell: Shell) -> None:
+    def test_lab_vm_is_stopped_after_its_node_is_killed_and_restarted(self, shell: Shell) -> None:
         shell.out("pve03", "qm create 804 --memory 16 && qm start 804")
         shell.lab.kill("pve03")
         shell.lab.start("pve03")
@@ -294,9 +300,9 @@ class TestGuestProcesses:
 
 
 @pytest.mark.parametrize("command", ["qm list", "pveversion", "systemctl is-active ssh", "pct list"])
-def test_commands_start_fast(shell: Shell, command: str) -> None:
-    """Far below the genuine ones' 0.7 s; processor time, as the machine may be busy with other labs."""
+def test_emulated_commands_use_less_than_a_quarter_second_of_cpu_time(shell: Shell, command: str) -> None:
+    """The real commands take 0.7 s. The test measures CPU time, because other labs may keep the workstation busy."""
     measured = f"TIMEFORMAT='%U %S'; time {command} >/dev/null"
-    code, _, said = shell.lab.exec("pve01", ["bash", "-c", measured])
+    code, _, cpu_times = shell.lab.exec("pve01", ["bash", "-c", measured])
     assert code == 0
-    assert sum(map(float, said.split())) < 0.25
+    assert sum(map(float, cpu_times.split())) < 0.25

@@ -1,4 +1,4 @@
-"""The cluster log of the lab's pmxcfs: what everybody logs, and no more of it than fits."""
+"""Test the cluster log of the emulated pmxcfs, which keeps a limited number of entries."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from lab.pve.pmxcfs.kvstore import KvStore
 
 
 def _store() -> KvStore:
-    """Return a store whose own messages come back to it, as those of a group do."""
+    """Return a store that receives its own messages, as a member of a corosync process group does."""
     sent: list[KvStore] = []
     store = KvStore(Members("pve01"), "10.0.0.1", lambda data: sent[0].deliver((1, 1), data))
     sent.append(store)
@@ -26,7 +26,7 @@ def _messages(store: KvStore) -> list[str]:
     return [row["msg"] for row in json.loads(store.clusterlog())["data"]]
 
 
-def test_the_first_lines_make_room(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cluster_log_drops_its_oldest_entries_when_full(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(kvstore, "MAX_LOG", 3)
     store = _store()
     for number in range(5):
@@ -35,16 +35,16 @@ def test_the_first_lines_make_room(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-def many_turns() -> Iterator[None]:
-    """Threads take turns as often as can be."""
+def frequent_thread_switches() -> Iterator[None]:
+    """Make the interpreter switch threads as often as possible."""
     before = sys.getswitchinterval()
     sys.setswitchinterval(1e-6)
     yield
     sys.setswitchinterval(before)
 
 
-@pytest.mark.usefixtures("many_turns")
-def test_threads_log_into_a_full_one(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.usefixtures("frequent_thread_switches")
+def test_full_cluster_log_accepts_concurrent_writes_from_several_threads(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(kvstore, "MAX_LOG", 50)
     store, failed = _store(), list[BaseException]()
 

@@ -1,4 +1,7 @@
-"""The stand-ins that a node's commands start with: enough for most, and the real thing for whoever wants more."""
+"""Test the lightweight substitutes for standard library modules that let emulated commands start quickly.
+
+They cover the common uses, and load the real module when a caller needs more.
+"""
 
 from __future__ import annotations
 
@@ -67,7 +70,7 @@ assert type(sys.modules["typing"]).__name__ == "module"
 """
 
 
-def test_dataclasses_and_getopt_do_with_them_and_the_rest_is_there_when_it_is_called() -> None:
-    """Begun as the commands are: without what a site adds."""
-    top = Path(lab.__file__).resolve().parent.parent
-    subprocess.run([sys.executable, "-ISB", "-c", _PROGRAM, str(top)], check=True)
+def test_lightweight_stdlib_modules_support_dataclasses_and_load_real_ones_on_demand() -> None:
+    """The program starts without the `site` module, as the emulated commands do."""
+    repo_root = Path(lab.__file__).resolve().parent.parent
+    subprocess.run([sys.executable, "-ISB", "-c", _PROGRAM, str(repo_root)], check=True)

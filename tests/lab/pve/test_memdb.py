@@ -1,4 +1,4 @@
-"""The tree behind /etc/pve obeys pmxcfs's rules."""
+"""Test that memdb, the in-memory file tree behind the emulated /etc/pve, follows the rules of pmxcfs."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def data(memdb: Memdb, path: str) -> bytes:
     return entry.data
 
 
-def test_every_change_raises_the_version_by_one_and_stamps_what_it_changed(tree: Memdb) -> None:
+def test_memdb_change_increments_the_version_and_records_the_writer_and_mtime(tree: Memdb) -> None:
     before = tree.version
     put(tree, "storage.cfg", b"abc", node=OTHER)
     entry = tree.lookup("storage.cfg")
@@ -41,7 +41,7 @@ def test_every_change_raises_the_version_by_one_and_stamps_what_it_changed(tree:
     assert (entry.version, entry.writer, entry.mtime) == (tree.version, OTHER, 20)
 
 
-def test_a_refused_change_leaves_the_version(tree: Memdb) -> None:
+def test_memdb_version_is_unchanged_by_a_refused_operation(tree: Memdb) -> None:
     before = tree.version
     assert tree.create("nowhere/x", NODE, 1) == -errno.ENOENT
     assert tree.mkdir("priv", NODE, 1) == -errno.EEXIST
@@ -49,7 +49,7 @@ def test_a_refused_change_leaves_the_version(tree: Memdb) -> None:
     assert tree.version == before
 
 
-def test_there_is_nothing_below_a_file(tree: Memdb) -> None:
+def test_memdb_create_below_a_regular_file_fails_with_enotdir(tree: Memdb) -> None:
     put(tree, "file")
     assert tree.create("file/x", NODE, 1) == -errno.ENOTDIR
 
@@ -65,35 +65,37 @@ def test_there_is_nothing_below_a_file(tree: Memdb) -> None:
         (8, b"", True, b"abcdef\0\0"),
     ],
 )
-def test_writes_land_at_their_offset(tree: Memdb, offset: int, text: bytes, truncate: bool, result: bytes) -> None:
+def test_memdb_write_honours_the_offset_and_the_truncate_flag(
+    tree: Memdb, offset: int, text: bytes, truncate: bool, result: bytes
+) -> None:
     put(tree, "f", b"abcdef")
     tree.write("f", NODE, 30, text, offset, truncate=truncate)
     assert data(tree, "f") == result
 
 
-def test_a_file_is_at_most_one_mebibyte(tree: Memdb) -> None:
+def test_memdb_write_beyond_one_mebibyte_fails_with_efbig(tree: Memdb) -> None:
     put(tree, "f", b"x" * MAX_FILE)
     assert tree.write("f", NODE, 1, b"x", MAX_FILE, truncate=False) == -errno.EFBIG
     assert tree.usage()[0] == MAX_FILE
 
 
-def test_a_directory_cannot_be_written(tree: Memdb) -> None:
+def test_memdb_write_to_a_directory_fails_with_eisdir(tree: Memdb) -> None:
     assert tree.write("priv", NODE, 1, b"x", 0, truncate=False) == -errno.EISDIR
 
 
 @pytest.mark.parametrize("path", [f"{B}/100.conf", "nodes/pve02/lxc/100.conf"])
-def test_a_vmid_exists_once_in_the_cluster(tree: Memdb, path: str) -> None:
+def test_memdb_refuses_a_second_guest_config_with_the_same_vmid(tree: Memdb, path: str) -> None:
     put(tree, f"{A}/100.conf")
     assert tree.create(path, NODE, 1) == -errno.EEXIST
 
 
-def test_only_configuration_files_of_guests_count_as_guests(tree: Memdb) -> None:
+def test_memdb_vmlist_ignores_files_that_are_not_valid_guest_config_names(tree: Memdb) -> None:
     for name in ("100.conf.tmp.1492", "100.conf.bak", "99.conf", "0100.conf"):
         put(tree, f"{A}/{name}")
     assert tree.vmlist.ordered() == []
 
 
-def test_moving_a_configuration_moves_the_guest(tree: Memdb) -> None:
+def test_memdb_rename_of_a_guest_config_moves_the_guest_to_the_other_node(tree: Memdb) -> None:
     put(tree, f"{A}/100.conf", b"name: web")
     assert tree.rename(f"{A}/100.conf", f"{B}/100.conf", OTHER, 30) == 0
     guest = tree.vmlist.get(100)
@@ -103,7 +105,7 @@ def test_moving_a_configuration_moves_the_guest(tree: Memdb) -> None:
     assert tree.lookup(f"{A}/100.conf") is None
 
 
-def test_moving_onto_another_guests_file_destroys_it_without_a_word(tree: Memdb) -> None:
+def test_memdb_rename_onto_another_guests_config_silently_overwrites_it(tree: Memdb) -> None:
     put(tree, f"{A}/101.conf", b"mine")
     put(tree, f"{B}/200.conf", b"yours")
     assert tree.rename(f"{A}/101.conf", f"{B}/200.conf", NODE, 30) == 0
@@ -111,7 +113,7 @@ def test_moving_onto_another_guests_file_destroys_it_without_a_word(tree: Memdb)
     assert tree.vmlist.get(101) is None
 
 
-def test_a_file_cannot_become_a_guest_that_is_elsewhere(tree: Memdb) -> None:
+def test_memdb_refuses_a_rename_to_a_vmid_that_another_node_owns(tree: Memdb) -> None:
     put(tree, f"{A}/100.conf")
     put(tree, "new")
     assert tree.rename("new", f"{B}/100.conf", NODE, 30) == -errno.EEXIST
@@ -119,41 +121,41 @@ def test_a_file_cannot_become_a_guest_that_is_elsewhere(tree: Memdb) -> None:
     assert tree.rename(f"{A}/101.conf", f"{B}/100.conf", NODE, 30) == -errno.EEXIST
 
 
-def test_a_temporary_file_becomes_the_guest_of_its_own_node(tree: Memdb) -> None:
+def test_memdb_rename_of_a_temporary_file_replaces_the_guest_config_on_the_same_node(tree: Memdb) -> None:
     put(tree, f"{A}/100.conf", b"old")
     put(tree, f"{A}/100.conf.tmp.7", b"new")
     assert tree.rename(f"{A}/100.conf.tmp.7", f"{A}/100.conf", NODE, 30) == 0
     assert data(tree, f"{A}/100.conf") == b"new"
 
 
-def test_moving_to_an_unknown_node_fails(tree: Memdb) -> None:
+def test_memdb_rename_of_a_guest_config_to_an_unknown_node_fails_with_enoent(tree: Memdb) -> None:
     put(tree, f"{A}/100.conf")
     assert tree.rename(f"{A}/100.conf", "nodes/pve09/qemu-server/100.conf", NODE, 30) == -errno.ENOENT
 
 
-def test_full_directories_are_neither_removed_nor_renamed(tree: Memdb) -> None:
+def test_memdb_refuses_to_delete_or_rename_a_non_empty_directory(tree: Memdb) -> None:
     put(tree, f"{A}/100.conf")
     assert tree.delete(A, NODE, 1) == -errno.ENOTEMPTY
     assert tree.rename("nodes/pve01", "nodes/pve03", NODE, 1) == -errno.ENOTEMPTY
 
 
-def test_a_directory_is_not_moved_into_itself(tree: Memdb) -> None:
+def test_memdb_refuses_to_move_a_directory_into_itself(tree: Memdb) -> None:
     assert tree.rename(A, f"{A}/x", NODE, 1) == -errno.ENOTEMPTY
 
 
-def test_a_lock_is_taken_once_and_not_renamed(tree: Memdb) -> None:
+def test_memdb_lock_cannot_be_acquired_twice_or_renamed(tree: Memdb) -> None:
     assert tree.mkdir("priv/lock/x", NODE, 100) == 0
     assert tree.mkdir("priv/lock/x", OTHER, 101) == -errno.EEXIST
     assert tree.rename("priv/lock/x", "priv/lock/y", NODE, 101) == -errno.EACCES
 
 
-def test_a_lock_is_refreshed_by_its_holder_alone(tree: Memdb) -> None:
+def test_memdb_lock_can_be_refreshed_only_by_its_holder(tree: Memdb) -> None:
     tree.mkdir("priv/lock/x", NODE, 100)
     assert tree.set_mtime("priv/lock/x", OTHER, 150) == -errno.EACCES
     assert tree.set_mtime("priv/lock/x", NODE, 150) == 0
 
 
-def test_a_lock_expires_120_seconds_after_it_was_last_touched(tree: Memdb) -> None:
+def test_memdb_lock_expires_120_seconds_after_its_last_refresh(tree: Memdb) -> None:
     tree.mkdir("priv/lock/x", NODE, 100)
     assert not tree.lock_expired("priv/lock/x", 220.0)
     assert tree.lock_expired("priv/lock/x", 220.5)
@@ -162,14 +164,14 @@ def test_a_lock_expires_120_seconds_after_it_was_last_touched(tree: Memdb) -> No
     assert tree.lock_expired("priv/lock/x", 350.5)
 
 
-def test_a_lock_of_before_our_start_gets_its_whole_time(tree: Memdb) -> None:
+def test_memdb_lock_that_predates_a_restart_gets_a_full_timeout(tree: Memdb) -> None:
     tree.mkdir("priv/lock/x", NODE, 100)
-    reborn = Memdb(tree.entries())
-    assert not reborn.lock_expired("priv/lock/x", 10_000.0)
-    assert reborn.lock_expired("priv/lock/x", 10_121.0)
+    restarted = Memdb(tree.entries())
+    assert not restarted.lock_expired("priv/lock/x", 10_000.0)
+    assert restarted.lock_expired("priv/lock/x", 10_121.0)
 
 
-def test_the_change_tells_the_database_what_to_write(tree: Memdb) -> None:
+def test_memdb_last_change_lists_the_inodes_to_delete_and_write_after_a_rename(tree: Memdb) -> None:
     put(tree, "old")
     put(tree, "new")
     old, new = tree.lookup("old"), tree.lookup("new")
@@ -181,7 +183,7 @@ def test_the_change_tells_the_database_what_to_write(tree: Memdb) -> None:
 
 
 @pytest.mark.parametrize(
-    "spoil",
+    "change",
     [
         lambda memdb: memdb.write("f", NODE, 1, b"z", 0, truncate=False),
         lambda memdb: memdb.delete("f", NODE, 1),
@@ -189,15 +191,15 @@ def test_the_change_tells_the_database_what_to_write(tree: Memdb) -> None:
         lambda memdb: memdb.rename("f", "g", NODE, 1),
     ],
 )
-def test_the_index_tells_trees_apart(tree: Memdb, spoil: Callable[[Memdb], int]) -> None:
+def test_memdb_index_differs_after_any_change_to_the_tree(tree: Memdb, change: Callable[[Memdb], int]) -> None:
     put(tree, "f")
     twin = Memdb(tree.entries())
     assert twin.index() == tree.index()
-    spoil(twin)
+    change(twin)
     assert twin.index() != tree.index()
 
 
-def test_taking_over_a_tree_reports_what_changed(tree: Memdb) -> None:
+def test_memdb_replace_all_adopts_the_leaders_tree_and_reports_the_differences(tree: Memdb) -> None:
     put(tree, "kept")
     put(tree, "lost")
     lost = tree.lookup("lost")

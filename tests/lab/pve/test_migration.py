@@ -1,4 +1,4 @@
-"""What the lab's `qm migrate` and `pct migrate` take along, and in which words they refuse: as genuine ones do."""
+"""Test which volumes the emulated `qm migrate` and `pct migrate` copy, and that their errors match the real ones."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def scan(
     found, errors = migration_scan.scan(
         kind, 110, config, storages, target="pve02", running=running, job=job, local_disks=True
     )
-    return [one.line(kind) for one in found], errors
+    return [disk.line(kind) for disk in found], errors
 
 
 @pytest.mark.parametrize(
@@ -63,12 +63,14 @@ def scan(
         ),
     ],
 )
-def test_local_disks_go_along(storages: dict[str, Storage], text: str, line: str) -> None:
+def test_migration_scan_lists_local_disks_and_skips_shared_volumes(
+    storages: dict[str, Storage], text: str, line: str
+) -> None:
     shared = "scsi5: nas:110/vm-110-disk-5.raw\nide2: nas:iso/x.iso,media=cdrom\nide3: none,media=cdrom\n"
     assert scan(storages, shared + text) == ([line], [])
 
 
-def test_a_job_brings_those_on_zfs(storages: dict[str, Storage]) -> None:
+def test_migration_scan_reports_zfs_disks_as_replicated_unless_replicate_is_0(storages: dict[str, Storage]) -> None:
     text = "scsi0: local-zfs:vm-110-disk-0,size=1G\nscsi1: local-zfs:vm-110-disk-1,replicate=0\n"
     assert scan(storages, text, job=True) == (
         [
@@ -95,11 +97,15 @@ def test_a_job_brings_those_on_zfs(storages: dict[str, Storage]) -> None:
         ),
     ],
 )
-def test_what_keeps_a_machine(storages: dict[str, Storage], line: str, why: str) -> None:
+def test_migration_scan_reports_each_kind_of_volume_that_blocks_a_vm_migration(
+    storages: dict[str, Storage], line: str, why: str
+) -> None:
     assert scan(storages, f"{line}\n")[1] == [why]
 
 
-def test_snapshots_keep_a_machine_that_runs_and_those_of_lvm_any(storages: dict[str, Storage]) -> None:
+def test_qcow2_snapshots_block_live_migration_and_lvm_thin_snapshots_block_offline_too(
+    storages: dict[str, Storage],
+) -> None:
     text = f"{DISK}\n[old]\n{DISK}"
     assert scan(storages, text)[1] == []
     (live,) = scan(storages, text, running=True)[1]
@@ -109,7 +115,7 @@ def test_snapshots_keep_a_machine_that_runs_and_those_of_lvm_any(storages: dict[
 
 
 @pytest.mark.parametrize(
-    ("line", "running", "said"),
+    ("line", "running", "expected_error"),
     [
         ("usb0: spice\nserial0: socket", True, ""),
         ("usb0: host=1234:5678", False, "can't migrate VM which uses local devices: usb0"),
@@ -130,38 +136,40 @@ def test_snapshots_keep_a_machine_that_runs_and_those_of_lvm_any(storages: dict[
         ("hostpci0: mapping=fpga", False, "can't migrate to 'pve02': missing mapped devices hostpci0"),
     ],
 )
-def test_hardware(tmp_path: Path, line: str, running: bool, said: str) -> None:
+def test_qm_migrate_refuses_vms_with_devices_that_cannot_be_migrated(
+    tmp_path: Path, line: str, running: bool, expected_error: str
+) -> None:
     (tmp_path / "pci.cfg").write_text(
         "gpu\n\tmap id=1,node=pve02,path=0000:01:00\n\nvgpu\n\tlive-migration-capable 1\n\tmap id=1,node=pve02\n\n"
         "fpga\n\tmap id=1,node=pve03,path=0000:01:00\n"
     )
     config = guest_config.parse(f"{line}\n")
-    with pytest.raises(CommandError, match=f"^{re.escape(said)}$") if said else nullcontext():
+    with pytest.raises(CommandError, match=f"^{re.escape(expected_error)}$") if expected_error else nullcontext():
         migration_scan.refuse(QEMU, config, "pve02", running=running, mappings=tmp_path)
 
 
-def test_a_folder_keeps_a_container(tmp_path: Path) -> None:
+def test_pct_migrate_refuses_a_container_with_a_bind_mount(tmp_path: Path) -> None:
     config = guest_config.parse("rootfs: local-zfs:subvol-110-disk-0\nmp0: /srv,mp=/srv\n")
     with pytest.raises(CommandError, match="cannot migrate local bind mount point 'mp0'"):
         migration_scan.refuse(LXC, config, "pve02", running=False, mappings=tmp_path)
 
 
-def test_a_volume_on_files_arrives_with_its_snapshots_and_over_no_other(
+def test_file_volume_transfer_includes_snapshots_and_never_overwrites_a_volume(
     storages: dict[str, Storage], tmp_path: Path
 ) -> None:
-    one, zfs = storage.volume("local:110/vm-110-disk-0.qcow2", storages), ZfsPlugin(tmp_path / "node")
-    storage.allocate(one, 1 << 30, zfs)
-    one.path.write_text("early")
-    storage.take_snapshot(one, "old", zfs)
-    one.path.write_text("late")
-    with parcel.packed(one) as stream:
+    volume, zfs = storage.volume("local:110/vm-110-disk-0.qcow2", storages), ZfsPlugin(tmp_path / "node")
+    storage.allocate(volume, 1 << 30, zfs)
+    volume.path.write_text("early")
+    storage.take_snapshot(volume, "old", zfs)
+    volume.path.write_text("late")
+    with parcel.packed(volume) as stream:
         sent = stream.read()
     with pytest.raises(CommandError, match="already exists"):
-        parcel.unpack(one, io.BytesIO(sent))
+        parcel.unpack(volume, io.BytesIO(sent))
 
-    storage.free(one, zfs)
-    parcel.unpack(one, io.BytesIO(sent))
+    storage.free(volume, zfs)
+    parcel.unpack(volume, io.BytesIO(sent))
 
-    assert one.path.read_text() == "late"
-    storage.rollback(one, "old", zfs)
-    assert one.path.read_text() == "early"
+    assert volume.path.read_text() == "late"
+    storage.rollback(volume, "old", zfs)
+    assert volume.path.read_text() == "early"

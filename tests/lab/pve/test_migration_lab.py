@@ -1,4 +1,4 @@
-"""`qm migrate` on real nodes, with its words and with the disks' contents."""
+"""Test the output of the emulated `qm migrate` on lab nodes, and the disk contents that it transfers."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ __all__ = ["nodes"]
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
 
 
-def test_what_is_refused_and_a_guest_without_disks(nodes: Shell) -> None:
+def test_qm_migrate_matches_the_captures_for_invalid_requests_and_a_diskless_vm(nodes: Shell) -> None:
     nodes.out("pve01", "qm create 100 --memory 64 && qm create 101 --memory 64 && qm create 102 --memory 64")
     hold(nodes, "pve01", "qm/migrate-self")
     hold(nodes, "pve01", "qm/migrate-unknown-node")
@@ -23,7 +23,7 @@ def test_what_is_refused_and_a_guest_without_disks(nodes: Shell) -> None:
     hold(nodes, "pve01", "qm/migrate-running-offline")
 
 
-def test_a_replicated_machine_takes_its_last_writes_along_and_replicates_back(nodes: Shell) -> None:
+def test_migrating_a_replicated_vm_copies_unreplicated_data_and_reverses_the_job(nodes: Shell) -> None:
     disk = machine(nodes, 103)
     nodes.out("pve01", "pvesr create-local-job 103-0 pve02 --rate 50 && pvesr create-local-job 103-1 pve03")
     synced(nodes, "pve01", "103-0")
@@ -50,7 +50,7 @@ def test_a_replicated_machine_takes_its_last_writes_along_and_replicates_back(no
     assert entry(nodes, "pve02", 103, "pve01")["last_node"] == "pve01"
 
 
-def test_a_running_machine_runs_on_the_target_and_only_there(nodes: Shell) -> None:
+def test_live_migration_with_local_disks_leaves_the_vm_running_only_on_the_target(nodes: Shell) -> None:
     disk = machine(nodes, 104)
     nodes.out("pve01", f"echo here > {disk} && qm start 104")
     refused = nodes.run("pve01", "qm migrate 104 pve03 --online 1")
@@ -64,13 +64,13 @@ def test_a_running_machine_runs_on_the_target_and_only_there(nodes: Shell) -> No
     assert "migrate" not in nodes.out("pve03", "qm config 104")
 
 
-def test_a_replicated_machine_that_runs_goes_elsewhere_only_by_force_and_without_snapshots(nodes: Shell) -> None:
+def test_live_migration_to_a_node_without_a_replica_needs_force_and_no_snapshots(nodes: Shell) -> None:
     machine(nodes, 106)
     nodes.out("pve01", "pvesr create-local-job 106-0 pve02 && qm start 106")
     move = "qm migrate 106 pve03 --online 1 --with-local-disks 1"
-    code, _, said = nodes.run("pve01", move)
+    code, _, err = nodes.run("pve01", move)
     assert code != 0
-    assert "not a replication target. Use 'force' to override." in said
+    assert "not a replication target. Use 'force' to override." in err
 
     nodes.out("pve01", "qm snapshot 106 before")
     code, out, _ = nodes.run("pve01", f"{move} --force 1")

@@ -1,4 +1,4 @@
-"""The small languages PID 1 and the emulated commands understand."""
+"""Test the parsers and formatters of the lab's systemd emulation and of the emulated commands."""
 
 from __future__ import annotations
 
@@ -42,12 +42,12 @@ NOW = 1_795_232_539.5
         ("infinity", float("inf")),
     ],
 )
-def test_time_spans(text: str, seconds: float) -> None:
+def test_systemd_time_spans_are_parsed_into_seconds(text: str, seconds: float) -> None:
     assert unitfiles.timespan(text) == pytest.approx(seconds)
 
 
 @pytest.mark.parametrize("text", ["", "soon", "5 apples", "-3", "s5"])
-def test_what_is_no_time_span(text: str) -> None:
+def test_invalid_systemd_time_span_raises_a_parse_error(text: str) -> None:
     with pytest.raises(ValueError, match="Failed to parse time span"):
         unitfiles.timespan(text)
 
@@ -65,16 +65,16 @@ def test_what_is_no_time_span(text: str) -> None:
         ("03:42 UTC", 1795232520),
     ],
 )
-def test_instants(text: str, epoch: float) -> None:
+def test_absolute_and_relative_systemd_timestamps_are_parsed_into_epoch_seconds(text: str, epoch: float) -> None:
     assert instants.parse_instant(text, NOW) == pytest.approx(epoch)
 
 
-def test_what_is_no_instant() -> None:
+def test_invalid_systemd_timestamp_raises_a_parse_error() -> None:
     with pytest.raises(ValueError, match="Failed to parse timestamp: whenever"):
         instants.parse_instant("whenever", NOW)
 
 
-def test_a_journalctl_command_line() -> None:
+def test_journalctl_parses_its_unit_since_lines_and_output_options() -> None:
     query = journalctl.query(
         ["-u", "corosync", "-upve-cluster", "--since=-5s", "-n5", "-o", "cat", "--no-pager", "-q"], NOW
     )
@@ -86,17 +86,17 @@ def test_a_journalctl_command_line() -> None:
     ("argv", "lines"),
     [(["-n"], 10), (["-n", "3"], 3), (["-n", "all"], None), (["-f"], 10), (["-fu", "ssh"], 10), ([], None)],
 )
-def test_how_many_lines(argv: list[str], lines: int | None) -> None:
+def test_journalctl_line_limit_follows_the_lines_and_follow_options(argv: list[str], lines: int | None) -> None:
     assert journalctl.query(argv, NOW).lines == lines
 
 
-def test_a_pattern_with_a_number_of_lines_turns_them_round() -> None:
+def test_journalctl_grep_with_a_line_limit_implies_reverse_order_unless_following() -> None:
     assert journalctl.query(["-g", "x", "-n", "5"], NOW).flags == {"reverse"}
     assert journalctl.query(["-g", "x"], NOW).flags == set()
     assert journalctl.query(["-f", "-g", "x", "-n", "5"], NOW).flags == {"follow"}
 
 
-def test_json_has_the_fields_that_are_asked_for_and_its_own() -> None:
+def test_journalctl_json_has_the_requested_fields_plus_boot_id_and_timestamp() -> None:
     query = journalctl.query(["-o", "json", "--output-fields=MESSAGE,PRIORITY"], NOW)
     shown = journalctl.short(Record(NOW, 6, "unit", 7, "text", "unit"), "json", only=query.fields)
     assert sorted(json.loads(shown)) == ["MESSAGE", "PRIORITY", "_BOOT_ID", "__REALTIME_TIMESTAMP"]
@@ -112,13 +112,13 @@ def test_json_has_the_fields_that_are_asked_for_and_its_own() -> None:
         ("short", "Nov 21 03:42:19 HOST unit[7]: text"),
     ],
 )
-def test_how_a_record_is_shown(form: str, line: str) -> None:
+def test_journalctl_formats_a_record_in_each_text_output_mode(form: str, line: str) -> None:
     record = Record(NOW, 6, "unit", 7, "text", "unit")
     shown = journalctl.short(record, form, utc=True)
     assert re.sub(r" \S+ unit", " HOST unit", shown) == line
 
 
-def test_log_lines_come_back_as_they_were_written(tmp_path: Path) -> None:
+def test_journal_reader_parses_complete_lines_and_skips_a_truncated_one(tmp_path: Path) -> None:
     line = "1795232539.500000 <3> sshd[12]: Failed: for root: x"
     (tmp_path / "ssh.log").write_text(f"{line}\ncut of")
     assert journal.read(("ssh",), tmp_path) == [Record(NOW, 3, "sshd", 12, "Failed: for root: x", "ssh")]
@@ -134,7 +134,9 @@ def test_log_lines_come_back_as_they_were_written(tmp_path: Path) -> None:
         ("<30>two\nlines: x", (6, None, None, "two\nlines: x")),
     ],
 )
-def test_syslog_datagrams(datagram: str, parts: tuple[int, str | None, int | None, str]) -> None:
+def test_syslog_datagram_is_split_into_priority_tag_pid_and_message(
+    datagram: str, parts: tuple[int, str | None, int | None, str]
+) -> None:
     assert devlog.split(datagram) == parts
 
 
@@ -163,7 +165,7 @@ def test_unit_files_are_merged_with_their_drop_ins(tmp_path: Path) -> None:
     assert unit.all("Unit", "ConditionPathExists") == ["/x"]
 
 
-def test_enablement_is_a_link(tmp_path: Path) -> None:
+def test_unit_enablement_state_is_derived_from_symlinks(tmp_path: Path) -> None:
     dirs = unit_dirs(
         tmp_path,
         {
@@ -193,15 +195,15 @@ def test_enablement_is_a_link(tmp_path: Path) -> None:
         ("/bin/sh -c 'echo $$HOME 100%%'", ["/bin/sh", "-c", "echo $HOME 100%"]),
     ],
 )
-def test_exec_lines(line: str, argv: list[str]) -> None:
+def test_unit_exec_line_expands_variables_and_escapes_as_systemd_does(line: str, argv: list[str]) -> None:
     assert process.command_line(line, {"OPTS": "-a -b"}) == (argv, False)
 
 
-def test_an_exec_line_may_be_allowed_to_fail() -> None:
+def test_unit_exec_line_with_a_dash_prefix_is_allowed_to_fail() -> None:
     assert process.command_line("-/bin/x", {}) == (["/bin/x"], True)
 
 
-def test_systemd_takes_variables_in_a_command_for_its_own() -> None:
+def test_systemd_run_expands_variables_in_the_command_before_the_shell_sees_them() -> None:
     command = ["sh", "-c", 'own=$1; echo "${own##*/}" $$ ${HOME}', "$ALL", "$NONE", "$"]
 
     assert systemd_run.expanded(command, {"HOME": "/root", "ALL": "a b"}) == [
@@ -210,7 +212,7 @@ def test_systemd_takes_variables_in_a_command_for_its_own() -> None:
     ]
 
 
-def test_a_systemd_run_command_line() -> None:
+def test_systemd_run_options_are_turned_into_a_timer_and_a_service() -> None:
     argv = [
         "--on-active=40",
         "-u",
@@ -223,27 +225,27 @@ def test_a_systemd_run_command_line() -> None:
         "-c",
         "echo $HOME 5%",
     ]
-    asked = systemd_run.request(*systemd_run.split(argv))
-    assert asked["collect"] is True
-    assert asked["timer"] == {
+    request = systemd_run.request(*systemd_run.split(argv))
+    assert request["collect"] is True
+    assert request["timer"] == {
         "name": "rollback.timer",
         "settings": [("Timer", "OnActiveSec", ["40"]), ("Unit", "Description", ["sh -c echo $HOME 5%"])],
     }
-    service = asked["service"]
+    service = request["service"]
     assert isinstance(service, dict)
     assert service["name"] == "rollback.service"
     assert ("Service", "RuntimeMaxSec", ["9"]) in service["settings"]
     assert process.command_line(service["settings"][0][2][0], {})[0] == ["sh", "-c", "echo $HOME 5%"]
 
 
-def test_an_unknown_option_is_refused() -> None:
+def test_systemd_run_rejects_an_unknown_option() -> None:
     with pytest.raises(systemd_run.UsageError, match="unrecognized option '--frob'"):
         systemd_run.split(["--frob", "true"])
 
 
 class TestCorosyncConf:
     @pytest.mark.parametrize(
-        ("local", "shared", "becomes", "said"),
+        ("local", "shared", "expected_text", "expected_log"),
         [
             (None, "config_version: 3", "config_version: 3", "wrote new corosync config"),
             ("config_version: 3", "config_version: 3", "config_version: 3", ""),
@@ -260,44 +262,44 @@ class TestCorosyncConf:
             ("nonsense", "config_version: 1", "config_version: 1", "wrote new corosync config"),
         ],
     )
-    def test_what_is_carried_over(
-        self, tmp_path: Path, local: str | None, shared: str, becomes: str, said: str
+    def test_pmxcfs_copies_corosync_conf_locally_unless_its_version_is_older_or_invalid(
+        self, tmp_path: Path, local: str | None, shared: str, expected_text: str, expected_log: str
     ) -> None:
         path = tmp_path / "corosync.conf"
         if local is not None:
             path.write_text(local)
         lines: list[str] = []
         corosync_conf.carry_over(shared.encode(), lambda _level, line: lines.append(line), path)
-        assert path.read_text() == becomes
-        assert said in "".join(lines)
-        assert bool(lines) == bool(said)
+        assert path.read_text() == expected_text
+        assert expected_log in "".join(lines)
+        assert bool(lines) == bool(expected_log)
 
 
 class TestCommands:
-    def test_cluster_information(self) -> None:
+    def test_pvecm_cluster_information_matches_the_captured_status_header(self) -> None:
         interface = "  interface {\n    linknumber: 0\n  }\n"
         conf = f"totem {{\n  cluster_name: gxtest\n  config_version: 3\n{interface}  secauth: on\n}}\n"
         assert Capture.read("pvecm/status-noquorum").out.startswith(pvecm.information(conf))
 
-    def test_no_totem_no_information(self) -> None:
+    def test_pvecm_cluster_information_is_empty_without_a_valid_totem_section(self) -> None:
         assert pvecm.information("totem{\n}\nnonsense") == ""
 
     @pytest.mark.parametrize(("case", "verbose"), [("pve/pveversion", False), ("pve/pveversion-v", True)])
-    def test_versions(self, case: str, verbose: bool) -> None:
+    def test_emulated_pveversion_matches_the_captured_short_and_verbose_output(self, case: str, verbose: bool) -> None:
         assert pveversion.text("9.2", "6.18.44-fc-v657", verbose=verbose) == Capture.read(case).out
 
     @pytest.mark.parametrize("release", sorted(name for name in RELEASES if not name.startswith(MIXED)))
-    def test_every_release_of_the_lab_has_its_version(self, release: str) -> None:
+    def test_emulated_pveversion_reports_each_release_that_the_lab_supports(self, release: str) -> None:
         assert pveversion.text(release, "6.8", verbose=False).startswith(f"pve-manager/{release}.")
 
-    def test_ping_times(self) -> None:
+    def test_emulated_ping_replaces_round_trip_times_with_the_simulated_latency(self) -> None:
         line = "64 bytes from 10.77.0.2: icmp_seq=1 ttl=64 time=0.032 ms\n"
         assert ping.rewrite(line, 12.5) == "64 bytes from 10.77.0.2: icmp_seq=1 ttl=64 time=12.500 ms\n"
         summary = "rtt min/avg/max/mdev = 0.032/0.040/0.050/0.001 ms\n"
         assert ping.rewrite(summary, 12.5) == "rtt min/avg/max/mdev = 12.500/12.500/12.500/0.000 ms\n"
 
     @pytest.mark.parametrize(
-        ("wish", "container", "volume"),
+        ("disk_spec", "container", "volume"),
         [
             ("zfs:8", False, "zfs:vm-100-disk-0,size=8G"),
             ("zfs:4", True, "zfs:subvol-100-disk-0,size=4G"),
@@ -308,17 +310,19 @@ class TestCommands:
             ("zfs:vm-100-disk-7,size=8G", False, "zfs:vm-100-disk-7,size=8G"),
         ],
     )
-    def test_names_of_volumes(self, tmp_path: Path, wish: str, container: bool, volume: str) -> None:
+    def test_allocated_volume_name_depends_on_the_storage_type_and_guest_type(
+        self, tmp_path: Path, disk_spec: str, container: bool, volume: str
+    ) -> None:
         (tmp_path / "storage.cfg").write_text("dir: local\n\tpath /var/lib/vz\n\nzfspool: zfs\n\tpool rpool\n")
-        shown = volumes.allocate(wish, 100, 0, container=container, storage_cfg=tmp_path / "storage.cfg")
+        shown = volumes.allocate(disk_spec, 100, 0, container=container, storage_cfg=tmp_path / "storage.cfg")
         assert shown == volume
 
 
-def test_local_time_is_the_zone_of_the_node() -> None:
+def test_systemd_timestamp_without_a_zone_is_parsed_in_local_time() -> None:
     parsed = instants.parse_instant("2026-11-21 03:42:19", NOW)
     assert time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(parsed)) == "2026-11-21 03:42:19"
 
 
-def test_units_that_are_started_together_have_an_order(tmp_path: Path) -> None:
+def test_units_started_together_are_ordered_by_their_before_setting(tmp_path: Path) -> None:
     dirs = unit_dirs(tmp_path, {"lib/a.service": "[Unit]\n", "lib/b.service": "[Unit]\nBefore=a.service\n"})
     assert unitfiles.in_order(["x.service", "a.service", "b.service"], dirs) == ["x.service", "b.service", "a.service"]

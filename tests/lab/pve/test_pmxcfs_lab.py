@@ -1,4 +1,4 @@
-"""/etc/pve on real nodes over real corosync: partitions, deaths, restarts, and what becomes of corosync.conf."""
+"""Test the emulated pmxcfs on lab nodes with real corosync: partitions, crashes, restarts and corosync.conf updates."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ def version(shell: Shell, node: str, path: str = "/etc/corosync/corosync.conf") 
     return int(shell.out(node, f"sed -n 's/.*config_version: //p' {path}"))
 
 
-def bumped(shell: Shell, by: int, *, extra: str = "") -> int:
-    """Write the present corosync.conf with another version to /root/new on pve01; return that version."""
+def write_bumped_conf(shell: Shell, by: int, *, extra: str = "") -> int:
+    """Write corosync.conf with its version changed by *by* to /root/new on pve01, and return the new version."""
     wanted = version(shell, "pve01") + by
     shell.out(
         "pve01", f"sed 's/config_version: .*/config_version: {wanted}/{extra}' /etc/pve/corosync.conf > /root/new"
@@ -36,25 +36,25 @@ APPLY = "cp /root/new /etc/pve/corosync.conf.new && mv /etc/pve/corosync.conf.ne
 
 
 class TestReplication:
-    def test_a_write_is_on_every_node_when_it_returns_there(self, shell: Shell) -> None:
+    def test_write_to_etc_pve_is_replicated_to_every_node(self, shell: Shell) -> None:
         shell.out("pve02", "echo text > /etc/pve/f")
         for node in ALL:
             assert shell.until(node, "grep text /etc/pve/f") == "text\n"
 
-    def test_a_kernel_that_remembers_sizes_cuts_off_what_another_node_has_made_longer(self, shell: Shell) -> None:
-        """As on a genuine node; whoever reads a file at once has to tell the kernel to ask."""
-        again = "systemctl restart pve-cluster && until [ -e /etc/pve/f ]; do sleep 0.1; done"
+    def test_kernel_size_cache_truncates_reads_of_a_file_that_another_node_extended(self, shell: Shell) -> None:
+        """Real nodes do the same: a reader that uses a single read must first make the kernel refresh the file size."""
+        restart = "systemctl restart pve-cluster && until [ -e /etc/pve/f ]; do sleep 0.1; done"
         shell.out("pve02", "echo short > /etc/pve/f")
-        shell.out("pve01", f"touch /etc/pvelab/kernel-remembers; {again}")
+        shell.out("pve01", f"touch /etc/pvelab/kernel-remembers; {restart}")
         try:
             shell.out("pve01", "cat /etc/pve/f")
             shell.out("pve02", "echo much longer than it was > /etc/pve/f")
             assert shell.out("pve01", "dd bs=16M count=1 status=none if=/etc/pve/f") == "much l"
             assert shell.out("pve01", read_once("/etc/pve/f")) == "much longer than it was\n"
         finally:
-            shell.out("pve01", f"rm /etc/pvelab/kernel-remembers; {again}")
+            shell.out("pve01", f"rm /etc/pvelab/kernel-remembers; {restart}")
 
-    def test_one_lock_has_one_holder(self, shell: Shell) -> None:
+    def test_pmxcfs_lock_cannot_be_acquired_or_refreshed_by_a_second_node(self, shell: Shell) -> None:
         shell.out("pve01", "mkdir /etc/pve/priv/lock/test")
         code, _, err = shell.run("pve02", "mkdir /etc/pve/priv/lock/test")
         assert code == 1
@@ -62,13 +62,13 @@ class TestReplication:
         assert not shell.ok("pve02", "touch /etc/pve/priv/lock/test")
         shell.out("pve01", "touch /etc/pve/priv/lock/test && rmdir /etc/pve/priv/lock/test")
 
-    def test_asking_does_not_take_a_fresh_lock_away(self, shell: Shell) -> None:
+    def test_pmxcfs_unlock_request_does_not_remove_an_unexpired_lock(self, shell: Shell) -> None:
         shell.out("pve01", "mkdir /etc/pve/priv/lock/test")
         shell.out("pve02", "touch -d @0 /etc/pve/priv/lock/test")
         assert shell.ok("pve03", "test -d /etc/pve/priv/lock/test")
         shell.out("pve01", "rmdir /etc/pve/priv/lock/test")
 
-    def test_truncating_and_appending(self, shell: Shell) -> None:
+    def test_pmxcfs_files_can_be_overwritten_appended_to_and_truncated(self, shell: Shell) -> None:
         shell.out("pve01", "echo long-text > /etc/pve/f; echo x > /etc/pve/f; echo y >> /etc/pve/f")
         assert shell.out("pve01", "cat /etc/pve/f") == "x\ny\n"
         shell.out("pve01", "truncate -s 1 /etc/pve/f")
@@ -86,13 +86,15 @@ class TestReplication:
             ("head -c 1048577 /dev/zero > /etc/pve/big", "File too large"),
         ],
     )
-    def test_what_is_never_allowed(self, shell: Shell, command: str, error: str) -> None:
+    def test_pmxcfs_rejects_unsupported_file_operations_with_the_expected_error(
+        self, shell: Shell, command: str, error: str
+    ) -> None:
         code, _, err = shell.run("pve01", command)
         assert code != 0
         assert error in err
         shell.run("pve01", "rm -f /etc/pve/big")
 
-    def test_modes_follow_from_the_path(self, shell: Shell) -> None:
+    def test_pmxcfs_file_modes_are_determined_by_the_path(self, shell: Shell) -> None:
         shell.out(
             "pve01", "echo x > /etc/pve/priv/f; echo x > /etc/pve/f; chmod 0600 /etc/pve/priv/f; chmod 0640 /etc/pve/f"
         )
@@ -108,21 +110,21 @@ class TestReplication:
             "drwx------ root:www-data",
         ]
 
-    def test_every_node_has_its_directories_and_keys(self, shell: Shell) -> None:
+    def test_pmxcfs_holds_the_directories_and_ssh_keys_of_every_node(self, shell: Shell) -> None:
         wanted = {"lxc", "openvz", "priv", "qemu-server", "ssh_known_hosts"}
         for node in ALL:
-            # Certificates and the agent's status come when they are made.
+            # The certificates and the LRM status appear later, so only a subset of the entries is checked.
             shell.until("pve02", f"test -s /etc/pve/nodes/{node}/ssh_known_hosts")
             assert wanted <= set(shell.out("pve02", f"ls /etc/pve/nodes/{node}").split())
             shell.until("pve02", f"grep root@{node} /etc/pve/priv/authorized_keys")
 
-    def test_nodes_reach_each_other_over_ssh(self, shell: Shell) -> None:
+    def test_lab_nodes_reach_each_other_over_ssh_without_a_prompt(self, shell: Shell) -> None:
         reached = shell.until("pve01", "ssh -o BatchMode=yes pve03 uname -n")
         assert reached == "pve03\n"
 
 
 class TestPartitions:
-    def test_an_isolated_node_keeps_its_view_until_it_is_back(self, shell: Shell) -> None:
+    def test_isolated_node_serves_stale_etc_pve_contents_until_it_rejoins(self, shell: Shell) -> None:
         shell.out("pve01", "echo before > /etc/pve/view")
         shell.until("pve03", "grep before /etc/pve/view")
         shell.lab.cut("pve03")
@@ -137,15 +139,15 @@ class TestPartitions:
         shell.until("pve03", WRITABLE)
         shell.out("pve03", "rm /etc/pve/nodes/pve01/qemu-server/700.conf")
 
-    def test_the_online_map_follows_the_membership(self, shell: Shell) -> None:
+    def test_online_flags_in_the_members_file_follow_the_corosync_membership(self, shell: Shell) -> None:
         shell.lab.cut("pve03")
         shell.until("pve01", """grep -q '"pve03": { "id": 3, "online": 0' /etc/pve/.members""")
         shell.until("pve03", """grep -c '"online": 0' /etc/pve/.members | grep -q 2""")
         shell.lab.heal("pve03")
         shell.until("pve01", """! grep -q '"online": 0' /etc/pve/.members""")
 
-    def test_writes_under_expected_one_win_by_their_number(self, shell: Shell) -> None:
-        """The trap of reference §4.3: a minority that was made to write more than the majority rolls it back."""
+    def test_minority_with_forced_quorum_and_more_writes_overwrites_the_majority_on_merge(self, shell: Shell) -> None:
+        """After `pvecm expected 1`, a minority that writes more often rolls back the majority's data."""
         shell.lab.cut("pve03")
         shell.until("pve03", READ_ONLY)
         shell.out("pve01", "echo majority > /etc/pve/merge")
@@ -157,8 +159,8 @@ class TestPartitions:
             shell.until(node, "grep minority20 /etc/pve/merge")
 
 
-class TestDeaths:
-    def test_a_killed_node_comes_back_with_what_it_missed(self, shell: Shell) -> None:
+class TestFailures:
+    def test_restarted_node_receives_the_etc_pve_writes_that_it_missed(self, shell: Shell) -> None:
         shell.lab.kill("pve03")
         shell.until("pve01", """grep -q '"pve03": { "id": 3, "online": 0' /etc/pve/.members""")
         shell.out("pve01", "echo missed > /etc/pve/missed")
@@ -166,7 +168,7 @@ class TestDeaths:
         shell.lab.settle()
         assert shell.out("pve03", "cat /etc/pve/missed") == "missed\n"
 
-    def test_a_node_alone_shows_what_it_had_when_it_died(self, shell: Shell) -> None:
+    def test_node_booted_alone_serves_its_last_etc_pve_contents_read_only(self, shell: Shell) -> None:
         shell.out("pve01", "echo kept > /etc/pve/kept")
         for node in ALL:
             shell.until(node, "test -e /etc/pve/kept")
@@ -177,13 +179,13 @@ class TestDeaths:
         assert shell.ok("pve02", READ_ONLY)
         assert not shell.ok("pve02", "touch /etc/pve/x")
 
-    def test_a_killed_pmxcfs_is_started_and_mounted_again(self, shell: Shell) -> None:
+    def test_killed_pmxcfs_is_restarted_and_mounts_etc_pve_again(self, shell: Shell) -> None:
         shell.out("pve02", "kill -9 $(cat /run/pve-cluster.pid)")
         shell.until("pve02", WRITABLE)
         assert "Scheduled restart job" in shell.out("pve02", "journalctl -u pve-cluster -o cat")
         assert shell.out("pve02", "mount | grep -c ' on /etc/pve '") == "1\n"
 
-    def test_a_hung_pmxcfs_answers_nobody_and_goes_on(self, shell: Shell) -> None:
+    def test_hung_pmxcfs_blocks_readers_but_not_corosync_and_recovers_afterwards(self, shell: Shell) -> None:
         shell.lab.hang("pve02")
         assert shell.run("pve02", "timeout -s KILL 1 cat /etc/pve/.members")[0] == 137
         assert shell.run("pve02", "timeout -s KILL 1 qm list")[0] == 137
@@ -191,7 +193,7 @@ class TestDeaths:
         shell.lab.unhang("pve02")
         shell.until("pve02", WRITABLE)
 
-    def test_stopping_leaves_the_bare_directory(self, shell: Shell) -> None:
+    def test_stopping_pve_cluster_unmounts_etc_pve_and_marks_the_node_offline(self, shell: Shell) -> None:
         shell.out("pve02", "systemctl stop pve-cluster")
         assert not shell.ok("pve02", "mountpoint -q /etc/pve")
         assert shell.out("pve02", "ls -A /etc/pve; ls /run/pve-cluster.pid 2>/dev/null | wc -l") == "0\n"
@@ -199,19 +201,19 @@ class TestDeaths:
         shell.out("pve02", "systemctl start pve-cluster")
         shell.until("pve02", WRITABLE)
 
-    def test_restarting_corosync_costs_that_node_its_writes_for_a_while(self, shell: Shell) -> None:
+    def test_corosync_restart_makes_etc_pve_temporarily_read_only_on_that_node_only(self, shell: Shell) -> None:
         shell.out("pve03", "systemctl restart corosync")
         assert shell.ok("pve03", READ_ONLY)
         shell.out("pve01", "touch /etc/pve/others-go-on")
         shell.until("pve03", WRITABLE)
 
-    def test_restarting_corosync_everywhere_at_once(self, shell: Shell) -> None:
+    def test_etc_pve_becomes_writable_after_corosync_restarts_on_all_nodes_at_once(self, shell: Shell) -> None:
         for node in ALL:
             shell.out(node, "systemctl restart corosync & sleep 0")
         for node in ALL:
             shell.until(node, "corosync-quorumtool -s | grep -q 'Total votes: *3' && " + WRITABLE, seconds=60)
 
-    def test_local_mode_is_writable_and_alone(self, shell: Shell) -> None:
+    def test_pmxcfs_in_local_mode_is_writable_without_corosync(self, shell: Shell) -> None:
         shell.out("pve03", "systemctl stop pve-cluster corosync && pmxcfs -l")
         assert shell.ok("pve03", "touch /etc/pve/local-only")
         shell.out("pve03", "rm /etc/pve/local-only; kill $(cat /run/pve-cluster.pid)")
@@ -219,8 +221,8 @@ class TestDeaths:
 
 
 class TestCorosyncConf:
-    def test_a_higher_version_reaches_every_node_and_is_loaded(self, shell: Shell) -> None:
-        wanted = bumped(shell, 1)
+    def test_corosync_conf_with_a_higher_version_is_copied_to_every_node_and_reloaded(self, shell: Shell) -> None:
+        wanted = write_bumped_conf(shell, 1)
         before = time.monotonic()
         shell.out("pve01", APPLY)
         assert time.monotonic() - before > 1.0, "the writer waits a second for the reload, as measured"
@@ -233,49 +235,49 @@ class TestCorosyncConf:
         assert f"[dcdb] notice: wrote new corosync config '/etc/corosync/corosync.conf' (version = {wanted})" in log
         assert f"[status] notice: update cluster info (cluster name  lab, version = {wanted})" in log
 
-    def test_the_same_version_is_taken(self, shell: Shell) -> None:
-        present = bumped(shell, 0, extra="; s/^logging {/# mark\\n&/")
+    def test_corosync_conf_with_an_unchanged_version_is_still_copied_to_the_nodes(self, shell: Shell) -> None:
+        present = write_bumped_conf(shell, 0, extra="; s/^logging {/# mark\\n&/")
         shell.out("pve01", APPLY)
         assert version(shell, "pve02") == present
         assert shell.out("pve02", "grep -c '# mark' /etc/corosync/corosync.conf") == "1\n"
-        bumped(shell, 1, extra="; /^# mark/d")
+        write_bumped_conf(shell, 1, extra="; /^# mark/d")
         shell.out("pve01", APPLY)
 
-    def test_a_lower_version_is_refused_in_the_journal_alone(self, shell: Shell) -> None:
+    def test_corosync_conf_with_a_lower_version_is_ignored_with_only_a_log_message(self, shell: Shell) -> None:
         present = version(shell, "pve01")
-        bumped(shell, -1)
+        write_bumped_conf(shell, -1)
         shell.out("pve01", APPLY)
         assert [version(shell, node) for node in ALL] == [present] * 3
         assert not shell.ok("pve02", "cmp /etc/pve/corosync.conf /etc/corosync/corosync.conf")
         assert "local corosync.conf is newer" in shell.out("pve03", "journalctl -u pve-cluster -o cat -n 5")
-        bumped(shell, 1)
+        write_bumped_conf(shell, 1)
         shell.out("pve01", APPLY)
 
-    def test_nonsense_is_carried_over_and_the_reload_fails(self, shell: Shell) -> None:
-        wanted = bumped(shell, 1, extra="; s/^totem {/totem {{/")
+    def test_malformed_corosync_conf_is_copied_to_the_nodes_but_not_reloaded(self, shell: Shell) -> None:
+        wanted = write_bumped_conf(shell, 1, extra="; s/^totem {/totem {{/")
         shell.out("pve01", APPLY)
         assert version(shell, "pve02") == wanted
         assert shell.out("pve01", "corosync-cmapctl -g totem.config_version").split()[-1] == str(wanted - 1)
-        bumped(shell, 1, extra="; s/^totem {{/totem {/")
+        write_bumped_conf(shell, 1, extra="; s/^totem {{/totem {/")
         shell.out("pve01", APPLY)
         assert shell.out("pve01", "corosync-cmapctl -g totem.config_version").split()[-1] == str(wanted + 1)
 
-    def test_a_node_that_was_away_gets_the_file_when_its_pmxcfs_is_back(self, shell: Shell) -> None:
+    def test_node_receives_a_missed_corosync_conf_update_when_pmxcfs_starts_again(self, shell: Shell) -> None:
         shell.out("pve03", "systemctl stop pve-cluster")
-        wanted = bumped(shell, 1)
+        wanted = write_bumped_conf(shell, 1)
         shell.out("pve01", APPLY)
         assert version(shell, "pve03") == wanted - 1
         shell.out("pve03", "systemctl start pve-cluster")
         shell.until("pve03", f"grep -q 'config_version: {wanted}' /etc/corosync/corosync.conf")
 
-    def test_a_lost_database_is_made_from_the_local_file_and_the_other_nodes(self, shell: Shell) -> None:
+    def test_deleted_pmxcfs_database_is_rebuilt_from_the_other_nodes(self, shell: Shell) -> None:
         shell.out("pve01", "echo shared > /etc/pve/shared")
         shell.out("pve03", "systemctl stop pve-cluster && rm /var/lib/pve-cluster/config.db*")
         shell.out("pve03", "systemctl start pve-cluster")
         assert shell.until("pve03", "cat /etc/pve/shared") == "shared\n"
 
 
-def test_the_database_is_what_operators_look_into(shell: Shell) -> None:
+def test_pmxcfs_config_db_is_readable_with_sqlite_and_has_one_version_on_all_nodes(shell: Shell) -> None:
     query = "import sqlite3; print(sqlite3.connect('/var/lib/pve-cluster/config.db').execute('{}').fetchone()[0])"
     shell.out("pve01", "echo x > /etc/pve/f && rm /etc/pve/f")
     versions = {shell.out(node, f'python3 -c "{query.format("select max(version) from tree")}"') for node in ALL}
@@ -284,7 +286,7 @@ def test_the_database_is_what_operators_look_into(shell: Shell) -> None:
     assert name == "__version__\n"
 
 
-def test_the_cluster_log_is_everywhere(shell: Shell) -> None:
+def test_task_started_on_one_node_appears_in_the_cluster_log_of_another(shell: Shell) -> None:
     shell.out("pve01", "qm create 701 --memory 16 && qm start 701 && qm stop 701 && qm destroy 701")
     line = shell.until("pve03", "grep 'starting task .*:qmstart:701:' /etc/pve/.clusterlog")
     assert re.fullmatch(
@@ -295,11 +297,11 @@ def test_the_cluster_log_is_everywhere(shell: Shell) -> None:
 
 
 class TestBrokenEdit:
-    """Recipe B9: an edit that takes every link away, and the fallback that heals it from the local files."""
+    """A corosync.conf edit that removes every working link, and its repair through the nodes' local files."""
 
     @pytest.fixture
     def broken(self, shell: Shell) -> Iterator[int]:
-        """Every node is alone on a link that leads nowhere; gives the version before."""
+        """Move every node to a link that reaches no other node, and yield the previous config version."""
         before = version(shell, "pve01")
         for number, node in enumerate(ALL, 1):
             shell.out(node, f"ip addr add 10.81.0.{number}/24 dev lo")
@@ -317,10 +319,12 @@ class TestBrokenEdit:
         for number, node in enumerate(ALL, 1):
             shell.out(node, f"ip addr del 10.81.0.{number}/24 dev lo")
 
-    def test_it_is_healed_by_the_local_files(self, shell: Shell, broken: int) -> None:
+    def test_cluster_split_by_a_bad_corosync_conf_is_repaired_through_the_local_files(
+        self, shell: Shell, broken: int
+    ) -> None:
         for node in ALL:
             assert version(shell, node) == broken + 1
-            # Each node's corosync reads it when the reload has come there.
+            # Corosync on each node applies the edit only when the reload reaches that node.
             shell.until(node, "! corosync-cfgtool -n | grep nodeid")
             shell.until(node, READ_ONLY)
         assert not shell.ok("pve01", "cp /root/old /etc/pve/corosync.conf.new")
@@ -330,7 +334,7 @@ class TestBrokenEdit:
 
         for node in ALL:
             shell.until(node, WRITABLE)
-            # what the nodes share is still the broken edit, but the older one: nobody takes it over
+            # /etc/pve still holds the broken edit, but its version is lower, so no node copies it.
             assert version(shell, node) == broken + 2
         assert version(shell, "pve02", "/etc/pve/corosync.conf") == broken + 1
         shell.out("pve01", "cp /root/old /root/new; " + APPLY)

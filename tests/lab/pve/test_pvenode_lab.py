@@ -1,4 +1,4 @@
-"""`pvenode` on a lab node: one's own certificate, and one of an ACME authority."""
+"""Test how the emulated `pvenode` orders, deletes and revokes ACME certificates on a lab node."""
 
 from __future__ import annotations
 
@@ -12,16 +12,18 @@ STAGING = "https://acme-staging-v02.api.letsencrypt.org/directory"
 SERVED = "openssl s_client -connect 127.0.0.1:8006 </dev/null 2>/dev/null | openssl x509 -noout -issuer"
 
 
-def fails(shell: Shell, node: str, script: str) -> str:
-    """What a command that must not succeed says."""
+def run_expecting_failure(shell: Shell, node: str, script: str) -> str:
+    """Run *script*, assert that it fails, and return its output and errors."""
     code, out, err = shell.run(node, script)
     assert code != 0, out
     return out + err
 
 
-def test_a_certificate_of_an_acme_authority_takes_the_place_of_the_nodes_own(shell: Shell) -> None:
+def test_ordered_acme_certificate_replaces_the_node_certificate_until_deleted(shell: Shell) -> None:
     shell.until("pve02", "test -e /etc/pve/local/pve-ssl.pem")
-    refused = fails(shell, "pve02", f"echo n | pvenode acme account register st a@example.com --directory {STAGING}")
+    refused = run_expecting_failure(
+        shell, "pve02", f"echo n | pvenode acme account register st a@example.com --directory {STAGING}"
+    )
     assert "Cannot continue without agreeing to ToS, aborting." in refused
 
     shell.out("pve02", f"echo y | pvenode acme account register st a@example.com --directory {STAGING}")
@@ -30,18 +32,20 @@ def test_a_certificate_of_an_acme_authority_takes_the_place_of_the_nodes_own(she
 
     assert ordered.endswith("Task OK\n")
     assert "STAGING" in shell.out("pve02", SERVED)
-    assert "'force' is not set" in fails(shell, "pve02", "pvenode acme cert order")
+    assert "'force' is not set" in run_expecting_failure(shell, "pve02", "pvenode acme cert order")
 
     shell.out("pve02", "pvenode cert delete --restart 1")
     assert "Proxmox" in shell.out("pve02", SERVED)
 
 
-def test_one_that_is_revoked_gives_way_to_the_nodes_own(shell: Shell) -> None:
+def test_revoking_an_acme_certificate_reverts_pveproxy_to_the_node_certificate(shell: Shell) -> None:
     shell.until("pve03", "test -e /etc/pve/local/pve-ssl.pem")
-    assert "domain list in node configuration is missing" in fails(shell, "pve03", "pvenode acme cert revoke")
+    assert "domain list in node configuration is missing" in run_expecting_failure(
+        shell, "pve03", "pvenode acme cert revoke"
+    )
     shell.out("pve03", f"echo y | pvenode acme account register brief a@example.com --directory {STAGING}")
     shell.out("pve03", "pvenode config set --acme account=brief --acmedomain0 domain=pve03.example.com")
-    assert "pveproxy-ssl.pem' - No such file" in fails(shell, "pve03", "pvenode acme cert revoke")
+    assert "pveproxy-ssl.pem' - No such file" in run_expecting_failure(shell, "pve03", "pvenode acme cert revoke")
     shell.out("pve03", "pvenode acme cert order")
 
     revoked = shell.out("pve03", "pvenode acme cert revoke")
@@ -50,11 +54,11 @@ def test_one_that_is_revoked_gives_way_to_the_nodes_own(shell: Shell) -> None:
     assert "Proxmox" in shell.out("pve03", SERVED)
 
 
-def test_a_domain_that_nobody_can_prove_fails_and_changes_nothing(shell: Shell) -> None:
+def test_acme_order_for_a_domain_that_fails_validation_installs_no_certificate(shell: Shell) -> None:
     shell.out("pve01", f"echo y | pvenode acme account register other a@example.com --directory {STAGING}")
     shell.out("pve01", "pvenode config set --acme account=other --acmedomain0 pve01.invalid")
 
-    said = fails(shell, "pve01", "pvenode acme cert order")
+    output = run_expecting_failure(shell, "pve01", "pvenode acme cert order")
 
-    assert "status: invalid" in said
+    assert "status: invalid" in output
     shell.out("pve01", "test ! -e /etc/pve/local/pveproxy-ssl.pem")

@@ -1,4 +1,4 @@
-"""Replication and snapshots on real nodes: what is written on one really arrives on another, and can be lost."""
+"""Test replication and snapshots on lab nodes, with real data that is copied between nodes and can be lost."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ __all__ = ["nodes"]
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
 
-HASTE = 0.05
+TIME_SCALE = 0.05
 
 
 class TestReplication:
-    def test_a_run_carries_content_and_snapshots_to_the_target(self, nodes: Shell) -> None:
+    def test_replication_run_copies_disk_contents_and_snapshots_to_the_target(self, nodes: Shell) -> None:
         disk = machine(nodes, 103)
         nodes.out("pve01", f"echo first > {disk} && qm snapshot 103 one")
         nodes.out("pve01", "pvesr create-local-job 103-0 pve02")
@@ -46,13 +46,13 @@ class TestReplication:
         assert re.fullmatch(r"\d{4}-\d\d-\d\d \d\d:\d\d:\d\d 103-0: start replication job", log[0])
         assert log[-1].endswith("end replication job")
 
-    def test_the_scheduler_runs_what_is_due(self, nodes: Shell) -> None:
+    def test_pvescheduler_runs_a_replication_job_that_is_due(self, nodes: Shell) -> None:
         disk = machine(nodes, 103)
         nodes.out("pve01", f"echo scheduled > {disk}; pvesr create-local-job 103-0 pve02")
         nodes.out("pve01", "systemctl start pvescheduler")
         nodes.until("pve02", f"grep scheduled {disk}", seconds=60)
 
-    def test_prints_what_the_genuine_ones_printed(self, nodes: Shell) -> None:
+    def test_emulated_pvesr_subcommands_match_their_captures(self, nodes: Shell) -> None:
         hold(nodes, "pve01", "pvesr/list-empty")
         hold(nodes, "pve01", "pvesr/status-empty")
         nodes.out("pve01", "qm create 100 --memory 64 --scsi0 local:1,format=qcow2; qm create 102 --memory 64")
@@ -69,7 +69,7 @@ class TestReplication:
         hold(nodes, "pve01", "pvesr/enable")
         hold(nodes, "pve01", "pvesr/config-file")
 
-    def test_a_guest_moved_by_hand_turns_its_job_and_the_next_run_eats_the_old_source(self, nodes: Shell) -> None:
+    def test_moving_a_guest_config_reverses_replication_and_overwrites_the_old_source(self, nodes: Shell) -> None:
         disk = machine(nodes, 103)
         nodes.out("pve01", "pvesr create-local-job 103-0 pve02")
         synced(nodes, "pve01", "103-0")
@@ -87,12 +87,12 @@ class TestReplication:
         nodes.out("pve01", "pvesr status")
         assert nodes.out("pve01", f"cat {STATE}") == "{}"
 
-    def test_a_target_killed_while_it_receives_has_what_it_had(self, nodes: Shell) -> None:
+    def test_replication_target_killed_while_receiving_keeps_its_previous_replica(self, nodes: Shell) -> None:
         disk = machine(nodes, 103)
         nodes.out("pve01", f"echo before > {disk}; pvesr create-local-job 103-0 pve02")
         synced(nodes, "pve01", "103-0")
         before = snapshots(nodes, "pve02", 103)
-        nodes.out("pve01", HURRY.format(HASTE))
+        nodes.out("pve01", HURRY.format(TIME_SCALE))
         nodes.out("pve01", f"echo after > {disk}; echo '{{\"zfs-send\": 5}}' > {DURATIONS}")
         nodes.out("pve01", "setsid -f pvesr run --id 103-0 >/dev/null 2>&1 </dev/null")
         nodes.until("pve01", "grep -q 'incremental sync' /var/log/pve/replicate/103-0")
@@ -107,10 +107,10 @@ class TestReplication:
         assert nodes.out("pve02", f"cat {disk}") == "before\n"
         assert snapshots(nodes, "pve02", 103) == before
 
-    def test_towards_a_dead_node_a_run_hangs_and_says_what_ssh_said(self, nodes: Shell) -> None:
+    def test_replication_to_a_dead_node_times_out_and_logs_the_ssh_error(self, nodes: Shell) -> None:
         machine(nodes, 103)
         nodes.out("pve01", "pvesr create-local-job 103-0 pve02")
-        nodes.out("pve01", HURRY.format(HASTE))
+        nodes.out("pve01", HURRY.format(TIME_SCALE))
         nodes.lab.kill("pve02")
         nodes.until("pve01", '! grep -q \'"pve02".*"online": 1\' /etc/pve/.members')
 
@@ -118,13 +118,15 @@ class TestReplication:
 
         assert code == 255
         assert "-- pvesr prepare-local-job 103-0 local-zfs:vm-103-disk-0 --last_sync 0' failed: exit code 255" in err
-        said = nodes.out("pve01", "grep remote_prepare /var/log/pve/replicate/103-0")
-        assert re.search(r"\(remote_prepare_local_job\) ssh: connect to host .* port 22: Connection timed out", said)
-        assert float(str(entry(nodes, "pve01", 103, "pve02")["duration"])) > 133 * HASTE - 1
-        # next to fail_count, that is what says that the target is away
+        log_line = nodes.out("pve01", "grep remote_prepare /var/log/pve/replicate/103-0")
+        assert re.search(
+            r"\(remote_prepare_local_job\) ssh: connect to host .* port 22: Connection timed out", log_line
+        )
+        assert float(str(entry(nodes, "pve01", 103, "pve02")["duration"])) > 133 * TIME_SCALE - 1
+        # Together with fail_count, the empty NextSync column shows that the target is offline.
         assert nodes.out("pve01", "pvesr status").splitlines()[1].split()[4] == "-"
 
-    def test_removals(self, nodes: Shell) -> None:
+    def test_pvesr_delete_removes_the_job_replica_and_snapshots_on_the_next_run(self, nodes: Shell) -> None:
         machine(nodes, 103)
         nodes.out("pve01", "pvesr create-local-job 103-0 pve02")
         synced(nodes, "pve01", "103-0")
@@ -138,7 +140,7 @@ class TestReplication:
 
 
 class TestSnapshots:
-    def test_prints_what_the_genuine_ones_printed(self, nodes: Shell) -> None:
+    def test_emulated_qm_snapshot_commands_match_their_captures(self, nodes: Shell) -> None:
         nodes.out("pve01", "qm create 100 --name web1 --memory 64 --scsi0 local:1,format=qcow2")
         for case in ("listsnapshot-empty", "listsnapshot-novm", "snapshot-1", "listsnapshot-one", "rollback-missing"):
             hold(nodes, "pve01", f"qm/{case}")
@@ -150,7 +152,7 @@ class TestSnapshots:
         hold(nodes, "pve01", "qm/rollback-running")
         hold(nodes, "pve02", "qm/other-node-snapshot")
 
-    def test_containers_on_zfs(self, nodes: Shell) -> None:
+    def test_emulated_pct_snapshot_commands_on_zfs_match_their_captures(self, nodes: Shell) -> None:
         nodes.out("pve01", "pct create 120 local:vztmpl/x.tar.gz --rootfs local-zfs:1 --hostname c")
         for case in ("snapshot-ok", "snapshot-ok2", "listsnapshot-120", "rollback-not-latest", "rollback-ok"):
             hold(nodes, "pve01", f"pct/{case}")
@@ -160,7 +162,7 @@ class TestSnapshots:
         for case in ("snapshot-dup", "rollback-missing"):
             hold(nodes, "pve01", f"pct/{case}")
 
-    def test_a_rollback_brings_data_back_stops_the_guest_and_holds_the_snapshot(self, nodes: Shell) -> None:
+    def test_rollback_restores_data_stops_the_vm_and_keeps_the_snapshot_as_replication_base(self, nodes: Shell) -> None:
         disk = machine(nodes, 100)
         nodes.out("pve01", f"echo good > {disk} && qm start 100 && qm snapshot 100 safe")
         nodes.out("pve01", "pvesr create-local-job 100-0 pve02")
@@ -178,7 +180,7 @@ class TestSnapshots:
         assert nodes.run("pve01", "qm delsnapshot 100 safe") == (255, "", needed)
         nodes.out("pve01", "pvesr run --id 100-0 && qm delsnapshot 100 safe")
 
-    def test_one_that_fails_at_the_second_disk_is_taken_back_from_the_first(self, nodes: Shell) -> None:
+    def test_snapshot_that_fails_on_the_second_disk_is_removed_from_the_first_disk(self, nodes: Shell) -> None:
         machine(nodes, 100)
         nodes.out("pve01", "qm set 100 --scsi1 local-zfs:1 && zfs snapshot rpool/data/vm-100-disk-1@torn")
         before = nodes.out("pve01", "cat /etc/pve/qemu-server/100.conf")
@@ -192,7 +194,7 @@ class TestSnapshots:
         assert snapshots(nodes, "pve01", 100) == []
         assert nodes.out("pve01", "cat /etc/pve/qemu-server/100.conf") == before
 
-    def test_a_machine_on_a_qcow2_file_goes_back_to_any_snapshot_and_keeps_the_newer_ones(self, nodes: Shell) -> None:
+    def test_vm_on_qcow2_rolls_back_to_any_snapshot_and_keeps_the_newer_snapshots(self, nodes: Shell) -> None:
         nodes.out("pve01", "qm create 100 --memory 64 --scsi0 local:1,format=qcow2")
         disk = "/var/lib/vz/images/100/vm-100-disk-0.qcow2"
         for name in ("one", "two"):
@@ -204,7 +206,7 @@ class TestSnapshots:
             tree = nodes.out("pve01", "qm listsnapshot 100")
             assert re.findall(r"`-> (\w+)", tree) == ["one", "two", "current"]
 
-    def test_a_disk_that_came_after_the_snapshot_is_unused_afterwards(self, nodes: Shell) -> None:
+    def test_rollback_marks_a_disk_added_after_the_snapshot_as_unused(self, nodes: Shell) -> None:
         machine(nodes, 100)
         nodes.out("pve01", "qm snapshot 100 bare && qm set 100 --scsi1 local-zfs:1")
 
@@ -215,18 +217,18 @@ class TestSnapshots:
         assert "scsi1:" not in config
         assert nodes.run("pve01", "zfs list rpool/data/vm-100-disk-1")[0] == 0
 
-    def test_memory_is_kept_and_comes_back(self, nodes: Shell) -> None:
+    def test_rollback_to_a_snapshot_with_vmstate_leaves_the_vm_running(self, nodes: Shell) -> None:
         machine(nodes, 100)
         nodes.out("pve01", "qm start 100 && qm snapshot 100 live --vmstate 1")
         assert "vmstate: local-zfs:vm-100-state-live" in nodes.out("pve01", "qm config 100 --snapshot live")
-        # It has no VirtIO network to list.
+        # The option is empty because the VM has no VirtIO network device.
         assert "running-nets-host-mtu: \n" in nodes.out("pve01", "cat /etc/pve/qemu-server/100.conf")
         nodes.out("pve01", "qm rollback 100 live")
         assert nodes.out("pve01", "qm status 100") == "status: running\n"
         nodes.out("pve01", "qm delsnapshot 100 live")
         assert nodes.run("pve01", "zfs list rpool/data/vm-100-state-live")[0] == 1
 
-    def test_a_reader_that_goes_leaves_half_a_snapshot_and_its_lock(self, nodes: Shell) -> None:
+    def test_qm_snapshot_on_a_broken_pipe_leaves_an_incomplete_snapshot_and_a_lock(self, nodes: Shell) -> None:
         machine(nodes, 100)
         nodes.out("pve01", f"echo '{{\"qmsnapshot\": 0.5}}' > {DURATIONS}")
         nodes.run("pve01", "qm snapshot 100 half | true")
@@ -236,13 +238,17 @@ class TestSnapshots:
         assert snapshots(nodes, "pve01", 100) == []
         locked = (255, "", "VM is locked (snapshot)\n")
         assert nodes.run("pve01", "qm delsnapshot 100 half --force 1") == locked
-        gone = "zfs error: could not find any snapshots to destroy; check snapshot names.\n"
-        assert nodes.run("pve01", "qm unlock 100 && qm delsnapshot 100 half") == (255, "", gone)
+        missing_snapshot_error = "zfs error: could not find any snapshots to destroy; check snapshot names.\n"
+        assert nodes.run("pve01", "qm unlock 100 && qm delsnapshot 100 half") == (255, "", missing_snapshot_error)
         assert "lock: snapshot-delete\n" in nodes.out("pve01", "cat /etc/pve/qemu-server/100.conf")
-        assert nodes.run("pve01", "qm unlock 100 && qm delsnapshot 100 half --force 1") == (0, gone, "")
+        assert nodes.run("pve01", "qm unlock 100 && qm delsnapshot 100 half --force 1") == (
+            0,
+            missing_snapshot_error,
+            "",
+        )
         hold(nodes, "pve01", "qm/listsnapshot-empty")
 
-    def test_a_detached_task_finishes(self, nodes: Shell) -> None:
+    def test_qm_snapshot_in_a_transient_systemd_unit_finishes_with_task_ok(self, nodes: Shell) -> None:
         machine(nodes, 100)
         nodes.out("pve01", f"echo '{{\"qmsnapshot\": 0.5}}' > {DURATIONS}")
         script = "exec >/root/snap.log 2>&1 </dev/null; qm snapshot 100 whole"
@@ -252,7 +258,7 @@ class TestSnapshots:
         log = f"/var/log/pve/tasks/{upid.split(':')[4][-1]}/{upid}"
         assert nodes.out("pve01", f"tail -1 {log}") == "TASK OK\n"
 
-    def test_without_quorum_a_rollback_stops_the_guest_and_then_fails(self, nodes: Shell) -> None:
+    def test_rollback_without_quorum_stops_the_vm_and_then_fails(self, nodes: Shell) -> None:
         machine(nodes, 100)
         nodes.out("pve01", "qm start 100 && qm snapshot 100 safe")
         nodes.lab.partition(["pve01"], ["pve02", "pve03"])
@@ -263,9 +269,9 @@ class TestSnapshots:
         assert nodes.run("pve01", "qm rollback 100 safe")[0] == 255
         assert nodes.out("pve01", "qm status 100") == "status: stopped\n"
 
-    def test_a_missing_volume(self, nodes: Shell) -> None:
+    def test_qm_start_times_out_when_the_zvol_of_a_disk_is_missing(self, nodes: Shell) -> None:
         machine(nodes, 100)
-        nodes.out("pve01", HURRY.format(HASTE / 5))
+        nodes.out("pve01", HURRY.format(TIME_SCALE / 5))
         nodes.out("pve01", "zfs destroy rpool/data/vm-100-disk-0")
         code, _, err = nodes.run("pve01", "qm start 100", timeout=120)
         assert (code, err) == (
@@ -274,7 +280,7 @@ class TestSnapshots:
         )
 
 
-def test_destroying_a_guest_frees_its_volumes(nodes: Shell) -> None:
+def test_qm_destroy_frees_both_attached_and_unused_volumes(nodes: Shell) -> None:
     machine(nodes, 100)
     nodes.out("pve01", "qm set 100 --scsi1 local-zfs:1 && qm set 100 --delete scsi1 && qm snapshot 100 one")
     assert "unused0: local-zfs:vm-100-disk-1" in nodes.out("pve01", "qm config 100")
@@ -282,7 +288,7 @@ def test_destroying_a_guest_frees_its_volumes(nodes: Shell) -> None:
     assert nodes.out("pve01", "zfs list -Ho name") == "rpool\nrpool/data\n"
 
 
-def test_a_volume_survives_its_nodes_death(nodes: Shell, lab: Lab) -> None:
+def test_zvol_contents_survive_a_power_loss_of_the_lab_node(nodes: Shell, lab: Lab) -> None:
     disk = machine(nodes, 300, "pve03")
     nodes.out("pve03", f"echo kept > {disk}")
     lab.kill("pve03")

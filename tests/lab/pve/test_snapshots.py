@@ -1,4 +1,4 @@
-"""Configuration files with snapshots, their tree, and the lists of tasks, without a lab."""
+"""Test the emulation's guest configurations with snapshots, its snapshot tree and its task lists, without a lab."""
 
 from __future__ import annotations
 
@@ -17,29 +17,31 @@ CONF = Capture.read("qm/conf-file-with-snapshots").out
 DEAD = "UPID:pve01:00000001:7FFFFFFF:6B0125{}:qmsnapshot:100:root@pam:"
 
 
-def test_a_genuine_file_is_written_back_as_it_was() -> None:
+def test_captured_guest_config_with_snapshots_is_unchanged_after_parsing_and_writing() -> None:
     assert guest_config.parse(CONF).to_text().rstrip("\n") == CONF.rstrip("\n")
 
 
-def test_the_tree_of_a_genuine_file_is_the_genuine_tree(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_snapshot_tree_of_a_captured_config_matches_the_qm_listsnapshot_capture(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     monkeypatch.setenv("TZ", "UTC")
     config = guest_config.parse(CONF)
     genuine = Capture.read("qm/listsnapshot-tree").out.splitlines()
     assert snapshots.tree(config) == [line.rstrip("\n") for line in genuine]
 
 
-def test_the_configuration_in_a_snapshot_is_the_genuine_one(
+def test_qm_config_of_a_snapshot_matches_the_capture(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    whole = guest_config.parse(CONF)
-    monkeypatch.setattr(guest_cli.guests, "read", lambda *_: whole.options)
-    monkeypatch.setattr(guest_cli.guest_config, "load", lambda *_: whole)
+    config = guest_config.parse(CONF)
+    monkeypatch.setattr(guest_cli.guests, "read", lambda *_: config.options)
+    monkeypatch.setattr(guest_cli.guest_config, "load", lambda *_: config)
 
     assert guest_cli.config(QEMU)(["100"], {"snapshot": "base"}) == 0
     assert capsys.readouterr().out == Capture.read("qm/config-snapshot").out
 
 
-def test_without_snapshots_there_is_current_alone() -> None:
+def test_snapshot_tree_of_a_guest_without_snapshots_shows_only_current() -> None:
     assert snapshots.tree(guest_config.parse("cores: 1\n")) == [Capture.read("qm/listsnapshot-empty").out.rstrip("\n")]
 
 
@@ -47,12 +49,12 @@ def test_without_snapshots_there_is_current_alone() -> None:
     ("options", "shown"),
     [({}, "no-description"), ({"description": "\nsecond line"}, ""), ({"description": "one\ntwo"}, "one")],
 )
-def test_only_the_first_line_of_a_description_is_shown(options: dict[str, str], shown: str) -> None:
+def test_snapshot_tree_shows_only_the_first_line_of_a_description(options: dict[str, str], shown: str) -> None:
     config = guest_config.GuestConfig({}, {"ab": options | {"snaptime": "0"}})
     assert snapshots.tree(config)[0].endswith(f"00:00     {shown}")
 
 
-def test_other_sections_are_kept() -> None:
+def test_guest_config_keeps_pending_and_cloudinit_sections_when_rewritten() -> None:
     text = "cores: 1\n\n[PENDING]\ncores: 2\n\n[special:cloudinit]\nname: x\n\n[one]\ncores: 1\nsnaptime: 5\n"
     assert guest_config.parse(text).to_text() == text
 
@@ -68,7 +70,9 @@ def test_other_sections_are_kept() -> None:
         (LXC, {"mp0": "/srv/data,mp=/data"}, {}),
     ],
 )
-def test_which_options_are_volumes(kind: guest_config.Kind, options: dict[str, str], found: dict[str, str]) -> None:
+def test_guest_config_volumes_include_disks_but_not_cdroms_or_bind_mounts(
+    kind: guest_config.Kind, options: dict[str, str], found: dict[str, str]
+) -> None:
     assert guest_config.volumes(kind, options) == found
 
 
@@ -80,7 +84,7 @@ def test_which_options_are_volumes(kind: guest_config.Kind, options: dict[str, s
         (QEMU, {"scsi0": "zfs:vm-1-disk-0,size=8G", "scsi1": "/dev/disk/by-path/pci-0000:00:1f.2-ata-1,size=8G"}),
     ],
 )
-def test_with_a_folder_or_device_of_its_node_a_guest_takes_no_snapshot(
+def test_snapshot_is_refused_for_a_guest_with_a_bind_mount_or_passed_through_disk(
     monkeypatch: pytest.MonkeyPatch, kind: guest_config.Kind, options: dict[str, str]
 ) -> None:
     monkeypatch.setattr(guest_config, "load", lambda *_: guest_config.GuestConfig(options))
@@ -94,7 +98,7 @@ class TestTaskLists:
         file.parent.mkdir(parents=True, exist_ok=True)
         file.write_text(text)
 
-    def test_a_running_task_is_active_only(self, tmp_path: Path) -> None:
+    def test_running_task_is_listed_in_the_active_file_but_not_in_the_index(self, tmp_path: Path) -> None:
         upid = tasks.name("qmstart", "100", os.getpid())
         assert re.fullmatch(r"UPID:[^:]+:[0-9A-F]{8}:[0-9A-F]{8}:[0-9A-F]{8}:qmstart:100:root@pam:", upid)
         tasks.collect(upid, tmp_path)
@@ -112,7 +116,9 @@ class TestTaskLists:
             ("", "unexpected status"),
         ],
     )
-    def test_an_ended_one_is_in_both_with_how_it_ended(self, tmp_path: Path, log: str, status: str) -> None:
+    def test_finished_task_is_listed_with_its_status_in_the_active_file_and_the_index(
+        self, tmp_path: Path, log: str, status: str
+    ) -> None:
         upid = DEAD.format("ED")
         self.log(tmp_path, upid, log)
         tasks.collect(upid, tmp_path)
@@ -121,7 +127,7 @@ class TestTaskLists:
         assert re.fullmatch(rf" [0-9A-F]{{8}} {re.escape(status)}\n", end)
         assert (tmp_path / "active").read_text() == f"{upid} 1{end}"
 
-    def test_active_keeps_the_last_ones_and_index_all(self, tmp_path: Path) -> None:
+    def test_active_task_file_keeps_only_recent_tasks_while_the_index_keeps_all(self, tmp_path: Path) -> None:
         for number in range(40):
             upid = DEAD.format(f"{number:02X}")
             self.log(tmp_path, upid, "TASK OK\n")

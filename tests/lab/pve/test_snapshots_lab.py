@@ -1,4 +1,4 @@
-"""What `qm` and `pct` refuse, ignore and keep when it comes to snapshots, on real nodes."""
+"""Test the refusals and edge cases of the emulated `qm` and `pct` snapshot commands on lab nodes."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(120)]
 CONF = "/etc/pve/qemu-server/100.conf"
 
 
-def test_a_snapshot_takes_no_other_option_no_template_and_no_memory_of_what_is_off(nodes: Shell) -> None:
+def test_snapshot_refuses_unknown_options_and_templates_and_skips_a_stopped_vms_ram(nodes: Shell) -> None:
     machine(nodes, 100)
     machine(nodes, 101)
     nodes.out("pve01", "qm set 101 --template 1")
 
-    code, _, said = nodes.run("pve01", "qm snapshot 100 one --get-config")
-    assert (code, said.splitlines()[:2]) == (255, ["Unknown option: get-config", "400 unable to parse option"])
+    code, _, error = nodes.run("pve01", "qm snapshot 100 one --get-config")
+    assert (code, error.splitlines()[:2]) == (255, ["Unknown option: get-config", "400 unable to parse option"])
     assert nodes.run("pve01", "pct snapshot 100 one --vmstate 1")[2].startswith("Unknown option: vmstate\n")
     template = "you can't take a snapshot if it's a template\n"
     assert nodes.run("pve01", "qm snapshot 101 one") == (255, "", template)
@@ -31,7 +31,7 @@ def test_a_snapshot_takes_no_other_option_no_template_and_no_memory_of_what_is_o
     assert "vmstate" not in nodes.out("pve01", f"cat {CONF}")
 
 
-def test_a_rollback_keeps_the_description_and_makes_a_new_generation(nodes: Shell) -> None:
+def test_rollback_keeps_the_current_description_and_generates_a_new_vmgenid(nodes: Shell) -> None:
     machine(nodes, 100)
     old = "11111111-2222-3333-4444-555555555555"
     nodes.out("pve01", f"qm set 100 --vmgenid {old} --description then && qm snapshot 100 one")
@@ -44,22 +44,22 @@ def test_a_rollback_keeps_the_description_and_makes_a_new_generation(nodes: Shel
     assert old not in config
 
 
-def test_a_snapshot_that_is_half_made_is_not_gone_back_to_and_nothing_is_stopped(nodes: Shell) -> None:
+def test_rollback_to_an_incomplete_snapshot_is_refused_without_stopping_the_vm(nodes: Shell) -> None:
     machine(nodes, 100)
     nodes.out("pve01", "qm start 100 && qm snapshot 100 half")
     half = nodes.out("pve01", f"cat {CONF}").replace("snaptime: ", "snapstate: prepare\nsnaptime: ")
     nodes.out("pve01", f"cat >{CONF} <<'END'\n{half}END")
 
-    said = "unable to rollback to incomplete snapshot (snapstate = prepare)\n"
-    assert nodes.run("pve01", "qm rollback 100 half") == (255, "", said)
+    error = "unable to rollback to incomplete snapshot (snapstate = prepare)\n"
+    assert nodes.run("pve01", "qm rollback 100 half") == (255, "", error)
     assert nodes.out("pve01", "qm status 100") == "status: running\n"
 
 
-def test_while_a_guest_is_replicated_its_snapshots_are_let_alone_after_ten_seconds(nodes: Shell) -> None:
+def test_rollback_and_delsnapshot_time_out_while_replication_holds_the_guest_lock(nodes: Shell) -> None:
     machine(nodes, 100)
     nodes.out("pve01", "qm snapshot 100 one")
     lock = "/var/lock/pve-manager/pve-migrate-100"
-    both = f"""
+    script = f"""
         mkdir -p $(dirname {lock})
         flock {lock} sleep 14 &
         sleep 0.5
@@ -73,9 +73,9 @@ def test_while_a_guest_is_replicated_its_snapshots_are_let_alone_after_ten_secon
         kill %1
     """
     began = nodes.out("pve01", "date +%s")
-    said = nodes.out("pve01", both).splitlines()
+    lines = nodes.out("pve01", script).splitlines()
 
-    assert said == [
+    assert lines == [
         "255",
         "255",
         f"can't lock file '{lock}' - got timeout",

@@ -1,4 +1,4 @@
-"""The storage layer of a lab node: where volumes are, and what their snapshots can do."""
+"""Test the storage layer of a lab node: the paths of volumes, and the snapshot support of each storage type."""
 
 from __future__ import annotations
 
@@ -48,23 +48,29 @@ def zfs(tmp_path: Path) -> ZfsPlugin:
         ("nas:iso/debian.iso", "/mnt/pve/nas/template/iso/debian.iso", 0),
     ],
 )
-def test_where_volumes_are(storages: dict[str, Storage], volid: str, path: str, owner: int) -> None:
+def test_volume_id_resolves_to_its_path_and_owning_vmid(
+    storages: dict[str, Storage], volid: str, path: str, owner: int
+) -> None:
     found = storage.volume(volid, storages)
     assert (str(found.path), found.owner) == (path, owner)
 
 
-def test_which_storages_a_node_uses(storages: dict[str, Storage]) -> None:
-    assert [name for name, one in storages.items() if one.is_on("pve03")] == ["local"]
-    assert [name for name, one in storages.items() if one.is_shared] == ["nas"]
+def test_storage_availability_and_shared_flag_follow_storage_cfg(storages: dict[str, Storage]) -> None:
+    assert [name for name, entry in storages.items() if entry.is_on("pve03")] == ["local"]
+    assert [name for name, entry in storages.items() if entry.is_shared] == ["nas"]
 
 
-@pytest.mark.parametrize(("volid", "said"), [("none:x", "storage 'none' does not exist"), ("x", "unable to parse")])
-def test_what_is_no_volume(storages: dict[str, Storage], volid: str, said: str) -> None:
-    with pytest.raises(CommandError, match=said):
+@pytest.mark.parametrize(
+    ("volid", "expected_error"), [("none:x", "storage 'none' does not exist"), ("x", "unable to parse")]
+)
+def test_volume_id_that_is_malformed_or_names_an_unknown_storage_is_rejected(
+    storages: dict[str, Storage], volid: str, expected_error: str
+) -> None:
+    with pytest.raises(CommandError, match=expected_error):
         storage.volume(volid, storages)
 
 
-def test_zfs_goes_back_to_the_newest_snapshot_only(storages: dict[str, Storage], zfs: ZfsPlugin) -> None:
+def test_zfs_storage_reports_newer_snapshots_as_rollback_blockers(storages: dict[str, Storage], zfs: ZfsPlugin) -> None:
     disk = storage.volume("local-zfs:vm-100-disk-0", storages)
     storage.allocate(disk, 1 << 30, zfs)
     for name in ("one", "two"):
@@ -77,7 +83,7 @@ def test_zfs_goes_back_to_the_newest_snapshot_only(storages: dict[str, Storage],
         storage.drop_snapshot(disk, "none", zfs)
 
 
-def test_qcow2_goes_back_to_any(storages: dict[str, Storage], zfs: ZfsPlugin) -> None:
+def test_qcow2_volume_rolls_back_to_an_older_snapshot(storages: dict[str, Storage], zfs: ZfsPlugin) -> None:
     disk = storage.volume("local:100/vm-100-disk-0.qcow2", storages)
     storage.allocate(disk, 1 << 30, zfs)
     for text in ("one", "two"):
@@ -104,14 +110,14 @@ btrfs: btr
 
 
 @pytest.fixture
-def others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, Storage]:
+def other_storages(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, Storage]:
     monkeypatch.setattr(copies, "_TOP", tmp_path / "volumes")
     (tmp_path / "others.cfg").write_text(OTHERS.format(top=tmp_path))
     return storage.read(tmp_path / "others.cfg")
 
 
 @pytest.mark.parametrize(
-    ("volid", "beside"),
+    ("volid", "snapshot_file"),
     [
         ("thin:vm-100-disk-0", "snap_vm-100-disk-0_one"),
         ("ceph:vm-100-disk-0", "vm-100-disk-0@one"),
@@ -119,21 +125,21 @@ def others(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, Storage
         ("btr:100/subvol-100-disk-0.subvol", "subvol-100-disk-0@one"),
     ],
 )
-def test_lvm_thin_rbd_and_btrfs_go_back_to_any_and_keep_the_others(
-    others: dict[str, Storage], zfs: ZfsPlugin, volid: str, beside: str
+def test_lvm_thin_rbd_and_btrfs_roll_back_to_any_snapshot_and_keep_the_others(
+    other_storages: dict[str, Storage], zfs: ZfsPlugin, volid: str, snapshot_file: str
 ) -> None:
-    disk = storage.volume(volid, others)
+    disk = storage.volume(volid, other_storages)
     storage.allocate(disk, 1 << 30, zfs)
-    held = disk.path / "file" if disk.path.is_dir() else disk.path
+    data_file = disk.path / "file" if disk.path.is_dir() else disk.path
     for text in ("one", "two"):
-        held.write_text(text)
+        data_file.write_text(text)
         storage.take_snapshot(disk, text, zfs)
-    assert (disk.can_snapshot, disk.path.with_name(beside).exists()) == (True, True)
+    assert (disk.can_snapshot, disk.path.with_name(snapshot_file).exists()) == (True, True)
     assert storage.newer_snapshots(disk, "one", zfs) == []
 
     for name in ("one", "two"):
         storage.rollback(disk, name, zfs)
-        assert held.read_text() == name
+        assert data_file.read_text() == name
     storage.drop_snapshot(disk, "one", zfs)
     with pytest.raises(CommandError, match="not found"):
         storage.drop_snapshot(disk, "one", zfs)
@@ -141,10 +147,10 @@ def test_lvm_thin_rbd_and_btrfs_go_back_to_any_and_keep_the_others(
     assert list(disk.path.parent.iterdir()) == []
 
 
-def test_lvm_thin_removes_a_volume_before_it_finds_that_there_is_no_such_snapshot(
-    others: dict[str, Storage], zfs: ZfsPlugin
+def test_lvm_thin_rollback_to_a_missing_snapshot_deletes_the_volume_before_failing(
+    other_storages: dict[str, Storage], zfs: ZfsPlugin
 ) -> None:
-    disk = storage.volume("thin:vm-100-disk-0", others)
+    disk = storage.volume("thin:vm-100-disk-0", other_storages)
     storage.allocate(disk, 1 << 30, zfs)
     assert storage.newer_snapshots(disk, "none", zfs) == []
     with pytest.raises(CommandError, match="lvm rollback 'pve/snap_vm-100-disk-0_none' error"):
@@ -169,8 +175,8 @@ def test_lvm_thin_removes_a_volume_before_it_finds_that_there_is_no_such_snapsho
         ),
     ],
 )
-def test_lvs_and_rbd_list_them(
-    others: dict[str, Storage],
+def test_emulated_lvs_and_rbd_list_volumes_and_their_snapshots(
+    other_storages: dict[str, Storage],
     zfs: ZfsPlugin,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
@@ -181,7 +187,7 @@ def test_lvs_and_rbd_list_them(
 ) -> None:
     monkeypatch.setattr("sys.argv", [f"/usr/bin/{program}"])
     assert copies.main(argv) > 0
-    disk = storage.volume(volid, others)
+    disk = storage.volume(volid, other_storages)
     storage.allocate(disk, 1 << 30, zfs)
     storage.take_snapshot(disk, "one", zfs)
 
@@ -197,11 +203,13 @@ def test_lvs_and_rbd_list_them(
         ("local-zfs:vm-100-disk-0", True),
     ],
 )
-def test_what_can_be_snapshotted(storages: dict[str, Storage], volid: str, can: bool) -> None:
+def test_qcow2_and_zfs_volumes_support_snapshots_but_raw_files_do_not(
+    storages: dict[str, Storage], volid: str, can: bool
+) -> None:
     assert storage.volume(volid, storages).can_snapshot is can
 
 
-def test_a_volume_of_a_sparse_pool_reserves_nothing(storages: dict[str, Storage], zfs: ZfsPlugin) -> None:
+def test_zvol_has_a_refreservation_unless_its_storage_is_sparse(storages: dict[str, Storage], zfs: ZfsPlugin) -> None:
     thick = Volume(Storage("thick", "zfspool", {"pool": "rpool/data"}), "vm-100-disk-1")
     thin = storage.volume("local-zfs:vm-100-disk-0", storages)
     for disk in (thick, thin):
@@ -211,21 +219,21 @@ def test_a_volume_of_a_sparse_pool_reserves_nothing(storages: dict[str, Storage]
 
 
 @pytest.mark.parametrize(
-    ("option", "newer", "beside"),
+    ("option", "newer", "snapshot_file"),
     [
         ("", [], ".vm-1-disk-0.qcow2@one"),
         ("\tsnapshot-as-volume-chain 1\n", ["snap-two-vm-1-disk-0.qcow2"], "snap-one-vm-1-disk-0.qcow2"),
     ],
     ids=["inside the file", "a chain of volumes"],
 )
-def test_files_go_back_to_any_snapshot_and_chains_to_the_newest(
-    tmp_path: Path, zfs: ZfsPlugin, option: str, newer: list[str], beside: str
+def test_newer_qcow2_snapshots_block_a_rollback_only_in_a_volume_chain(
+    tmp_path: Path, zfs: ZfsPlugin, option: str, newer: list[str], snapshot_file: str
 ) -> None:
     (tmp_path / "cfg").write_text(f"dir: files\n\tpath {tmp_path}/files\n{option}")
     disk = storage.volume("files:1/vm-1-disk-0.qcow2", storage.read(tmp_path / "cfg"))
     storage.allocate(disk, 1 << 20, zfs)
     storage.take_snapshot(disk, "one", zfs)
-    os.utime(disk.path.with_name(beside), (1, 1))
+    os.utime(disk.path.with_name(snapshot_file), (1, 1))
     storage.take_snapshot(disk, "two", zfs)
 
     assert storage.newer_snapshots(disk, "one", zfs) == newer

@@ -1,4 +1,4 @@
-"""The lock under which a booting node puts its keys into /etc/pve, while memberships still change."""
+"""Test how a booting lab node locks and checks /etc/pve to publish its keys while the membership still changes."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 from lab.pve import updatecerts
 
 
-def test_a_lock_that_was_made_although_it_was_refused_is_taken_at_the_next_try(
+def test_updatecerts_acquires_a_lock_that_its_failed_mkdir_had_already_created(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lock = tmp_path / "priv/lock/keys"
@@ -33,7 +33,7 @@ def test_a_lock_that_was_made_although_it_was_refused_is_taken_at_the_next_try(
     assert not lock.exists()
 
 
-def test_a_directory_that_went_with_the_nodes_own_tree_is_missed(tmp_path: Path) -> None:
+def test_updatecerts_detects_a_missing_subdirectory_of_the_node_directory(tmp_path: Path) -> None:
     for name in ("lxc", "openvz", "priv"):
         (tmp_path / name).mkdir()
 

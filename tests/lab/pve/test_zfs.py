@@ -1,4 +1,4 @@
-"""The emulated `zfs` and `zpool` on a pool below a temporary root: what is written is really there, kept and lost."""
+"""Test the emulated `zfs` and `zpool` on a pool in a temporary directory, which stores real file contents."""
 
 from __future__ import annotations
 
@@ -43,19 +43,19 @@ def send(store: Store, full: str, base: str = "") -> bytes:
     return out.getvalue()
 
 
-def test_a_new_pool_has_what_the_installer_makes(zfs: Zfs) -> None:
+def test_new_emulated_zfs_pool_has_the_datasets_that_the_installer_creates(zfs: Zfs) -> None:
     code, out, _ = zfs("list", "-H", "-o", "name,mountpoint")
     assert (code, out) == (0, "rpool\t/rpool\nrpool/data\t/rpool/data\n")
 
 
-def test_a_volume_is_a_path_that_can_be_written(zfs: Zfs, store: Store, tmp_path: Path) -> None:
+def test_emulated_zvol_is_writable_through_its_dev_zvol_path(zfs: Zfs, store: Store, tmp_path: Path) -> None:
     assert zfs("create", "-s", "-V", "8G", DISK)[0] == 0
     (tmp_path / "node/dev/zvol" / DISK).write_bytes(b"a guest's data")
     assert disk(store).read_bytes() == b"a guest's data"
     assert zfs("get", "-Hp", "-o", "value", "volsize", DISK)[1] == f"{8 << 30}\n"
 
 
-def test_columns_as_people_read_them(zfs: Zfs) -> None:
+def test_zfs_list_prints_aligned_columns_with_human_readable_sizes(zfs: Zfs) -> None:
     zfs("create", "-V", "8G", DISK)
     lines = zfs("list", DISK)[1].splitlines()
     assert lines == [
@@ -64,7 +64,7 @@ def test_columns_as_people_read_them(zfs: Zfs) -> None:
     ]
 
 
-def test_a_snapshot_has_user_properties_of_its_own_and_those_of_its_dataset(zfs: Zfs) -> None:
+def test_zfs_snapshot_has_its_own_user_properties_and_inherits_its_datasets(zfs: Zfs) -> None:
     zfs("create", "-V", "8G", DISK)
     zfs("set", "org.example:owner=shop", "rpool/data")
     zfs("snapshot", "-o", "org.example:why=upgrade", f"{DISK}@a")
@@ -73,12 +73,12 @@ def test_a_snapshot_has_user_properties_of_its_own_and_those_of_its_dataset(zfs:
 
     columns = "name,org.example:owner,org.example:why"
     assert zfs("list", "-H", "-t", "snapshot", "-o", columns)[1] == f"{DISK}@a\tshop\tupgrade\n{DISK}@b\tme\t-\n"
-    told = zfs("get", "-H", "-o", "value,source", "org.example:owner", f"{DISK}@a", f"{DISK}@b", DISK)[1]
-    assert told == "shop\tinherited from rpool/data\nshop\tinherited from rpool/data\nme\tlocal\n"
+    output = zfs("get", "-H", "-o", "value,source", "org.example:owner", f"{DISK}@a", f"{DISK}@b", DISK)[1]
+    assert output == "shop\tinherited from rpool/data\nshop\tinherited from rpool/data\nme\tlocal\n"
     assert "org.example:why\tupgrade\tlocal\n" in zfs("get", "-H", "all", f"{DISK}@a")[1]
 
 
-def test_nothing_else_is_set_on_a_snapshot(zfs: Zfs) -> None:
+def test_zfs_refuses_to_set_a_native_property_on_a_snapshot(zfs: Zfs) -> None:
     zfs("create", "-V", "8G", DISK)
     zfs("snapshot", f"{DISK}@a")
     why = "this property can not be modified for snapshots"
@@ -88,7 +88,9 @@ def test_nothing_else_is_set_on_a_snapshot(zfs: Zfs) -> None:
     assert zfs("set", "org.example:owner=me", f"{DISK}@c")[0] == 1
 
 
-def test_a_snapshots_properties_are_sent_with_those_of_its_dataset(zfs: Zfs, store: Store, tmp_path: Path) -> None:
+def test_zfs_replication_stream_carries_the_user_properties_of_a_snapshot(
+    zfs: Zfs, store: Store, tmp_path: Path
+) -> None:
     zfs("create", "-V", "8G", DISK)
     zfs("snapshot", "-o", "org.example:why=upgrade", f"{DISK}@a")
     other = Store(tmp_path / "other")
@@ -102,11 +104,11 @@ def test_a_snapshots_properties_are_sent_with_those_of_its_dataset(zfs: Zfs, sto
     ("number", "shown"),
     [(0, "0B"), (624, "624B"), (98304, "96K"), (1 << 30, "1G"), (12902, "12.6K"), (1304428544, "1.21G")],
 )
-def test_sizes(number: int, shown: str) -> None:
+def test_zfs_sizes_are_formatted_with_binary_unit_suffixes(number: int, shown: str) -> None:
     assert values.nice(number) == shown
 
 
-def test_snapshots_have_guid_txg_and_time_and_rise(zfs: Zfs) -> None:
+def test_zfs_snapshots_have_distinct_guids_and_increasing_createtxg(zfs: Zfs) -> None:
     zfs("create", "-s", "-V", "1G", DISK)
     for name in ("a", "b"):
         zfs("snapshot", f"{DISK}@{name}")
@@ -119,7 +121,7 @@ def test_snapshots_have_guid_txg_and_time_and_rise(zfs: Zfs) -> None:
     assert int(rows[0][3]) < int(rows[1][3])
 
 
-def test_rollback_brings_the_content_back_and_refuses_over_newer_ones(zfs: Zfs, store: Store) -> None:
+def test_zfs_rollback_restores_the_content_but_needs_r_to_discard_newer_snapshots(zfs: Zfs, store: Store) -> None:
     zfs("create", "-s", "-V", "1G", DISK)
     for text in (b"one", b"two"):
         disk(store).write_bytes(text)
@@ -137,17 +139,17 @@ def test_rollback_brings_the_content_back_and_refuses_over_newer_ones(zfs: Zfs, 
     assert zfs("list", "-H", "-o", "name", "-t", "snapshot")[1] == f"{DISK}@one\n"
 
 
-def test_written_tells_whether_something_was_written(zfs: Zfs, store: Store) -> None:
+def test_zfs_written_property_is_zero_until_data_is_written_after_a_snapshot(zfs: Zfs, store: Store) -> None:
     zfs("create", "-s", "-V", "1G", DISK)
     zfs("snapshot", f"{DISK}@a")
-    ask = ("get", "-Hp", "-o", "value", "written", DISK)
-    assert zfs(*ask)[1] == "0\n"
+    get_written = ("get", "-Hp", "-o", "value", "written", DISK)
+    assert zfs(*get_written)[1] == "0\n"
     disk(store).write_bytes(b"x")
-    assert int(zfs(*ask)[1]) > 0
+    assert int(zfs(*get_written)[1]) > 0
 
 
 @pytest.mark.parametrize(
-    ("argv", "said"),
+    ("argv", "expected_error"),
     [
         (("list", "rpool/none"), "cannot open 'rpool/none': dataset does not exist"),
         (("create", "-V", "1G", DISK), f"cannot create '{DISK}': dataset already exists"),
@@ -160,14 +162,14 @@ def test_written_tells_whether_something_was_written(zfs: Zfs, store: Store) -> 
         ),
     ],
 )
-def test_refusals_exit_1_with_the_genuine_text(zfs: Zfs, argv: tuple[str, ...], said: str) -> None:
+def test_zfs_errors_exit_with_1_and_the_openzfs_message(zfs: Zfs, argv: tuple[str, ...], expected_error: str) -> None:
     zfs("create", "-s", "-V", "1G", DISK)
     zfs("snapshot", f"{DISK}@a")
-    assert zfs(*argv) == (1, "", said)
+    assert zfs(*argv) == (1, "", expected_error)
 
 
 @pytest.mark.parametrize(("wanted", "left"), [("a%b", "cd"), ("b%c", "ad"), ("a,d", "bc"), ("%b", "cd"), ("c%", "ab")])
-def test_ranges_of_snapshots(zfs: Zfs, wanted: str, left: str) -> None:
+def test_zfs_destroy_accepts_ranges_and_lists_of_snapshots(zfs: Zfs, wanted: str, left: str) -> None:
     zfs("create", "-s", "-V", "1G", DISK)
     for name in "abcd":
         zfs("snapshot", f"{DISK}@{name}")
@@ -176,7 +178,9 @@ def test_ranges_of_snapshots(zfs: Zfs, wanted: str, left: str) -> None:
     assert "".join(name[-1] for name in names) == left
 
 
-def test_a_full_stream_makes_the_dataset_with_every_snapshot(zfs: Zfs, store: Store, tmp_path: Path) -> None:
+def test_zfs_receive_of_a_full_stream_creates_the_dataset_with_every_snapshot(
+    zfs: Zfs, store: Store, tmp_path: Path
+) -> None:
     other = Store(tmp_path / "other")
     zfs("create", "-s", "-V", "1G", DISK)
     disk(store).write_bytes(b"first")
@@ -186,16 +190,18 @@ def test_a_full_stream_makes_the_dataset_with_every_snapshot(zfs: Zfs, store: St
 
     receive.receive(other, DISK, io.BytesIO(send(store, f"{DISK}@b")), force=True)
 
-    mine, theirs = store.get(DISK), other.get(DISK)
-    assert [(one.name, one.guid, one.creation) for one in theirs.snapshots] == [
-        (one.name, one.guid, one.creation) for one in mine.snapshots
+    source, target = store.get(DISK), other.get(DISK)
+    assert [(snapshot.name, snapshot.guid, snapshot.creation) for snapshot in target.snapshots] == [
+        (snapshot.name, snapshot.guid, snapshot.creation) for snapshot in source.snapshots
     ]
     assert disk(other).read_bytes() == b"second"
     assert (other.kept(DISK, "a") / "disk").read_bytes() == b"first"
 
 
-def test_an_incremental_stream_with_force_eats_what_the_target_wrote(zfs: Zfs, store: Store, tmp_path: Path) -> None:
-    """After a failover the old source comes back: its last writes, and its newer snapshots, are gone."""
+def test_forced_incremental_zfs_receive_overwrites_changes_on_the_target(
+    zfs: Zfs, store: Store, tmp_path: Path
+) -> None:
+    """When the old source returns after a failover, it loses its unreplicated data and its newer snapshots."""
     other = Store(tmp_path / "other")
     zfs("create", "-s", "-V", "1G", DISK)
     zfs("snapshot", f"{DISK}@a")
@@ -212,28 +218,30 @@ def test_an_incremental_stream_with_force_eats_what_the_target_wrote(zfs: Zfs, s
     receive.receive(other, DISK, io.BytesIO(data), force=True)
 
     assert disk(other).read_bytes() == b"the survivor's"
-    assert [one.name for one in other.get(DISK).snapshots] == ["a", "b"]
+    assert [snapshot.name for snapshot in other.get(DISK).snapshots] == ["a", "b"]
 
 
-def test_a_stream_cut_anywhere_leaves_whole_snapshots_only(zfs: Zfs, store: Store, tmp_path: Path) -> None:
+def test_zfs_receive_of_a_truncated_stream_leaves_only_complete_snapshots(
+    zfs: Zfs, store: Store, tmp_path: Path
+) -> None:
     zfs("create", "-s", "-V", "1G", DISK)
     for name in "ab":
         disk(store).write_bytes(name.encode() * 300)
         zfs("snapshot", f"{DISK}@{name}")
-    whole = send(store, f"{DISK}@b")
-    for number, length in enumerate(range(0, len(whole) - 1, 97)):
+    full_stream = send(store, f"{DISK}@b")
+    for number, length in enumerate(range(0, len(full_stream) - 1, 97)):
         other = Store(tmp_path / f"cut{number}")
         with pytest.raises(ZfsError, match=r"failed to read from stream|incomplete stream"):
-            receive.receive(other, DISK, io.BytesIO(whole[:length]), force=True)
+            receive.receive(other, DISK, io.BytesIO(full_stream[:length]), force=True)
         found = other.find(DISK)
-        kept = [one.name for one in found.snapshots] if found else []
+        kept = [snapshot.name for snapshot in found.snapshots] if found else []
         assert kept in ([], ["a"], ["a", "b"])
         if kept:
             assert disk(other).read_bytes() == kept[-1].encode() * 300
         assert not list(other.base.glob("receiving/*"))
 
 
-def test_a_snapshot_that_is_being_sent_is_busy(zfs: Zfs, store: Store) -> None:
+def test_zfs_destroy_refuses_a_snapshot_that_is_being_sent(zfs: Zfs, store: Store) -> None:
     zfs("create", "-s", "-V", "1G", DISK)
     zfs("snapshot", f"{DISK}@a")
     held = busy.pin(store.kept(DISK, "a"))
@@ -242,7 +250,9 @@ def test_a_snapshot_that_is_being_sent_is_busy(zfs: Zfs, store: Store) -> None:
     assert zfs("destroy", f"{DISK}@a")[0] == 0
 
 
-def test_file_systems_hold_trees(zfs: Zfs, store: Store, tmp_path: Path) -> None:
+def test_zfs_file_system_keeps_its_directory_tree_through_send_and_rollback(
+    zfs: Zfs, store: Store, tmp_path: Path
+) -> None:
     name = "rpool/data/subvol-200-disk-0"
     zfs("create", "-o", "refquota=4G", name)
     top = tmp_path / "node" / name
@@ -259,7 +269,7 @@ def test_file_systems_hold_trees(zfs: Zfs, store: Store, tmp_path: Path) -> None
     assert (top / "etc/hostname").read_text() == "ct\n"
 
 
-def test_holes_stay_holes(tmp_path: Path) -> None:
+def test_emulated_zfs_content_copy_preserves_holes_in_sparse_files(tmp_path: Path) -> None:
     source = tmp_path / "source"
     source.mkdir()
     with (source / "disk").open("wb") as file:
@@ -270,7 +280,7 @@ def test_holes_stay_holes(tmp_path: Path) -> None:
     assert content.measure(tmp_path / "copy") < 1 << 20
 
 
-def test_a_renamed_dataset_keeps_its_snapshots_and_content(zfs: Zfs, store: Store) -> None:
+def test_renamed_zfs_dataset_keeps_its_snapshots_and_content(zfs: Zfs, store: Store) -> None:
     zfs("create", "-s", "-V", "1G", DISK)
     disk(store).write_bytes(b"last minutes")
     zfs("snapshot", f"{DISK}@a")
@@ -280,7 +290,9 @@ def test_a_renamed_dataset_keeps_its_snapshots_and_content(zfs: Zfs, store: Stor
     assert zfs("list", "-H", "-o", "name", "rpool/data/salvage-100@a")[0] == 0
 
 
-def test_zpool_does_not_count_reservations(zfs: Zfs, store: Store, capfd: pytest.CaptureFixture[str]) -> None:
+def test_zpool_list_capacity_does_not_count_reservations(
+    zfs: Zfs, store: Store, capfd: pytest.CaptureFixture[str]
+) -> None:
     zfs("create", "-V", "90G", "rpool/data/ballast")
     assert zpool.run(store, ["list", "-H", "-o", "name,size,cap,health"]) == 0
     assert capfd.readouterr().out == "rpool\t100G\t0%\tONLINE\n"
@@ -290,7 +302,7 @@ def test_zpool_does_not_count_reservations(zfs: Zfs, store: Store, capfd: pytest
     assert capfd.readouterr().err == "cannot open 'tank': no such pool\n"
 
 
-def test_an_encrypted_dataset_is_not_sent_with_its_properties(zfs: Zfs, store: Store) -> None:
+def test_zfs_send_refuses_encrypted_data_with_properties_unless_explicitly_allowed(zfs: Zfs, store: Store) -> None:
     disk_ = "rpool/vault/vm-100-disk-0"
     zfs("create", "-o", "encryption=on", "rpool/vault")
     zfs("create", "-s", "-V", "1G", disk_)
@@ -308,7 +320,7 @@ def test_an_encrypted_dataset_is_not_sent_with_its_properties(zfs: Zfs, store: S
     assert zfs("get", "-H", "-o", "value", "encryption", DISK)[1] == "off\n"
 
 
-def test_a_key_is_loaded_by_its_passphrase_alone(zfs: Zfs, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_zfs_load_key_accepts_only_the_correct_passphrase(zfs: Zfs, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO("right\nwrong\nright\n"))
     status = ("get", "-H", "-o", "value", "keystatus", "rpool/safe/below")
     zfs("create", "-o", "encryption=on", "-o", "keyformat=passphrase", "rpool/safe")
@@ -323,7 +335,7 @@ def test_a_key_is_loaded_by_its_passphrase_alone(zfs: Zfs, monkeypatch: pytest.M
 
 
 class PowerLoss(BaseException):
-    """Ends a command in the middle of a transaction."""
+    """A simulated power loss that interrupts a command in the middle of a transaction."""
 
 
 @pytest.mark.parametrize("completed", range(4))
@@ -335,7 +347,7 @@ class PowerLoss(BaseException):
         (("recv", "-F", DISK), DISK, "ab", b"b"),
     ],
 )
-def test_an_interrupted_change_is_completed_at_boot(
+def test_zfs_change_interrupted_by_a_power_loss_is_completed_at_boot(
     zfs: Zfs, store: Store, *, argv: tuple[str, ...], name: str, snapshots: str, data: bytes, completed: int
 ) -> None:
     zfs("create", "-s", "-V", "1G", DISK)
@@ -366,7 +378,7 @@ def test_an_interrupted_change_is_completed_at_boot(
     assert zfs("list", f"{name}/%recv")[0] == 1
 
 
-def test_snapshots_of_a_writing_guest_contain_complete_records(zfs: Zfs, store: Store) -> None:
+def test_zfs_snapshots_taken_during_writes_contain_only_complete_records(zfs: Zfs, store: Store) -> None:
     zfs("create", "-s", "-V", "1G", DISK)
     stop = threading.Event()
 
@@ -386,7 +398,7 @@ def test_snapshots_of_a_writing_guest_contain_complete_records(zfs: Zfs, store: 
         guest.join()
 
 
-def test_commands_for_one_volume_do_not_load_other_volumes(zfs: Zfs, store: Store) -> None:
+def test_zfs_commands_for_one_volume_do_not_load_other_datasets(zfs: Zfs, store: Store) -> None:
     zfs("create", "rpool/data/other")
     store.live("rpool/data/other").with_name("dataset.json").write_text("unreadable")
     for command in (

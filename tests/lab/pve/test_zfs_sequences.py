@@ -1,4 +1,4 @@
-"""The emulated `zfs` and `zpool` behave like OpenZFS in every sequence of the shared table."""
+"""Test that the emulated `zfs` and `zpool` and real OpenZFS give the same results for a table of command sequences."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def zfs_lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", SEQUENCES)
-def test_the_emulation_matches_the_table(name: str, tmp_path: Path) -> None:
+def test_emulated_zfs_gives_the_expected_output_for_each_command_sequence(name: str, tmp_path: Path) -> None:
     assert run_emulated(SEQUENCES[name], tmp_path) == SEQUENCES[name]
 
 
@@ -29,7 +29,7 @@ def test_the_emulation_matches_the_table(name: str, tmp_path: Path) -> None:
 @pytest.mark.zfs
 @pytest.mark.timeout(330, func_only=True)
 @pytest.mark.parametrize("name", SEQUENCES)
-def test_openzfs_matches_the_table(name: str, zfs_lab: Lab) -> None:
+def test_real_openzfs_gives_the_expected_output_for_each_command_sequence(name: str, zfs_lab: Lab) -> None:
     _, output, errors = zfs_lab.exec("pve01", ["storage-vm", "sh", "-c", real_script(SEQUENCES[name])], timeout=300)
 
     assert normalize((output + errors).decode()) == SEQUENCES[name]
