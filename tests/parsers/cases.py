@@ -1,7 +1,10 @@
-"""The fixtures: ``tests/fixtures/SOURCE/PARSER--CASE.out`` with ``.json`` and ``.cmd``, and ``.bad`` with ``.why``.
+"""Access to the parser fixtures, which are named ``tests/fixtures/SOURCE/PARSER--CASE.SUFFIX``.
 
-SOURCE is ``pve-9.2`` for outputs of the genuine commands, ``apt-2.6`` for those of Debian's apt, ``corosync-3.1.9``
-for those of genuine daemons in the lab, ``made`` for what was written after descriptions of other versions.
+A valid input is an ``.out`` file with its expected result (``.json``) and its command (``.cmd``). An invalid input is a
+``.bad`` file with its expected error (``.why``).
+
+SOURCE is ``pve-9.2`` for the output of real Proxmox VE commands, ``apt-2.6`` for Debian's apt, ``corosync-3.1.9`` for
+real daemons in the lab, and ``made`` for text written by hand from descriptions of other versions.
 """
 
 from __future__ import annotations
@@ -41,10 +44,10 @@ class Case:
 
 
 def understood(parser: str | None = None) -> list[Case]:
-    """Return the fixtures that a parser understands, of one parser or of all."""
+    """Return the fixtures with valid input for *parser*, or for all parsers if none is given."""
     return [case for case in map(Case, sorted(FIXTURES.glob("*/*.out"))) if parser in (None, case.parser)]
 
 
 def refused() -> list[Case]:
-    """Return the fixtures that a parser refuses."""
+    """Return the fixtures with input that their parser must reject."""
     return [Case(path) for path in sorted(FIXTURES.glob("*/*.bad"))]

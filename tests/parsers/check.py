@@ -1,4 +1,4 @@
-"""Is a record what its class promises, and is everything in it taken from the text?"""
+"""Checks that a parsed record matches its type hints and contains only values from the input text."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ hints = functools.cache(get_type_hints)
 
 
 def conforms(value: object, hint: Any) -> bool:
-    """Is *value* exactly of type *hint*, all the way down, and every whole number at most 64 bits wide?"""
+    """Return whether *value* has exactly the type *hint*, recursively, with every integer below 2**70 in magnitude."""
     if hint is Any:
         return True
     origin = get_origin(hint)
@@ -37,11 +37,11 @@ def conforms(value: object, hint: Any) -> bool:
 
 
 COUNTED = frozenset({"depth", "line", "position"})
-"""Keys of what parsers count and texts do not print."""
+"""The keys whose values a parser computes by counting, so that they do not appear in the input."""
 
 
 def leaves(value: object) -> list[object]:
-    """Return the scalars in a structure of dictionaries and lists, without what was counted."""
+    """Return the scalars in nested dictionaries and lists, except those under the keys in `COUNTED`."""
     if isinstance(value, dict):
         return [leaf for key, item in value.items() if key not in COUNTED for leaf in leaves(item)]
     if isinstance(value, list):
@@ -49,10 +49,10 @@ def leaves(value: object) -> list[object]:
     return [value]
 
 
-def invented(module: ModuleType, shaped: object, text: str) -> list[object]:
-    """Return the words and numbers of a result that its text does not hold.
+def invented(module: ModuleType, result: object, text: str) -> list[object]:
+    """Return the strings and numbers in a parser's result that do not occur in its input *text*.
 
-    The words a parser has of its own must stand among its module's constants.
+    A string that the parser supplies itself must be among the constants of its module.
     """
     own = {word for name, value in vars(module).items() if name.isupper() for word in _words(value)}
     text = text.replace("\r\n", "\n")
@@ -61,17 +61,17 @@ def invented(module: ModuleType, shaped: object, text: str) -> list[object]:
     continued = text.replace("\\\n", "")
     texts = (text, percent_decoded(text), re.sub(r"\s", "", text), unescaped, continued)
     found: list[object] = []
-    for leaf in leaves(shaped):
+    for leaf in leaves(result):
         if isinstance(leaf, str):
-            if leaf not in own and not _taken(leaf, texts):
+            if leaf not in own and not _occurs_in(leaf, texts):
                 found.append(leaf)
         elif isinstance(leaf, int | float) and not isinstance(leaf, bool) and leaf not in numbers:
             found.append(leaf)
     return found
 
 
-def _taken(leaf: str, texts: tuple[str, ...]) -> bool:
-    """Does *leaf* stand in the text: as it is, as JSON, line by line, or as ``Section/Key``?"""
+def _occurs_in(leaf: str, texts: tuple[str, ...]) -> bool:
+    """Return whether *leaf* occurs in the input: verbatim, JSON-encoded, line by line, or as ``Section/Key``."""
     if any(leaf in text for text in texts):
         return True
     if any(json.dumps(leaf, ensure_ascii=ascii)[1:-1] in texts[0] for ascii in (True, False)):
@@ -86,16 +86,16 @@ def _taken(leaf: str, texts: tuple[str, ...]) -> bool:
 
 
 def _numbers(text: str) -> set[float]:
-    """Return every number that can be read out of *text*; whole ones exactly, for a float holds 53 bits only."""
+    """Return every number that can be read from *text*. Integers are kept exact, because a float has only 53 bits."""
     fractions = re.findall(r"-?[0-9]{1,40}(?:\.[0-9]+)?(?:[eE][-+]?[0-9]{1,3})?", text)
-    whole = re.findall(r"[0-9]{1,40}", text)
+    integers = re.findall(r"[0-9]{1,40}", text)
     hexadecimal = re.findall(r"(?:0x)?([0-9a-fA-F]{1,16})", text)
     return {
         0,
         1,
         *map(float, fractions),
-        *map(float, whole),
-        *map(int, whole),
+        *map(float, integers),
+        *map(int, integers),
         *(int(word, 16) for word in hexadecimal),
     }
 

@@ -15,12 +15,12 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.fixture(scope="session")
 def mutations(request: pytest.FixtureRequest) -> int:
-    """How many mutated inputs to feed, over all parsers together."""
-    # The option is not known when the whole suite runs: this conftest is then read after the command line.
+    """Return the total number of mutated inputs to test, across all parsers."""
+    # The option is unknown when the whole suite runs, because pytest then loads this file after parsing the options.
     return request.config.getoption("--mutations", None) or (1_000_000 if SAMPLING.complete else 6000)
 
 
 @pytest.fixture(scope="session")
 def write_golden(request: pytest.FixtureRequest) -> bool:
-    """May missing golden files be written?"""
+    """Return whether missing golden files may be written."""
     return bool(request.config.getoption("--write-golden", False))

@@ -1,4 +1,4 @@
-"""Damage done to native text: what cut connections, other versions, other languages and hostile names do to it."""
+"""Mutations of command output that imitate dropped connections, other versions, translations and hostile names."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import random
 
 from hypothesis import strategies as st
 
-# Words that commands print, and what a translated command would print for them.
+# Words that commands print, each with the translation that a localised command would print.
 TRANSLATED = {
     "Yes": "Ja",
     "No": "Nein",
@@ -78,29 +78,26 @@ Mutation = tuple[str, float, float, str]
 
 
 def some_mutations() -> st.SearchStrategy[list[Mutation]]:
-    """Return lists of one to four mutations."""
+    """Return a Hypothesis strategy for lists of one to four mutations."""
     place = st.floats(0, 1, exclude_max=True)
     payload = st.one_of(st.sampled_from(HOSTILE), st.text(max_size=12))
     return st.lists(st.tuples(st.sampled_from(_KINDS), place, place, payload), min_size=1, max_size=4)
 
 
-def random_mutations(chance: random.Random) -> list[Mutation]:
-    """Return one to four mutations; the same ones for the same state of *chance*."""
-    return [
-        (chance.choice(_KINDS), chance.random(), chance.random(), chance.choice(HOSTILE))
-        for _ in range(chance.randint(1, 4))
-    ]
+def random_mutations(rng: random.Random) -> list[Mutation]:
+    """Return one to four random mutations, determined by the state of the random number generator."""
+    return [(rng.choice(_KINDS), rng.random(), rng.random(), rng.choice(HOSTILE)) for _ in range(rng.randint(1, 4))]
 
 
 def mutated(text: str, steps: list[Mutation]) -> str:
-    """Return *text* after all *steps*."""
+    """Return *text* with all mutations in *steps* applied."""
     for kind, first, second, payload in steps:
         text = _step(text, kind, first, second, payload)
     return text
 
 
 def translated(text: str) -> str:
-    """Return *text* with every word that a translated command would print otherwise."""
+    """Return *text* with each word in `TRANSLATED` replaced by its translation."""
     for word, other in TRANSLATED.items():
         text = text.replace(word, other)
     return text

@@ -1,4 +1,4 @@
-"""corosync.conf is written back as it was read, changed only where it was to be changed."""
+"""Test that corosync.conf is written back byte for byte, except for the intended edits."""
 
 from __future__ import annotations
 
@@ -18,25 +18,25 @@ every_case = pytest.mark.parametrize("case", CASES, ids=str)
 
 
 def changes(before: str, after: str) -> list[str]:
-    """Return the lines that differ, with - and +."""
+    """Return the removed and added lines, prefixed with - and +."""
     lines = difflib.unified_diff(before.splitlines(), after.splitlines(), n=0, lineterm="")
     return [line for line in lines if not line.startswith(("---", "+++", "@@"))]
 
 
 @every_case
-def test_what_was_read_is_written_byte_for_byte(case: Case) -> None:
+def test_corosync_conf_is_serialised_byte_for_byte_as_it_was_parsed(case: Case) -> None:
     assert corosync_conf.serialise(corosync_conf.read(case.text)) == case.text
 
 
 @every_case
 @pytest.mark.parametrize("end", ["\r\n", "\n\n\n", ""], ids=repr)
-def test_line_ends_are_written_as_they_were(case: Case, end: str) -> None:
+def test_corosync_conf_serialisation_preserves_line_endings(case: Case, end: str) -> None:
     text = case.text.replace("\n", "\r\n") if end == "\r\n" else case.text.rstrip("\n") + end
     assert corosync_conf.serialise(corosync_conf.read(text)) == text
 
 
 @given(st.sampled_from([case.text for case in CASES]), some_mutations())
-def test_whatever_is_understood_is_written_byte_for_byte(text: str, steps: list[Mutation]) -> None:
+def test_mutated_corosync_conf_that_still_parses_is_serialised_byte_for_byte(text: str, steps: list[Mutation]) -> None:
     text = mutated(text, steps)
     try:
         conf = corosync_conf.read(text)
@@ -46,7 +46,7 @@ def test_whatever_is_understood_is_written_byte_for_byte(text: str, steps: list[
 
 
 @every_case
-def test_a_new_version_changes_one_line(case: Case) -> None:
+def test_raising_config_version_changes_exactly_one_line_of_corosync_conf(case: Case) -> None:
     conf = corosync_conf.read(case.text)
     raised = conf.with_section(conf.section("totem").with_setting("config_version", str(conf.config_version + 1)))
     assert raised.config_version == conf.config_version + 1
@@ -55,21 +55,21 @@ def test_a_new_version_changes_one_line(case: Case) -> None:
     assert added == f"+  config_version: {conf.config_version + 1}"
 
 
-def test_a_new_setting_stands_at_the_end_of_its_section_and_comments_stay() -> None:
+def test_new_corosync_setting_is_appended_to_its_section_and_comments_are_kept() -> None:
     text = "# mine\ntotem {\n  cluster_name: a\n  # why 1\n  config_version: 1\n}\n" + NODELIST
     conf = corosync_conf.read(text)
     changed = conf.with_section(conf.section("totem").with_setting("token", "5000"))
     assert changes(text, corosync_conf.serialise(changed)) == ["+  token: 5000"]
 
 
-def test_a_section_that_was_not_there_is_added() -> None:
+def test_new_section_is_appended_to_the_end_of_corosync_conf() -> None:
     conf = corosync_conf.read(TOTEM + NODELIST)
     changed = conf.with_section(corosync_conf.Section("quorum", (corosync_conf.Setting("two_node", "1"),)))
     assert corosync_conf.serialise(changed) == TOTEM + NODELIST + "quorum {\n  two_node: 1\n}\n"
     assert changed.two_node
 
 
-def test_a_node_can_be_taken_out() -> None:
+def test_removing_a_node_from_corosync_conf_only_deletes_lines() -> None:
     text = next(case.text for case in CASES if "twolinks" in str(case))
     conf = corosync_conf.read(text)
     nodelist = conf.section("nodelist")
@@ -79,21 +79,21 @@ def test_a_node_can_be_taken_out() -> None:
     assert all(line.startswith("-") for line in changes(text, corosync_conf.serialise(left)))
 
 
-def test_the_last_of_two_equal_keys_is_in_force_as_in_corosync() -> None:
+def test_last_duplicate_key_in_corosync_conf_wins_and_is_reported() -> None:
     conf = corosync_conf.read(TOTEM.replace("}", "  config_version: 8\n}") + NODELIST)
     assert conf.config_version == 8
     assert corosync_conf.objections(conf) == ((4, "'config_version' occurs twice in the same section"),)
 
 
 @pytest.mark.parametrize("name", ["pve-9.2/corosync_conf--twolinks", "made/corosync_conf--qdevice"])
-def test_what_pvecm_wrote_is_already_canonical_and_nobody_objects(name: str) -> None:
+def test_corosync_conf_written_by_pvecm_is_canonical_and_has_no_syntax_warnings(name: str) -> None:
     text = next(case.text for case in CASES if name in str(case))
     conf = corosync_conf.read(text)
     assert corosync_conf.canonical(conf) == text
     assert corosync_conf.objections(conf) == ()
 
 
-def test_objections_name_the_lines_the_two_parsers_read_differently() -> None:
+def test_lines_that_corosync_and_proxmox_ve_parse_differently_are_reported() -> None:
     text = next(case.text for case in CASES if "hand-edited" in str(case))
     assert corosync_conf.objections(corosync_conf.read(text)) == (
         (2, "Proxmox VE requires a space before the brace: 'name {'"),
@@ -103,12 +103,12 @@ def test_objections_name_the_lines_the_two_parsers_read_differently() -> None:
     )
 
 
-def test_a_line_longer_than_corosync_reads_is_an_objection() -> None:
+def test_corosync_conf_line_longer_than_511_bytes_is_reported() -> None:
     conf = corosync_conf.read(TOTEM.replace("}", f"  key: {'x' * 505}\n}}") + NODELIST)
     assert corosync_conf.objections(conf) == ((4, "corosync truncates lines after 511 bytes"),)
 
 
-def test_a_canonical_file_reads_as_the_same_cluster() -> None:
+def test_canonical_form_of_a_hand_edited_corosync_conf_describes_the_same_cluster() -> None:
     text = next(case.text for case in CASES if "hand-edited" in str(case))
     conf = corosync_conf.read(text)
     again = corosync_conf.read(corosync_conf.canonical(conf))
@@ -116,7 +116,7 @@ def test_a_canonical_file_reads_as_the_same_cluster() -> None:
     assert [sorted(link.settings) for link in again.interfaces] == [sorted(link.settings) for link in conf.interfaces]
 
 
-def test_a_changed_configuration_without_a_required_setting_is_noticed_when_asked() -> None:
+def test_reading_a_removed_required_corosync_setting_raises_a_parse_error() -> None:
     conf = corosync_conf.read(TOTEM + NODELIST)
     totem = conf.section("totem")
     setting = totem.setting("cluster_name")

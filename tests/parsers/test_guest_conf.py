@@ -1,4 +1,4 @@
-"""Guests' configuration files: what is in force, what waits, what snapshots hold, and how fast it is read."""
+"""Test the guest configuration parser: current options, pending changes, snapshots and scaling."""
 
 from __future__ import annotations
 
@@ -9,31 +9,31 @@ from tests.support.operations import count_operations
 FILE = next(case.text for case in understood("guest_conf") if "pve-9.2/guest_conf--snapshots" in str(case))
 
 
-def test_a_snapshots_options_are_not_the_guests() -> None:
+def test_guest_conf_keeps_snapshot_options_separate_from_current_options() -> None:
     conf = guest_conf.read("memory: 64\n[old]\nmemory: 32\nballoon: 0\n")
     assert (conf.get("memory"), conf.get("balloon")) == ("64", None)
     assert conf.snapshots[0].get("memory") == "32"
 
 
-def test_pending_changes_are_not_in_force() -> None:
+def test_guest_conf_keeps_pending_changes_separate_from_current_options() -> None:
     conf = guest_conf.read("memory: 64\n[PENDING]\nmemory: 128\ndelete: balloon\n")
     assert conf.get("memory") == "64"
     assert conf.pending == (("memory", "128"), ("delete", "balloon"))
 
 
-def test_a_container_may_have_a_snapshot_called_pending() -> None:
+def test_guest_conf_treats_a_lowercase_pending_section_as_a_snapshot() -> None:
     conf = guest_conf.read("memory: 64\n[pending]\nsnaptime: 1\n")
     assert [snapshot.name for snapshot in conf.snapshots] == ["pending"]
     assert conf.pending == ()
 
 
-def test_the_last_of_two_equal_keys_is_in_force_and_both_are_kept() -> None:
+def test_guest_conf_keeps_duplicate_keys_and_returns_the_last_value() -> None:
     conf = guest_conf.read("lxc.mount.entry: a\nlxc.mount.entry: b\n")
     assert conf.get("lxc.mount.entry") == "b"
     assert len(conf.options) == 2
 
 
-def test_the_tree_of_snapshots_hangs_together() -> None:
+def test_guest_conf_reads_the_parent_of_every_snapshot() -> None:
     conf = guest_conf.read(FILE)
     parents = {snapshot.name: snapshot.parent for snapshot in conf.snapshots}
     assert parents == {
@@ -48,7 +48,7 @@ def test_the_tree_of_snapshots_hangs_together() -> None:
     assert conf.get("parent") == "third"
 
 
-def test_descriptions_are_decoded() -> None:
+def test_guest_conf_decodes_multiline_and_non_ascii_snapshot_descriptions() -> None:
     conf = guest_conf.read(FILE)
     described = {snapshot.name: snapshot.description for snapshot in conf.snapshots if snapshot.description}
     assert described == {
@@ -58,9 +58,9 @@ def test_descriptions_are_decoded() -> None:
     }
 
 
-def test_parsing_grows_linearly_with_the_snapshots() -> None:
+def test_guest_conf_parsing_cost_grows_linearly_with_the_snapshot_count() -> None:
     def operations(count: int) -> int:
-        text = "".join(f"[s{at}]\nparent: s{at - 1}\nsnaptime: {at}\n" for at in range(1, count))
+        text = "".join(f"[s{number}]\nparent: s{number - 1}\nsnaptime: {number}\n" for number in range(1, count))
         return count_operations(lambda: guest_conf.read(text))
 
     assert operations(2000) <= 12 * operations(200)

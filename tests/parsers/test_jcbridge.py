@@ -1,4 +1,4 @@
-"""The bridge to jc raises where jc would return nothing, or nonsense."""
+"""Test that the jc bridge raises ParseError where jc itself would return an empty or wrong result."""
 
 from __future__ import annotations
 
@@ -59,12 +59,12 @@ GOOD = {"timedatectl": TIMEDATECTL, "ss": SS, "zpool-status": ZPOOL, "uptime": U
 
 
 @pytest.mark.parametrize("parser", GOOD)
-def test_a_full_answer_is_given_as_records(parser: str) -> None:
+def test_jc_bridge_returns_records_with_all_expected_keys_for_complete_output(parser: str) -> None:
     records = jcbridge.read(parser, GOOD[parser])
     assert all(jcbridge.EXPECTED[parser].keys <= record.keys() for record in records)
 
 
-def test_what_the_records_say() -> None:
+def test_jc_bridge_parses_values_from_timedatectl_ss_zpool_status_and_uptime() -> None:
     assert jcbridge.read("timedatectl", TIMEDATECTL)[0]["system_clock_synchronized"] is True
     assert [entry["local_port"] for entry in jcbridge.read("ss", SS)] == ["5405", "22"]
     assert jcbridge.read("zpool-status", ZPOOL)[0]["state"] == "DEGRADED"
@@ -75,19 +75,19 @@ def test_what_the_records_say() -> None:
 @pytest.mark.parametrize(
     "text", ["", "\n", "sh: 1: ss: not found\n", "Failed to connect to bus: Host is down\n", "no pools available\n"]
 )
-def test_nothing_and_error_messages_are_refused(parser: str, text: str) -> None:
+def test_jc_bridge_rejects_empty_output_and_error_messages(parser: str, text: str) -> None:
     with pytest.raises(ParseError, match="not the output of this command"):
         jcbridge.read(parser, text)
 
 
 @pytest.mark.parametrize("parser", GOOD)
-def test_the_output_of_a_command_that_failed_is_refused(parser: str) -> None:
+def test_jc_bridge_rejects_the_output_of_a_command_that_failed(parser: str) -> None:
     with pytest.raises(ParseError, match="the command exited with code 1"):
         jcbridge.read(parser, GOOD[parser], exit_status=1)
 
 
 @pytest.mark.parametrize("parser", GOOD)
-def test_an_output_cut_off_after_any_line_is_refused_or_given_with_all_its_keys(parser: str) -> None:
+def test_jc_bridge_rejects_truncated_output_unless_all_expected_keys_are_present(parser: str) -> None:
     lines = GOOD[parser].splitlines(keepends=True)
     for kept in range(len(lines)):
         try:
@@ -98,40 +98,40 @@ def test_an_output_cut_off_after_any_line_is_refused_or_given_with_all_its_keys(
         assert all(record[key] is not None for record in records for key in jcbridge.EXPECTED[parser].keys)
 
 
-def test_rounded_error_counts_of_a_pool_are_refused_because_jc_takes_them_for_exact() -> None:
+def test_jc_bridge_rejects_rounded_error_counts_in_zpool_status() -> None:
     with pytest.raises(ParseError, match="zpool status -p") as refusal:
         jcbridge.read("zpool-status", ZPOOL.replace(" 1500", "1.50K"))
     assert refusal.value.line == 9
 
 
-def test_what_makes_jc_stumble_is_a_parse_error() -> None:
+def test_jc_bridge_converts_an_exception_in_jc_to_a_parse_error() -> None:
     with pytest.raises(ParseError, match="jc could not parse the output"):
         jcbridge.read("x509-cert", CERTIFICATE)
 
 
-def test_a_parser_without_checks_cannot_be_used() -> None:
+def test_jc_bridge_refuses_a_jc_parser_for_which_it_has_no_validation() -> None:
     with pytest.raises(KeyError):
         jcbridge.read("df", "Filesystem 1K-blocks Used Available Use% Mounted on\n")
 
 
-def test_jc_is_not_imported_before_it_is_needed() -> None:
+def test_importing_the_jc_bridge_does_not_import_jc() -> None:
     script = "import sys, parsers.jcbridge; print('jc' in sys.modules)"
     root = Path(jcbridge.__file__).parents[1]
-    shown = subprocess.run([sys.executable, "-c", script], cwd=root, capture_output=True, text=True, check=True)
-    assert shown.stdout.strip() == "False"
+    result = subprocess.run([sys.executable, "-c", script], cwd=root, capture_output=True, text=True, check=True)
+    assert result.stdout.strip() == "False"
 
 
-def test_a_certificate_is_read() -> None:
+def test_jc_bridge_parses_the_subject_and_expiry_of_an_x509_certificate() -> None:
     record = jcbridge.read("x509-cert", certificate())[0]
     assert record["tbs_certificate"]["subject"]["common_name"] == "pve01.example"
     assert record["tbs_certificate"]["validity"]["not_after"] == 1893456000
 
 
 def certificate() -> str:
-    """Return a certificate of pve01.example that ends with the year 2029, as PEM."""
+    """Return a PEM certificate for pve01.example that expires at the end of 2029."""
     key = ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(x509.oid.NameOID.COMMON_NAME, "pve01.example")])
-    made = (
+    signed = (
         x509.CertificateBuilder()
         .subject_name(name)
         .issuer_name(name)
@@ -141,4 +141,4 @@ def certificate() -> str:
         .not_valid_after(datetime(2030, 1, 1, tzinfo=UTC))
         .sign(key, hashes.SHA256())
     )
-    return made.public_bytes(serialization.Encoding.PEM).decode()
+    return signed.public_bytes(serialization.Encoding.PEM).decode()

@@ -1,4 +1,4 @@
-"""What records can be asked, beyond the fields that the golden files show."""
+"""Test the methods and properties of parsed records, which the golden files do not cover."""
 
 from __future__ import annotations
 
@@ -26,39 +26,39 @@ from tests.parsers.cases import understood
 CMAP = next(case.text for case in understood("corosync_cmapctl") if "all-onelink" in str(case))
 
 
-def test_the_map_of_corosync_is_asked_by_key() -> None:
+def test_corosync_cmap_lookup_by_key_returns_the_value_or_none() -> None:
     dump = corosync_cmapctl.read(CMAP)
     assert dump.get("totem.cluster_name") == "gxtest"
     assert dump.int("runtime.config.totem.token") == 3125
     assert (dump.get("no.such.key"), dump.int("no.such.key")) == (None, None)
 
 
-def test_the_map_of_corosync_is_asked_by_prefix() -> None:
+def test_corosync_cmap_lookup_by_prefix_returns_all_matching_entries() -> None:
     versions = [entry.value for entry in corosync_cmapctl.read(CMAP).under("runtime.members.1.")]
     assert versions == ["3", "r(0) ip(10.77.0.11) ", "1", "joined"]
 
 
-def test_a_word_of_the_map_is_not_a_number() -> None:
+def test_corosync_cmap_integer_lookup_of_a_string_raises_a_parse_error() -> None:
     with pytest.raises(ParseError, match=r"totem\.cluster_name is not an integer"):
         corosync_cmapctl.read(CMAP).int("totem.cluster_name")
 
 
-def test_two_readings_of_the_map_are_equal() -> None:
+def test_parsing_the_same_corosync_cmap_twice_gives_equal_records() -> None:
     assert corosync_cmapctl.read(CMAP) == corosync_cmapctl.read(CMAP)
 
 
-def test_records_are_frozen() -> None:
+def test_parsed_vmlist_record_is_immutable() -> None:
     guests = pmxcfs_vmlist.read('{"version": 1}')
     with pytest.raises(dataclasses.FrozenInstanceError):
         guests.version = 2  # type: ignore[misc]
 
 
-def test_guests_are_in_the_order_of_their_numbers() -> None:
+def test_vmlist_parser_sorts_guests_by_vmid() -> None:
     text = next(case.text for case in understood("pmxcfs_vmlist") if "qemu-and-lxc" in str(case))
     assert [guest.vmid for guest in pmxcfs_vmlist.read(text).guests] == [100, 101, 110, 111]
 
 
-def test_a_table_of_members_alone_is_a_list() -> None:
+def test_quorumtool_member_table_parses_as_a_list_but_not_as_a_full_status() -> None:
     text = next(case.text for case in understood("corosync_quorumtool") if "l-noquorum" in str(case))
     listed = corosync_quorumtool.read_list(text)
     assert [(member.name, member.local) for member in listed.members] == [("pve1", True)]
@@ -66,7 +66,7 @@ def test_a_table_of_members_alone_is_a_list() -> None:
         corosync_quorumtool.read(text)
 
 
-def test_link_statistics_are_taken_from_the_statistics_map() -> None:
+def test_knet_link_statistics_are_read_from_the_corosync_stats_map() -> None:
     stats = next(case.text for case in understood("corosync_cmapctl") if "stats-link1-cut" in str(case))
     links = corosync_cmapctl.knet_links(corosync_cmapctl.read(stats))
     assert [(link.nodeid, link.link, link.connected, link.down_count) for link in links] == [
@@ -79,11 +79,11 @@ def test_link_statistics_are_taken_from_the_statistics_map() -> None:
     assert all(0 < link.latency_ave <= link.latency_max < 1_000_000 for link in links[1:])
 
 
-def test_another_map_has_no_link_statistics() -> None:
+def test_corosync_cmap_without_stats_keys_has_no_knet_links() -> None:
     assert corosync_cmapctl.knet_links(corosync_cmapctl.read(CMAP)) == ()
 
 
-def test_a_link_without_one_of_its_statistics_is_refused() -> None:
+def test_knet_link_with_a_missing_statistic_raises_a_parse_error() -> None:
     with pytest.raises(ParseError, match=r"key stats\.knet\.node2\.link0\.enabled is missing"):
         corosync_cmapctl.knet_links(corosync_cmapctl.read("stats.knet.node2.link0.connected (u8) = 1\n"))
 
@@ -94,31 +94,31 @@ SNAPSHOTS = (
 )
 
 
-def test_snapshots_are_read_with_the_columns_that_were_asked_for() -> None:
+def test_zfs_list_parser_reads_snapshots_with_the_requested_columns() -> None:
     old, new = zfs_list.read(SNAPSHOTS, zfs_list.SNAPSHOTS)
     assert (old.dataset, old.snapshot) == ("tank/vm-100-disk-0", "__replicate_100-0_1795230000__")
     assert new.int("creation") == 1795233600
     assert new.get("mountpoint") is None
 
 
-def test_a_property_stands_once_for_each_dataset_it_was_asked_of() -> None:
+def test_zfs_get_output_is_parsed_into_one_entry_per_dataset_and_property() -> None:
     text = "tank/a\twritten\t8192\t-\ntank/a\tvolsize\t-\t-\n"
     written, volsize = zfs_list.read(text, zfs_list.GET)
     assert (written.int("value"), volsize.int("value")) == (8192, None)
 
 
-def test_a_snapshot_listed_with_other_columns_is_refused() -> None:
+def test_zfs_list_parser_rejects_output_with_the_wrong_number_of_columns() -> None:
     with pytest.raises(ParseError, match="expected 3 columns"):
         zfs_list.read(SNAPSHOTS, ("name", "guid", "creation"))
 
 
-def test_a_column_that_is_no_number_is_not_given_as_one() -> None:
+def test_zfs_list_integer_lookup_of_a_text_column_raises_a_parse_error() -> None:
     entry = zfs_list.read("tank\t1\t2\t3\t/tank\n")[0]
     with pytest.raises(ParseError, match="mountpoint is not an integer"):
         entry.int("mountpoint")
 
 
-def test_a_task_succeeded_if_it_ended_well_with_or_without_warnings() -> None:
+def test_task_with_warnings_counts_as_succeeded_but_an_abnormal_exit_does_not() -> None:
     text = next(case.text for case in understood("task_index") if "odd-ends" in str(case))
     assert [(task.status, task.succeeded) for task in task_index.read(text)] == [
         ("unexpected status", False),
@@ -127,56 +127,56 @@ def test_a_task_succeeded_if_it_ended_well_with_or_without_warnings() -> None:
     ]
 
 
-def test_a_task_that_runs_has_not_succeeded() -> None:
+def test_running_task_has_no_status_and_does_not_count_as_succeeded() -> None:
     (task,) = task_index.read("UPID:pve01:00000310:000A2117:6B012177:clusterjoin::root@pam: 0\n")
     assert (task.status, task.succeeded) == (None, False)
 
 
-def test_a_upid_names_the_file_of_its_log() -> None:
+def test_task_log_path_is_derived_from_the_upid() -> None:
     upid = task_index.read_upid("UPID:pve5:00000310:000A2117:6B01217a:clusterjoin::root@pam:\n")
     assert upid.log_path == "/var/log/pve/tasks/A/UPID:pve5:00000310:000A2117:6B01217a:clusterjoin::root@pam:"
 
 
-def test_what_is_no_upid_is_refused() -> None:
+def test_malformed_upid_with_a_path_traversal_is_rejected() -> None:
     with pytest.raises(ParseError, match="invalid task ID"):
         task_index.read_upid("UPID:pve5:../../etc/passwd:")
 
 
-def test_only_the_last_line_of_a_log_ends_it_well() -> None:
+def test_task_log_counts_task_ok_only_when_it_is_the_last_line() -> None:
     log = task_log.read("guest says: TASK OK\nTASK OK\nstill talking\n")
     assert (log.ended, log.status) == (False, None)
 
 
-def test_the_guest_stands_on_the_snapshot_above_the_current_state() -> None:
+def test_listsnapshot_parser_finds_the_parent_of_the_current_state_and_of_snapshots() -> None:
     text = next(case.text for case in understood("guest_listsnapshot") if "qm-tree" in str(case))
     tree = guest_listsnapshot.read(text)
     assert tree.current_parent == "third"
     assert {snapshot.name: snapshot.parent for snapshot in tree.snapshots}["branch2-b"] == "branch2"
 
 
-def test_an_empty_manager_status_is_that_of_a_cluster_without_ha() -> None:
+def test_empty_ha_manager_status_file_parses_like_an_empty_json_object() -> None:
     assert manager_status.read("") == manager_status.read("{}")
 
 
-def test_a_message_may_end_in_a_backslash() -> None:
+def test_cluster_log_parser_accepts_a_message_that_ends_in_a_backslash() -> None:
     text = next(case.text for case in understood("pmxcfs_clusterlog") if "backslashes" in str(case))
     assert [entry.message[-2:] for entry in pmxcfs_clusterlog.read(text).entries] == ["mp", ":\\", " c"]
 
 
-def test_a_package_that_is_not_installed_has_no_version() -> None:
+def test_pveversion_parser_returns_no_version_for_a_package_that_is_not_installed() -> None:
     text = next(case.text for case in understood("pveversion_v") if "broken" in str(case))
     versions = pveversion_v.read(text)
     assert versions.get("pve-manager") == "8.4.1"
     assert (versions.get("libpve-storage-perl"), versions.get("no-such-package")) == (None, None)
 
 
-def test_a_storage_is_asked_for_its_options() -> None:
+def test_storage_cfg_option_lookup_returns_the_value_or_none() -> None:
     text = next(case.text for case in understood("storage_cfg") if "many" in str(case))
     pools = {storage.id: storage.get("pool") for storage in storage_cfg.read(text)}
     assert pools == {"local": None, "local-zfs": "rpool/data", "backup": None, "san": None}
 
 
-def test_a_message_that_is_not_text_is_read_from_its_bytes() -> None:
+def test_journal_parser_decodes_a_byte_array_message_and_marks_null_as_too_long() -> None:
     line = '{"__REALTIME_TIMESTAMP": "1", "MESSAGE": [99, 97, 102, 195, 169]}\n'
     assert journal_json.read(line)[0].message == "café"
     assert journal_json.read(line.replace("[99, 97, 102, 195, 169]", "null"))[0].message == journal_json.TOO_LONG

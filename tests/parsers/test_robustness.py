@@ -1,4 +1,7 @@
-"""Whatever a parser is fed, it raises ParseError or returns what the text says: no other error, no default."""
+"""Test that for any input, a parser either raises ParseError or returns only values that the input contains.
+
+A parser must never raise another exception or substitute a default.
+"""
 
 from __future__ import annotations
 
@@ -16,29 +19,29 @@ from tests.parsers.cases import Case, understood
 from tests.parsers.check import conforms, hints, invented, leaves
 from tests.parsers.mutate import HOSTILE, Mutation, mutated, random_mutations, some_mutations, translated
 
-NOTHING_PRINTED = {
+ACCEPTS_EMPTY_INPUT = {
     "corosync_qnetd_tool": "a QNetd server without clusters prints nothing",
     "manager_status": "the file of a cluster that never used HA is empty",
     "pct_list": "a node without containers prints nothing",
-    "qm_list": "a node without machines prints nothing",
-    "journal_json": "no message, no line",
+    "qm_list": "a node without VMs prints nothing",
+    "journal_json": "a journal query without matches prints nothing",
     "task_index": "a node without tasks has an empty file",
     "zfs_list": "a pool without snapshots prints nothing",
 }
 
-NOTHING_BUT_BLANKS = {
+ACCEPTS_BLANK_INPUT = {
     "guest_conf": "a guest's configuration file may be empty",
-    "ha_groups_cfg": "so is a cluster's without groups",
-    "ha_resources_cfg": "so is a cluster's without guests under HA",
-    "ha_rules_cfg": "so is a cluster's without rules",
-    "replication_cfg": "so is a cluster's without replication",
-    "storage_cfg": "without the file there is one storage all the same",
-    "task_log": "a task that has just begun",
+    "ha_groups_cfg": "the file is empty in a cluster without HA groups",
+    "ha_resources_cfg": "the file is empty in a cluster without HA resources",
+    "ha_rules_cfg": "the file is empty in a cluster without HA rules",
+    "replication_cfg": "the file is empty in a cluster without replication jobs",
+    "storage_cfg": "the default storage exists even without the file",
+    "task_log": "the log of a task that has just started is empty",
 }
 
-FREE_TEXT = {"task_log": "a task may print anything; without an end it has not succeeded"}
+FREE_TEXT = {"task_log": "a task may print anything; without a final status line, it has not succeeded"}
 
-COMPLAINTS = (
+ERROR_MESSAGES = (
     "please run as root\n",
     "ipcc_send_rec[1] failed: Connection refused\nUnable to load access control list: Connection refused\n",
     "cat: /etc/pve/x: No such file or directory\n",
@@ -64,22 +67,22 @@ every_parser = pytest.mark.parametrize("parser", parsers.names())
 every_case = pytest.mark.parametrize("case", understood(), ids=str)
 
 
-def outcome(parser: str, text: str) -> object | None:
-    """Return what *parser* makes of *text*, held to its promises; None if it refuses."""
+def parse_and_validate(parser: str, text: str) -> object | None:
+    """Parse *text*, validate the result's types and values, and return it. Return None if the parser rejects *text*."""
     module = parsers.get(parser)
     try:
         record = module.read(text)
-        shaped = module.parse(text)
+        result = module.parse(text)
     except ParseError as refusal:
         return check_refusal(parser, text, refusal)
     assert conforms(record, hints(module.read)["return"]), record
-    json.dumps(shaped, allow_nan=False)
-    assert invented(module, shaped, text) == []
-    return shaped
+    json.dumps(result, allow_nan=False)
+    assert invented(module, result, text) == []
+    return result
 
 
 def check_refusal(parser: str, text: str, refusal: ParseError) -> None:
-    """Does the error name the parser, a reason, and a line that is there?"""
+    """Assert that the error has the parser's name, a reason, a valid line number and a short excerpt."""
     assert refusal.parser == parser
     assert refusal.reason
     assert 0 <= refusal.line <= len(text.split("\n"))
@@ -88,9 +91,9 @@ def check_refusal(parser: str, text: str, refusal: ParseError) -> None:
 
 @every_parser
 @pytest.mark.parametrize("text", ["", "\n", " \n\t\n", "\r\n"], ids=repr)
-def test_nothing_is_no_answer_but_where_a_command_prints_nothing(parser: str, text: str) -> None:
+def test_parser_rejects_blank_input_unless_its_source_can_be_empty(parser: str, text: str) -> None:
     module = parsers.get(parser)
-    if parser in NOTHING_BUT_BLANKS or (parser in NOTHING_PRINTED and text == ""):
+    if parser in ACCEPTS_BLANK_INPUT or (parser in ACCEPTS_EMPTY_INPUT and text == ""):
         assert not any(str(leaf).strip() for leaf in leaves(module.parse(text)) if leaf)
     else:
         with pytest.raises(ParseError):
@@ -98,8 +101,8 @@ def test_nothing_is_no_answer_but_where_a_command_prints_nothing(parser: str, te
 
 
 @every_parser
-@pytest.mark.parametrize("text", COMPLAINTS, ids=lambda text: text[:30])
-def test_an_error_message_is_no_answer(parser: str, text: str) -> None:
+@pytest.mark.parametrize("text", ERROR_MESSAGES, ids=lambda text: text[:30])
+def test_parser_does_not_mistake_an_error_message_for_valid_output(parser: str, text: str) -> None:
     if parser in FREE_TEXT and not text.startswith(("cat:", "timeout:")):
         assert parsers.get(parser).read(text).status is None
         return
@@ -108,71 +111,71 @@ def test_an_error_message_is_no_answer(parser: str, text: str) -> None:
 
 
 @every_case
-def test_text_cut_off_after_a_line_is_refused_or_holds_nothing_but_what_was_there(case: Case) -> None:
+def test_parser_rejects_truncated_output_or_returns_a_subset_of_the_full_result(case: Case) -> None:
     absent = ["None", "False", "''"] * 9
-    whole = Counter([*map(repr, leaves(case.module.parse(case.text))), *absent])
+    complete = Counter([*map(repr, leaves(case.module.parse(case.text))), *absent])
     lines = case.text.splitlines(keepends=True)
     for kept in range(0, len(lines), 1 + len(lines) // 40):
-        result = outcome(case.parser, "".join(lines[:kept]))
+        result = parse_and_validate(case.parser, "".join(lines[:kept]))
         if result is not None:
-            added = Counter(map(repr, leaves(result))) - whole
-            assert [leaf for leaf in added if not any(longer.startswith(leaf.rstrip("'")) for longer in whole)] == []
+            added = Counter(map(repr, leaves(result))) - complete
+            assert [leaf for leaf in added if not any(longer.startswith(leaf.rstrip("'")) for longer in complete)] == []
 
 
 @every_case
-def test_windows_line_ends_change_nothing(case: Case) -> None:
-    assert shown(case, case.text.replace("\n", "\r\n")) == shown(case, case.text)
+def test_parser_result_is_the_same_with_windows_line_endings(case: Case) -> None:
+    assert parsed_json(case, case.text.replace("\n", "\r\n")) == parsed_json(case, case.text)
 
 
 @every_case
-def test_a_missing_last_line_end_changes_nothing(case: Case) -> None:
+def test_parser_result_is_the_same_without_the_final_newline(case: Case) -> None:
     if not case.text.endswith("\n\n"):
-        assert shown(case, case.text.removesuffix("\n")) == shown(case, case.text)
+        assert parsed_json(case, case.text.removesuffix("\n")) == parsed_json(case, case.text)
 
 
 @every_case
-def test_translated_output_is_refused_or_kept_in_its_own_words(case: Case) -> None:
-    outcome(case.parser, translated(case.text))
+def test_parser_rejects_translated_output_or_returns_only_values_from_the_input(case: Case) -> None:
+    parse_and_validate(case.parser, translated(case.text))
 
 
 @every_parser
-def test_hostile_words_in_every_place_are_refused_or_kept(parser: str) -> None:
-    # The longest of the shorter texts: this many readings of a long one would only take longer.
+def test_parser_rejects_hostile_tokens_or_returns_only_values_from_the_input(parser: str) -> None:
+    # Use the longest fixture under 1500 characters, or else the shortest. A longer text would only add run time.
     texts = sorted((case.text for case in understood(parser)), key=len)
     words = ([text for text in texts if len(text) < 1500] or texts[:1])[-1].split(" ")
-    for place in range(0, len(words), max(1, len(words) // 12)):
+    for position in range(0, len(words), max(1, len(words) // 12)):
         for hostile in HOSTILE:
-            outcome(parser, " ".join([*words[:place], hostile, *words[place + 1 :]]))
+            parse_and_validate(parser, " ".join([*words[:position], hostile, *words[position + 1 :]]))
 
 
 @pytest.mark.sweep
 @every_parser
-def test_mutated_output_is_refused_or_read_rightly(parser: str, mutations: int) -> None:
+def test_parser_rejects_randomly_mutated_output_or_returns_only_values_from_it(parser: str, mutations: int) -> None:
     texts = [case.text for case in understood(parser)]
-    chance = random.Random(parser)
+    rng = random.Random(parser)
     for _ in range(mutations // len(parsers.names())):
-        outcome(parser, mutated(chance.choice(texts), random_mutations(chance)))
+        parse_and_validate(parser, mutated(rng.choice(texts), random_mutations(rng)))
 
 
 @pytest.mark.slow
 @every_parser
-def test_hypothesis_finds_no_mutation_that_is_read_wrongly(parser: str) -> None:
+def test_hypothesis_finds_no_mutation_that_makes_a_parser_crash_or_invent_values(parser: str) -> None:
     @settings(suppress_health_check=[HealthCheck.too_slow])
     @given(st.sampled_from([case.text for case in understood(parser)]), some_mutations())
     def holds(text: str, steps: list[Mutation]) -> None:
-        outcome(parser, mutated(text, steps))
+        parse_and_validate(parser, mutated(text, steps))
 
     holds()
 
 
 @every_parser
-def test_any_text_is_refused_or_read_rightly(parser: str) -> None:
+def test_parser_rejects_arbitrary_text_or_returns_only_values_from_it(parser: str) -> None:
     @given(st.text())
     def holds(text: str) -> None:
-        outcome(parser, text)
+        parse_and_validate(parser, text)
 
     holds()
 
 
-def shown(case: Case, text: str) -> str:
+def parsed_json(case: Case, text: str) -> str:
     return json.dumps(case.module.parse(text)).replace("\\r", "")
