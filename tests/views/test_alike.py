@@ -1,4 +1,4 @@
-"""Findings that say the same of several are told as one, and nothing that only one of them says is lost."""
+"""Test that identical findings about several subjects are grouped without losing any subject's own details."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from pvefleet.views.finding_groups import group_findings
 
 
 def finding(subject: str, message: str, evidence: Sequence[str] = ()) -> Finding:
-    made = kind_by_code("NOD-E-0001").finding(subject, message, evidence)
-    return Finding(made.code, made.severity, subject, message, tuple(evidence))
+    template = kind_by_code("NOD-E-0001").finding(subject, message, evidence)
+    return Finding(template.code, template.severity, subject, message, tuple(evidence))
 
 
 @pytest.mark.parametrize(
@@ -26,7 +26,7 @@ def finding(subject: str, message: str, evidence: Sequence[str] = ()) -> Finding
         ("corosync would refuse these timers", "pve01, pve02: corosync would refuse these timers", ()),
     ],
 )
-def test_subjects_head_a_group_and_no_sentence_is_rebuilt(
+def test_finding_group_heading_lists_the_subjects_without_rewriting_the_message(
     message: str, heading: str, evidence: tuple[str, ...]
 ) -> None:
     (group,) = group_findings([finding(name, message.format(name)) for name in ("pve01", "pve02")])
@@ -35,15 +35,15 @@ def test_subjects_head_a_group_and_no_sentence_is_rebuilt(
     assert group.finding.evidence == evidence
 
 
-def test_what_was_seen_of_all_is_said_once_and_what_was_seen_of_one_with_its_name() -> None:
-    (one,) = group_findings(
+def test_finding_group_shows_shared_evidence_once_and_other_evidence_by_node() -> None:
+    (group,) = group_findings(
         [
             finding("pve01", "pve01 is down", ["pve01: no answer", "no member for pve03", "its guests: 100 (qemu)"]),
             finding("pve02", "pve02 is down", ["pve02: no answer", "no member for pve03"]),
         ]
     )
 
-    assert one.finding.evidence == (
+    assert group.finding.evidence == (
         "pve01 is down (same for pve02)",
         "pve01, pve02: no answer",
         "no member for pve03",
@@ -51,16 +51,16 @@ def test_what_was_seen_of_all_is_said_once_and_what_was_seen_of_one_with_its_nam
     )
 
 
-def test_where_numbers_differ_each_keeps_its_own_words() -> None:
-    (one,) = group_findings(
+def test_finding_group_keeps_each_message_as_evidence_when_the_numbers_differ() -> None:
+    (group,) = group_findings(
         [finding(name, f"link 0 of {name} takes {ms} ms") for name, ms in (("pve01", 9.0), ("pve02", 12.5))]
     )
 
-    assert one.finding.message == "pve01, pve02: node is down", "what kind of finding it is"
-    assert one.finding.evidence == ("link 0 of pve01 takes 9.0 ms", "link 0 of pve02 takes 12.5 ms")
+    assert group.finding.message == "pve01, pve02: node is down", "the heading must name the kind of finding"
+    assert group.finding.evidence == ("link 0 of pve01 takes 9.0 ms", "link 0 of pve02 takes 12.5 ms")
 
 
-def test_other_words_or_another_kind_are_another_finding() -> None:
+def test_findings_with_different_messages_or_codes_are_not_grouped() -> None:
     same = finding("pve01", "pve01 is down")
     other = kind_by_code("NOD-W-0010").finding("pve02", "pve02 is down")
 
@@ -88,7 +88,7 @@ def test_other_words_or_another_kind_are_another_finding() -> None:
         ),
     ],
 )
-def test_fix_of_a_group_accounts_for_every_subject(fix: Fix, for_both: str, command: str) -> None:
+def test_fix_of_a_finding_group_covers_every_subject(fix: Fix, for_both: str, command: str) -> None:
     (group,) = group_findings(
         [kind_by_code("NOD-E-0001").finding(name, f"{name} is down", fix=fix) for name in ("pve01", "pve02")]
     )
@@ -96,7 +96,7 @@ def test_fix_of_a_group_accounts_for_every_subject(fix: Fix, for_both: str, comm
     assert (group.finding.fix, group.finding.commands) == (for_both, (command,))
 
 
-def test_a_name_within_another_is_left_alone() -> None:
-    (one,) = group_findings([finding(name, f"{name} is apart from pve10") for name in ("pve1", "pve2")])
+def test_finding_grouping_does_not_match_a_node_name_inside_a_longer_name() -> None:
+    (group,) = group_findings([finding(name, f"{name} is apart from pve10") for name in ("pve1", "pve2")])
 
-    assert one.finding.evidence == ("pve1 is apart from pve10 (same for pve2)",)
+    assert group.finding.evidence == ("pve1 is apart from pve10 (same for pve2)",)

@@ -1,4 +1,4 @@
-"""A command whose threads are still busy when it ends has the exit code that it has earned."""
+"""Test that a command exits with the correct code, even if its threads are still busy."""
 
 from __future__ import annotations
 
@@ -31,16 +31,16 @@ sys.exit(int(sys.argv[1]))
 """
 
 
-def test_a_thread_in_a_handshake_does_not_change_it() -> None:
+def test_exit_code_is_preserved_while_background_threads_are_inside_openssl() -> None:
     for code in (0, 2, 0, 1, 0, 3, 0, 4):
-        ran = subprocess.run([sys.executable, "-c", BUSY, str(code)], cwd=ROOT, capture_output=True, check=False)
-        assert (ran.returncode, ran.stdout, ran.stderr) == (code, b"last words\n", b"")
+        result = subprocess.run([sys.executable, "-c", BUSY, str(code)], cwd=ROOT, capture_output=True, check=False)
+        assert (result.returncode, result.stdout, result.stderr) == (code, b"last words\n", b"")
 
 
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="no /dev/full")
-def test_what_could_not_be_written_is_no_success() -> None:
+def test_process_exits_with_120_when_stdout_cannot_be_flushed() -> None:
     program = "import sys; from pvefleet.views.ending import *; end_without_cleanup(); print('x', end=''); earn(0)"
     with Path("/dev/full").open("w") as full:
-        ran = subprocess.run([sys.executable, "-c", program], cwd=ROOT, stdout=full, check=False)
+        result = subprocess.run([sys.executable, "-c", program], cwd=ROOT, stdout=full, check=False)
 
-    assert ran.returncode == 120
+    assert result.returncode == 120

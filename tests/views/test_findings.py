@@ -1,4 +1,4 @@
-"""Findings as text: each by itself, until there are so many of a kind that nobody would read them."""
+"""Test the text output of findings: each is printed separately, unless there are too many with the same code."""
 
 from __future__ import annotations
 
@@ -16,25 +16,25 @@ from pvefleet.views.translation import translator
 SIX_LINKS = ", ".join(f"n{node}/link0" for node in range(6))
 
 
-def text(findings: list[Finding], width: int = 80) -> str:
+def render(findings: list[Finding], width: int = 80) -> str:
     out = io.StringIO()
     print_findings(findings, console(out, width), if_none="Nothing wrong was found.")
     return "".join(f"{line.rstrip()}\n" for line in out.getvalue().splitlines())
 
 
-def different(number: int, code: str = "LNK-W-0003") -> list[Finding]:
-    """Findings of one kind that each have their own words."""
+def distinct_findings(number: int, code: str = "LNK-W-0003") -> list[Finding]:
+    """Return *number* findings with the same code and different messages."""
     return [
-        kind_by_code(code).finding(f"n{at}/link0", f"link 0 of n{at} is {'very ' * at}slow", ["seen"])
-        for at in range(number)
+        kind_by_code(code).finding(f"n{index}/link0", f"link 0 of n{index} is {'very ' * index}slow", ["seen"])
+        for index in range(number)
     ]
 
 
-def test_no_finding_is_a_line() -> None:
-    assert text([]) == "Nothing wrong was found.\n"
+def test_empty_findings_list_prints_a_single_all_clear_line() -> None:
+    assert render([]) == "Nothing wrong was found.\n"
 
 
-def test_what_is_the_same_on_several_nodes_is_told_once_with_their_names() -> None:
+def test_identical_findings_on_several_nodes_are_printed_once_with_the_node_names() -> None:
     hung = [
         kind_by_code("PMX-E-0002").finding(
             name,
@@ -45,7 +45,7 @@ def test_what_is_the_same_on_several_nodes_is_told_once_with_their_names() -> No
         for name in ("pve01", "pve03")
     ]
 
-    assert text(hung) == (
+    assert render(hung) == (
         """\
 2 critical findings
 CRITICAL  pve01, pve03: pmxcfs is unresponsive  [PMX-E-0002]
@@ -58,15 +58,15 @@ CRITICAL  pve01, pve03: pmxcfs is unresponsive  [PMX-E-0002]
     )
 
 
-def test_four_that_say_different_things_are_shown_one_by_one() -> None:
-    printed = text(different(4))
+def test_four_findings_with_one_code_and_different_messages_are_printed_separately() -> None:
+    printed = render(distinct_findings(4))
 
     assert printed.startswith("4 warnings\nWARNING   link 0 of n0 is slow  [LNK-W-0003]\n          seen\n")
     assert printed.count("[LNK-W-0003]") == printed.count("fix: ") == 4
 
 
-def test_more_of_a_kind_are_one_with_the_first_ones_names_and_words() -> None:
-    assert text(different(8), 140).startswith(
+def test_eight_findings_with_one_code_are_printed_as_one_group_with_their_messages() -> None:
+    assert render(distinct_findings(8), 140).startswith(
         f"""\
 8 warnings
 WARNING   {SIX_LINKS} and 2 more: corosync link has high latency  [LNK-W-0003]
@@ -82,13 +82,13 @@ WARNING   {SIX_LINKS} and 2 more: corosync link has high latency  [LNK-W-0003]
     )
 
 
-def test_a_group_stands_where_its_first_one_stood_and_leaves_others_alone() -> None:
+def test_finding_group_is_printed_at_the_position_of_its_first_member() -> None:
     down = kind_by_code("NOD-E-0001").finding("pve02", "pve02 is down")
     other = kind_by_code("CLK-W-0001").finding("pve03", "the clock of pve03 is +4.0 s off")
-    slow = different(2)
+    slow = distinct_findings(2)
     mixed = [down, slow[0], other, slow[0], slow[1]]
 
-    heads = [line for line in text(mixed).splitlines() if line.endswith("]")]
+    heads = [line for line in render(mixed).splitlines() if line.endswith("]")]
 
     assert heads == [
         "CRITICAL  pve02 is down  [NOD-E-0001]",
@@ -98,11 +98,11 @@ def test_a_group_stands_where_its_first_one_stood_and_leaves_others_alone() -> N
     ]
 
 
-def test_another_language_tells_what_is_the_same_as_one_as_well() -> None:
-    alone = [kind_by_code("PFL-W-0018").finding(name, f"the clock of {name} is off") for name in ("pve01", "pve03")]
+def test_identical_findings_are_also_grouped_in_french_output() -> None:
+    findings = [kind_by_code("PFL-W-0018").finding(name, f"the clock of {name} is off") for name in ("pve01", "pve03")]
     out = io.StringIO()
 
-    print_findings(alone, console(out, 80), if_none="", translate=translator("fr"))
+    print_findings(findings, console(out, 80), if_none="", translate=translator("fr"))
 
     assert "pve01, pve03 : les horloges des nœuds diffèrent  [PFL-W-0018]\n" in out.getvalue()
     assert "the clock of pve01 is off" in out.getvalue()
@@ -110,8 +110,8 @@ def test_another_language_tells_what_is_the_same_as_one_as_well() -> None:
 
 
 @pytest.mark.slow
-def test_a_thousand_findings_of_a_kind_are_printed_in_a_few_lines() -> None:
-    printed = text(different(1000), 140)
+def test_thousand_findings_with_one_code_are_summarised_in_a_few_lines() -> None:
+    printed = render(distinct_findings(1000), 140)
 
     assert printed.startswith(
         f"1000 warnings\nWARNING   {SIX_LINKS} and 994 more: corosync link has high latency  [LNK-W-0003]\n"
@@ -119,14 +119,14 @@ def test_a_thousand_findings_of_a_kind_are_printed_in_a_few_lines() -> None:
     assert "and 992 more: --json shows all" in printed
 
 
-def test_each_command_of_a_fix_is_on_one_line_of_its_own() -> None:
+def test_each_command_of_a_fix_is_printed_unwrapped_on_its_own_line() -> None:
     long = f"zfs rename tank/{'a' * 50} tank/{'b' * 50}"
     fix = (
         native_step("Rename the volume on {subject}", long, node="{subject}"),
         pvefleet_step("Then check", "pvefleet cluster.status"),
     )
 
-    assert text([kind_by_code("NOD-E-0001").finding("pve02", "pve02 is down", fix=fix)]).splitlines()[2:] == [
+    assert render([kind_by_code("NOD-E-0001").finding("pve02", "pve02 is down", fix=fix)]).splitlines()[2:] == [
         "          fix: Rename the volume on pve02:",
         f"            {long}",
         "          Then check:",
@@ -150,7 +150,7 @@ def test_each_command_of_a_fix_is_on_one_line_of_its_own() -> None:
         ("first: fab run.list, then wait", "first: fab run.list, then wait"),
     ],
 )
-def test_command_that_ends_a_hint_is_on_its_own_line(
+def test_command_at_the_end_of_an_error_hint_is_printed_on_its_own_line(
     capsys: pytest.CaptureFixture[str], hint: str, printed: str
 ) -> None:
     print_error("failed", hint)

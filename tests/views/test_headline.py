@@ -1,4 +1,4 @@
-"""How things stand by a report, in a line, and the one thing to do next."""
+"""Test a report's one-line headline and the next step that the report recommends."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from pvefleet.views.headline import headline, next_step
 from tests.support.presented import present
 from tests.support.world import World
 
-WELL = ClusterReport(
+HEALTHY = ClusterReport(
     cluster="lab", taken_at="now", here="", nodes_total=3, nodes_read=3, findings=(), exit_code=ExitCode.OK
 )
 
 
-def first(report: ClusterReport, width: int = 200) -> str:
+def render_headline(report: ClusterReport, width: int = 200) -> str:
     out = io.StringIO()
     head = headline(report)
     assert head is not None
@@ -32,9 +32,9 @@ def first(report: ClusterReport, width: int = 200) -> str:
     return out.getvalue().rstrip("\n")
 
 
-def last(findings: list[Finding], width: int = 200) -> str:
+def render_next_step(findings: list[Finding], width: int = 200) -> str:
     out = io.StringIO()
-    head = headline(replace(WELL, findings=tuple(findings)))
+    head = headline(replace(HEALTHY, findings=tuple(findings)))
     assert head is not None
     print_next(head, console(out, width))
     return out.getvalue()
@@ -50,55 +50,60 @@ def down(*names: str) -> tuple[Finding, ...]:
     )
 
 
-def test_the_worst_thing_and_how_many_others() -> None:
+def test_headline_shows_the_most_severe_finding_and_counts_the_others() -> None:
     split = kind_by_code("QUO-E-0002").finding("lab", "the nodes see two parts")
     note = kind_by_code("PRE-I-0001").finding("pve01", "logins on pve01 depend on pmxcfs")
-    report = replace(WELL, exit_code=ExitCode.CRITICAL)
+    report = replace(HEALTHY, exit_code=ExitCode.CRITICAL)
 
-    assert first(replace(report, findings=(*down("pve02"), note))) == (
+    assert render_headline(replace(report, findings=(*down("pve02"), note))) == (
         "CRITICAL  lab: pve02 is down: no answer, and no peer sees it"
     )
-    assert first(replace(report, findings=(*down("pve02", "pve03"), split, note))) == (
+    assert render_headline(replace(report, findings=(*down("pve02", "pve03"), split, note))) == (
         "CRITICAL  lab: pve02, pve03: node is down, and 1 more"
     )
-    assert first(replace(report, findings=down("a", "b", "c", "d"))).startswith(
+    assert render_headline(replace(report, findings=down("a", "b", "c", "d"))).startswith(
         "CRITICAL  lab: a, b and 2 more: node is down"
     )
 
 
-def test_on_a_narrow_terminal_it_is_one_line_that_still_counts_the_others() -> None:
+def test_headline_is_shortened_to_one_line_on_a_narrow_terminal_and_keeps_the_count() -> None:
     unclear = kind_by_code("OUT-E-0001").finding(
         "pve01", "the output of corosync-quorumtool -s -p on pve01 was not understood"
     )
-    report = replace(WELL, findings=(*down("pve02"), unclear))
+    report = replace(HEALTHY, findings=(*down("pve02"), unclear))
 
-    assert first(report, 60) == "CRITICAL  lab: pve02 is down: no answer, and 1 more"
-    assert first(report, 44) == "CRITICAL  lab: pve02 is down, and 1 more"
-    assert first(report, 30) == "CRITICAL  lab: pv…, and 1 more"
-    assert first(replace(WELL, findings=(unclear,)), 70) == "CRITICAL  lab: pve01: output could not be parsed"
-
-
-def test_all_is_well_only_where_all_was_seen() -> None:
-    assert first(WELL) == "OK  lab: 3 of 3 nodes, no problems found"
+    assert render_headline(report, 60) == "CRITICAL  lab: pve02 is down: no answer, and 1 more"
+    assert render_headline(report, 44) == "CRITICAL  lab: pve02 is down, and 1 more"
+    assert render_headline(report, 30) == "CRITICAL  lab: pv…, and 1 more"
     assert (
-        first(status_report(World(3).facts())) == "OK  lab: 3 of 3 nodes, quorate, no problems found with basic checks"
+        render_headline(replace(HEALTHY, findings=(unclear,)), 70) == "CRITICAL  lab: pve01: output could not be parsed"
     )
-    assert first(links_report(World(3).facts())) == "OK  lab: 3 of 3 nodes, no problems found with links"
-    assert first(replace(WELL, nodes_read=2)) == "UNKNOWN  lab: only 2 of 3 nodes checked: no problems found"
-    assert first(replace(WELL, here="pve01", nodes_read=1)) == (
+
+
+def test_headline_is_ok_only_when_every_node_was_checked_and_all_output_parsed() -> None:
+    assert render_headline(HEALTHY) == "OK  lab: 3 of 3 nodes, no problems found"
+    assert (
+        render_headline(status_report(World(3).facts()))
+        == "OK  lab: 3 of 3 nodes, quorate, no problems found with basic checks"
+    )
+    assert render_headline(links_report(World(3).facts())) == "OK  lab: 3 of 3 nodes, no problems found with links"
+    assert (
+        render_headline(replace(HEALTHY, nodes_read=2)) == "UNKNOWN  lab: only 2 of 3 nodes checked: no problems found"
+    )
+    assert render_headline(replace(HEALTHY, here="pve01", nodes_read=1)) == (
         "UNKNOWN  lab: only the local node pve01 was checked: no problems found"
     )
-    assert first(replace(WELL, exit_code=ExitCode.NOT_UNDERSTOOD)).startswith(
+    assert render_headline(replace(HEALTHY, exit_code=ExitCode.NOT_UNDERSTOOD)).startswith(
         "UNKNOWN  lab: some command output could not be parsed"
     )
 
 
-def test_a_cluster_of_which_nothing_was_read_is_neither_well_nor_down() -> None:
+def test_headline_is_unknown_when_no_node_could_be_read() -> None:
     world = World(3)
     for name in list(world.nodes):
         world.kill(name)
 
-    assert first(status_report(world.facts())) == "UNKNOWN  lab: no node could be read (0 of 3)"
+    assert render_headline(status_report(world.facts())) == "UNKNOWN  lab: no node could be read (0 of 3)"
 
 
 @pytest.mark.parametrize(
@@ -134,11 +139,11 @@ def test_a_cluster_of_which_nothing_was_read_is_neither_well_nor_down() -> None:
         ((remark("No action is needed"),), ""),
     ],
 )
-def test_the_first_command_of_a_fix_is_next(fix: Fix, expected: str) -> None:
+def test_recommended_next_step_is_the_first_command_of_the_findings_fix(fix: Fix, expected: str) -> None:
     assert fix_text(next_step([finding(fix)])) == expected
 
 
-def test_where_the_worst_has_no_fix_that_of_the_one_behind_it_is_next() -> None:
+def test_next_step_comes_from_a_less_severe_finding_when_the_worst_has_no_command() -> None:
     other = replace(
         finding((pvefleet_step("", "pvefleet cluster.links"),)), code="LNK-W-0001", severity=Severity.WARNING
     )
@@ -146,18 +151,18 @@ def test_where_the_worst_has_no_fix_that_of_the_one_behind_it_is_next() -> None:
     assert fix_text(next_step([finding((remark("No action is needed"),)), other])) == "fab cluster.links"
 
 
-def test_next_command_is_never_broken_across_lines() -> None:
+def test_recommended_next_command_is_never_wrapped_across_lines() -> None:
     options = " ".join(f"--set interface.{link}.knet_ping_timeout=2000" for link in range(3))
 
     set_totem = pvefleet_step("", f"pvefleet cluster.set-totem {options}")
 
-    assert last([finding((set_totem,))], 40) == f"next: fab cluster.set-totem {options}\n"
-    assert last(
+    assert render_next_step([finding((set_totem,))], 40) == f"next: fab cluster.set-totem {options}\n"
+    assert render_next_step(
         [finding((native_step("Read the log on {subject}", "journalctl -u corosync -n 50", node="{subject}"),))], 40
     ) == ("next: on pve02:\n      journalctl -u corosync -n 50\n")
 
 
-def test_a_report_begins_and_ends_with_them() -> None:
+def test_status_report_begins_with_the_headline_and_ends_with_the_next_step() -> None:
     world = World(3)
     world.kill("pve02")
     out = io.StringIO()

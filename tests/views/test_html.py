@@ -1,4 +1,4 @@
-"""Pages ask no server for anything, and whatever somebody has called a thing stays text there."""
+"""Test the HTML reports. They load no external resources and escape all untrusted text."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def of_status() -> str:
 
 def of_drill() -> str:
     report = predict_recovery(with_a_dead_node().facts(*DRILL_SECTIONS), "", Objectives(300), {})
-    return drill_page(replace(report, guests=tuple(replace(one, name=HOSTILE) for one in report.guests)))
+    return drill_page(replace(report, guests=tuple(replace(guest, name=HOSTILE) for guest in report.guests)))
 
 
 def of_run() -> str:
@@ -72,22 +72,22 @@ def of_paper() -> str:
     return paper_page(PaperReport(HOSTILE, "", (NodeAddresses(HOSTILE, "", (), ""),), (copy,), ()))
 
 
-@pytest.mark.parametrize("made", [of_status, of_drill, of_run, of_paper])
-def test_text_stays_text(made: Callable[[], str]) -> None:
-    page = Page(made())
+@pytest.mark.parametrize("render_page", [of_status, of_drill, of_run, of_paper])
+def test_html_pages_escape_hostile_text_and_reference_no_external_resource(render_page: Callable[[], str]) -> None:
+    page = Page(render_page())
 
     assert HOSTILE in page.text
     assert page.addresses == ["data:,"]
     assert not {"script", "img"} & set(page.tags)
 
 
-def test_a_picture_in_a_runbook_is_not_fetched() -> None:
+def test_image_in_a_runbook_is_not_embedded_in_the_printable_html_page() -> None:
     copy = filled(written("## a\n![plan](https://x.invalid/plan.png)\n"))
 
     assert "img" not in Page(paper_page(PaperReport("lab", "", (), (copy,), ()))).tags
 
 
-def test_the_map_has_every_link_between_every_two_nodes() -> None:
+def test_status_page_map_draws_every_corosync_link_between_each_pair_of_nodes() -> None:
     page = Page(of_status())
 
     assert page.tags.count("line") == 6
@@ -95,18 +95,18 @@ def test_the_map_has_every_link_between_every_two_nodes() -> None:
     assert "link 0, pve01 and pve02: down" in page.text
 
 
-@pytest.mark.parametrize("made", [of_status, of_drill])
-def test_the_verdict_and_the_findings_precede_every_table(made: Callable[[], str]) -> None:
-    html = made()
+@pytest.mark.parametrize("render_page", [of_status, of_drill])
+def test_html_page_shows_the_verdict_and_the_findings_before_any_table(render_page: Callable[[], str]) -> None:
+    html = render_page()
 
     assert html.index('class="verdict') < html.index("<h2>Findings") < html.index("<table")
 
 
-def test_the_commands_of_a_fix_are_set_as_code() -> None:
+def test_status_page_formats_the_commands_of_a_fix_as_code() -> None:
     assert "<pre><code>fab node.evidence pve02</code></pre>" in of_status()
 
 
-def test_the_status_page_has_every_line_and_cell_of_the_terminal() -> None:
+def test_status_page_has_every_line_and_table_cell_of_the_terminal_output() -> None:
     report = status_report(assemble(load(RECORDINGS / "pve02-dead", frozenset({GUESTS}))))
     columns, rows = node_table(report.nodes, detailed=True, qdevice=report.qdevice)
     lines = {title: text.plain for title, text in status_lines(report)}
@@ -128,7 +128,7 @@ def replicated(vmid: int, age: int) -> GuestDrill:
     return GuestDrill(vmid, "", "pve01", DrillMethod.FAILOVER, "pve02", moment=1, age_seconds=age, recovery_seconds=30)
 
 
-def test_the_drill_lists_unprotected_guests_first_and_with_a_full_bar() -> None:
+def test_drill_page_lists_unprotected_guests_first_and_with_a_full_bar() -> None:
     first, second = drill_rows(replicated(100, 60), GuestDrill(101, "", "pve01", DrillMethod.NONE))
 
     assert first.startswith('<tbody class="guest bad">\n<tr><td><strong>101')
@@ -137,40 +137,40 @@ def test_the_drill_lists_unprotected_guests_first_and_with_a_full_bar() -> None:
 
 
 @pytest.mark.parametrize(("age", "style", "width"), [(60, "good", 5.0), (900, "warn", 75.0), (86400, "bad", 100.0)])
-def test_the_drill_draws_an_age_against_the_objective_in_the_middle(age: int, style: str, width: float) -> None:
+def test_drill_page_scales_the_replica_age_bar_with_the_rpo_at_its_midpoint(age: int, style: str, width: float) -> None:
     (row,) = drill_rows(replicated(100, age))
 
     assert f'class="{style}" style="left: 0.0%; width: {width}%"' in row
 
 
-def test_the_drill_draws_no_bar_without_an_objective() -> None:
+def test_drill_page_draws_no_replica_age_bar_without_an_rpo() -> None:
     (row,) = drill_rows(replicated(100, 60), rpo=None)
 
     assert "track" not in row
 
 
-def timeline(*spells: QuorumPeriod) -> str:
+def timeline(*periods: QuorumPeriod) -> str:
     run = RunReport("20260101-000000-abcd", "lab", "node.reboot", RunState.DONE, "root@pc", "", ())
     step = Span("a", "reboot pve03", 0, 55, 97, "done", "after 39 s")
-    quorum = tuple(NodeQuorum(name, spells) for name in ("pve01", "pve02", "pve03"))
+    quorum = tuple(NodeQuorum(name, periods) for name in ("pve01", "pve02", "pve03"))
     return timeline_page(TimelineReport(cluster="lab", run=run, seconds=100, spans=(step,), quorum=quorum))
 
 
-def test_a_step_has_one_duration() -> None:
+def test_timeline_page_shows_a_single_duration_for_each_step() -> None:
     (row,) = re.findall(r"<tr><td>reboot pve03.*?</tr>", timeline(), re.DOTALL)
 
     assert re.findall(r"\d+ s", Page(row).text) == ["42 s"]
 
 
-def test_a_missing_member_has_another_color_than_a_complete_membership() -> None:
+def test_timeline_page_colors_an_incomplete_membership_as_a_warning() -> None:
     html = timeline(QuorumPeriod(0, True, 3), QuorumPeriod(10, True, 2))
 
     assert '<span class="good">quorate, 3 members' in html
     assert '<span class="warn">quorate, 2 members' in html
 
 
-def test_a_timeline_has_each_attempt_with_its_gate() -> None:
-    said = (
+def test_timeline_has_one_span_per_step_attempt_including_its_gate_time() -> None:
+    events = (
         (0, "", "taken"),
         (2, "a", "refused"),
         (9, "", "taken"),
@@ -178,23 +178,29 @@ def test_a_timeline_has_each_attempt_with_its_gate() -> None:
         (15, "a", "done"),
         (16, "b", "intent"),
     )
-    entries = [Entry(1, 1, f"2026-01-01T00:00:{at:02}Z", step, phase, "") for at, step, phase in said]
+    entries = [Entry(1, 1, f"2026-01-01T00:00:{at:02}Z", step, phase, "") for at, step, phase in events]
 
     found = step_spans(entries, {}, unix_time(entries[0].at))
 
-    assert [(one.begun, one.acted, one.ended, one.phase) for one in found] == [
+    assert [(span.begun, span.acted, span.ended, span.phase) for span in found] == [
         (0, None, 2, "refused"),
         (9, 11, 15, "done"),
         (15, 16, 16, "intent"),
     ]
 
 
-def test_a_node_that_has_lost_its_power_is_not_shown_with_quorum() -> None:
-    whole = ("This node is within the primary component", "[QUORUM] Members[3]: 1 2 3")
-    said = [(50, whole), (110, ["starting up"]), (112, whole), (120, ["exiting normally"]), (125, ["starting up"])]
-    journal = "\n".join(reversed([f"{at}.1 pve03 corosync[1]: {line}" for at, lines in said for line in lines]))
+def test_quorum_timeline_shows_no_quorum_for_a_node_that_lost_power() -> None:
+    quorate_lines = ("This node is within the primary component", "[QUORUM] Members[3]: 1 2 3")
+    messages = [
+        (50, quorate_lines),
+        (110, ["starting up"]),
+        (112, quorate_lines),
+        (120, ["exiting normally"]),
+        (125, ["starting up"]),
+    ]
+    journal = "\n".join(reversed([f"{at}.1 pve03 corosync[1]: {line}" for at, lines in messages for line in lines]))
 
-    assert [(one.since, one.quorate, one.members) for one in quorum_periods(journal, 100)] == [
+    assert [(period.since, period.quorate, period.members) for period in quorum_periods(journal, 100)] == [
         (0, None, None),
         (10, False, 1),
         (12, True, 3),

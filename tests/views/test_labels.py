@@ -1,4 +1,4 @@
-"""Text that follows a label."""
+"""Test the layout of text that is printed after a label."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pvefleet.views.console import print_labeled
 
 
 @pytest.mark.parametrize("length", [65, 120])
-def test_a_long_label_gets_its_own_unbroken_line(length: int) -> None:
+def test_long_label_is_printed_unwrapped_on_its_own_line_above_its_text(length: int) -> None:
     output, label = io.StringIO(), f"backup = /{'a' * length}:"
 
     print_labeled(f"{label} ", "bold", Text("the file from cluster.backup"), Console(file=output, width=80))

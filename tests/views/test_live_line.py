@@ -1,4 +1,4 @@
-"""The line that says what is waited for: there in time, gone without a trace, and never in anybody's way."""
+"""Test the live status line on a terminal: it appears promptly, is erased completely, and never disturbs other I/O."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 class Clock:
-    """It stands at *now*."""
+    """A fake clock that returns the value of *now*."""
 
     now = 0.0
 
@@ -33,59 +33,59 @@ class Clock:
         return self.now
 
 
-def text(seconds: float, room: int) -> str:
-    return f"waiting, {seconds:g} s"[:room]
+def waiting_text(seconds: float, width: int) -> str:
+    return f"waiting, {seconds:g} s"[:width]
 
 
-def test_it_says_what_is_so_now_and_leaves_no_trace() -> None:
+def test_live_line_updates_in_place_and_is_erased_when_the_wait_ends() -> None:
     clock = Clock()
-    with standard_error() as there:
+    with standard_error() as screen:
         present_note("before")
-        with live_line(text, clock):
-            assert there.shows("note  before", "waiting, 0 s")
+        with live_line(waiting_text, clock):
+            assert screen.shows("note  before", "waiting, 0 s")
             clock.now = 2
-            assert there.shows("note  before", "waiting, 2 s")
-        assert there.shows("note  before")
+            assert screen.shows("note  before", "waiting, 2 s")
+        assert screen.shows("note  before")
         present_note("after")
-        assert there.shows("note  before", "note  after")
+        assert screen.shows("note  before", "note  after")
 
 
-def test_what_is_done_at_once_has_none() -> None:
-    with standard_error() as there:
-        with live_line(text, Clock()):
+def test_live_line_is_not_drawn_for_an_operation_that_finishes_immediately() -> None:
+    with standard_error() as screen:
+        with live_line(waiting_text, Clock()):
             pass
         time.sleep(0.5)
         present_note("done")
 
-        assert there.has("done\r\n")
-        assert there.written == "note  done\r\n"
+        assert screen.has("done\r\n")
+        assert screen.written == "note  done\r\n"
 
 
-def test_what_is_told_meanwhile_stands_above_it() -> None:
-    with standard_error() as there, live_line(text, Clock()):
-        assert there.shows("waiting, 0 s")
+def test_note_printed_during_a_wait_appears_above_the_live_line() -> None:
+    with standard_error() as screen, live_line(waiting_text, Clock()):
+        assert screen.shows("waiting, 0 s")
         present_note("news")
-        assert there.shows("note  news", "waiting, 0 s")
+        assert screen.shows("note  news", "waiting, 0 s")
 
 
-def test_a_question_has_the_terminal_for_itself(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Until it is answered; the seconds begin anew then: whoever thinks is not waited for."""
+def test_live_line_is_hidden_during_a_prompt_and_restarts_its_timer_afterwards(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The timer restarts after the answer, because the operator's thinking time does not count as waiting."""
     clock = Clock()
-    with standard_error() as there, os.fdopen(os.dup(there.its)) as typed, live_line(text, clock):
+    with standard_error() as screen, os.fdopen(os.dup(screen.its)) as typed, live_line(waiting_text, clock):
         monkeypatch.setattr(sys, "stdin", typed)
-        assert there.shows("waiting, 0 s")
+        assert screen.shows("waiting, 0 s")
         answer = start_in_background(lambda: ask_yes("Do this?"))
-        assert there.shows("Do this? [y/N]")
+        assert screen.shows("Do this? [y/N]")
         clock.now = 60
         time.sleep(0.5)
-        assert there.shows("Do this? [y/N]", seconds=0)
-        there.type("y\n")
+        assert screen.shows("Do this? [y/N]", seconds=0)
+        screen.type("y\n")
         assert answer()
-        assert there.shows("Do this? [y/N] y", "waiting, 0 s")
+        assert screen.shows("Do this? [y/N] y", "waiting, 0 s")
 
 
-def test_a_secret_is_asked_for_on_a_line_of_its_own() -> None:
-    """In a process of its own: the question goes to the terminal that a process belongs to, if there is one."""
+def test_passphrase_prompt_gets_its_own_line_while_the_live_line_is_active() -> None:
+    """The test uses a subprocess, because the prompt goes to the controlling terminal if the process has one."""
     program = """
 import time
 from pvefleet.views.live_line import live_line
@@ -98,86 +98,88 @@ with live_line(lambda *_: "waiting", time.monotonic):
     time.sleep(1)
 print(len(secret))
 """
-    with terminal() as there:
-        asks = subprocess.Popen(
+    with terminal() as screen:
+        process = subprocess.Popen(
             [sys.executable, "-c", program],
             cwd=ROOT,
-            stdin=there.its,
-            stdout=there.its,
-            stderr=there.its,
+            stdin=screen.its,
+            stdout=screen.its,
+            stderr=screen.its,
             start_new_session=True,
         )
-        assert there.shows("waiting")
-        assert there.shows("Passphrase:")
+        assert screen.shows("waiting")
+        assert screen.shows("Passphrase:")
         time.sleep(0.5)
-        assert there.shows("Passphrase:", seconds=0)
-        there.type("four\n")
-        assert there.shows("Passphrase:", "waiting")
-        assert there.shows("Passphrase:", "4")
-        assert asks.wait(20) == 0
+        assert screen.shows("Passphrase:", seconds=0)
+        screen.type("four\n")
+        assert screen.shows("Passphrase:", "waiting")
+        assert screen.shows("Passphrase:", "4")
+        assert process.wait(20) == 0
 
 
-def test_another_program_that_asks_for_a_secret_is_let_alone() -> None:
-    with standard_error() as there:
-        before = termios.tcgetattr(there.its)
-        termios.tcsetattr(there.its, termios.TCSANOW, [*before[:3], before[3] & ~termios.ECHO, *before[4:]])
-        with live_line(text, Clock()):
+def test_live_line_is_not_drawn_while_another_program_has_disabled_terminal_echo() -> None:
+    with standard_error() as screen:
+        before = termios.tcgetattr(screen.its)
+        termios.tcsetattr(screen.its, termios.TCSANOW, [*before[:3], before[3] & ~termios.ECHO, *before[4:]])
+        with live_line(waiting_text, Clock()):
             time.sleep(0.8)
-            assert there.written == ""
-            termios.tcsetattr(there.its, termios.TCSANOW, before)
-            assert there.shows("waiting, 0 s")
+            assert screen.written == ""
+            termios.tcsetattr(screen.its, termios.TCSANOW, before)
+            assert screen.shows("waiting, 0 s")
 
 
-def test_a_terminal_that_stands_still_holds_nobody_up() -> None:
-    with standard_error() as there:
-        termios.tcflow(there.its, termios.TCOOFF)
-        with live_line(text, Clock()):
+def test_live_line_does_not_block_when_terminal_output_is_suspended() -> None:
+    with standard_error() as screen:
+        termios.tcflow(screen.its, termios.TCOOFF)
+        with live_line(waiting_text, Clock()):
             time.sleep(0.8)
-        termios.tcflow(there.its, termios.TCOON)
+        termios.tcflow(screen.its, termios.TCOON)
         present_note("done")
 
-        assert there.has("done\r\n")
-        assert there.written == "note  done\r\n"
+        assert screen.has("done\r\n")
+        assert screen.written == "note  done\r\n"
 
 
-def test_a_terminal_that_is_gone_is_no_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    ours, its = os.openpty()
-    with os.fdopen(its, "w") as file:
+def test_live_line_raises_no_error_when_the_terminal_is_closed(monkeypatch: pytest.MonkeyPatch) -> None:
+    master_fd, slave_fd = os.openpty()
+    with os.fdopen(slave_fd, "w") as file:
         monkeypatch.setattr(sys, "stderr", outlet(file, result=False))
-        with live_line(text, Clock()):
-            seen = os.read(ours, 100)
-            os.close(ours)
+        with live_line(waiting_text, Clock()):
+            output = os.read(master_fd, 100)
+            os.close(master_fd)
             time.sleep(0.3)
         present_note("nobody reads this")
         monkeypatch.undo()
 
-    assert b"waiting" in seen
+    assert b"waiting" in output
 
 
-def test_what_is_no_terminal_gets_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_live_line_writes_nothing_when_stderr_is_not_a_terminal(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     with (tmp_path / "log").open("w") as file:
         monkeypatch.setattr(sys, "stderr", outlet(file, result=False))
-        with live_line(text, Clock()):
+        with live_line(waiting_text, Clock()):
             time.sleep(0.5)
         monkeypatch.undo()
 
     assert (tmp_path / "log").read_text() == ""
 
 
-def test_a_text_that_fails_fails_nothing_else() -> None:
-    def fails(_seconds: float, _room: int) -> str:
+def test_exception_in_the_live_line_text_callback_does_not_affect_the_command() -> None:
+    def fails(_seconds: float, _width: int) -> str:
         raise KeyError
 
-    with standard_error() as there:
+    with standard_error() as screen:
         with live_line(fails, Clock()):
             time.sleep(0.5)
         present_note("done")
 
-        assert there.shows("note  done")
+        assert screen.shows("note  done")
 
 
-def test_line_is_cleared_before_standard_output_is_written_to_the_same_terminal() -> None:
-    with standard_error() as there, redirect_stdout(outlet(sys.stderr, result=True)), live_line(text, Clock()):
-        assert there.shows("waiting, 0 s")
+def test_live_line_is_cleared_before_stdout_is_written_to_the_same_terminal() -> None:
+    with standard_error() as screen, redirect_stdout(outlet(sys.stderr, result=True)), live_line(waiting_text, Clock()):
+        assert screen.shows("waiting, 0 s")
         print("Cluster  lab", flush=True)
-        assert there.shows("Cluster  lab", "waiting, 0 s")
+        assert screen.shows("Cluster  lab", "waiting, 0 s")

@@ -1,4 +1,4 @@
-"""A reader that leaves (head, less) is no error: no traceback, and the exit code that a shell knows."""
+"""Test that a reader that exits early, such as head or less, causes no traceback and the usual shell exit code."""
 
 from __future__ import annotations
 
@@ -14,28 +14,28 @@ from tests.support.waiting import HANGS
 ROOT = Path(__file__).resolve().parents[2]
 
 
-def read_by_nobody(*argv: str) -> tuple[int, str]:
+def run_with_closed_stdout(*argv: str) -> tuple[int, str]:
     reader, writer = os.pipe()
     os.close(reader)
     try:
-        ran = subprocess.run(
+        result = subprocess.run(
             argv, cwd=ROOT, stdout=writer, stderr=subprocess.PIPE, text=True, timeout=HANGS, check=False
         )
     finally:
         os.close(writer)
-    return ran.returncode, ran.stderr
+    return result.returncode, result.stderr
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("tool", ["fab", "inv"])
 @pytest.mark.parametrize(("asked", "code"), [("--list", 141), ("--help=cluster.status", 0)])
-def test_lists_and_help_end_without_a_traceback(tool: str, asked: str, code: int) -> None:
-    assert read_by_nobody(str(Path(sys.executable).with_name(tool)), asked) == (code, "")
+def test_task_list_and_help_print_no_traceback_when_stdout_is_a_closed_pipe(tool: str, asked: str, code: int) -> None:
+    assert run_with_closed_stdout(str(Path(sys.executable).with_name(tool)), asked) == (code, "")
 
 
-def test_another_pipe_that_closes_is_an_error_like_any() -> None:
+def test_broken_pipe_error_that_is_not_from_stdout_is_reported_as_an_error() -> None:
     program = "from pvefleet.views.pipes import quiet_on_a_closed_pipe as q; q(); raise BrokenPipeError('of a socket')"
-    ran = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=False)
+    result = subprocess.run([sys.executable, "-c", program], cwd=ROOT, capture_output=True, text=True, check=False)
 
-    assert ran.returncode == 1
-    assert "of a socket" in ran.stderr
+    assert result.returncode == 1
+    assert "of a socket" in result.stderr

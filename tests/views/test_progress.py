@@ -1,4 +1,4 @@
-"""The progress of a run: each step appears once, on a terminal and in a pipe."""
+"""Test the progress output of a run: each step appears once, on a terminal and in a pipe."""
 
 from __future__ import annotations
 
@@ -34,30 +34,30 @@ def drawn(monkeypatch: pytest.MonkeyPatch, *events: RunEvent) -> list[str]:
     monkeypatch.setattr(sys, "stderr", terminal)
     monkeypatch.setenv("COLUMNS", "80")
     monkeypatch.setenv("TERM", "xterm")
-    with progress(as_json=False) as tell:
+    with progress(as_json=False) as emit:
         for event in (RunEvent("begun", "r", "now", count=6), *events[:-1]):
-            tell(event)
+            emit(event)
         start = len(terminal.getvalue())
-        tell(events[-1])
+        emit(events[-1])
     plain = re.sub(r"\x1b\[[0-9;]*m", "", terminal.getvalue()[start:])
     lines = re.split(r"[\r\n]+", re.sub(r"\x1b\[[0-9;?]*[a-zA-Z]", "\r", plain))
     assert all(len(line) <= 80 for line in lines), lines
     return [re.sub("^[\u2800-\u28ff]", "", line).strip() for line in lines if line.strip()]
 
 
-def test_short_step_and_its_state_share_a_line(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_progress_shows_a_short_step_title_and_its_state_on_one_line(monkeypatch: pytest.MonkeyPatch) -> None:
     lines = drawn(monkeypatch, waiting("disarm HA", "HA is disarming"))
 
     assert lines[-1] == "[1/6] disarm HA: HA is disarming (timeout in 4h)"
 
 
-def test_long_title_is_shown_in_full_above_its_state(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_progress_shows_a_long_step_title_in_full_above_its_state(monkeypatch: pytest.MonkeyPatch) -> None:
     lines = drawn(monkeypatch, waiting(TITLE, "HA is disarming"))
 
     assert lines[-2:] == [f"[1/6] {TITLE}", "HA is disarming (timeout in 4h)"]
 
 
-def test_finished_step_leaves_the_spinner(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_progress_prints_a_finished_step_and_removes_it_from_the_spinner_line(monkeypatch: pytest.MonkeyPatch) -> None:
     lines = drawn(monkeypatch, step("intent"), step("done"))
 
     assert "[1/6] done: stop VM 101" in lines
@@ -73,31 +73,31 @@ def test_finished_step_leaves_the_spinner(monkeypatch: pytest.MonkeyPatch) -> No
         (step("stuck", "the summary has this reason"), "[1/6] failed: stop VM 101"),
     ],
 )
-def test_piped_output_has_one_line_for_a_short_step(
+def test_piped_progress_output_has_one_line_for_a_short_step(
     capsys: pytest.CaptureFixture[str], result: RunEvent, line: str
 ) -> None:
-    with progress(as_json=False) as tell:
+    with progress(as_json=False) as emit:
         for event in (step("intent"), waiting("stop VM 101", "still running"), result):
-            tell(event)
+            emit(event)
 
     assert capsys.readouterr().err == f"{line}\n"
 
 
 @pytest.mark.clocked
-def test_piped_output_has_one_start_line_for_a_long_step(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_piped_progress_output_has_one_start_line_for_a_long_step(monkeypatch: pytest.MonkeyPatch) -> None:
     output = io.StringIO()
     monkeypatch.setattr(sys, "stderr", output)
     monkeypatch.setenv("COLUMNS", "80")
     monkeypatch.setattr("pvefleet.views.progress.LONG_STEP", 0.05)
 
-    with progress(as_json=False) as tell:
-        tell(waiting("stop VM 101", "ssh root@pve02 " * 20))
+    with progress(as_json=False) as emit:
+        emit(waiting("stop VM 101", "ssh root@pve02 " * 20))
         deadline = time.monotonic() + 15
         while not output.getvalue() and time.monotonic() < deadline:
             time.sleep(0.01)
-        tell(waiting("stop VM 101", "something else"))
+        emit(waiting("stop VM 101", "something else"))
         time.sleep(0.2)
-        tell(step("done"))
+        emit(step("done"))
 
     started, ended = output.getvalue().splitlines()
     assert started.startswith("[1/6] running: stop VM 101: ssh root@pve02")

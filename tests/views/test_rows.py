@@ -1,4 +1,4 @@
-"""Columns: what gives way on a narrow terminal, in which order, and what never does."""
+"""Test how table columns are truncated, hidden or wrapped on a narrow terminal, and in which order."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ NOTE = Column("NOTE", shrink_order=2, free_text=True)
 SOURCE = Column("FROM", shrink_order=3)
 
 
-def test_texts_stand_in_columns() -> None:
+def test_table_cells_are_aligned_left_or_right_in_columns() -> None:
     assert rows([NAMED, SIZE], 30, ("a", "1"), ("aa", "22")) == "NAME  SIZE\na        1\naa      22\n"
 
 
-def test_they_give_way_in_their_order_and_are_named_where_they_are_left_out() -> None:
+def test_table_columns_shrink_in_priority_order_and_hidden_columns_are_named() -> None:
     columns, line = [NAMED, SIZE, NOTE, SOURCE], ("a" * 10, "12345", "b" * 20, "c" * 12)
 
     assert rows(columns, 80, line).splitlines()[1] == f"{'a' * 10}  12345  {'b' * 20}  {'c' * 12}"
@@ -39,7 +39,7 @@ def test_they_give_way_in_their_order_and_are_named_where_they_are_left_out() ->
     assert rows(columns, 20, line).startswith(f"NAME        FROM\n{'a' * 10}  {'c' * 7}…\nhidden columns:")
 
 
-def test_what_is_left_out_leaves_its_room_to_the_most_important_that_went_before() -> None:
+def test_hiding_a_wide_table_column_makes_space_for_a_previously_hidden_column() -> None:
     columns = [
         NAMED,
         Column("ID", shrink_order=2, hide_if_cut=True),
@@ -51,7 +51,7 @@ def test_what_is_left_out_leaves_its_room_to_the_most_important_that_went_before
     )
 
 
-def test_what_never_gives_way_takes_several_lines() -> None:
+def test_table_column_that_cannot_shrink_wraps_over_several_lines() -> None:
     assert rows([NAMED, Column("NODE")], 16, ("a-name-of-many-words", "pve01")) == (
         "NAME       NODE\na-name-of  pve01\n-many-wor\nds\n"
     )
@@ -60,7 +60,7 @@ def test_what_never_gives_way_takes_several_lines() -> None:
     )
 
 
-def test_a_reason_goes_below_its_row_before_anything_more_important_is_lost() -> None:
+def test_narrow_table_moves_the_reason_below_its_row_before_hiding_other_columns() -> None:
     columns = [NAMED, SIZE, Column("WHY", shrink_order=2, below=True)]
     lines = ("a", "12", "no space left on device"), ("b", "3", "")
 
@@ -68,11 +68,11 @@ def test_a_reason_goes_below_its_row_before_anything_more_important_is_lost() ->
     assert rows(columns, 24, *lines) == "NAME  SIZE\na       12\n      no space left on\n      device\nb        3\n"
 
 
-def test_a_column_of_nothing_is_no_column_and_nothing_that_is_missed() -> None:
+def test_empty_table_column_is_omitted_and_not_reported_as_hidden() -> None:
     assert rows([NAMED, SIZE, NOTE], 10, ("a", "1", "-"), ("b", "2", "")) == "NAME  SIZE\na        1\nb        2\n"
 
 
-def test_all_columns_are_there_however_narrow_the_terminal_is_where_all_are_asked_for() -> None:
+def test_wide_option_shows_all_table_columns_regardless_of_terminal_width() -> None:
     line = ("a" * 30, "1", "b" * 30, "-")
 
     assert rows([NAMED, SIZE, NOTE, SOURCE], 20, line, wide=True) == (

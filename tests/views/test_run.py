@@ -1,4 +1,4 @@
-"""Runs of few steps and of many: what is listed, what is counted, what is told while they go on."""
+"""Test the output of plans, run summaries, run lists and progress, for runs with few and with many steps."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ from tests.support.presented import present
 SCHEMAS = Path(__file__).resolve().parents[2] / "docs" / "schemas"
 
 
-def plan(steps: int) -> str:
-    made = tuple(
+def render_plan(steps: int) -> str:
+    planned = tuple(
         PlannedStep(f"create/{n}", f"snapshot of VM {n}", (f"pve01: qm snapshot {n}",), 14400.0, n)
         for n in range(steps)
     )
-    return shown(PlanReport("lab", "snapshot.create", made, (), (), (), ""))
+    return shown(PlanReport("lab", "snapshot.create", planned, (), (), (), ""))
 
 
 def shown(report: PlanReport | RunReport, width: int = 100) -> str:
@@ -41,7 +41,7 @@ def shown(report: PlanReport | RunReport, width: int = 100) -> str:
     return "".join(f"{line.rstrip()}\n" for line in out.getvalue().splitlines())
 
 
-def ran(*phases: str, state: RunState = RunState.PARTLY) -> RunReport:
+def make_run_report(*phases: str, state: RunState = RunState.PARTLY) -> RunReport:
     steps = tuple(
         RunStep(f"create/{n}", f"VM {n}", phase, "it is locked" * (phase != "done"), "")
         for n, phase in enumerate(phases)
@@ -49,33 +49,33 @@ def ran(*phases: str, state: RunState = RunState.PARTLY) -> RunReport:
     return RunReport("r", "lab", "snapshot.create", state, "me", "now", steps, summary="take snapshots")
 
 
-def run(*phases: str, state: RunState = RunState.PARTLY) -> str:
-    return shown(ran(*phases, state=state))
+def render_run(*phases: str, state: RunState = RunState.PARTLY) -> str:
+    return shown(make_run_report(*phases, state=state))
 
 
-def test_the_list_of_runs_is_a_list_and_what_else_there_is_to_say_stands_beside_it(
+def test_run_list_json_is_an_array_and_its_notes_go_to_stderr(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     rows = tuple(RunRow(name, "cluster.set-totem", RunState.DONE, "me", "now", (4, 4), 0) for name in ("new", "old"))
 
     present(RunListReport("lab", rows, ("pve03: no answer",), (), all_unread=False), as_json=True)
 
-    said = capsys.readouterr()
-    document = json.loads(said.out)
-    assert [one["id"] for one in document] == ["new", "old"]
+    captured = capsys.readouterr()
+    document = json.loads(captured.out)
+    assert [row["id"] for row in document] == ["new", "old"]
     jsonschema.validate(document, json.loads((SCHEMAS / "run.list.json").read_text()))
-    assert said.err == "note  pve03: no answer\n"
+    assert captured.err == "note  pve03: no answer\n"
 
 
-def test_few_steps_are_shown_with_what_they_run_and_many_by_the_first_ones() -> None:
-    assert plan(3).count("qm snapshot") == 3
-    assert "(timeout 4h)" in plan(3)
-    many = plan(50)
+def test_short_plan_shows_every_command_and_a_long_plan_only_the_first() -> None:
+    assert render_plan(3).count("qm snapshot") == 3
+    assert "(timeout 4h)" in render_plan(3)
+    many = render_plan(50)
     assert many.count("snapshot of VM") == 50
     assert many.count("qm snapshot") == 1
 
 
-def test_what_several_nodes_run_is_said_once_and_long_steps_stay_below_their_number() -> None:
+def test_plan_shows_a_command_shared_by_nodes_once_and_indents_wrapped_lines() -> None:
     commands = ("pve01: corosync -t", "pve02: corosync -t", "pve03: corosync -t", "pve01: " + "x" * 30 + " " + "y" * 40)
     steps = (PlannedStep("stage", "stage version 2 and its fallback on every node: add link 1", commands, 5.0, 1),)
     report = PlanReport("lab", "cluster.add-link", steps, (), (), (), "", summary="add link 1", next_command="fab x")
@@ -91,7 +91,7 @@ def test_what_several_nodes_run_is_said_once_and_long_steps_stay_below_their_num
     ]
 
 
-def refused(*refusals: str) -> list[str]:
+def render_refusal(*refusals: str) -> list[str]:
     findings = tuple(
         kind_by_code(code).finding(subject, f"{subject} is armed")
         for code, _, subject in (refusal.partition(":") for refusal in refusals)
@@ -106,33 +106,33 @@ def refused(*refusals: str) -> list[str]:
 def test_refused_plan_names_what_blocks_it_once_and_how_to_accept_the_risk() -> None:
     risks = ("CHG-W-0001:pve01", "CHG-W-0001:pve02")
 
-    assert refused(*risks) == [
+    assert render_refusal(*risks) == [
         "Plan for lab: set token=5000",
         "refused: blocked by CHG-W-0001 (see above)",
         "to accept the risk, add: --accept CHG-W-0001=REASON",
         "next: fab cluster.status",
     ]
-    assert refused(*risks, "there is no such change") == [
+    assert render_refusal(*risks, "there is no such change") == [
         "Plan for lab: set token=5000",
         "refused: blocked by CHG-W-0001 (see above); there is no such change",
         "next: fab cluster.status",
     ]
 
 
-def test_a_step_that_cannot_begin_is_named_by_its_title() -> None:
-    assert refused("write/4: link 1 is down")[1:] == [
+def test_refused_plan_names_the_blocked_step_by_its_title() -> None:
+    assert render_refusal("write/4: link 1 is down")[1:] == [
         "refused: write corosync.conf: link 1 is down",
         "next: fab cluster.status",
     ]
 
 
-def test_writes_that_would_be_lost_are_given_up_one_by_one() -> None:
-    assert refused("JOB-E-0005:100-0", "JOB-E-0005:101-0")[-2] == (
+def test_refused_plan_requires_a_separate_accept_option_for_each_data_loss_finding() -> None:
+    assert render_refusal("JOB-E-0005:100-0", "JOB-E-0005:101-0")[-2] == (
         "to accept the risk, add: --accept JOB-E-0005:100-0=REASON --accept JOB-E-0005:101-0=REASON"
     )
 
 
-def test_where_nothing_has_to_be_done_the_plan_says_why_and_what_comes_next() -> None:
+def test_plan_with_nothing_to_do_gives_the_reason_and_the_next_command() -> None:
     report = PlanReport("lab", "guest.salvage", (), (), (), (), "pve02", idle="pve02 has no writes of its own")
 
     assert shown(report) == "Nothing to do on lab: pve02 has no writes of its own.\n"
@@ -141,12 +141,12 @@ def test_where_nothing_has_to_be_done_the_plan_says_why_and_what_comes_next() ->
     ]
 
 
-def in_full(report: RunReport) -> ShownRun:
+def as_shown_run(report: RunReport) -> ShownRun:
     return ShownRun(**{field.name: getattr(report, field.name) for field in fields(report)})
 
 
 FAILED_RUN = replace(
-    ran("done", "stuck", "waiting", state=RunState.STUCK),
+    make_run_report("done", "stuck", "waiting", state=RunState.STUCK),
     accepted=(TakenRisk("CHG-W-0001", "pve01", "planned"),),
     left=("disarm HA",),
     notes=("a backup is there",),
@@ -159,7 +159,7 @@ FAILED_RUN = replace(
 )
 
 
-def test_summary_has_the_outcome_and_what_is_left_but_no_steps() -> None:
+def test_run_summary_shows_the_outcome_and_remaining_work_but_no_step_list() -> None:
     assert shown(FAILED_RUN).splitlines() == [
         "failed midway: take snapshots (lab)",
         "run r  snapshot.create, duration 42 s",
@@ -172,7 +172,7 @@ def test_summary_has_the_outcome_and_what_is_left_but_no_steps() -> None:
 
 
 def test_run_show_adds_the_owner_the_steps_and_the_accepted_risks() -> None:
-    summary, lines = shown(FAILED_RUN).splitlines(), shown(in_full(FAILED_RUN)).splitlines()
+    summary, lines = shown(FAILED_RUN).splitlines(), shown(as_shown_run(FAILED_RUN)).splitlines()
 
     assert lines == [
         *summary[:2],
@@ -185,37 +185,39 @@ def test_run_show_adds_the_owner_the_steps_and_the_accepted_risks() -> None:
     ]
 
 
-def test_check_that_passes_at_once_is_done_and_not_already_done() -> None:
+def test_run_show_labels_a_check_that_passed_immediately_as_done_not_already_done() -> None:
     steps = (
         RunStep("start", "start VM 100", "already", "", ""),
         RunStep("verify", "verify that VM 100 is running", "already", "", "", check_only=True),
     )
 
-    assert shown(in_full(replace(ran(state=RunState.DONE), steps=steps))).splitlines()[3:5] == [
+    assert shown(as_shown_run(replace(make_run_report(state=RunState.DONE), steps=steps))).splitlines()[3:5] == [
         "   1. already done  start VM 100",
         "   2. done          verify that VM 100 is running",
     ]
 
 
-def test_a_run_that_is_through_and_has_no_next_command_says_so() -> None:
-    assert run("done", state=RunState.DONE).splitlines()[-1] == "Nothing is left to do."
-    assert run("done", state=RunState.UNDONE).splitlines()[-1] == "Nothing is left to do."
+def test_finished_run_without_a_next_command_reports_that_nothing_is_left_to_do() -> None:
+    assert render_run("done", state=RunState.DONE).splitlines()[-1] == "Nothing is left to do."
+    assert render_run("done", state=RunState.UNDONE).splitlines()[-1] == "Nothing is left to do."
 
 
 def test_run_that_leaves_changes_behind_does_not_claim_that_nothing_is_left() -> None:
-    partly_undone = replace(ran("done", state=RunState.UNDONE), notes=("these steps cannot be undone: VM 0",))
+    partly_undone = replace(
+        make_run_report("done", state=RunState.UNDONE), notes=("these steps cannot be undone: VM 0",)
+    )
 
-    assert "Nothing is left" not in run("done", "stuck", state=RunState.CLEANED)
+    assert "Nothing is left" not in render_run("done", "stuck", state=RunState.CLEANED)
     assert "Nothing is left" not in shown(partly_undone)
 
 
-def test_a_run_with_an_irreversible_step_is_not_called_undone() -> None:
-    report = replace(ran("done", state=RunState.UNDONE), not_undone=("delete/100",))
+def test_undo_of_a_run_with_an_irreversible_step_is_reported_as_not_fully_undone() -> None:
+    report = replace(make_run_report("done", state=RunState.UNDONE), not_undone=("delete/100",))
 
     assert shown(report).startswith("not fully undone: ")
 
 
-def test_impact_is_the_end_of_a_plan_of_any_length() -> None:
+def test_long_plan_ends_with_its_impact_or_with_the_confirmation_text_and_next_command() -> None:
     steps = tuple(PlannedStep(f"move/{vmid}", f"migrate VM {vmid}", (), 5.0, 0) for vmid in range(100, 200))
     impact = ("100 VMs migrate live.", "CT 200 is restarted.")
     report = PlanReport("lab", "node.drain", steps, (), (), (), "pve02", impact=impact)
@@ -224,10 +226,10 @@ def test_impact_is_the_end_of_a_plan_of_any_length() -> None:
     assert shown(replace(report, next_command="fab x")).splitlines()[-2:] == ["confirmation text: pve02", "next: fab x"]
 
 
-def test_a_list_of_runs_shows_all_that_are_open_and_the_newest_of_the_others() -> None:
+def test_run_list_shows_all_open_runs_and_only_the_newest_closed_runs() -> None:
     states = [RunState.DONE] * 30 + [RunState.STOPPED]
     rows = tuple(
-        RunRow(f"run-{at:02}", "snapshot.create", one, "me", "now", (1, 1), 0) for at, one in enumerate(states)
+        RunRow(f"run-{at:02}", "snapshot.create", state, "me", "now", (1, 1), 0) for at, state in enumerate(states)
     )
     out = io.StringIO()
 
@@ -238,8 +240,8 @@ def test_a_list_of_runs_shows_all_that_are_open_and_the_newest_of_the_others() -
     assert "and 15 older closed runs; --json shows all" in out.getvalue()
 
 
-def test_of_many_steps_those_that_went_well_are_counted() -> None:
-    few, many = run("done", "refused"), run(*["done"] * 40, "refused", "stuck")
+def test_summary_of_a_long_run_counts_successful_steps_and_lists_the_others() -> None:
+    few, many = render_run("done", "refused"), render_run(*["done"] * 40, "refused", "stuck")
 
     assert "steps:" not in few
     assert many.splitlines()[2:] == [
@@ -249,18 +251,18 @@ def test_of_many_steps_those_that_went_well_are_counted() -> None:
     ]
 
 
-def test_where_each_guest_is_a_matter_of_its_own_the_worst_stands_last() -> None:
+def test_summary_of_a_partly_successful_run_lists_failed_steps_after_refused_ones() -> None:
     def failed(text: str) -> list[str]:
         return [line.split()[2].rstrip(":") for line in text.splitlines() if line.startswith(("failed: V", "refused"))]
 
     phases = ("stuck", "done", "refused", "intent", "already", "done", "stuck")
 
-    assert failed(run(*phases)) == ["2", "0", "6"]
-    assert failed(run(*phases, state=RunState.STUCK)) == ["0", "2", "6"]
+    assert failed(render_run(*phases)) == ["2", "0", "6"]
+    assert failed(render_run(*phases, state=RunState.STUCK)) == ["0", "2", "6"]
 
 
 @pytest.mark.parametrize("failing", [False, True])
-def test_without_a_terminal_a_run_of_many_steps_tells_of_tenths_and_failures(failing: bool) -> None:
+def test_piped_progress_of_a_long_run_prints_each_tenth_and_every_failure(failing: bool) -> None:
     out = io.StringIO()
     bar = Bar(console(out, 100))
     bar(RunEvent("begun", "r", "now", title="snapshot.create", count=100, summary="take snapshots"))
@@ -278,7 +280,7 @@ def test_without_a_terminal_a_run_of_many_steps_tells_of_tenths_and_failures(fai
 
 
 @pytest.mark.clocked
-def test_about_how_long_the_rest_takes_is_said_once_a_part_is_through() -> None:
+def test_progress_bar_estimates_the_remaining_time_after_some_steps_have_finished() -> None:
     out = io.StringIO()
     bar = Bar(console(out, 100))
     bar(RunEvent("begun", "r", "now", count=30, summary="take snapshots"))
@@ -289,7 +291,7 @@ def test_about_how_long_the_rest_takes_is_said_once_a_part_is_through() -> None:
     assert re.fullmatch(r"3 of 30 steps, 0 running or queued, about \d+s left", out.getvalue().splitlines()[-1])
 
 
-def test_a_run_that_goes_on_counts_what_had_ended_before() -> None:
+def test_progress_bar_of_a_resumed_run_counts_the_steps_finished_earlier() -> None:
     out = io.StringIO()
     bar = Bar(console(out, 100))
     bar(RunEvent("begun", "r", "now", count=100, summary="take snapshots", over=98))

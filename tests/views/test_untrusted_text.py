@@ -1,4 +1,4 @@
-"""What others have written moves no cursor, sets no title, turns no line round and begins none, whatever prints it."""
+"""Test that no view lets untrusted text move the cursor, set the title, reverse the text direction or start a line."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ from pvefleet.views.prompt import ask_yes
 from pvefleet.views.untrusted_text import one_line, sanitized
 from tests.support.presented import present
 
-ODD = "a\x1b[2Jb\x1b]0;t\x07c\u2028d\u202ee\x9bf\rg\x85h\ni\ud800j\tk"
+UNSAFE = "a\x1b[2Jb\x1b]0;t\x07c\u2028d\u202ee\x9bf\rg\x85h\ni\ud800j\tk"
 PLAIN = "a [2Jb ]0;t c d e f g h i j k"
-"""The same with a blank for each sign that is not shown."""
+"""`UNSAFE` with a space in place of each unprintable character."""
 
 
 def runs(text: str) -> RunListReport:
@@ -72,9 +72,9 @@ def check(text: str) -> CheckReport:
 
 
 @pytest.mark.parametrize("build", [runs, run, plan, logs, check])
-def test_a_report_reads_as_if_the_signs_were_blanks(build: Any) -> None:
+def test_text_reports_print_control_characters_as_spaces(build: Any) -> None:
     printed = []
-    for text in (ODD, PLAIN):
+    for text in (UNSAFE, PLAIN):
         out = io.StringIO()
         present(build(text), as_json=False, out=out)
         printed.append(out.getvalue())
@@ -83,19 +83,19 @@ def test_a_report_reads_as_if_the_signs_were_blanks(build: Any) -> None:
     assert PLAIN in printed[0]
 
 
-def test_json_keeps_it() -> None:
+def test_json_output_preserves_control_characters_as_escape_sequences() -> None:
     out = io.TextIOWrapper(io.BytesIO(), encoding="utf-8")
-    present(logs(ODD), as_json=True, out=out)
+    present(logs(UNSAFE), as_json=True, out=out)
     out.seek(0)
 
     text = out.read()
-    assert json.loads(text)["lines"][0]["message"] == ODD
+    assert json.loads(text)["lines"][0]["message"] == UNSAFE
     assert "\x1b" not in text
 
 
-def test_what_a_command_prints_keeps_its_lines_and_columns() -> None:
-    """A form feed or a line separator begins no line that its node has not begun."""
-    row = Execution("pve01", "", 0, "a\tb\r\nabc\td\n\x1b[2Je\u2028\x0cf\n50%\r60%\n", ODD, "", "", 1)
+def test_remote_command_output_keeps_its_lines_and_tab_stops_when_sanitized() -> None:
+    """A form feed or a Unicode line separator in the node's output does not start a new line."""
+    row = Execution("pve01", "", 0, "a\tb\r\nabc\td\n\x1b[2Je\u2028\x0cf\n50%\r60%\n", UNSAFE, "", "", 1)
     out = io.StringIO()
 
     present(ExecReport("x", (row,), ExitCode.OK), as_json=False, out=out)
@@ -105,24 +105,24 @@ def test_what_a_command_prints_keeps_its_lines_and_columns() -> None:
 
 
 @pytest.mark.clocked
-def test_progress_errors_notes_and_questions(monkeypatch: pytest.MonkeyPatch) -> None:
-    said = io.StringIO()
-    monkeypatch.setattr(sys, "stderr", said)
+def test_progress_errors_notes_and_prompts_print_control_characters_as_spaces(monkeypatch: pytest.MonkeyPatch) -> None:
+    stderr = io.StringIO()
+    monkeypatch.setattr(sys, "stderr", stderr)
     monkeypatch.setattr(sys, "stdin", io.StringIO("y\n"))
     monkeypatch.setattr("pvefleet.views.progress.LONG_STEP", 0.0)
 
-    with progress(as_json=False) as tell:
-        tell(RunEvent("begun", "r", "now", title=ODD, count=1))
-        tell(RunEvent("step", "r", "now", "a", ODD, phase="done", why=ODD, number=1, count=1))
-        tell(RunEvent("waiting", "r", "now", "a", ODD, why=ODD, number=1, count=1))
+    with progress(as_json=False) as emit:
+        emit(RunEvent("begun", "r", "now", title=UNSAFE, count=1))
+        emit(RunEvent("step", "r", "now", "a", UNSAFE, phase="done", why=UNSAFE, number=1, count=1))
+        emit(RunEvent("waiting", "r", "now", "a", UNSAFE, why=UNSAFE, number=1, count=1))
         deadline = time.monotonic() + 15
-        while "running" not in said.getvalue() and time.monotonic() < deadline:
+        while "running" not in stderr.getvalue() and time.monotonic() < deadline:
             time.sleep(0.01)
-    print_error(ODD, ODD)
-    present_note(ODD)
-    assert ask_yes(ODD)
+    print_error(UNSAFE, UNSAFE)
+    present_note(UNSAFE)
+    assert ask_yes(UNSAFE)
 
-    assert said.getvalue() == (
+    assert stderr.getvalue() == (
         "run r started\n"
         f"[1/1] done: {PLAIN}, {PLAIN}\n"
         f"[1/1] running: {PLAIN}: {PLAIN}\n"
@@ -141,17 +141,17 @@ class Sample:
     named: Any = None
 
 
-def test_only_text_is_changed_and_what_is_clean_is_not_copied() -> None:
+def test_sanitized_changes_only_strings_and_returns_a_clean_object_uncopied() -> None:
     clean = Sample("é", 1.5, several=(Sample("b"), None))
-    odd = replace(clean, several=(Sample("b\n"), None), named={"c\n": ["d\n"]})
+    unsafe = replace(clean, several=(Sample("b\n"), None), named={"c\n": ["d\n"]})
 
     assert sanitized(clean) is clean
-    assert sanitized(odd) == replace(clean, several=(Sample("b "), None), named={"c ": ["d "]})
+    assert sanitized(unsafe) == replace(clean, several=(Sample("b "), None), named={"c ": ["d "]})
     assert one_line("") == ""
 
 
 @pytest.mark.parametrize("name", ["tank/vm 1", "x; reboot", "it's", "a\nreboot"])
-def test_a_name_is_one_word_of_the_command_to_paste(name: str) -> None:
+def test_suggested_accept_option_quotes_an_untrusted_name_as_one_shell_argument(name: str) -> None:
     found = kind_by_code("FOV-W-0020").finding(name, "a volume is there")
     refused = PlanReport("c", "p", (), (found,), (), (f"FOV-W-0020:{name}",), "")
     out = io.StringIO()
@@ -178,9 +178,9 @@ print_error(text, text)
 
 @pytest.mark.slow
 @pytest.mark.parametrize("encoding", ["ascii", "latin-1", "utf-8"])
-def test_what_a_terminal_has_no_sign_for_is_replaced(encoding: str) -> None:
+def test_characters_missing_from_the_terminal_encoding_are_replaced_without_a_crash(encoding: str) -> None:
     for options in ((), ("json",)):
-        ran = subprocess.run(
+        result = subprocess.run(
             [sys.executable, "-c", _SHOWING, *options],
             cwd=Path(__file__).resolve().parents[2],
             env={"PYTHONIOENCODING": encoding},
@@ -188,11 +188,11 @@ def test_what_a_terminal_has_no_sign_for_is_replaced(encoding: str) -> None:
             check=False,
         )
 
-        assert ran.returncode == 0, ran.stderr
-        assert b"Traceback" not in ran.stderr
-        assert ran.stderr.count(b"caf") == 2
-        said = ran.stdout.decode(encoding)
+        assert result.returncode == 0, result.stderr
+        assert b"Traceback" not in result.stderr
+        assert result.stderr.count(b"caf") == 2
+        output = result.stdout.decode(encoding)
         if options:
-            assert json.loads(said)["lines"][0]["message"] == "café 😀 \ud800"
+            assert json.loads(output)["lines"][0]["message"] == "café 😀 \ud800"
         else:
-            assert "café 😀".encode(encoding, "replace").decode(encoding) in said
+            assert "café 😀".encode(encoding, "replace").decode(encoding) in output

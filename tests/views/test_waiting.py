@@ -1,4 +1,4 @@
-"""Who has responded and who is waited for, on one line however many they are."""
+"""Test the waiting line, which shows on one line which nodes have responded and which are still awaited."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def line(
 
 
 @pytest.mark.parametrize(
-    ("asked", "answered", "awaited", "says"),
+    ("asked", "answered", "awaited", "expected"),
     [
         (3, ["pve01", "pve03"], ["pve02"], "pve01, pve03 responded; waiting for pve02 (3 s)"),
         (2, [], PVE[:2], "waiting for pve01, pve02 (3 s)"),
@@ -29,33 +29,33 @@ def line(
         (32, [], PVE, "waiting for pve01, pve02 and 30 more (3 s)"),
     ],
 )
-def test_few_are_told_by_name_and_many_by_number(
-    asked: int, answered: list[str], awaited: list[str], says: str
+def test_waiting_line_names_a_few_nodes_and_counts_many(
+    asked: int, answered: list[str], awaited: list[str], expected: str
 ) -> None:
-    assert line(asked, answered, awaited) == says
+    assert line(asked, answered, awaited) == expected
 
 
-def test_who_may_be_down_is_looked_for_once_all_others_have_answered() -> None:
+def test_waiting_line_mentions_probed_nodes_only_after_all_others_have_responded() -> None:
     assert line(2, ["pve01"], ["pve02"], sought=["pve03"]) == "pve01 responded; waiting for pve02 (3 s)"
     assert line(2, PVE[:2], [], sought=["pve03"]) == ("pve01, pve02 responded; probing pve03 for signs of life (3 s)")
 
 
-def test_long_names_give_way_to_numbers_and_the_line_never_wraps() -> None:
+def test_waiting_line_replaces_long_node_names_with_counts_and_never_wraps() -> None:
     names = [f"hypervisor-{number}.rack-b.example" for number in range(4)]
 
     assert line(4, names[:1], names[1:]) == "1 of 4 responded; waiting for 3 nodes (3 s)"
     assert line(4, names[:1], names[1:], room=31) == "1 of 4 responded; waiting for 3"
 
 
-def test_the_time_is_told_from_the_first_second_on() -> None:
-    told = [
+def test_waiting_line_shows_the_elapsed_time_only_after_the_first_second() -> None:
+    lines = [
         waiting_line(asked=1, answered=(), awaited=["pve01"], probed=(), seconds=seconds, width=79)
         for seconds in (0.6, 1.2, 700)
     ]
-    assert told == ["waiting for pve01", "waiting for pve01 (1 s)", "waiting for pve01 (11m)"]
+    assert lines == ["waiting for pve01", "waiting for pve01 (1 s)", "waiting for pve01 (11m)"]
 
 
-def test_a_busy_node_is_shown_with_its_extended_timeout() -> None:
+def test_waiting_line_shows_a_busy_node_with_its_extended_timeout() -> None:
     shown = waiting_line(
         asked=3, answered=["pve01"], awaited=PVE[1:3], probed=[], busy=[("pve02", 42.5)], seconds=9.0, width=100
     )

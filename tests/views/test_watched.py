@@ -1,4 +1,4 @@
-"""A report that is watched: its first and its last line stay on the screen, and what has changed has a sign."""
+"""Test the screen of a watched report: its first and last lines stay visible, and changed lines are marked."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ def screen(rows: int, marks: list[bool] | None = None, *, newest_last: bool = Fa
     return fit_to_screen(REPORT, marks or [False] * len(REPORT), rows=rows, columns=columns, newest_last=newest_last)
 
 
-def test_what_fits_is_shown_whole() -> None:
+def test_watch_screen_shows_the_complete_report_when_it_fits() -> None:
     assert screen(23) == [f"  {line}" for line in REPORT]
 
 
-def test_the_middle_gives_way_and_is_counted() -> None:
+def test_watch_screen_replaces_middle_lines_with_a_count_when_the_report_is_too_tall() -> None:
     assert screen(6) == ["  OK  lab", "  ", "  row 0", "  row 1", "  ... 18 more lines", "  next: x"]
     assert screen(6, newest_last=True) == [
         "  OK  lab",
@@ -25,21 +25,23 @@ def test_the_middle_gives_way_and_is_counted() -> None:
         "  row 19",
         "  next: x",
     ]
-    assert screen(2) == ["  OK  lab", "  ... 21 more lines", "  next: x"], "the two say it even where nothing else can"
+    assert screen(2) == ["  OK  lab", "  ... 21 more lines", "  next: x"], (
+        "the first and last lines must always be shown"
+    )
 
 
-def test_a_line_that_a_terminal_wraps_takes_as_many_rows() -> None:
+def test_watch_screen_counts_each_terminal_row_of_a_wrapped_line() -> None:
     assert len(fit_to_screen(["a", "b" * 100, "c", "d"], [False] * 4, rows=4, columns=40, newest_last=False)) == 3
 
 
-def test_changes_that_are_not_shown_are_counted() -> None:
+def test_watch_screen_marks_visible_changes_and_counts_hidden_ones() -> None:
     marks = [False] * 10 + [True] * 3 + [False] * 10
 
     assert "  ... 18 more lines, 3 of them changed" in screen(6, marks)
     assert screen(23, marks)[10] == "> row 8"
 
 
-def test_clocks_widths_and_colours_are_no_change() -> None:
+def test_watch_does_not_mark_differences_in_times_spacing_or_colours_as_changes() -> None:
     before = [
         "Read  3 of 3 nodes, 2026-11-21T03:21:04Z",
         "pve01  online  9h 59m",
@@ -56,7 +58,7 @@ def test_clocks_widths_and_colours_are_no_change() -> None:
     assert changed_lines(now, before) == [False] * 4
 
 
-def test_what_says_something_else_or_was_not_there_is_a_change() -> None:
+def test_watch_marks_modified_and_new_lines_as_changed() -> None:
     before = ["pve01  online", "pve02  online", "", "same", "same"]
 
     assert changed_lines(["pve01  online", "pve02  offline", "", "", "same", "same", "same"], before) == [
