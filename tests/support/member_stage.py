@@ -1,7 +1,8 @@
-"""A stage on which nodes leave: ``pvecm delnode``, expected votes and locks in /etc/pve as captures show them.
+"""An in-memory cluster from which nodes can be removed.
 
-A reload adds up the votes of the nodelist. Without quorum nothing in /etc/pve can be made or removed, locks included:
-so a delnode that costs quorum leaves its own lock behind, which keeps the next one out.
+``pvecm delnode``, expected votes and the locks in /etc/pve behave as in the captures of real nodes. A reload sets the
+expected votes to the sum of the nodelist. Without quorum, nothing in /etc/pve can be created or removed, including
+locks. A ``delnode`` that loses quorum therefore leaves its lock behind, which blocks the next ``delnode``.
 """
 
 from __future__ import annotations
@@ -90,10 +91,10 @@ echo "ssh $*" >>"$STAGE_ASKED"
 
 @dataclass
 class MemberStage(ConfStage):
-    """Nodes that can be taken out of the nodelist, with their directories and keys in /etc/pve."""
+    """A cluster whose nodes can be removed from the nodelist, and have directories and SSH keys in /etc/pve."""
 
     def __post_init__(self) -> None:
-        """Write the commands, what names the nodes, and how many votes are expected."""
+        """Create the shims and the files that mention the nodes, and set the expected votes."""
         ConfStage.__post_init__(self)
         texts = {"corosync-quorumtool": _QUORUMTOOL, "pvecm": _PVECM, "stat": _STAT, "ssh": _SSH}
         texts |= {name: _WRITES.replace("{name}", name) for name in ("mkdir", "rmdir")}
@@ -102,10 +103,10 @@ class MemberStage(ConfStage):
             path.write_text(text)
             path.chmod(0o755)
         for node in self.world.inside:
-            for folder, guests in (("qemu-server", node.vms), ("lxc", node.containers)):
-                (self.folder(node.name) / folder).mkdir(parents=True)
+            for guest_directory, guests in (("qemu-server", node.vms), ("lxc", node.containers)):
+                (self.folder(node.name) / guest_directory).mkdir(parents=True)
                 for vmid in guests:
-                    (self.folder(node.name) / folder / f"{vmid}.conf").write_text("memory: 64\n")
+                    (self.folder(node.name) / guest_directory / f"{vmid}.conf").write_text("memory: 64\n")
         (self.pve / "priv").mkdir()
         self.keys.write_text("".join(f"ssh-rsa AAAA{name} root@{name}\n" for name in (*self.world.nodes, "office")))
         self.world.expected = self.world.expected or len(self.world.inside) + self._device_votes
@@ -113,17 +114,17 @@ class MemberStage(ConfStage):
 
     @property
     def pve(self) -> Path:
-        """What stands for /etc/pve."""
+        """The directory that replaces /etc/pve."""
         return self.record.parent
 
     @property
     def keys(self) -> Path:
-        """Whose keys the cluster accepts."""
+        """The cluster's authorized_keys file."""
         return self.pve / "priv" / "authorized_keys"
 
     @property
     def lock(self) -> bool:
-        """Is Proxmox VE's lock on corosync.conf there?"""
+        """Whether the Proxmox VE lock on corosync.conf exists."""
         return (self.root / "locks" / "file-corosync_conf").exists()
 
     @property
@@ -135,13 +136,13 @@ class MemberStage(ConfStage):
         return self.pve / "nodes" / name
 
     def local(self, name: str, text: str) -> str:
-        """Return shell text with what stands for /etc/pve in its place."""
+        """Return the shell script *text* with its /etc/pve paths redirected to the test directory."""
         for part in ("nodes", "priv/authorized_keys", "priv/known_hosts"):
             text = text.replace(f"/etc/pve/{part}", str(self.pve / part))
         return ConfStage.local(self, name, text)
 
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
-        """Run a script on a node that sees the votes that are there, and let the world see those that it expects."""
+        """Pass the present and expected votes to the shims, run the script, and read the expected votes back."""
         expected = self.pve / "expected"
         expected.write_text(f"{self.world.expected}\n")
         (self.pve / "present").write_text(f"{len(self.world.members(name)) + self._device_votes}\n")
@@ -152,14 +153,14 @@ class MemberStage(ConfStage):
         return result
 
     def look_at_mentions(self) -> None:
-        """Let the world say what names nodes, by the genuine fragment."""
+        """Update the ``mentions`` source of every node by running its real shell fragment."""
         shell = mentions.SOURCES[0].shell.replace("/etc/pve", str(self.pve))
-        done = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, timeout=HANGS, check=True)
+        result = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, timeout=HANGS, check=True)
         for node in self.world.nodes.values():
-            node.overrides["mentions"] = (0, done.stdout.decode(), "")
+            node.overrides["mentions"] = (0, result.stdout.decode(), "")
 
     def mirror(self, fallbacks: Collection[str] | None = None) -> None:
-        """Let the world say what stands in the files; a node that never came in has none."""
+        """Update the cluster model from the files. A node that never joined has no corosync.conf."""
         ConfStage.mirror(self, fallbacks)
         for node in self.world.nodes.values():
             if node.corosync == "absent":

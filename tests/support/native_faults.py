@@ -1,4 +1,4 @@
-"""Let one native command on a stage end with one of the leftovers in ``native_leftovers.py``."""
+"""Make one native command in an in-memory cluster fail with one of the leftovers in ``native_leftovers.py``."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.snapshot_stage import Job, SnapshotStage
 
 BOOT_SECONDS = 60.0
 TASK_SECONDS = 300.0
-"""How long a task outlives pvefleet."""
+"""The seconds for which a task keeps running after pvefleet is killed."""
 _MARK = "native-fault"
 
 # AbstractConfig::check_lock refuses these commands for a locked guest.
@@ -53,11 +53,11 @@ def verb_of(call: str) -> str:
 
 @dataclass
 class NativeFault:
-    """Makes the first *call* on *stage* end with *leftover*. Later calls work.
+    """Makes the first *call* on *stage* end with *leftover*. Later calls succeed.
 
     Attributes:
         kill_pvefleet: ends the current process of pvefleet.
-        has_struck: whether the call was made.
+        was_triggered: whether the call was made.
         lost_power: the guests that were running on a node when it lost power.
         commands_during_task: the native commands for the guest that were run while its task was still running.
     """
@@ -86,14 +86,14 @@ class NativeFault:
         shim.write_text(shim.read_text().replace("\n", f"\n{text}", 1))
 
     def _arm_shim(self) -> None:
-        """Let the command itself fail, on a stage whose task queue really runs its commands."""
+        """Make the command's shim fail, for an in-memory cluster whose task queue really runs its commands."""
         (program, *arguments), leftover, armed = self.call.split(), self.leftover, self.stage.root / _MARK
         armed.touch()
         directory = "lxc" if program == "pct" else "qemu-server"
-        given = "$2" if program == "qmrestore" else "$1 $2"
+        actual = "$2" if program == "qmrestore" else "$1 $2"
         self._prepend(
             program,
-            f'if [ "{given}" = "{" ".join(arguments)}" ] && [ -e {shlex.quote(str(armed))} ]; then\n'
+            f'if [ "{actual}" = "{" ".join(arguments)}" ] && [ -e {shlex.quote(str(armed))} ]; then\n'
             f'rm {shlex.quote(str(armed))}\necho "{_MARK} {program} $*" >>"$STAGE_ASKED"\n'
             f'config="$STAGE_NODE/../../pve/nodes/$STAGE_NAME/{directory}/$2.conf"\n{leftover.shell}\n'
             f"{_END_CALLERS if leftover.ending in (Ending.POWER_CUT, Ending.STILL_RUNS) else ''}"
@@ -132,7 +132,7 @@ class NativeFault:
         self.has_struck = True
 
     def _forget_dead_replication(self, node: str) -> None:
-        """Remove the PID of an interrupted job, which the stage would take for the holder of the guest's lock."""
+        """Remove the PID of an interrupted job. Otherwise the simulated ``pvesr`` treats the guest as locked."""
         world = self.stage.world
         for states in () if world.processes.get(node) else world.states.get(node, {}).values():
             for state in states.values():
@@ -204,7 +204,7 @@ class NativeFault:
         self.stage.later(BOOT_SECONDS, partial(self._boot, name))
 
     def _boot(self, name: str) -> None:
-        """Boot a member. ``startall`` starts its unlocked guests, and HA starts its own wherever they are by now."""
+        """Boot a member. ``startall`` starts its unlocked guests, and HA starts HA guests on their current nodes."""
         world, node = self.stage.world, self.stage.world[name]
         node.unreachable, node.corosync = None, "running"
         world.ring += 4

@@ -48,8 +48,8 @@ class Call:
         return self.argv[0] == "pct"
 
     def statuses(self, node: str = "") -> dict[int, str]:
-        machine = self.world[node or self.node]
-        return machine.containers if self.is_container else machine.vms
+        owner = self.world[node or self.node]
+        return owner.containers if self.is_container else owner.vms
 
     def volumes(self) -> dict[str, Volume]:
         """Return the guest's ZFS volumes on its node."""
@@ -59,17 +59,17 @@ class Call:
     def edit(self, change: Callable[[guest_config.GuestConfig], object]) -> None:
         """Change the guest's configuration."""
         confs = self.world.shared.confs
-        place = next(place for place in confs if place[2] == self.vmid)
-        conf = guest_config.parse(confs[place])
+        key = next(key for key in confs if key[2] == self.vmid)
+        conf = guest_config.parse(confs[key])
         change(conf)
-        confs[place] = conf.to_text()
+        confs[key] = conf.to_text()
 
     def lock(self, name: str) -> None:
         self.edit(lambda conf: conf.options.update(lock=name))
 
 
 def unchanged(_call: Call) -> None:
-    """The guest is as it was.
+    """Leave the guest unchanged.
 
     - ``QemuServer::vm_start_nolock`` sets no lock, and deactivates the volumes if QEMU does not start.
     - ``QemuServer::_do_vm_stop`` sets no lock, and dies after its timeout while the guest keeps running.

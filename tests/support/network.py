@@ -1,4 +1,4 @@
-"""What lies between the nodes of a world in memory: answers the program that asks every node about every other one."""
+"""A model of the network between in-memory nodes. It answers the program that probes every pair of nodes."""
 
 from __future__ import annotations
 
@@ -16,77 +16,82 @@ T = TypeVar("T")
 NOW = 1_795_000_000.0
 
 Way = tuple[str, str, int]
-"""From a node to another over a link."""
+"""The source node, the destination node and the corosync link number."""
 
 
 @dataclass
 class Network:
-    """Everything gets through until told otherwise."""
+    """The faults of a network. By default, all traffic gets through."""
 
     closed: set[tuple[str, int]] = field(default_factory=set)
-    """Node and TCP port that take no connection."""
+    """The node and TCP port of each port that refuses connections."""
     lost: set[Way] = field(default_factory=set)
-    """Where corosync's datagrams do not arrive."""
+    """The routes on which corosync's datagrams are lost."""
     mute: set[Way] = field(default_factory=set)
-    """Where ping has no reply."""
+    """The routes on which ping gets no reply."""
     narrow: set[Way] = field(default_factory=set)
-    """Where full packets do not pass."""
+    """The routes on which packets of the full MTU are dropped."""
     lossy: set[Way] = field(default_factory=set)
-    """Where two of seven pings have no reply."""
+    """The routes on which two of seven pings get no reply."""
     latency: dict[Way, float] = field(default_factory=dict)
     names: dict[tuple[str, str], list[str]] = field(default_factory=dict)
-    """What a name means on a node: node and name to addresses."""
+    """The addresses to which a host name resolves, by resolving node and host name."""
     late: dict[str, float] = field(default_factory=dict)
-    """Seconds by which a node begins after the others."""
+    """The seconds by which each node starts its probes after the other nodes."""
     broken: dict[str, CommandResult] = field(default_factory=dict)
-    """Nodes where the program fails, and how."""
+    """The result of the probe program on each node on which it fails."""
     gone: set[str] = field(default_factory=set)
 
     def look(self, participants: Sequence[Participant]) -> Pairs:
-        """Ask as the tool does."""
+        """Probe all pairs of *participants* with the product's code."""
         clock = {"now": NOW}
 
         def fan_out(work: Callable[[Any], T]) -> Sequence[Outcome[T]]:
             outcomes = []
-            for one in participants:
-                clock["now"] = NOW + self.late.get(one.name, 0.0)
+            for participant in participants:
+                clock["now"] = NOW + self.late.get(participant.name, 0.0)
                 try:
-                    outcomes.append(Outcome(one.name, work(_Node(self, one.name, participants)), None, 0.1))
+                    outcomes.append(
+                        Outcome(participant.name, work(_Node(self, participant.name, participants)), None, 0.1)
+                    )
                 except NodeError as error:
-                    outcomes.append(Outcome(one.name, None, error, 0.1))
+                    outcomes.append(Outcome(participant.name, None, error, 0.1))
             return outcomes
 
         return connectivity.probe_all_pairs(participants, fan_out, nonce="00ff", clock=lambda: clock["now"])
 
-    def answer(self, me: str, participants: Sequence[Participant], asked: dict[str, Any]) -> dict[str, Any]:
-        """What the program says on the node *me*."""
-        called = {number: one.name for number, one in enumerate(participants)}
-        ways = [(peer["at"], int(link)) for peer in asked["peers"] for link in asked["links"] if link in peer["links"]]
-        heard = [
-            [at, link]
-            for at, link in ways
-            if next(peer for peer in asked["peers"] if peer["at"] == at)["listens"]
-            and (called[at], me, link) not in self.lost
+    def answer(self, node_name: str, participants: Sequence[Participant], request: dict[str, Any]) -> dict[str, Any]:
+        """Return the output of the probe program on node *node_name*."""
+        node_names = {number: participant.name for number, participant in enumerate(participants)}
+        routes = [
+            (peer["at"], int(link)) for peer in request["peers"] for link in request["links"] if link in peer["links"]
+        ]
+        received = [
+            [index, link]
+            for index, link in routes
+            if next(peer for peer in request["peers"] if peer["at"] == index)["listens"]
+            and (node_names[index], node_name, link) not in self.lost
         ]
         return {
             "seconds": 9.0,
-            "listened": asked["listen"],
-            "heard": heard,
+            "listened": request["listen"],
+            "heard": received,
             "ports": [
-                [peer["at"], port, (called[peer["at"]], port) not in self.closed]
-                for peer in asked["peers"]
-                for port in asked["ports"]
+                [peer["at"], port, (node_names[peer["at"]], port) not in self.closed]
+                for peer in request["peers"]
+                for port in request["ports"]
             ],
             "names": [
-                [peer["at"], self.names.get((me, peer["name"]), [peer["links"]["0"]])] for peer in asked["peers"]
+                [peer["at"], self.names.get((node_name, peer["name"]), [peer["links"]["0"]])]
+                for peer in request["peers"]
             ],
-            "pings": [[at, link, *self._ping((me, called[at], link))] for at, link in ways],
+            "pings": [[index, link, *self._ping((node_name, node_names[index], link))] for index, link in routes],
         }
 
-    def _ping(self, way: Way) -> tuple[float | None, bool, int, int]:
-        if way in self.mute:
+    def _ping(self, route: Way) -> tuple[float | None, bool, int, int]:
+        if route in self.mute:
             return None, False, 0, 5
-        return self.latency.get(way, 0.2), way not in self.narrow, 5, 7 if way in self.lossy else 5
+        return self.latency.get(route, 0.2), route not in self.narrow, 5, 7 if route in self.lossy else 5
 
 
 @dataclass
@@ -103,8 +108,8 @@ class _Node:
             raise Unreachable(self.name, f"{self.name}: no answer", reason=UnreachableReason.TIMEOUT)
         if self.name in self.network.broken:
             return self.network.broken[self.name]
-        said = self.network.answer(self.name, self.participants, json.loads(argv[-1]))
-        return CommandResult(0, json.dumps(said).encode(), b"")
+        output = self.network.answer(self.name, self.participants, json.loads(argv[-1]))
+        return CommandResult(0, json.dumps(output).encode(), b"")
 
     def close(self) -> None:
-        """Nothing is open."""
+        """Do nothing, because no connection is open."""

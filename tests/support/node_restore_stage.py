@@ -1,4 +1,7 @@
-"""A cluster with reinstalled nodes. The real restore and hold programs run on directories; systemd is a recorder."""
+"""An in-memory cluster with reinstalled nodes, for ``node.restore``.
+
+The real restore and hold programs run on test directories. The systemd commands are only recorded.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +46,7 @@ def mac(nodeid: int, link: int) -> str:
 
 
 class RebuildWorld(ReplicationWorld):
-    """pve02 has VM 100 on a share, and VM 101 on its local pool."""
+    """A cluster model in which pve02 has VM 100 on shared storage and VM 101 on its local pool."""
 
     def __init__(self, count: int = 3, **options: Any) -> None:
         super().__init__(count, **options)
@@ -102,8 +105,8 @@ def backup_of(world: RebuildWorld, files: Mapping[str, str] | None = None, **cha
     content = {path: text.encode() for path, text in {**pve, **(files or {})}.items()}
     host = host_files({"etc/corosync/authkey": "old key", "etc/fstab": "UUID=1 /srv ext4 defaults 0 2\n"})
     digest = hashlib.sha256(repr(content).encode()).hexdigest()
-    made = Backup("20261120-010000-0001", NODE, "", digest, FINGERPRINT, 5000, b"", content, {NODE: host}, ())
-    return replace(made, **changes)
+    backup = Backup("20261120-010000-0001", NODE, "", digest, FINGERPRINT, 5000, b"", content, {NODE: host}, ())
+    return replace(backup, **changes)
 
 
 def restoring(backup: Backup, inputs: Mapping[str, Any] | None = None, **options: Any) -> RestoreNode:
@@ -114,7 +117,7 @@ def restoring(backup: Backup, inputs: Mapping[str, Any] | None = None, **options
 
 @dataclass
 class RebuildStage(Stage):
-    """The directory ``host`` is the root of pve02, and ``pve`` is the cluster's /etc/pve."""
+    """An in-memory cluster whose directory ``host`` is the root of pve02, and whose ``pve`` is /etc/pve."""
 
     world: RebuildWorld
 
@@ -168,15 +171,15 @@ def _effects(stage: Stage, name: str, argv: list[str]) -> None:
         stage.world.record = files.read(hold_program.RECORD)
 
 
-def reinstalled(folder: Path, *names: str) -> RebuildStage:
+def reinstalled(directory: Path, *names: str) -> RebuildStage:
     """Return a cluster in which pve02, and the nodes in *names*, are fresh installations."""
     world = RebuildWorld()
     world.reinstall(NODE, *names)
-    return RebuildStage(folder, world, _effects)
+    return RebuildStage(directory, world, _effects)
 
 
-def with_held_guest(folder: Path) -> RebuildStage:
+def with_held_guest(directory: Path) -> RebuildStage:
     """Return a healthy cluster in which VM 100 is held, although its disk is back."""
     world = RebuildWorld()
     world.hold(100)
-    return RebuildStage(folder, world, _effects)
+    return RebuildStage(directory, world, _effects)

@@ -1,4 +1,7 @@
-"""A site of Proxmox VE 9.1, whose HA is disarmed by stopping its services: they stay stopped over a power cut."""
+"""An in-memory site on Proxmox VE 9.1, where HA is disarmed by disabling its services.
+
+The services stay stopped after a power cut.
+"""
 
 from __future__ import annotations
 
@@ -17,11 +20,11 @@ _ROUND = 10.0
 
 
 class OldWorld(DrainWorld):
-    """Three nodes whose HA manager cannot be told to disarm.
+    """Three nodes whose CRM has no ``disarm-ha`` command.
 
     Attributes:
-        resting: node and unit of what is stopped.
-        kept: is there a file of what HA is to do with each guest?
+        stopped_units: the node and unit name of each stopped HA service.
+        has_saved_states: whether the file with the saved request state of each HA resource exists.
     """
 
     def __init__(self, count: int = 3) -> None:
@@ -34,16 +37,16 @@ class OldWorld(DrainWorld):
         return 3, "".join(f"{state}\n" for state in ("active", *states)), ""
 
     def _ha_files(self, node: WorldNode) -> tuple[int, str, str]:
-        code, text, said = super()._ha_files(node)
+        code, text, stderr = super()._ha_files(node)
         head, _, rest = text.partition("\n")
-        return code, f"{head}\n{f'file ./ha/{SAVED_STATES_FILE}{chr(10)}' if self.kept else ''}{rest}", said
+        return code, f"{head}\n{f'file ./ha/{SAVED_STATES_FILE}{chr(10)}' if self.kept else ''}{rest}", stderr
 
 
 class OldSite(SiteStage):
-    """A stage with that."""
+    """An in-memory site whose HA services can be enabled and disabled."""
 
     def switch(self, node: str, unit: str, *, on: bool) -> None:
-        """A service of HA is started, or has stopped in good order."""
+        """Start the HA service *unit* on *node*, or stop it cleanly."""
         world = self.world
         assert isinstance(world, OldWorld)
         (world.resting.discard if on else world.resting.add)((node, unit))
@@ -57,14 +60,14 @@ class OldSite(SiteStage):
             self.later(_ROUND, self.arm)
 
     def pass_time(self, seconds: float) -> None:
-        """The file of kept states is what the scripts have made of it."""
+        """Advance the time, and update the cluster model with whether the scripts have saved the HA states."""
         super().pass_time(seconds)
         assert isinstance(self.world, OldWorld)
         self.world.kept = (self.pve / "ha" / SAVED_STATES_FILE).exists()
 
 
 def does(stage: Stage, name: str, argv: list[str]) -> None:
-    """What native commands do to the world."""
+    """Apply a native command to the cluster model."""
     assert isinstance(stage, OldSite)
     services = stage.manager["service_status"]
     if argv[:2] == ["ha-manager", "set"]:
@@ -73,18 +76,18 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
             services.pop(argv[2], None)
         else:
             node = next(node for node, _, vmid in stage.cluster.shared.confs if vmid == int(argv[2][3:]))
-            again = {"node": node, "state": argv[-1], "uid": "uid", "running": 1}
-            stage.later(_ROUND, partial(services.update, {argv[2]: again}))
+            service = {"node": node, "state": argv[-1], "uid": "uid", "running": 1}
+            stage.later(_ROUND, partial(services.update, {argv[2]: service}))
     elif argv[0] == "systemctl" and argv[1] in ("enable", "disable"):
         stage.switch(name, argv[-1], on=argv[1] == "enable")
     else:
         site_stage.does(stage, name, argv)
 
 
-def old_site(folder: Path) -> OldSite:
-    """Return a stage with the usual site, of that release."""
+def old_site(directory: Path) -> OldSite:
+    """Return the default in-memory site with Proxmox VE 9.1.4 on every node."""
     world = OldWorld()
     vars(world).update(vars(site_stage.world()))
     for node in world.nodes.values():
         node.version = "9.1.4"
-    return OldSite(folder, world, does)
+    return OldSite(directory, world, does)

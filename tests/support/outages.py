@@ -1,4 +1,7 @@
-"""A cluster in memory whose journals, pstore and BMC answer ``node.why``. Times are in seconds after :data:`END`."""
+"""A cluster model with the journals, pstore and BMC logs that ``node.why`` reads.
+
+Times are in seconds after :data:`END`.
+"""
 
 from __future__ import annotations
 
@@ -20,10 +23,10 @@ from tests.support.guest_world import GuestWorld
 from tests.support.world import NOW
 
 END = NOW - 3600
-"""When the previous boot of pve02 ends."""
+"""The time at which the previous boot of pve02 ends."""
 OLD_BOOT, BOOT = "a" * 32, "11111111222233334444555555555555"
 Line = tuple[float, str, str]
-"""The time, the program and the message."""
+"""A journal line: the time, the program and the message."""
 
 IDLE: Line = (0, "pmxcfs", "[dcdb] notice: data verification successful")
 LEFT_WITHOUT_NOTICE: Sequence[Line] = (
@@ -84,12 +87,15 @@ class OutageWorld(GuestWorld):
     def peers_log(self, lines: Sequence[Line] = LEFT_WITHOUT_NOTICE) -> OutageWorld:
         for peer in ("pve01", "pve03"):
             for source in ("membership-log", "peer-log-1", "operations-log"):
-                own = [line for line in lines if (line[1] == "pvefleet") == (source == "operations-log")]
-                self.say(peer, source, journal(own, self[peer].clock))
+                source_lines = [line for line in lines if (line[1] == "pvefleet") == (source == "operations-log")]
+                self.say(peer, source, journal(source_lines, self[peer].clock))
         return self
 
     def bmc_logs(self, *events: tuple[float, str], ahead: float = 0.0, read: float = 0.0) -> OutageWorld:
-        """Let ipmitool on pve02 list *events*, by a clock that is *ahead*. It ends *read* seconds before the poll."""
+        """Make ipmitool on pve02 list *events*.
+
+        The BMC's clock is *ahead* seconds fast, and ipmitool ends *read* seconds before the poll.
+        """
 
         def time(seconds: float, separator: str) -> str:
             return f"{datetime.fromtimestamp(seconds + ahead, UTC):%m/%d/%y{separator}%H:%M:%S} UTC"

@@ -1,4 +1,4 @@
-"""The package, made and installed as a user does it, into an environment of its own."""
+"""Build the wheel and install it into a separate virtual environment, as a user does."""
 
 from __future__ import annotations
 
@@ -11,28 +11,28 @@ _SECONDS = 300
 
 
 def pip(*argv: str | Path) -> None:
-    """Run the pip that ``make setup`` has brought."""
+    """Run the pip that ``make setup`` has installed."""
     quiet = ("--disable-pip-version-check", "--no-input", "-q")
-    done = subprocess.run(
+    result = subprocess.run(
         [sys.executable, "-m", "pip", *quiet, *argv], capture_output=True, text=True, timeout=_SECONDS, check=False
     )
-    assert done.returncode == 0, done.stderr
+    assert result.returncode == 0, result.stderr
 
 
-def wheel(folder: Path, *, source: Path = ROOT) -> Path:
-    """Make the wheel in *folder*, as ``make package`` does."""
-    pip("wheel", "--no-deps", "--no-build-isolation", "--wheel-dir", folder, source)
-    (made,) = folder.glob("*.whl")
-    return made
+def wheel(directory: Path, *, source: Path = ROOT) -> Path:
+    """Build the wheel in *directory*, as ``make package`` does, and return its path."""
+    pip("wheel", "--no-deps", "--no-build-isolation", "--wheel-dir", directory, source)
+    (wheel_path,) = directory.glob("*.whl")
+    return wheel_path
 
 
-def empty_environment(folder: Path) -> Path:
-    """Make a virtual environment with nothing in it, and return its python."""
-    subprocess.run([sys.executable, "-m", "venv", "--without-pip", folder], timeout=_SECONDS, check=True)
-    return folder / "bin/python"
+def empty_environment(directory: Path) -> Path:
+    """Create an empty virtual environment, and return its Python interpreter."""
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", directory], timeout=_SECONDS, check=True)
+    return directory / "bin/python"
 
 
 def site_packages(python: Path) -> Path:
-    """Return where *python* keeps what is installed for it."""
-    (folder,) = python.parents[1].glob("lib/python*/site-packages")
-    return folder
+    """Return the site-packages directory of the interpreter *python*."""
+    (directory,) = python.parents[1].glob("lib/python*/site-packages")
+    return directory

@@ -1,4 +1,4 @@
-"""An operator who has a printed runbook and a root shell on each node, but not pvefleet."""
+"""Simulate an operator who has a printed runbook and a root shell on each node, but not pvefleet."""
 
 from __future__ import annotations
 
@@ -25,19 +25,22 @@ def steps(page: str) -> Iterator[tuple[str, list[tuple[str, str, list[str]]]]]:
     """Yield each step's number, and its parts: the label, the description, and the commands or checks."""
     _, *pieces = re.split(r"^## (\d+)\. .*$", page, flags=re.MULTILINE)
     for number, text in zip(pieces[::2], pieces[1::2], strict=True):
-        parts = [(label, words, (lines or checks).splitlines()) for label, words, lines, checks in _PART.findall(text)]
+        parts = [
+            (label, description, (lines or checks).splitlines())
+            for label, description, lines, checks in _PART.findall(text)
+        ]
         assert sum(len(lines) for _, _, lines in parts) >= len(re.findall(r"^(?:- `+ ?)?[\w-]+# ", text, re.MULTILINE))
         yield number, parts
 
 
 def gives_result(result: str, status: int, output: str) -> bool:
-    """Read the output of a check as a person would. This shares no code with the product's own test."""
+    """Check the output of a command against the printed *result*, without using the product's evaluation code."""
     output = re.sub(r"\x1b\[[0-9;]*m", "", output)
 
     def shows(text: str) -> bool:
         parts = [r"\s+".join(map(re.escape, part.split())) for part in re.split(r"…|\.\.\.", text) if part.strip()]
-        words = [re.sub(r"^(?=\w)", r"(?<![\\w-])", re.sub(r"(?<=\w)$", r"(?![\\w-])", part)) for part in parts]
-        return any(re.search(".*".join(words), line) for line in output.splitlines())
+        patterns = [re.sub(r"^(?=\w)", r"(?<![\\w-])", re.sub(r"(?<=\w)$", r"(?![\\w-])", part)) for part in parts]
+        return any(re.search(".*".join(patterns), line) for line in output.splitlines())
 
     def holds(clause: str) -> bool:
         if votes := _SPARE_VOTES.fullmatch(clause):
@@ -62,17 +65,25 @@ def gives_result(result: str, status: int, output: str) -> bool:
     return all(map(holds, re.split(r"; (?=does not show |prints |`Total)", result)))
 
 
-def follow(lab: Lab, page: str, people: Mapping[str, Sequence[str]]) -> list[str]:
-    """Do as the page says, answer yes, and return the steps that were done. *people* is what hands do at each."""
+def follow(lab: Lab, page: str, manual_actions: Mapping[str, Sequence[str]]) -> list[str]:
+    """Follow the printed runbook, answer yes to every question, and return the numbers of the executed steps.
+
+    *manual_actions* has the lab commands that replace the operator's manual work, by step number.
+    """
     done: list[str] = []
     for number, parts in steps(page):
-        lines = {label: [line for its, _, some in parts if its == label for line in some] for label, _, _ in parts}
-        earlier = [found[1] for _, words, _ in parts if (found := re.fullmatch(r" step (\d+) was done", words))]
+        lines = {
+            label: [line for part_label, _, part_lines in parts if part_label == label for line in part_lines]
+            for label, _, _ in parts
+        }
+        earlier = [
+            found[1] for _, description, _ in parts if (found := re.fullmatch(r" step (\d+) was done", description))
+        ]
         if not (set(earlier) <= set(done) and all(passes(lab, line) for line in lines.get("Only if", ()))):
             continue
         wait_for(lab, lines.get("Before", ()), 15)
-        answers = "".join(f"{line[5:]}\n" for line in people[number] if line.startswith("type "))
-        for line in (one for one in people[number] if not one.startswith("type ")):
+        answers = "".join(f"{line[5:]}\n" for line in manual_actions[number] if line.startswith("type "))
+        for line in (action for action in manual_actions[number] if not action.startswith("type ")):
             if line.startswith("lab."):
                 obey(lab, shlex.split(line.removeprefix("lab.")))
             else:
@@ -85,11 +96,11 @@ def follow(lab: Lab, page: str, people: Mapping[str, Sequence[str]]) -> list[str
 
 
 def type_in(lab: Lab, line: str, answers: str = "") -> str:
-    """Type a line, which has to succeed, and return what it has printed."""
+    """Run a printed command line, assert that it succeeds, and return its output."""
     node, _, text = line.partition("# ")
     print(time.strftime("%X"), line)
     if text.removesuffix(" || echo STOP").split()[-1] in ("reboot", "poweroff"):
-        # The shell may go down first.
+        # The node may go down before the shell returns.
         with suppress(LabError):
             assert b"STOP" not in lab.exec(node, ["bash", "-c", text])[1], line
         return ""
@@ -99,19 +110,19 @@ def type_in(lab: Lab, line: str, answers: str = "") -> str:
 
 
 def passes(lab: Lab, line: str) -> bool:
-    """Type the command of a check, and compare its output with the stated result."""
+    """Run the command of a printed check, and compare its output with the stated result."""
     node, command, result = _CHECK.fullmatch(line).groups()
     print(time.strftime("%X"), line)
     status, out, err = lab.exec(node, ["bash", "-c", command], timeout=SECONDS)
     return gives_result(result, status, (out + err).decode())
 
 
-def wait_for(lab: Lab, tests: Sequence[str], seconds: float) -> None:
-    """Repeat tests until they pass. A node that boots has no shell yet."""
-    end = time.monotonic() + seconds
-    for line in tests:
+def wait_for(lab: Lab, checks: Sequence[str], seconds: float) -> None:
+    """Repeat each check until it passes. A node that is still booting counts as a failed check."""
+    deadline = time.monotonic() + seconds
+    for line in checks:
         while not _passes_by_now(lab, line):
-            assert time.monotonic() < end, f"still failing: {line}"
+            assert time.monotonic() < deadline, f"still failing: {line}"
             time.sleep(2)
 
 

@@ -1,4 +1,4 @@
-"""Command lines as the tool's own parser takes them."""
+"""Parse command lines with pvefleet's own parser."""
 
 from __future__ import annotations
 
@@ -12,12 +12,12 @@ from pvefleet.app.command_line import parser_for, rewrite_for_invoke
 from pvefleet.app.ssh_program import SshProgram
 
 
-def parse(words: Sequence[str]) -> None:
-    """Parse a command line as ``fab`` does: its own options first, then the task's."""
-    own = SshProgram(lambda: ns).initial_context
-    core = Parser(initial=own, ignore_unknown=True).parse_argv(list(words))
+def parse(argv: Sequence[str]) -> None:
+    """Parse a command line as ``fab`` does: the core options first, then the task's options."""
+    core_context = SshProgram(lambda: ns).initial_context
+    core = Parser(initial=core_context, ignore_unknown=True).parse_argv(list(argv))
     hosts = core[0].args.hosts.value or ""
-    tokens = rewrite_for_invoke(core.unparsed, ns, list(own.args.values()), hosts)
+    tokens = rewrite_for_invoke(core.unparsed, ns, list(core_context.args.values()), hosts)
     tasks = parser_for(tokens, ns).parse_argv(tokens)
     if len(tasks) != 1:
         raise ParseError(f"{len(tasks)} tasks")

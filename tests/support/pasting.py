@@ -56,16 +56,16 @@ _CHANGE_OPTIONS = ("plan", "yes", "confirm", "accept", "apply")
 _PLAN_THEMSELVES = frozenset({"cluster.start", "ha.recover", "runbook.run"})
 """Tasks that change the cluster and implement ``--plan`` in their own body."""
 _OTHER_REPORTS = frozenset({"cluster.preflight", "explain", "replication.explain-schedule"})
-"""Read-only tasks that a world can answer, although they do not support recordings."""
+"""Read-only tasks that a cluster model can answer, although they do not support recordings."""
 
 
 class Depth(StrEnum):
     """How far a command can be tried in memory."""
 
     PLANNED = "planned"
-    """A change: its plan is built."""
+    """The command is a change, and its plan is built."""
     READ = "read"
-    """A report: it is built."""
+    """The command is read-only, and its report is built."""
     PARSED = "parsed"
     """The command needs real nodes, BMCs or run journals. Only its options and node names are checked."""
 
@@ -235,7 +235,7 @@ def _clusters(world: World) -> Iterator[ClusterEntry]:
 
 
 class _Workstation(WorldEnvironment):
-    """A workstation on which every pause outlasts the timeouts, because a world does not change while it waits."""
+    """A workstation on which every pause outlasts the timeouts, because waiting never changes a cluster model."""
 
     _elapsed = 0.0
 

@@ -1,4 +1,4 @@
-"""The nodes' ZFS pools in memory: datasets and snapshots as ``zfs list -Hp`` prints them."""
+"""A model of the nodes' ZFS pools, which lists datasets and snapshots as ``zfs list -Hp`` does."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ DATA = "rpool/data"
 
 @dataclass
 class Volume:
-    """One dataset of a guest. Snapshots are name, guid and age of each, in the order in which they were taken."""
+    """One dataset of a guest. Each snapshot is a tuple of name, GUID and age, in the order of creation."""
 
     used: int = 4 * GIB
     written: int = 0
     size: int | None = 4 * GIB
-    """None for a file system."""
+    """The size of a zvol, or None for a file system."""
     snapshots: list[tuple[str, int, float]] = field(default_factory=list)
     reservation: int = 0
     locked: bool = False
@@ -27,7 +27,7 @@ class Volume:
 
 
 class Pools:
-    """What ``zfs`` says on each node. ``free`` is what is left in a pool, 100 GiB where it is not said."""
+    """The ZFS pools of all nodes. ``free`` has the free bytes by node, and defaults to 100 GiB."""
 
     def __init__(self) -> None:
         self.volumes: dict[str, dict[str, Volume]] = {}
@@ -41,24 +41,24 @@ class Pools:
 
     @property
     def fingerprint(self) -> str:
-        """What tells these pools from others."""
+        """A cache key that changes whenever the pools change."""
         return repr((self.volumes, self.free, sorted(self.without), sorted(self.encrypted), self.unavailable))
 
     def volume(self, node: str, name: str, **values: int) -> Volume:
-        """Return a volume of a node's ``rpool/data``, made where there is none."""
-        found = self.volumes.setdefault(node, {}).setdefault(f"{DATA}/{name}", Volume())
+        """Return the volume *name* in the node's ``rpool/data``. Create it if necessary, and set *values* on it."""
+        volume = self.volumes.setdefault(node, {}).setdefault(f"{DATA}/{name}", Volume())
         for key, value in values.items():
-            setattr(found, key, value)
-        return found
+            setattr(volume, key, value)
+        return volume
 
     def snapshot(self, name: str, snapshot: str, age: float, *nodes: str) -> None:
-        """Let the same snapshot of a volume be on these nodes: one was sent to the other."""
+        """Add a snapshot with the same GUID to volume *name* on all *nodes*, as ``zfs send`` does."""
         guid = zlib.crc32(f"{name}@{snapshot} {age}".encode())
         for node in nodes:
             self.volume(node, name).snapshots.append((snapshot, guid, age))
 
     def datasets(self, node: str) -> tuple[int, str, str]:
-        """What ``zfs list`` gives for the datasets."""
+        """Return the result of ``zfs list`` for the datasets."""
         if node in self.without:
             return 127, "", "/bin/sh: 1: zfs: not found"
         free = self.free.get(node, 100 * GIB)
@@ -92,31 +92,35 @@ class Pools:
         return 0, "".join(lines), ""
 
     def snapshots(self, node: str) -> tuple[int, str, str]:
-        """What ``zfs list -t snapshot`` gives for the guests' volumes."""
+        """Return the result of ``zfs list -t snapshot`` for the guests' volumes."""
         if node in self.without:
             return 127, "", "/bin/sh: 1: zfs: not found"
         text = ""
-        for name, one in self._listed(node).items():
-            for txg, (snapshot, guid, age) in enumerate(one.snapshots, 1000):
+        for name, volume in self._listed(node).items():
+            for txg, (snapshot, guid, age) in enumerate(volume.snapshots, 1000):
                 text += f"{name}@{snapshot}\t{guid}\t{int(NOW - age)}\t{txg}\n"
         return 0, text, ""
 
     def sizes(self, node: str) -> tuple[int, str, str]:
-        """What ``zfs list`` gives for the room that snapshots take: a MiB for each second of their age."""
+        """Return the result of ``zfs list`` for the snapshot sizes. A snapshot uses 1 MiB per second of its age."""
         if node in self.without:
             return 127, "", "/bin/sh: 1: zfs: not found"
         volumes = self.volumes.get(node, {}).items()
-        rows = [f"{name}@{one[0]}\t{int(one[2]) << 20}\n" for name, volume in volumes for one in volume.snapshots]
+        rows = [
+            f"{name}@{snapshot[0]}\t{int(snapshot[2]) << 20}\n"
+            for name, volume in volumes
+            for snapshot in volume.snapshots
+        ]
         return 0, "".join(rows), ""
 
     def held(self, node: str) -> tuple[int, str, str]:
-        """What is there of replication's snapshots, by name."""
-        code, text, said = self.snapshots(node)
+        """Return a listing of the names of the replication snapshots."""
+        code, text, stderr = self.snapshots(node)
         names = [line.partition("\t")[0] for line in text.splitlines()]
-        return code, "".join(f"{name}\n" for name in sorted(names) if "@__replicate_" in name), said
+        return code, "".join(f"{name}\n" for name in sorted(names) if "@__replicate_" in name), stderr
 
     def disks(self, node: str) -> tuple[int, str, str]:
-        """What is there of pools and guests' disks, by name."""
-        code, text, said = self.datasets(node)
+        """Return a listing of the names of the pools and the guests' volumes."""
+        code, text, stderr = self.datasets(node)
         names = [line.partition("\t")[0] for line in text.splitlines()]
-        return code, "".join(f"{name}\n" for name in names if name != DATA), said
+        return code, "".join(f"{name}\n" for name in names if name != DATA), stderr

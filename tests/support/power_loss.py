@@ -1,4 +1,4 @@
-"""In-memory nodes that have booted recently, with the tasks that their previous boot has left."""
+"""Simulate a recent boot of an in-memory node, with the task history of its previous boot."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from tests.support.world import NOW, World
 
 
 def boot(world: World, name: str, earlier_tasks: Sequence[str], uptime: int = 600) -> None:
-    """Give a node a new boot, which begins with ``startall``, after tasks of these types."""
-    starts = [(kind, int(NOW) - uptime - 1000 + at) for at, kind in enumerate(earlier_tasks)]
+    """Give a node a task history with tasks of the types *earlier_tasks*, followed by the new boot's ``startall``."""
+    starts = [(kind, int(NOW) - uptime - 1000 + index) for index, kind in enumerate(earlier_tasks)]
     lines = (
         f"UPID:{name}:00001000:00002000:{start:08X}:{kind}::root@pam: {start:08X} OK\n"
         for kind, start in (*starts, ("startall", int(NOW) - uptime + 20))

@@ -1,4 +1,4 @@
-"""A stage on which guests are also stopped, rebooted, paused and resumed."""
+"""An in-memory cluster in which guests can also be stopped, rebooted, paused and resumed."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def _ha_stops(stage: DrainStage, sid: str, timeout: float) -> None:
 
 
 def does(stage: Stage, name: str, argv: list[str]) -> None:
-    """Apply a native command to the world."""
+    """Apply a native command to the cluster model."""
     assert isinstance(stage, DrainStage)
     assert isinstance(stage.world, PowerWorld)
     verb = argv[1] if argv[0] in ("qm", "pct") else ""
@@ -64,10 +64,10 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
         drain_stage.does(stage, name, argv)
 
 
-def guests(folder: Path, status: str = "running") -> DrainStage:
-    """Return a stage with VMs 100 and 101 on pve01, and CT 102 and the HA resource vm:103 on pve02.
+def guests(directory: Path, status: str = "running") -> DrainStage:
+    """Return an in-memory cluster with VMs 100 and 101 on pve01, and CT 102 and the HA resource vm:103 on pve02.
 
-    VM 101 starts first and has a delay, then CT 102. The others have no startup order.
+    VM 101 starts first and has a startup delay, and CT 102 starts second. The other guests have no startup order.
     """
     world = PowerWorld()
     world.vm(100, "pve01", CONF.format(100), status=status)
@@ -76,17 +76,17 @@ def guests(folder: Path, status: str = "running") -> DrainStage:
     world.vm(103, "pve02", CONF.format(103), status=status)
     state = "started" if status == "running" else "stopped"
     world.add("vm:103", "pve02", state=state, wanted=state, running=status == "running")
-    return DrainStage(folder, drain_stage.with_storages(world), does)
+    return DrainStage(directory, drain_stage.with_storages(world), does)
 
 
-def stopped_guests(folder: Path) -> DrainStage:
-    """Return the same guests, all stopped."""
-    return guests(folder, "stopped")
+def stopped_guests(directory: Path) -> DrainStage:
+    """Return the cluster of :func:`make_power_stage` with all guests stopped."""
+    return guests(directory, "stopped")
 
 
-def paused_vm(folder: Path) -> DrainStage:
-    """Return the same guests, with VM 100 paused."""
-    stage = guests(folder)
+def paused_vm(directory: Path) -> DrainStage:
+    """Return the cluster of :func:`make_power_stage` with VM 100 paused."""
+    stage = guests(directory)
     assert isinstance(stage.world, PowerWorld)
     stage.world.qemu_states[100] = "paused"
     return stage

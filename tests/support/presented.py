@@ -1,4 +1,4 @@
-"""Reports as the tool prints them."""
+"""Print reports as pvefleet does, and select parts of the output."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pvefleet.views.present import present as printed
 
 
 def before_next(text: str) -> str:
-    """Return a report without its last line, which is there to be pasted: it follows from a fix, and may be long."""
+    """Return the output without its ``next:`` line. That line repeats the command of a fix, and is never wrapped."""
     return text.partition("\nnext: ")[0]
 
 

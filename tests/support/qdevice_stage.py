@@ -1,4 +1,7 @@
-"""A stage on which a QDevice is set up and removed: packages, keys and daemons on the nodes, a server beside them."""
+"""An in-memory cluster in which a QDevice can be set up and removed.
+
+It models the packages, keys and daemons of the nodes, and an external QNetd server.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from tests.support.world import World
 HOST = "192.0.2.100"
 TOOL = "corosync-qdevice-net-certutil"
 
-# What the unit would run is only noted, and happens as time goes by.
+# The shim only records the unit's command. The command's effects are scheduled on the simulated clock.
 _SYSTEMD_RUN = f"""\
 #!/bin/sh
 while [ "${{1#pvefleet-task-}}" = "$1" ]; do shift; done
@@ -32,15 +35,15 @@ if [ "$1" = disable ]; then rm -f "$STAGE_NODE/daemon"; fi
 
 @dataclass
 class QdeviceStage(JoinStage):
-    """A cluster, and a machine that may have a QNetd server.
+    """A cluster and an external host that may run a QNetd server.
 
     Attributes:
-        server: that machine.
-        lacking: nodes without corosync-qdevice.
-        shut: nodes that do not reach the server's port.
-        strangers_to: nodes whose root cannot log in there.
-        fails: where the next setup breaks off: ``keys`` (they are on every node, and nothing is configured), or
-            ``votes`` (it exits 0, and the device does not vote).
+        server: the state of the external host.
+        lacking: the nodes without the package corosync-qdevice.
+        port_blocked: the nodes that cannot connect to the server's port.
+        login_denied: the nodes whose root user cannot log in to the server.
+        fails: how the next setup fails. With ``keys``, it fails after distributing the keys and before changing the
+            configuration. With ``votes``, it exits with 0, but the QDevice does not vote.
     """
 
     server: QnetdServer = QnetdServer("witness", installed=True, runs=True)  # noqa: RUF009 - frozen
@@ -51,7 +54,7 @@ class QdeviceStage(JoinStage):
     units: dict[str, list[Task]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        """Write the commands."""
+        """Create the shims, and the keys and daemons of an existing QDevice."""
         JoinStage.__post_init__(self)
         shims = self.root / "shims"
         (shims / "systemd-run").write_text(_SYSTEMD_RUN)
@@ -62,21 +65,21 @@ class QdeviceStage(JoinStage):
             self.start_daemons()
 
     def keys_of(self, name: str) -> Path:
-        """Return where a node has the keys of its QDevice."""
+        """Return the directory with the QDevice keys of a node."""
         return self.node(name) / "corosync" / "qdevice" / "net" / "nssdb"
 
     def give_keys(self) -> None:
-        """Every node has keys now."""
+        """Create the QDevice keys on every node."""
         for name in self.world.nodes:
             self.keys_of(name).mkdir(parents=True, exist_ok=True)
 
     def start_daemons(self) -> None:
-        """Every node's daemon runs now."""
+        """Start the QDevice daemon on every node."""
         for name in self.world.nodes:
             (self.node(name) / "daemon").touch()
 
     def qnetd(self) -> QnetdFacts:
-        """What every node says of itself and of the server."""
+        """Return what each node reports about its own QDevice and about the QNetd server."""
         return QnetdFacts(HOST, tuple(self._side(name) for name in self.world.nodes))
 
     def _side(self, name: str) -> QnetdSide:
@@ -92,53 +95,53 @@ class QdeviceStage(JoinStage):
         )
 
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
-        """Run a script on a node; ``pvecm qdevice remove`` takes keys and daemons from all of them."""
-        had = self.world.device is not None
+        """Run a script on a node. ``pvecm qdevice remove`` removes the keys and stops the daemons on all nodes."""
+        had_device = self.world.device is not None
         result = JoinStage.run_script(self, name, argv, text)
-        if had and self.world.device is None:
+        if had_device and self.world.device is None:
             assert self.world.expected is not None
             self.world.expected -= 1
-            for one in self.world.nodes:
-                (self.node(one) / "daemon").unlink(missing_ok=True)
-                if self.keys_of(one).exists():
-                    self.keys_of(one).rmdir()
+            for node_name in self.world.nodes:
+                (self.node(node_name) / "daemon").unlink(missing_ok=True)
+                if self.keys_of(node_name).exists():
+                    self.keys_of(node_name).rmdir()
         return result
 
     def begin(self, name: str, task: str) -> Task:
-        """A detached command runs on a node from now on."""
-        begun = Task(task, "")
-        self.units[name] = [*(one for one in self.units.get(name, ()) if one.name != task), begun]
-        self.tasks[name] = begun
+        """Start a detached task on a node."""
+        started_task = Task(task, "")
+        self.units[name] = [*(unit for unit in self.units.get(name, ()) if unit.name != task), started_task]
+        self.tasks[name] = started_task
         self.mirror(())
-        return begun
+        return started_task
 
     def end(self, task: Task, exit_: int = 0, said: str = "") -> None:
-        """A detached command is over."""
+        """End a detached task with this exit code and output."""
         task.runs, task.status, task.said = False, str(exit_), said
         self.mirror(())
 
     def _task(self, name: str) -> str:
         return "".join(
-            f"task {one.name}\nunit {'active' if one.runs else 'inactive'}\n"
-            f"{'' if one.runs else f'exit {one.status}' + chr(10)}said {one.said}\n"
-            for one in self.units.get(name, ())
+            f"task {unit.name}\nunit {'active' if unit.runs else 'inactive'}\n"
+            f"{'' if unit.runs else f'exit {unit.status}' + chr(10)}said {unit.said}\n"
+            for unit in self.units.get(name, ())
         )
 
 
 def happens(stage: Stage, name: str, argv: list[str]) -> None:
-    """What detached commands do: packages come and go, a QDevice is set up in four seconds."""
+    """Schedule the effects of a detached command: a package change, or a QDevice setup that takes four seconds."""
     assert isinstance(stage, QdeviceStage)
     if argv[0] == "task":
         stage.begin(name, argv[1])
         return
     if argv[0] != "run":
         return
-    task, words = stage.units[name][-1], " ".join(argv)
+    task, command = stage.units[name][-1], " ".join(argv)
 
-    def later(seconds: float, what: object) -> None:
-        stage.later(seconds, what)  # type: ignore[arg-type]
+    def later(seconds: float, action: object) -> None:
+        stage.later(seconds, action)  # type: ignore[arg-type]
 
-    if "pvecm qdevice setup" in words:
+    if "pvecm qdevice setup" in command:
         later(1.0, stage.give_keys)
         if stage.fails == "keys":
             stage.fails = ""
@@ -147,7 +150,7 @@ def happens(stage: Stage, name: str, argv: list[str]) -> None:
         later(3.0, lambda: _configured(stage))
         later(4.0, lambda: stage.end(task, 0, "Done"))
     else:
-        later(2.0, lambda: _packages(stage, name, words))
+        later(2.0, lambda: _packages(stage, name, command))
         later(2.5, lambda: stage.end(task, 0, "Processing triggers"))
 
 
@@ -160,16 +163,16 @@ def _configured(stage: QdeviceStage) -> None:
     stage.rewrite()
 
 
-def _packages(stage: QdeviceStage, name: str, words: str) -> None:
-    if "corosync-qnetd" in words:
-        there = "purge" not in words
-        stage.server = replace(stage.server, installed=there, runs=there)
+def _packages(stage: QdeviceStage, name: str, command: str) -> None:
+    if "corosync-qnetd" in command:
+        installed = "purge" not in command
+        stage.server = replace(stage.server, installed=installed, runs=installed)
     else:
         stage.lacking.discard(name)
 
 
-def staged(folder: Path, count: int = 2, *, device: bool = False, **more: object) -> QdeviceStage:
-    """Return a cluster of so many nodes, with a QDevice that works or without."""
+def staged(directory: Path, count: int = 2, *, device: bool = False, **options: object) -> QdeviceStage:
+    """Return an in-memory cluster of *count* nodes. With *device*, the cluster has a working QDevice."""
     world = World(count)
     world.device = Device() if device else None
-    return QdeviceStage(folder, world, happens, **more)  # type: ignore[arg-type]
+    return QdeviceStage(directory, world, happens, **options)  # type: ignore[arg-type]

@@ -1,4 +1,4 @@
-"""The program that begins queued commands, on a stage: one task after another, each to its end before anybody looks."""
+"""A ``python3`` shim that runs the task queue of an in-memory node: one task at a time, all before the next poll."""
 
 from __future__ import annotations
 
@@ -49,10 +49,10 @@ _NOTE = """\
 
 
 def python3(*, noted: bool = False, full: bool = False) -> str:
-    """Return what stands in the place of a node's python3.
+    """Return the script that replaces a node's ``python3``.
 
     Args:
-        noted: is each task only noted, as ``task NAME MOST ARGV``? Else its commands are run.
-        full: is there no room for a backup?
+        record_only: record each task as ``task NAME MAX_PARALLEL ARGV`` instead of running its commands.
+        full: fail every backup as if the disk were full.
     """
     return _SHIM.format(python=sys.executable, instead=_NOTE if noted else "", full=full)

@@ -1,4 +1,4 @@
-"""A new lab that suits a runbook, broken for it, and brought back by the tool or by the printed page."""
+"""Rehearse a runbook on a new lab: inject its fault, and recover with pvefleet or with the printed runbook."""
 
 from __future__ import annotations
 
@@ -41,11 +41,11 @@ WITH_HA = ("lost-node", "nodes-rebooted", "ha-failover-test", "rolling-reboot", 
 WITH_HA += ("power-loss",)
 OF_TWO = ("lost-quorum-two-nodes", "lost-quorum-qdevice")
 EMPTY_NODES = ("rolling-reboot", "upgrade-8-to-9")
-"""With its snapshots the sample's machine 100 could not leave."""
+"""These runbooks drain nodes. The snapshots of the sample VM 100 would block its migration."""
 EMPTY_THE_LAST_NODE = ("replace-node", "join-failed")
-"""Their faults destroy the guests of the last node."""
+"""The faults of these runbooks destroy the guests of the last node."""
 MAKE_THEIR_SUBJECT = ("guest-from-backup", "encrypted-datasets")
-"""The backup and the guest that they are about are made when the lab is broken: they are printed after that."""
+"""The fault injection creates the backup or guest that these runbooks need, so they are printed after it."""
 
 _PICTURE = r"""
 corosync-quorumtool -s | grep -E '^(Quorate|Expected|Total|Flags)'
@@ -61,14 +61,14 @@ grep -c '^lock:' /etc/pve/local/*/*.conf | sort
 
 @dataclass(frozen=True)
 class Rehearsal:
-    """One runbook, and the lab for it: as the tests have it, and as the tool does."""
+    """A runbook and its lab. ``lab`` is the tests' interface to the lab, and ``ours`` is the product's."""
 
     name: str
     lab: Lab
     ours: RehearsalLab
     variant: Variant = USUAL
     markers: Markers = field(default_factory=dict)
-    """What the guests' disks must contain after the runbook. Both ways verify it."""
+    """What the guests' disks must contain after the runbook. Both recovery methods verify the markers."""
 
     def prepared_for(self, name: str, variant: Variant = USUAL) -> Rehearsal:
         """Set up *variant* on this healthy lab, except for its shape, and write the markers for runbook *name*."""
@@ -78,9 +78,9 @@ class Rehearsal:
             variant = replace(variant, removed=(*variant.removed, *(int(Path(file).stem) for file in files.split())))
         return Rehearsal(name, self.lab, self.ours, variant, write_markers(self.lab))
 
-    def run(self, way: str) -> None:
-        """Inject the fault and recover in one of the :data:`WAYS`."""
-        if way == "tool":
+    def run(self, method: str) -> None:
+        """Inject the fault and recover with one of the :data:`RECOVERY_METHODS`."""
+        if method == "tool":
             self.by_the_tool(self.break_it())
         else:
             assert self.by_paper()
@@ -95,7 +95,7 @@ class Rehearsal:
         assert_markers(self.lab, self.markers, removed=self.variant.removed)
 
     def picture(self) -> dict[str, str]:
-        """What each node says of votes, links, its release, guests, jobs, HA and storages."""
+        """Return what each node reports about votes, links, its release, guests, jobs, HA and storages."""
         return {node: self.lab.exec(node, ["sh", "-c", _PICTURE], timeout=60)[1].decode() for node in self.lab.names}
 
     def fitting(self) -> list[str]:
@@ -108,8 +108,8 @@ class Rehearsal:
         self.assert_markers()
 
     def by_paper(self) -> list[str]:
-        """Print it while all is well, break the lab, follow the page, and return the steps that were done."""
-        remaining_faults(self.ours, lambda one: one.code.startswith("HAV-E"))
+        """Print the runbook, inject the fault, follow the printed steps, and return the steps that were executed."""
+        remaining_faults(self.ours, lambda finding: finding.code.startswith("HAV-E"))
         state = self.break_it() if self.name in MAKE_THEIR_SUBJECT else None
         report = self._whole_page(state.settings if state else self.variant.settings)
         state = state or self.break_it()
@@ -118,43 +118,45 @@ class Rehearsal:
         self.assert_markers()
         return done
 
-    def _whole_page(self, given: Sequence[str]) -> PaperReport:
-        """Print it anew while it says that something was not read: a busy lab does not always answer in time."""
+    def _whole_page(self, given_settings: Sequence[str]) -> PaperReport:
+        """Print the runbook, and retry while a source was not read. A busy lab does not always respond in time."""
         for _ in range(5):
             with self.ours.fleet() as fleet:
-                look = load_runbook_context(fleet, self.name, given, "en")
+                context = load_runbook_context(fleet, self.name, given_settings, "en")
                 settings = [
-                    f"{one.name}={one.value}" for one in look.resolve_parameters(rehearsing=True).settings if one.value
+                    f"{setting.name}={setting.value}"
+                    for setting in context.resolve_parameters(rehearsing=True).settings
+                    if setting.value
                 ]
                 try:
                     report = printable_runbook(fleet, self.name, settings=settings, language="en")
                 except SourceUnread as error:
                     unread = [error.message]
                     continue
-            if not (unread := [*look.notes, *report.notes]):
+            if not (unread := [*context.notes, *report.notes]):
                 return report
         raise AssertionError(unread)
 
 
 @contextmanager
-def rehearsal(name: str, folder: Path, variant: Variant = USUAL, **shape: Any) -> Iterator[Rehearsal]:
+def rehearsal(name: str, directory: Path, variant: Variant = USUAL, **shape: Any) -> Iterator[Rehearsal]:
     """Start a lab for runbook *name*, with a marker in every guest disk."""
     end()
-    usual = {"ha": name in WITH_HA, "nodes": 2 if name in OF_TWO else 3, "pve": "8" if "8-to-9" in name else "9.2"}
-    usual["ceph"] = 2 if "ceph" in name else 0
+    defaults = {"ha": name in WITH_HA, "nodes": 2 if name in OF_TWO else 3, "pve": "8" if "8-to-9" in name else "9.2"}
+    defaults["ceph"] = 2 if "ceph" in name else 0
     lab = Lab.of(
         LabSpec(
-            **{**usual, **variant.shape, **shape}, block=free_block(FIRST_BLOCK), haste=2.5, token=TOKEN_TIMEOUT_MS
+            **{**defaults, **variant.shape, **shape}, block=free_block(FIRST_BLOCK), haste=2.5, token=TOKEN_TIMEOUT_MS
         ),
-        folder,
+        directory,
         tied=True,
     )
     try:
-        with open_lab(folder, Environment(dict(os.environ), False), ChildCommands(fabfile.ns)) as ours:
+        with open_lab(directory, Environment(dict(os.environ), False), ChildCommands(fabfile.ns)) as product_lab:
             if "qdevice" in name:
-                ours.request("qdevice")
+                product_lab.request("qdevice")
             if name in EMPTY_NODES:
-                ours.request("shell", "pve01", "qm delsnapshot 100 pre-upgrade && qm delsnapshot 100 base")
-            yield Rehearsal(name, lab, ours).prepared_for(name, variant)
+                product_lab.request("shell", "pve01", "qm delsnapshot 100 pre-upgrade && qm delsnapshot 100 base")
+            yield Rehearsal(name, lab, product_lab).prepared_for(name, variant)
     finally:
         lab.down()

@@ -1,4 +1,4 @@
-"""A cluster in memory whose member pve02 is reinstalled, while the other members still have its guests."""
+"""A cluster model in which pve02 is reinstalled while the other members still list its guests."""
 
 from __future__ import annotations
 

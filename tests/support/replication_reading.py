@@ -1,4 +1,4 @@
-"""What replication.status makes of a world with replication jobs."""
+"""Build the report of ``replication.status`` for a cluster model, and read its findings and rows."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from tests.support.replication_world import ReplicationWorld
 
 
 def codes(report: ReplicationReport) -> list[tuple[str, str]]:
-    return [(one.code, one.subject) for one in report.findings]
+    return [(finding.code, finding.subject) for finding in report.findings]
 
 
 def rows(report: ReplicationReport) -> dict[str, JobRow]:

@@ -1,4 +1,7 @@
-"""What ``pvesr`` and the nodes' schedulers do to a cluster in memory: jobs written at once, run and removed later."""
+"""Simulate ``pvesr`` and the replication scheduler in an in-memory cluster.
+
+A command changes replication.cfg immediately. The scheduler runs and removes jobs later.
+"""
 
 from __future__ import annotations
 
@@ -12,88 +15,89 @@ from tests.support.stage import Stage
 from tests.support.world import NOW
 
 PASS = 60.0
-"""Seconds until the scheduler's next pass."""
+"""The seconds until the scheduler's next pass."""
 TAKES = 20.0
-"""Seconds that a run takes."""
+"""The duration of one replication run."""
 
 
-def cluster(folder: Path, world: ReplicationWorld | None = None) -> Stage:
-    """Return a stage; without a world, guest 100 of pve01 has its volume there and a job to pve02 that is well."""
+def cluster(directory: Path, world: ReplicationWorld | None = None) -> Stage:
+    """Return an in-memory cluster. By default, VM 100 on pve01 has a healthy replication job to pve02."""
     if world is None:
         world = ReplicationWorld(3)
         world.job("100-0", "pve02")
         copied(world, 100, "pve01", "pve02")
-    return Stage(folder, world, pvesr)
+    return Stage(directory, world, pvesr)
 
 
 def copied(world: ReplicationWorld, vmid: int, *nodes: str, age: int = 300, disk: int = 0) -> None:
-    """Let these nodes have a volume of the guest, with one snapshot of replication in common."""
+    """Give *nodes* a volume of the guest with a common replication snapshot."""
     world.pools.snapshot(f"vm-{vmid}-disk-{disk}", f"__replicate_{vmid}-0_{int(NOW - age)}__", age, *nodes)
 
 
 def jobs(stage: Stage) -> dict[str, Job]:
-    """The jobs as replication.cfg has them."""
+    """Return the jobs in replication.cfg."""
     return config.parse(_world(stage).cfg or "")
 
 
 def options(stage: Stage, job: str) -> dict[str, str]:
-    """What replication.cfg says of one job."""
+    """Return the options of one job in replication.cfg."""
     return jobs(stage)[job].options
 
 
 def commands(stage: Stage) -> list[str]:
-    """Every native command that was run."""
+    """Return every native command that was run."""
     return [line for _, line in stage.asked]
 
 
 def pvesr(stage: Stage, name: str, argv: list[str]) -> None:
-    """Do what a ``pvesr`` command does on a node."""
+    """Apply a ``pvesr`` command on node *name* to the cluster model."""
     if argv[0] != "pvesr":
         return
-    command, job, *words = argv[1:]
+    command, job, *arguments = argv[1:]
     if command == "schedule-now":
-        # On any other node it exits 0 and does nothing. While a job of the guest runs, it cannot take the lock.
+        # The command does nothing on a node other than the job's source, and exits with 0. It also does nothing while
+        # another job of the guest holds the lock.
         states = _world(stage).states.get(name, {}).get(str(jobs(stage)[job].guest), {})
         if name == jobs(stage)[job].source and not any("pid" in state for state in states.values()):
             stage.later(PASS, partial(run, stage, job))
         return
-    there = jobs(stage)
-    if command == "create-local-job" and job not in there:
-        target, *words = words
-        there[job] = Job(job, {"target": target, "source": _owner(stage, job)})
-    given = dict(zip((word.removeprefix("--") for word in words[::2]), words[1::2], strict=True))
-    if job in there:
-        _change(stage, there, job, command, given)
-    _world(stage).cfg = config.text(there)
+    all_jobs = jobs(stage)
+    if command == "create-local-job" and job not in all_jobs:
+        target, *arguments = arguments
+        all_jobs[job] = Job(job, {"target": target, "source": _owner(stage, job)})
+    changes = dict(zip((argument.removeprefix("--") for argument in arguments[::2]), arguments[1::2], strict=True))
+    if job in all_jobs:
+        _change(stage, all_jobs, job, command, changes)
+    _world(stage).cfg = config.text(all_jobs)
 
 
-def _change(stage: Stage, there: dict[str, Job], job: str, command: str, given: dict[str, str]) -> None:
-    kept = there[job].options
+def _change(stage: Stage, all_jobs: dict[str, Job], job: str, command: str, changes: dict[str, str]) -> None:
+    current = all_jobs[job].options
     if command in ("disable", "enable"):
-        given = {"disable": str(int(command == "disable"))}
+        changes = {"disable": str(int(command == "disable"))}
     if command == "delete":
-        if "force" in given:
-            del there[job]
+        if "force" in changes:
+            del all_jobs[job]
             return
-        given = {"remove_job": "local" if "keep" in given else "full"}
+        changes = {"remove_job": "local" if "keep" in changes else "full"}
         stage.later(PASS, partial(_removed, stage, job))
-    for name in given.pop("delete", "").split(","):
-        kept.pop(name, None)
-    kept |= given
-    if kept.get("disable") == "0":
-        del kept["disable"]
+    for name in changes.pop("delete", "").split(","):
+        current.pop(name, None)
+    current |= changes
+    if current.get("disable") == "0":
+        del current["disable"]
 
 
 def run(stage: Stage, job: str, *, error: str = "") -> None:
-    """Let a job run: its state says so at once, and how it went when it is over."""
-    there = jobs(stage)
-    if job not in there or there[job].is_disabled:
+    """Start a replication run. The job's state shows it as running immediately, and has the result when it ends."""
+    all_jobs = jobs(stage)
+    if job not in all_jobs or all_jobs[job].is_disabled:
         return
-    world, began = _world(stage), int(stage.now)
-    entry = world.states.setdefault(there[job].source, {}).setdefault(str(there[job].guest), {})
-    state = entry.setdefault(f"local/{there[job].target}", {"last_sync": 0, "last_iteration": 0, "fail_count": 0})
-    state |= {"last_try": began, "pid": 77, "ptime": "770"}
-    world.processes[there[job].source] = [(77, 770)]
+    world, started_at = _world(stage), int(stage.now)
+    entry = world.states.setdefault(all_jobs[job].source, {}).setdefault(str(all_jobs[job].guest), {})
+    state = entry.setdefault(f"local/{all_jobs[job].target}", {"last_sync": 0, "last_iteration": 0, "fail_count": 0})
+    state |= {"last_try": started_at, "pid": 77, "ptime": "770"}
+    world.processes[all_jobs[job].source] = [(77, 770)]
 
     def end() -> None:
         del state["pid"], state["ptime"]
@@ -102,16 +106,16 @@ def run(stage: Stage, job: str, *, error: str = "") -> None:
         if error:
             state.update(error=error, fail_count=state["fail_count"] + 1)
         else:
-            state.update(last_sync=began, fail_count=0)
+            state.update(last_sync=started_at, fail_count=0)
 
     stage.later(TAKES, end)
 
 
 def _removed(stage: Stage, job: str) -> None:
-    there = jobs(stage)
-    if job in there and there[job].removal:
-        del there[job]
-        _world(stage).cfg = config.text(there)
+    all_jobs = jobs(stage)
+    if job in all_jobs and all_jobs[job].removal:
+        del all_jobs[job]
+        _world(stage).cfg = config.text(all_jobs)
 
 
 def _owner(stage: Stage, job: str) -> str:

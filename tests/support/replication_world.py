@@ -1,4 +1,4 @@
-"""A cluster in memory with replication jobs: what genuine nodes keep in replication.cfg, state files and logs."""
+"""A cluster model with replication jobs, which provides replication.cfg, state files and logs as real nodes do."""
 
 from __future__ import annotations
 
@@ -30,20 +30,20 @@ PREFIX = (
 
 
 def zone_answer(name: str) -> str:
-    """What the facts script prints for a node in zone *name*."""
-    path = next(Path(place) / name for place in zoneinfo.TZPATH if (Path(place) / name).exists())
+    """Return the output of the time zone source for a node in the zone *name*."""
+    path = next(Path(directory) / name for directory in zoneinfo.TZPATH if (Path(directory) / name).exists())
     return f"/usr/share/zoneinfo/{name}\n{base64.b64encode(path.read_bytes()).decode()}"
 
 
 class ReplicationWorld(GuestWorld):
-    """A world whose jobs are what :meth:`job` makes of them. Every node is in Berlin."""
+    """A cluster model to which :meth:`job` adds replication jobs. The default time zone is Europe/Berlin."""
 
     def __init__(self, count: int = 3, **options: Any) -> None:
         super().__init__(count, **options)
         self.cfg: str | None = None
         self.cfg_age = DAY
         self.cfgs: dict[str, str] = {}
-        """Nodes that hold another copy than the rest."""
+        """The replication.cfg of each node whose copy differs from the cluster's."""
         self.states: dict[str, dict[str, dict[str, dict[str, Any]]]] = {}
         self.logs: dict[str, dict[str, str]] = {}
         self.processes: dict[str, list[tuple[int, int]]] = {}
@@ -51,9 +51,9 @@ class ReplicationWorld(GuestWorld):
 
     @property
     def fingerprint(self) -> str:
-        """With the jobs, and how they went."""
-        kept = (self.cfg, self.cfg_age, self.cfgs, self.states, self.logs, self.processes, self.zones)
-        return f"{super().fingerprint} {kept}"
+        """The cache key, extended by the jobs and their states."""
+        state = (self.cfg, self.cfg_age, self.cfgs, self.states, self.logs, self.processes, self.zones)
+        return f"{super().fingerprint} {state}"
 
     def job(
         self,
@@ -73,21 +73,22 @@ class ReplicationWorld(GuestWorld):
         pid: int = 0,
         **options: object,
     ) -> None:
-        """Add a job and the state its owner keeps of it.
+        """Add a replication job, and its state on the node that owns the guest.
 
         Args:
-            id: its id.
-            target: where to.
+            id: the job ID.
+            target: the target node.
             on: the node that owns the guest.
-            source: what the file says; empty: the owner; None: nothing.
-            schedule: None: none.
-            synced, tried: age of the last good and the last run in seconds; None: never, and as *synced*.
-            took: seconds of the last run.
-            fails, error: failures in a row, and the last one's error.
-            log: the last run's log, each line without its head.
-            exists: has the guest a configuration file?
-            pid: the process of a run in progress.
-            options: further options in the file; True for a bare one.
+            source: the job's ``source`` option. An empty string means the owner, and None omits the option.
+            schedule: the job's schedule. None omits the option.
+            synced: the age of the last successful run in seconds, or None if no run has succeeded.
+            tried: the age of the last attempt in seconds. None means the same as *synced*.
+            took: the duration of the last run in seconds.
+            fails, error: the number of consecutive failures, and the error of the last failure.
+            log: the log of the last run, without the timestamp and job ID of each line.
+            exists: create the guest's configuration if it is missing.
+            pid: the PID of a run in progress.
+            options: further options in replication.cfg. True adds an option without a value.
         """
         vmid = int(id.partition("-")[0])
         lines = {"target": target, "schedule": schedule, "source": on if source == "" else source, **options}
@@ -120,7 +121,7 @@ class ReplicationWorld(GuestWorld):
             )
 
     def replication(self, *sections: Section, here: str = "") -> ClusterFacts:
-        """Read the cluster with replication and the guests' configurations."""
+        """Return the cluster facts, including replication and the guests' configurations."""
         return self.facts(REPLICATION, GUEST_CONFIGS, *sections, here=here)
 
     def _replication_cfg(self, node: WorldNode) -> tuple[int, str, str]:

@@ -11,7 +11,7 @@ from tests.system.conftest import CHANGE_SECONDS, Operator, Ran
 
 
 class Site:
-    """A lab of its own, because a restore does not leave a lab as it was."""
+    """Backs up and restores nodes on a dedicated lab, because a restore changes a lab permanently."""
 
     def __init__(self, lab: Lab, directory: Path) -> None:
         self.lab, self.directory, self.operator = lab, directory, Operator(lab.hosts_toml)

@@ -19,7 +19,7 @@ FAILED = {"state": "failed"}
 
 
 class RestorePointWorld(GuestWorld):
-    """A place is ``pbs``, or a node for its storage ``local``."""
+    """A cluster model with backups. A *place* is either ``pbs``, or a node name for that node's storage ``local``."""
 
     def __init__(self, count: int = 3) -> None:
         super().__init__(count)

@@ -1,4 +1,4 @@
-"""A stage on which guests are restored. /etc/pve and the ZFS pools are directories, and all scripts run for real."""
+"""An in-memory cluster for guest restores. /etc/pve and the ZFS pools are directories, and all scripts really run."""
 
 from __future__ import annotations
 
@@ -117,7 +117,7 @@ class RestoreWorld(DrainWorld):
 
     @property
     def fingerprint(self) -> str:
-        """With the backups."""
+        """The cache key, extended by the backups."""
         return f"{super().fingerprint} {self.listings}"
 
     def backup(self, vmid: int, text: str = "", *, age: int = HOUR, node: str = "", **listed: Any) -> str:
@@ -165,7 +165,7 @@ class RestoreWorld(DrainWorld):
 
 @dataclass
 class RestoreStage(DrainStage):
-    """The cluster of a :class:`RestoreWorld`. A volume is a file whose content says where its data came from."""
+    """The cluster of a :class:`RestoreWorld`. A volume is a file whose content names the origin of its data."""
 
     _volumes: dict[str, Volume] = field(default_factory=dict)
 
@@ -192,17 +192,17 @@ class RestoreStage(DrainStage):
 
     @property
     def restores(self) -> RestoreWorld:
-        """The world."""
+        """The cluster model, typed as a :class:`RestoreWorld`."""
         assert isinstance(self.world, RestoreWorld)
         return self.world
 
     def write_archives(self) -> None:
-        """Create a file for each backup of the world."""
+        """Create a file for each backup in the cluster model."""
         for volid, text in self.restores.archives.items():
             (self.root / "archives" / volid.rpartition("/")[2]).write_text(text or "")
 
     def truncate(self, volid: str) -> None:
-        """Damage a backup behind its configuration."""
+        """Damage the disk data of a backup. The guest configuration in the backup stays readable."""
         (self.root / "archives" / f"{volid.rpartition('/')[2]}.damaged").touch()
 
     def data(self, node: str) -> dict[str, str]:
@@ -210,16 +210,20 @@ class RestoreStage(DrainStage):
         return {file.name: file.read_text().strip() for file in sorted((self.root / "nodes" / node / "zfs").iterdir())}
 
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
-        """Run a script on a node. The world then shows what the script has done to the files."""
-        world, mine = self.restores, self.root / "nodes" / name
+        """Run a script on a node, and update the cluster model from the files that the script has changed."""
+        world, node_directory = self.restores, self.root / "nodes" / name
         running = [vmid for vmid, status in (world[name].vms | world[name].containers).items() if status == "running"]
-        (mine / "running").write_text("".join(f"{vmid}\n" for vmid in running))
-        (mine / "sockets").write_text("".join(f"@/var/lib/lxc/{vmid}/command\n" for vmid in running))
+        (node_directory / "running").write_text("".join(f"{vmid}\n" for vmid in running))
+        (node_directory / "sockets").write_text("".join(f"@/var/lib/lxc/{vmid}/command\n" for vmid in running))
         self._write_files(name)
         resources, jobs = world.ha.resources, self.pve / "replication.cfg"
         jobs.write_text(world.cfg or "")
-        text = text.replace("/etc/pve/local", f"{self.pve}/nodes/{name}").replace("/proc/net/unix", f"{mine}/sockets")
-        text = re.sub(r"/etc/pve(?!/priv/lock)", str(self.pve), text).replace("/run/qemu-server", f"{mine}/pids")
+        text = text.replace("/etc/pve/local", f"{self.pve}/nodes/{name}").replace(
+            "/proc/net/unix", f"{node_directory}/sockets"
+        )
+        text = re.sub(r"/etc/pve(?!/priv/lock)", str(self.pve), text).replace(
+            "/run/qemu-server", f"{node_directory}/pids"
+        )
         text = text.replace("int(lock.stat().st_mtime)", str(int(self.now)))
         result = Stage.run_script(self, name, argv, text)
         world.cfg = jobs.read_text() or None
@@ -231,12 +235,12 @@ class RestoreStage(DrainStage):
         world.pools.volumes[name] = {
             f"{DATA}/{volume}": self._volumes.get(origin) or Volume() for volume, origin in self.data(name).items()
         }
-        if (mine / "pvefleet" / "tasks").exists():
+        if (node_directory / "pvefleet" / "tasks").exists():
             world[name].overrides["detached-tasks"] = (0, self._tasks(name), "")
         return result
 
     def read_cluster(self) -> None:
-        """Update the world from the files in /etc/pve."""
+        """Update the cluster model from the files in /etc/pve."""
         files = sorted(self.pve.glob("nodes/*/*/*.conf"))
         types = {"qemu-server": "qemu", "lxc": "lxc"}
         confs = {(path.parts[-3], types[path.parts[-2]], int(path.stem)): path.read_text() for path in files}
@@ -281,6 +285,6 @@ def damaged_container_world() -> RestoreWorld:
     return world
 
 
-def staged(folder: Path, world: RestoreWorld | None = None) -> RestoreStage:
-    """Return a stage with *world*, by default :func:`damaged_world`."""
-    return RestoreStage(folder, world or damaged_world(), drain_stage.does)
+def staged(directory: Path, world: RestoreWorld | None = None) -> RestoreStage:
+    """Return an in-memory cluster for *world*, by default :func:`damaged_world`."""
+    return RestoreStage(directory, world or damaged_world(), drain_stage.does)

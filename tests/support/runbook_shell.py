@@ -40,10 +40,10 @@ class Shell:
             ["sh", "-c", local], cwd=self.root, env=environment, capture_output=True, text=True, check=False
         )
 
-    def passes(self, step: FilledStep, words: str) -> bool:
-        tests = [check.test.line for check in (*step.when, *step.before) if words in check.words]
-        assert tests
-        return all(self.run(line).returncode == 0 for line in tests)
+    def passes(self, step: FilledStep, description: str) -> bool:
+        check_lines = [check.test.line for check in (*step.when, *step.before) if description in check.words]
+        assert check_lines
+        return all(self.run(line).returncode == 0 for line in check_lines)
 
 
 def steps(world: World, name: str, *settings: str) -> tuple[FilledStep, ...]:

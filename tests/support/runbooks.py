@@ -1,4 +1,4 @@
-"""Runbooks that a test writes, filled in for a cluster in memory."""
+"""Parse runbooks that a test writes, and fill them in for a cluster model."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.failover_world import FailoverWorld
 from tests.support.fleets import fleet_of
 
 FRONT = '+++\nwhen = "now"\ntouches = "nothing"\ntakes = "1 minute"\n{}+++\n# Title\n'
-"""Six lines, without further keys."""
+"""The front matter and title. They take six lines if no further keys are inserted."""
 
 
 def written(body: str, front: str = "") -> Runbook:
@@ -23,7 +23,7 @@ def written(body: str, front: str = "") -> Runbook:
 
 
 def with_a_dead_node() -> FailoverWorld:
-    """pve02 is dead; its guest 200 has a copy on pve03, 201 has none."""
+    """Return a cluster in which pve02 is down. Its VM 200 has a replica on pve03, and its VM 201 has none."""
     world = FailoverWorld()
     world.guest(200, {"pve03": 60})
     world.guest(201, {})
@@ -33,7 +33,7 @@ def with_a_dead_node() -> FailoverWorld:
 def with_a_recovered_guest(
     *, prefers_dead_node: bool = True, job_disabled: bool = False, job_running: bool = False, **ha: Any
 ) -> FailoverWorld:
-    """pve02 is dead. HA has recovered its VM 300 on pve03, whose scheduler has reversed the job."""
+    """Return a cluster in which pve02 is down, HA has recovered VM 300 on pve03, and the job's direction is reversed."""
     world = FailoverWorld()
     world.vm(300, "pve03", "scsi0: local-zfs:vm-300-disk-0,size=4G\n", status="running")
     flags: dict[str, Any] = {"disable": 1} if job_disabled else {}

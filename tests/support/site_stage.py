@@ -1,4 +1,7 @@
-"""A stage on which a whole site goes off and comes back: HA is disarmed and armed, nodes start guests of their own."""
+"""An in-memory site that can be shut down and powered on again.
+
+HA can be disarmed and armed, and a node starts its ``onboot`` guests when it boots.
+"""
 
 from __future__ import annotations
 
@@ -13,13 +16,13 @@ from tests.support.stage import Stage
 from tests.support.world import NOW
 
 _DISARMS, _ARMS = 18.0, 6.0
-"""Seconds until the HA manager has done so."""
+"""The seconds that the CRM needs to disarm HA, and to arm it."""
 
 
 class SiteStage(DrainStage):
-    """A stage with a site.
+    """An in-memory site.
 
-    The order in which guests were shut down and started, and nodes went off, is what was :attr:`asked`.
+    The recorded native commands show the order in which guests were stopped and started, and nodes were powered off.
     """
 
     def __post_init__(self) -> None:
@@ -44,12 +47,12 @@ class SiteStage(DrainStage):
         return result
 
     def disarm(self, mode: str) -> None:
-        """HA is disarmed."""
+        """Put HA into the disarmed state."""
         self.manager["disarm"] = {"mode": mode, "state": "disarmed"}  # type: ignore[assignment]
         self.cluster.armed.clear()
 
     def arm(self) -> None:
-        """Arm HA, which starts or stops its guests where they are."""
+        """Arm HA, which then starts or stops each HA guest on its current node."""
         self.manager.pop("disarm", None)
         for sid, service in self._services():
             if service["state"] != "error":
@@ -59,17 +62,17 @@ class SiteStage(DrainStage):
 
     @property
     def is_dark(self) -> bool:
-        """Is every node off?"""
+        """Whether every node is powered off."""
         return all(node.unreachable is not None for node in self.world.nodes.values())
 
     def goes_down(self, node: str, *, again: bool) -> None:
-        """A node goes off, whoever has asked for that how often."""
+        """Power a node off. A repeated request for a node that is already off has no effect."""
         if self.world[node].unreachable is None:
             (self.root / "nodes" / node / "pvefleet" / "lease").touch()
             super().goes_down(node, again=again)
 
     def switch_on(self, *names: str) -> None:
-        """Nodes are on again, and start the guests that are to start with them."""
+        """Power on the nodes in *names*, or all nodes. Each node starts its non-HA guests that have ``onboot``."""
         for name in names or tuple(self.world.nodes):
             if self.world[name].unreachable is not None:
                 self.boots_again(name)
@@ -80,7 +83,7 @@ class SiteStage(DrainStage):
 
 
 def does(stage: Stage, name: str, argv: list[str]) -> None:
-    """What native commands do to the world."""
+    """Apply a native command to the cluster model."""
     assert isinstance(stage, SiteStage)
     if argv[:3] == ["ha-manager", "crm-command", "disarm-ha"]:
         stage.later(_DISARMS, partial(stage.disarm, argv[3]))
@@ -91,22 +94,22 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
 
 
 def world(count: int = 3) -> DrainWorld:
-    """The usual guests, some with an order: 110 is the database, 100 needs it, 104 starts with its node."""
-    made = inhabited(count)
-    made.shared.confs["pve01", "qemu", 110] += "startup: order=1,up=30,down=240\n"
-    made.shared.confs["pve02", "qemu", 100] += "startup: order=2\n"
-    made.vm(104, "pve03" if count > 2 else "pve01", f"{CONF.format(104)}onboot: 1\n", status="running")
-    return made
+    """Return a cluster with the default guests. The database VM 110 starts before VM 100, and VM 104 has ``onboot``."""
+    model = inhabited(count)
+    model.shared.confs["pve01", "qemu", 110] += "startup: order=1,up=30,down=240\n"
+    model.shared.confs["pve02", "qemu", 100] += "startup: order=2\n"
+    model.vm(104, "pve03" if count > 2 else "pve01", f"{CONF.format(104)}onboot: 1\n", status="running")
+    return model
 
 
-def site(folder: Path) -> SiteStage:
-    """Return a stage with that site."""
-    return SiteStage(folder, world(), does)
+def site(directory: Path) -> SiteStage:
+    """Return an in-memory site with the guests of :func:`make_site_world`."""
+    return SiteStage(directory, world(), does)
 
 
-def site_back(folder: Path) -> SiteStage:
-    """Return a stage with that site, on again: HA is disarmed, and only what starts with its node runs."""
-    stage = site(folder)
+def site_back(directory: Path) -> SiteStage:
+    """Return the default site after it was powered on again. HA is disarmed, and the guests are stopped."""
+    stage = site(directory)
     stage.disarm("ignore")
     for node in stage.world.nodes.values():
         for guests in (node.vms, node.containers):

@@ -1,7 +1,7 @@
-"""A stage on which ``qm`` and ``pct`` change snapshots: tasks of the guests' nodes, so many at a time on each.
+"""An in-memory cluster in which ``qm`` and ``pct`` change snapshots, with a limit on the parallel tasks per node.
 
-What the commands do to a configuration follows what captures of genuine ones show: the lock and the half-made section
-first, the disks, then the whole one; a failure leaves no lock, but for one of going back.
+As in the captures of real nodes, a command first writes the lock and an incomplete snapshot section, then changes the
+disks, and then completes the section. Only a failed rollback leaves its lock behind.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from tests.support.replication_world import ReplicationWorld
 from tests.support.stage import Stage
 from tests.support.world import NOW
 
-# Notes the command line that it would run, as queued ones are noted: 0 for one that runs by itself.
+# Record the command line in the format of queued tasks. The limit 0 means that the task is not queued.
 _SYSTEMD_RUN = """\
 #!/bin/sh
 while case $1 in --*) true ;; *) false ;; esac; do shift; done
@@ -43,7 +43,7 @@ _SYSTEMCTL = """\
 
 @dataclass
 class Job:
-    """A task of a guest on its node."""
+    """A snapshot task of a guest. ``most`` is the limit of parallel tasks on the node, or 0 for no limit."""
 
     task: str
     argv: list[str]
@@ -55,19 +55,19 @@ class Job:
 
     @property
     def vmid(self) -> int:
-        """The guest."""
+        """The VMID of the task's guest."""
         return int(self.argv[2])
 
     def text(self) -> str:
-        """What the facts script tells of it."""
+        """Return the task's entry in the ``detached-tasks`` source."""
         ended = self.ended or self.killed
-        said = self.failure if ended else "works" if self.runs else ""
+        output = self.failure if ended else "works" if self.runs else ""
         code = f"exit {255 if self.failure else 0}\n" if self.ended else ""
-        return f"task {self.task}\nunit {'inactive' if ended else 'active'}\n{code}said {said}\n"
+        return f"task {self.task}\nunit {'inactive' if ended else 'active'}\n{code}said {output}\n"
 
 
 class SnapshotWorld(ReplicationWorld, HaWorld):
-    """Guests, and the tasks that were started for them."""
+    """A cluster model with guests and their snapshot tasks."""
 
     def __init__(self, count: int = 3) -> None:
         super().__init__(count)
@@ -75,23 +75,23 @@ class SnapshotWorld(ReplicationWorld, HaWorld):
 
     @property
     def fingerprint(self) -> str:
-        """With the guests and their tasks."""
+        """The cache key, extended by the guests and their tasks."""
         return f"{super().fingerprint} {self.shared} {self.jobs} {self.tasks} {self.syncing}"
 
     def place(self, vmid: int) -> Place:
-        """Where a guest is."""
+        """Return the node, type and VMID of a guest."""
         return next(place for place in self.shared.confs if place[2] == vmid)
 
     def conf(self, vmid: int) -> GuestConfig:
-        """A guest's configuration."""
+        """Return a guest's configuration."""
         return guest_config.parse(self.shared.confs[self.place(vmid)])
 
     def write(self, vmid: int, conf: GuestConfig) -> None:
-        """Change it."""
+        """Replace a guest's configuration."""
         self.shared.confs[self.place(vmid)] = conf.to_text()
 
     def snapshots(self, vmid: int) -> list[str]:
-        """The names of a guest's snapshots."""
+        """Return the names of a guest's snapshots."""
         return list(self.conf(vmid).snapshots)
 
     def _detached_tasks(self, node: object) -> tuple[int, str, str]:
@@ -100,15 +100,15 @@ class SnapshotWorld(ReplicationWorld, HaWorld):
 
 @dataclass
 class SnapshotStage(Stage):
-    """A stage with guests.
+    """An in-memory cluster that runs snapshot tasks.
 
     Attributes:
-        seconds: how long a task takes.
-        fails: guests whose tasks fail, with what they say.
-        dies: guests whose tasks are killed in the middle.
-        cannot_start: guests whose start fails. HA ends in ``error`` for them.
-        most: how many tasks each node has had at the same time.
-        run: every task that began, as its command line.
+        seconds: the duration of a task.
+        fails: the error message for each guest whose tasks fail.
+        killed_guests: the guests whose tasks are killed halfway.
+        cannot_start: the guests whose start fails. HA puts them into the state ``error``.
+        most: the highest number of parallel tasks that each node has had.
+        run: the command line of every task that was started.
     """
 
     seconds: float = 1.0
@@ -119,7 +119,7 @@ class SnapshotStage(Stage):
     run: list[str] = field(default_factory=list)
 
     def __post_init__(self) -> None:
-        """Add what starts tasks."""
+        """Create the shims that start tasks."""
         Stage.__post_init__(self)
         texts = {"systemd-run": _SYSTEMD_RUN, "python3": python3(noted=True), "systemctl": _SYSTEMCTL}
         texts |= {name: f'#!/bin/sh\necho "{name} $*" >>"$STAGE_ASKED"\n' for name in ("qm", "pct", "pvesr")}
@@ -131,18 +131,20 @@ class SnapshotStage(Stage):
 
     @property
     def guests(self) -> SnapshotWorld:
-        """The world, as what it is."""
+        """The cluster model, typed as a :class:`SnapshotWorld`."""
         assert isinstance(self.world, SnapshotWorld)
         return self.world
 
     def left_behind(self) -> list[str]:
-        """Return what is left of locks, half-made snapshots, and files in the nodes' folders of /etc/pve."""
-        found = [str(path.relative_to(self.root)) for path in self.root.glob("nodes/*/pve/*") if path.is_file()]
+        """Return the leftover guest locks, incomplete snapshots, and files in the nodes' directories in /etc/pve."""
+        leftovers = [str(path.relative_to(self.root)) for path in self.root.glob("nodes/*/pve/*") if path.is_file()]
         for node, _, vmid in sorted(self.guests.shared.confs):
             conf = self.guests.conf(vmid)
-            found += [f"{node}: {vmid} is locked"] if "lock" in conf.options else []
-            found += [f"{node}: {vmid}/{name}" for name, one in conf.snapshots.items() if "snapstate" in one]
-        return found
+            leftovers += [f"{node}: {vmid} is locked"] if "lock" in conf.options else []
+            leftovers += [
+                f"{node}: {vmid}/{name}" for name, section in conf.snapshots.items() if "snapstate" in section
+            ]
+        return leftovers
 
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
         """Run a script on a node that has the configurations of its guests."""
@@ -156,7 +158,7 @@ class SnapshotStage(Stage):
         return Stage.run_script(self, name, argv, text.replace("/etc/pve/local", str(local)))
 
     def started(self, node: str, argv: list[str]) -> None:
-        """Take a lock off, or a task on, which begins when it is its turn."""
+        """Apply a native command to the cluster model. A task is queued, and starts when the node has a free slot."""
         if argv[1] == "unlock":
             conf = self.guests.conf(int(argv[2]))
             conf.options.pop("lock", None)
@@ -187,14 +189,14 @@ class SnapshotStage(Stage):
         return vmid not in self.cannot_start
 
     def _copies(self, vmid: int, node: str) -> None:
-        """A run makes a snapshot that bears the time at which it began, and copies afterwards."""
+        """Add the replication snapshot on the source. A run creates it first, named after the run's start time."""
         (state,) = self.guests.states[node][str(vmid)].values()
         replication_stage.copied(self.guests, vmid, node, age=int(NOW) - state["last_try"])
 
     def _next(self, node: str) -> None:
         jobs = self.guests.jobs[node]
-        for job in [one for one in jobs.values() if not (one.runs or one.ended or one.killed)]:
-            running = sum(one.runs for one in jobs.values())
+        for job in [other for other in jobs.values() if not (other.runs or other.ended or other.killed)]:
+            running = sum(other.runs for other in jobs.values())
             if running < job.most or not job.most:
                 job.runs = True
                 self.run.append(shlex.join(job.argv))
@@ -202,18 +204,18 @@ class SnapshotStage(Stage):
                 self._begin(node, job)
 
     def _shut(self, node: str, job: Job) -> str:
-        """What a command says that cannot write the guest's configuration; empty where it can."""
+        """Return the error of a command that cannot write the guest's configuration, or an empty string if it can."""
         if self.guests[node].pmxcfs == "running":
             return ""
-        folder = "qemu-server" if job.argv[0] == "qm" else "lxc"
-        return f"unable to open file '/etc/pve/nodes/{node}/{folder}/{job.vmid}.conf.tmp.1503' - Permission denied"
+        directory = "qemu-server" if job.argv[0] == "qm" else "lxc"
+        return f"unable to open file '/etc/pve/nodes/{node}/{directory}/{job.vmid}.conf.tmp.1503' - Permission denied"
 
     def _begin(self, node: str, job: Job) -> None:
         conf = self.guests.conf(job.vmid)
         name = job.argv[3]
-        busy = self.fails.get(job.vmid, "")
-        if why := self._shut(node, job) or (busy if busy.startswith("can't lock") else ""):
-            self._end(node, job, why)
+        planned_error = self.fails.get(job.vmid, "")
+        if error := self._shut(node, job) or (planned_error if planned_error.startswith("can't lock") else ""):
+            self._end(node, job, error)
             return
         if "lock" in conf.options:
             self._end(node, job, f"{'VM' if job.argv[0] == 'qm' else 'CT'} is locked ({conf.options['lock']})")
@@ -236,14 +238,14 @@ class SnapshotStage(Stage):
             job.runs, job.killed = False, True
             self._next(node)
             return
-        shut = self._shut(node, job)
-        if shut and job.argv[1] == "snapshot":
-            # The task stays until it can take back what it has left.
-            job.failure = shut
+        write_error = self._shut(node, job)
+        if write_error and job.argv[1] == "snapshot":
+            # The task keeps running until it can remove the incomplete snapshot.
+            job.failure = write_error
             self.later(1.0, lambda: self._done(node, job))
             return
         conf, name = self.guests.conf(job.vmid), job.argv[3]
-        failure = job.failure or shut or self.fails.get(job.vmid, "")
+        failure = job.failure or write_error or self.fails.get(job.vmid, "")
         if job.argv[1] == "snapshot":
             if failure:
                 del conf.snapshots[name]
@@ -258,7 +260,7 @@ class SnapshotStage(Stage):
         elif not failure:
             del conf.snapshots[name]
             self._drop(node, job.vmid, name)
-        # The task itself takes the lock off that a failed deletion leaves.
+        # After a failed deletion, the queued task removes the guest's lock itself.
         if job.argv[1] != "rollback" or not failure:
             del conf.options["lock"]
         self.guests.write(job.vmid, conf)
@@ -276,14 +278,14 @@ class SnapshotStage(Stage):
 
     def _disks_back(self, node: str, vmid: int, name: str) -> None:
         for volume in self._disks(node, vmid):
-            names = [one[0] for one in volume.snapshots]
+            names = [snapshot[0] for snapshot in volume.snapshots]
             del volume.snapshots[names.index(name) + 1 :]
 
     def _drop(self, node: str, vmid: int, name: str) -> None:
         for volume in self._disks(node, vmid):
-            volume.snapshots[:] = [one for one in volume.snapshots if one[0] != name]
+            volume.snapshots[:] = [snapshot for snapshot in volume.snapshots if snapshot[0] != name]
 
 
-def staged(folder: Path, world: SnapshotWorld, **options: object) -> SnapshotStage:
-    """Return a stage for *world*."""
-    return SnapshotStage(folder, world, lambda stage, node, argv: stage.started(node, argv), **options)  # type: ignore
+def staged(directory: Path, world: SnapshotWorld, **options: object) -> SnapshotStage:
+    """Return an in-memory cluster for *world*."""
+    return SnapshotStage(directory, world, lambda stage, node, argv: stage.started(node, argv), **options)  # type: ignore

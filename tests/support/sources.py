@@ -1,4 +1,4 @@
-"""Runs sources of facts on this machine, as the facts script does on a node."""
+"""Run fact sources on the test host, as the facts script does on a node."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ WELL = Source("probe", "true", 2)
 
 
 def run(*sources: Source, probe: Source = WELL) -> Answers:
-    """Return what *sources* answer here."""
+    """Run *sources* on the test host, and return their answers."""
     script = compose_script(sources, probe)
-    done = subprocess.run(
+    result = subprocess.run(
         ["/bin/sh", "-s", "--", NONCE], input=script.encode(), capture_output=True, timeout=HANGS, check=True
     )
-    assert done.stderr == b""
-    return decode_answers(done.stdout, NONCE)
+    assert result.stderr == b""
+    return decode_answers(result.stdout, NONCE)

@@ -1,8 +1,9 @@
-"""A cluster in memory that can be changed: facts from a World, the engine's own shell scripts run for real.
+"""An in-memory cluster on which procedures run. Facts come from a World, and the engine's shell scripts really run.
 
-Every node has a folder that stands for ``/var/lib/pvefleet``; the cluster file system's locks are one folder for all.
-Native commands are shims that only note what was asked; what they do to the world happens as time goes by. Time is the
-stage's own. A process can be killed at any moment: from then on it reaches nothing any more.
+Each node has a directory that replaces ``/var/lib/pvefleet``, and all nodes share one directory for the pmxcfs locks.
+Native commands are shims that only record their command line. Their effects on the cluster model are applied
+afterwards, on a simulated clock. A simulated pvefleet process can be killed at any kill point, and then no longer
+reaches any node.
 """
 
 from __future__ import annotations
@@ -33,11 +34,11 @@ T = TypeVar("T")
 
 _FACTS: dict[str, ClusterFacts] = {}
 _KEPT = 200
-"""So many worlds are remembered: those of one run recur in the next, but a sweep goes through thousands."""
+"""The size of the facts cache. The cluster states of one run recur in the next, but a sweep produces thousands."""
 
 
 def facts_of(world: World, sections: frozenset[Section]) -> ClusterFacts:
-    """Return the facts of a world; the same world is read once, however often it is looked at."""
+    """Return the facts of a cluster model. They are cached until the model changes."""
     key = f"{sorted(sections)} {world.fingerprint}"
     if key not in _FACTS:
         while len(_FACTS) >= _KEPT:
@@ -53,7 +54,7 @@ for word in "$@"; do
 done
 printf '%s\\n' "$line" >>"$STAGE_ASKED"
 """
-"""Notes the command as somebody would type it."""
+"""The shell fragment with which a shim records its command line, quoted as an operator would type it."""
 
 _SHA256SUM = """\
 #!/bin/sh
@@ -62,34 +63,35 @@ case $1 in
 *) PATH=/usr/bin:/bin; exec sha256sum "$@" ;;
 esac
 """
-"""Says what the world says of the cluster's key and of its authority."""
+"""A shim that prints the cluster model's digests for the authkey and the CA certificate."""
 
 _WITHOUT_PROCESSES = """\
 sync() { :; }; logger() { :; }; flock() { :; }
 timeout() { [ "$1" != -k ] || shift 2; shift; "$@"; }
 """
-"""On a stage one script runs at a time, and nothing hangs. tests/engine/test_guard.py has the genuine ones.
+"""Shell functions that replace programs which are unnecessary here: scripts run one at a time and never hang.
 
-The shells of the steps do not inherit these functions. They get their ``timeout`` from real_time.py.
+The tests of the engine's guard script use the real programs. The shells of the steps do not inherit these functions.
+They get their ``timeout`` from real_time.py.
 """
 
 
 class Killed(BaseException):
-    """SIGKILL: nothing of the process runs any more, not even ``finally``."""
+    """Simulates SIGKILL. The process can no longer reach a node, not even from a ``finally`` block."""
 
 
 @dataclass
 class Stage:
-    """The cluster, its time, and everything that was ever asked of it.
+    """An in-memory cluster with a simulated clock and a record of all native commands.
 
     Attributes:
-        root: a folder of its own.
-        world: what is true.
-        effects: what a native command does: called with the stage, the node and the argv.
-        proofs: what is proven of nodes that are away, where that is asked for.
-        logins: whether a new login works on nodes, and why not, where that is asked for.
-        shell: what runs scripts on nodes.
-        asked: every native command that was run, as (node, line).
+        root: the directory for the files of all nodes.
+        world: the cluster model.
+        effects: applies a native command to the model. It is called with the stage, the node name and the argv.
+        proofs: the evidence about offline nodes, for procedures that request it.
+        logins: the node name and login error of each node, for procedures that test a new login. An empty error means
+            that the login works.
+        shell: the shell that runs scripts on the nodes.
     """
 
     root: Path
@@ -107,7 +109,7 @@ class Stage:
         shims = self.root / "shims"
         shims.mkdir(parents=True)
         (self.root / "locks").mkdir()
-        # python3 makes backups: tests/engine/test_backups.py lets it.
+        # The engine creates its backups with python3. The tests of those backups replace this shim.
         silent = ("logger", "sync", "python3")
         native = ("systemctl", "ha-manager", "corosync-cfgtool", "corosync-quorumtool", "pvesr")
         for name in (*silent, *native):
@@ -117,12 +119,12 @@ class Stage:
         (shims / "sha256sum").chmod(0o755)
 
     def qnetd(self) -> QnetdFacts | None:
-        """What the nodes find at the QNetd server, where that is asked for."""
+        """Return the facts about the QNetd server, for procedures that request them."""
         return None
 
-    def later(self, seconds: float, what: Callable[[], None]) -> None:
-        """Let something happen after so many seconds."""
-        self._due.append((self.now + seconds, what))
+    def later(self, seconds: float, action: Callable[[], None]) -> None:
+        """Schedule *action* to run after *seconds* of simulated time."""
+        self._due.append((self.now + seconds, action))
 
     def leave_stale_lock(self, name: str, *, program: str = "", expires_after: float = 120.0) -> None:
         """Leave a lock in /etc/pve/priv/lock, as a dead node does. The native *program* fails while it exists."""
@@ -136,10 +138,10 @@ class Stage:
             shim.write_text(shim.read_text().replace("\n", f"\n{refusal}\n", 1))
 
     def pass_time(self, seconds: float) -> None:
-        """Let time go by, and what is due happen."""
+        """Advance the simulated clock, and run the scheduled actions that become due."""
         end = self.now + seconds
-        while due := [one for one in self._due if one[0] <= end]:
-            first = min(due, key=lambda one: one[0])
+        while due := [scheduled for scheduled in self._due if scheduled[0] <= end]:
+            first = min(due, key=lambda scheduled: scheduled[0])
             self._due.remove(first)
             self.now = max(self.now, first[0])
             first[1]()
@@ -148,51 +150,51 @@ class Stage:
     def process(
         self, name: str, *, kill_at: int | None = None, at_moment: Callable[[int], None] | None = None
     ) -> Process:
-        """Return a process of the tool on a machine of its own, with an empty folder."""
+        """Return a simulated pvefleet process on the workstation *name*, which has its own state directory."""
         return Process(self, self.root / f"machine-{name}", kill_at=kill_at, at_moment=at_moment)
 
     def environment(self, name: str) -> dict[str, str]:
-        """Return by what shims know their node: its name, its folder, and the file in which they note commands."""
-        mine = f"{self.root}/nodes/{name}"
-        return {"STAGE_NAME": name, "STAGE_NODE": mine, "STAGE_ASKED": f"{mine}/asked"}
+        """Return the environment of a node's shims: its name, its directory, and the file that records commands."""
+        node_directory = f"{self.root}/nodes/{name}"
+        return {"STAGE_NAME": name, "STAGE_NODE": node_directory, "STAGE_ASKED": f"{node_directory}/asked"}
 
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
-        """Run one of the engine's scripts as if on the node."""
-        mine = self.root / "nodes" / name
-        mine.mkdir(parents=True, exist_ok=True)
-        asked = mine / "asked"
+        """Run one of the engine's scripts with the node's directories and shims, and apply its native commands."""
+        node_directory = self.root / "nodes" / name
+        node_directory.mkdir(parents=True, exist_ok=True)
+        command_log = node_directory / "asked"
         for source, file in (("authkey", "authkey"), ("authority", "pve-root-ca.pem")):
-            said = self.world.answer(name, source)[1]
-            (mine / f"{file}.sum").write_text(said if isinstance(said, str) else "")
-        text = text.replace("/var/lib/pvefleet", str(mine / "pvefleet"))
-        text = text.replace("kept=/run/", f"kept={mine}/run/")
+            digest = self.world.answer(name, source)[1]
+            (node_directory / f"{file}.sum").write_text(digest if isinstance(digest, str) else "")
+        text = text.replace("/var/lib/pvefleet", str(node_directory / "pvefleet"))
+        text = text.replace("kept=/run/", f"kept={node_directory}/run/")
         text = text.replace("/etc/pve/priv/lock", str(self.root / "locks"))
         text = text.replace("PATH=/usr/local/sbin:", f"PATH={self.root / 'shims'}:/usr/local/sbin:")
         text = text.replace("\nunwritable() {", f"\n{_WITHOUT_PROCESSES}unwritable() {{")
-        text = with_fake_proc(text, self.world[name], mine / "proc")
-        # What steps run stands quoted in the script that is piped in.
+        text = with_fake_proc(text, self.world[name], node_directory / "proc")
+        # The commands of the steps are quoted inside the script on standard input.
         text = text.replace("/bin/sh -c ", f"{self.shell} -c ")
-        argv = [self.shell if word == "/bin/sh" else word for word in argv]
-        done = subprocess.run(
+        argv = [self.shell if argument == "/bin/sh" else argument for argument in argv]
+        result = subprocess.run(
             argv, input=text.encode(), capture_output=True, env=self.environment(name), timeout=HANGS, check=False
         )
         self.pass_time(0.05)
-        if asked.exists():
-            lines = asked.read_text().splitlines()
-            asked.unlink()
+        if command_log.exists():
+            lines = command_log.read_text().splitlines()
+            command_log.unlink()
             for line in lines:
                 self.asked.append((name, line))
                 if line.startswith("kill -9 "):
                     del self.world[name].processes[int(line.split()[-1])]
                 self.effects(self, name, shlex.split(line))
-        return CommandResult(done.returncode, done.stdout, done.stderr)
+        return CommandResult(result.returncode, result.stdout, result.stderr)
 
 
 @dataclass
 class Process:
-    """One process of the tool: counts its moments, and dies at one of them.
+    """A simulated pvefleet process, which counts its kill points and is killed at the number ``kill_at``.
 
-    A moment is before and after each script on a node, and before the first of several looks at the cluster.
+    There is a kill point before and after each script on a node, and before the first of consecutive polls.
     """
 
     stage: Stage
@@ -205,12 +207,12 @@ class Process:
     _looking: bool = False
 
     def die(self) -> NoReturn:
-        """Do nothing any more, from here on."""
+        """Kill the process."""
         self._dead = True
         raise Killed
 
     def moment(self) -> None:
-        """Pass one moment, or die."""
+        """Pass one kill point, or raise :class:`Killed` if the process is killed here or is already dead."""
         if self._dead or self.moments == self.kill_at:
             self.die()
         if self.at_moment is not None:
@@ -218,7 +220,7 @@ class Process:
         self.moments += 1
 
     def site(self) -> RunContext:
-        """Return what the engine is handed."""
+        """Return the run context through which the engine uses this process."""
         return RunContext(
             cluster=self.stage.world.name,
             nodes={name: StageNode(self, name) for name in self.stage.world.nodes},
@@ -234,10 +236,10 @@ class Process:
         if not self._looking:
             self.moment()
         self._looking = True
-        facts = facts_of(self.stage.world, frozenset(one for one in reads if isinstance(one, Section)))
+        facts = facts_of(self.stage.world, frozenset(item for item in reads if isinstance(item, Section)))
         facts = self.stage.world.with_other_clusters(facts, reads)
-        logins = {one.node for one in reads if isinstance(one, Login)}
-        facts = replace(facts, logins=tuple(one for one in self.stage.logins if one[0] in logins))
+        logins = {item.node for item in reads if isinstance(item, Login)}
+        facts = replace(facts, logins=tuple(login for login in self.stage.logins if login[0] in logins))
         if QNETD in reads:
             facts = replace(facts, qnetd=self.stage.qnetd())
         return replace(facts, proofs=self.stage.proofs) if EVIDENCE in reads else facts
@@ -252,7 +254,7 @@ class Process:
             return Outcome(node.name, None, error, 0.1)
 
     def script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
-        """Run a script on a node, with a moment before and after it."""
+        """Run a script on a node, with a kill point before and after it."""
         self._looking = False
         self.moment()
         result = self.stage.run_script(name, argv, text)
@@ -260,35 +262,35 @@ class Process:
         return result
 
     def monotonic(self) -> float:
-        """The stage's time."""
+        """Return the simulated time."""
         return self.stage.now
 
     def pause(self, seconds: float) -> None:
-        """Let the stage's time go by, a little faster than asked: there is nobody here to wait."""
+        """Advance the simulated clock by twice the requested time, so that a wait needs fewer polls."""
         if self._dead:
             raise Killed
         self.stage.pass_time(2 * seconds)
 
     def timestamp(self) -> str:
-        """A time as text; only for reading."""
+        """Return a timestamp that is only suitable for display."""
         return f"2026-11-21T03:{int(self.stage.now - NOW) // 60 % 60:02d}:{int(self.stage.now - NOW) % 60:02d}Z"
 
     def nonce(self) -> str:
-        """A new text each time."""
+        """Return a nonce that is unique within the in-memory cluster."""
         self.stage._nonces += 1
         return f"{self.stage._nonces:032x}"
 
 
 @dataclass
 class StageNode:
-    """A node as one process reaches it."""
+    """The connection from one simulated process to one node."""
 
     reached_by: Process
     name: str
     via: str = "stage"
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
-        """Answer the facts script from the world, run everything else."""
+        """Answer the facts script from the cluster model, and run any other script."""
         stage = self.reached_by.stage
         if stage.world[self.name].unreachable is not None:
             raise Unreachable(self.name, f"{self.name}: no answer", reason=UnreachableReason.TIMEOUT)
@@ -297,11 +299,11 @@ class StageNode:
         return self.reached_by.script(self.name, argv, stdin.decode())
 
     def close(self) -> None:
-        """Nothing is open."""
+        """Do nothing, because no connection is open."""
 
 
 def restarts(stage: Stage, name: str, argv: list[str]) -> None:
-    """What ``systemctl restart corosync`` does: gone at once, a member 2 s later, pmxcfs writable 4 s after that."""
+    """Apply ``systemctl restart corosync``: the node leaves, rejoins after 2 s, and has a writable pmxcfs after 6 s."""
     if argv != ["systemctl", "restart", "corosync"]:
         return
     node = stage.world[name]
@@ -309,9 +311,9 @@ def restarts(stage: Stage, name: str, argv: list[str]) -> None:
     node.started += 1
     stage.world.ring += 4
 
-    def back() -> None:
+    def rejoin() -> None:
         node.corosync = "running"
         stage.world.ring += 4
 
-    stage.later(2.0, back)
+    stage.later(2.0, rejoin)
     stage.later(6.0, lambda: setattr(node, "pmxcfs", "running"))

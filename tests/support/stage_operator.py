@@ -1,4 +1,4 @@
-"""An operator who types pvefleet commands on a stage, and takes the next command from the output of the last."""
+"""Simulate an operator who runs pvefleet commands on an in-memory cluster, and follows the advice in their output."""
 
 from __future__ import annotations
 
@@ -164,9 +164,9 @@ class StageOperator:
     def _show_leases(self) -> None:
         """Let ``cluster.status`` see the leases that the nodes hold."""
         for name, node in self.stage.world.nodes.items():
-            folder = self.stage.root / "nodes" / name / "pvefleet"
+            directory = self.stage.root / "nodes" / name / "pvefleet"
             node.overrides.pop("held-run", None)
-            if (folder / "lease").exists():
-                script = held_run.SOURCES[0].shell.replace(held_run.FOLDER, str(folder))
+            if (directory / "lease").exists():
+                script = held_run.SOURCES[0].shell.replace(held_run.FOLDER, str(directory))
                 result = subprocess.run(["/bin/sh", "-c", script], capture_output=True, timeout=HANGS, check=False)
                 node.overrides["held-run"] = (0, result.stdout.decode(), "")

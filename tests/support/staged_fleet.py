@@ -1,4 +1,4 @@
-"""A stage as the command line sees it: a fleet of its nodes, and the stage's time."""
+"""Build a Fleet for an in-memory cluster, so that commands use its nodes and its simulated clock."""
 
 from __future__ import annotations
 
@@ -11,33 +11,33 @@ from tests.support.stage import Stage, StageNode
 
 
 class StageEnvironment(Environment):
-    """The time of a stage, and a clock that somebody may set.
+    """An environment that uses the simulated clock of an in-memory cluster.
 
     Attributes:
-        stage: which.
-        set_by: seconds that the clock is ahead.
+        stage: the in-memory cluster.
+        clock_offset: the seconds by which the wall clock is ahead of the monotonic clock.
     """
 
     stage: Stage
     set_by: float
 
     def clock(self) -> float:
-        """Return what the clock says."""
+        """Return the wall-clock time."""
         return self.stage.now + self.set_by
 
     def monotonic(self) -> float:
-        """Return the stage's time."""
+        """Return the simulated time."""
         return self.stage.now
 
     def pause(self, seconds: float) -> None:
-        """Let it go by."""
+        """Advance the simulated clock."""
         self.stage.pass_time(seconds)
 
 
-def fleet_on(stage: Stage, folder: Path) -> Fleet:
-    """Return the cluster on a stage; what this machine knows of runs is in *folder*."""
+def fleet_on(stage: Stage, directory: Path) -> Fleet:
+    """Return a Fleet for the nodes of *stage*. *directory* is the workstation's state directory."""
     entries = tuple(NodeEntry(name, name, "lab", Endpoint("127.0.0.1", 1)) for name in stage.world.listed)
-    environment = StageEnvironment({"PVEFLEET_STATE": str(folder)}, False)
+    environment = StageEnvironment({"PVEFLEET_STATE": str(directory)}, False)
     object.__setattr__(environment, "stage", stage)
     object.__setattr__(environment, "set_by", 0.0)
     process = stage.process("fleet")

@@ -1,4 +1,4 @@
-"""Two clusters in memory: prod, and its standby dr. Commands go through the real tasks, and act on dr without -H."""
+"""Models of two clusters: prod, and its standby dr. Commands go through the real tasks, and act on dr without -H."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ class SiteWorld(RestoreWorld):
 
     @property
     def running(self) -> set[int]:
-        """The guests that run."""
+        """The VMIDs of the running guests."""
         guests = (guest for node in self.nodes.values() for guest in (node.vms | node.containers).items())
         return {vmid for vmid, status in guests if status == "running"}
 
@@ -135,7 +135,7 @@ class SiteWorld(RestoreWorld):
         self.answer_all("takeovers", f"{self.answer('pve01', 'takeovers')[1]!s}{record.text}\n")
 
     def lose(self, *names: str, bmc: Power | None = None) -> None:
-        """Make these nodes, or all nodes, fall silent."""
+        """Make the nodes in *names*, or all nodes, unreachable. Their BMCs report the power state *bmc*."""
         for name in names or self.nodes:
             self.kill(name)
             self.bmc |= {name: bmc} if bmc else {}
@@ -201,7 +201,7 @@ def codes(report: Any) -> set[str]:
 
 
 def with_other_cluster(fleet: Fleet, world: SiteWorld) -> Fleet:
-    """Return the fleet of a stage with the name of *world*, and with the hosts.toml that lists both clusters."""
+    """Return *fleet* with the cluster name of *world*, and with the hosts.toml that lists both clusters."""
     with pasting.task_result(world, f"{PROGRAM} guest.list") as (listed, _, _):
         other = listed.other_cluster(world.other.name)
     return replace(fleet, cluster=world.name, inventory=listed.inventory, _open_cluster=lambda _name: other)
@@ -221,7 +221,7 @@ def _effects(stage: Any, node: str, argv: list[str]) -> None:
 
 
 def staged(directory: Path, world: SiteWorld) -> RestoreStage:
-    """Return a stage for one of the clusters, with the holds and records that the world has."""
+    """Return an in-memory cluster for *world*, with files for its held guests and takeover records."""
     stage = RestoreStage(directory, world, _effects)
     if world.holds:
         (stage.pve / "pvefleet-held-guests.json").write_text(str(world.answer("pve01", "held-guests")[1]))
@@ -232,11 +232,11 @@ def staged(directory: Path, world: SiteWorld) -> RestoreStage:
 
 
 def run(process: Process, arguments: str) -> RunReport:
-    """Run a command that changes the cluster of the process's stage."""
+    """Run a pvefleet command that changes the in-memory cluster of *process*."""
     world, number = process.stage.world, int(process.nonce(), 16)
     assert isinstance(world, SiteWorld)
     with pasting.task_result(world, f"{PROGRAM} {arguments}") as (_, procedure, accept):
-        # The key is the time of the command, and the workstation's clock stands still.
+        # The key is the time of the command. The workstation's clock is fixed, so make the key unique.
         procedure = replace(procedure, key=f"{int(KEY) + number}") if hasattr(procedure, "key") else procedure
     world.statements, context = procedure.operator_statements, process.site()
     planned = planning.plan(procedure, context.observe(procedure.reads), parse_accepts(accept))

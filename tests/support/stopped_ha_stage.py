@@ -1,7 +1,7 @@
-"""A cluster in memory of Proxmox VE 9.1 whose HA services can be stopped and started, as the genuine ones behave.
+"""An in-memory cluster on Proxmox VE 9.1 whose HA services stop and start like the real ones.
 
-An agent that is told to stop has its guests frozen by the manager, lets go of its watchdog, and ends; without a manager
-it waits. The last manager that is left takes the office over.
+A stopping LRM waits until the CRM has frozen its HA resources, releases its watchdog, and exits. Without a CRM, it
+keeps waiting. When the master CRM stops, another running CRM becomes the master.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ ROUND = 10.0
 
 
 class StoppableHa(HaWorld):
-    """Three nodes; vm:100 runs on pve02 under HA, the manager is on pve01.
+    """Three nodes. The HA resource vm:100 runs on pve02, and the master CRM runs on pve01.
 
     Attributes:
-        states: node and unit to its state.
-        enabled: the units that start with their node.
-        stuck: nodes whose agents wait for a guest that HA moves.
-        keeps: is there a file of what HA is to do with each guest?
+        states: the systemd state of each HA service, by node and unit.
+        enabled: the node and unit of each service that starts at boot.
+        stuck: the nodes whose LRM cannot stop, because it waits for an HA migration.
+        has_saved_states: whether the file with the saved request state of each HA resource exists.
     """
 
     def __init__(self, count: int = 3, *, version: str = "9.1.4") -> None:
@@ -45,17 +45,17 @@ class StoppableHa(HaWorld):
         return 3, f"active\n{self.states[node.name, MANAGER]}\n{self.states[node.name, AGENT]}\n", ""
 
     def _ha_files(self, node: WorldNode) -> tuple[int, str, str]:
-        code, text, said = super()._ha_files(node)
+        code, text, stderr = super()._ha_files(node)
         head, _, rest = text.partition("\n")
-        return code, f"{head}\n{f'file ./ha/{SAVED_STATES_FILE}{chr(10)}' if self.keeps else ''}{rest}", said
+        return code, f"{head}\n{f'file ./ha/{SAVED_STATES_FILE}{chr(10)}' if self.keeps else ''}{rest}", stderr
 
     @property
     def managers(self) -> list[str]:
-        """The nodes whose managers run."""
+        """The nodes whose CRM is running."""
         return [name for name in self.nodes if self.states[name, MANAGER] == "active"]
 
     def elect(self) -> None:
-        """Have one of the managers in office, if any runs."""
+        """Make one of the running CRMs the master, if there is any."""
         master = self.ha.manager["master_node"]
         if master not in self.managers:
             self.armed = {name for name in self.armed if name != master or self._busy(master)}
@@ -68,7 +68,7 @@ class StoppableHa(HaWorld):
         return self.states[name, AGENT] != "inactive" and self.ha.agents[name]["state"] == "active"
 
     def end(self, name: str) -> None:
-        """An agent that is told to stop ends, if it can."""
+        """Complete the stop of a node's LRM, unless it is stuck or no CRM is running."""
         if self.states[name, AGENT] != "deactivating" or name in self.stuck or not self.managers:
             return
         for service in self.ha.manager["service_status"].values():
@@ -79,7 +79,7 @@ class StoppableHa(HaWorld):
             self.armed.discard(name)
 
     def thaw(self, name: str) -> None:
-        """An agent that runs again takes its guests back."""
+        """Unfreeze the HA resources of a node whose LRM is running again."""
         if self.states[name, AGENT] != "active":
             return
         for service in self.ha.manager["service_status"].values():
@@ -89,7 +89,7 @@ class StoppableHa(HaWorld):
                 self.armed.add(name)
 
     def boot(self, name: str) -> None:
-        """The node has rebooted: what is enabled runs."""
+        """Reboot a node, after which only its enabled HA services run."""
         self.armed.discard(name)
         for unit in (MANAGER, AGENT):
             self.states[name, unit] = "active" if (name, unit) in self.enabled else "inactive"
@@ -101,33 +101,33 @@ class StoppableHa(HaWorld):
 
 
 class HaStage(Stage):
-    """Scripts on its nodes find HA's files in /etc/pve/ha."""
+    """An in-memory cluster whose scripts can read the HA files in /etc/pve/ha."""
 
     def __post_init__(self) -> None:
-        """Time does not pass while a script sleeps."""
+        """Create the HA directory, and a ``sleep`` that returns immediately."""
         super().__post_init__()
         (self.root / "ha").mkdir()
         (self.root / "shims" / "sleep").write_text("#!/bin/sh\n")
         (self.root / "shims" / "sleep").chmod(0o755)
 
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
-        """Run it with the files as they are by now."""
-        world, folder = self.world, self.root / "ha"
+        """Write the HA files from the cluster model, and run the script."""
+        world, directory = self.world, self.root / "ha"
         assert isinstance(world, StoppableHa)
-        (folder / "resources.cfg").write_text(world.ha.resources)
-        (folder / "manager_status").write_text(json.dumps(world.ha.manager))
-        result = super().run_script(name, argv, text.replace("/etc/pve/ha ", f"{folder} "))
-        world.keeps = (folder / SAVED_STATES_FILE).exists()
+        (directory / "resources.cfg").write_text(world.ha.resources)
+        (directory / "manager_status").write_text(json.dumps(world.ha.manager))
+        result = super().run_script(name, argv, text.replace("/etc/pve/ha ", f"{directory} "))
+        world.keeps = (directory / SAVED_STATES_FILE).exists()
         return result
 
 
-def staged(folder: Path, *, version: str = "9.1.4") -> HaStage:
-    """Return the cluster on a stage."""
-    return HaStage(folder, StoppableHa(version=version), orders)
+def staged(directory: Path, *, version: str = "9.1.4") -> HaStage:
+    """Return an in-memory cluster with a :class:`StoppableHaWorld`."""
+    return HaStage(directory, StoppableHa(version=version), orders)
 
 
 def orders(stage: Stage, name: str, argv: list[str]) -> None:
-    """Do what ``systemctl`` is told. Without ``--no-block`` it waits for a service that stops, as long as it may."""
+    """Apply ``systemctl`` and ``ha-manager set``. Disabling an LRM blocks for two HA rounds while the LRM stops."""
     restarts(stage, name, argv)
     world = stage.world
     assert isinstance(world, StoppableHa)

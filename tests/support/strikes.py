@@ -1,4 +1,4 @@
-"""What strikes a node in the middle of a change around corosync, what takes it away, and how the change then ends."""
+"""Faults that hit a lab node during a corosync change, their repairs, and the completion of the interrupted run."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from tests.support.corosync_lab import sh
 
 BROKEN = "/etc/systemd/system/corosync.service.d"
 GOES_ON = 60.0
-"""Seconds after the end of a fault in which the run has to come to its end."""
+"""The seconds after the repair of a fault within which the run must complete."""
 STOPS = {20, 21}
-"""Which of the two it is may be a matter of a second: 20 as long as nothing of the step can be under way."""
+"""The exit codes of a stopped run. Timing decides: the code is 20 if no part of the step can have started yet."""
 
 
 def full(lab: Lab, node: str) -> None:
@@ -26,7 +26,7 @@ def with_room(lab: Lab, node: str) -> None:
 
 
 def without_corosync(lab: Lab, node: str) -> None:
-    """It dies, and does not start again."""
+    """Kill corosync, and make every later start fail."""
     sh(lab, node, f"mkdir -p {BROKEN} && printf '[Service]\nExecStartPre=/bin/false\n' >{BROKEN}/broken.conf")
     sh(lab, node, "systemctl daemon-reload; pkill -KILL -x corosync")
 
@@ -44,18 +44,21 @@ FAULTS: dict[str, tuple[Deed, Deed]] = {
     "disk full": (full, with_room),
     "no quorum": (lambda lab, _node: lab.partition(("pve01",), ("pve02",), ("pve03",)), lambda lab, _node: lab.join()),
 }
-"""What happens to the node, and what takes it away."""
+"""The functions that inject and repair each fault."""
 
 
-def ended(hosts: Path, folder: Path, run: str) -> str:
-    """Go on with a run once its fault is gone; it is taken back where the nodes have put back the old configuration."""
-    end = time.monotonic() + GOES_ON
+def ended(hosts: Path, directory: Path, run: str) -> str:
+    """Resume a run after its fault is repaired, and return ``done`` or ``undone``.
+
+    The run is undone if the nodes have automatically rolled back to the previous configuration.
+    """
+    deadline = time.monotonic() + GOES_ON
     while True:
-        code, report, err = resume(hosts, folder / "two", run)
+        code, report, err = resume(hosts, directory / "two", run)
         if code == 0:
             return "done"
         if any("the automatic rollback restored the previous" in step["why"] for step in report["steps"]):
-            code, lines, err = Changing(hosts, folder / "three", "run.undo", run, "--yes").end()
+            code, lines, err = Changing(hosts, directory / "three", "run.undo", run, "--yes").end()
             assert code == 0, (lines[-1:], err)
             return "undone"
-        assert time.monotonic() < end, (report, err)
+        assert time.monotonic() < deadline, (report, err)

@@ -1,4 +1,4 @@
-"""The sample of kill points that a test run takes, and the number of processes that it has killed."""
+"""Select the sample of kill points for a sweep, and count the killed processes for the test summary."""
 
 from __future__ import annotations
 
@@ -36,9 +36,10 @@ SAMPLING = Sampling()
 
 
 def moments(count: int, sample: int = SAMPLE, *, anchored: bool = False) -> Sequence[int]:
-    """Divide *count* moments into *sample* ranges, and return a seeded moment of each. A complete sweep takes all.
+    """Divide *count* kill points into *sample* ranges, and return a seeded random kill point from each range.
 
-    *anchored* adds the middle of each range, for a test which asserts that some moment leads to a certain state.
+    A complete sweep returns all kill points. *anchored* adds the middle of each range, for a test which asserts that
+    some kill point leads to a certain state.
     """
     random = SAMPLING.random()
     if SAMPLING.complete or count <= sample:

@@ -1,4 +1,4 @@
-"""Another process goes on with a run that a first one left: from the journal on the nodes, with an empty folder."""
+"""Resume, undo or clean up an interrupted run from another process, which has only the run journal on the nodes."""
 
 from __future__ import annotations
 
@@ -24,35 +24,35 @@ def open_runs(known: journal_copies.KnownRuns) -> list[journal_copies.KnownRun]:
 def take_up(
     process: Process, procedure: type[Any], how: Callable[..., RunReport] = runs.resume, *, sweep: str = "resumed"
 ) -> RunReport | None:
-    """Resume, undo or clean whatever run is open, as the command does; None where no run is open.
+    """Resume, undo or clean up the open run, as the ``run.*`` commands do. Return None if no run is open.
 
     Args:
-        process: a process that did not begin it.
-        procedure: the type of the procedure.
+        process: a process other than the one that started the run.
+        procedure: the class of the procedure.
         how: ``runs.resume``, ``runs.undo`` or ``runs.clean``.
-        sweep: what it counts as.
+        sweep: the label under which the test summary counts this call.
     """
-    site = process.site()
-    known = journal_copies.read_runs(site)
+    context = process.site()
+    known = journal_copies.read_runs(context)
     if not (unfinished := open_runs(known)):
         return None
-    (found,) = unfinished
-    epoch = max([last_epoch(found.entries), *(one.epoch for one in known.leases)]) + 1
-    found_procedure = runs.procedure_of(found.header, procedure)
-    away = {name for name, _ in known.unread} & set(getattr(found_procedure, "optional_for_undo", ()))
-    holders = [site.nodes[name] for name in found.header.nodes if name not in away]
+    (open_run,) = unfinished
+    epoch = max([last_epoch(open_run.entries), *(lease.epoch for lease in known.leases)]) + 1
+    stored_procedure = runs.procedure_of(open_run.header, procedure)
+    skipped_nodes = {name for name, _ in known.unread} & set(getattr(stored_procedure, "optional_for_undo", ()))
+    holders = [context.nodes[name] for name in open_run.header.nodes if name not in skipped_nodes]
     SWEPT[f"{procedure.name} {sweep}"] += 1
-    return how(found, found_procedure, site, epoch, holders)
+    return how(open_run, stored_procedure, context, epoch, holders)
 
 
 def give_up_stray_leases(process: Process) -> None:
-    """What ``run.clean`` does where a process died before it wrote what it was going to do."""
+    """Release the leases of a process that was killed before it wrote its run journal, as ``run.clean`` does."""
     from pvefleet.engine.lease import Lease, release, take
 
-    site = process.site()
-    leases = journal_copies.read_runs(site).leases
+    context = process.site()
+    leases = journal_copies.read_runs(context).leases
     if leases:
-        mine = Lease(leases[0].run, max(one.epoch for one in leases) + 1, site.owner)
-        there = [site.nodes[one.node] for one in leases]
-        take(mine, there, site.on_nodes, quorate=())
-        release(mine, list(site.nodes.values()), site.on_nodes)
+        new_lease = Lease(leases[0].run, max(lease.epoch for lease in leases) + 1, context.owner)
+        holders = [context.nodes[lease.node] for lease in leases]
+        take(new_lease, holders, context.on_nodes, quorate=())
+        release(new_lease, list(context.nodes.values()), context.on_nodes)

@@ -1,4 +1,4 @@
-"""Proxmox VE tasks of guests, as a node in memory reports them."""
+"""Add Proxmox VE guest tasks and their logs to an in-memory node."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A terminal: what was written to it, and what stands on its screen then."""
+"""A pseudo-terminal that records the output of a program, and renders the resulting screen."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ _CONTROL = re.compile(r"(\r|\n|\x1b\[[0-9;?]*[a-zA-Z])")
 
 
 class Terminal:
-    """Somebody looks at it: whatever is written is read at once.
+    """A pseudo-terminal whose output is read continuously by a thread.
 
     Attributes:
-        its: descriptor of the end that a program has.
-        written: all that came.
+        program_fd: the file descriptor for the program under test.
+        written: all output so far.
     """
 
     def __init__(self, columns: int = 80) -> None:
@@ -34,21 +34,21 @@ class Terminal:
         self._reader.start()
 
     def type(self, text: str) -> None:
-        """Type *text*."""
+        """Send *text* to the program as keyboard input."""
         os.write(self._ours, text.encode())
 
     def has(self, text: str, *, seconds: float = 20) -> bool:
-        """Wait, so long at most, until *text* was written."""
+        """Wait up to *seconds* for *text* in the output, and return whether it appeared."""
         with self._news:
             return self._news.wait_for(lambda: text in self.written, seconds)
 
     def shows(self, *lines: str, seconds: float = 20) -> bool:
-        """Wait, so long at most, until these lines stand on the screen and no others."""
+        """Wait up to *seconds* for the screen to show exactly *lines*, and return whether it did."""
         with self._news:
             return self._news.wait_for(lambda: shown(self.written) == list(lines), seconds)
 
     def close(self) -> None:
-        """Take both ends away, and read the rest."""
+        """Read the remaining output, and close both ends."""
         with suppress(OSError):
             os.close(self.its)
         self._reader.join(5)
@@ -63,7 +63,10 @@ class Terminal:
 
 
 def shown(written: str) -> list[str]:
-    """Return the lines on a screen after *written*: ends of lines, returns, a line up, and what takes a line away."""
+    """Return the lines on the screen after the output *written*.
+
+    Newline, carriage return, cursor up and the sequences that erase a line are interpreted.
+    """
     lines, row, column = [""], 0, 0
     for part in _CONTROL.split(written):
         if part == "\n":
@@ -87,21 +90,21 @@ def shown(written: str) -> list[str]:
 
 @contextmanager
 def terminal(columns: int = 80) -> Iterator[Terminal]:
-    """A terminal until the end of this."""
-    made = Terminal(columns)
+    """Yield a pseudo-terminal, and close it afterwards."""
+    pty = Terminal(columns)
     try:
-        yield made
+        yield pty
     finally:
-        made.close()
+        pty.close()
 
 
 @contextmanager
 def standard_error(columns: int = 80) -> Iterator[Terminal]:
-    """A terminal that standard error leads to until the end of this, as in a command."""
-    before = sys.stderr
-    with terminal(columns) as there, os.fdopen(os.dup(there.its), "w") as file:
+    """Yield a pseudo-terminal to which ``sys.stderr`` is redirected, wrapped as it is during a command."""
+    original_stderr = sys.stderr
+    with terminal(columns) as pty, os.fdopen(os.dup(pty.its), "w") as file:
         sys.stderr = outlet(file, result=False)
         try:
-            yield there
+            yield pty
         finally:
-            sys.stderr = before
+            sys.stderr = original_stderr

@@ -1,4 +1,4 @@
-"""Lets one source at a time time out, on one node and on all, for any command that reads facts in memory."""
+"""Make one fact source at a time time out, on one node or on all nodes, for a command that reads a cluster model."""
 
 from __future__ import annotations
 
@@ -43,10 +43,10 @@ class Timeout:
 
 @dataclass
 class Timeouts:
-    """Stands between the product and the nodes of a cluster that does not change.
+    """Intercepts the polls of an unchanging cluster to inject timeouts.
 
     Attributes:
-        sources: the nodes that have been asked for each source so far.
+        sources: the nodes from which each source has been read so far.
         current: the timeout that is in effect.
     """
 
@@ -68,17 +68,17 @@ class Timeouts:
             return readings[key]
 
         monkeypatch.setattr(cluster, "read_node", read)
-        # A stage reuses the facts of a cluster that has not changed.
+        # Bypass the facts cache of the in-memory cluster, which would hide the timeout.
         monkeypatch.setattr(stage, "facts_of", lambda world, sections: world.facts(*(sections or {BASE})))
         return self
 
     def each(self) -> Iterator[Timeout]:
-        """Let each source that has been read so far time out: on each node in turn, and on all nodes."""
+        """Yield while each source that has been read so far times out: on each node in turn, and on all nodes."""
         timeouts = list(
             dict.fromkeys(
-                Timeout(source, some)
+                Timeout(source, affected)
                 for source, nodes in sorted(self.sources.items())
-                for some in (*((node,) for node in sorted(nodes)), tuple(sorted(nodes)))
+                for affected in (*((node,) for node in sorted(nodes)), tuple(sorted(nodes)))
             )
         )
         assert timeouts, "the command has read no source"
@@ -95,12 +95,12 @@ def names_an_unread_source(findings: Iterable[Finding]) -> bool:
     return any(finding.code in _UNREAD for finding in findings)
 
 
-def _timed_out(reading: NodeReading, asked: FactsScript, name: str) -> NodeReading:
+def _timed_out(reading: NodeReading, script: FactsScript, name: str) -> NodeReading:
     answers = dict(reading.answers.by_name)
     if name in answers:
         answers[name] = Answer(124, b"", b"")
-    if name == asked.probe.name:
+    if name == script.probe.name:
         answers |= {
-            source.name: Answer(None, b"", b"", skipped=True) for source in asked.sources if source.needs_pmxcfs
+            source.name: Answer(None, b"", b"", skipped=True) for source in script.sources if source.needs_pmxcfs
         }
     return replace(reading, answers=replace(reading.answers, by_name=answers))

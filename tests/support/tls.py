@@ -1,4 +1,4 @@
-"""A self-signed certificate for 127.0.0.1, with its key: what a service on this machine can show in a test."""
+"""Create a self-signed certificate and key for a test server on 127.0.0.1."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from cryptography.x509.oid import NameOID
 
 
 def write_self_signed(path: Path, *, rsa_bits: int = 0) -> Path:
-    """Write key and certificate as PEM to *path*, and return it. Without *rsa_bits*, the key is an ECDSA key."""
+    """Write the key and the certificate to *path* as PEM, and return *path*. Without *rsa_bits*, the key is ECDSA."""
     key = rsa.generate_private_key(65537, rsa_bits) if rsa_bits else ec.generate_private_key(ec.SECP256R1())
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "BMC")])
     now = datetime.now(UTC)
     usage = x509.KeyUsage(True, False, bool(rsa_bits), False, False, True, False, False, False)
-    made = (
+    certificate = (
         x509.CertificateBuilder()
         .subject_name(name)
         .issuer_name(name)
@@ -34,5 +34,5 @@ def write_self_signed(path: Path, *, rsa_bits: int = 0) -> Path:
     )
     pem = serialization.Encoding.PEM
     private = key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
-    path.write_bytes(private + made.public_bytes(pem))
+    path.write_bytes(private + certificate.public_bytes(pem))
     return path

@@ -1,6 +1,6 @@
-"""A change in memory that tells what happens as a task does: ``snapshot.rollback`` of a guest under HA.
+"""Run ``snapshot.rollback`` for an HA guest in memory, and print its progress as the real task does.
 
-As a process of its own: ``python -m tests.support.told_run FOLDER [json]``.
+The module can also be run with ``python -m``. Its arguments are ``DIRECTORY [json]``.
 """
 
 from __future__ import annotations
@@ -27,37 +27,37 @@ from tests.support.scenarios.snapshots_rollback_guest import RUN, back, planned,
 from tests.support.snapshot_stage import staged
 
 UNDISTURBED = {"run": ["qm rollback 100 three"], "state": "done", "ha": "vm: 100\n\tstate started\n\n"}
-"""What becomes of it where everybody listens."""
+"""The outcome of the run if all of its output can be written."""
 
 
 def told_run(
-    folder: Path, *, as_json: bool, before: Callable[[int], None] = lambda _at: None
+    directory: Path, *, as_json: bool, before: Callable[[int], None] = lambda _at: None
 ) -> tuple[int, dict[str, object], int]:
-    """Run it; return the exit code, what has become of it by the journal and the cluster, and how many events it had.
+    """Run the rollback. Return the exit code, the outcome in the run journal and cluster, and the number of events.
 
     Args:
-        folder: for the stage.
-        as_json: tell it on standard output, as lines of JSON.
-        before: is called before each event, with its number.
+        directory: the directory for the in-memory cluster.
+        as_json: print the events to standard output as JSON lines.
+        before: is called before each event, with the event's number.
     """
-    stage = staged(folder / "stage", world(ha=True))
+    stage = staged(directory / "stage", world(ha=True))
     process = stage.process("one")
 
     def body() -> RunReport:
-        with progress(as_json=as_json) as tell:
+        with progress(as_json=as_json) as print_event:
 
-            def told(event: RunEvent) -> None:
+            def on_event(event: RunEvent) -> None:
                 before(len(process.events))
                 process.events.append(event)
-                tell(event)
+                print_event(event)
 
-            return runs.start(planned(process, back()), replace(process.site(), on_event=told), RUN)
+            return runs.start(planned(process, back()), replace(process.site(), on_event=on_event), RUN)
 
     with hangup_as_interrupt():
         code = run_and_print(body, FleetContext(Config(), empty_fleet(current_environment())), None, json_lines=True)
     (known,) = journal_copies.read_runs(stage.process("two").site()).runs
-    became = {"run": stage.run, "state": str(run_state(known.entries)), "ha": stage.guests.ha.resources}
-    return int(code), became, len(process.events)
+    run_outcome = {"run": stage.run, "state": str(run_state(known.entries)), "ha": stage.guests.ha.resources}
+    return int(code), run_outcome, len(process.events)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,7 @@
-"""A stage for restore tests. The scripts that arm and start a test run for real; the test program is simulated."""
+"""An in-memory cluster for restore tests.
+
+The scripts that arm and start a restore test really run. The test program is simulated.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ _SHIMS = {
 
 
 def result(outcome: str = "passed", **fields: Any) -> dict[str, Any]:
-    """Return one test of a guest's record."""
+    """Return the entry for one restore test in a guest's record."""
     place = {"archive": "nas:backup/a", "node": "pve01", "storage": "local-zfs", "identity": ["qemu=vm100"]}
     times = {"ended": 1795231264, "seconds": 42, "agent_seconds": None}
     reason = "" if outcome == "passed" else "the guest agent did not answer"
@@ -75,14 +78,14 @@ class TrialStage(Stage):
         return self.root / "nodes" / node / "pvefleet/restore-test/state.json"
 
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
-        """Run a script on a node, with the files of the timer below the stage's directory."""
+        """Run a script on a node, with the timer's unit files redirected to the test directory."""
         text = re.sub(r"/etc/systemd/system|/run(?=/pvefleet-restore-test)", str(self.root / "units"), text)
         ran = Stage.run_script(self, name, argv, text.replace("exec /usr/bin/python3", "exec test-program"))
         self.publish()
         return ran
 
     def publish(self) -> None:
-        """Let the world show the state of the tests."""
+        """Update the cluster model with the state of the restore tests."""
         assert isinstance(self.world, RestoreWorld)
         record(self.world, self.records)
         for name, node in self.world.nodes.items():
@@ -91,7 +94,7 @@ class TrialStage(Stage):
             node.overrides["detached-tasks"] = (0, "task restore-test\nunit active\n" * (name in self.running), "")
 
     def start_test(self, node: str) -> None:
-        """Do what the test program does."""
+        """Simulate the start of the test program, and schedule its end."""
         assert not self.running, "two tests run at the same time"
         state = json.loads(self.state_file(node).read_text())
         vmid = state["plan"]["vmid"]
@@ -117,6 +120,6 @@ def _effects(stage: Stage, node: str, argv: list[str]) -> None:
         stage.end_test(node, "aborted")
 
 
-def staged(folder: Path) -> TrialStage:
-    """Return a stage with :func:`backed_up_world`."""
-    return TrialStage(folder, backed_up_world(), _effects)
+def staged(directory: Path) -> TrialStage:
+    """Return an in-memory cluster with :func:`backed_up_world`."""
+    return TrialStage(directory, backed_up_world(), _effects)

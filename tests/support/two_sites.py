@@ -99,7 +99,7 @@ class TwoSites:
         assert code == 0, error
 
     def isolate_prod(self) -> None:
-        """Cut the way from the workstation to ``prod``, which keeps running."""
+        """Cut the route from the workstation to ``prod``, which keeps running."""
         for node in self.prod.names:
             self.prod.cut(node, outside=True)
 

@@ -1,4 +1,4 @@
-"""A stage on which nodes upgrade their packages: our own scripts run for real, with an apt-get that changes files."""
+"""An in-memory cluster whose nodes upgrade packages. The product's scripts really run, with a simulated apt-get."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.drain_stage import DrainStage, inhabited
 from tests.support.stage import Stage
 from tests.support.waiting import HANGS
 
-# Both know the node by the folder: facts are read in the tasks' one, scripts run with STAGE_ASKED.
+# Both shims need the node's directory. Scripts have STAGE_ASKED, and fact sources run in the tasks directory.
 _NODE = 'node=${STAGE_ASKED%/asked}; [ -n "$node" ] || node=$(cd ../.. && pwd)\n'
 _SYSTEMD_RUN = f"""\
 #!/bin/sh
@@ -78,24 +78,24 @@ _DPKG_QUERY = """\
 echo "ii  pve-manager $(cat "${STAGE_ASKED%/asked}/apt/version" 2>/dev/null || echo 9.2.11) all tools"
 """
 _SECONDS = 20.0
-"""So long a task takes."""
+"""The duration of a detached task."""
 _WATCHED = 5.0
-"""So long one waits at most for its end."""
+"""The longest time for which one script waits for the end of a task."""
 MINOR = "Inst pve-manager [9.2.11] (9.2.12 Proxmox Debian Repository:stable [all])\n"
 
 
 @dataclass
 class UpdateStage(DrainStage):
-    """Every node has a folder for apt: its lists, what the mirror has, and what goes wrong.
+    """Each node has an ``apt`` directory with its package lists, the mirror's packages, and files that trigger faults.
 
     Attributes:
-        running: what was on a node when its packages were upgraded.
+        running: the VMs that were running on each node when its packages were upgraded.
     """
 
     running: dict[str, list[int]] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        """Give every node a minor release that waits."""
+        """Create the shims, and give every node a pending minor upgrade."""
         DrainStage.__post_init__(self)
         shims = {
             "systemd-run": _SYSTEMD_RUN,
@@ -109,23 +109,23 @@ class UpdateStage(DrainStage):
             (self.root / "shims" / name).write_text(text)
             (self.root / "shims" / name).chmod(0o755)
         for node in self.world.nodes:
-            for folder in ("apt", "dpkg/updates", "etc"):
-                (self.own(node) / folder).mkdir(parents=True)
+            for directory in ("apt", "dpkg/updates", "etc"):
+                (self.own(node) / directory).mkdir(parents=True)
             for file in ("mirror", "lists"):
                 (self.own(node) / "apt" / file).write_text(MINOR)
             self.mirror(node)
 
     def own(self, node: str) -> Path:
-        """Return a node's folder."""
+        """Return a node's directory."""
         return self.root / "nodes" / node
 
     def upgrades(self, node: str) -> int:
         """Return how often a node's packages were upgraded."""
-        done = self.own(node) / "apt/done"
-        return len(done.read_text().splitlines()) if done.exists() else 0
+        upgrade_log = self.own(node) / "apt/done"
+        return len(upgrade_log.read_text().splitlines()) if upgrade_log.exists() else 0
 
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
-        """As before; what waits for a task to end does nothing else, and needs no process here."""
+        """Run a script on a node. The script that only waits for a task is simulated by advancing the clock."""
         if "pvefleet-ended" not in argv:
             return DrainStage.run_script(self, name, argv, text)
         waited = 0.0
@@ -135,12 +135,12 @@ class UpdateStage(DrainStage):
         return CommandResult(0, b"", b"")
 
     def mirror(self, node: str) -> None:
-        """Let the world say what the facts' own shell finds on a node."""
+        """Update the cluster model by running the real package sources on the node's files."""
         for source in (*packages.SOURCES, *packages.UPGRADE_SOURCES, packages.CHANGES_SOURCE):
             shell = source.shell.replace("/var/lib/pvefleet", f"{self.own(node)}/pvefleet")
             shell = shell.replace("/var/lib/dpkg", f"{self.own(node)}/dpkg").replace("find /etc", "find etc")
-            done = self.execute(node, ["/bin/sh", "-c", shell])
-            self.world[node].overrides[source.name] = (done.returncode, done.stdout, done.stderr)
+            result = self.execute(node, ["/bin/sh", "-c", shell])
+            self.world[node].overrides[source.name] = (result.returncode, result.stdout, result.stderr)
         if (self.own(node) / "pvefleet/tasks").exists():
             self.world[node].overrides["detached-tasks"] = (0, self._tasks(node), "")
 
@@ -152,17 +152,17 @@ class UpdateStage(DrainStage):
         )
 
     def run_task(self, node: str, task: str) -> None:
-        """What was begun detached runs, and ends."""
-        begun = self.own(node) / f"begun-{task}"
+        """Run a detached task to its end."""
+        command_file = self.own(node) / f"begun-{task}"
         if task == "upgrade":
             self.running[node] = [vmid for vmid, status in self.world[node].vms.items() if status == "running"]
-        self.execute(node, begun.read_text().split("\0")[:-1])
-        begun.unlink()
+        self.execute(node, command_file.read_text().split("\0")[:-1])
+        command_file.unlink()
         self.mirror(node)
 
 
 def does(stage: Stage, name: str, argv: list[str]) -> None:
-    """What native commands do to the world."""
+    """Apply a native command to the cluster model."""
     assert isinstance(stage, UpdateStage)
     if argv[0] == "task":
         stage.mirror(name)
@@ -171,6 +171,6 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
         drain_stage.does(stage, name, argv)
 
 
-def cluster(folder: Path) -> UpdateStage:
-    """Return a stage with guests, all of whose nodes have an upgrade waiting."""
-    return UpdateStage(folder, inhabited(), does)
+def cluster(directory: Path) -> UpdateStage:
+    """Return an in-memory cluster with guests, in which every node has a pending upgrade."""
+    return UpdateStage(directory, inhabited(), does)

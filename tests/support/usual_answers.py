@@ -1,4 +1,4 @@
-"""What a node in memory says of things that hardly any test is about: all is as it usually is."""
+"""The default answers of a healthy in-memory node, for the fact sources that most tests do not change."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ if TYPE_CHECKING:
 
 
 class UsualAnswers:
-    """Answers that follow from the node alone, each by the name of its source: exit status, output, errors."""
+    """Answers that depend only on the node. Each method is named after its source, and returns exit code, stdout,
+    stderr.
+    """
 
     def _host_key(self, node: WorldNode) -> tuple[int, str, str]:
         key = f"ssh-rsa AAAAhost{node.nodeid}"
@@ -98,7 +100,7 @@ class UsualAnswers:
         return 0, "running 6.14.8-2-pve\ninstalled 6.14.8-2-pve\ninstalled 6.8.12-9-pve\n", ""
 
     def _boot_files(self, node: WorldNode) -> tuple[int, str, str]:
-        """Every kernel that the node lists is complete, and there is no known boot loader."""
+        """Report complete boot files for every installed kernel, and no known boot loader."""
         kernels = re.findall(r"^installed (\S+)", str(node.overrides.get("next-boot", self._next_boot(node))[1]), re.M)
         images = {f"{file}-{kernel}": 2**24 for kernel in kernels for file in ("vmlinuz", "initrd.img")}
         return 0, json.dumps({"images": images, "free": 2**33, "modules": kernels, "menus": []}), ""
@@ -146,8 +148,8 @@ class UsualAnswers:
         return 0, "/etc/ssh/pvefleet/authorized_keys.%u .ssh/authorized_keys\n", ""
 
     def _certificates(self, node: WorldNode) -> tuple[int, str, str]:
-        own = certificates.shown(certificates.NODE, name=f"{node.name}.lab.test")
-        return 0, own + certificates.shown(certificates.AUTHORITY, mark="CA"), ""
+        node_certificate = certificates.shown(certificates.NODE, name=f"{node.name}.lab.test")
+        return 0, node_certificate + certificates.shown(certificates.AUTHORITY, mark="CA"), ""
 
     def _certificate_served(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, certificates.shown("", name=f"{node.name}.lab.test"), ""
@@ -168,8 +170,8 @@ class UsualAnswers:
         return 0, "yes\n", ""
 
     def _ssh_keys(self, node: WorldNode) -> tuple[int, str, str]:
-        own = f"ssh-rsa AAAAuser{node.nodeid} root@{node.name}"
-        return 0, f"user {own}\nhost ssh-ed25519 AAAAhost{node.nodeid} root@{node.name}\naccepts {own}\n", ""
+        user_key = f"ssh-rsa AAAAuser{node.nodeid} root@{node.name}"
+        return 0, f"user {user_key}\nhost ssh-ed25519 AAAAhost{node.nodeid} root@{node.name}\naccepts {user_key}\n", ""
 
     def _without_zfs(self, node: WorldNode) -> tuple[int, str, str]:
         return 127, "", "/bin/sh: 1: zfs: not found"
@@ -177,7 +179,7 @@ class UsualAnswers:
     _zfs_datasets = _zfs_snapshots = _replication_held = _replication_disks = _without_zfs
 
     def _zfs_references(self, node: WorldNode) -> tuple[int, str, str]:
-        """The pools that the node lists have no holds, clones or bookmarks."""
+        """Report no holds, clones or bookmarks for the node's pools."""
         status, datasets, error = self._zfs_datasets(node)
         pools = re.findall(r"^([^/\t]+)\t", datasets, re.MULTILINE)
         return status, "\n".join(f"{pool}\t1\t-\t-" for pool in pools) + "\n@holds\n", error

@@ -1,4 +1,4 @@
-"""What a healthy node in memory reports about its mounts, disks and usage."""
+"""The default answers of a healthy in-memory node about its mounts, disks and resource usage."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ def statistics(node: WorldNode, storages: dict[str, tuple[int, int]], *, age: in
     """Return a node's lines of /etc/pve/.rrd, as pvestatd 9 writes them. *storages* has total and used bytes."""
     from tests.support.world import NOW
 
-    at = int(NOW + node.clock) - age
-    text = (
-        f"pve-node-9.0/{node.name}:86400::{at}:0.52:16:0.0312:0.001:{64 * GIB}:{16 * GIB}:0:0:1:1:0:0:1:0:0:0:0:0:0\n"
+    timestamp = int(NOW + node.clock) - age
+    text = f"pve-node-9.0/{node.name}:86400::{timestamp}:0.52:16:0.0312:0.001:{64 * GIB}:{16 * GIB}:0:0:1:1:0:0:1:0:0:0:0:0:0\n"
+    rows = (
+        f"pve-storage-9.0/{node.name}/{name}:{timestamp}:{total}:{used}\n" for name, (total, used) in storages.items()
     )
-    rows = (f"pve-storage-9.0/{node.name}/{name}:{at}:{total}:{used}\n" for name, (total, used) in storages.items())
     return 0, text + "".join(rows), ""
 
 
 class UsualUsage:
-    """Answers by the name of their source: exit status, output, errors."""
+    """Each method is named after its fact source, and returns the exit code, stdout and stderr."""
 
     def _mounts(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, ROOT_MOUNT, ""

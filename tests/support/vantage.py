@@ -1,4 +1,4 @@
-"""A vantage point whose looks see what a test says."""
+"""A vantage point whose probes return the results that a test specifies."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.support.world import NOW
 
 @dataclass
 class Scripted:
-    """A vantage point whose sources answer what they are told to; what is not told is silent."""
+    """A node whose sources return *answers*. Any other source times out. *broken* omits the output's end marker."""
 
     answers: dict[str, tuple[str, str, str]] = field(default_factory=dict)
     name: str = "pve01"
@@ -23,10 +23,10 @@ class Scripted:
         assert names
         out = ""
         for source in names[1].decode().split():
-            status, text, said = self.answers.get(source, ("124", "", ""))
-            out += f"\n@{argv[-1]} {source} {status}\n{text}\n@{argv[-1]} stderr\n{said}"
+            status, text, stderr = self.answers.get(source, ("124", "", ""))
+            out += f"\n@{argv[-1]} {source} {status}\n{text}\n@{argv[-1]} stderr\n{stderr}"
         end = "" if self.broken else f"\n@{argv[-1]} end {NOW - 3} {NOW}\n"
         return CommandResult(0, (out + end).encode(), b"")
 
     def close(self) -> None:
-        """Nothing is open."""
+        """Do nothing, because no connection is open."""

@@ -1,4 +1,4 @@
-"""Waiting in tests, without taking the processor time that a lab needs."""
+"""Wait for conditions in tests, without using the CPU time that a lab needs."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from lab.client import Lab
 
 T = TypeVar("T")
 HANGS = 1800
-"""Seconds after which a process of an in-memory test counts as hung. Beside the labs it may starve for minutes."""
+"""The seconds after which a process of an in-memory test counts as hung. Running labs can starve it for minutes."""
 MIN_SECONDS = 0.0
 """The shortest timeout of :func:`wait_until`. real_time.py raises it for in-memory tests."""
 UNTIMED_PROGRAMS = Path(__file__).with_name("untimed")
@@ -32,16 +32,16 @@ def wait_for_script(lab: Lab, node: str, script: str, seconds: float = 90.0) -> 
     return ran[1].decode()
 
 
-def last_of(ask: Callable[[], T], fits: Callable[[T], object], seconds: float, *, min_pause: float = 0.3) -> T:
-    """Call *ask* until its answer fits or *seconds* have passed, and return the last answer for the test to assert on.
+def last_of(poll: Callable[[], T], is_done: Callable[[T], object], seconds: float, *, min_pause: float = 0.3) -> T:
+    """Call *poll* until *is_done* accepts its result or *seconds* have passed. Return the last result in either case.
 
     The pause between calls grows with the cost of a call and with the time spent waiting.
     """
     start = time.monotonic()
     while True:
-        began = time.monotonic()
-        answer = ask()
+        call_start = time.monotonic()
+        answer = poll()
         now = time.monotonic()
-        if fits(answer) or now - start > seconds:
+        if is_done(answer) or now - start > seconds:
             return answer
-        time.sleep(min(2.0, max(min_pause, 1.5 * (now - began), (now - start) / 10)))
+        time.sleep(min(2.0, max(min_pause, 1.5 * (now - call_start), (now - start) / 10)))

@@ -1,4 +1,4 @@
-"""A small cluster in memory that answers the facts script as genuine nodes would: the double at the Node edge."""
+"""A model of a small cluster that answers the facts script as real nodes do. It is the test double for ``Node``."""
 
 from __future__ import annotations
 
@@ -27,53 +27,53 @@ NOW = 1_795_000_000.0
 
 @dataclass
 class WorldNode:
-    """One node: what is wrong with it, and what it would say."""
+    """The state of one node, including its faults."""
 
     name: str
     nodeid: int
     unreachable: UnreachableReason | None = None
     uid: int = 0
-    """Whom the login there belongs to."""
+    """The user ID of the SSH login."""
     address: str = "192.0.2.1:22"
-    """Where a login is tried."""
+    """The address at which the SSH login is attempted."""
     corosync: str = "running"
-    """running, stopped, frozen or absent (no configuration at all)."""
+    """``running``, ``stopped``, ``frozen``, or ``absent`` for a node without a corosync configuration."""
     pmxcfs: str = "running"
-    """running, stopped, hung or read-only."""
+    """``running``, ``stopped``, ``hung`` or ``read-only``."""
     part: int = 0
     uptime: float = 86400.52
     started: int = 1000
-    """The kernel's start tick of its corosync."""
+    """The start time of the corosync process, in kernel ticks."""
     config_version: int = 3
     file_version: int = 3
     record_version: int = 3
     clock: float = 0.0
     version: str = "9.2.11"
     authority: str = "c" * 64
-    """The digest of its /etc/pve/pve-root-ca.pem."""
+    """The digest of the node's /etc/pve/pve-root-ca.pem."""
     memory: int = 48 * 2**30
-    """Bytes that guests could take."""
+    """The bytes of memory that are available for guests."""
     hostname: str = ""
     vms: dict[int, str] = field(default_factory=dict)
     containers: dict[int, str] = field(default_factory=dict)
     ghosts: set[int] = field(default_factory=set)
-    """Virtual machines that run here without a configuration."""
+    """The VMs that run on this node without a configuration file."""
     processes: dict[int, tuple[int, str]] = field(default_factory=dict)
     """The parent PID and the command line of each pvesm and zfs process, by PID."""
     wrote: list[tuple[str, int, int]] = field(default_factory=list)
-    """What its own copy of /etc/pve holds: path, version, seconds since the epoch."""
+    """The files in the node's pmxcfs database: path, version and modification time in seconds since the epoch."""
     breaks_off: bool = False
-    """Is it reached, and its answer cut short?"""
+    """Whether the node accepts the connection but returns truncated output."""
     overrides: dict[str, tuple[int, str, str]] = field(default_factory=dict)
-    """Source name to exit, stdout, stderr: what a broken command would say instead."""
+    """The exit code, stdout and stderr that replace the default answer, by source name."""
     load: str = ""
-    """Its load sample: CPUs, load average, runnable tasks, CPU pressure, memory pressure. Empty: none is reported."""
+    """The load sample: CPUs, load average, runnable tasks, CPU pressure, memory pressure. Empty reports no sample."""
     delays: dict[str, float] = field(default_factory=dict)
-    """Source name to the seconds that it needs; it times out if the script allows less."""
+    """The seconds that a source needs, by source name. The source times out if the script allows less."""
 
 
 class World(UsualAnswers, UsualUsage):
-    """A cluster of *count* nodes named pve01.. with two links, all well until told otherwise."""
+    """A cluster of *count* nodes named pve01, pve02 and so on. By default, it is healthy and has two corosync links."""
 
     def __init__(self, count: int = 3, *, links: int = 2, name: str = "lab") -> None:
         self.name = name
@@ -81,26 +81,27 @@ class World(UsualAnswers, UsualUsage):
         """The digest of the cluster's authkey."""
         self.links = links
         self.carried: dict[int, dict[str, str]] | None = None
-        """Link to node to address, as corosync runs it; where not said, so many links with the usual addresses."""
+        """The addresses that corosync is using, by link and node. None means *links* links with the default addresses.
+        """
         self.nodes = {self.called(n): WorldNode(self.called(n), n) for n in range(1, count + 1)}
         self.cut: set[tuple[str, int]] = set()
         self.listed = list(self.nodes)
         self.expected: int | None = None
         self.ring = 13
         self.changed_at = int(NOW) - 600
-        """When members last came or went."""
+        """The time of the last membership change."""
         self.device: Device | None = None
         self.apart: set[str] = set()
-        """Nodes whose pmxcfs is not connected to the others'."""
+        """The nodes whose pmxcfs is not connected to that of the other nodes."""
         self.alone: set[str] = set()
-        """Nodes that hosts.toml lists and the cluster does not: they are in none."""
+        """The nodes that are listed in hosts.toml but belong to no cluster."""
         self.left: list[str] = []
-        """Nodes that were removed, and whose directories stayed in /etc/pve."""
+        """The removed nodes whose directories remain in /etc/pve."""
         self.named: list[tuple[str, str, str]] = []
-        """File, section and line of settings that name nodes."""
+        """The file, section and line of each setting that mentions a node."""
 
     def called(self, nodeid: int) -> str:
-        """What Proxmox VE calls a node."""
+        """Return the Proxmox VE name of the node with this ID."""
         return f"pve{nodeid:02d}"
 
     def __getitem__(self, name: str) -> WorldNode:
@@ -108,11 +109,11 @@ class World(UsualAnswers, UsualUsage):
 
     @property
     def fingerprint(self) -> str:
-        """What tells it from any other world, and from itself at another time. What hides its state adds to it."""
+        """A cache key that changes with the model's state. A subclass must add any state that ``repr`` does not show."""
         return f"{type(self).__qualname__} {sorted(vars(self).items())}"
 
     def newcomer(self, name: str) -> WorldNode:
-        """Add a node that is in no cluster yet."""
+        """Add a node that belongs to no cluster yet."""
         number = len(self.nodes) + 1
         self.nodes[name] = WorldNode(name, number, corosync="absent", authority=f"{number:064x}")
         self.listed.append(name)
@@ -121,24 +122,24 @@ class World(UsualAnswers, UsualUsage):
 
     @property
     def inside(self) -> list[WorldNode]:
-        """The nodes of the nodelist."""
+        """The nodes in the corosync nodelist."""
         return [node for node in self.nodes.values() if node.name not in self.alone]
 
     def kill(self, name: str) -> None:
-        """The machine is gone: no answer, no membership."""
+        """Make a node unreachable, and remove it from the corosync membership."""
         self.nodes[name].unreachable = UnreachableReason.TIMEOUT
         self.nodes[name].corosync = "stopped"
 
     def facts(self, *sections: Section, here: str = "") -> ClusterFacts:
-        """Read the cluster through the real facts code; REACH and GUESTS where no section is named."""
+        """Return the cluster's facts, collected by the product's code. The default sections are REACH and GUESTS."""
         return cluster_facts.assemble(self.look(*sections, here=here))
 
     def with_other_clusters(self, facts: ClusterFacts, reads: Reads) -> ClusterFacts:
-        """Return *facts* with the other clusters that *reads* requests. This world has none."""
+        """Return *facts* with the other clusters that *reads* requests. This model has no other clusters."""
         return facts
 
     def look(self, *sections: Section, here: str = "") -> cluster_facts.RawFacts:
-        """Look at the cluster as the tool does: what the answers are made of."""
+        """Poll the nodes as pvefleet does, and return their raw answers."""
         names = [here] if here else self.listed
         entries = [
             NodeEntry(n, n, "" if here else self.name, Endpoint(f"192.0.2.{i}", 22)) for i, n in enumerate(names, 1)
@@ -166,12 +167,12 @@ class World(UsualAnswers, UsualUsage):
             return Outcome(name, None, error, 0.1)
 
     def members(self, name: str) -> list[WorldNode]:
-        """The nodes that *name*'s corosync counts as members."""
-        me = self.nodes[name]
-        return [n for n in self.nodes.values() if n.part == me.part and n.corosync == "running"]
+        """Return the nodes in the corosync membership of node *name*."""
+        viewer = self.nodes[name]
+        return [n for n in self.nodes.values() if n.part == viewer.part and n.corosync == "running"]
 
     def answer(self, name: str, source: str) -> tuple[int, str | bytes, str]:
-        """What *source* gives on *name*: exit, stdout, stderr."""
+        """Return the exit code, stdout and stderr of *source* on node *name*."""
         node = self.nodes[name]
         if source in node.overrides:
             return node.overrides[source]
@@ -227,12 +228,12 @@ class World(UsualAnswers, UsualUsage):
         ids = [n.nodeid for n in self.inside]
         return self.device.answer(self.name, node.name, node.nodeid, ids, [m.nodeid for m in self.members(node.name)])
 
-    def _state(self, one: WorldNode, other: WorldNode, link: int) -> bool:
-        cut = (one.name, link) in self.cut or (other.name, link) in self.cut
-        return not cut and other in self.members(one.name)
+    def _state(self, node: WorldNode, other: WorldNode, link: int) -> bool:
+        cut = (node.name, link) in self.cut or (other.name, link) in self.cut
+        return not cut and other in self.members(node.name)
 
     def running_links(self) -> dict[int, dict[str, str]]:
-        """Link to node to address, as corosync runs it."""
+        """Return the addresses that corosync is using, by link and node."""
         if self.carried is not None:
             return self.carried
         return {link: {n.name: f"10.{77 + link}.0.{n.nodeid}" for n in self.inside} for link in range(self.links)}
@@ -254,8 +255,8 @@ class World(UsualAnswers, UsualUsage):
             text += f"nodeid: {other.nodeid} reachable\n"
             for link, addresses in sorted(self.running_links().items()):
                 up = "enabled connected" if self._state(node, other, link) else "enabled"
-                way = f"{addresses[node.name]}->{addresses[other.name]}"
-                text += f"   LINK: {link} udp ({way}) {up} mtu: 1397\n"
+                route = f"{addresses[node.name]}->{addresses[other.name]}"
+                text += f"   LINK: {link} udp ({route}) {up} mtu: 1397\n"
             text += "\n"
         return 0, text, ""
 
@@ -326,7 +327,7 @@ class World(UsualAnswers, UsualUsage):
         return 0, '{\n"version": 24,\n"ids": {\n' + ",\n".join(rows) + "}\n\n}\n", ""
 
     def _node_folders(self, node: WorldNode) -> tuple[int, str, str]:
-        names = [one.name for one in ([node] if node.name in self.alone else self.inside)]
+        names = [member.name for member in ([node] if node.name in self.alone else self.inside)]
         return 0, " ".join(sorted((*names, *self.left))) + "\n", ""
 
     def _guest_processes(self, node: WorldNode) -> tuple[int, str, str]:
@@ -340,7 +341,11 @@ class World(UsualAnswers, UsualUsage):
     def _guest_names(self, node: WorldNode) -> tuple[int, str, str]:
         paths = {f"./qemu-server/{vmid}.conf": f"name: vm{vmid}" for vmid in node.vms}
         paths |= {f"./lxc/{vmid}.conf": f"hostname: ct{vmid}" for vmid in node.containers}
-        return 0, "".join(f"{path}\n" for path in paths) + "".join(f"{p}:{said}\n" for p, said in paths.items()), ""
+        return (
+            0,
+            "".join(f"{path}\n" for path in paths) + "".join(f"{p}:{name_line}\n" for p, name_line in paths.items()),
+            "",
+        )
 
     def _guest_task_logs(self, node: WorldNode) -> tuple[int, str, str]:
         return 0, "", ""
@@ -349,10 +354,10 @@ class World(UsualAnswers, UsualUsage):
         return 0, f"clock {NOW + node.clock:.9f}\n\n", ""
 
     def _mentions(self, node: WorldNode) -> tuple[int, str, str]:
-        names = [one.name for one in self.inside]
+        names = [member.name for member in self.inside]
         keys = [("priv/authorized_keys", "", f"root@{name}") for name in names]
-        folders = "".join(f"folder {name}\n" for name in (*names, *self.left))
-        return 0, folders + "".join("line " + "\t".join(line) + "\n" for line in (*self.named, *keys)), ""
+        directories = "".join(f"folder {name}\n" for name in (*names, *self.left))
+        return 0, directories + "".join("line " + "\t".join(line) + "\n" for line in (*self.named, *keys)), ""
 
     def _authkey(self, node: WorldNode) -> tuple[int, str, str]:
         if node.name in self.alone:
@@ -363,7 +368,7 @@ class World(UsualAnswers, UsualUsage):
         return 0, f"{node.authority}  /etc/pve/pve-root-ca.pem\n", ""
 
     def _names(self, node: WorldNode) -> tuple[int, str, str]:
-        names = [node.name, *(one.name for one in self.inside if node.name not in self.alone)]
+        names = [node.name, *(member.name for member in self.inside if node.name not in self.alone)]
         return 0, "".join(f"{name} 10.77.0.{self.nodes[name].nodeid}\n" for name in names), ""
 
     def _knet(self, node: WorldNode) -> tuple[int, str, str]:
@@ -376,26 +381,30 @@ class World(UsualAnswers, UsualUsage):
         return (0, text, "") if node.corosync == "running" else (1, "", "Failed to initialize the cmap API.")
 
     def _database(self, node: WorldNode) -> tuple[int, str, str]:
-        rows = [f"{number} 0 {version} {at} 8 {path}" for number, (path, version, at) in enumerate(node.wrote, 1)]
-        last = max(((version, at) for _, version, at in node.wrote), default=(1, int(NOW) - 1000))
+        rows = [f"{number} 0 {version} {mtime} 8 {path}" for number, (path, version, mtime) in enumerate(node.wrote, 1)]
+        last = max(((version, mtime) for _, version, mtime in node.wrote), default=(1, int(NOW) - 1000))
         return 0, "".join(f"{row}\n" for row in [f"0 0 {last[0]} {last[1]} 8 __version__", *rows]), ""
 
     def _interfaces(self, node: WorldNode) -> tuple[int, str, str]:
         def interface(name: str, address: str, kind: str = "") -> dict[str, object]:
-            known = {"ifname": name, "mtu": 1500, "operstate": "UP"}
+            attributes = {"ifname": name, "mtu": 1500, "operstate": "UP"}
             local = {"family": "inet", "local": address, "prefixlen": 24, "scope": "global"}
-            return known | ({"linkinfo": {"info_kind": kind}} if kind else {}) | {"addr_info": [local]}
+            return attributes | ({"linkinfo": {"info_kind": kind}} if kind else {}) | {"addr_info": [local]}
 
-        cards = [interface(f"eth{link}", f"10.{77 + link}.0.{node.nodeid}") for link in range(self.links)]
-        return 0, json.dumps([interface("lo", "127.0.0.1"), *cards, interface("vmbr0", "192.0.2.1", "bridge")]), ""
+        nics = [interface(f"eth{link}", f"10.{77 + link}.0.{node.nodeid}") for link in range(self.links)]
+        return 0, json.dumps([interface("lo", "127.0.0.1"), *nics, interface("vmbr0", "192.0.2.1", "bridge")]), ""
 
     def _cluster_files(self, node: WorldNode) -> tuple[int, str, str]:
-        return 0, "".join(f"node {one.name}\n" for one in ([node] if node.name in self.alone else self.inside)), ""
+        return (
+            0,
+            "".join(f"node {member.name}\n" for member in ([node] if node.name in self.alone else self.inside)),
+            "",
+        )
 
     def _memberships(self, node: WorldNode) -> tuple[int, str, str]:
-        ids = [one.nodeid for one in self.members(node.name)]
-        said = f"[QUORUM] Members[{len(ids)}]: {' '.join(map(str, ids))}"
-        return 0, f"{self.changed_at}.250000 {node.name} corosync[900]:   {said}\n", ""
+        ids = [member.nodeid for member in self.members(node.name)]
+        message = f"[QUORUM] Members[{len(ids)}]: {' '.join(map(str, ids))}"
+        return 0, f"{self.changed_at}.250000 {node.name} corosync[900]:   {message}\n", ""
 
 
 def _timeout_of(source: str, script: bytes) -> float:
@@ -424,23 +433,23 @@ class _Scripted:
         out = f"\n@{nonce} load 0\n{node.load}\n\n@{nonce} stderr\n".encode() if node.load else b""
         if node.load and b'[ -n "$busy" ]' in stdin and int(node.load.split()[2]) >= 2 * int(node.load.split()[0]):
             return CommandResult(0, out + f"\n@{nonce} end 0 0\n".encode(), b"")
-        late = {source for source, seconds in node.delays.items() if seconds > _timeout_of(source, stdin)}
-        # What needs pmxcfs is skipped by the script itself where the probe fails.
-        every = [source for section in all_sections().values() for source in section.sources]
-        bound = {source.name for source in every if source.needs_pmxcfs}
-        probe_fails = "pmxcfs" in late or node.overrides.get("pmxcfs", (0,))[0] != 0
+        timed_out = {source for source, seconds in node.delays.items() if seconds > _timeout_of(source, stdin)}
+        # The facts script skips the sources that need pmxcfs if its pmxcfs probe fails.
+        all_sources = [source for section in all_sections().values() for source in section.sources]
+        needing_pmxcfs = {source.name for source in all_sources if source.needs_pmxcfs}
+        probe_fails = "pmxcfs" in timed_out or node.overrides.get("pmxcfs", (0,))[0] != 0
         for source in names.group(1).decode().split():
-            if source in bound and (node.pmxcfs in ("hung", "stopped") or probe_fails):
-                status, text, said = "skipped", "", ""
-            elif source in late:
-                status, text, said = "124", "", ""
+            if source in needing_pmxcfs and (node.pmxcfs in ("hung", "stopped") or probe_fails):
+                status, text, stderr = "skipped", "", ""
+            elif source in timed_out:
+                status, text, stderr = "124", "", ""
             else:
-                code, text, said = self.world.answer(self.name, source)
+                code, text, stderr = self.world.answer(self.name, source)
                 status = str(code)
             body = text if isinstance(text, bytes) else text.encode()
-            out += f"\n@{nonce} {source} {status}\n".encode() + body + f"\n@{nonce} stderr\n{said}".encode()
+            out += f"\n@{nonce} {source} {status}\n".encode() + body + f"\n@{nonce} stderr\n{stderr}".encode()
         clock = NOW + node.clock
         return CommandResult(0, out + f"\n@{nonce} end {clock:.3f} {clock:.3f}\n".encode(), b"")
 
     def close(self) -> None:
-        """Nothing is open."""
+        """Do nothing, because no connection is open."""

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/snapshots/test_apply_snapshots.py shares with other tests."""
+"""A snapshot policy that creates and prunes daily snapshots, a cluster to apply it to, and the expected result."""
 
 from __future__ import annotations
 
@@ -19,15 +19,17 @@ APPLY = ApplySnapshots(
 
 
 def world() -> SnapshotWorld:
-    """Two machines with three daily snapshots each, and one that is new."""
-    made = SnapshotWorld()
+    """Return a cluster in which VMs 100 and 101 have three daily snapshots each, and VM 102 has none."""
+    model = SnapshotWorld()
     for vmid in (100, 101, 102):
-        made.vm(vmid, f"pve{vmid - 99:02d}")
-        conf = made.conf(vmid)
+        model.vm(vmid, f"pve{vmid - 99:02d}")
+        conf = model.conf(vmid)
         if vmid != 102:
-            conf.snapshots |= {name: {"snaptime": str(int(NOW) - 86400 * (4 - at))} for at, name in enumerate(OLD)}
-        made.write(vmid, conf)
-    return made
+            conf.snapshots |= {
+                name: {"snaptime": str(int(NOW) - 86400 * (4 - index))} for index, name in enumerate(OLD)
+            }
+        model.write(vmid, conf)
+    return model
 
 
 def left(stage: SnapshotStage) -> dict[int, list[str]]:

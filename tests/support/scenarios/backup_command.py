@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/backup/test_backup_command.py shares with other tests."""
+"""A local node whose root file system is a test directory, for configuration backups."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ from pvefleet.fleet.local import LocalNode
 
 
 class Disk(LocalNode):
-    """This machine, with a folder in the place of the root directory."""
+    """A node that runs commands on the test host, with *root* in place of the root directory."""
 
     def __init__(self, name: str, root: Path) -> None:
         super().__init__(name)
         self.root = root
 
     def run(self, argv: tuple[str, ...], *, timeout: float, stdin: bytes = b"") -> CommandResult:
-        """Run it on that folder."""
-        words = tuple(word.replace("/var/lib/pvefleet", f"{self.root}/var/lib/pvefleet") for word in argv)
+        """Run a command with its paths redirected to *root*, and with the node's name as the host name."""
+        arguments = tuple(argument.replace("/var/lib/pvefleet", f"{self.root}/var/lib/pvefleet") for argument in argv)
         program = stdin.replace(b'Path("/")', f'Path("{self.root}")'.encode())
         program = program.replace(b"os.uname().nodename", repr(self.name).encode())
-        return super().run(words, timeout=timeout, stdin=program)
+        return super().run(arguments, timeout=timeout, stdin=program)

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/corosync/test_change_links.py shares with other tests."""
+"""Procedures that add, remove and change corosync links, with their in-memory clusters and expected results."""
 
 from __future__ import annotations
 
@@ -17,25 +17,27 @@ NEW = {name: f"10.79.0.{number}" for number, name in enumerate(NAMES, 1)}
 
 
 def nothing(_stage: object, _name: str, _argv: list[str]) -> None:
-    """Native commands do nothing here beyond what the files show."""
+    """Ignore a native command. The shims have already applied its effect to the files."""
 
 
 def asked() -> AddressProbe:
-    """What nodes say that have every address a test may want, and reach each other on all of them."""
+    """Return the probe result of nodes that have addresses in all three test networks, and reach each other on all."""
     configured = {name: tuple(f"10.{net}.0.{number}" for net in (77, 78, 79)) for number, name in enumerate(NAMES, 1)}
-    answered = tuple((name, address) for name in NAMES for one in NAMES if one != name for address in configured[one])
+    answered = tuple(
+        (name, address) for name in NAMES for peer in NAMES if peer != name for address in configured[peer]
+    )
     return AddressProbe(configured, answered, dict.fromkeys(NAMES, "3.1.9"))
 
 
 @dataclass(frozen=True)
 class Change:
-    """A change, the cluster it is made to, and what is there afterwards.
+    """A link change, its initial state and its expected result.
 
     Attributes:
-        procedure: what is done.
-        links: how many there are before.
-        after: link to the third number of its addresses, where it is through.
-        version: the configuration's then; between two reloads one number is left for taking back the first.
+        procedure: the procedure that makes the change.
+        links: the number of links before the change.
+        after: the first three octets of each link's addresses after the change.
+        version: the final ``config_version``. Between two reloads, one version is reserved for rolling back the first.
     """
 
     procedure: Any
@@ -61,5 +63,5 @@ CHANGES = {
 }
 
 
-def staged(folder: Path, change: Change) -> ConfStage:
-    return ConfStage(folder, World(3, links=change.links), nothing)
+def staged(directory: Path, change: Change) -> ConfStage:
+    return ConfStage(directory, World(3, links=change.links), nothing)

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/corosync/test_refresh_node.py shares with other tests."""
+"""An in-memory cluster in which one node has an outdated corosync.conf, and helpers that refresh that node."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ RESTART = ["systemctl", "restart", "corosync"]
 
 
 def starts(stage: Stage, name: str, argv: list[str]) -> None:
-    """``systemctl restart corosync``: with the cluster's file it is a member 2 s later, and pmxcfs writes 2 s after."""
+    """Apply ``systemctl restart corosync``. With the current file, the node joins after 2 s and can write after 4 s."""
     assert isinstance(stage, ConfStage)
     if argv != RESTART:
         return
@@ -27,21 +27,21 @@ def starts(stage: Stage, name: str, argv: list[str]) -> None:
     if version != stage.world["pve01"].config_version:
         return
 
-    def member() -> None:
+    def join_membership() -> None:
         node.corosync, node.config_version = "running", version
         stage.world.ring += 4
         stage.mirror(())
 
-    stage.later(2.0, member)
+    stage.later(2.0, join_membership)
     stage.later(4.0, lambda: setattr(node, "pmxcfs", "running"))
 
 
-def staged(folder: Path, **options: tuple[str, ...]) -> ConfStage:
-    """Two nodes run version 4; the third has version 3 in its file, and its corosync has ended."""
-    stage = ConfStage(folder, World(3), starts, **options)
+def staged(directory: Path, **options: tuple[str, ...]) -> ConfStage:
+    """Return a cluster in which two nodes run version 4. pve03 has version 3 in its file, and its corosync has exited."""
+    stage = ConfStage(directory, World(3), starts, **options)
     systemctl = stage.root / "shims" / "systemctl"
-    note = '#!/bin/sh\n[ "$1" != restart ] || echo "systemctl $*" >>"$STAGE_ASKED"\n'
-    systemctl.write_text(note + systemctl.read_text().partition("\n")[2])
+    record_restart = '#!/bin/sh\n[ "$1" != restart ] || echo "systemctl $*" >>"$STAGE_ASKED"\n'
+    systemctl.write_text(record_restart + systemctl.read_text().partition("\n")[2])
     text = stage.record.read_text().replace("config_version: 3", "config_version: 4")
     for path in (stage.record, stage.own("pve01"), stage.own("pve02")):
         path.write_text(text)
@@ -64,5 +64,5 @@ def start(process: Process) -> RunReport:
 
 
 def files(stage: ConfStage) -> list[str]:
-    """What stands in the nodes' folders for corosync."""
+    """Return the names of the files in the corosync directories of all nodes."""
     return sorted(path.name for path in stage.root.glob("nodes/*/corosync/*"))

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/corosync/test_set_totem.py shares with other tests."""
+"""Plan and run a change of the totem token in an in-memory cluster, and read the resulting configuration."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ SET = SetTotem(("token=5000",))
 
 
 def nothing(_stage: object, _name: str, _argv: list[str]) -> None:
-    """Native commands do nothing here beyond what the files show."""
+    """Ignore a native command. The shims have already applied its effect to the files."""
 
 
-def staged(folder: Path, **options: object) -> ConfStage:
-    return ConfStage(folder, World(3), nothing, **options)  # type: ignore[arg-type]
+def staged(directory: Path, **options: object) -> ConfStage:
+    return ConfStage(directory, World(3), nothing, **options)  # type: ignore[arg-type]
 
 
 def planned(process: Process, procedure: SetTotem = SET) -> planning.Planned:
@@ -39,18 +39,18 @@ def token(stage: ConfStage) -> str | None:
 
 def versions(stage: ConfStage) -> set[int]:
     files = [stage.record, *(stage.own(name) for name in stage.world.nodes)]
-    held = {corosync_conf.read(path.read_text()).config_version for path in files}
-    return held | {node.config_version for node in stage.world.nodes.values()}
+    file_versions = {corosync_conf.read(path.read_text()).config_version for path in files}
+    return file_versions | {node.config_version for node in stage.world.nodes.values()}
 
 
 def another_ring(world: World) -> None:
     node = world["pve03"]
-    exit_, text, said = world._quorum(node)
-    node.overrides["quorum"] = (exit_, text.replace("Ring ID:          1.", "Ring ID:          3."), said)
+    exit_, text, stderr = world._quorum(node)
+    node.overrides["quorum"] = (exit_, text.replace("Ring ID:          1.", "Ring ID:          3."), stderr)
 
 
 def recovering() -> tuple[int, str, str]:
-    """The HA files of a cluster whose manager brings a guest up again elsewhere."""
+    """Return the ``ha-files`` answer of a cluster whose CRM is recovering a guest on another node."""
     world = HaWorld(3)
     world.add("vm:100", "pve02", state="recovery")
     return world._ha_files(world["pve01"])

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/corosync/test_test_link.py shares with other tests."""
+"""An in-memory cluster with packet filters for the corosync link test, and a fault for each gate of that test."""
 
 from __future__ import annotations
 
@@ -41,25 +41,25 @@ echo "$seconds" >"$units/$unit.timer"
 
 
 def nothing(_stage: object, _name: str, _argv: list[str]) -> None:
-    """Native commands do nothing here beyond what the files show."""
+    """Ignore a native command. The shims have already applied its effect to the files."""
 
 
 @dataclass
 class LinkStage(ConfStage):
-    """Nodes with packet filters and timers. ``cuts``: how often packets began to be dropped."""
+    """A cluster whose nodes have packet filters and timers. ``cuts`` counts how often the link was cut."""
 
     cuts: int = 0
     _timers: set[str] = field(default_factory=set)
 
     def __post_init__(self) -> None:
-        """Add what a node filters and times with."""
+        """Create the shims for ``nft`` and ``systemd-run``."""
         ConfStage.__post_init__(self)
         for name, text in (("nft", _NFT), ("systemd-run", _SYSTEMD_RUN)):
             (self.root / "shims" / name).write_text(text)
             (self.root / "shims" / name).chmod(0o755)
 
     def run_script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
-        """Run a script on a node; packets are dropped while its table is there."""
+        """Run a script on a node. The node's link is cut while its nftables table exists."""
         result = ConfStage.run_script(self, name, argv, text)
         timer = self._timer(name)
         if timer.exists() and name not in self._timers:
@@ -82,13 +82,13 @@ class LinkStage(ConfStage):
             self.mirror((name,))
 
     def _filter(self, name: str) -> None:
-        drops, place = (self.node(name) / "table").exists(), (name, LINK)
-        self.cuts += drops and place not in self.world.cut
-        self.world.cut.add(place) if drops else self.world.cut.discard(place)
+        drops, node_link = (self.node(name) / "table").exists(), (name, LINK)
+        self.cuts += drops and node_link not in self.world.cut
+        self.world.cut.add(node_link) if drops else self.world.cut.discard(node_link)
 
 
-def staged(folder: Path) -> LinkStage:
-    return LinkStage(folder, World(3), nothing)
+def staged(directory: Path) -> LinkStage:
+    return LinkStage(directory, World(3), nothing)
 
 
 def planned(process: Process) -> planning.Planned:

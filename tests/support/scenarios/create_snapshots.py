@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/snapshots/test_create_snapshots.py shares with other tests."""
+"""A cluster model with guests that have no snapshots, and a helper that plans their creation."""
 
 from __future__ import annotations
 
@@ -15,12 +15,12 @@ NAME = "before"
 
 
 def world(guests: int = 3) -> SnapshotWorld:
-    """Guests 100, 101, …, every third one a container, spread over three nodes."""
-    made = SnapshotWorld()
+    """Return three nodes with *guests* guests, numbered from 100. Every third guest is a container."""
+    model = SnapshotWorld()
     for number in range(guests):
-        add = made.ct if number % 3 == 2 else made.vm
+        add = model.ct if number % 3 == 2 else model.vm
         add(100 + number, f"pve{number % 3 + 1:02d}", status="running" if number % 2 else "stopped")
-    return made
+    return model
 
 
 def planned(

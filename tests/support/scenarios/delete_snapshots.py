@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/snapshots/test_delete_snapshots.py shares with other tests."""
+"""A cluster model whose VMs have a history of snapshots, and a helper that builds the prune procedure."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ DAY = 86400
 
 
 def world(guests: int = 3, days: int = 4) -> SnapshotWorld:
-    """Machines with a snapshot of ours for each of so many days, the last one today, and one by hand before them."""
-    made = SnapshotWorld()
+    """Return a cluster whose VMs have a manual snapshot, followed by an automatic one for each of the last *days* days."""
+    model = SnapshotWorld()
     for number in range(guests):
         vmid = 100 + number
-        made.vm(vmid, f"pve{number % 3 + 1:02d}")
-        conf = made.conf(vmid)
-        names = ["by-hand", *(f"auto-202611{21 - back:02d}-030000" for back in range(days - 1, -1, -1))]
-        for at, name in enumerate(names):
-            parent = {"parent": names[at - 1]} if at else {}
-            conf.snapshots[name] = parent | {"snaptime": str(int(NOW) - (len(names) - 1 - at) * DAY)}
+        model.vm(vmid, f"pve{number % 3 + 1:02d}")
+        conf = model.conf(vmid)
+        names = ["by-hand", *(f"auto-202611{21 - days_ago:02d}-030000" for days_ago in range(days - 1, -1, -1))]
+        for index, name in enumerate(names):
+            parent = {"parent": names[index - 1]} if index else {}
+            conf.snapshots[name] = parent | {"snaptime": str(int(NOW) - (len(names) - 1 - index) * DAY)}
         conf.options["parent"] = names[-1]
-        made.write(vmid, conf)
-    return made
+        model.write(vmid, conf)
+    return model
 
 
 def prune(keep: Keep, series: Series | None = None, guests: str = "@all") -> PruneSnapshots:

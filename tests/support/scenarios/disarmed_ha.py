@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/ha/test_disarmed_ha.py shares with other tests."""
+"""An in-memory cluster in which HA can be disarmed and armed with CRM commands."""
 
 from __future__ import annotations
 
@@ -12,41 +12,41 @@ DISARM, ARM = "ha-manager crm-command disarm-ha freeze", "ha-manager crm-command
 
 
 def orders(stage: Stage, name: str, argv: list[str]) -> None:
-    """Restarts, and what the HA manager makes of its orders some rounds later."""
+    """Apply a corosync restart, or a CRM command that disarms or arms HA some rounds later."""
     restarts(stage, name, argv)
     world = stage.world
     assert isinstance(world, HaWorld)
     services = world.ha.manager["service_status"]
 
-    def disarmed() -> None:
-        # Unless it has been armed again in the meantime.
+    def finish_disarming() -> None:
+        # HA may have been armed again in the meantime.
         if "disarm" in world.ha.manager:
             world.ha.manager["disarm"] = {"mode": "freeze", "state": "disarmed"}
             world.armed.clear()
 
-    def active() -> None:
+    def finish_arming() -> None:
         services["vm:100"]["state"] = "started"
         world.armed |= {"pve01", "pve02"}
 
     if "disarm-ha" in argv:
         world.ha.manager["disarm"] = {"mode": "freeze", "state": "disarming"}
         services["vm:100"]["state"] = "freeze"
-        stage.later(18.0, disarmed)
+        stage.later(18.0, finish_disarming)
     elif "arm-ha" in argv:
         stage.later(6.0, lambda: world.ha.manager.pop("disarm", None))
-        stage.later(26.0, active)
+        stage.later(26.0, finish_arming)
 
 
-def staged(folder: Path) -> Stage:
-    """Three nodes; a guest under HA runs on pve02, the manager is on pve01."""
+def staged(directory: Path) -> Stage:
+    """Return three nodes. An HA guest runs on pve02, and the master CRM runs on pve01."""
     world = HaWorld(3)
     world.add("vm:100", "pve02")
-    return Stage(folder, world, orders)
+    return Stage(directory, world, orders)
 
 
-def disarmed(folder: Path) -> Stage:
-    """The same after somebody has disarmed it."""
-    stage = staged(folder)
+def disarmed(directory: Path) -> Stage:
+    """Return the cluster of :func:`stage_with_armed_ha` after an operator has disarmed HA."""
+    stage = staged(directory)
     orders(stage, "pve01", DISARM.split())
     stage.pass_time(20)
     return stage

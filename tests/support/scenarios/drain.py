@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/drain/test_drain.py shares with other tests."""
+"""Plan and run a procedure on an in-memory cluster with guests, and find out where the guests run."""
 
 from __future__ import annotations
 
@@ -22,11 +22,13 @@ def run(stage: DrainStage, procedure: Any, number: int = 1) -> RunReport:
 
 
 def running(stage: DrainStage) -> dict[int, str]:
-    """Where each guest runs."""
-    found = {}
+    """Return the node of each running guest, by VMID."""
+    nodes_by_vmid = {}
     for node in stage.world.nodes.values():
-        found |= {vmid: node.name for vmid, status in (node.vms | node.containers).items() if status == "running"}
-    return dict(sorted(found.items()))
+        nodes_by_vmid |= {
+            vmid: node.name for vmid, status in (node.vms | node.containers).items() if status == "running"
+        }
+    return dict(sorted(nodes_by_vmid.items()))
 
 
 def big(gib: int) -> str:

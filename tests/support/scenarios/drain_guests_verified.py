@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/drain/test_guests_verified.py shares with other tests."""
+"""Extract the reasons of the stuck and refused steps from a run report."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/drain/test_move_guest.py shares with other tests."""
+"""An in-memory cluster whose CRM can execute, lose or refuse a command to migrate an HA guest."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _JOURNAL = '#!/bin/sh\ncat "$STAGE_NODE/../../journal"\n'
 
 
 def moves(stage: Stage, _name: str, argv: list[str]) -> None:
-    """A guest that HA has begun to move is there ten seconds later."""
+    """Apply an HA migration that the CRM has accepted. The guest arrives on the target ten seconds later."""
     if argv[0] != "ha-manager" or not (stage.root / "begun").exists():
         return
     assert isinstance(stage.world, DrainWorld)
@@ -32,7 +32,7 @@ def moves(stage: Stage, _name: str, argv: list[str]) -> None:
     service = stage.world.ha.manager["service_status"][sid]
     service |= {"state": verb, "target": node}
 
-    def arrives() -> None:
+    def finish_migration() -> None:
         del service["target"]
         service["state"] = "started"
         if not (stage.root / "fails").exists():
@@ -42,31 +42,34 @@ def moves(stage: Stage, _name: str, argv: list[str]) -> None:
             stage.world[node].vms[vmid] = stage.world[source].vms.pop(vmid)
             service["node"] = node
 
-    stage.later(10.0, arrives)
+    stage.later(10.0, finish_migration)
 
 
 class HaStage(Stage):
-    """A stage on which nothing is ever left behind but in a guest's state."""
+    """An in-memory cluster in which a run changes only the state of guests, and so leaves no files behind."""
 
     def left_behind(self) -> list[str]:
-        """Return nothing."""
+        """Return an empty list of leftovers."""
         return []
 
 
-def staged(folder: Path, *, loses: int = 0, refuses: str = "") -> HaStage:
-    """100 and 101 run on pve02 under HA; 102, which runs there too, does not know HA."""
+def staged(directory: Path, *, loses: int = 0, refuses: str = "") -> HaStage:
+    """Return a cluster with the HA guests 100 and 101 and the non-HA guest 102, all running on pve02.
+
+    The CRM loses the first *loses* commands. If *refuses* is set, it refuses every command with that log message.
+    """
     world = with_storages(DrainWorld())
     for vmid in (100, 101, 102):
         world.vm(vmid, "pve02", f"name: vm{vmid}\n{CONF.format(vmid)}", status="running")
     for vmid in (100, 101):
         world.add(f"vm:{vmid}", "pve02")
-    stage = HaStage(folder, world, moves)
+    stage = HaStage(directory, world, moves)
     for name, text in {"ha-manager": _MANAGER, "journalctl": _JOURNAL, "sleep": "#!/bin/sh\n"}.items():
-        (folder / "shims" / name).write_text(text)
-        (folder / "shims" / name).chmod(0o755)
-    (folder / "journal").touch()
-    (folder / "loses").write_text(f"{loses}\n")
-    (folder / "refuses").write_text(refuses)
+        (directory / "shims" / name).write_text(text)
+        (directory / "shims" / name).chmod(0o755)
+    (directory / "journal").touch()
+    (directory / "loses").write_text(f"{loses}\n")
+    (directory / "refuses").write_text(refuses)
     return stage
 
 

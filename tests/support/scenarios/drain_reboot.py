@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/drain/test_reboot.py shares with other tests."""
+"""The initial placement of the guests in the reboot tests, and the boot count of each node."""
 
 from __future__ import annotations
 

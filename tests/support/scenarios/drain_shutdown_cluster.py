@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/drain/test_shutdown_cluster.py shares with other tests."""
+"""The procedures that shut down and start the default in-memory site, and the initial placement of its guests."""
 
 from __future__ import annotations
 
@@ -14,5 +14,5 @@ HOME = {100: "pve02", 102: "pve02", 103: "pve02", 104: "pve03", 110: "pve01"}
 
 
 def back(stage: SiteStage, key: str = "a") -> StartCluster:
-    """What another machine starts, which has not seen the shutdown."""
+    """Return the start procedure that another workstation builds from the run journal of the last shutdown."""
     return start_from_shutdown(last_shutdown(journal_copies.read_runs(stage.process("later").site()).runs), key)

@@ -1,4 +1,4 @@
-"""Run a procedure without one of its gates. tests/gates covers all gates without repeating the run."""
+"""Run a procedure without one of its gates, to show that this gate is what stops a step."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ Break = Callable[[Any], object]
 
 @dataclass(frozen=True)
 class Place:
-    """A step among others.
+    """The position of a step in a procedure.
 
     Attributes:
-        procedure: whose.
-        staged: makes the cluster.
-        before: how the id of the step before it begins; empty where it is the first.
-        step: how its own does.
+        procedure: the procedure that has the step.
+        staged: creates the in-memory cluster.
+        before: the ID prefix of the preceding step, or an empty string for the first step.
+        step: the ID prefix of the step.
     """
 
     procedure: Any
@@ -35,18 +35,18 @@ class Place:
 
 
 def without(procedure: Any, step: str, gate: str) -> Any:
-    """Return the procedure with one gate of one step, or of what takes a step back, left out."""
+    """Return a copy of *procedure* without the check *gate* in the steps and undo steps whose ID starts with *step*."""
     kind = type(procedure)
 
-    def careless(one: Step) -> Step:
-        if one.undo is not None:
-            one = replace(one, undo=careless(one.undo))
-        kept = tuple(check for check in one.gate if name_of(check) != gate)
-        return replace(one, gate=kept) if one.id.startswith(step) else one
+    def remove_gate(original: Step) -> Step:
+        if original.undo is not None:
+            original = replace(original, undo=remove_gate(original.undo))
+        remaining = tuple(check for check in original.gate if name_of(check) != gate)
+        return replace(original, gate=remaining) if original.id.startswith(step) else original
 
     def lanes(self: Any, premise: Any) -> Iterator[Lane]:
         for lane in kind.lanes(self, premise):
-            yield Lane(tuple(careless(one) for one in lane.steps))
+            yield Lane(tuple(remove_gate(lane_step) for lane_step in lane.steps))
 
     values = {field.name: getattr(procedure, field.name) for field in fields(procedure)}
     return type("Careless", (kind,), {"lanes": lanes})(**values)
@@ -56,22 +56,22 @@ def planned(process: Process, procedure: Any) -> planning.Planned:
     return planning.plan(procedure, process.site().observe(procedure.reads), ())
 
 
-def begun(stage: Stage, place: Place, gate: str, how: Break) -> bool:
-    """Let the world break right before the step, and return whether it was begun."""
+def begun(stage: Stage, position: Place, gate: str, fault: Break) -> bool:
+    """Run the procedure without *gate*, inject a fault just before the step, and return whether the step started."""
     process = stage.process("one")
-    plan = planned(process, without(place.procedure, place.step, gate))
-    broken: list[int] = []
+    plan = planned(process, without(position.procedure, position.step, gate))
+    injected_at: list[int] = []
 
-    def spoil(moment: int) -> None:
+    def inject_fault(kill_point: int) -> None:
         journalled = bool(list(stage.root.glob("nodes/*/pvefleet/runs/*/journal")))
-        reached = any(event.step.startswith(place.before) and event.phase == "done" for event in process.events)
-        if not broken and (reached if place.before else journalled):
-            broken.append(moment)
-            how(stage)
+        reached = any(event.step.startswith(position.before) and event.phase == "done" for event in process.events)
+        if not injected_at and (reached if position.before else journalled):
+            injected_at.append(kill_point)
+            fault(stage)
             if isinstance(stage, ConfStage):
                 stage.mirror()
 
-    process.at_moment = spoil
+    process.at_moment = inject_fault
     runs.start(plan, process.site(), RUN)
-    assert broken
-    return any(event.step.startswith(place.step) and event.phase == "intent" for event in process.events)
+    assert injected_at
+    return any(event.step.startswith(position.step) and event.phase == "intent" for event in process.events)

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/evidence/test_checks.py shares with other tests."""
+"""Build probe results and evidence about the unresponsive node pve02."""
 
 from __future__ import annotations
 
@@ -32,14 +32,18 @@ PATHS = {
 WORD = OperatorStatement("pve02 is off", "I pulled both plugs")
 
 
-def look(vantage: str, way: ProbeMethod, place: str, sign: ProbeSign = ProbeSign.SILENT) -> ProbeResult:
+def look(vantage: str, method: ProbeMethod, address: str, sign: ProbeSign = ProbeSign.SILENT) -> ProbeResult:
     return ProbeResult(
-        vantage, way, place, sign, {ProbeSign.SILENT: "no answer", ProbeSign.ALIVE: "answers"}.get(sign, "not tried")
+        vantage,
+        method,
+        address,
+        sign,
+        {ProbeSign.SILENT: "no answer", ProbeSign.ALIVE: "answers"}.get(sign, "not tried"),
     )
 
 
-def silent(*names: str, **more: object) -> Evidence:
-    """Evidence of a node that was silent everywhere, looked for from *names*; everybody where none is named."""
+def silent(*names: str, **changes: object) -> Evidence:
+    """Return evidence that pve02 answered no probe from the vantage points *names*, by default from all of them."""
     names = names or tuple(PATHS)
-    looks = tuple(look(name, way, place) for name in names for way, place in PATHS[name])
-    return replace(Evidence("pve02", tuple(Vantage(name, PATHS[name]) for name in names), looks), **more)  # type: ignore[arg-type]
+    results = tuple(look(name, method, address) for name in names for method, address in PATHS[name])
+    return replace(Evidence("pve02", tuple(Vantage(name, PATHS[name]) for name in names), results), **changes)  # type: ignore[arg-type]

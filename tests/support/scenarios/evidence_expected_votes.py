@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/evidence/test_expected_votes.py shares with other tests."""
+"""An in-memory cluster that has lost quorum, evidence about its offline nodes, and helpers that set expected votes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def proof(node: str, *, suffices: bool = True, alive: bool = False) -> Proof:
 
 
 def votequorum(stage: Stage, name: str, argv: list[str]) -> None:
-    """``corosync-quorumtool -e N`` at once; a reload adds up the nodelist; pmxcfs follows."""
+    """Apply ``corosync-quorumtool -e N``, or a reload, which resets the expected votes to the sum of the nodelist."""
     if argv[:2] == ["corosync-quorumtool", "-e"]:
         stage.world.expected = int(argv[2])
     if argv == ["corosync-cfgtool", "-R"]:
@@ -30,9 +30,9 @@ def votequorum(stage: Stage, name: str, argv: list[str]) -> None:
     stage.world.ring += 4
 
 
-def alone(folder: Path) -> Stage:
-    """One of three is left."""
-    stage = Stage(folder, World(3), votequorum)
+def alone(directory: Path) -> Stage:
+    """Return a cluster in which two of three nodes are proven to be down."""
+    stage = Stage(directory, World(3), votequorum)
     for name in ("pve02", "pve03"):
         stage.world.kill(name)
     stage.proofs = (proof("pve02"), proof("pve03"))

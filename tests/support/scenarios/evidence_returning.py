@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/evidence/test_returning.py shares with other tests."""
+"""A cluster model with replication and HA, for tests of a node that returns after an outage."""
 
 from __future__ import annotations
 
@@ -7,4 +7,4 @@ from tests.support.replication_world import ReplicationWorld
 
 
 class Cluster(ReplicationWorld, HaWorld):
-    """Guests, jobs and HA in one cluster."""
+    """A cluster model with guests, replication jobs and HA."""

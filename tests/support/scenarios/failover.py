@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/failover/test_failover.py shares with other tests."""
+"""An in-memory cluster whose node pve02 is down, and helpers that plan, run and resume its failover."""
 
 from __future__ import annotations
 
@@ -19,14 +19,17 @@ RUN = "20261121-032104-0001"
 FAILOVER = Failover(FailoverOptions("pve02"), (("pve02", "its cord is pulled"),))
 
 
-def staged(folder: Path) -> FailoverStage:
-    """100 has lost a run that was cut, 101 has a second copy, 102 has none."""
+def staged(directory: Path) -> FailoverStage:
+    """Return a cluster in which pve02 is down and has three guests.
+
+    The last replication of VM 100 was interrupted between its two disks. VM 101 has two replicas, and VM 102 has none.
+    """
     world = FailoverWorld()
     world.guest(100, {"pve03": 120}, disks=2)
     world.replicated(100, 0, 10, "pve03")
     world.guest(101, {"pve03": 60, "pve01": 400}, "onboot: 1\nstartup: order=1\n")
     world.guest(102, {})
-    return FailoverStage(folder, world, does)
+    return FailoverStage(directory, world, does)
 
 
 def planned(process: Process, procedure: Failover = FAILOVER, *accepts: Accept) -> planning.Planned:
@@ -54,11 +57,11 @@ def said(report: RunReport) -> str:
 HOME = dict.fromkeys((100, 101, 102), "pve02")
 
 
-def resumed(stage: FailoverStage, moment: int) -> None:
+def resumed(stage: FailoverStage, kill_point: int) -> None:
     report = take_up(stage.process("two"))
     if report is None and stage.places == HOME:
         assert jobs_off(stage) == set(), "it was killed before it had begun"
         return
-    assert report is None or report.state is RunState.DONE, (moment, report.steps)
-    assert stage.runs == {100: "pve03", 101: "pve03"}, moment
-    assert jobs_off(stage) == {"100-0", "101-0"}, moment
+    assert report is None or report.state is RunState.DONE, (kill_point, report.steps)
+    assert stage.runs == {100: "pve03", 101: "pve03"}, kill_point
+    assert jobs_off(stage) == {"100-0", "101-0"}, kill_point

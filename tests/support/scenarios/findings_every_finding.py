@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/findings/test_every_finding.py shares with other tests."""
+"""The finding codes that changes raise in the areas that otherwise belong to reports."""
 
 from __future__ import annotations
 
@@ -10,4 +10,4 @@ OF_CHANGES: frozenset[str] = frozenset(
     | {"HAV-W-0042", "OUT-W-0004", "OUT-E-0005"}
     | {kind.code for kind in kinds_in(guest_power)}
 )
-"""Codes of these areas that a change raises; only those without a case come from nothing else."""
+"""The codes that a change raises. Those that also have a test case for a report are raised by that report too."""

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/findings/test_one_cause.py shares with other tests."""
+"""A cluster model in which a fault of pve02 affects guests, HA and replication at the same time."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from tests.support.replication_world import ReplicationWorld
 
 
 class Cluster(ReplicationWorld, HaWorld):
-    """Guests, jobs and HA in one cluster."""
+    """A cluster model with guests, replication jobs and HA."""
 
 
 def cluster(count: int = 3) -> Cluster:
-    """A cluster with guests on pve02, one of them under HA, and with copies to it and from it."""
+    """Return a cluster in which pve02 has an HA guest and a non-HA guest, and replication jobs in both directions."""
     world = Cluster(count)
     world.vm(300, "pve02", "name: web\nscsi0: local-zfs:vm-300-disk-0\n", status="running")
     world.job("300-0", "pve03", on="pve02", exists=False)

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/fleet/test_bmc.py shares with other tests."""
+"""A simulated node with the lab's Redfish BMC service on the loopback interface."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def fingerprint(certificate: Path) -> str:
 
 
 class Machine:
-    """One node with a BMC of the lab's."""
+    """The node pve02, whose power state is controlled by the lab's BMC service."""
 
     def __init__(self, certificate: Path) -> None:
         self.power = "on"

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/fleet/test_inventory.py shares with other tests."""
+"""Minimal hosts.toml texts, and helpers that write and load them."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ NODE = '[clusters.prod.nodes.pve01]\naddress = "10.0.1.11"\n'
 TWO = NODE + '[clusters.prod.nodes.pve02]\naddress = "10.0.1.12"\n'
 
 
-def written(folder: Path, text: str) -> Path:
-    path = folder / "hosts.toml"
+def written(directory: Path, text: str) -> Path:
+    path = directory / "hosts.toml"
     path.write_text(text)
     return path
 
 
-def loaded(folder: Path, text: str) -> Inventory:
-    return load_inventory(written(folder, text))
+def loaded(directory: Path, text: str) -> Inventory:
+    return load_inventory(written(directory, text))

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/fleet/test_ssh_reach.py shares with other tests."""
+"""Find a loopback port on which nothing listens."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/ha/test_manage_groups.py shares with other tests."""
+"""An in-memory cluster on Proxmox VE 8 with an HA group, and a helper that builds a change of a group."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from tests.support.scenarios.ha_manage_rules import cluster, ha
 from tests.support.stage import Stage
 
 
-def change(group: str, **words: Any) -> SetGroup:
-    return rules_command.set_group(group, rules_command.parse_rule_options(**words))
+def change(group: str, **options: Any) -> SetGroup:
+    return rules_command.set_group(group, rules_command.parse_rule_options(**options))
 
 
-def old_cluster(folder: Path) -> Stage:
-    """100 is in the group old; 101 and 102 are in none."""
-    stage = cluster(folder, version="8.4.14")
+def old_cluster(directory: Path) -> Stage:
+    """Return a cluster on Proxmox VE 8 in which VM 100 is in the HA group ``old``, and VMs 101 and 102 are in no group."""
+    stage = cluster(directory, version="8.4.14")
     ha(stage).group("old", "pve01")
     ha(stage).ha.resources = ha(stage).ha.resources.replace("vm: 100\n", "vm: 100\n\tgroup old\n")
     return stage

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/ha/test_manage_guests.py shares with other tests."""
+"""An in-memory cluster with HA and non-HA guests, and helpers that plan and run changes of HA resources."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ RUN = "20261121-032104-0001"
 CONF = "name: web\nmemory: 512\n"
 
 
-def staged(folder: Path) -> Stage:
-    """100 runs, 101 is off, 102 runs under HA; the manager is on pve01."""
+def staged(directory: Path) -> Stage:
+    """Return a cluster with the running VM 100, the stopped VM 101 and the HA guest 102. The master CRM is on pve01."""
     world = HaCluster(3)
     world.vm(100, "pve01", CONF, status="running")
     world.vm(101, "pve02", CONF, status="stopped")
     world.vm(102, "pve03", CONF, status="running")
     world.add("vm:102", "pve03", failback="0")
-    return ha_stage.staged(folder, world)
+    return ha_stage.staged(directory, world)
 
 
 def planned(process: Process, procedure: Any, *accepts: Accept) -> planning.Planned:

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/ha/test_manage_rules.py shares with other tests."""
+"""An in-memory cluster with HA guests, and helpers that plan and run changes of HA rules."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ RUN = "20261121-032104-0001"
 CONF = "memory: 512\n"
 
 
-def add(rule: str, **words: Any) -> AddRule:
-    return rules_command.add_rule(rule, rules_command.parse_rule_options(**words))
+def add(rule: str, **options: Any) -> AddRule:
+    return rules_command.add_rule(rule, rules_command.parse_rule_options(**options))
 
 
-def cluster(folder: Path, *, version: str = "9.2.11", nodes: int = 3) -> Stage:
-    """100 and 101 run on pve01 under HA, 102 on pve02; 103 does not belong to HA."""
+def cluster(directory: Path, *, version: str = "9.2.11", nodes: int = 3) -> Stage:
+    """Return a cluster with the HA guests 100 and 101 on pve01, and the HA guest 102 and non-HA guest 103 on pve02."""
     world = HaCluster(nodes)
     for node in world.nodes.values():
         node.version = version
@@ -29,7 +29,7 @@ def cluster(folder: Path, *, version: str = "9.2.11", nodes: int = 3) -> Stage:
         world.vm(vmid, node_name, CONF, status="running")
         if vmid != 103:
             world.add(f"vm:{vmid}", node_name)
-    return staged(folder, world)
+    return staged(directory, world)
 
 
 def ha(stage: Stage) -> HaCluster:

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/ha/test_recover.py shares with other tests."""
+"""An in-memory cluster with an HA resource in the error state."""
 
 from __future__ import annotations
 
@@ -11,12 +11,15 @@ from tests.support.stage import Stage
 SHARED = "name: web\nmemory: 512\nscsi0: ceph:vm-100-disk-0,size=4G\n"
 
 
-def given_up(folder: Path, *, status: str = "running", lock: str = "", on: str = "pve02") -> Stage:
-    """HA has given up 100, which it looks for on pve02; 101 runs there as usual."""
+def given_up(directory: Path, *, status: str = "running", lock: str = "", on: str = "pve02") -> Stage:
+    """Return a cluster in which HA lists vm:100 on pve02 in the error state, and vm:101 as started there.
+
+    The configuration of VM 100 is on the node *on*.
+    """
     world = HaCluster(3)
     world.vm(100, on, SHARED + (f"lock: {lock}\n" if lock else ""), status=status)
     world.vm(101, "pve02", SHARED, status="running")
     failed = {"failed_nodes": ["pve02"]}
     world.add("vm:100", "pve02", state="error", running=False, exists=False, service=failed, failback="0")
     world.add("vm:101", "pve02")
-    return ha_stage.staged(folder, world)
+    return ha_stage.staged(directory, world)

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/ha/test_what_if.py shares with other tests."""
+"""A cluster model for predicting what HA does after a node failure, and a helper that reads the predictions."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ SHARED = "scsi0: ceph:vm-{}-disk-0,size=4G\n"
 
 
 class Cluster(ReplicationWorld, HaWorld):
-    """Guests with disks and jobs, some of them under HA."""
+    """A cluster model with guests, replication jobs and HA."""
 
 
 def cluster(nodes: int = 3) -> Cluster:
-    """100 and 101 run on pve01 under HA, 102 beside it; 103 runs on pve02 under HA."""
+    """Return a cluster with the HA guests 100 and 101 and the non-HA guest 102 on pve01, and the HA guest 103 on pve02."""
     world = Cluster(nodes)
     for vmid, node in ((100, "pve01"), (101, "pve01"), (102, "pve01"), (103, "pve02")):
         world.vm(vmid, node, "memory: 2048\n" + SHARED.format(vmid), status="running")
@@ -36,4 +36,4 @@ def facts(world: Cluster) -> ClusterFacts:
 
 
 def fates(report: WhatIfReport) -> dict[int, tuple[OutcomeKind, str | None]]:
-    return {one.vmid: (one.fate, one.target) for one in report.guests}
+    return {guest.vmid: (guest.fate, guest.target) for guest in report.guests}

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/joining/test_create.py shares with other tests."""
+"""Standalone in-memory nodes, and helpers that plan and run the creation of a cluster."""
 
 from __future__ import annotations
 
@@ -24,55 +24,55 @@ echo "$*" >>"$STAGE_ASKED"
 
 @dataclass
 class CreateStage(Stage):
-    """Nodes that are in no cluster.
+    """Nodes that belong to no cluster.
 
     Attributes:
-        fails: does ``pvecm create`` say no?
+        fails: whether ``pvecm create`` fails.
     """
 
     fails: bool = False
 
     def __post_init__(self) -> None:
-        """Write what starts the command."""
+        """Create the ``systemd-run`` shim."""
         Stage.__post_init__(self)
         (self.root / "shims" / "systemd-run").write_text(_SYSTEMD_RUN)
         (self.root / "shims" / "systemd-run").chmod(0o755)
 
 
 def creates(stage: Stage, name: str, argv: list[str]) -> None:
-    """``pvecm create``: corosync runs after some seconds, and /etc/pve takes writes a little later."""
+    """Apply ``pvecm create``: corosync starts after 3 s, and /etc/pve is writable after 5 s."""
     assert isinstance(stage, CreateStage)
     if argv[:2] != ["pvecm", "create"]:
         return
     node = stage.world[name]
 
-    def task(text: str) -> None:
+    def set_task_status(text: str) -> None:
         node.overrides["detached-tasks"] = (0, f"task create\n{text}", "")
 
-    def begins() -> None:
+    def start_corosync() -> None:
         stage.world.alone.discard(name)
         node.corosync, node.pmxcfs = "running", "read-only"
 
-    def ends() -> None:
+    def finish_task() -> None:
         node.pmxcfs = "running"
-        task("unit inactive\nexit 0\nsaid Restart corosync and cluster filesystem\n")
+        set_task_status("unit inactive\nexit 0\nsaid Restart corosync and cluster filesystem\n")
 
-    task("unit active\nsaid Corosync Cluster Engine Authentication key generator.\n")
+    set_task_status("unit active\nsaid Corosync Cluster Engine Authentication key generator.\n")
     if stage.fails:
-        stage.later(1.0, lambda: task("unit inactive\nexit 25\nsaid authentication key already exists\n"))
+        stage.later(1.0, lambda: set_task_status("unit inactive\nexit 25\nsaid authentication key already exists\n"))
     else:
-        stage.later(3.0, begins)
-        stage.later(5.0, ends)
+        stage.later(3.0, start_corosync)
+        stage.later(5.0, finish_task)
 
 
-def staged(folder: Path, *, members: int = 0) -> CreateStage:
-    """Two nodes on their own, the first of them with a guest."""
+def staged(directory: Path, *, members: int = 0) -> CreateStage:
+    """Return two standalone nodes, next to a cluster of *members* nodes. Without a cluster, pve01 has a guest."""
     world = World(members)
     for number in (1, 2):
         world.newcomer(f"pve{members + number:02d}")
     if not members:
         world["pve01"].vms[100] = "running"
-    return CreateStage(folder, world, creates)
+    return CreateStage(directory, world, creates)
 
 
 def planned(process: Process, *accepts: Accept, procedure: CreateCluster = CREATE) -> planning.Planned:

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/joining/test_remove_node.py shares with other tests."""
+"""An in-memory cluster, and helpers that plan and run the removal of running or dead nodes."""
 
 from __future__ import annotations
 
@@ -23,23 +23,23 @@ def proof(node: str, *, suffices: bool = True) -> Proof:
 
 
 def powers_off(stage: Stage, _node: str, argv: list[str]) -> None:
-    """``ssh … systemctl poweroff``: some seconds later the machine is off, and its BMC says so."""
+    """Apply ``ssh … systemctl poweroff``: after 4 s the node is off, and its BMC confirms that."""
     if argv[0] != "ssh":
         return
-    name = next(word.removeprefix("HostKeyAlias=") for word in argv if word.startswith("HostKeyAlias="))
+    name = next(argument.removeprefix("HostKeyAlias=") for argument in argv if argument.startswith("HostKeyAlias="))
 
-    def off() -> None:
+    def power_off() -> None:
         stage.world.kill(name)
         stage.proofs = (*stage.proofs, proof(name))
 
-    stage.later(4.0, off)
+    stage.later(4.0, power_off)
 
 
-def staged(folder: Path, count: int = 4, *, dead: tuple[str, ...] = (), device: bool = False) -> MemberStage:
+def staged(directory: Path, count: int = 4, *, dead: tuple[str, ...] = (), device: bool = False) -> MemberStage:
     world = World(count)
     world["pve01"].vms = {100: "running"}
     world.device = Device() if device else None
-    stage = MemberStage(folder, world, powers_off)
+    stage = MemberStage(directory, world, powers_off)
     for name in dead:
         world.kill(name)
         stage.proofs = (*stage.proofs, proof(name))

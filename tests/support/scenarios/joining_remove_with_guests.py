@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/joining/test_remove_with_guests.py shares with other tests."""
+"""An in-memory cluster from which a node with guests is drained and removed."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ EMPTY = RemoveNode(("pve02",), provable=True, drain=True)
 
 
 def leaves(stage: Stage, name: str, argv: list[str]) -> None:
-    """A node is switched off, and taken out of the nodelist; the rest is as in any drain."""
+    """Apply the power-off and ``pvecm delnode``. All other commands have the same effects as in a drain."""
     assert isinstance(stage, DrainStage)
     if argv[0] == "systemd-run":
         stage.later(4.0, partial(switched_off, stage, name))
@@ -32,13 +32,13 @@ def switched_off(stage: DrainStage, node: str) -> None:
     stage.proofs = (*stage.proofs, proof(node))
 
 
-def staged(folder: Path) -> DrainStage:
-    """Besides the usual guests one whose disk is replicated to pve03."""
+def staged(directory: Path) -> DrainStage:
+    """Return four nodes with the default guests, and with VM 105 on pve02, which is replicated to pve03."""
     world = inhabited(4)
     world.vm(105, "pve02", "memory: 512\nscsi0: local-zfs:vm-105-disk-0,size=4G\n", status="running")
     world.job("105-0", "pve03", on="pve02", exists=False)
     copied(world, 105, "pve02", "pve03")
-    stage = DrainStage(folder, world, leaves)
+    stage = DrainStage(directory, world, leaves)
     (stage.root / "shims" / "pvecm").write_text('#!/bin/sh\necho "pvecm $*" >>"$STAGE_ASKED"\n')
     (stage.root / "shims" / "pvecm").chmod(0o755)
     return stage

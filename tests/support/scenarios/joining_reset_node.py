@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/joining/test_reset_node.py shares with other tests."""
+"""An in-memory cluster with a former member, and helpers that plan and run its reset to a standalone node."""
 
 from __future__ import annotations
 
@@ -25,19 +25,19 @@ echo "systemd-run separate" >>"$STAGE_ASKED"
 
 @dataclass
 class ResetStage(MemberStage):
-    """A node whose corosync has ended, while the others' nodelist may have it or not."""
+    """A cluster with a node whose corosync has exited. The other nodes may still have it in their nodelist."""
 
     fails: bool = False
 
     def __post_init__(self) -> None:
-        """Write what starts the script."""
+        """Create the ``systemd-run`` shim, and let a new login succeed on every node."""
         MemberStage.__post_init__(self)
         (self.root / "shims" / "systemd-run").write_text(_SYSTEMD_RUN)
         (self.root / "shims" / "systemd-run").chmod(0o755)
         self.logins = tuple((name, "") for name in self.world.nodes)
 
     def mirror(self, fallbacks: Collection[str] | None = None) -> None:
-        """A node on its own has neither key nor anybody else's directory."""
+        """Update the cluster model. A standalone node has no authkey and no directories of other nodes."""
         MemberStage.mirror(self, fallbacks)
         for node in self.world.nodes.values():
             if node.corosync == "absent":
@@ -46,28 +46,31 @@ class ResetStage(MemberStage):
 
 
 def separates(stage: Stage, name: str, argv: list[str]) -> None:
-    """The detached script: it says what it does, and some seconds later the node is on its own."""
+    """Apply the detached reset script, which reports its progress and makes the node standalone after 6 s."""
     assert isinstance(stage, ResetStage)
     if argv[0] != "systemd-run":
         return
     node = stage.world[name]
     node.overrides["detached-tasks"] = (0, "task reset\nunit active\nsaid stopping the cluster services\n", "")
 
-    def ends() -> None:
+    def finish_task() -> None:
         code = 1 if stage.fails else 0
         node.overrides["detached-tasks"] = (0, f"task reset\nunit inactive\nexit {code}\nsaid no such name\n", "")
         if not stage.fails:
             node.corosync = "absent"
             stage.mirror(())
 
-    stage.later(6.0, ends)
+    stage.later(6.0, finish_task)
 
 
-def staged(folder: Path, count: int = 3, *, listed: bool = False, device: bool = False) -> ResetStage:
-    """The third node has been removed and booted again, or its join broke off, so that the nodelist still has it."""
+def staged(directory: Path, count: int = 3, *, listed: bool = False, device: bool = False) -> ResetStage:
+    """Return a cluster in which pve03 was removed and has booted again.
+
+    With *listed*, the join of pve03 was interrupted instead, so the nodelist still has it.
+    """
     world = World(count)
     world.device = Device() if device else None
-    stage = ResetStage(folder, world, separates)
+    stage = ResetStage(directory, world, separates)
     stage.world[NODE].corosync, stage.world[NODE].pmxcfs = "stopped", "read-only"
     if not listed:
         stage.run_script("pve01", ["/bin/sh", "-s"], f"PATH=/usr/local/sbin:$PATH; pvecm delnode {NODE}")

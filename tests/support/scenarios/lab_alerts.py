@@ -17,7 +17,7 @@ from tests.support.waiting import wait_until
 from tests.system.conftest import Operator
 
 ARRIVES = 180.0
-"""A generous timeout for a message. The tests print the measured times."""
+"""A generous timeout for the arrival of an alert. The tests print the measured times."""
 
 
 @pytest.fixture
@@ -45,12 +45,12 @@ def turns(lab: Lab) -> dict[str, str]:
 
 
 def messages(receiver: Receiver) -> list[tuple[str, str, str]]:
-    """Return the state, code and subject of each alert other than the tests."""
+    """Return the state, code and subject of each received alert, except for test alerts."""
     return [(alert["state"], alert["finding"]["code"], alert["finding"]["subject"]) for alert in alerts(receiver)]
 
 
 def alerts(receiver: Receiver) -> list[dict[str, Any]]:
-    """Return the alerts other than the tests."""
+    """Return the received alerts, except for test alerts."""
     return [alert for alert in receiver.alerts() if alert["state"] != "test"]
 
 

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/system/test_corosync_changes.py shares with other tests."""
+"""Fixtures for a separate lab whose corosync configuration the tests change."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ FIRST_BLOCK = 165
 
 @pytest.fixture
 def changed(tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    """Three nodes without guests, for this module alone."""
+    """Return a lab of three nodes without guests, which only the tests of corosync changes use."""
 
     def start() -> Lab:
-        folder = tmp_path_factory.mktemp("changes")
-        lab = Lab.up(folder, nodes=3, block=free_block(FIRST_BLOCK), ha=False, guests=0, tied=True)
+        directory = tmp_path_factory.mktemp("changes")
+        lab = Lab.up(directory, nodes=3, block=free_block(FIRST_BLOCK), ha=False, guests=0, tied=True)
         made_with(lab)
         return lab
 
@@ -30,7 +30,7 @@ def changed(tmp_path_factory: pytest.TempPathFactory) -> Lab:
 
 @pytest.fixture
 def operator(changed: Lab) -> Operator:
-    """An operator whose cluster is well."""
-    somebody = Operator(changed.hosts_toml)
-    assert undisturbed(changed) or well(somebody, changed)
-    return somebody
+    """Return an operator, after checking that the lab's cluster is healthy."""
+    lab_operator = Operator(changed.hosts_toml)
+    assert undisturbed(changed) or well(lab_operator, changed)
+    return lab_operator

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/system/test_discover.py shares with other tests."""
+"""An operator who has no hosts.toml yet, for running ``cluster.discover`` on a lab."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ NODES = ("pve01", "pve02", "pve03")
 
 
 class Newcomer(Operator):
-    """Somebody without a hosts.toml, whose ``~/.ssh/config`` has the nodes."""
+    """An operator without a hosts.toml, whose SSH configuration lists the nodes."""
 
     def discover(self, address: str, *options: str) -> dict[str, object]:
-        """Run it, and return its document."""
+        """Run ``cluster.discover``, and return its JSON document with the exit code."""
         path = f"{self.hosts.parents[1]}/bin:{os.environ['PATH']}"
         ran = self.fab("cluster.discover", address, "--json", *options, PATH=path)
         assert ran.out, ran.err
@@ -28,7 +28,7 @@ class Newcomer(Operator):
 
 @pytest.fixture
 def newcomer(lab: Lab, operator: Operator, tmp_path: Path) -> Newcomer:
-    """The real ssh reads the settings of the user by whom the tests run: it is handed others."""
+    """Return the operator with an ``ssh`` wrapper that reads a test configuration instead of the real user's."""
     listed = tomllib.loads(lab.hosts_toml.read_text())["clusters"]["lab"]["nodes"]
     settings = []
     for name in listed:

@@ -1,6 +1,6 @@
-"""Setup and helpers that tests/system/test_drain_faults.py shares with other tests."""
+"""The lab node that the tests of drain faults use."""
 
 from __future__ import annotations
 
 SPARE = "pve02"
-"""Its two machines are off: 101 and 104."""
+"""Both of its VMs, 101 and 104, are stopped."""

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/system/test_ha.py shares with other tests."""
+"""Fixtures for a lab with HA, and helpers that wait for an HA status."""
 
 from __future__ import annotations
 
@@ -24,26 +24,30 @@ def read(lab: Lab, path: str) -> str:
     return out.decode() if rc == 0 else ""
 
 
-def lab_with_ha(folders: pytest.TempPathFactory, release: str = "9.2", haste: float = 1.0) -> Lab:
-    """Three nodes that are reset when they lose quorum: 100, 102 and 103 are under HA, 105 runs on pve03 without it."""
+def lab_with_ha(tmp_path_factory: pytest.TempPathFactory, release: str = "9.2", haste: float = 1.0) -> Lab:
+    """Return a lab of three nodes that fence themselves when they lose quorum.
+
+    Guests 100, 102 and 103 are HA resources. Guest 105 is a non-HA guest that runs on pve03.
+    """
 
     def start() -> Lab:
-        return Lab.up(folders.mktemp("ha"), block=free_block(FIRST_BLOCK), pve=release, haste=haste, tied=True)
+        return Lab.up(tmp_path_factory.mktemp("ha"), block=free_block(FIRST_BLOCK), pve=release, haste=haste, tied=True)
 
     return shared(f"system-ha-{release}-{haste}", start)
 
 
 @pytest.fixture
 def lab_cluster(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Lab:
-    """A test may name another release of Proxmox VE."""
+    """Return the lab with HA. An indirect parameter selects the Proxmox VE release."""
     return lab_with_ha(tmp_path_factory, getattr(request, "param", "9.2"), haste_of(request))
 
 
 class Ha:
-    """HA on the lab.
+    """The HA stack of a lab.
 
     Attributes:
-        sids, rules: what the cluster's files name.
+        sids: the IDs of the HA resources in resources.cfg.
+        rules: the names of the rules in rules.cfg.
     """
 
     def __init__(self, lab: Lab, operator: Operator) -> None:
@@ -51,14 +55,14 @@ class Ha:
         self.sids = {f"{kind}:{vmid}" for kind, vmid in re.findall(r"^(vm|ct): (\d+)", read(lab, RESOURCES), re.M)}
         self.rules = set(re.findall(r"^[a-z]+-affinity: (\S+)", read(lab, RULES), re.M))
 
-    def until(self, true: Callable[[Ran], bool], *, seconds: float = SETTLE_SECONDS) -> Ran:
-        """Ask for the status until something is true of it."""
-        ran = last_of(lambda: self._operator.fab("ha.status", "--json"), true, seconds)
-        assert true(ran), ran.out
+    def until(self, condition: Callable[[Ran], bool], *, seconds: float = SETTLE_SECONDS) -> Ran:
+        """Poll ``ha.status`` until its result meets *condition*, and return that result."""
+        ran = last_of(lambda: self._operator.fab("ha.status", "--json"), condition, seconds)
+        assert condition(ran), ran.out
         return ran
 
     def at_home(self) -> bool:
-        """Is no guest about to return to a node whose maintenance has ended? Until the manager acts, all look well."""
+        """Check that no guest is waiting to fail back after a node's maintenance. The HA status does not show this."""
         return '"maintenance_node"' not in read(self.lab, MANAGER)
 
     def boots(self) -> dict[str, int]:
@@ -66,7 +70,7 @@ class Ha:
 
 
 def is_well(ran: Ran) -> bool:
-    """Every guest is started, and every node's agent says so."""
+    """Check that every HA resource is started, and that every LRM is active or idle."""
     if ran.exit not in (0, 4):
         return False
     return all(row["state"] == "started" for row in ran.document["services"]) and all(
@@ -76,11 +80,11 @@ def is_well(ran: Ran) -> bool:
 
 @pytest.fixture
 def ha(operator: Operator, lab: Lab) -> Iterator[Ha]:
-    made = Ha(lab, operator)
-    made.until(lambda ran: is_well(ran) and made.at_home())
+    lab_ha = Ha(lab, operator)
+    lab_ha.until(lambda ran: is_well(ran) and lab_ha.at_home())
     try:
-        yield made
+        yield lab_ha
     finally:
         lab.restore()
-        for order in ("arm-ha", "node-maintenance disable pve03"):
-            lab.exec("pve01", ["ha-manager", "crm-command", *order.split()])
+        for command in ("arm-ha", "node-maintenance disable pve03"):
+            lab.exec("pve01", ["ha-manager", "crm-command", *command.split()])

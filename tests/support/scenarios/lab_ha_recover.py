@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/system/test_ha_recover.py shares with other tests."""
+"""A fixture that runs ``fab`` on a lab with a separate state directory, and checks the exit code."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Fab = Callable[..., Ran]
 
 @pytest.fixture
 def fab(operator: Operator, tmp_path: Path) -> Fab:
-    """Run ``fab``, and see how it ends."""
+    """Return a function that runs ``fab`` and asserts that it exits with *code*."""
 
     def run(*argv: str, code: int = 0) -> Ran:
         ran = operator.fab(*argv, PVEFLEET_STATE=str(tmp_path / "state"))

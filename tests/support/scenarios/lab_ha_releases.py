@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/system/test_ha_releases.py shares with other tests."""
+"""Fixtures that run a test on HA labs with Proxmox VE 8, 9.0 and mixed releases."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/system/test_maintenance.py shares with other tests."""
+"""The lab node for maintenance tests, and a helper that finds out where the lab's guests run."""
 
 from __future__ import annotations
 
@@ -7,13 +7,13 @@ from collections.abc import Sequence
 from lab.client import Lab
 
 NODE = "pve03"
-"""It has a container that is under HA, and one that is not."""
+"""This node has one HA container and one non-HA container."""
 SETTLES = 90.0
 _RUNNING = "qm list | awk '$3 == \"running\" {print $1}'; pct list | awk '$2 == \"running\" {print $1}'"
 
 
 def running(lab: Lab, nodes: Sequence[str] = ()) -> dict[int, str]:
-    """Where each guest runs, on these nodes or on all."""
+    """Return the node of each running guest, by VMID. Only *nodes* are queried, by default all nodes."""
     names = nodes or lab.names
-    said = {name: lab.exec(name, ["sh", "-c", _RUNNING])[1].decode().split() for name in names}
-    return {int(vmid): name for name, vmids in said.items() for vmid in vmids}
+    vmids_by_node = {name: lab.exec(name, ["sh", "-c", _RUNNING])[1].decode().split() for name in names}
+    return {int(vmid): name for name, vmids in vmids_by_node.items() for vmid in vmids}

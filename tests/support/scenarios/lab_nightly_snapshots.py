@@ -1,9 +1,9 @@
-"""Setup and helpers that tests/system/test_nightly_snapshots.py shares with other tests."""
+"""A script that simulates a running backup of VM 100 on a lab node."""
 
 from __future__ import annotations
 
-# A task that lives, as Proxmox VE's own list names it: a backup that has locked one guest. It replaces the
-# configuration as a whole, as Proxmox VE does: nobody ever reads half of one.
+# The script adds a running vzdump task to the Proxmox VE task list, and locks VM 100 for $1 seconds. Like Proxmox VE,
+# it replaces the configuration atomically, so that no reader sees a partial file.
 BACKUP = """\
 conf=/etc/pve/local/qemu-server/100.conf
 put() { printf "$@" >"$conf.tmp.$$" && mv "$conf.tmp.$$" "$conf"; }

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/lab/pve/test_replication_lab.py shares with other tests."""
+"""A fixture and helpers for testing the lab's emulation of storage replication against captures of real nodes."""
 
 from __future__ import annotations
 
@@ -32,15 +32,18 @@ def masked(text: str) -> str:
 
 
 def hold(shell: Shell, node: str, case: str) -> None:
-    """As `test_captures_lab.hold`, with what differs between any two runs of replication masked as well."""
-    genuine = Capture.read(case)
-    code, out, err = shell.run(node, here(genuine.command))
-    assert (masked(out), masked(err), code) == (masked(genuine.out), masked(genuine.err), genuine.code)
+    """Assert that a command gives the captured result, after masking what differs between any two replication runs."""
+    capture = Capture.read(case)
+    code, out, err = shell.run(node, here(capture.command))
+    assert (masked(out), masked(err), code) == (masked(capture.out), masked(capture.err), capture.code)
 
 
 @pytest.fixture
 def nodes(shell: Shell) -> Iterator[Shell]:
-    """Nodes that have no guest, no job and no volume afterwards. Nothing runs but what a test runs."""
+    """Yield a shell with the schedulers stopped, so that only the test runs jobs.
+
+    Afterwards, remove all guests, jobs and volumes.
+    """
     for node in shell.lab.names:
         shell.until(node, "test -s /etc/pve/nodes/$(uname -n)/ssh_known_hosts")
         shell.out(node, "systemctl stop pvescheduler")
@@ -55,7 +58,7 @@ def nodes(shell: Shell) -> Iterator[Shell]:
 
 
 def machine(shell: Shell, vmid: int, node: str = "pve01") -> str:
-    """A machine with one disk on ZFS; returns the disk's path."""
+    """Create a VM with one disk on ZFS, and return the disk's path."""
     shell.out(node, f"qm create {vmid} --memory 64 --scsi0 local-zfs:1")
     return DISK.format(vmid)
 
@@ -70,8 +73,8 @@ def snapshots(shell: Shell, node: str, vmid: int) -> list[str]:
 
 
 def synced(shell: Shell, node: str, job: str) -> None:
-    """Run a job, and let its second go by: a run that begins in the second of the one before is refused."""
+    """Run a job, and wait for the next second. A run that starts in the same second as the previous run is refused."""
     shell.out(node, f"pvesr run --id {job}")
     entries = json.loads(shell.out(node, f"cat {STATE}"))[job.partition("-")[0]]
-    last = max(int(one["last_sync"]) for one in entries.values())
+    last = max(int(state["last_sync"]) for state in entries.values())
     shell.until(node, f"[ $(date +%s) -gt {last} ]")

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/system/test_snapshots.py shares with other tests."""
+"""Fixtures, scripts and helpers for snapshot tests on a lab."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import pytest
 from lab.client import Lab
 from tests.system.conftest import Operator, Ran
 
-# The sample guests' own snapshots stay: other tests look at them.
+# Keep the initial snapshots of the sample guests, because other tests read them.
 TIDY = """\
 for path in /etc/pve/local/qemu-server/*.conf /etc/pve/local/lxc/*.conf; do
   id=$(basename "$path" .conf) program=pct
@@ -27,7 +27,7 @@ done
 
 @pytest.fixture(autouse=True)
 def tidy(lab: Lab) -> Iterator[None]:
-    """Leave the sample guests as they were, and every task as fast as it can be."""
+    """After the test, delete the snapshots that it has created, and reset the task durations."""
     yield
     for name in lab.names:
         lab.exec(name, ["sh", "-c", f"rm -f /etc/pvelab/durations.json\n{TIDY}"])
@@ -40,12 +40,12 @@ def guests(ran: Ran) -> dict[int, dict[str, Any]]:
 def names(operator: Operator, vmid: int) -> list[str]:
     ran = operator.fab("snapshot.list", "--guests", str(vmid), "--json")
     assert ran.exit == 0, ran.out
-    return [one["name"] for one in guests(ran)[vmid]["snapshots"]]
+    return [snapshot["name"] for snapshot in guests(ran)[vmid]["snapshots"]]
 
 
 @pytest.fixture
 def slow(lab: Lab) -> None:
-    """Tasks of snapshots take two seconds."""
+    """Make every task that creates or deletes a snapshot take two seconds."""
     kinds = ("qmsnapshot", "vzsnapshot", "qmdelsnapshot", "vzdelsnapshot")
     for name in lab.names:
         text = json.dumps(dict.fromkeys(kinds, 2.0))
@@ -58,7 +58,7 @@ pid=$(sed -n '1s/^UPID:[^:]*:\\([0-9A-F]*\\):.*/\\1/p' /var/log/pve/tasks/active
 kill -9 "$((0x$pid))"
 rm /etc/pvelab/durations.json
 """
-"""Kills the task that takes a snapshot of guest 100, in the middle."""
+"""A script that kills the snapshot task of guest 100 while the snapshot is incomplete."""
 SEND = """\
 echo '{"zfs-send": '"$1"'}' >/etc/pvelab/durations.json
 shift

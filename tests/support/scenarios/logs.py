@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/logs/test_logs.py shares with other tests."""
+"""Simulated nodes that answer journal queries, and a fleet of such nodes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ NOW = 1_795_000_000.0
 
 
 def said(*rows: str, at: float = NOW, key: str = "") -> CommandResult:
-    """What a node answers, packed: its time and its cluster's key, then its messages."""
+    """Return a node's compressed answer: a line with its time and its cluster's key digest, and then the journal rows."""
     return CommandResult(0, gzip.compress("\n".join([f"{at:.6f} {key}", *rows, ""]).encode(), 1), b"")
 
 
@@ -28,7 +28,10 @@ def row(at: float, text: str) -> str:
 
 @dataclass
 class Journal:
-    """A node with a journal, and a clock that is off by *off* seconds. Its journalctl may turn what it finds round."""
+    """A node with a journal, whose clock is ahead by *off* seconds.
+
+    With *turns*, its ``journalctl -g`` prints the matches in reverse order.
+    """
 
     name: str
     off: float = 0.0
@@ -46,19 +49,19 @@ class Journal:
         if self.result is not None:
             return self.result
         since = argv[argv.index("--since") + 1]
-        least = float(since[1:]) if since.startswith("@") else 0.0
-        rows = [row(at + self.off, text) for at, text in self.messages if at + self.off >= least]
+        earliest = float(since[1:]) if since.startswith("@") else 0.0
+        rows = [row(at + self.off, text) for at, text in self.messages if at + self.off >= earliest]
         rows = rows[-int(argv[argv.index("-n") + 1]) :]
         if "-r" in argv or ("-g" in argv and self.turns):
             rows.reverse()
         return said(*rows, at=NOW + self.off)
 
     def close(self) -> None:
-        """Nothing is open."""
+        """Do nothing, because no connection is open."""
 
 
 class Clock(Environment):
-    """Time stands still, and a pause is an interrupt once the test has seen enough."""
+    """An environment with a fixed clock, in which a pause returns immediately."""
 
     def clock(self) -> float:
         return NOW

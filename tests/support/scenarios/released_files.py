@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/released/test_files.py shares with other tests."""
+"""Compare a released JSON document with the current one."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from typing import Any
 
 
 def lost(before: Any, now: Any, where: str = "") -> Iterator[str]:
-    """Yield what is gone or another one; keys that are new are no loss."""
+    """Yield a description of each value that was removed or changed. New keys are allowed."""
     if isinstance(before, dict) and isinstance(now, dict):
         for key, value in before.items():
             yield from lost(value, now.get(key, "gone"), f"{where}.{key}")
     elif isinstance(before, list) and isinstance(now, list) and len(before) == len(now):
-        for at, (old, new) in enumerate(zip(before, now, strict=True)):
-            yield from lost(old, new, f"{where}[{at}]")
+        for index, (old, new) in enumerate(zip(before, now, strict=True)):
+            yield from lost(old, new, f"{where}[{index}]")
     elif before != now:
         yield f"{where} was {before!r}, is {now!r}"

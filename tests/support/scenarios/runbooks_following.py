@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/runbooks/test_following.py shares with other tests."""
+"""A simulated operator, cluster and run journal for the runbook executor."""
 
 from __future__ import annotations
 
@@ -17,7 +17,11 @@ class Killed(BaseException):
 
 @dataclass
 class Room:
-    """A command ``+fact`` or ``-fact`` makes that so; ``?fact`` among the facts is not seen."""
+    """Everything that the runbook executor interacts with.
+
+    The command ``+fact`` makes a fact true, and ``-fact`` makes it false. The entry ``?fact`` in ``facts`` means that
+    the fact cannot be checked. ``lives`` is the number of kill points to pass before the executor is killed.
+    """
 
     facts: set[str] = field(default_factory=set)
     answer: bool | None = True
@@ -38,7 +42,7 @@ class Room:
         return RunbookExecutor(steps, tuple(self.journal), self, confirm).execute()
 
     def said(self) -> dict[str, tuple[str, str]]:
-        return {one.step: (one.phase, one.why) for one in self.journal}
+        return {entry.step: (entry.phase, entry.why) for entry in self.journal}
 
     def record(self, step: FilledStep, phase: str, why: str = "") -> None:
         self._moment()
@@ -51,8 +55,8 @@ class Room:
     def wait_for_conditions(
         self, step: FilledStep, conditions: Sequence[Condition], seconds: float
     ) -> UnmetCondition | None:
-        lacking = (one.words for one in conditions if one.words not in self.facts)
-        return next((UnmetCondition(one, "no answer" if f"?{one}" in self.facts else "") for one in lacking), None)
+        unmet = (condition.words for condition in conditions if condition.words not in self.facts)
+        return next((UnmetCondition(fact, "no answer" if f"?{fact}" in self.facts else "") for fact in unmet), None)
 
     def ask_decision(self, question: str) -> bool | None:
         return self.answer

@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/snapshots/test_rollback_guest.py shares with other tests."""
+"""A cluster model whose VM has three snapshots, and helpers that build and plan its rollback."""
 
 from __future__ import annotations
 
@@ -15,25 +15,25 @@ RUN = "20261121-032104-0001"
 
 
 def world(*, ha: bool = False, replicated: bool = False, foreign: str = "") -> SnapshotWorld:
-    """A machine that runs, with snapshots one to three on its ZFS disk."""
-    made = SnapshotWorld()
+    """Return a cluster with the running VM 100, whose ZFS disk has the snapshots ``one``, ``two`` and ``three``."""
+    model = SnapshotWorld()
     if replicated:
-        made.job("100-0", "pve02")
+        model.job("100-0", "pve02")
     else:
-        made.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0,size=4G\n", status="running")
-    made["pve01"].vms[100] = "running"
-    conf = made.conf(100)
+        model.vm(100, "pve01", "scsi0: local-zfs:vm-100-disk-0,size=4G\n", status="running")
+    model["pve01"].vms[100] = "running"
+    conf = model.conf(100)
     disk = {"scsi0": conf.options["scsi0"]}
-    for at, name in enumerate(("one", "two", "three")):
-        conf.snapshots[name] = disk | {"snaptime": str(int(NOW) - 3000 + 1000 * at)}
-        made.pools.snapshot("vm-100-disk-0", name, 3000 - 1000 * at, "pve01")
+    for index, name in enumerate(("one", "two", "three")):
+        conf.snapshots[name] = disk | {"snaptime": str(int(NOW) - 3000 + 1000 * index)}
+        model.pools.snapshot("vm-100-disk-0", name, 3000 - 1000 * index, "pve01")
     conf.options["parent"] = "three"
-    made.write(100, conf)
+    model.write(100, conf)
     if foreign:
-        made.pools.snapshot("vm-100-disk-0", foreign, 10, "pve01")
+        model.pools.snapshot("vm-100-disk-0", foreign, 10, "pve01")
     if ha:
-        made.add("vm:100", "pve01", exists=False)
-    return made
+        model.add("vm:100", "pve01", exists=False)
+    return model
 
 
 def back(name: str = "three", **options: Any) -> RollbackGuest:

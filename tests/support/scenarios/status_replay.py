@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/status/test_replay.py shares with other tests."""
+"""The function that builds each read-only report from facts, a cluster model for them, and a helper that prints them."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ REPORTS: dict[str, Callable[[ClusterFacts], Any]] = {
 
 
 class Cluster(ReplicationWorld, HaWorld):
-    """Guests, jobs and HA in one cluster."""
+    """A cluster model with guests, replication jobs and HA."""
 
 
 def printed(report: Any) -> tuple[str, str]:
