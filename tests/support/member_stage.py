@@ -110,7 +110,7 @@ class MemberStage(ConfStage):
         (self.pve / "priv").mkdir()
         self.keys.write_text("".join(f"ssh-rsa AAAA{name} root@{name}\n" for name in (*self.world.nodes, "office")))
         self.world.expected = self.world.expected or len(self.world.inside) + self._device_votes
-        self.look_at_mentions()
+        self.refresh_mentions()
 
     @property
     def pve(self) -> Path:
@@ -149,10 +149,10 @@ class MemberStage(ConfStage):
         result = ConfStage.run_script(self, name, argv, text)
         self.world.expected = int(expected.read_text())
         if "pvefleet-tidy" in text:
-            self.look_at_mentions()
+            self.refresh_mentions()
         return result
 
-    def look_at_mentions(self) -> None:
+    def refresh_mentions(self) -> None:
         """Update the ``mentions`` source of every node by running its real shell fragment."""
         shell = mentions.SOURCES[0].shell.replace("/etc/pve", str(self.pve))
         result = subprocess.run(["/bin/sh", "-c", shell], capture_output=True, timeout=HANGS, check=True)

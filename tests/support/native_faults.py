@@ -123,9 +123,9 @@ class NativeFault:
             stage.breaks_off[node] = self.leftover.join_break
             self._effects(stage, node, argv)
             if self.leftover.ending is Ending.POWER_CUT:
-                stage.later(BOOT_SECONDS, partial(self._boot_newcomer, node))
+                stage.later(BOOT_SECONDS, partial(self._boot_joining_node, node))
         elif argv[0] == "pvesr":
-            stage.later(replication_stage.PASS, partial(self._leave, node, argv))
+            stage.later(replication_stage.PASS, partial(self._apply_leftover, node, argv))
         else:
             job = stage.guests.jobs[node][argv[1]] = Job(argv[1], argv[3:], int(argv[2]), runs=True)
             self._after_script.append(partial(self._end_task, node, job.argv, job))
@@ -144,7 +144,7 @@ class NativeFault:
         volumes = Call(self.stage.world, node, tuple(argv[3:]), self.stage.now).volumes().values()
         return any(argv[6] not in (snapshot[0] for snapshot in volume.snapshots) for volume in volumes)
 
-    def _leave(self, node: str, argv: Sequence[str]) -> None:
+    def _apply_leftover(self, node: str, argv: Sequence[str]) -> None:
         self.leftover.leave(Call(self.stage.world, node, tuple(argv), self.stage.now))
         if self.leftover.ending is Ending.POWER_CUT:
             self._cut_power(node)
@@ -152,7 +152,7 @@ class NativeFault:
     def _end_task(self, node: str, argv: list[str], job: Job | None = None) -> None:
         # The commands that the node has started before this one complete first.
         self.stage.pass_time(2.0)
-        self._leave(node, argv)
+        self._apply_leftover(node, argv)
         if self.leftover.ending is Ending.STILL_RUNS:
             self._keep_running(node, argv, job)
         elif job is not None:
@@ -216,6 +216,6 @@ class NativeFault:
             if "lock: " not in text and (vmid in started_by_ha or (owner == name and "onboot: 1" in text)):
                 (world[owner].vms if kind == "qemu" else world[owner].containers)[vmid] = "running"
 
-    def _boot_newcomer(self, name: str) -> None:
+    def _boot_joining_node(self, name: str) -> None:
         self.stage.world[name].unreachable, self.stage.world[name].corosync = None, "absent"
         self.stage.end_task(name, "")

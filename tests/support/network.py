@@ -15,7 +15,7 @@ from pvefleet.joining import connectivity
 T = TypeVar("T")
 NOW = 1_795_000_000.0
 
-Way = tuple[str, str, int]
+Route = tuple[str, str, int]
 """The source node, the destination node and the corosync link number."""
 
 
@@ -25,15 +25,15 @@ class Network:
 
     closed: set[tuple[str, int]] = field(default_factory=set)
     """The node and TCP port of each port that refuses connections."""
-    lost: set[Way] = field(default_factory=set)
+    lost: set[Route] = field(default_factory=set)
     """The routes on which corosync's datagrams are lost."""
-    mute: set[Way] = field(default_factory=set)
+    mute: set[Route] = field(default_factory=set)
     """The routes on which ping gets no reply."""
-    narrow: set[Way] = field(default_factory=set)
+    narrow: set[Route] = field(default_factory=set)
     """The routes on which packets of the full MTU are dropped."""
-    lossy: set[Way] = field(default_factory=set)
+    lossy: set[Route] = field(default_factory=set)
     """The routes on which two of seven pings get no reply."""
-    latency: dict[Way, float] = field(default_factory=dict)
+    latency: dict[Route, float] = field(default_factory=dict)
     names: dict[tuple[str, str], list[str]] = field(default_factory=dict)
     """The addresses to which a host name resolves, by resolving node and host name."""
     late: dict[str, float] = field(default_factory=dict)
@@ -88,7 +88,7 @@ class Network:
             "pings": [[index, link, *self._ping((node_name, node_names[index], link))] for index, link in routes],
         }
 
-    def _ping(self, route: Way) -> tuple[float | None, bool, int, int]:
+    def _ping(self, route: Route) -> tuple[float | None, bool, int, int]:
         if route in self.mute:
             return None, False, 0, 5
         return self.latency.get(route, 0.2), route not in self.narrow, 5, 7 if route in self.lossy else 5

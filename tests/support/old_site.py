@@ -15,11 +15,11 @@ from tests.support.site_stage import SiteStage
 from tests.support.stage import Stage
 from tests.support.world import WorldNode
 
-AGENT = "pve-ha-lrm"
+LRM_UNIT = "pve-ha-lrm"
 _ROUND = 10.0
 
 
-class OldWorld(DrainWorld):
+class Pve91World(DrainWorld):
     """Three nodes whose CRM has no ``disarm-ha`` command.
 
     Attributes:
@@ -29,46 +29,52 @@ class OldWorld(DrainWorld):
 
     def __init__(self, count: int = 3) -> None:
         super().__init__(count)
-        self.resting: set[tuple[str, str]] = set()
-        self.kept = False
+        self.stopped_units: set[tuple[str, str]] = set()
+        self.has_saved_states = False
 
     def _ha_units(self, node: WorldNode) -> tuple[int, str, str]:
-        states = ("inactive" if (node.name, unit) in self.resting else "active" for unit in ("pve-ha-crm", AGENT))
+        states = (
+            "inactive" if (node.name, unit) in self.stopped_units else "active" for unit in ("pve-ha-crm", LRM_UNIT)
+        )
         return 3, "".join(f"{state}\n" for state in ("active", *states)), ""
 
     def _ha_files(self, node: WorldNode) -> tuple[int, str, str]:
         code, text, stderr = super()._ha_files(node)
         head, _, rest = text.partition("\n")
-        return code, f"{head}\n{f'file ./ha/{SAVED_STATES_FILE}{chr(10)}' if self.kept else ''}{rest}", stderr
+        return (
+            code,
+            f"{head}\n{f'file ./ha/{SAVED_STATES_FILE}{chr(10)}' if self.has_saved_states else ''}{rest}",
+            stderr,
+        )
 
 
-class OldSite(SiteStage):
+class Pve91SiteStage(SiteStage):
     """An in-memory site whose HA services can be enabled and disabled."""
 
     def switch(self, node: str, unit: str, *, on: bool) -> None:
         """Start the HA service *unit* on *node*, or stop it cleanly."""
         world = self.world
-        assert isinstance(world, OldWorld)
-        (world.resting.discard if on else world.resting.add)((node, unit))
-        if unit == AGENT:
+        assert isinstance(world, Pve91World)
+        (world.stopped_units.discard if on else world.stopped_units.add)((node, unit))
+        if unit == LRM_UNIT:
             if world.ha.agents[node]["mode"] != "maintenance":
                 world.ha.agents[node] |= {"mode": "active" if on else "restart"}
             world.ha.agent_ages.pop(node, None)
         if not on:
             world.armed.discard(node)
-        if not world.resting:
+        if not world.stopped_units:
             self.later(_ROUND, self.arm)
 
     def pass_time(self, seconds: float) -> None:
         """Advance the time, and update the cluster model with whether the scripts have saved the HA states."""
         super().pass_time(seconds)
-        assert isinstance(self.world, OldWorld)
-        self.world.kept = (self.pve / "ha" / SAVED_STATES_FILE).exists()
+        assert isinstance(self.world, Pve91World)
+        self.world.has_saved_states = (self.pve / "ha" / SAVED_STATES_FILE).exists()
 
 
 def does(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply a native command to the cluster model."""
-    assert isinstance(stage, OldSite)
+    assert isinstance(stage, Pve91SiteStage)
     services = stage.manager["service_status"]
     if argv[:2] == ["ha-manager", "set"]:
         stage.cluster.obey(argv)
@@ -84,10 +90,10 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
         site_stage.does(stage, name, argv)
 
 
-def old_site(directory: Path) -> OldSite:
+def old_site(directory: Path) -> Pve91SiteStage:
     """Return the default in-memory site with Proxmox VE 9.1.4 on every node."""
-    world = OldWorld()
+    world = Pve91World()
     vars(world).update(vars(site_stage.world()))
     for node in world.nodes.values():
         node.version = "9.1.4"
-    return OldSite(directory, world, does)
+    return Pve91SiteStage(directory, world, does)

@@ -7,14 +7,18 @@ import sys
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
-_SECONDS = 300
+_TIMEOUT_SECONDS = 300
 
 
 def pip(*argv: str | Path) -> None:
     """Run the pip that ``make setup`` has installed."""
     quiet = ("--disable-pip-version-check", "--no-input", "-q")
     result = subprocess.run(
-        [sys.executable, "-m", "pip", *quiet, *argv], capture_output=True, text=True, timeout=_SECONDS, check=False
+        [sys.executable, "-m", "pip", *quiet, *argv],
+        capture_output=True,
+        text=True,
+        timeout=_TIMEOUT_SECONDS,
+        check=False,
     )
     assert result.returncode == 0, result.stderr
 
@@ -28,7 +32,7 @@ def wheel(directory: Path, *, source: Path = ROOT) -> Path:
 
 def empty_environment(directory: Path) -> Path:
     """Create an empty virtual environment, and return its Python interpreter."""
-    subprocess.run([sys.executable, "-m", "venv", "--without-pip", directory], timeout=_SECONDS, check=True)
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", directory], timeout=_TIMEOUT_SECONDS, check=True)
     return directory / "bin/python"
 
 

@@ -1,4 +1,4 @@
-"""Simulate an operator who has a printed runbook and a root shell on each node, but not pvefleet."""
+"""Simulate an operator with a printed runbook and a root shell on each node, but without pvefleet."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from lab.client import Lab
 from lab.driver import PASSWORD, obey
 from lab.errors import LabError
 
-SECONDS = 240.0
+STEP_TIMEOUT_SECONDS = 240.0
 _PART = re.compile(
     r"^\*\*(Only if|Before|Run|After)[^*]*:\*\*(.*)\n\n(?:```console\n((?:.+\n)+?)```|((?:- `.+ → .+\n)+))?",
     re.MULTILINE,
@@ -21,7 +21,7 @@ _CHECK = re.compile(r"- `+ ?(\S+)# (.+?) ?`+ → (.+)")
 _SPARE_VOTES = re.compile(r"`Total votes` must exceed `Quorum` by at least (\d+)")
 
 
-def steps(page: str) -> Iterator[tuple[str, list[tuple[str, str, list[str]]]]]:
+def parse_steps(page: str) -> Iterator[tuple[str, list[tuple[str, str, list[str]]]]]:
     """Yield each step's number, and its parts: the label, the description, and the commands or checks."""
     _, *pieces = re.split(r"^## (\d+)\. .*$", page, flags=re.MULTILINE)
     for number, text in zip(pieces[::2], pieces[1::2], strict=True):
@@ -71,7 +71,7 @@ def follow(lab: Lab, page: str, manual_actions: Mapping[str, Sequence[str]]) -> 
     *manual_actions* has the lab commands that replace the operator's manual work, by step number.
     """
     done: list[str] = []
-    for number, parts in steps(page):
+    for number, parts in parse_steps(page):
         lines = {
             label: [line for part_label, _, part_lines in parts if part_label == label for line in part_lines]
             for label, _, _ in parts
@@ -81,21 +81,21 @@ def follow(lab: Lab, page: str, manual_actions: Mapping[str, Sequence[str]]) -> 
         ]
         if not (set(earlier) <= set(done) and all(passes(lab, line) for line in lines.get("Only if", ()))):
             continue
-        wait_for(lab, lines.get("Before", ()), 15)
+        wait_for_checks(lab, lines.get("Before", ()), 15)
         answers = "".join(f"{line[5:]}\n" for line in manual_actions[number] if line.startswith("type "))
         for line in (action for action in manual_actions[number] if not action.startswith("type ")):
             if line.startswith("lab."):
                 obey(lab, shlex.split(line.removeprefix("lab.")))
             else:
-                type_in(lab, line)
+                run_printed_line(lab, line)
         for line in lines.get("Run", ()):
-            type_in(lab, line, answers.replace(PASSWORD, lab.state.root_password.read_text().strip()))
-        wait_for(lab, lines.get("After", ()), SECONDS)
+            run_printed_line(lab, line, answers.replace(PASSWORD, lab.state.root_password.read_text().strip()))
+        wait_for_checks(lab, lines.get("After", ()), STEP_TIMEOUT_SECONDS)
         done.append(number)
     return done
 
 
-def type_in(lab: Lab, line: str, answers: str = "") -> str:
+def run_printed_line(lab: Lab, line: str, answers: str = "") -> str:
     """Run a printed command line, assert that it succeeds, and return its output."""
     node, _, text = line.partition("# ")
     print(time.strftime("%X"), line)
@@ -104,7 +104,7 @@ def type_in(lab: Lab, line: str, answers: str = "") -> str:
         with suppress(LabError):
             assert b"STOP" not in lab.exec(node, ["bash", "-c", text])[1], line
         return ""
-    code, out, err = lab.exec(node, ["bash", "-c", text], stdin=answers.encode(), timeout=SECONDS)
+    code, out, err = lab.exec(node, ["bash", "-c", text], stdin=answers.encode(), timeout=STEP_TIMEOUT_SECONDS)
     assert (code, out.endswith(b"STOP\n")) == (0, False), f"{line}\n{out.decode()}{err.decode()}"
     return out.decode()
 
@@ -113,20 +113,20 @@ def passes(lab: Lab, line: str) -> bool:
     """Run the command of a printed check, and compare its output with the stated result."""
     node, command, result = _CHECK.fullmatch(line).groups()
     print(time.strftime("%X"), line)
-    status, out, err = lab.exec(node, ["bash", "-c", command], timeout=SECONDS)
+    status, out, err = lab.exec(node, ["bash", "-c", command], timeout=STEP_TIMEOUT_SECONDS)
     return gives_result(result, status, (out + err).decode())
 
 
-def wait_for(lab: Lab, checks: Sequence[str], seconds: float) -> None:
+def wait_for_checks(lab: Lab, checks: Sequence[str], seconds: float) -> None:
     """Repeat each check until it passes. A node that is still booting counts as a failed check."""
     deadline = time.monotonic() + seconds
     for line in checks:
-        while not _passes_by_now(lab, line):
+        while not _try_check(lab, line):
             assert time.monotonic() < deadline, f"still failing: {line}"
             time.sleep(2)
 
 
-def _passes_by_now(lab: Lab, line: str) -> bool:
+def _try_check(lab: Lab, line: str) -> bool:
     try:
         return passes(lab, line)
     except LabError:

@@ -40,20 +40,20 @@ class PowerWorld(DrainWorld):
         return machine_states_answer(states, upids=self._guest_tasks(node)[1].split())
 
 
-def _ha_stops(stage: DrainStage, sid: str, timeout: float) -> None:
+def _stop_ha_resource(stage: DrainStage, sid: str, timeout: float) -> None:
     stage.cluster.ha.commands = ""
     stage.cluster.obey(["ha-manager", "set", sid, "--state", "stopped"])
     stage.apply_ha_state(sid, timeout)
 
 
-def does(stage: Stage, name: str, argv: list[str]) -> None:
+def apply_command(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply a native command to the cluster model."""
     assert isinstance(stage, DrainStage)
     assert isinstance(stage.world, PowerWorld)
     verb = argv[1] if argv[0] in ("qm", "pct") else ""
     if argv[:3] == ["ha-manager", "crm-command", "stop"]:
         stage.world.ha.commands = f"stop {argv[3]} {argv[4]}\n"
-        stage.later(ROUND, partial(_ha_stops, stage, argv[3], float(argv[4])))
+        stage.later(ROUND, partial(_stop_ha_resource, stage, argv[3], float(argv[4])))
     elif verb == "stop":
         stage.shut_down(int(argv[2]), 0, force=True)
     elif verb == "reboot":
@@ -76,7 +76,7 @@ def guests(directory: Path, status: str = "running") -> DrainStage:
     world.vm(103, "pve02", CONF.format(103), status=status)
     state = "started" if status == "running" else "stopped"
     world.add("vm:103", "pve02", state=state, wanted=state, running=status == "running")
-    return DrainStage(directory, drain_stage.with_storages(world), does)
+    return DrainStage(directory, drain_stage.with_storages(world), apply_command)
 
 
 def stopped_guests(directory: Path) -> DrainStage:

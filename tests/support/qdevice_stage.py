@@ -48,7 +48,7 @@ class QdeviceStage(JoinStage):
 
     server: QnetdServer = QnetdServer("witness", installed=True, runs=True)  # noqa: RUF009 - frozen
     lacking: set[str] = field(default_factory=set)
-    shut: set[str] = field(default_factory=set)
+    port_blocked: set[str] = field(default_factory=set)
     strangers_to: set[str] = field(default_factory=set)
     fails: str = ""
     units: dict[str, list[Task]] = field(default_factory=dict)
@@ -64,14 +64,14 @@ class QdeviceStage(JoinStage):
             self.give_keys()
             self.start_daemons()
 
-    def keys_of(self, name: str) -> Path:
+    def key_directory(self, name: str) -> Path:
         """Return the directory with the QDevice keys of a node."""
         return self.node(name) / "corosync" / "qdevice" / "net" / "nssdb"
 
     def give_keys(self) -> None:
         """Create the QDevice keys on every node."""
         for name in self.world.nodes:
-            self.keys_of(name).mkdir(parents=True, exist_ok=True)
+            self.key_directory(name).mkdir(parents=True, exist_ok=True)
 
     def start_daemons(self) -> None:
         """Start the QDevice daemon on every node."""
@@ -87,9 +87,9 @@ class QdeviceStage(JoinStage):
         return QnetdSide(
             node=name,
             installed=name not in self.lacking,
-            leftovers=self.keys_of(name).exists(),
+            leftovers=self.key_directory(name).exists(),
             runs=(self.node(name) / "daemon").exists(),
-            can_connect=self.server.runs and name not in self.shut,
+            can_connect=self.server.runs and name not in self.port_blocked,
             login_error="" if trusted else "Permission denied (publickey,password).",
             server=self.server if trusted else None,
         )
@@ -103,8 +103,8 @@ class QdeviceStage(JoinStage):
             self.world.expected -= 1
             for node_name in self.world.nodes:
                 (self.node(node_name) / "daemon").unlink(missing_ok=True)
-                if self.keys_of(node_name).exists():
-                    self.keys_of(node_name).rmdir()
+                if self.key_directory(node_name).exists():
+                    self.key_directory(node_name).rmdir()
         return result
 
     def begin(self, name: str, task: str) -> Task:
@@ -128,7 +128,7 @@ class QdeviceStage(JoinStage):
         )
 
 
-def happens(stage: Stage, name: str, argv: list[str]) -> None:
+def apply_command(stage: Stage, name: str, argv: list[str]) -> None:
     """Schedule the effects of a detached command: a package change, or a QDevice setup that takes four seconds."""
     assert isinstance(stage, QdeviceStage)
     if argv[0] == "task":
@@ -147,14 +147,14 @@ def happens(stage: Stage, name: str, argv: list[str]) -> None:
             stage.fails = ""
             later(2.0, lambda: stage.end(task, 255, "command 'ssh' failed: exit code 255"))
             return
-        later(3.0, lambda: _configured(stage))
+        later(3.0, lambda: _configure_qdevice(stage))
         later(4.0, lambda: stage.end(task, 0, "Done"))
     else:
-        later(2.0, lambda: _packages(stage, name, command))
+        later(2.0, lambda: _change_packages(stage, name, command))
         later(2.5, lambda: stage.end(task, 0, "Processing triggers"))
 
 
-def _configured(stage: QdeviceStage) -> None:
+def _configure_qdevice(stage: QdeviceStage) -> None:
     stage.start_daemons()
     stage.world.device = Device(states=dict.fromkeys(stage.world.nodes, "Connecting") if stage.fails else {})
     stage.fails = ""
@@ -163,7 +163,7 @@ def _configured(stage: QdeviceStage) -> None:
     stage.rewrite()
 
 
-def _packages(stage: QdeviceStage, name: str, command: str) -> None:
+def _change_packages(stage: QdeviceStage, name: str, command: str) -> None:
     if "corosync-qnetd" in command:
         installed = "purge" not in command
         stage.server = replace(stage.server, installed=installed, runs=installed)
@@ -175,4 +175,4 @@ def staged(directory: Path, count: int = 2, *, device: bool = False, **options: 
     """Return an in-memory cluster of *count* nodes. With *device*, the cluster has a working QDevice."""
     world = World(count)
     world.device = Device() if device else None
-    return QdeviceStage(directory, world, happens, **options)  # type: ignore[arg-type]
+    return QdeviceStage(directory, world, apply_command, **options)  # type: ignore[arg-type]

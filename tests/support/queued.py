@@ -21,9 +21,9 @@ def one_after_another():
     return pid
 
 
-# Without this there is another program, which makes backups: tests/engine/test_backups.py lets it.
+# Any other input is the backup program, which this shim skips.
 if begins:
-    # Without the options, as python3 itself would pass them on.
+    # Remove the interpreter options, as python3 itself does.
     del sys.argv[1:3]
     space = {{}}
     exec(program, space)
@@ -36,7 +36,7 @@ elif {full}:
     sys.exit("No space left on device")
 """
 
-_NOTE = """\
+_RECORD_TASKS = """\
 
     def note(tasks, _before, _attempt):
         for task in tasks:
@@ -55,4 +55,4 @@ def python3(*, noted: bool = False, full: bool = False) -> str:
         record_only: record each task as ``task NAME MAX_PARALLEL ARGV`` instead of running its commands.
         full: fail every backup as if the disk were full.
     """
-    return _SHIM.format(python=sys.executable, instead=_NOTE if noted else "", full=full)
+    return _SHIM.format(python=sys.executable, instead=_RECORD_TASKS if noted else "", full=full)

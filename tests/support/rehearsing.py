@@ -37,17 +37,17 @@ FIRST_BLOCK = 61
 SHIPPED = sorted(path.stem for path in (Path(__file__).parents[2] / "runbooks").glob("*.md") if "." not in path.stem)
 WAYS = ("paper", "tool")
 USUAL = Variant()
-WITH_HA = ("lost-node", "nodes-rebooted", "ha-failover-test", "rolling-reboot", "site-power", "upgrade-8-to-9")
-WITH_HA += ("power-loss",)
-OF_TWO = ("lost-quorum-two-nodes", "lost-quorum-qdevice")
-EMPTY_NODES = ("rolling-reboot", "upgrade-8-to-9")
+NEED_HA = ("lost-node", "nodes-rebooted", "ha-failover-test", "rolling-reboot", "site-power", "upgrade-8-to-9")
+NEED_HA += ("power-loss",)
+NEED_TWO_NODES = ("lost-quorum-two-nodes", "lost-quorum-qdevice")
+DRAIN_NODES = ("rolling-reboot", "upgrade-8-to-9")
 """These runbooks drain nodes. The snapshots of the sample VM 100 would block its migration."""
-EMPTY_THE_LAST_NODE = ("replace-node", "join-failed")
+DESTROY_GUESTS_OF_LAST_NODE = ("replace-node", "join-failed")
 """The faults of these runbooks destroy the guests of the last node."""
-MAKE_THEIR_SUBJECT = ("guest-from-backup", "encrypted-datasets")
+PRINTED_AFTER_FAULT = ("guest-from-backup", "encrypted-datasets")
 """The fault injection creates the backup or guest that these runbooks need, so they are printed after it."""
 
-_PICTURE = r"""
+_CLUSTER_STATE_SCRIPT = r"""
 corosync-quorumtool -s | grep -E '^(Quorate|Expected|Total|Flags)'
 grep -E 'name:|_addr:' /etc/pve/corosync.conf | sort
 pveversion | cut -d . -f 1
@@ -61,7 +61,7 @@ grep -c '^lock:' /etc/pve/local/*/*.conf | sort
 
 @dataclass(frozen=True)
 class Rehearsal:
-    """A runbook and its lab. ``lab`` is the tests' interface to the lab, and ``ours`` is the product's."""
+    """A runbook and its lab, which is accessed through both the tests' ``Lab`` and the product's ``RehearsalLab``."""
 
     name: str
     lab: Lab
@@ -73,7 +73,7 @@ class Rehearsal:
     def prepared_for(self, name: str, variant: Variant = USUAL) -> Rehearsal:
         """Set up *variant* on this healthy lab, except for its shape, and write the markers for runbook *name*."""
         self.ours.run_lines(list(variant.setup_lines(has_rules=self.lab.spec.pve.startswith("9"))))
-        if name in EMPTY_THE_LAST_NODE:
+        if name in DESTROY_GUESTS_OF_LAST_NODE:
             files = self.lab.exec(self.lab.names[-1], ["sh", "-c", "ls /etc/pve/local/*/[0-9]*.conf"])[1].decode()
             variant = replace(variant, removed=(*variant.removed, *(int(Path(file).stem) for file in files.split())))
         return Rehearsal(name, self.lab, self.ours, variant, write_markers(self.lab))
@@ -96,7 +96,10 @@ class Rehearsal:
 
     def picture(self) -> dict[str, str]:
         """Return what each node reports about votes, links, its release, guests, jobs, HA and storages."""
-        return {node: self.lab.exec(node, ["sh", "-c", _PICTURE], timeout=60)[1].decode() for node in self.lab.names}
+        return {
+            node: self.lab.exec(node, ["sh", "-c", _CLUSTER_STATE_SCRIPT], timeout=60)[1].decode()
+            for node in self.lab.names
+        }
 
     def fitting(self) -> list[str]:
         with self.ours.fleet() as fleet:
@@ -110,15 +113,15 @@ class Rehearsal:
     def by_paper(self) -> list[str]:
         """Print the runbook, inject the fault, follow the printed steps, and return the steps that were executed."""
         remaining_faults(self.ours, lambda finding: finding.code.startswith("HAV-E"))
-        state = self.break_it() if self.name in MAKE_THEIR_SUBJECT else None
-        report = self._whole_page(state.settings if state else self.variant.settings)
+        state = self.break_it() if self.name in PRINTED_AFTER_FAULT else None
+        report = self._print_complete_runbook(state.settings if state else self.variant.settings)
         state = state or self.break_it()
         done = follow(self.lab, printed(report), {step.id: step.lab for step in report.copies[0].steps})
         assert remaining_faults(self.ours, new_fault_filter(state.earlier_findings)) == ()
         self.assert_markers()
         return done
 
-    def _whole_page(self, given_settings: Sequence[str]) -> PaperReport:
+    def _print_complete_runbook(self, given_settings: Sequence[str]) -> PaperReport:
         """Print the runbook, and retry while a source was not read. A busy lab does not always respond in time."""
         for _ in range(5):
             with self.ours.fleet() as fleet:
@@ -142,7 +145,11 @@ class Rehearsal:
 def rehearsal(name: str, directory: Path, variant: Variant = USUAL, **shape: Any) -> Iterator[Rehearsal]:
     """Start a lab for runbook *name*, with a marker in every guest disk."""
     end()
-    defaults = {"ha": name in WITH_HA, "nodes": 2 if name in OF_TWO else 3, "pve": "8" if "8-to-9" in name else "9.2"}
+    defaults = {
+        "ha": name in NEED_HA,
+        "nodes": 2 if name in NEED_TWO_NODES else 3,
+        "pve": "8" if "8-to-9" in name else "9.2",
+    }
     defaults["ceph"] = 2 if "ceph" in name else 0
     lab = Lab.of(
         LabSpec(
@@ -155,7 +162,7 @@ def rehearsal(name: str, directory: Path, variant: Variant = USUAL, **shape: Any
         with open_lab(directory, Environment(dict(os.environ), False), ChildCommands(fabfile.ns)) as product_lab:
             if "qdevice" in name:
                 product_lab.request("qdevice")
-            if name in EMPTY_NODES:
+            if name in DRAIN_NODES:
                 product_lab.request("shell", "pve01", "qm delsnapshot 100 pre-upgrade && qm delsnapshot 100 base")
             yield Rehearsal(name, lab, product_lab).prepared_for(name, variant)
     finally:

@@ -67,11 +67,11 @@ def pvesr(stage: Stage, name: str, argv: list[str]) -> None:
         all_jobs[job] = Job(job, {"target": target, "source": _owner(stage, job)})
     changes = dict(zip((argument.removeprefix("--") for argument in arguments[::2]), arguments[1::2], strict=True))
     if job in all_jobs:
-        _change(stage, all_jobs, job, command, changes)
+        _change_job(stage, all_jobs, job, command, changes)
     _world(stage).cfg = config.text(all_jobs)
 
 
-def _change(stage: Stage, all_jobs: dict[str, Job], job: str, command: str, changes: dict[str, str]) -> None:
+def _change_job(stage: Stage, all_jobs: dict[str, Job], job: str, command: str, changes: dict[str, str]) -> None:
     current = all_jobs[job].options
     if command in ("disable", "enable"):
         changes = {"disable": str(int(command == "disable"))}
@@ -80,7 +80,7 @@ def _change(stage: Stage, all_jobs: dict[str, Job], job: str, command: str, chan
             del all_jobs[job]
             return
         changes = {"remove_job": "local" if "keep" in changes else "full"}
-        stage.later(PASS, partial(_removed, stage, job))
+        stage.later(PASS, partial(_finish_removal, stage, job))
     for name in changes.pop("delete", "").split(","):
         current.pop(name, None)
     current |= changes
@@ -111,7 +111,7 @@ def run(stage: Stage, job: str, *, error: str = "") -> None:
     stage.later(TAKES, end)
 
 
-def _removed(stage: Stage, job: str) -> None:
+def _finish_removal(stage: Stage, job: str) -> None:
     all_jobs = jobs(stage)
     if job in all_jobs and all_jobs[job].removal:
         del all_jobs[job]

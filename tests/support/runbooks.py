@@ -33,7 +33,7 @@ def with_a_dead_node() -> FailoverWorld:
 def with_a_recovered_guest(
     *, prefers_dead_node: bool = True, job_disabled: bool = False, job_running: bool = False, **ha: Any
 ) -> FailoverWorld:
-    """Return a cluster in which pve02 is down, HA has recovered VM 300 on pve03, and the job's direction is reversed."""
+    """Return a cluster in which HA has recovered VM 300 from the dead pve02 on pve03, which has reversed its job."""
     world = FailoverWorld()
     world.vm(300, "pve03", "scsi0: local-zfs:vm-300-disk-0,size=4G\n", status="running")
     flags: dict[str, Any] = {"disable": 1} if job_disabled else {}

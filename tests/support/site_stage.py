@@ -15,7 +15,7 @@ from tests.support.drain_stage import CONF, DrainStage, DrainWorld, inhabited
 from tests.support.stage import Stage
 from tests.support.world import NOW
 
-_DISARMS, _ARMS = 18.0, 6.0
+_DISARM_SECONDS, _ARM_SECONDS = 18.0, 6.0
 """The seconds that the CRM needs to disarm HA, and to arm it."""
 
 
@@ -86,9 +86,9 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply a native command to the cluster model."""
     assert isinstance(stage, SiteStage)
     if argv[:3] == ["ha-manager", "crm-command", "disarm-ha"]:
-        stage.later(_DISARMS, partial(stage.disarm, argv[3]))
+        stage.later(_DISARM_SECONDS, partial(stage.disarm, argv[3]))
     elif argv[:3] == ["ha-manager", "crm-command", "arm-ha"]:
-        stage.later(_ARMS, stage.arm)
+        stage.later(_ARM_SECONDS, stage.arm)
     else:
         drain_stage.does(stage, name, argv)
 

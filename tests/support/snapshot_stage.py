@@ -105,7 +105,7 @@ class SnapshotStage(Stage):
     Attributes:
         seconds: the duration of a task.
         fails: the error message for each guest whose tasks fail.
-        killed_guests: the guests whose tasks are killed halfway.
+        dies: the guests whose tasks are killed halfway.
         cannot_start: the guests whose start fails. HA puts them into the state ``error``.
         most: the highest number of parallel tasks that each node has had.
         run: the command line of every task that was started.
@@ -178,7 +178,7 @@ class SnapshotStage(Stage):
         if argv[0] == "pvesr":
             replication_stage.pvesr(self, node, argv)
             vmid = int(argv[2].partition("-")[0])
-            self.later(replication_stage.PASS + 1, lambda: self._copies(vmid, node))
+            self.later(replication_stage.PASS + 1, lambda: self._add_replication_snapshot(vmid, node))
 
     def _statuses(self, node: str, vmid: int) -> dict[int, str]:
         return self.guests[node].containers if vmid in self.guests[node].containers else self.guests[node].vms
@@ -188,7 +188,7 @@ class SnapshotStage(Stage):
             self._statuses(node, vmid)[vmid] = "running"
         return vmid not in self.cannot_start
 
-    def _copies(self, vmid: int, node: str) -> None:
+    def _add_replication_snapshot(self, vmid: int, node: str) -> None:
         """Add the replication snapshot on the source. A run creates it first, named after the run's start time."""
         (state,) = self.guests.states[node][str(vmid)].values()
         replication_stage.copied(self.guests, vmid, node, age=int(NOW) - state["last_try"])
@@ -203,7 +203,7 @@ class SnapshotStage(Stage):
                 self.most[node] = max(self.most[node], running + 1)
                 self._begin(node, job)
 
-    def _shut(self, node: str, job: Job) -> str:
+    def _config_write_error(self, node: str, job: Job) -> str:
         """Return the error of a command that cannot write the guest's configuration, or an empty string if it can."""
         if self.guests[node].pmxcfs == "running":
             return ""
@@ -214,7 +214,9 @@ class SnapshotStage(Stage):
         conf = self.guests.conf(job.vmid)
         name = job.argv[3]
         planned_error = self.fails.get(job.vmid, "")
-        if error := self._shut(node, job) or (planned_error if planned_error.startswith("can't lock") else ""):
+        if error := self._config_write_error(node, job) or (
+            planned_error if planned_error.startswith("can't lock") else ""
+        ):
             self._end(node, job, error)
             return
         if "lock" in conf.options:
@@ -238,7 +240,7 @@ class SnapshotStage(Stage):
             job.runs, job.killed = False, True
             self._next(node)
             return
-        write_error = self._shut(node, job)
+        write_error = self._config_write_error(node, job)
         if write_error and job.argv[1] == "snapshot":
             # The task keeps running until it can remove the incomplete snapshot.
             job.failure = write_error
@@ -254,7 +256,7 @@ class SnapshotStage(Stage):
                 conf.options["parent"] = name
         elif job.argv[1] == "rollback" and not failure:
             conf.options["parent"] = name
-            self._disks_back(node, job.vmid, name)
+            self._roll_back_disks(node, job.vmid, name)
             if "--start" in job.argv or "vmstate" in conf.snapshots[name]:
                 self._start(node, job.vmid)
         elif not failure:
@@ -276,7 +278,7 @@ class SnapshotStage(Stage):
         volumes = self.guests.pools.volumes.get(node, {})
         return [volume for name, volume in volumes.items() if f"-{vmid}-" in name]
 
-    def _disks_back(self, node: str, vmid: int, name: str) -> None:
+    def _roll_back_disks(self, node: str, vmid: int, name: str) -> None:
         for volume in self._disks(node, vmid):
             names = [snapshot[0] for snapshot in volume.snapshots]
             del volume.snapshots[names.index(name) + 1 :]

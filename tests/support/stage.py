@@ -32,19 +32,19 @@ from tests.support.world import NOW, World, _Scripted
 T = TypeVar("T")
 
 
-_FACTS: dict[str, ClusterFacts] = {}
-_KEPT = 200
+_FACTS_CACHE: dict[str, ClusterFacts] = {}
+_FACTS_CACHE_SIZE = 200
 """The size of the facts cache. The cluster states of one run recur in the next, but a sweep produces thousands."""
 
 
 def facts_of(world: World, sections: frozenset[Section]) -> ClusterFacts:
     """Return the facts of a cluster model. They are cached until the model changes."""
     key = f"{sorted(sections)} {world.fingerprint}"
-    if key not in _FACTS:
-        while len(_FACTS) >= _KEPT:
-            del _FACTS[next(iter(_FACTS))]
-        _FACTS[key] = world.facts(*(sections or {BASE}))
-    return _FACTS[key]
+    if key not in _FACTS_CACHE:
+        while len(_FACTS_CACHE) >= _FACTS_CACHE_SIZE:
+            del _FACTS_CACHE[next(iter(_FACTS_CACHE))]
+        _FACTS_CACHE[key] = world.facts(*(sections or {BASE}))
+    return _FACTS_CACHE[key]
 
 
 _NOTE = """\
@@ -102,6 +102,7 @@ class Stage:
     logins: tuple[tuple[str, str], ...] = ()
     shell: str = "/bin/sh"
     asked: list[tuple[str, str]] = field(default_factory=list)
+    """The node and command line of every native command that was run."""
     _due: list[tuple[float, Callable[[], None]]] = field(default_factory=list)
     _nonces: int = 0
 
@@ -204,7 +205,7 @@ class Process:
     moments: int = 0
     events: list[RunEvent] = field(default_factory=list)
     _dead: bool = False
-    _looking: bool = False
+    _polling: bool = False
 
     def die(self) -> NoReturn:
         """Kill the process."""
@@ -233,9 +234,9 @@ class Process:
         )
 
     def _observe(self, reads: Reads) -> ClusterFacts:
-        if not self._looking:
+        if not self._polling:
             self.moment()
-        self._looking = True
+        self._polling = True
         facts = facts_of(self.stage.world, frozenset(item for item in reads if isinstance(item, Section)))
         facts = self.stage.world.with_other_clusters(facts, reads)
         logins = {item.node for item in reads if isinstance(item, Login)}
@@ -255,7 +256,7 @@ class Process:
 
     def script(self, name: str, argv: Sequence[str], text: str) -> CommandResult:
         """Run a script on a node, with a kill point before and after it."""
-        self._looking = False
+        self._polling = False
         self.moment()
         result = self.stage.run_script(name, argv, text)
         self.moment()

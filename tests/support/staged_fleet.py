@@ -15,7 +15,7 @@ class StageEnvironment(Environment):
 
     Attributes:
         stage: the in-memory cluster.
-        clock_offset: the seconds by which the wall clock is ahead of the monotonic clock.
+        set_by: the seconds by which the wall clock is ahead of the monotonic clock.
     """
 
     stage: Stage

@@ -28,7 +28,6 @@ class StoppableHa(HaWorld):
         states: the systemd state of each HA service, by node and unit.
         enabled: the node and unit of each service that starts at boot.
         stuck: the nodes whose LRM cannot stop, because it waits for an HA migration.
-        has_saved_states: whether the file with the saved request state of each HA resource exists.
     """
 
     def __init__(self, count: int = 3, *, version: str = "9.1.4") -> None:
@@ -38,6 +37,7 @@ class StoppableHa(HaWorld):
         self.enabled = set(self.states)
         self.stuck: set[str] = set()
         self.keeps = False
+        """Whether the file with the saved request state of each HA resource exists."""
         for node in self.nodes.values():
             node.version = version
 
@@ -100,7 +100,7 @@ class StoppableHa(HaWorld):
         self.elect()
 
 
-class HaStage(Stage):
+class StoppedHaStage(Stage):
     """An in-memory cluster whose scripts can read the HA files in /etc/pve/ha."""
 
     def __post_init__(self) -> None:
@@ -121,9 +121,9 @@ class HaStage(Stage):
         return result
 
 
-def staged(directory: Path, *, version: str = "9.1.4") -> HaStage:
+def staged(directory: Path, *, version: str = "9.1.4") -> StoppedHaStage:
     """Return an in-memory cluster with a :class:`StoppableHaWorld`."""
-    return HaStage(directory, StoppableHa(version=version), orders)
+    return StoppedHaStage(directory, StoppableHa(version=version), orders)
 
 
 def orders(stage: Stage, name: str, argv: list[str]) -> None:

@@ -10,38 +10,42 @@ from lab.client import Lab
 from tests.support.changing import Changing, resume
 from tests.support.corosync_lab import sh
 
-BROKEN = "/etc/systemd/system/corosync.service.d"
+DROP_INS = "/etc/systemd/system/corosync.service.d"
 GOES_ON = 60.0
 """The seconds after the repair of a fault within which the run must complete."""
 STOPS = {20, 21}
 """The exit codes of a stopped run. Timing decides: the code is 20 if no part of the step can have started yet."""
 
 
-def full(lab: Lab, node: str) -> None:
+def fill_disk(lab: Lab, node: str) -> None:
     sh(lab, node, "for size in 64k 4k 512 1; do dd if=/dev/zero bs=$size 2>/dev/null; done >/var/lib/filling")
 
 
-def with_room(lab: Lab, node: str) -> None:
+def free_disk_space(lab: Lab, node: str) -> None:
     sh(lab, node, "rm /var/lib/filling; systemctl restart pve-cluster")
 
 
-def without_corosync(lab: Lab, node: str) -> None:
+def break_corosync(lab: Lab, node: str) -> None:
     """Kill corosync, and make every later start fail."""
-    sh(lab, node, f"mkdir -p {BROKEN} && printf '[Service]\nExecStartPre=/bin/false\n' >{BROKEN}/broken.conf")
+    sh(lab, node, f"mkdir -p {DROP_INS} && printf '[Service]\nExecStartPre=/bin/false\n' >{DROP_INS}/broken.conf")
     sh(lab, node, "systemctl daemon-reload; pkill -KILL -x corosync")
 
 
-def with_corosync(lab: Lab, node: str) -> None:
-    sh(lab, node, f"rm -r {BROKEN}; systemctl daemon-reload; systemctl reset-failed corosync; systemctl start corosync")
+def repair_corosync(lab: Lab, node: str) -> None:
+    sh(
+        lab,
+        node,
+        f"rm -r {DROP_INS}; systemctl daemon-reload; systemctl reset-failed corosync; systemctl start corosync",
+    )
 
 
-Deed = Callable[[Lab, str], object]
-FAULTS: dict[str, tuple[Deed, Deed]] = {
+NodeAction = Callable[[Lab, str], object]
+FAULTS: dict[str, tuple[NodeAction, NodeAction]] = {
     "killed": (lambda lab, node: lab.kill(node), lambda lab, node: lab.start(node)),
     "frozen": (lambda lab, node: lab.freeze(node), lambda lab, node: lab.thaw(node)),
     "a link cut": (lambda lab, node: lab.cut(node, link=1), lambda lab, node: lab.heal(node, link=1)),
-    "no corosync": (without_corosync, with_corosync),
-    "disk full": (full, with_room),
+    "no corosync": (break_corosync, repair_corosync),
+    "disk full": (fill_disk, free_disk_space),
     "no quorum": (lambda lab, _node: lab.partition(("pve01",), ("pve02",), ("pve03",)), lambda lab, _node: lab.join()),
 }
 """The functions that inject and repair each fault."""

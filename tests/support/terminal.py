@@ -18,48 +18,45 @@ _CONTROL = re.compile(r"(\r|\n|\x1b\[[0-9;?]*[a-zA-Z])")
 
 
 class Terminal:
-    """A pseudo-terminal whose output is read continuously by a thread.
-
-    Attributes:
-        program_fd: the file descriptor for the program under test.
-        written: all output so far.
-    """
+    """A pseudo-terminal whose output is read continuously by a thread."""
 
     def __init__(self, columns: int = 80) -> None:
-        self._ours, self.its = os.openpty()
+        self._controller_fd, self.its = os.openpty()
+        """The second file descriptor is for the program under test."""
         fcntl.ioctl(self.its, termios.TIOCSWINSZ, struct.pack("HHHH", 24, columns, 0, 0))
         self.written = ""
-        self._news = threading.Condition()
+        """All output so far."""
+        self._output_changed = threading.Condition()
         self._reader = threading.Thread(target=self._read, daemon=True)
         self._reader.start()
 
     def type(self, text: str) -> None:
         """Send *text* to the program as keyboard input."""
-        os.write(self._ours, text.encode())
+        os.write(self._controller_fd, text.encode())
 
     def has(self, text: str, *, seconds: float = 20) -> bool:
         """Wait up to *seconds* for *text* in the output, and return whether it appeared."""
-        with self._news:
-            return self._news.wait_for(lambda: text in self.written, seconds)
+        with self._output_changed:
+            return self._output_changed.wait_for(lambda: text in self.written, seconds)
 
     def shows(self, *lines: str, seconds: float = 20) -> bool:
         """Wait up to *seconds* for the screen to show exactly *lines*, and return whether it did."""
-        with self._news:
-            return self._news.wait_for(lambda: shown(self.written) == list(lines), seconds)
+        with self._output_changed:
+            return self._output_changed.wait_for(lambda: shown(self.written) == list(lines), seconds)
 
     def close(self) -> None:
         """Read the remaining output, and close both ends."""
         with suppress(OSError):
             os.close(self.its)
         self._reader.join(5)
-        os.close(self._ours)
+        os.close(self._controller_fd)
 
     def _read(self) -> None:
         with suppress(OSError):
-            while data := os.read(self._ours, 65536):
-                with self._news:
+            while data := os.read(self._controller_fd, 65536):
+                with self._output_changed:
                     self.written += data.decode()
-                    self._news.notify_all()
+                    self._output_changed.notify_all()
 
 
 def shown(written: str) -> list[str]:

@@ -18,7 +18,7 @@ from tests.support import stage
 from tests.support.swept import SAMPLING
 
 _SAMPLE = 3
-_UNREAD = (
+_UNREAD_SOURCE_CODES = (
     "OUT-W-0002",
     "OUT-W-0004",
     "OUT-E-0005",
@@ -92,7 +92,7 @@ class Timeouts:
 
 def names_an_unread_source(findings: Iterable[Finding]) -> bool:
     """Check that one of *findings* reports a source that did not answer."""
-    return any(finding.code in _UNREAD for finding in findings)
+    return any(finding.code in _UNREAD_SOURCE_CODES for finding in findings)
 
 
 def _timed_out(reading: NodeReading, script: FactsScript, name: str) -> NodeReading:

@@ -62,6 +62,6 @@ def told_run(
 
 if __name__ == "__main__":
     quiet_on_a_closed_pipe()
-    exit_code, became, _ = told_run(Path(sys.argv[1]), as_json="json" in sys.argv)
-    Path(sys.argv[1], "became").write_text(json.dumps(became))
+    exit_code, outcome, _ = told_run(Path(sys.argv[1]), as_json="json" in sys.argv)
+    Path(sys.argv[1], "became").write_text(json.dumps(outcome))
     sys.exit(exit_code)

@@ -77,9 +77,9 @@ _DPKG_QUERY = """\
 [ "$1" = -l ] || { echo installed pve-manager; exit; }
 echo "ii  pve-manager $(cat "${STAGE_ASKED%/asked}/apt/version" 2>/dev/null || echo 9.2.11) all tools"
 """
-_SECONDS = 20.0
+_TASK_SECONDS = 20.0
 """The duration of a detached task."""
-_WATCHED = 5.0
+_MAX_WAIT_SECONDS = 5.0
 """The longest time for which one script waits for the end of a task."""
 MINOR = "Inst pve-manager [9.2.11] (9.2.12 Proxmox Debian Repository:stable [all])\n"
 
@@ -129,9 +129,9 @@ class UpdateStage(DrainStage):
         if "pvefleet-ended" not in argv:
             return DrainStage.run_script(self, name, argv, text)
         waited = 0.0
-        while waited < _WATCHED and (self.own(name) / f"begun-{argv[4]}").exists():
-            self.pass_time(_WATCHED / 10)
-            waited += _WATCHED / 10
+        while waited < _MAX_WAIT_SECONDS and (self.own(name) / f"begun-{argv[4]}").exists():
+            self.pass_time(_MAX_WAIT_SECONDS / 10)
+            waited += _MAX_WAIT_SECONDS / 10
         return CommandResult(0, b"", b"")
 
     def mirror(self, node: str) -> None:
@@ -166,7 +166,7 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
     assert isinstance(stage, UpdateStage)
     if argv[0] == "task":
         stage.mirror(name)
-        stage.later(_SECONDS, partial(stage.run_task, name, argv[1]))
+        stage.later(_TASK_SECONDS, partial(stage.run_task, name, argv[1]))
     else:
         drain_stage.does(stage, name, argv)
 

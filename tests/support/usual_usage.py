@@ -21,11 +21,11 @@ def statistics(node: WorldNode, storages: dict[str, tuple[int, int]], *, age: in
     """Return a node's lines of /etc/pve/.rrd, as pvestatd 9 writes them. *storages* has total and used bytes."""
     from tests.support.world import NOW
 
-    timestamp = int(NOW + node.clock) - age
-    text = f"pve-node-9.0/{node.name}:86400::{timestamp}:0.52:16:0.0312:0.001:{64 * GIB}:{16 * GIB}:0:0:1:1:0:0:1:0:0:0:0:0:0\n"
-    rows = (
-        f"pve-storage-9.0/{node.name}/{name}:{timestamp}:{total}:{used}\n" for name, (total, used) in storages.items()
+    now = int(NOW + node.clock) - age
+    text = (
+        f"pve-node-9.0/{node.name}:86400::{now}:0.52:16:0.0312:0.001:{64 * GIB}:{16 * GIB}:0:0:1:1:0:0:1:0:0:0:0:0:0\n"
     )
+    rows = (f"pve-storage-9.0/{node.name}/{name}:{now}:{total}:{used}\n" for name, (total, used) in storages.items())
     return 0, text + "".join(rows), ""
 
 

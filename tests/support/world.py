@@ -109,7 +109,7 @@ class World(UsualAnswers, UsualUsage):
 
     @property
     def fingerprint(self) -> str:
-        """A cache key that changes with the model's state. A subclass must add any state that ``repr`` does not show."""
+        """A cache key that changes with the model's state. A subclass must add state that ``repr`` omits."""
         return f"{type(self).__qualname__} {sorted(vars(self).items())}"
 
     def newcomer(self, name: str) -> WorldNode:
@@ -228,7 +228,7 @@ class World(UsualAnswers, UsualUsage):
         ids = [n.nodeid for n in self.inside]
         return self.device.answer(self.name, node.name, node.nodeid, ids, [m.nodeid for m in self.members(node.name)])
 
-    def _state(self, node: WorldNode, other: WorldNode, link: int) -> bool:
+    def _is_link_connected(self, node: WorldNode, other: WorldNode, link: int) -> bool:
         cut = (node.name, link) in self.cut or (other.name, link) in self.cut
         return not cut and other in self.members(node.name)
 
@@ -243,7 +243,7 @@ class World(UsualAnswers, UsualUsage):
         for link, addresses in sorted(self.running_links().items()):
             text += f"LINK ID {link} udp\n\taddr\t= {addresses[node.name]}\n\tstatus:\n"
             for other in self.inside:
-                up = "connected" if self._state(node, other, link) else "disconnected"
+                up = "connected" if self._is_link_connected(node, other, link) else "disconnected"
                 text += f"\t\tnodeid:{other.nodeid:11d}:\t{'localhost' if other is node else up}\n"
         return 0, text, ""
 
@@ -254,7 +254,7 @@ class World(UsualAnswers, UsualUsage):
                 continue
             text += f"nodeid: {other.nodeid} reachable\n"
             for link, addresses in sorted(self.running_links().items()):
-                up = "enabled connected" if self._state(node, other, link) else "enabled"
+                up = "enabled connected" if self._is_link_connected(node, other, link) else "enabled"
                 route = f"{addresses[node.name]}->{addresses[other.name]}"
                 text += f"   LINK: {link} udp ({route}) {up} mtu: 1397\n"
             text += "\n"

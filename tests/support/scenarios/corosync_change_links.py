@@ -12,11 +12,11 @@ from tests.support.conf_stage import ConfStage
 from tests.support.world import World
 
 NAMES = ("pve01", "pve02", "pve03")
-BESIDE = {name: f"10.78.0.{number}" for number, name in enumerate(NAMES, 1)}
+EXTRA_LINK_ADDRESSES = {name: f"10.78.0.{number}" for number, name in enumerate(NAMES, 1)}
 NEW = {name: f"10.79.0.{number}" for number, name in enumerate(NAMES, 1)}
 
 
-def nothing(_stage: object, _name: str, _argv: list[str]) -> None:
+def ignore_command(_stage: object, _name: str, _argv: list[str]) -> None:
     """Ignore a native command. The shims have already applied its effect to the files."""
 
 
@@ -55,7 +55,7 @@ CHANGES = {
     "remove": Change(RemoveLink(link=1, asked=asked()), 2, {0: "10.77.0"}, 4),
     "change": Change(ChangeLink(link=1, asked=asked(), addresses=NEW), 2, {0: "10.77.0", 1: "10.79.0"}, 6),
     "change the only one": Change(
-        ChangeLink(link=0, asked=asked(), addresses=NEW, over=1, over_addresses=BESIDE),
+        ChangeLink(link=0, asked=asked(), addresses=NEW, over=1, over_addresses=EXTRA_LINK_ADDRESSES),
         1,
         {0: "10.79.0", 1: "10.78.0"},
         8,
@@ -64,4 +64,4 @@ CHANGES = {
 
 
 def staged(directory: Path, change: Change) -> ConfStage:
-    return ConfStage(directory, World(3, links=change.links), nothing)
+    return ConfStage(directory, World(3, links=change.links), ignore_command)

@@ -17,7 +17,7 @@ SLEEPER = "pve03"
 RESTART = ["systemctl", "restart", "corosync"]
 
 
-def starts(stage: Stage, name: str, argv: list[str]) -> None:
+def apply_restart(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply ``systemctl restart corosync``. With the current file, the node joins after 2 s and can write after 4 s."""
     assert isinstance(stage, ConfStage)
     if argv != RESTART:
@@ -37,8 +37,8 @@ def starts(stage: Stage, name: str, argv: list[str]) -> None:
 
 
 def staged(directory: Path, **options: tuple[str, ...]) -> ConfStage:
-    """Return a cluster in which two nodes run version 4. pve03 has version 3 in its file, and its corosync has exited."""
-    stage = ConfStage(directory, World(3), starts, **options)
+    """Return a cluster that runs config_version 4. pve03 has version 3 in its file, and its corosync has exited."""
+    stage = ConfStage(directory, World(3), apply_restart, **options)
     systemctl = stage.root / "shims" / "systemctl"
     record_restart = '#!/bin/sh\n[ "$1" != restart ] || echo "systemctl $*" >>"$STAGE_ASKED"\n'
     systemctl.write_text(record_restart + systemctl.read_text().partition("\n")[2])

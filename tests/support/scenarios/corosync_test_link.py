@@ -40,7 +40,7 @@ echo "$seconds" >"$units/$unit.timer"
 """
 
 
-def nothing(_stage: object, _name: str, _argv: list[str]) -> None:
+def ignore_command(_stage: object, _name: str, _argv: list[str]) -> None:
     """Ignore a native command. The shims have already applied its effect to the files."""
 
 
@@ -88,7 +88,7 @@ class LinkStage(ConfStage):
 
 
 def staged(directory: Path) -> LinkStage:
-    return LinkStage(directory, World(3), nothing)
+    return LinkStage(directory, World(3), ignore_command)
 
 
 def planned(process: Process) -> planning.Planned:

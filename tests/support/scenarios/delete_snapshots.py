@@ -12,7 +12,7 @@ DAY = 86400
 
 
 def world(guests: int = 3, days: int = 4) -> SnapshotWorld:
-    """Return a cluster whose VMs have a manual snapshot, followed by an automatic one for each of the last *days* days."""
+    """Return a cluster whose VMs have a manual snapshot, and then an automatic one per day for the last *days* days."""
     model = SnapshotWorld()
     for number in range(guests):
         vmid = 100 + number

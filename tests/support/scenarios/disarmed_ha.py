@@ -11,7 +11,7 @@ RUN = "20261121-032104-0001"
 DISARM, ARM = "ha-manager crm-command disarm-ha freeze", "ha-manager crm-command arm-ha"
 
 
-def orders(stage: Stage, name: str, argv: list[str]) -> None:
+def apply_command(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply a corosync restart, or a CRM command that disarms or arms HA some rounds later."""
     restarts(stage, name, argv)
     world = stage.world
@@ -41,13 +41,13 @@ def staged(directory: Path) -> Stage:
     """Return three nodes. An HA guest runs on pve02, and the master CRM runs on pve01."""
     world = HaWorld(3)
     world.add("vm:100", "pve02")
-    return Stage(directory, world, orders)
+    return Stage(directory, world, apply_command)
 
 
 def disarmed(directory: Path) -> Stage:
     """Return the cluster of :func:`stage_with_armed_ha` after an operator has disarmed HA."""
     stage = staged(directory)
-    orders(stage, "pve01", DISARM.split())
+    apply_command(stage, "pve01", DISARM.split())
     stage.pass_time(20)
     return stage
 

@@ -8,7 +8,7 @@ from tests.support.drain_stage import CONF, DrainWorld, with_storages
 from tests.support.ha_world import HaWorld
 from tests.support.stage import Stage
 
-_MANAGER = """\
+_HA_MANAGER = """\
 #!/bin/sh
 root=$STAGE_NODE/../..
 echo "ha-manager $*" >>"$STAGE_ASKED"
@@ -19,10 +19,10 @@ if [ "$lost" -gt 0 ]; then echo $((lost - 1)) >"$root/loses"; exit 0; fi
 echo "service '$3': state changed from 'started' to '$2'  (node = x, target = $4)" >>"$root/journal"
 touch "$root/begun"
 """
-_JOURNAL = '#!/bin/sh\ncat "$STAGE_NODE/../../journal"\n'
+_JOURNALCTL = '#!/bin/sh\ncat "$STAGE_NODE/../../journal"\n'
 
 
-def moves(stage: Stage, _name: str, argv: list[str]) -> None:
+def apply_ha_migration(stage: Stage, _name: str, argv: list[str]) -> None:
     """Apply an HA migration that the CRM has accepted. The guest arrives on the target ten seconds later."""
     if argv[0] != "ha-manager" or not (stage.root / "begun").exists():
         return
@@ -45,7 +45,7 @@ def moves(stage: Stage, _name: str, argv: list[str]) -> None:
     stage.later(10.0, finish_migration)
 
 
-class HaStage(Stage):
+class HaMigrationStage(Stage):
     """An in-memory cluster in which a run changes only the state of guests, and so leaves no files behind."""
 
     def left_behind(self) -> list[str]:
@@ -53,7 +53,7 @@ class HaStage(Stage):
         return []
 
 
-def staged(directory: Path, *, loses: int = 0, refuses: str = "") -> HaStage:
+def staged(directory: Path, *, loses: int = 0, refuses: str = "") -> HaMigrationStage:
     """Return a cluster with the HA guests 100 and 101 and the non-HA guest 102, all running on pve02.
 
     The CRM loses the first *loses* commands. If *refuses* is set, it refuses every command with that log message.
@@ -63,8 +63,8 @@ def staged(directory: Path, *, loses: int = 0, refuses: str = "") -> HaStage:
         world.vm(vmid, "pve02", f"name: vm{vmid}\n{CONF.format(vmid)}", status="running")
     for vmid in (100, 101):
         world.add(f"vm:{vmid}", "pve02")
-    stage = HaStage(directory, world, moves)
-    for name, text in {"ha-manager": _MANAGER, "journalctl": _JOURNAL, "sleep": "#!/bin/sh\n"}.items():
+    stage = HaMigrationStage(directory, world, apply_ha_migration)
+    for name, text in {"ha-manager": _HA_MANAGER, "journalctl": _JOURNALCTL, "sleep": "#!/bin/sh\n"}.items():
         (directory / "shims" / name).write_text(text)
         (directory / "shims" / name).chmod(0o755)
     (directory / "journal").touch()

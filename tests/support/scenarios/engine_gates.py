@@ -14,7 +14,7 @@ from tests.support.gates import name_of
 from tests.support.stage import Process, Stage
 
 RUN = "20261121-032104-0001"
-Break = Callable[[Any], object]
+GateFault = Callable[[Any], object]
 
 
 @dataclass(frozen=True)
@@ -56,7 +56,7 @@ def planned(process: Process, procedure: Any) -> planning.Planned:
     return planning.plan(procedure, process.site().observe(procedure.reads), ())
 
 
-def begun(stage: Stage, position: Place, gate: str, fault: Break) -> bool:
+def begun(stage: Stage, position: Place, gate: str, fault: GateFault) -> bool:
     """Run the procedure without *gate*, inject a fault just before the step, and return whether the step started."""
     process = stage.process("one")
     plan = planned(process, without(position.procedure, position.step, gate))

@@ -60,7 +60,7 @@ HOME = dict.fromkeys((100, 101, 102), "pve02")
 def resumed(stage: FailoverStage, kill_point: int) -> None:
     report = take_up(stage.process("two"))
     if report is None and stage.places == HOME:
-        assert jobs_off(stage) == set(), "it was killed before it had begun"
+        assert jobs_off(stage) == set(), "the run was killed before it started, so no job may be disabled"
         return
     assert report is None or report.state is RunState.DONE, (kill_point, report.steps)
     assert stage.runs == {100: "pve03", 101: "pve03"}, kill_point

@@ -16,7 +16,7 @@ def change(group: str, **options: Any) -> SetGroup:
 
 
 def old_cluster(directory: Path) -> Stage:
-    """Return a cluster on Proxmox VE 8 in which VM 100 is in the HA group ``old``, and VMs 101 and 102 are in no group."""
+    """Return a Proxmox VE 8 cluster with VM 100 in the HA group ``old``, and VMs 101 and 102 in no group."""
     stage = cluster(directory, version="8.4.14")
     ha(stage).group("old", "pve01")
     ha(stage).ha.resources = ha(stage).ha.resources.replace("vm: 100\n", "vm: 100\n\tgroup old\n")

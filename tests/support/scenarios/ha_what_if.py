@@ -21,7 +21,7 @@ class Cluster(ReplicationWorld, HaWorld):
 
 
 def cluster(nodes: int = 3) -> Cluster:
-    """Return a cluster with the HA guests 100 and 101 and the non-HA guest 102 on pve01, and the HA guest 103 on pve02."""
+    """Return a cluster with HA guests 100 and 101 and non-HA guest 102 on pve01, and HA guest 103 on pve02."""
     world = Cluster(nodes)
     for vmid, node in ((100, "pve01"), (101, "pve01"), (102, "pve01"), (103, "pve02")):
         world.vm(vmid, node, "memory: 2048\n" + SHARED.format(vmid), status="running")

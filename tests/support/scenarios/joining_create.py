@@ -39,7 +39,7 @@ class CreateStage(Stage):
         (self.root / "shims" / "systemd-run").chmod(0o755)
 
 
-def creates(stage: Stage, name: str, argv: list[str]) -> None:
+def apply_pvecm_create(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply ``pvecm create``: corosync starts after 3 s, and /etc/pve is writable after 5 s."""
     assert isinstance(stage, CreateStage)
     if argv[:2] != ["pvecm", "create"]:
@@ -72,7 +72,7 @@ def staged(directory: Path, *, members: int = 0) -> CreateStage:
         world.newcomer(f"pve{members + number:02d}")
     if not members:
         world["pve01"].vms[100] = "running"
-    return CreateStage(directory, world, creates)
+    return CreateStage(directory, world, apply_pvecm_create)
 
 
 def planned(process: Process, *accepts: Accept, procedure: CreateCluster = CREATE) -> planning.Planned:

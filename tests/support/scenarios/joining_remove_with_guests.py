@@ -14,18 +14,18 @@ from tests.support.stage import Stage
 EMPTY = RemoveNode(("pve02",), provable=True, drain=True)
 
 
-def leaves(stage: Stage, name: str, argv: list[str]) -> None:
+def apply_removal_command(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply the power-off and ``pvecm delnode``. All other commands have the same effects as in a drain."""
     assert isinstance(stage, DrainStage)
     if argv[0] == "systemd-run":
-        stage.later(4.0, partial(switched_off, stage, name))
+        stage.later(4.0, partial(power_off_node, stage, name))
     elif argv[:2] == ["pvecm", "delnode"]:
         stage.world.alone.add(argv[2])
     else:
         does(stage, name, argv)
 
 
-def switched_off(stage: DrainStage, node: str) -> None:
+def power_off_node(stage: DrainStage, node: str) -> None:
     stage.down_with += [(node, vmid) for vmid in (*stage.world[node].vms, *stage.world[node].containers)]
     (stage.root / "nodes" / node / "pvefleet" / "lease").unlink()
     stage.world.kill(node)
@@ -38,7 +38,7 @@ def staged(directory: Path) -> DrainStage:
     world.vm(105, "pve02", "memory: 512\nscsi0: local-zfs:vm-105-disk-0,size=4G\n", status="running")
     world.job("105-0", "pve03", on="pve02", exists=False)
     copied(world, 105, "pve02", "pve03")
-    stage = DrainStage(directory, world, leaves)
+    stage = DrainStage(directory, world, apply_removal_command)
     (stage.root / "shims" / "pvecm").write_text('#!/bin/sh\necho "pvecm $*" >>"$STAGE_ASKED"\n')
     (stage.root / "shims" / "pvecm").chmod(0o755)
     return stage

@@ -45,7 +45,7 @@ class ResetStage(MemberStage):
                 node.overrides["cluster-files"] = (0, f"node {node.name}\n", "")
 
 
-def separates(stage: Stage, name: str, argv: list[str]) -> None:
+def apply_reset_script(stage: Stage, name: str, argv: list[str]) -> None:
     """Apply the detached reset script, which reports its progress and makes the node standalone after 6 s."""
     assert isinstance(stage, ResetStage)
     if argv[0] != "systemd-run":
@@ -70,7 +70,7 @@ def staged(directory: Path, count: int = 3, *, listed: bool = False, device: boo
     """
     world = World(count)
     world.device = Device() if device else None
-    stage = ResetStage(directory, world, separates)
+    stage = ResetStage(directory, world, apply_reset_script)
     stage.world[NODE].corosync, stage.world[NODE].pmxcfs = "stopped", "read-only"
     if not listed:
         stage.run_script("pve01", ["/bin/sh", "-s"], f"PATH=/usr/local/sbin:$PATH; pvecm delnode {NODE}")

@@ -1,4 +1,4 @@
-"""An operator who has no hosts.toml yet, for running ``cluster.discover`` on a lab."""
+"""An operator without a hosts.toml, for running ``cluster.discover`` on a lab."""
 
 from __future__ import annotations
 

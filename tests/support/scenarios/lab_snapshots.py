@@ -12,7 +12,7 @@ from lab.client import Lab
 from tests.system.conftest import Operator, Ran
 
 # Keep the initial snapshots of the sample guests, because other tests read them.
-TIDY = """\
+DELETE_TEST_SNAPSHOTS = """\
 for path in /etc/pve/local/qemu-server/*.conf /etc/pve/local/lxc/*.conf; do
   id=$(basename "$path" .conf) program=pct
   case $path in *qemu*) program=qm ;; esac
@@ -30,7 +30,7 @@ def tidy(lab: Lab) -> Iterator[None]:
     """After the test, delete the snapshots that it has created, and reset the task durations."""
     yield
     for name in lab.names:
-        lab.exec(name, ["sh", "-c", f"rm -f /etc/pvelab/durations.json\n{TIDY}"])
+        lab.exec(name, ["sh", "-c", f"rm -f /etc/pvelab/durations.json\n{DELETE_TEST_SNAPSHOTS}"])
 
 
 def guests(ran: Ran) -> dict[int, dict[str, Any]]:

@@ -18,7 +18,7 @@ NOW = 1_795_000_000.0
 
 
 def said(*rows: str, at: float = NOW, key: str = "") -> CommandResult:
-    """Return a node's compressed answer: a line with its time and its cluster's key digest, and then the journal rows."""
+    """Return a node's compressed answer: its time and its cluster's key digest, followed by the journal rows."""
     return CommandResult(0, gzip.compress("\n".join([f"{at:.6f} {key}", *rows, ""]).encode(), 1), b"")
 
 
@@ -60,7 +60,7 @@ class Journal:
         """Do nothing, because no connection is open."""
 
 
-class Clock(Environment):
+class FixedClock(Environment):
     """An environment with a fixed clock, in which a pause returns immediately."""
 
     def clock(self) -> float:
@@ -72,7 +72,7 @@ class Clock(Environment):
 
 def fleet(*nodes: Node) -> Fleet:
     entries = tuple(NodeEntry(node.name, node.name, "lab", Endpoint("192.0.2.1", 22)) for node in nodes)
-    return Fleet(Clock({}, False), "lab", entries, entries, nodes, Policy())
+    return Fleet(FixedClock({}, False), "lab", entries, entries, nodes, Policy())
 
 
 def asked(lines: int = 100, grep: str = "") -> LogQuery:

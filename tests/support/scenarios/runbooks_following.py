@@ -33,7 +33,7 @@ class Room:
     journal: list[Entry] = field(default_factory=list)
     given: list[str] = field(default_factory=list)
 
-    def _moment(self) -> None:
+    def _pass_kill_point(self) -> None:
         self.lives -= 1
         if self.lives == -1:
             raise Killed
@@ -45,12 +45,12 @@ class Room:
         return {entry.step: (entry.phase, entry.why) for entry in self.journal}
 
     def record(self, step: FilledStep, phase: str, why: str = "") -> None:
-        self._moment()
+        self._pass_kill_point()
         self.journal.append(Entry(1, len(self.journal), "", step.id, phase, why))
-        self._moment()
+        self._pass_kill_point()
 
     def show_step(self, step: FilledStep) -> None:
-        self._moment()
+        self._pass_kill_point()
 
     def wait_for_conditions(
         self, step: FilledStep, conditions: Sequence[Condition], seconds: float

@@ -1,4 +1,4 @@
-"""The function that builds each read-only report from facts, a cluster model for them, and a helper that prints them."""
+"""The builder of each read-only report, a cluster model for the reports, and a helper that prints them."""
 
 from __future__ import annotations
 
