@@ -1,4 +1,4 @@
-"""Let one native command on a stage end with one of the leftovers in ``native_leftovers.py``."""
+"""Make one native command in an in-memory cluster fail with one of the leftovers in ``native_leftovers.py``."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.snapshot_stage import Job, SnapshotStage
 
 BOOT_SECONDS = 60.0
 TASK_SECONDS = 300.0
-"""How long a task outlives pvefleet."""
+"""The seconds for which a task keeps running after pvefleet is killed."""
 _MARK = "native-fault"
 
 # AbstractConfig::check_lock refuses these commands for a locked guest.
@@ -53,11 +53,11 @@ def verb_of(call: str) -> str:
 
 @dataclass
 class NativeFault:
-    """Makes the first *call* on *stage* end with *leftover*. Later calls work.
+    """Makes the first *call* on *stage* end with *leftover*. Later calls succeed.
 
     Attributes:
         kill_pvefleet: ends the current process of pvefleet.
-        has_struck: whether the call was made.
+        was_triggered: whether the call was made.
         lost_power: the guests that were running on a node when it lost power.
         commands_during_task: the native commands for the guest that were run while its task was still running.
     """
@@ -86,14 +86,14 @@ class NativeFault:
         shim.write_text(shim.read_text().replace("\n", f"\n{text}", 1))
 
     def _arm_shim(self) -> None:
-        """Let the command itself fail, on a stage whose task queue really runs its commands."""
+        """Make the command's shim fail, for an in-memory cluster whose task queue really runs its commands."""
         (program, *arguments), leftover, armed = self.call.split(), self.leftover, self.stage.root / _MARK
         armed.touch()
         directory = "lxc" if program == "pct" else "qemu-server"
-        given = "$2" if program == "qmrestore" else "$1 $2"
+        actual = "$2" if program == "qmrestore" else "$1 $2"
         self._prepend(
             program,
-            f'if [ "{given}" = "{" ".join(arguments)}" ] && [ -e {shlex.quote(str(armed))} ]; then\n'
+            f'if [ "{actual}" = "{" ".join(arguments)}" ] && [ -e {shlex.quote(str(armed))} ]; then\n'
             f'rm {shlex.quote(str(armed))}\necho "{_MARK} {program} $*" >>"$STAGE_ASKED"\n'
             f'config="$STAGE_NODE/../../pve/nodes/$STAGE_NAME/{directory}/$2.conf"\n{leftover.shell}\n'
             f"{_END_CALLERS if leftover.ending in (Ending.POWER_CUT, Ending.STILL_RUNS) else ''}"
@@ -123,16 +123,16 @@ class NativeFault:
             stage.breaks_off[node] = self.leftover.join_break
             self._effects(stage, node, argv)
             if self.leftover.ending is Ending.POWER_CUT:
-                stage.later(BOOT_SECONDS, partial(self._boot_newcomer, node))
+                stage.later(BOOT_SECONDS, partial(self._boot_joining_node, node))
         elif argv[0] == "pvesr":
-            stage.later(replication_stage.PASS, partial(self._leave, node, argv))
+            stage.later(replication_stage.PASS, partial(self._apply_leftover, node, argv))
         else:
             job = stage.guests.jobs[node][argv[1]] = Job(argv[1], argv[3:], int(argv[2]), runs=True)
             self._after_script.append(partial(self._end_task, node, job.argv, job))
         self.has_struck = True
 
     def _forget_dead_replication(self, node: str) -> None:
-        """Remove the PID of an interrupted job, which the stage would take for the holder of the guest's lock."""
+        """Remove the PID of an interrupted job. Otherwise the simulated ``pvesr`` treats the guest as locked."""
         world = self.stage.world
         for states in () if world.processes.get(node) else world.states.get(node, {}).values():
             for state in states.values():
@@ -144,7 +144,7 @@ class NativeFault:
         volumes = Call(self.stage.world, node, tuple(argv[3:]), self.stage.now).volumes().values()
         return any(argv[6] not in (snapshot[0] for snapshot in volume.snapshots) for volume in volumes)
 
-    def _leave(self, node: str, argv: Sequence[str]) -> None:
+    def _apply_leftover(self, node: str, argv: Sequence[str]) -> None:
         self.leftover.leave(Call(self.stage.world, node, tuple(argv), self.stage.now))
         if self.leftover.ending is Ending.POWER_CUT:
             self._cut_power(node)
@@ -152,7 +152,7 @@ class NativeFault:
     def _end_task(self, node: str, argv: list[str], job: Job | None = None) -> None:
         # The commands that the node has started before this one complete first.
         self.stage.pass_time(2.0)
-        self._leave(node, argv)
+        self._apply_leftover(node, argv)
         if self.leftover.ending is Ending.STILL_RUNS:
             self._keep_running(node, argv, job)
         elif job is not None:
@@ -204,7 +204,7 @@ class NativeFault:
         self.stage.later(BOOT_SECONDS, partial(self._boot, name))
 
     def _boot(self, name: str) -> None:
-        """Boot a member. ``startall`` starts its unlocked guests, and HA starts its own wherever they are by now."""
+        """Boot a member. ``startall`` starts its unlocked guests, and HA starts HA guests on their current nodes."""
         world, node = self.stage.world, self.stage.world[name]
         node.unreachable, node.corosync = None, "running"
         world.ring += 4
@@ -216,6 +216,6 @@ class NativeFault:
             if "lock: " not in text and (vmid in started_by_ha or (owner == name and "onboot: 1" in text)):
                 (world[owner].vms if kind == "qemu" else world[owner].containers)[vmid] = "running"
 
-    def _boot_newcomer(self, name: str) -> None:
+    def _boot_joining_node(self, name: str) -> None:
         self.stage.world[name].unreachable, self.stage.world[name].corosync = None, "absent"
         self.stage.end_task(name, "")

@@ -1,4 +1,7 @@
-"""A site of Proxmox VE 9.1, whose HA is disarmed by stopping its services: they stay stopped over a power cut."""
+"""An in-memory site on Proxmox VE 9.1, where HA is disarmed by disabling its services.
+
+The services stay stopped after a power cut.
+"""
 
 from __future__ import annotations
 
@@ -12,60 +15,66 @@ from tests.support.site_stage import SiteStage
 from tests.support.stage import Stage
 from tests.support.world import WorldNode
 
-AGENT = "pve-ha-lrm"
+LRM_UNIT = "pve-ha-lrm"
 _ROUND = 10.0
 
 
-class OldWorld(DrainWorld):
-    """Three nodes whose HA manager cannot be told to disarm.
+class Pve91World(DrainWorld):
+    """Three nodes whose CRM has no ``disarm-ha`` command.
 
     Attributes:
-        resting: node and unit of what is stopped.
-        kept: is there a file of what HA is to do with each guest?
+        stopped_units: the node and unit name of each stopped HA service.
+        has_saved_states: whether the file with the saved request state of each HA resource exists.
     """
 
     def __init__(self, count: int = 3) -> None:
         super().__init__(count)
-        self.resting: set[tuple[str, str]] = set()
-        self.kept = False
+        self.stopped_units: set[tuple[str, str]] = set()
+        self.has_saved_states = False
 
     def _ha_units(self, node: WorldNode) -> tuple[int, str, str]:
-        states = ("inactive" if (node.name, unit) in self.resting else "active" for unit in ("pve-ha-crm", AGENT))
+        states = (
+            "inactive" if (node.name, unit) in self.stopped_units else "active" for unit in ("pve-ha-crm", LRM_UNIT)
+        )
         return 3, "".join(f"{state}\n" for state in ("active", *states)), ""
 
     def _ha_files(self, node: WorldNode) -> tuple[int, str, str]:
-        code, text, said = super()._ha_files(node)
+        code, text, stderr = super()._ha_files(node)
         head, _, rest = text.partition("\n")
-        return code, f"{head}\n{f'file ./ha/{SAVED_STATES_FILE}{chr(10)}' if self.kept else ''}{rest}", said
+        return (
+            code,
+            f"{head}\n{f'file ./ha/{SAVED_STATES_FILE}{chr(10)}' if self.has_saved_states else ''}{rest}",
+            stderr,
+        )
 
 
-class OldSite(SiteStage):
-    """A stage with that."""
+class Pve91SiteStage(SiteStage):
+    """An in-memory site whose HA services can be enabled and disabled."""
 
     def switch(self, node: str, unit: str, *, on: bool) -> None:
-        """A service of HA is started, or has stopped in good order."""
+        """Start the HA service *unit* on *node*, or stop it cleanly."""
         world = self.world
-        assert isinstance(world, OldWorld)
-        (world.resting.discard if on else world.resting.add)((node, unit))
-        if unit == AGENT:
+        assert isinstance(world, Pve91World)
+        (world.stopped_units.discard if on else world.stopped_units.add)((node, unit))
+        if unit == LRM_UNIT:
             if world.ha.agents[node]["mode"] != "maintenance":
                 world.ha.agents[node] |= {"mode": "active" if on else "restart"}
             world.ha.agent_ages.pop(node, None)
         if not on:
             world.armed.discard(node)
-        if not world.resting:
+        if not world.stopped_units:
             self.later(_ROUND, self.arm)
 
     def pass_time(self, seconds: float) -> None:
-        """The file of kept states is what the scripts have made of it."""
+        """Advance the time, and update the cluster model with whether the scripts have saved the HA states."""
         super().pass_time(seconds)
-        assert isinstance(self.world, OldWorld)
-        self.world.kept = (self.pve / "ha" / SAVED_STATES_FILE).exists()
+        assert isinstance(self.world, Pve91World)
+        self.world.has_saved_states = (self.pve / "ha" / SAVED_STATES_FILE).exists()
 
 
 def does(stage: Stage, name: str, argv: list[str]) -> None:
-    """What native commands do to the world."""
-    assert isinstance(stage, OldSite)
+    """Apply a native command to the cluster model."""
+    assert isinstance(stage, Pve91SiteStage)
     services = stage.manager["service_status"]
     if argv[:2] == ["ha-manager", "set"]:
         stage.cluster.obey(argv)
@@ -73,18 +82,18 @@ def does(stage: Stage, name: str, argv: list[str]) -> None:
             services.pop(argv[2], None)
         else:
             node = next(node for node, _, vmid in stage.cluster.shared.confs if vmid == int(argv[2][3:]))
-            again = {"node": node, "state": argv[-1], "uid": "uid", "running": 1}
-            stage.later(_ROUND, partial(services.update, {argv[2]: again}))
+            service = {"node": node, "state": argv[-1], "uid": "uid", "running": 1}
+            stage.later(_ROUND, partial(services.update, {argv[2]: service}))
     elif argv[0] == "systemctl" and argv[1] in ("enable", "disable"):
         stage.switch(name, argv[-1], on=argv[1] == "enable")
     else:
         site_stage.does(stage, name, argv)
 
 
-def old_site(folder: Path) -> OldSite:
-    """Return a stage with the usual site, of that release."""
-    world = OldWorld()
+def old_site(directory: Path) -> Pve91SiteStage:
+    """Return the default in-memory site with Proxmox VE 9.1.4 on every node."""
+    world = Pve91World()
     vars(world).update(vars(site_stage.world()))
     for node in world.nodes.values():
         node.version = "9.1.4"
-    return OldSite(folder, world, does)
+    return Pve91SiteStage(directory, world, does)

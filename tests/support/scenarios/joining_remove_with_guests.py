@@ -1,4 +1,4 @@
-"""Setup and helpers that tests/membership/test_remove_with_guests.py shares with other tests."""
+"""An in-memory cluster from which a node with guests is drained and removed."""
 
 from __future__ import annotations
 
@@ -14,31 +14,31 @@ from tests.support.stage import Stage
 EMPTY = RemoveNode(("pve02",), provable=True, drain=True)
 
 
-def leaves(stage: Stage, name: str, argv: list[str]) -> None:
-    """A node is switched off, and taken out of the nodelist; the rest is as in any drain."""
+def apply_removal_command(stage: Stage, name: str, argv: list[str]) -> None:
+    """Apply the power-off and ``pvecm delnode``. All other commands have the same effects as in a drain."""
     assert isinstance(stage, DrainStage)
     if argv[0] == "systemd-run":
-        stage.later(4.0, partial(switched_off, stage, name))
+        stage.later(4.0, partial(power_off_node, stage, name))
     elif argv[:2] == ["pvecm", "delnode"]:
         stage.world.alone.add(argv[2])
     else:
         does(stage, name, argv)
 
 
-def switched_off(stage: DrainStage, node: str) -> None:
+def power_off_node(stage: DrainStage, node: str) -> None:
     stage.down_with += [(node, vmid) for vmid in (*stage.world[node].vms, *stage.world[node].containers)]
     (stage.root / "nodes" / node / "pvefleet" / "lease").unlink()
     stage.world.kill(node)
     stage.proofs = (*stage.proofs, proof(node))
 
 
-def staged(folder: Path) -> DrainStage:
-    """Besides the usual guests one whose disk is replicated to pve03."""
+def staged(directory: Path) -> DrainStage:
+    """Return four nodes with the default guests, and with VM 105 on pve02, which is replicated to pve03."""
     world = inhabited(4)
     world.vm(105, "pve02", "memory: 512\nscsi0: local-zfs:vm-105-disk-0,size=4G\n", status="running")
     world.job("105-0", "pve03", on="pve02", exists=False)
     copied(world, 105, "pve02", "pve03")
-    stage = DrainStage(folder, world, leaves)
+    stage = DrainStage(directory, world, apply_removal_command)
     (stage.root / "shims" / "pvecm").write_text('#!/bin/sh\necho "pvecm $*" >>"$STAGE_ASKED"\n')
     (stage.root / "shims" / "pvecm").chmod(0o755)
     return stage
