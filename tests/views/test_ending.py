@@ -39,7 +39,9 @@ def test_exit_code_is_preserved_while_background_threads_are_inside_openssl() ->
 
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="no /dev/full")
 def test_process_exits_with_120_when_stdout_cannot_be_flushed() -> None:
-    program = "import sys; from pvefleet.views.ending import *; end_without_cleanup(); print('x', end=''); set_exit_code(0)"
+    program = (
+        "import sys; from pvefleet.views.ending import *; end_without_cleanup(); print('x', end=''); set_exit_code(0)"
+    )
     with Path("/dev/full").open("w") as full:
         result = subprocess.run([sys.executable, "-c", program], cwd=ROOT, stdout=full, check=False)
 
